@@ -1,7 +1,7 @@
 """The collations of libc in a new cluster's image.
 
 ``initdb`` makes one for each locale of its machine, and dumps name them without creating them. So the image gets all
-that glibc has. A locale's files are stored only at its first use (``extension/locales.c``).
+that glibc has. A locale's files are stored only at its first use (``extension/catalog/locales.c``).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The first seat runs ``initdb``, and stores the result as the *image*: two runs would give collations different OIDs. The
 image has the shared catalogs, and one empty database. The store also has each catalog row that differs from the image
-(``extension/catalog_keys.h``). PostgreSQL *adopts* these rows in single-user mode, so no login sees the image's rights.
+(``extension/format/catalog_keys.h``). PostgreSQL *adopts* these rows in single-user mode, so no login sees the image's rights.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ SPACE: Final = struct.Struct(">II")
 FORMAT_KEY: Final = SPACE.pack(0, 1) + b"format"
 IMAGE_PREFIX: Final = SPACE.pack(0, 1) + b"image"
 GLIBC_KEY: Final = SPACE.pack(0, 1) + b"locale"
-"""Has the version of the image's collations (``extension/locales.h``)."""
+"""Has the version of the image's collations (``extension/catalog/locales.h``)."""
 OID_CEILING_KEY: Final = SPACE.pack(0, 3)
 IMAGE_PIECE_BYTES: Final = 128 << 10
 
@@ -146,7 +146,7 @@ def _set_counters(programs: Path, folder: Path, next_oid: int, first_xid: int) -
 
 
 def has_release_5(store: KeyClient) -> bool:
-    """Whether a server may store what 0.3.0 would misread; ``extension/release.h`` has the same function.
+    """Whether a server may store what 0.3.0 would misread; ``extension/base/release.h`` has the same function.
 
     If so, this gives the data a format that 0.3.0 refuses, also in a backup.
     """

@@ -94,7 +94,7 @@ def locked(folder: Path) -> Iterator[None]:
 
 
 def locale_environment() -> dict[str, str]:
-    """Tells ``extension/locale_files.c`` where the fetched locales are, or will be."""
+    """Tells ``extension/format/locale_files.c`` where the fetched locales are, or will be."""
     return {"FETCHED_LOCALE_ARCHIVES": f"{cache_folder().absolute() / LOCALES}:{MACHINE_CACHE / LOCALES}"}
 
 

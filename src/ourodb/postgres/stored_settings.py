@@ -1,4 +1,4 @@
-"""Gives a new server the settings that ALTER SYSTEM has stored (``extension/alter_system.c``).
+"""Gives a new server the settings that ALTER SYSTEM has stored (``extension/hooks/alter_system.c``).
 
 Each passed a trial when it was set, but perhaps on a larger machine, or in the cluster of a backup. Only a running
 server can change them, so a server leaves out those with which it can't start.

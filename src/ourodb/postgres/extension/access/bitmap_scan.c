@@ -1,0 +1,95 @@
+/* A bitmap holds no rows here: each of its blocks is the number of a search. The table's scan runs these one after the
+ * other, and skips a row whose key lies in an earlier one. So it needs no memory for the rows.
+ *
+ * Such bitmaps can't be intersected. The planner never tries, because planner.c lets it gain nothing by that.
+ */
+
+#include "bitmap_scan.h"
+
+#include "../write/entries.h"
+#include "../format/keys.h"
+
+#include "utils/memutils.h"
+
+typedef struct {
+    MemoryContext memory;
+    IndexShape *shape;
+    Search search;
+} Branch;
+
+/* By their numbers. A scan leaves NULL for those that it takes. */
+static List *offered;
+
+void union_add(IndexScanDesc scan, TIDBitmap *bitmap) {
+    MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB branch", ALLOCSET_SMALL_SIZES);
+    MemoryContext caller = MemoryContextSwitchTo(memory);
+    IndexShape *shape = shape_of_index(scan->indexRelation);
+    Branch *branch = palloc_object(Branch);
+    *branch = (Branch){memory, shape, search_for(shape, scan->keyData, scan->numberOfKeys)};
+    MemoryContextSwitchTo(TopTransactionContext);
+    offered = lappend(offered, branch);
+    MemoryContextSwitchTo(caller);
+    tbm_add_page(bitmap, list_length(offered) - 1);
+}
+
+static void take_branches(TableScan *scan) {
+    MemoryContext caller = MemoryContextSwitchTo(scan->cursor->memory);
+    TBMIterateResult block;
+    while (tbm_iterate(&scan->base.st.rs_tbmiterator, &block)) {
+        ListCell *place = list_nth_cell(offered, block.blockno);
+        scan->branches = lappend(scan->branches, lfirst(place));
+        lfirst(place) = NULL;
+    }
+    while (offered && !llast(offered)) offered = list_delete_last(offered);
+    MemoryContextSwitchTo(caller);
+}
+
+static bool was_found_before(TableScan *scan, Row row) {
+    if (scan->branch == 0) return false;
+    scratch_begin();
+    TupleTableSlot *slot = row_slot(scan->base.rs_rd, row.value);
+    IndexShape *shape = NULL;
+    Bytes key = NO_BYTES;
+    bool is_found = false;
+    for (int i = 0; i < scan->branch && !is_found; i++) {
+        Branch *earlier = list_nth(scan->branches, i);
+        if (earlier->shape != shape) {
+            IndexValues own;
+            shape = earlier->shape;
+            key = shape_values(shape, slot, &own) ? key_of_values(shape, own.values, own.nulls) : NO_BYTES;
+        }
+        is_found = key.data && search_span_of(&earlier->search, key) >= 0;
+        if (is_found && shape->may_drift) is_found = entry_exists(scan->base.rs_rd, shape, scan->cursor->view, row);
+    }
+    scratch_end();
+    return is_found;
+}
+
+static void start_branch(TableScan *scan) {
+    Branch *branch = list_nth(scan->branches, scan->branch);
+    MemoryContext caller = MemoryContextSwitchTo(scan->cursor->search_memory);
+    cursor_start(scan->cursor, view_of(scan->base.rs_snapshot), branch->search, branch->shape->has_entries);
+    MemoryContextSwitchTo(caller);
+}
+
+bool union_step(TableScan *scan) {
+    if (!scan->branches) take_branches(scan);
+    for (; scan->branch < list_length(scan->branches); scan->branch++) {
+        if (!scan->cursor->view.moment) start_branch(scan);
+        for (const Row *row; (row = cursor_step(scan->cursor, ForwardScanDirection));) {
+            if (entry_is_skipped(scan->cursor, ((Branch *)list_nth(scan->branches, scan->branch))->shape)) continue;
+            if (!was_found_before(scan, *row)) return true;
+        }
+        cursor_reset(scan->cursor);
+    }
+    return false;
+}
+
+void union_reset(TableScan *scan) {
+    foreach_ptr(Branch, branch, scan->branches) MemoryContextDelete(branch->memory);
+    list_free(scan->branches);
+    scan->branches = NIL;
+    scan->branch = 0;
+}
+
+void unions_end(void) { offered = NIL; }

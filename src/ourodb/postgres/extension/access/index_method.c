@@ -1,0 +1,246 @@
+/* PostgreSQL's own index methods, which turn to the store if the index's table is there. So the catalog, dumps and
+ * clients see plain btree indexes with their usual operator classes. An index's own file stays empty.
+ *
+ * The methods of extensions take the same way. Like GIN, they index nothing of a stored table.
+ */
+
+#include "methods.h"
+
+#include "scan_plan.h"
+#include "../write/builds.h"
+#include "../base/builtins.h"
+#include "../write/entries.h"
+#include "../hooks/ourodb.h"
+#include "../hooks/refusals.h"
+#include "../base/release.h"
+#include "../transaction/statement.h"
+#include "bitmap_scan.h"
+
+#include "access/amapi.h"
+#include "access/relation.h"
+#include "commands/defrem.h"
+#include "pgstat.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/memutils.h"
+
+typedef struct {
+    Oid oid;
+    PGFunction handler;
+    IndexAmRoutine original;
+} Method;
+
+static Method methods[] = {
+    {.oid = F_BTHANDLER, .handler = bthandler},     {.oid = F_HASHHANDLER, .handler = hashhandler},
+    {.oid = F_GISTHANDLER, .handler = gisthandler}, {.oid = F_GINHANDLER, .handler = ginhandler},
+    {.oid = F_SPGHANDLER, .handler = spghandler},   {.oid = F_BRINHANDLER, .handler = brinhandler},
+};
+
+static List *methods_of_extensions;
+
+static Method *find_method(Oid handler) {
+    for (size_t i = 0; i < lengthof(methods); i++) {
+        if (methods[i].oid == handler) return &methods[i];
+    }
+    foreach_ptr(Method, method, methods_of_extensions) {
+        if (method->oid == handler) return method;
+    }
+    return NULL;
+}
+
+static Method *method_of(Oid handler) {
+    Method *method = find_method(handler);
+    if (!method) refuse("an alias of an index handler", "Name the built-in handler.");
+    return method;
+}
+
+static IndexAmRoutine *original(Relation index) { return &method_of(index->rd_amhandler)->original; }
+
+static bool reads_store(IndexScanDesc scan) {
+    return scan->heapRelation ? table_is_stored(scan->heapRelation) : index_is_stored(scan->indexRelation);
+}
+
+static void check_method_of_extension(Relation index) {
+    char *method = psprintf("the index method \"%s\"", get_am_name(index->rd_rel->relam));
+    if (index->rd_index->indisunique || index->rd_index->indisexclusion)
+        refuse(psprintf("constraints with %s", method), "Use btree or gist.");
+    require_release_5(method);
+}
+
+static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) {
+    if (!table_is_stored(table)) return original(index)->ambuild(table, index, info);
+    if (index->rd_amhandler >= FirstNormalObjectId) check_method_of_extension(index);
+    return build_index(table, index, info);
+}
+
+static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid, Relation table, IndexUniqueCheck check,
+                   bool is_unchanged, IndexInfo *info) {
+    if (!table_is_stored(table))
+        return original(index)->aminsert(index, values, nulls, ctid, table, check, is_unchanged, info);
+    scratch_begin();
+    bool is_alone = entry_insert(table, index, values, nulls, ctid_row(table, ctid), check);
+    scratch_end();
+    return is_alone;
+}
+
+static void end_inserts(Relation index, IndexInfo *info) {
+    if (!index_is_stored(index)) original(index)->aminsertcleanup(index, info);
+}
+
+static IndexBulkDeleteResult *delete_many(IndexVacuumInfo *info, IndexBulkDeleteResult *result,
+                                          IndexBulkDeleteCallback is_dead, void *state) {
+    return index_is_stored(info->index) ? NULL : original(info->index)->ambulkdelete(info, result, is_dead, state);
+}
+
+static IndexBulkDeleteResult *clean_up(IndexVacuumInfo *info, IndexBulkDeleteResult *result) {
+    return index_is_stored(info->index) ? NULL : original(info->index)->amvacuumcleanup(info, result);
+}
+
+static int tree_height(Relation index) { return index_is_stored(index) ? 0 : original(index)->amgettreeheight(index); }
+
+/* This also keeps the planner from reading the ends of the index. */
+static bool can_return(Relation index, int column) {
+    return !index_is_stored(index) && original(index)->amcanreturn(index, column);
+}
+
+static IndexScanDesc begin_scan(Relation index, int key_count, int order_count) {
+    if (!index_is_stored(index)) return original(index)->ambeginscan(index, key_count, order_count);
+    IndexScanDesc scan = RelationGetIndexScan(index, key_count, order_count);
+    /* PostgreSQL names the table only after this call. */
+    Cursor *cursor = cursor_open(NULL);
+    cursor->advice.keeping = KEEP_IDENTITY;
+    scan->opaque = cursor;
+    return scan;
+}
+
+static void rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orders, int order_count) {
+    if (!reads_store(scan)) {
+        original(scan->indexRelation)->amrescan(scan, keys, key_count, orders, order_count);
+        return;
+    }
+    if (keys && scan->numberOfKeys > 0) memmove(scan->keyData, keys, scan->numberOfKeys * sizeof(ScanKeyData));
+    cursor_reset(scan->opaque);
+}
+
+/* ON CONFLICT and exclusion constraints search with a dirty snapshot, and one condition for each column. */
+static void start_search_for_conflicts(IndexScanDesc scan) {
+    IndexValues wanted;
+    for (int i = 0; i < scan->numberOfKeys; i++) {
+        wanted.values[i] = scan->keyData[i].sk_argument;
+        wanted.nulls[i] = scan->keyData[i].sk_flags & SK_ISNULL;
+    }
+    entries_find_conflicts(scan->opaque, scan->indexRelation, wanted.values, wanted.nulls);
+    /* The lock has waited for other writers, so the executor need not. */
+    scan->xs_snapshot->xmin = InvalidTransactionId;
+    scan->xs_snapshot->xmax = InvalidTransactionId;
+    scan->xs_snapshot->speculativeToken = 0;
+}
+
+static void count_search(IndexScanDesc scan) {
+    pgstat_count_index_scan(scan->indexRelation);
+    if (scan->instrument) scan->instrument->nsearches++;
+}
+
+static void start_search(IndexScanDesc scan, ScanDirection direction) {
+    Cursor *cursor = scan->opaque;
+    IndexShape *shape = shape_of_index(scan->indexRelation);
+    MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
+    cursor->table = scan->heapRelation;
+    if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY) {
+        start_search_for_conflicts(scan);
+    } else {
+        Search search = search_for(shape, scan->keyData, scan->numberOfKeys);
+        cursor_start(cursor, view_of(scan->xs_snapshot), search, shape->has_entries);
+        if (ScanDirectionIsForward(direction)) advice_read_by_lock(cursor);
+    }
+    MemoryContextSwitchTo(caller);
+    count_search(scan);
+}
+
+static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
+    if (!reads_store(scan)) return original(scan->indexRelation)->amgettuple(scan, direction);
+    Cursor *cursor = scan->opaque;
+    if (!cursor->view.moment) start_search(scan, direction);
+    /* The search for a duplicate has judged its one entry. */
+    bool is_judged = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->indexRelation->rd_index->indisunique;
+    do {
+        if (!cursor_step(cursor, direction)) return false;
+    } while (cursor->row_space.data && !is_judged && entry_is_skipped(cursor, shape_of_index(scan->indexRelation)));
+    ((IndexFetch *)scan->xs_heapfetch)->found = cursor->current;
+    scan->xs_heaptid = cursor_ctid(cursor);
+    scan->xs_recheck = !cursor->search.is_exact;
+    if (cursor->advice.locker && cursor_seeks_one_row(cursor))
+        current_statement->sought_version = row_head(cursor->current->value).version;
+    return true;
+}
+
+static int64 fill_bitmap(IndexScanDesc scan, TIDBitmap *bitmap) {
+    if (!reads_store(scan)) return original(scan->indexRelation)->amgetbitmap(scan, bitmap);
+    union_add(scan, bitmap);
+    count_search(scan);
+    return 0;
+}
+
+static void end_scan(IndexScanDesc scan) {
+    if (reads_store(scan)) cursor_close(scan->opaque);
+    else original(scan->indexRelation)->amendscan(scan);
+}
+
+Datum index_handler(PG_FUNCTION_ARGS) {
+    Method *method = method_of(fcinfo->flinfo->fn_oid);
+    IndexAmRoutine *routine = (IndexAmRoutine *)DatumGetPointer(method->handler(fcinfo));
+    method->original = *routine;
+    routine->ambuild = build;
+    routine->aminsert = insert;
+    routine->ambulkdelete = delete_many;
+    routine->amvacuumcleanup = clean_up;
+    routine->ambeginscan = begin_scan;
+    routine->amrescan = rescan;
+    routine->amendscan = end_scan;
+    if (routine->aminsertcleanup) routine->aminsertcleanup = end_inserts;
+    if (routine->amgetbitmap) routine->amgetbitmap = fill_bitmap;
+    if (routine->amgettuple) routine->amgettuple = next_entry;
+    if (routine->amcanreturn) routine->amcanreturn = can_return;
+    if (routine->amgettreeheight) routine->amgettreeheight = tree_height;
+    PG_RETURN_POINTER(routine);
+}
+
+Datum index_method_wrap(PGFunction handler, FunctionCallInfo fcinfo) {
+    Method *method = find_method(fcinfo->flinfo->fn_oid);
+    if (!method) {
+        MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+        method = palloc0_object(Method);
+        methods_of_extensions = lappend(methods_of_extensions, method);
+        MemoryContextSwitchTo(caller);
+    }
+    method->oid = fcinfo->flinfo->fn_oid;
+    method->handler = handler;
+    return index_handler(fcinfo);
+}
+
+/* These functions would read the index's file. On a stored table they have nothing to do. */
+static const struct {
+    Oid oid;
+    PGFunction original;
+    Oid handler;
+} chores[] = {
+    {F_BRIN_SUMMARIZE_NEW_VALUES, brin_summarize_new_values, F_BRINHANDLER},
+    {F_BRIN_SUMMARIZE_RANGE, brin_summarize_range, F_BRINHANDLER},
+    {F_BRIN_DESUMMARIZE_RANGE, brin_desummarize_range, F_BRINHANDLER},
+    {F_GIN_CLEAN_PENDING_LIST, gin_clean_pending_list, F_GINHANDLER},
+};
+
+static Datum do_chore(PG_FUNCTION_ARGS) {
+    size_t chore = 0;
+    while (chore < lengthof(chores) && chores[chore].oid != fcinfo->flinfo->fn_oid) chore++;
+    if (chore == lengthof(chores)) refuse("an alias of this function", "Call the built-in function.");
+    Relation index = relation_open(PG_GETARG_OID(0), AccessShareLock);
+    bool is_idle = index->rd_amhandler == chores[chore].handler && index_is_stored(index);
+    relation_close(index, AccessShareLock);
+    bool has_bad_block = PG_NARGS() > 1 && (uint64)PG_GETARG_INT64(1) > InvalidBlockNumber;
+    return is_idle && !has_bad_block ? Int64GetDatum(0) : chores[chore].original(fcinfo);
+}
+
+void index_method_init(void) {
+    for (size_t i = 0; i < lengthof(chores); i++) builtin_replace(chores[i].oid, chores[i].original, do_chore);
+}

@@ -1,0 +1,28 @@
+/* What the access methods of tables and of indexes share. An index scan has its cursor in `opaque`. */
+
+#pragma once
+
+#include "../scan/cursor.h"
+#include "../scan/samples.h"
+
+#include "access/relscan.h"
+
+typedef struct {
+    TableScanDescData base;
+    Cursor *cursor;
+    List *branches; /* Of a union, and the position of the one that runs. */
+    int branch;
+    Sample *sample;
+    double row_weight; /* For ANALYZE. */
+} TableScan;
+
+typedef struct {
+    IndexFetchTableData base;
+    const Row *found; /* By the index scan, if the fetch belongs to one. */
+} IndexFetch;
+
+/* Calls the handler of an extension's index method, and keeps its callbacks away from stored tables. */
+Datum index_method_wrap(PGFunction handler, FunctionCallInfo fcinfo);
+
+/* Replaces the functions that maintain GIN and BRIN indexes. */
+void index_method_init(void);

@@ -1,0 +1,214 @@
+/* A scan pays for its requests and for the rows that cross the socket. The unit is seq_page_cost, and a table's pages
+ * are the cost of reading all of it. There are no parallel or index-only scans.
+ */
+
+#include "planner.h"
+
+#include <math.h>
+
+#include "../transaction/buffer.h"
+#include "../write/builds.h"
+#include "../hooks/ourodb.h"
+#include "../transaction/rewrites.h"
+#include "../scan/search.h"
+#include "../transaction/snapshots.h"
+#include "../transaction/transaction.h"
+
+#include "access/genam.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "optimizer/optimizer.h"
+#include "optimizer/paths.h"
+#include "optimizer/plancat.h"
+#include "optimizer/planner.h"
+#include "utils/lsyscache.h"
+#include "utils/selfuncs.h"
+#include "utils/snapmgr.h"
+
+static const double REQUEST_COST = 6;
+static const double SCANNED_ROW_COST = 0.1;
+static const double FETCHED_ROW_COST = 0.25;
+
+/* A small table may have grown since ANALYZE, so a search by any index wins over reading all of it. */
+static const double WHOLE_TABLE_COST = 8;
+
+/* A plan that needs no order should show that it reads the whole table. */
+static const double WHOLE_INDEX_FACTOR = 1.05;
+
+/* What PostgreSQL assumes of a table that it has never analyzed. */
+enum { UNKNOWN_TABLE_BYTES = 10 * BLCKSZ, ROW_OVERHEAD_BYTES = 28 };
+
+static planner_hook_type next_planner;
+static get_relation_info_hook_type next_relation_info;
+static set_rel_pathlist_hook_type next_paths;
+
+void planner_estimate_size(Relation table, int32 *widths, BlockNumber *pages, double *rows, double *visible_share) {
+    *rows = table->rd_rel->reltuples;
+    if (*rows < 0 && table->rd_rel->relhassubclass) *rows = 0;
+    if (*rows < 0) *rows = UNKNOWN_TABLE_BYTES / (get_rel_data_width(table, widths) + ROW_OVERHEAD_BYTES);
+    *pages = Min(floor(WHOLE_TABLE_COST + *rows * SCANNED_ROW_COST), MaxBlockNumber);
+    *visible_share = 0;
+}
+
+static IndexShape *shape_of_path(const IndexPath *path) {
+    Relation index = index_open(path->indexinfo->indexoid, NoLock);
+    IndexShape *shape = shape_of_index(index);
+    index_close(index, NoLock);
+    return shape;
+}
+
+static List *conditions_on(const IndexPath *path, int position) {
+    List *conditions = NIL;
+    foreach_node(IndexClause, clause, path->indexclauses) {
+        if (clause->indexcol == position) conditions = list_concat(conditions, clause->indexquals);
+    }
+    return conditions;
+}
+
+static bool is_pin(const IndexPath *path, const IndexShape *shape, int position, Expr *condition) {
+    if (IsA(condition, NullTest)) return ((NullTest *)condition)->nulltesttype == IS_NULL;
+    if (IsA(condition, RowCompareExpr)) return false;
+    Oid comparison = IsA(condition, OpExpr) ? ((OpExpr *)condition)->opno : ((ScalarArrayOpExpr *)condition)->opno;
+    int strategy;
+    Oid left;
+    Oid right;
+    get_op_opfamily_properties(comparison, path->indexinfo->opfamily[position], false, &strategy, &left, &right);
+    return (!shape->is_btree || strategy == BTEqualStrategyNumber) && search_can_pin(&shape->columns[position], right);
+}
+
+/* The condition with which search.c pins a column, or NULL. */
+static RestrictInfo *find_pin(const IndexPath *path, const IndexShape *shape, int position) {
+    RestrictInfo *found = NULL;
+    foreach_node(RestrictInfo, condition, conditions_on(path, position)) {
+        if (found && !IsA(found->clause, ScalarArrayOpExpr)) break;
+        if (is_pin(path, shape, position, condition->clause)) found = condition;
+    }
+    return found;
+}
+
+typedef struct {
+    List *conditions; /* Those that narrow the spans. */
+    double spans;
+    bool is_of_points;
+} Reach;
+
+static Reach reach_of(PlannerInfo *root, const IndexPath *path, const IndexShape *shape) {
+    Reach reach = {.spans = 1, .is_of_points = shape->is_strict};
+    for (int position = 0; position < shape->column_count; position++) {
+        Form form = shape->columns[position].form;
+        RestrictInfo *pin = find_pin(path, shape, position);
+        if (!pin || IsA(pin->clause, NullTest)) reach.is_of_points = false;
+        if (!pin && form == FORM_ORDERED)
+            reach.conditions = list_concat(reach.conditions, conditions_on(path, position));
+        if (!pin) break;
+        if (form == FORM_NOTHING) continue;
+        reach.conditions = lappend(reach.conditions, pin);
+        if (IsA(pin->clause, ScalarArrayOpExpr))
+            reach.spans *= estimate_array_length(root, lsecond(((ScalarArrayOpExpr *)pin->clause)->args));
+    }
+    return reach;
+}
+
+/* Gives the whole cost, but for the first request. With no selectivity PostgreSQL adds none for the table's pages, and
+ * intersects no bitmaps, which bitmap_scan.c relies on.
+ */
+static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cost *startup, Cost *total,
+                           Selectivity *selectivity, double *correlation, double *pages) {
+    RelOptInfo *table = path->indexinfo->rel;
+    IndexShape *shape = shape_of_path(path);
+    Reach reach = reach_of(root, path, shape);
+    List *conditions = add_predicate_to_index_quals(path->indexinfo, reach.conditions);
+    double rows =
+        clamp_row_est(table->tuples * clauselist_selectivity(root, conditions, table->relid, JOIN_INNER, NULL));
+    if (reach.is_of_points) rows = Min(rows, reach.spans);
+    double requests = (reach.is_of_points ? 1 : Max(reach.spans, 1)) * (shape->has_entries ? 2 : 1);
+    double cost =
+        (requests - 1) * REQUEST_COST + rows * (SCANNED_ROW_COST + (shape->has_entries ? FETCHED_ROW_COST : 0));
+    if (conditions == NIL) cost = (cost + WHOLE_TABLE_COST) * WHOLE_INDEX_FACTOR;
+    *startup = index_other_operands_eval_cost(root, get_quals_from_indexclauses(path->indexclauses));
+    *total = *startup + cost * seq_page_cost + rows * (cpu_tuple_cost + table->baserestrictcost.per_tuple);
+    *selectivity = 0;
+    *correlation = 1;
+    *pages = 0;
+}
+
+/* An index has the rows of the time of its build. A STABLE function plans under the moment of its caller. */
+static bool is_ahead_of_moment(Relation table, Relation index) {
+    Bytes space = relation_space(index);
+    if (space_is_private(buffer_space(space)))
+        return IsolationUsesXactSnapshot() && !space_is_private(buffer_space(relation_space(table)));
+    return ActiveSnapshotSet() && rewrites_is_later(space, *view_of(GetActiveSnapshot()).moment) &&
+           !(index->rd_index->indisprimary && shape_of_index(index)->holds_rows);
+}
+
+static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relation) {
+    foreach_node(IndexOptInfo, info, relation->indexlist) {
+        Relation index = index_open(info->indexoid, NoLock);
+        bool is_ahead = is_ahead_of_moment(table, index) || snapshot_is_imported_before(index);
+        root->glob->transientPlan |= is_ahead;
+        if (is_ahead || !index_is_searchable(index) || build_is_due(table, index))
+            relation->indexlist = foreach_delete_current(relation->indexlist, info);
+        index_close(index, NoLock);
+        info->amcanparallel = false;
+        info->amcanmarkpos = false;
+        info->amcostestimate = estimate_index;
+    }
+}
+
+static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptInfo *relation) {
+    if (next_relation_info) next_relation_info(root, oid, is_parent, relation);
+    Relation table = table_open(oid, NoLock);
+    if (table_is_stored(table)) adapt_indexes(root, table, relation);
+    table_close(table, NoLock);
+}
+
+/* A column whose bytes have no order spoils that of the scan, unless it has only one value there. */
+static bool is_ordered(const IndexPath *path) {
+    IndexShape *shape = shape_of_path(path);
+    for (int position = 0; position < shape->column_count; position++) {
+        if (shape->columns[position].form == FORM_ORDERED) continue;
+        RestrictInfo *pin = find_pin(path, shape, position);
+        if (!pin || IsA(pin->clause, ScalarArrayOpExpr)) return false;
+    }
+    return true;
+}
+
+static void check_bitmap(Path *path) {
+    if (IsA(path, BitmapAndPath)) elog(ERROR, "the planner intersects the searches of a stored table");
+    if (!IsA(path, BitmapOrPath)) return;
+    foreach_ptr(Path, branch, ((BitmapOrPath *)path)->bitmapquals) check_bitmap(branch);
+}
+
+static void adapt_path(Path *path) {
+    path->startup_cost += REQUEST_COST * seq_page_cost;
+    path->total_cost += REQUEST_COST * seq_page_cost;
+    if (IsA(path, BitmapHeapPath)) check_bitmap(((BitmapHeapPath *)path)->bitmapqual);
+    if (!IsA(path, IndexPath)) return;
+    /* The planner makes an index-only scan of any index for a query that needs no column. */
+    path->pathtype = T_IndexScan;
+    if (path->pathkeys && !is_ordered((IndexPath *)path)) path->pathkeys = NIL;
+}
+
+static void on_paths(PlannerInfo *root, RelOptInfo *relation, Index number, RangeTblEntry *entry) {
+    if (next_paths) next_paths(root, relation, number, entry);
+    if (entry->rtekind != RTE_RELATION || entry->inh || IS_DUMMY_REL(relation)) return;
+    Relation table = table_open(entry->relid, NoLock);
+    if (table_is_stored(table)) {
+        foreach_ptr(Path, path, relation->pathlist) adapt_path(path);
+    }
+    table_close(table, NoLock);
+}
+
+/* A parallel worker would see neither the buffer nor the moment. */
+static PlannedStmt *on_plan(Query *query, const char *text, int options, ParamListInfo parameters) {
+    return next_planner(query, text, options & ~CURSOR_OPT_PARALLEL_OK, parameters);
+}
+
+void planner_init(void) {
+    next_planner = planner_hook ? planner_hook : standard_planner;
+    next_relation_info = get_relation_info_hook;
+    next_paths = set_rel_pathlist_hook;
+    planner_hook = on_plan;
+    get_relation_info_hook = on_relation_info;
+    set_rel_pathlist_hook = on_paths;
+}

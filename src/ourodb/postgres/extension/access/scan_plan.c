@@ -1,0 +1,251 @@
+/* PostgreSQL tells an access method nothing of the plan. The executor opens a scan at its first row unless the node has
+ * one already, so this file opens them first.
+ */
+
+#include "scan_plan.h"
+
+#include "../transaction/buffer.h"
+#include "methods.h"
+#include "../hooks/ourodb.h"
+#include "../hooks/refusals.h"
+
+#include "access/tableam.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/clauses.h"
+#include "optimizer/optimizer.h"
+#include "utils/fmgroids.h"
+#include "utils/syscache.h"
+
+enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber, UNNOTICED_US = 1000 };
+
+/* What a node hands down to its children. */
+typedef struct {
+    Advice advice;
+    bool locks;
+    bool reads_all;
+} Descent;
+
+static bool names_ctid(const PlannedStmt *statement) {
+    foreach_node(RTEPermissionInfo, table, statement->permInfos) {
+        if (bms_is_member(CTID_COLUMN, table->selectedCols)) return true;
+    }
+    return false;
+}
+
+static bool returns_ctid(const Scan *scan) {
+    Bitmapset *columns = NULL;
+    pull_varattnos((Node *)scan->plan.targetlist, scan->scanrelid, &columns);
+    return bms_is_member(CTID_COLUMN, columns);
+}
+
+/* ctids.c checks computed bounds, but not in a comparison of rows. */
+static void check_ctid_bound(Node *column, Node *bound, bool is_in_row) {
+    if (!IsA(column, Var) || ((Var *)column)->varattno != SelfItemPointerAttributeNumber) return;
+    bool is_unknown = IsA(bound, Param) ? ((Param *)bound)->paramkind == PARAM_EXTERN
+                                        : is_in_row && !IsA(bound, Const) && !contain_var_clause(bound);
+    if (is_unknown) ctid_check_bound(NULL);
+    if (IsA(bound, Const) && !((Const *)bound)->constisnull)
+        ctid_check_bound(DatumGetItemPointer(((Const *)bound)->constvalue));
+}
+
+/* A client that reads a table in such pieces would miss rows. */
+static bool refuse_ctid_ranges(Node *node, void *context) {
+    Oid function = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opfuncid : InvalidOid;
+    if (function == F_TIDLT || function == F_TIDLE || function == F_TIDGT || function == F_TIDGE) {
+        check_ctid_bound(get_leftop(node), get_rightop(node), false);
+        check_ctid_bound(get_rightop(node), get_leftop(node), false);
+    }
+    if (node && IsA(node, RowCompareExpr)) {
+        RowCompareExpr *rows = (RowCompareExpr *)node;
+        for (int i = 0; i < list_length(rows->largs); i++) {
+            check_ctid_bound(list_nth(rows->largs, i), list_nth(rows->rargs, i), true);
+            check_ctid_bound(list_nth(rows->rargs, i), list_nth(rows->largs, i), true);
+        }
+    }
+    return expression_tree_walker(node, refuse_ctid_ranges, context);
+}
+
+static Cursor *open_scan(ScanState *node) {
+    Snapshot snapshot = node->ps.state->es_snapshot;
+    Relation table = node->ss_currentRelation;
+    if (IsA(node, SeqScanState)) node->ss_currentScanDesc = table_beginscan(table, snapshot, 0, NULL);
+    if (IsA(node, BitmapHeapScanState)) node->ss_currentScanDesc = table_beginscan_bm(table, snapshot, 0, NULL);
+    if (IsA(node, SampleScanState))
+        node->ss_currentScanDesc = table_beginscan_sampling(table, snapshot, 0, NULL, false, false, false);
+    if (node->ss_currentScanDesc) return ((TableScan *)node->ss_currentScanDesc)->cursor;
+    IndexScanState *scan = (IndexScanState *)node;
+    scan->iss_ScanDesc =
+        index_beginscan(table, scan->iss_RelationDesc, snapshot, &scan->iss_Instrument, scan->iss_NumScanKeys, 0);
+    if (scan->iss_NumRuntimeKeys == 0)
+        index_rescan(scan->iss_ScanDesc, scan->iss_ScanKeys, scan->iss_NumScanKeys, NULL, 0);
+    return scan->iss_ScanDesc->opaque;
+}
+
+static void advise_scan(ScanState *node, Descent descent) {
+    Advice advice = descent.advice;
+    if (advice.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
+    Scan *scan = (Scan *)node->ps.plan;
+    if (advice.keeping == KEEP_NONE && returns_ctid(scan)) {
+        bool is_target = ExecRelationIsTargetRelation(node->ps.state, scan->scanrelid);
+        advice.keeping = is_target ? keeping_of_changes(node->ss_currentRelation) : KEEP_ROW;
+    }
+    if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) advice.locker = node;
+    if (descent.reads_all) advice.expected_rows = node->ps.plan->plan_rows;
+    if (node->ps.qual || IsA(node, SampleScanState)) advice.limit = NULL;
+    Cursor *cursor = open_scan(node);
+    cursor->advice = advice;
+    cursor->display->table = RelationGetRelid(node->ss_currentRelation);
+}
+
+/* A partitioned table has one mark for itself, and one for each partition. */
+static bool marks_one_table(List *marks) {
+    foreach_node(PlanRowMark, mark, marks) {
+        if (mark->prti != linitial_node(PlanRowMark, marks)->prti) return false;
+    }
+    return true;
+}
+
+static void note_row_mark(Descent *descent, const PlanRowMark *mark) {
+    descent->locks = RowMarkRequiresRowShareLock(mark->markType) && mark->waitPolicy == LockWaitBlock;
+    if (mark->markType == ROW_MARK_EXCLUSIVE) descent->advice.mode = LockTupleExclusive;
+    else if (mark->markType == ROW_MARK_NOKEYEXCLUSIVE) descent->advice.mode = LockTupleNoKeyExclusive;
+    else descent->advice.mode = mark->markType == ROW_MARK_SHARE ? LockTupleShare : LockTupleKeyShare;
+    if (mark->waitPolicy == LockWaitSkip) descent->advice.limit = NULL;
+}
+
+static bool may_set_keys(ModifyTableState *update) {
+    for (int i = 0; i < update->mt_nrels; i++) {
+        if (ExecUpdateLockMode(update->ps.state, &update->resultRelInfo[i]) == LockTupleExclusive) return true;
+    }
+    return false;
+}
+
+static Descent descend(PlanState *node, Descent descent) {
+    if (IsA(node, LimitState)) {
+        descent.advice.limit = (LimitState *)node;
+        descent.reads_all = descent.locks = false;
+    } else if (IsA(node, LockRowsState) && marks_one_table(((LockRows *)node->plan)->rowMarks)) {
+        note_row_mark(&descent, linitial(((LockRows *)node->plan)->rowMarks));
+        /* A cursor locks only the rows that it fetches. */
+        descent.reads_all = false;
+    } else if (IsA(node, ModifyTableState)) {
+        CmdType operation = ((ModifyTableState *)node)->operation;
+        /* The INSTEAD OF trigger of a view need not touch the rows that the plan reads. */
+        bool is_view = ((ModifyTableState *)node)->rootResultRelInfo->ri_RelationDesc->rd_rel->relkind == RELKIND_VIEW;
+        descent.locks = !is_view && (operation == CMD_UPDATE || operation == CMD_DELETE);
+        descent.advice.mode = operation == CMD_DELETE ? LockTupleExclusive : LockTupleNoKeyExclusive;
+        descent.advice.may_set_keys = operation == CMD_UPDATE && may_set_keys((ModifyTableState *)node);
+        descent.reads_all = true;
+    } else if (IsA(node, AppendState)) {
+        descent.advice.is_only_read = false;
+    } else {
+        descent.advice = (Advice){.keeping = descent.advice.keeping};
+        descent.locks = false;
+        descent.reads_all = IsA(node, SortState) || IsA(node, HashState) || IsA(node, AggState);
+    }
+    return descent;
+}
+
+static void advise(PlanState *node, Descent descent);
+
+typedef struct {
+    List *subplans;
+    Descent descent;
+} Walk;
+
+static bool advise_child(PlanState *child, Walk *walk) {
+    if (!list_member_ptr(walk->subplans, child)) advise(child, walk->descent);
+    return false;
+}
+
+static void advise(PlanState *node, Descent descent) {
+    if (IsA(node, SeqScanState) || IsA(node, IndexScanState) || IsA(node, BitmapHeapScanState) ||
+        IsA(node, SampleScanState)) {
+        if (table_is_stored(((ScanState *)node)->ss_currentRelation)) advise_scan((ScanState *)node, descent);
+        return;
+    }
+    Walk walk = {node->state->es_subplanstates, descend(node, descent)};
+    planstate_tree_walker(node, advise_child, &walk);
+}
+
+/* PostgreSQL lists the functions of a plan that aren't built in. */
+static bool calls_users_functions(const PlannedStmt *statement) {
+    foreach_node(PlanInvalItem, item, statement->invalItems) {
+        if (item->cacheId == PROCOID) return true;
+    }
+    return false;
+}
+
+void advice_give(QueryDesc *query, bool owns_moment) {
+    Descent descent = {.advice.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
+    MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
+    foreach_ptr(PlanState, subplan, query->estate->es_subplanstates) {
+        if (subplan) advise(subplan, descent);
+    }
+    descent.reads_all = true;
+    descent.advice.is_only_read =
+        owns_moment && query->estate->es_subplanstates == NIL && !calls_users_functions(query->plannedstmt);
+    advise(query->planstate, descent);
+    MemoryContextSwitchTo(caller);
+}
+
+/* A statement that has read nothing yet behaves as if it had begun when it got the lock, which saves a request. That
+ * must not show: after a pause or a wait that others can see, the statement keeps its moment.
+ */
+void advice_read_by_lock(Cursor *cursor) {
+    const Advice *advice = &cursor->advice;
+    const Search *search = &cursor->search;
+    if (!advice->locker || advice->may_set_keys || !advice->is_only_read || advice->locker->ps.qual) return;
+    Moment *moment = cursor->view.moment;
+    if (!moment_is_open(*moment) || gateway_propose_moment() > *moment + UNNOTICED_US) return;
+    if (!cursor_seeks_one_row(cursor) || !search->is_exact) return;
+    Row row = {.key = search->spans[0].first};
+    BufferItem *item = buffer_find(row.key);
+    if (space_is_private(buffer_space(row.key)) || (item && item->write)) return;
+    /* The value of an earlier KEY SHARE may be old in all but its keys, which is all that a foreign key reads. */
+    bool checks_foreign_key =
+        InNoForceRLSOperation() && advice->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
+    if (item && item->grant && advice->mode == LockTupleKeyShare && !checks_foreign_key) return;
+    uint64 wait_count = gateway_wait_count();
+    transaction_lock_stored(&row, 1, advice->mode, LOCK_IF_PRESENT);
+    if (gateway_wait_count() == wait_count) {
+        *moment = gateway_propose_moment();
+    } else {
+        Row locked = row;
+        row.value = transaction_get_one(cursor->view, row.key);
+        if (!row.value.data || !row_lives_in(row, locked.value)) transaction_give_back(&locked, 1);
+    }
+    cursor_answer(cursor, row);
+}
+
+static bool passes(ScanState *node, Row row) {
+    if (!node->ps.qual) return true;
+    ExprContext *context = node->ps.ps_ExprContext;
+    row_show(RelationGetRelid(node->ss_currentRelation), row.value, NULL, node->ss_ScanTupleSlot);
+    context->ecxt_scantuple = node->ss_ScanTupleSlot;
+    return ExecQualAndReset(node->ps.qual, context);
+}
+
+void advice_lock_ahead(Cursor *cursor, Row *rows, int count) {
+    const Advice *advice = &cursor->advice;
+    ScanState *node = advice->locker;
+    if (!node || advice->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
+    if (advice->keeping != KEEP_ROW && advice->keeping != KEEP_FOR_TRIGGERS) return;
+    if (advice->may_set_keys || (IsA(node, IndexScanState) && !cursor->search.is_exact)) return;
+    Node *conditions = (Node *)node->ps.plan->qual;
+    if (contain_subplans(conditions) || contain_volatile_functions(conditions)) return;
+    Pair *wanted = palloc_array(Pair, count);
+    int wanted_count = 0;
+    for (int i = 0; i < count; i++) {
+        if (!rows[i].value.data) continue;
+        if (!passes(node, rows[i])) {
+            rows[i].value = NO_BYTES;
+            InstrCountFiltered1(node, 1);
+        } else if (!item_write_seen(buffer_find(rows[i].key), InvalidCommandId)) {
+            wanted[wanted_count++] = rows[i];
+        }
+    }
+    if (!space_is_private(buffer_space(rows->key))) transaction_lock_rows(wanted, wanted_count, advice->mode, 0);
+}

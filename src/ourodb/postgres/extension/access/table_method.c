@@ -1,0 +1,280 @@
+/* The table access method. A table's own file exists, as PostgreSQL expects, and stays empty. */
+
+#include "methods.h"
+
+#include "../transaction/descriptors.h"
+#include "../transaction/buffer.h"
+#include "../write/builds.h"
+#include "../write/modify.h"
+#include "../transaction/oids.h"
+#include "../write/row_movement.h"
+#include "../hooks/ourodb.h"
+#include "planner.h"
+#include "../hooks/refusals.h"
+#include "sizes.h"
+#include "../transaction/statement.h"
+#include "bitmap_scan.h"
+
+#include "access/multixact.h"
+#include "catalog/storage.h"
+#include "commands/defrem.h"
+#include "commands/vacuum.h"
+#include "miscadmin.h"
+#include "pgstat.h"
+#include "storage/smgr.h"
+#include "utils/snapmgr.h"
+
+static const TupleTableSlotOps *slot_callbacks(Relation table) { return &TTSOpsHeapTuple; }
+
+static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count, ScanKey keys,
+                                ParallelTableScanDesc parallel, uint32 flags) {
+    if (key_count > 0) refuse("scan keys without an index", "Read the table with SQL.");
+    birth_check(table);
+    RelationIncrementReferenceCount(table);
+    TableScan *scan = palloc_object(TableScan);
+    *scan =
+        (TableScan){.base = {.rs_rd = table, .rs_snapshot = snapshot, .rs_flags = flags}, .cursor = cursor_open(table)};
+    scan->cursor->advice.keeping = current_statement->keeping;
+    if (flags & SO_TYPE_SAMPLESCAN) scan->sample = palloc0_object(Sample);
+    return &scan->base;
+}
+
+static void rescan(TableScanDesc scan, ScanKey keys, bool sets_options, bool has_strategy, bool syncs, bool by_page) {
+    cursor_reset(((TableScan *)scan)->cursor);
+    union_reset((TableScan *)scan);
+    if (scan->rs_flags & SO_TYPE_SAMPLESCAN) *((TableScan *)scan)->sample = (Sample){0};
+}
+
+static void end_scan(TableScanDesc scan) {
+    cursor_close(((TableScan *)scan)->cursor);
+    RelationDecrementReferenceCount(scan->rs_rd);
+    if (scan->rs_flags & SO_TEMP_SNAPSHOT) UnregisterSnapshot(scan->rs_snapshot);
+    pfree(scan);
+}
+
+static void show_current(Cursor *cursor, TupleTableSlot *slot) {
+    ItemPointerData ctid = cursor_ctid(cursor);
+    row_show(RelationGetRelid(cursor->table), cursor->current->value, &ctid, slot);
+}
+
+static void start_scan(TableScanDesc scan) {
+    Cursor *cursor = ((TableScan *)scan)->cursor;
+    MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
+    cursor_start(cursor, view_of(scan->rs_snapshot), search_under(relation_space(scan->rs_rd)), false);
+    MemoryContextSwitchTo(caller);
+    if (scan->rs_flags & SO_TYPE_SEQSCAN) pgstat_count_heap_scan(scan->rs_rd);
+}
+
+static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot *slot) {
+    Cursor *cursor = ((TableScan *)scan)->cursor;
+    if (!cursor->view.moment) start_scan(scan);
+    if (!cursor_step(cursor, direction)) {
+        ExecClearTuple(slot);
+        return false;
+    }
+    show_current(cursor, slot);
+    if (scan->rs_flags & SO_TYPE_SEQSCAN) pgstat_count_heap_getnext(scan->rs_rd);
+    return true;
+}
+
+/* To the executor, all rows of a TABLESAMPLE lie in one block. */
+static bool start_tablesample(TableScanDesc scan, SampleScanState *node) {
+    if (((TableScan *)scan)->cursor->view.moment) return false;
+    start_scan(scan);
+    sample_begin(((TableScan *)scan)->sample, node, ((TableScan *)scan)->cursor);
+    return true;
+}
+
+static bool next_of_tablesample(TableScanDesc scan, SampleScanState *node, TupleTableSlot *slot) {
+    Cursor *cursor = ((TableScan *)scan)->cursor;
+    while (cursor_step(cursor, ForwardScanDirection)) {
+        if (!sample_includes(((TableScan *)scan)->sample, node, *cursor->current)) continue;
+        show_current(cursor, slot);
+        pgstat_count_heap_getnext(scan->rs_rd);
+        return true;
+    }
+    return false;
+}
+
+static bool next_of_bitmap(TableScanDesc scan, TupleTableSlot *slot, bool *needs_test, uint64 *lossy, uint64 *exact) {
+    if (!union_step((TableScan *)scan)) return false;
+    show_current(((TableScan *)scan)->cursor, slot);
+    pgstat_count_heap_fetch(scan->rs_rd);
+    *needs_test = true;
+    return true;
+}
+
+static Size refuse_parallel_scan(Relation table) { refuse("parallel scans", "Read the table with SQL."); }
+
+/* Without a slot it only tells whether the snapshot sees the version. */
+static bool fetch_version(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot) {
+    scratch_begin();
+    Row row = ctid_row(table, ctid);
+    bool is_visible = row_is_visible(row, snapshot);
+    if (is_visible && slot) row_show(RelationGetRelid(table), row.value, ctid, slot);
+    scratch_end();
+    return is_visible;
+}
+
+static bool satisfies_snapshot(Relation table, TupleTableSlot *slot, Snapshot snapshot) {
+    return fetch_version(table, &slot->tts_tid, snapshot, NULL);
+}
+
+static bool is_valid_ctid(TableScanDesc scan, ItemPointer ctid) { return ItemPointerIsValid(ctid); }
+
+/* For WHERE CURRENT OF: the version of a cursor's row that the scan sees. */
+static void find_latest_version(TableScanDesc scan, ItemPointer ctid) {
+    scratch_begin();
+    View view = view_of(scan->rs_snapshot);
+    Row row = ctid_row(scan->rs_rd, ctid);
+    if (row.value.data) {
+        Row latest = {move_follow(row, view.command), NO_BYTES};
+        latest.value = transaction_get_one(view, latest.key);
+        if (row_lives_in(row, latest.value)) *ctid = ctid_keep(scan->rs_rd, latest, KEEP_IDENTITY);
+        else change_refuse_if_moved(scan->rs_rd, row);
+    }
+    scratch_end();
+}
+
+static IndexFetchTableData *begin_fetch(Relation table) {
+    IndexFetch *fetch = palloc0_object(IndexFetch);
+    fetch->base.rel = table;
+    return &fetch->base;
+}
+
+static void reset_fetch(IndexFetchTableData *fetch) { ((IndexFetch *)fetch)->found = NULL; }
+
+static void end_fetch(IndexFetchTableData *fetch) { pfree(fetch); }
+
+static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot,
+                        bool *has_more, bool *is_dead) {
+    const Row *found = ((IndexFetch *)fetch)->found;
+    *has_more = false;
+    if (!found) return fetch_version(fetch->rel, ctid, snapshot, slot);
+    row_show(RelationGetRelid(fetch->rel), found->value, ctid, slot);
+    return true;
+}
+
+static void create_storage(Relation table, const RelFileLocator *locator, char persistence, TransactionId *frozen,
+                           MultiXactId *oldest_multi) {
+    Bytes space = space_of(locator->dbOid, locator->relNumber);
+    if (persistence == RELPERSISTENCE_TEMP) {
+        /* REFRESH ... CONCURRENTLY compares the view with a temporary copy, and drops that. */
+        if (!statement_is(T_RefreshMatViewStmt))
+            refuse("temporary tables in its own access method", "Leave out USING.");
+        oids_check_temporary_space(*locator);
+        transaction_drop_space(space);
+    }
+    *frozen = InvalidTransactionId;
+    *oldest_multi = InvalidMultiXactId;
+    smgrclose(RelationCreateStorage(*locator, persistence, true));
+    buffer_make_space(space);
+    if (persistence != RELPERSISTENCE_TEMP) birth_give_to_table(*locator);
+    buffer_space(space)->past = PAST_NONE;
+}
+
+static void truncate_new_table(Relation table) { build_new_space(table); }
+
+static void refuse_tablespace(Relation table, const RelFileLocator *locator) {
+    refuse("tablespaces", "Leave the table where it is.");
+}
+
+static void copy_for_cluster(Relation from, Relation to, Relation index, bool sorts, TransactionId oldest,
+                             TransactionId *frozen, MultiXactId *oldest_multi, double *rows, double *removed,
+                             double *dead) {
+    *frozen = InvalidTransactionId;
+    *oldest_multi = InvalidMultiXactId;
+    *rows = build_copy(from, to);
+}
+
+static int64 count_rows(Relation table) {
+    Cursor *cursor = cursor_over(table, relation_space(table));
+    int64 count = 0;
+    while (cursor_step(cursor, ForwardScanDirection)) count++;
+    cursor_close(cursor);
+    return count;
+}
+
+/* There is nothing to clean. A user's VACUUM renews the planner's count, and the report satisfies autovacuum. */
+static void report_vacuum(Relation table, VacuumParams *parameters, BufferAccessStrategy strategy) {
+    TimestampTz start = GetCurrentTimestamp();
+    PgStat_StatTabEntry *counts = pgstat_fetch_stat_tabentry(RelationGetRelid(table));
+    int64 rows = counts ? counts->live_tuples : 0;
+    if (!AmAutoVacuumWorkerProcess() && !(parameters->options & VACOPT_ANALYZE)) {
+        rows = count_rows(table);
+        vac_update_relstats(table, size_in_pages(table), rows, 0, 0, RelationGetIndexList(table) != NIL,
+                            InvalidTransactionId, InvalidMultiXactId, NULL, NULL, false);
+    }
+    pgstat_report_vacuum(RelationGetRelid(table), false, rows, 0, start);
+}
+
+static uint64 size_of_fork(Relation table, ForkNumber fork) {
+    return fork == MAIN_FORKNUM ? (uint64)size_in_pages(table) * BLCKSZ : 0;
+}
+
+static bool next_sample_block(TableScanDesc scan, ReadStream *blocks) {
+    ((TableScan *)scan)->row_weight = size_take_sample(scan->rs_rd, blocks);
+    return ((TableScan *)scan)->row_weight > 0;
+}
+
+static bool next_sample_row(TableScanDesc scan, TransactionId oldest, double *live, double *dead,
+                            TupleTableSlot *slot) {
+    if (!next_row(scan, ForwardScanDirection, slot)) return false;
+    *live += ((TableScan *)scan)->row_weight;
+    return true;
+}
+
+/* No index method gets here through its handler (index_method.c). */
+static double refuse_index_method(Relation table, Relation index, IndexInfo *info, bool syncs, bool takes_any,
+                                  bool reports, BlockNumber first, BlockNumber count, IndexBuildCallback callback,
+                                  void *state, TableScanDesc scan) {
+    refuse(psprintf("the index method \"%s\"", get_am_name(index->rd_rel->relam)), "Use a btree or hash index.");
+}
+
+static bool needs_toast_table(Relation table) { return false; }
+
+static const TableAmRoutine routine = {
+    .type = T_TableAmRoutine,
+    .slot_callbacks = slot_callbacks,
+    .scan_begin = begin_scan,
+    .scan_end = end_scan,
+    .scan_rescan = rescan,
+    .scan_getnextslot = next_row,
+    .scan_bitmap_next_tuple = next_of_bitmap,
+    .scan_sample_next_block = start_tablesample,
+    .scan_sample_next_tuple = next_of_tablesample,
+    .parallelscan_estimate = refuse_parallel_scan,
+    .index_fetch_begin = begin_fetch,
+    .index_fetch_reset = reset_fetch,
+    .index_fetch_end = end_fetch,
+    .index_fetch_tuple = fetch_found,
+    .tuple_fetch_row_version = fetch_version,
+    .tuple_tid_valid = is_valid_ctid,
+    .tuple_get_latest_tid = find_latest_version,
+    .tuple_satisfies_snapshot = satisfies_snapshot,
+    .tuple_insert = change_insert,
+    .tuple_insert_speculative = change_insert_speculative,
+    .tuple_complete_speculative = change_complete_speculative,
+    .multi_insert = change_insert_many,
+    .tuple_delete = change_delete,
+    .tuple_update = change_update,
+    .tuple_lock = change_lock,
+    .relation_set_new_filelocator = create_storage,
+    .relation_nontransactional_truncate = truncate_new_table,
+    .relation_copy_data = refuse_tablespace,
+    .relation_copy_for_cluster = copy_for_cluster,
+    .relation_vacuum = report_vacuum,
+    .scan_analyze_next_block = next_sample_block,
+    .scan_analyze_next_tuple = next_sample_row,
+    .index_build_range_scan = refuse_index_method,
+    .index_validate_scan = build_validate,
+    .relation_size = size_of_fork,
+    .relation_needs_toast_table = needs_toast_table,
+    .relation_estimate_size = planner_estimate_size,
+};
+
+bool table_is_stored(Relation table) { return table->rd_tableam == &routine; }
+
+PG_FUNCTION_INFO_V1(ourodb_table_handler);
+
+Datum ourodb_table_handler(PG_FUNCTION_ARGS) { PG_RETURN_POINTER(&routine); }

@@ -1,0 +1,409 @@
+/* The sockets to the gateway. A request is sent whole, and only the wait for its answer can be interrupted. */
+
+#include "gateway.h"
+
+#include <poll.h>
+#include <sys/socket.h>
+#include <sys/un.h>
+
+#include "termination.h"
+
+#include "activity.h"
+#include "shared_memory.h"
+
+#include "access/subtrans.h"
+#include "access/xact.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "storage/fd.h"
+#include "storage/lmgr.h"
+#include "storage/pmsignal.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+#include "utils/wait_event.h"
+
+typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD, LEVEL, SIZE } Verb;
+typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL, FAILED, STOPPING } Status;
+
+enum { BACKWARD = 1, GIVE_UP = 16, MORE = 1 };
+enum { REQUEST_HEAD_BYTES = 24, ANSWER_HEAD_BYTES = 20, PATIENCE_MS = 200 };
+
+typedef struct {
+    pgsocket socket;
+    bool is_open;
+    bool is_broken;
+    bool is_committing;
+    uint32 number;              /* Of the last request. */
+    Verb verb;                  /* The same. */
+    SubTransactionId savepoint; /* The highest that has locked or loaded, if one has. */
+    StringInfoData outbox;
+    StringInfoData inbox;
+} Line;
+
+typedef struct {
+    Verb verb;
+    int mode;
+    int flags;
+    uint32 count;
+    Moment moment;
+    Size cell_bytes;
+} Request;
+
+typedef struct {
+    uint32 number;
+    Status status;
+    int flags;
+    Moment moment;
+    StringInfoData cells;
+} Answer;
+
+static char *socket_path;
+static char *seat;
+static int keys_max;
+static Line lines[CONNECTION_REPAIRS + 1];
+static pg_atomic_uint64 *last_heard;
+static uint64 wait_count;
+
+void gateway_init(void) {
+    last_heard = shared_memory(sizeof *last_heard);
+    pg_atomic_init_u64(last_heard, 0);
+    DefineCustomStringVariable("ourodb.socket", "The socket of the node's gateway.", NULL, &socket_path, "",
+                               PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
+    DefineCustomIntVariable("ourodb.keys_max", "The keys that a transaction may lock and write.", NULL, &keys_max,
+                            1000000, 1, INT_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+    DefineCustomStringVariable("ourodb.seat", "The number of this server's seat.", NULL, &seat, "0", PGC_POSTMASTER, 0,
+                               NULL, NULL, NULL);
+}
+
+int gateway_keys_max(void) { return keys_max; }
+
+bool gateway_is_configured(void) { return socket_path[0] != '\0'; }
+
+pg_noreturn static void report_loss(Line *line) {
+    line->is_broken = true;
+    if (line->is_committing)
+        ereport(FATAL, errcode(ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN),
+                errmsg("the server lost its OuroDB node during the commit"),
+                errhint("Connect again, and look whether the transaction was committed."));
+    ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server lost its OuroDB node"),
+            errhint("Connect again. The open transaction was not committed."));
+}
+
+/* Raises nothing, since an abort sends too. The next wait reports a failure. */
+static void send_outbox(Line *line) {
+    for (int sent = 0; sent < line->outbox.len && !line->is_broken;) {
+        ssize_t count = send(line->socket, line->outbox.data + sent, line->outbox.len - sent, 0);
+        if (count >= 0) sent += count;
+        else if (errno != EINTR) line->is_broken = true;
+    }
+    resetStringInfo(&line->outbox);
+}
+
+static void add_head(Line *line, Request request) {
+    pq_sendint32(&line->outbox, REQUEST_HEAD_BYTES + request.cell_bytes);
+    pq_sendint32(&line->outbox, ++line->number);
+    pq_sendint8(&line->outbox, line->verb = request.verb);
+    pq_sendint8(&line->outbox, request.mode);
+    pq_sendint16(&line->outbox, request.flags);
+    pq_sendint32(&line->outbox, request.count);
+    pq_sendint64(&line->outbox, request.moment);
+}
+
+/* The outbox never grows, so no lack of memory can cut a request short. */
+static void add_cell(Line *line, Bytes cell) {
+    pq_sendint32(&line->outbox, cell.data ? cell.length : -1);
+    for (int at = 0; at <= cell.length; at += CHUNK_BYTES) {
+        if (line->outbox.len >= CHUNK_BYTES) send_outbox(line);
+        if (cell.data) pq_sendbytes(&line->outbox, cell.data + at, Min(cell.length - at, CHUNK_BYTES));
+    }
+}
+
+static Size size_of_pairs(const Pair *pairs, int count) {
+    Size size = 0;
+    for (int i = 0; i < count; i++) size += 2 * sizeof(int32) + pairs[i].key.length + pairs[i].value.length;
+    return size;
+}
+
+static void add_pairs(Line *line, const Pair *pairs, int count) {
+    for (int i = 0; i < count; i++) {
+        add_cell(line, pairs[i].key);
+        add_cell(line, pairs[i].value);
+    }
+}
+
+static void add_request_of_keys(Line *line, Request request, const Pair *pairs, int count) {
+    for (int i = 0; i < count; i++) request.cell_bytes += sizeof(int32) + pairs[i].key.length;
+    add_head(line, request);
+    for (int i = 0; i < count; i++) add_cell(line, pairs[i].key);
+}
+
+static Bytes take_cell(Answer *answer) {
+    int length = (int32)pq_getmsgint(&answer->cells, 4);
+    return length < 0 ? NO_BYTES : (Bytes){pq_getmsgbytes(&answer->cells, length), length};
+}
+
+static bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
+
+/* The gateway hears of it before the client does. The commit's answer is still awaited, so its number stays the last. */
+static void give_up_commit(Line *line) {
+    line->number--;
+    add_head(line, (Request){.verb = UNLOCK, .flags = GIVE_UP});
+    send_outbox(line);
+    farewell_say(line == &lines[CONNECTION_MAIN]);
+}
+
+/* Returns whether bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request. */
+static bool fill_inbox(Line *line, int patience_ms) {
+    StringInfo inbox = &line->inbox;
+    if (line->is_broken) report_loss(line);
+    enlargeStringInfo(inbox, CHUNK_BYTES);
+    pgstat_report_wait_start(PG_WAIT_EXTENSION);
+    poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, patience_ms);
+    pgstat_report_wait_end();
+    ssize_t count = recv(line->socket, inbox->data + inbox->len, inbox->maxlen - inbox->len - 1, MSG_DONTWAIT);
+    if (count > 0) {
+        inbox->len += count;
+        return true;
+    }
+    if (count == 0 || (errno != EINTR && errno != EAGAIN)) report_loss(line);
+    if (IsUnderPostmaster && !PostmasterIsAlive()) report_loss(line);
+    if (line->is_committing && farewell_is_due()) give_up_commit(line);
+    CHECK_FOR_INTERRUPTS();
+    return false;
+}
+
+static Answer receive(Line *line) {
+    StringInfo inbox = &line->inbox;
+    while (inbox->len < ANSWER_HEAD_BYTES) fill_inbox(line, PATIENCE_MS);
+    int size = pg_ntoh32(*(uint32 *)inbox->data);
+    while (inbox->len < size) fill_inbox(line, PATIENCE_MS);
+    Answer answer;
+    initReadOnlyStringInfo(&answer.cells, memcpy(palloc(size), inbox->data, size), size);
+    inbox->len -= size;
+    memmove(inbox->data, inbox->data + size, inbox->len);
+    answer.cells.cursor = sizeof(uint32);
+    answer.number = pq_getmsgint(&answer.cells, 4);
+    answer.status = pq_getmsgint(&answer.cells, 2) >> 8;
+    answer.flags = pq_getmsgint(&answer.cells, 2);
+    answer.moment = pq_getmsgint64(&answer.cells);
+    return answer;
+}
+
+static int error_code_of(Status status) {
+    switch (status) {
+    case ABORTED: return ERRCODE_T_R_SERIALIZATION_FAILURE;
+    case HISTORY_GONE: return ERRCODE_SNAPSHOT_TOO_OLD;
+    case TOO_LARGE: return ERRCODE_PROGRAM_LIMIT_EXCEEDED;
+    case DISK_FULL: return ERRCODE_DISK_FULL;
+    default: return ERRCODE_SYSTEM_ERROR;
+    }
+}
+
+static Wait wait_of(Verb verb) {
+    switch (verb) {
+    case LOCK_KEYS: return WAIT_LOCK;
+    case COMMIT: return WAIT_COMMIT;
+    case LOAD: return WAIT_LOAD;
+    default: return WAIT_READ;
+    }
+}
+
+/* Sends the outbox, and returns the next answer to the last request. */
+static Answer await_answer(Line *line) {
+    activity_wait(wait_of(line->verb));
+    send_outbox(line);
+    Answer answer = receive(line);
+    while (answer.number != line->number) answer = receive(line);
+    if (answer.status == WAITING) activity_wait(WAIT_TRANSACTION);
+    else activity_end_wait();
+    return answer;
+}
+
+static Answer accepted(Answer answer) {
+    if (answer.status < ABORTED) return answer;
+    Bytes message = take_cell(&answer);
+    if (answer.status == STOPPING)
+        ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("%.*s", message.length, message.data),
+                errhint("Connect again. The open transaction was not committed."));
+    ereport(ERROR, errcode(error_code_of(answer.status)), errmsg("%.*s", message.length, message.data));
+}
+
+static Line *line_of(Connection connection) {
+    Line *line = &lines[connection];
+    if (line->is_open) return line;
+    MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+    initStringInfoExt(&line->outbox, 3 * CHUNK_BYTES);
+    initStringInfo(&line->inbox);
+    MemoryContextSwitchTo(caller);
+    struct sockaddr_un address = {.sun_family = AF_UNIX};
+    strlcpy(address.sun_path, socket_path, sizeof address.sun_path);
+    ReserveExternalFD();
+    line->socket = socket(AF_UNIX, SOCK_STREAM, 0);
+    if (line->socket < 0 || fcntl(line->socket, F_SETFD, FD_CLOEXEC) < 0 ||
+        connect(line->socket, (struct sockaddr *)&address, sizeof address) < 0)
+        ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server cannot reach its OuroDB node: %m"));
+    line->is_open = true;
+    /* The gateway refuses by closing, so the first request need not wait for this answer. */
+    add_head(line, (Request){.verb = HELLO, .moment = strtou64(seat, NULL, 10)});
+    return line;
+}
+
+static Moment hear(Moment time) {
+    pg_atomic_monotonic_advance_u64(last_heard, time);
+    return time;
+}
+
+Moment gateway_last_heard(void) { return pg_atomic_read_u64(last_heard); }
+
+/* The wall clock only keeps the moment of an idle server within the history. */
+Moment gateway_propose_moment(void) {
+    Moment wall = GetCurrentTimestamp() - time_t_to_timestamptz(0);
+    Moment heard = gateway_last_heard();
+    return Max(wall, heard) | MOMENT_PROPOSED;
+}
+
+void gateway_fix_moment(Moment *moment) {
+    if (!moment_is_open(*moment)) return;
+    Line *line = line_of(CONNECTION_MAIN);
+    add_head(line, (Request){.verb = MOMENT, .moment = *moment});
+    *moment = hear(accepted(await_answer(line)).moment);
+}
+
+int gateway_level(void) {
+    Line *line = line_of(CONNECTION_MAIN);
+    add_head(line, (Request){.verb = LEVEL});
+    return accepted(await_answer(line)).moment;
+}
+
+int64 gateway_size(Bytes prefix, int unit) {
+    Line *line = line_of(CONNECTION_MAIN);
+    add_request_of_keys(line, (Request){.verb = SIZE, .count = unit}, &(Pair){.key = prefix}, 1);
+    return accepted(await_answer(line)).moment;
+}
+
+int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int count) {
+    Line *line = line_of(connection);
+    add_request_of_keys(line, (Request){.verb = GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
+    Answer answer = accepted(await_answer(line));
+    if (moment_is_open(*moment)) *moment = hear(answer.moment);
+    int filled = 0;
+    while (filled < count && has_cells(&answer)) pairs[filled++].value = take_cell(&answer);
+    return filled;
+}
+
+void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count) {
+    for (int filled = 0; filled < count;)
+        filled += gateway_get_some(connection, moment, pairs + filled, count - filled);
+}
+
+int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    Line *line = line_of(connection);
+    Pair ends[] = {{.key = span->first}, {.key = span->end}};
+    Request request = {.verb = SCAN, .flags = is_backward ? BACKWARD : 0, .count = count_max, .moment = *moment};
+    add_request_of_keys(line, request, ends, lengthof(ends));
+    Answer answer = accepted(await_answer(line));
+    if (moment_is_open(*moment)) *moment = hear(answer.moment);
+    int cell_count = 0;
+    for (Answer counted = answer; has_cells(&counted); take_cell(&counted)) cell_count++;
+    *pairs = palloc_array(Pair, cell_count / 2);
+    for (int i = 0; i < cell_count / 2; i++) {
+        (*pairs)[i].key = take_cell(&answer);
+        (*pairs)[i].value = take_cell(&answer);
+    }
+    if (is_backward) span->end = answer.flags & MORE ? take_cell(&answer) : span->first;
+    else span->first = answer.flags & MORE ? take_cell(&answer) : span->end;
+    return cell_count / 2;
+}
+
+/* XactLockTableWait goes from a released savepoint straight to the whole transaction. It would sleep through a rollback
+ * between the two, which hands this backend the row.
+ */
+static void wait_for_end(TransactionId holder) {
+    for (; TransactionIdIsValid(holder); holder = SubTransGetParent(holder)) {
+        LOCKTAG tag;
+        SET_LOCKTAG_TRANSACTION(tag, holder);
+        LockAcquire(&tag, ShareLock, false, false);
+        LockRelease(&tag, ShareLock, false);
+        if (!TransactionIdIsInProgress(holder)) return;
+    }
+}
+
+/* Sleeps in PostgreSQL's lock manager, where its deadlock detector, lock_timeout and pg_locks see the wait. */
+static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
+    wait_count++;
+    /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
+    if (line->inbox.len > 0 || fill_inbox(line, 0)) return;
+    if (LockTimeout > 0 && TimestampDifferenceExceeds(since, GetCurrentTimestamp(), LockTimeout))
+        ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("canceling statement due to lock timeout"));
+    if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder)) wait_for_end(holder);
+}
+
+bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
+    Line *line = line_of(connection);
+    TransactionId tag = connection == CONNECTION_MAIN ? GetCurrentTransactionId() : InvalidTransactionId;
+    TimestampTz since = LockTimeout > 0 ? GetCurrentTimestamp() : 0;
+    /* The gateway's savepoints only rise. A parent may use the number of its child: later savepoints are higher. */
+    line->savepoint = Max(line->savepoint, GetCurrentSubTransactionId());
+    Request request = {.verb = LOCK_KEYS, .mode = mode, .flags = flags, .count = line->savepoint, .moment = tag};
+    add_request_of_keys(line, request, pairs, count);
+    Answer answer;
+    while ((answer = accepted(await_answer(line))).status == WAITING) wait_for_holder(line, answer.moment, since);
+    if (answer.status == BUSY) return false;
+    hear(answer.moment);
+    for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
+    return true;
+}
+
+uint64 gateway_wait_count(void) { return wait_count; }
+
+void gateway_give_back(const Pair *pairs, int count) {
+    Line *line = line_of(CONNECTION_MAIN);
+    add_request_of_keys(line, (Request){.verb = UNLOCK}, pairs, count);
+    send_outbox(line);
+}
+
+bool gateway_has_locks(Connection connection) { return lines[connection].savepoint != InvalidSubTransactionId; }
+
+void gateway_unlock(Connection connection, SubTransactionId first) {
+    Line *line = &lines[connection];
+    if (!gateway_has_locks(connection) || line->savepoint < first) return;
+    add_head(line, (Request){.verb = UNLOCK, .count = first});
+    send_outbox(line);
+    if (first == InvalidSubTransactionId) line->savepoint = InvalidSubTransactionId;
+}
+
+void gateway_load(const Pair *pairs, int count) {
+    Line *line = line_of(CONNECTION_MAIN);
+    line->savepoint = Max(line->savepoint, TopSubTransactionId);
+    add_head(line, (Request){.verb = LOAD, .cell_bytes = size_of_pairs(pairs, count)});
+    add_pairs(line, pairs, count);
+    pfree(accepted(await_answer(line)).cells.data);
+}
+
+Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {
+    Line *line = line_of(connection);
+    Size size = size_of_pairs(fates, fate_count) + size_of_pairs(writes, write_count);
+    if (REQUEST_HEAD_BYTES + size > COMMIT_BYTES_MAX)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("the transaction writes more than OuroDB's limit of %d MiB", COMMIT_BYTES_MAX >> 20),
+                errhint("Use several transactions, COPY or CREATE TABLE AS."));
+    /* A client that has heard of its termination must find nothing committed. */
+    CHECK_FOR_INTERRUPTS();
+    /* The backend keeps its table locks until the outcome is final. If it exits instead, the gateway ends the seat. */
+    bool exits_on_error = ExitOnAnyError;
+    ExitOnAnyError = true;
+    HOLD_INTERRUPTS();
+    line->is_committing = true;
+    line->savepoint = InvalidSubTransactionId;
+    add_head(line, (Request){.verb = COMMIT, .count = fate_count, .cell_bytes = size});
+    add_pairs(line, fates, fate_count);
+    add_pairs(line, writes, write_count);
+    Answer answer = await_answer(line);
+    line->is_committing = false;
+    RESUME_INTERRUPTS();
+    ExitOnAnyError = exits_on_error;
+    return hear(accepted(answer).moment);
+}

@@ -1,0 +1,57 @@
+/* The size of PostgreSQL's own shared memory would need two more hooks, and no server outlives a backend's crash. */
+
+#include "shared_memory.h"
+
+#include <sys/mman.h>
+
+#include "port/atomics.h"
+#include "storage/spin.h"
+
+struct Journal {
+    slock_t lock;
+    int room;
+    Size item_bytes;
+    pg_atomic_uint64 count;
+    char items[FLEXIBLE_ARRAY_MEMBER];
+};
+
+void *shared_memory(Size bytes) {
+    void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+    if (memory == MAP_FAILED) ereport(FATAL, errmsg("OuroDB's extension cannot map shared memory: %m"));
+    return memory;
+}
+
+Journal *journal_create(Size item_bytes, int room) {
+    Journal *journal = shared_memory(sizeof(Journal) + room * item_bytes);
+    SpinLockInit(&journal->lock);
+    journal->room = room;
+    journal->item_bytes = item_bytes;
+    pg_atomic_init_u64(&journal->count, 0);
+    return journal;
+}
+
+static void *item_at(Journal *journal, int64 number) {
+    return journal->items + number % journal->room * journal->item_bytes;
+}
+
+int64 journal_count(Journal *journal) {
+    pg_read_barrier();
+    int64 count = pg_atomic_read_u64(&journal->count);
+    pg_read_barrier();
+    return count;
+}
+
+void *journal_begin_item(Journal *journal) {
+    SpinLockAcquire(&journal->lock);
+    return item_at(journal, journal_count(journal));
+}
+
+void journal_finish_item(Journal *journal) {
+    pg_atomic_fetch_add_u64(&journal->count, 1);
+    SpinLockRelease(&journal->lock);
+}
+
+bool journal_read(Journal *journal, int64 number, void *item) {
+    memcpy(item, item_at(journal, number), journal->item_bytes);
+    return journal_count(journal) < number + journal->room;
+}

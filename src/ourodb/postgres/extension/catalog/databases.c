@@ -1,0 +1,64 @@
+/* A new database gets a copy of its template's keys, and a dropped one loses all keys under its OID. */
+
+#include "databases.h"
+
+#include "../format/catalog_keys.h"
+#include "collations.h"
+#include "../transaction/oids.h"
+#include "../hooks/refusals.h"
+#include "templates.h"
+#include "../transaction/transaction.h"
+
+#include "catalog/objectaccess.h"
+#include "catalog/pg_database.h"
+#include "commands/dbcommands.h"
+#include "commands/defrem.h"
+#include "libpq/auth.h"
+#include "replication/walsender.h"
+#include "utils/builtins.h"
+
+static object_access_hook_type next_access_hook;
+static ClientAuthentication_hook_type next_login_hook;
+
+/* Of the CREATE DATABASE that runs. */
+static NameData template_name;
+
+const char *database_option(CreatedbStmt *statement, const char *name) {
+    foreach_node(DefElem, option, statement->options) {
+        if (strcmp(option->defname, name) == 0 && option->arg) return defGetString(option);
+    }
+    return NULL;
+}
+
+void database_will_be_created(CreatedbStmt *statement) {
+    if (database_option(statement, "oid")) refuse("choosing a database's OID", "Leave out the option OID.");
+    collations_prepare_database(statement);
+    const char *template = database_option(statement, "template");
+    namestrcpy(&template_name, template ? template : "template1");
+}
+
+static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument) {
+    if (next_access_hook) next_access_hook(access, catalog, object, part, argument);
+    if (catalog != DatabaseRelationId) return;
+    if (access == OAT_POST_CREATE) {
+        oids_check_database(object);
+        template_copy(get_database_oid(NameStr(template_name), false), object);
+    } else if (access == OAT_DROP) {
+        transaction_drop_space((Bytes){catalog_space(object).data, sizeof(Oid)});
+    }
+}
+
+/* A deposed server gets no moment. So it admits no login by old rights, and libpq goes on to the next host. */
+static void on_login(Port *port, int status) {
+    if (next_login_hook) next_login_hook(port, status);
+    if (status != STATUS_OK) return;
+    if (am_walsender) refuse("replication connections", "Use ouro backup or pg_dump.");
+    gateway_fix_moment(&(Moment){MOMENT_NEW});
+}
+
+void databases_init(void) {
+    next_access_hook = object_access_hook;
+    object_access_hook = on_object_access;
+    next_login_hook = ClientAuthentication_hook;
+    ClientAuthentication_hook = on_login;
+}

@@ -1,0 +1,120 @@
+/* PostgreSQL reads large objects by its own snapshot, which is older than the moment of the tables. A commit between
+ * the two would show its rows without its objects. So the writers of objects commit in turn, and each signs one key.
+ * The versions of that key tell a reader which writers its moment sees, and the reader adds these to its snapshot.
+ */
+
+#include "large_objects.h"
+
+#include "../base/builtins.h"
+#include "catalog_changes.h"
+#include "../format/catalog_keys.h"
+#include "../hooks/refusals.h"
+#include "../transaction/snapshots.h"
+#include "../transaction/transaction.h"
+
+#include "access/xact.h"
+#include "catalog/pg_largeobject.h"
+#include "catalog/pg_largeobject_metadata.h"
+#include "miscadmin.h"
+#include "storage/large_object.h"
+#include "storage/lmgr.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+#include "utils/timestamp.h"
+
+/* For each database, since a new server copies all objects before it admits a login. Each row counts as a full page. */
+enum { LARGE_OBJECTS_BYTES_MAX = 128 << 20 };
+
+/* This is a stored format, in the byte order of the machine. Only `row_count` means anything to another server. */
+typedef struct {
+    int64 row_count; /* Of both catalogs. */
+    TimestampTz server_start;
+    FullTransactionId writer;
+    FullTransactionId next; /* Above the writer's subtransactions. */
+    Moment before;          /* Shows the previous signature. */
+} Signature;
+
+static Bytes signature_key(void) { return catalog_key(MyDatabaseId, KEY_LARGE_OBJECTS, InvalidOid); }
+
+static Signature signature_at(Moment *moment) {
+    Signature signature = {0};
+    Pair pair = {.key = signature_key()};
+    gateway_get(CONNECTION_MAIN, moment, &pair, 1);
+    if (pair.value.data) memcpy(&signature, pair.value.data, sizeof signature);
+    return signature;
+}
+
+static bool includes_objects(List *tables) {
+    return list_member_oid(tables, LargeObjectRelationId) || list_member_oid(tables, LargeObjectMetadataRelationId);
+}
+
+void large_objects_prepare_commit(List *catalogs) {
+    if (!includes_objects(catalogs)) return;
+    LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ExclusiveLock);
+    Moment before = MOMENT_NEW;
+    int64 row_count = signature_at(&before).row_count;
+    row_count += gained_rows(LargeObjectRelationId) + gained_rows(LargeObjectMetadataRelationId);
+    if (row_count > LARGE_OBJECTS_BYTES_MAX / LOBLKSIZE) {
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("the database's large objects are over OuroDB's limit of %d MiB", LARGE_OBJECTS_BYTES_MAX >> 20),
+                errhint("Use bytea columns."));
+    }
+    FullTransactionId writer = GetTopFullTransactionId();
+    Signature own = {row_count, PgStartTime, writer, ReadNextFullTransactionId(), before};
+    transaction_put(signature_key(), (Bytes){(char *)&own, sizeof own});
+}
+
+static bool sees_writer(Snapshot snapshot, Signature signature) {
+    FullTransactionId oldest = FullTransactionIdFromAllowableAt(ReadNextFullTransactionId(), snapshot->xmin);
+    if (signature.server_start != PgStartTime || FullTransactionIdPrecedes(signature.writer, oldest)) return true;
+    return !XidInMVCCSnapshot(XidFromFullTransactionId(signature.writer), snapshot);
+}
+
+static void catch_up(Snapshot snapshot) {
+    Signature signature = signature_at(view_of(snapshot).moment);
+    /* A writer keeps its lock until PostgreSQL has committed too. */
+    LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ShareLock);
+    UnlockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ShareLock);
+    List *unseen = NIL;
+    for (; !sees_writer(snapshot, signature); signature = signature_at(&signature.before))
+        unseen = lcons(memcpy(palloc_object(Signature), &signature, sizeof signature), unseen);
+    /* The oldest comes first, so that an error leaves no gap. */
+    foreach_ptr(Signature, each, unseen) {
+        List *writer = list_make1_xid(XidFromFullTransactionId(each->writer));
+        snapshot_reveal(snapshot, writer, XidFromFullTransactionId(each->next), TopTransactionContext);
+    }
+}
+
+void large_objects_prepare_query(QueryDesc *query) {
+    if (includes_objects(query->plannedstmt->relationOids)) catch_up(query->snapshot);
+}
+
+/* The functions that look an object up. The others take a descriptor, which keeps the snapshot of lo_open. */
+static const struct {
+    Oid oid;
+    PGFunction original;
+} lookups[] = {
+    {F_LO_OPEN, be_lo_open},
+    {F_LO_GET_OID, be_lo_get},
+    {F_LO_GET_OID_INT8_INT4, be_lo_get_fragment},
+    {F_LO_PUT, be_lo_put},
+    {F_LO_EXPORT, be_lo_export},
+    {F_LO_UNLINK, be_lo_unlink},
+    {F_HAS_LARGEOBJECT_PRIVILEGE_OID_TEXT, has_largeobject_privilege_id},
+    {F_HAS_LARGEOBJECT_PRIVILEGE_OID_OID_TEXT, has_largeobject_privilege_id_id},
+    {F_HAS_LARGEOBJECT_PRIVILEGE_NAME_OID_TEXT, has_largeobject_privilege_name_id},
+};
+
+static Datum look_up(PG_FUNCTION_ARGS) {
+    if (ActiveSnapshotSet()) catch_up(GetActiveSnapshot());
+    for (size_t i = 0; i < lengthof(lookups); i++) {
+        if (lookups[i].oid == fcinfo->flinfo->fn_oid) return lookups[i].original(fcinfo);
+    }
+    refuse("an alias of this function", "Call the built-in function.");
+}
+
+void large_objects_init(void) {
+    for (size_t i = 0; i < lengthof(lookups); i++) builtin_replace(lookups[i].oid, lookups[i].original, look_up);
+}

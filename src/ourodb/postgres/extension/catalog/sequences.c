@@ -1,0 +1,241 @@
+/* PostgreSQL's own sequence gives the numbers, so rights, currval, CACHE, pg_dump and pg_sequences need no code.
+ *
+ * Before nextval returns, the store has a value at or beyond the local one. A backend *reserves* numbers ahead by a commit
+ * outside its transaction, and a takeover skips the rest of them. setval stores its exact value, and ends the reservation.
+ *
+ * CREATE, ALTER and RESTART give a sequence new storage, and so a new key. No other transaction counts there until the
+ * commit, which stores the exact value. A rollback returns to the old storage and its key.
+ */
+
+#include "sequences.h"
+
+#include "../base/builtins.h"
+#include "../format/catalog_keys.h"
+#include "../format/rows.h"
+#include "../transaction/transaction.h"
+
+#include "access/htup_details.h"
+#include "access/relation.h"
+#include "catalog/dependency.h"
+#include "catalog/pg_sequence.h"
+#include "catalog/pg_type.h"
+#include "commands/sequence.h"
+#include "common/int.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/planner.h"
+#include "parser/parse_coerce.h"
+#include "storage/bufmgr.h"
+#include "storage/lmgr.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+#include "utils/timestamp.h"
+
+/* A reservation is twice the last if that lasted less than BUSY_MS, and else half. */
+enum { BUSY_MS = 1000 };
+
+enum { SEQUENCE_MAGIC = 0x1717, RESERVATION_OFFSET = BLCKSZ / 2 };
+
+/* It lies in the unused middle of the sequence's only page: all backends share it, and new storage has zeros there. */
+typedef struct {
+    int64 count; /* 0: there is no reservation. */
+    int64 lowest;
+    int64 highest;
+    TimestampTz time;
+} Reservation;
+
+typedef struct {
+    int64 last_value;
+    bool is_called;
+    Reservation reservation;
+} State;
+
+static planner_hook_type next_planner;
+
+/* Returns the state, and replaces the reservation in the same step, unless `replacement` is NULL. */
+static State exchange_state(Relation sequence, const Reservation *replacement) {
+    Buffer buffer = ReadBuffer(sequence, 0);
+    LockBuffer(buffer, replacement ? BUFFER_LOCK_EXCLUSIVE : BUFFER_LOCK_SHARE);
+    Page page = BufferGetPage(buffer);
+    HeapTupleData row = {.t_data = (HeapTupleHeader)PageGetItem(page, PageGetItemId(page, FirstOffsetNumber))};
+    Form_pg_sequence_data counter = (Form_pg_sequence_data)GETSTRUCT(&row);
+    Reservation *reservation = (Reservation *)(page + RESERVATION_OFFSET);
+    State state = {counter->last_value, counter->is_called, *reservation};
+    if (replacement) {
+        *reservation = *replacement;
+        MarkBufferDirty(buffer);
+    }
+    UnlockReleaseBuffer(buffer);
+    return state;
+}
+
+static State read_state(Relation sequence) { return exchange_state(sequence, NULL); }
+
+/* From now on each nextval waits for the lock of lock_stored_value. */
+static State end_reservation(Relation sequence) { return exchange_state(sequence, &(Reservation){0}); }
+
+static void lock_stored_value(Relation sequence) {
+    LockDatabaseObject(SequenceRelationId, RelationGetRelid(sequence), 0, ExclusiveLock);
+}
+
+static void unlock_stored_value(Relation sequence) {
+    UnlockDatabaseObject(SequenceRelationId, RelationGetRelid(sequence), 0, ExclusiveLock);
+}
+
+static Pair stored_pair(Relation sequence, int64 last_value, bool is_called) {
+    uint64 number = pg_hton64(last_value);
+    Bytes value = bytes_join((Bytes){(char *)&number, sizeof number}, (Bytes){(char *)&is_called, 1});
+    return (Pair){catalog_key(MyDatabaseId, KEY_SEQUENCE, sequence->rd_locator.relNumber), value};
+}
+
+static void store_value(Relation sequence, int64 last_value, bool is_called) {
+    Pair pair = stored_pair(sequence, last_value, is_called);
+    gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
+}
+
+static bool is_in_store(Relation sequence) {
+    return !RelationUsesLocalBuffers(sequence) && !relation_has_new_storage(sequence);
+}
+
+static bool is_reserved(State state) {
+    Reservation reserved = state.reservation;
+    return reserved.count && reserved.lowest <= state.last_value && state.last_value <= reserved.highest;
+}
+
+/* The value after some more calls, or the sequence's end. */
+static int64 value_ahead(Relation sequence, int64 value, int64 calls) {
+    HeapTuple row = SearchSysCache1(SEQRELID, ObjectIdGetDatum(RelationGetRelid(sequence)));
+    if (!row) elog(ERROR, "cache lookup failed for sequence %u", RelationGetRelid(sequence));
+    FormData_pg_sequence *options = (Form_pg_sequence)GETSTRUCT(row);
+    int64 distance;
+    if (pg_mul_s64_overflow(options->seqincrement, calls, &distance) || pg_add_s64_overflow(value, distance, &value)) {
+        value = options->seqincrement > 0 ? PG_INT64_MAX : PG_INT64_MIN;
+    }
+    value = Max(options->seqmin, Min(value, options->seqmax));
+    ReleaseSysCache(row);
+    return value;
+}
+
+static void reserve(Relation sequence) {
+    State state = end_reservation(sequence);
+    bool is_busy = !TimestampDifferenceExceeds(state.reservation.time, GetCurrentTimestamp(), BUSY_MS);
+    int64 count = is_busy ? state.reservation.count * 2 : state.reservation.count / 2;
+    count = Max(NUMBERS_MIN, Min(count, NUMBERS_MAX));
+    int64 end = value_ahead(sequence, state.last_value, count);
+    store_value(sequence, end, true);
+    Reservation reservation = {count, Min(state.last_value, end), Max(state.last_value, end), GetCurrentTimestamp()};
+    exchange_state(sequence, &reservation);
+}
+
+/* Sees to it that the next seat repeats no number that the sequence has given. The caller has locked the sequence. */
+static void cover(Oid oid) {
+    Relation sequence = relation_open(oid, NoLock);
+    if (is_in_store(sequence) && !is_reserved(read_state(sequence))) {
+        lock_stored_value(sequence);
+        if (!is_reserved(read_state(sequence))) reserve(sequence);
+        unlock_stored_value(sequence);
+    }
+    relation_close(sequence, NoLock);
+}
+
+static Datum next_value(PG_FUNCTION_ARGS) {
+    Node *call = fcinfo->flinfo->fn_expr;
+    bool is_identity = call && IsA(call, FuncExpr) && ((FuncExpr *)call)->funcformat == COERCE_SQL_SYNTAX;
+    int64 value = nextval_internal(PG_GETARG_OID(0), !is_identity);
+    cover(PG_GETARG_OID(0));
+    PG_RETURN_INT64(value);
+}
+
+static Datum set_value(PG_FUNCTION_ARGS) {
+    Datum value = PG_NARGS() == 2 ? setval_oid(fcinfo) : setval3_oid(fcinfo);
+    Relation sequence = relation_open(PG_GETARG_OID(0), NoLock);
+    if (is_in_store(sequence)) {
+        lock_stored_value(sequence);
+        State state = end_reservation(sequence);
+        store_value(sequence, state.last_value, state.is_called);
+        unlock_stored_value(sequence);
+    }
+    relation_close(sequence, NoLock);
+    return value;
+}
+
+static bool has_identity(Node *node, void *context) {
+    if (!node) return false;
+    if (IsA(node, Query)) return query_tree_walker((Query *)node, has_identity, context, 0);
+    return IsA(node, NextValueExpr) || expression_tree_walker(node, has_identity, context);
+}
+
+/* An identity column needs no right on its sequence. Its call has a format that the parser never gives to nextval. */
+static Node *with_nextval_calls(Node *node, void *context) {
+    if (!node) return NULL;
+    if (IsA(node, Query)) return (Node *)query_tree_mutator((Query *)node, with_nextval_calls, context, 0);
+    if (!IsA(node, NextValueExpr)) return expression_tree_mutator(node, with_nextval_calls, context);
+    NextValueExpr *identity = (NextValueExpr *)node;
+    Const *sequence = makeConst(REGCLASSOID, -1, InvalidOid, sizeof(Oid), ObjectIdGetDatum(identity->seqid), false, true);
+    FuncExpr *call = makeFuncExpr(F_NEXTVAL, INT8OID, list_make1(sequence), InvalidOid, InvalidOid, COERCE_SQL_SYNTAX);
+    return coerce_type(NULL, (Node *)call, INT8OID, identity->typeId, -1, COERCION_ASSIGNMENT, COERCE_IMPLICIT_CAST, -1);
+}
+
+static PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters) {
+    bool may_write = query->commandType != CMD_SELECT || query->hasModifyingCTE || query->querySource != QSRC_ORIGINAL;
+    if (may_write && has_identity((Node *)query, NULL)) query = (Query *)with_nextval_calls((Node *)query, NULL);
+    return next_planner(query, text, options, parameters);
+}
+
+void sequences_cover_identities(Oid oid) {
+    Relation table = relation_open(oid, NoLock);
+    for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
+        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
+        if (!column->attidentity || column->attisdropped) continue;
+        Oid sequence = getIdentitySequence(table, column->attnum, false);
+        /* The transaction has this lock if it has taken a number. */
+        if (CheckRelationOidLockedByMe(sequence, RowExclusiveLock, false)) cover(sequence);
+    }
+    relation_close(table, NoLock);
+}
+
+void sequence_publish(Oid oid) {
+    Relation sequence = RelationIdGetRelation(oid);
+    if (relation_has_new_storage(sequence)) {
+        State state = read_state(sequence);
+        Pair pair = stored_pair(sequence, state.last_value, state.is_called);
+        transaction_put(pair.key, pair.value);
+    }
+    RelationClose(sequence);
+}
+
+static HeapTuple frozen_counter(int64 last_value, bool is_called) {
+    TupleDesc columns = CreateTemplateTupleDesc(SEQ_COL_LASTCOL);
+    TupleDescInitBuiltinEntry(columns, SEQ_COL_LASTVAL, "last_value", INT8OID, -1, 0);
+    TupleDescInitBuiltinEntry(columns, SEQ_COL_LOG, "log_cnt", INT8OID, -1, 0);
+    TupleDescInitBuiltinEntry(columns, SEQ_COL_CALLED, "is_called", BOOLOID, -1, 0);
+    Datum values[] = {Int64GetDatum(last_value), Int64GetDatum(0), BoolGetDatum(is_called)};
+    bool nulls[SEQ_COL_LASTCOL] = {false};
+    HeapTuple row = heap_form_tuple(columns, values, nulls);
+    row->t_data->t_choice.t_heap = (HeapTupleFields){.t_xmin = FrozenTransactionId};
+    row->t_data->t_infomask |= HEAP_XMIN_FROZEN | HEAP_XMAX_INVALID;
+    ItemPointerSet(&row->t_data->t_ctid, 0, FirstOffsetNumber);
+    return row;
+}
+
+void sequence_adopt(SMgrRelation file, Bytes value) {
+    uint64 number;
+    memcpy(&number, value.data, sizeof number);
+    HeapTuple row = frozen_counter(pg_ntoh64(number), value.data[sizeof number]);
+    PGIOAlignedBlock page;
+    PageInit(page.data, BLCKSZ, sizeof(uint32));
+    *(uint32 *)PageGetSpecialPointer(page.data) = SEQUENCE_MAGIC;
+    PageAddItem(page.data, (Item)row->t_data, row->t_len, FirstOffsetNumber, false, false);
+    smgrextend(file, MAIN_FORKNUM, 0, page.data, true);
+}
+
+void sequences_init(void) {
+    builtin_replace(F_NEXTVAL, nextval_oid, next_value);
+    builtin_replace(F_SETVAL_REGCLASS_INT8, setval_oid, set_value);
+    builtin_replace(F_SETVAL_REGCLASS_INT8_BOOL, setval3_oid, set_value);
+    next_planner = planner_hook ? planner_hook : standard_planner;
+    planner_hook = plan;
+}

@@ -1,0 +1,58 @@
+/* Only the first four bytes of a key name its database, and no value does. So a copy has the same storage numbers and
+ * the same bytes. The catalog's space brings sequences, large objects and the formats of indexes along.
+ *
+ * All spaces of the copy are new ones, which the commit makes live. So their size has no limit, and the gateway drops
+ * what a failed copy has loaded. Nothing changes the template meanwhile, so the reads need no history.
+ */
+
+#include "templates.h"
+
+#include "../transaction/buffer.h"
+#include "../write/builds.h"
+#include "../format/catalog_keys.h"
+
+#include "access/htup_details.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+
+/* Of the table or index that a pair of the catalog describes, if it does. */
+static RelFileNumber storage_number(Pair pair) {
+    HeapTuple row = catalog_of_key(pair.key) == RelationRelationId ? catalog_row_decode(pair.value) : NULL;
+    if (!row) return InvalidRelFileNumber;
+    Form_pg_class relation = (Form_pg_class)GETSTRUCT(row);
+    bool has_space = RELKIND_HAS_TABLE_AM(relation->relkind) || relation->relkind == RELKIND_INDEX;
+    return has_space && relation->oid >= FirstNormalObjectId ? relation->relfilenode : InvalidRelFileNumber;
+}
+
+/* Space 0 is the catalog, and is copied with all spaces that it names. */
+static void copy_space(Oid template, Oid database, RelFileNumber number) {
+    Bytes target = space_of(database, number);
+    buffer_make_space(target);
+    MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB template", ALLOCSET_DEFAULT_SIZES);
+    for (Span span = span_under(space_of(template, number)); !span_is_empty(span); MemoryContextReset(memory)) {
+        CHECK_FOR_INTERRUPTS();
+        MemoryContext caller = MemoryContextSwitchTo(memory);
+        Pair *pairs;
+        int count = gateway_scan(CONNECTION_MAIN, &(Moment){MOMENT_NEW}, &span, false, SCAN_PAIRS_MAX, &pairs);
+        for (int i = 0; i < count; i++) {
+            build_put(bytes_join(target, bytes_from(pairs[i].key, SPACE_BYTES)), pairs[i].value);
+            RelFileNumber named = number == 0 ? storage_number(pairs[i]) : InvalidRelFileNumber;
+            if (RelFileNumberIsValid(named)) copy_space(template, database, named);
+        }
+        span.first = bytes_copy(caller, span.first);
+        MemoryContextSwitchTo(caller);
+    }
+    MemoryContextDelete(memory);
+    Space *space = buffer_space(target);
+    if (space->written_bytes >= CROWDED_LOAD_BYTES || buffer_written_bytes() > CROWDED_BYTES) buffer_load(space);
+}
+
+void template_copy(Oid template, Oid database) { copy_space(template, database, 0); }
+
+bool template_is_untouched(Oid template) {
+    Pair *pairs;
+    for (Span span = span_under(catalog_space(template)); !span_is_empty(span);) {
+        if (gateway_scan(CONNECTION_MAIN, &(Moment){MOMENT_NEW}, &span, false, 1, &pairs) > 0) return false;
+    }
+    return true;
+}

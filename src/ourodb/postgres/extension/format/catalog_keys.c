@@ -1,0 +1,107 @@
+/* catalog_keys.h has the format. */
+
+#include "catalog_keys.h"
+
+#include "../base/gateway.h"
+
+#include "access/heaptoast.h"
+#include "access/htup_details.h"
+#include "catalog/pg_index.h"
+#include "catalog/pg_type.h"
+#include "libpq/pqformat.h"
+#include "utils/builtins.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+
+enum { SHARED_CATALOGS_SPACE = 2 };
+
+Bytes catalog_space(Oid database) { return space_of(database, OidIsValid(database) ? 0 : SHARED_CATALOGS_SPACE); }
+
+Bytes catalog_key(Oid database, CatalogKeyKind kind, Oid number) {
+    char tail[1 + sizeof number] = {kind};
+    number = pg_hton32(number);
+    memcpy(tail + 1, &number, sizeof number);
+    return bytes_join(catalog_space(database), (Bytes){tail, sizeof tail});
+}
+
+Oid catalog_of_key(Bytes key) {
+    if (key.data[SPACE_BYTES] != KEY_ROW) return InvalidOid;
+    Oid catalog;
+    memcpy(&catalog, key.data + SPACE_BYTES + 1, sizeof catalog);
+    return pg_ntoh32(catalog);
+}
+
+/* Fills in the numbers of the key's columns, and returns their count. */
+static int key_columns(Relation catalog, AttrNumber columns[INDEX_MAX_KEYS]) {
+    Oid primary = RelationGetPrimaryKeyIndex(catalog, false);
+    if (!OidIsValid(primary)) {
+        for (int i = 0; i < RelationGetNumberOfAttributes(catalog); i++) columns[i] = i + 1;
+        return RelationGetNumberOfAttributes(catalog);
+    }
+    HeapTuple row = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(primary));
+    if (!row) elog(ERROR, "cache lookup failed for index %u", primary);
+    Form_pg_index index = (Form_pg_index)GETSTRUCT(row);
+    int count = index->indnkeyatts;
+    memcpy(columns, index->indkey.values, count * sizeof(AttrNumber));
+    ReleaseSysCache(row);
+    return count;
+}
+
+Bytes catalog_row_key(Oid database, Relation catalog, HeapTuple row) {
+    AttrNumber columns[INDEX_MAX_KEYS];
+    int count = key_columns(catalog, columns);
+    StringInfoData tail;
+    initStringInfoExt(&tail, 32);
+    for (int i = 0; i < count; i++) {
+        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(catalog), columns[i] - 1);
+        bool is_null;
+        Datum value = heap_getattr(row, columns[i], RelationGetDescr(catalog), &is_null);
+        /* Only the provider of a security label is no number, and it ends its key. */
+        if (column->attbyval) pq_sendint(&tail, DatumGetUInt32(value), column->attlen);
+        else appendStringInfoString(&tail, TextDatumGetCString(value));
+    }
+    Oid owner = catalog->rd_rel->relisshared ? InvalidOid : database;
+    return bytes_join(catalog_key(owner, KEY_ROW, RelationGetRelid(catalog)), (Bytes){tail.data, tail.len});
+}
+
+bool catalog_row_may_be_in_image(Relation catalog, HeapTuple row) {
+    AttrNumber columns[INDEX_MAX_KEYS];
+    int count = key_columns(catalog, columns);
+    for (int i = 0; i < count; i++) {
+        Oid type = TupleDescAttr(RelationGetDescr(catalog), columns[i] - 1)->atttypid;
+        if (type != OIDOID && type != REGPROCOID) continue;
+        bool is_null;
+        Datum value = heap_getattr(row, columns[i], RelationGetDescr(catalog), &is_null);
+        if (DatumGetObjectId(value) >= FirstNormalObjectId) return false;
+    }
+    return true;
+}
+
+Bytes catalog_row_encode(Relation catalog, HeapTuple row) {
+    HeapTuple flat = toast_flatten_tuple(row, RelationGetDescr(catalog));
+    /* Transaction ids and places mean nothing to another seat. */
+    memset(flat->t_data, 0, offsetof(HeapTupleHeaderData, t_infomask2));
+    flat->t_data->t_infomask &= ~HEAP_XACT_MASK;
+    flat->t_data->t_infomask2 &= ~HEAP2_XACT_MASK;
+    return (Bytes){(char *)flat->t_data, flat->t_len};
+}
+
+HeapTuple catalog_row_decode(Bytes value) {
+    if (bytes_equal(value, ROW_DELETED)) return NULL;
+    HeapTuple row = palloc0(HEAPTUPLESIZE + value.length);
+    row->t_len = value.length;
+    row->t_data = memcpy((char *)row + HEAPTUPLESIZE, value.data, value.length);
+    return row;
+}
+
+List *catalog_read(Oid database) {
+    List *all = NIL;
+    Moment moment = MOMENT_NEW;
+    Span span = span_under(catalog_space(database));
+    while (!span_is_empty(span)) {
+        Pair *pairs;
+        int count = gateway_scan(CONNECTION_SIDE, &moment, &span, false, SCAN_PAIRS_MAX, &pairs);
+        for (int i = 0; i < count; i++) all = lappend(all, &pairs[i]);
+    }
+    return all;
+}

@@ -1,0 +1,62 @@
+/* How the store holds the catalog: only what differs from the image of the first initdb (folder.py).
+ *
+ * A database's keys begin with `database | 0`, and those of the shared catalogs with `0 | 2`. Then follow:
+ *
+ *   'b' | storage number            the birth of a space (descriptors.h)
+ *   'e' | relation                  the planner's estimates in pg_class, which PostgreSQL changes in place
+ *   'l' | 0                         the Signature of large_objects.c
+ *   'r' | catalog | primary key     the row as a heap tuple, with its toasted values inside; or ROW_DELETED
+ *   's' | storage number            a sequence's last_value and is_called
+ *
+ * The key `0 | 3` has the ceiling of the OIDs. The numbers in keys, of sequences and of the ceiling are big-endian.
+ * pg_depend and pg_shdepend have no primary key. Their whole row is the key, so equal rows become one.
+ */
+
+#pragma once
+
+#include "../base/bytes.h"
+
+#include "access/htup.h"
+#include "catalog/pg_class.h"
+#include "nodes/pg_list.h"
+#include "utils/relcache.h"
+
+typedef enum {
+    KEY_BIRTH = 'b',
+    KEY_ESTIMATES = 'e',
+    KEY_LARGE_OBJECTS = 'l',
+    KEY_ROW = 'r',
+    KEY_SEQUENCE = 's',
+} CatalogKeyKind;
+
+enum {
+    ESTIMATES_OFFSET = offsetof(FormData_pg_class, relpages),
+    ESTIMATES_BYTES = offsetof(FormData_pg_class, reltoastrelid) - ESTIMATES_OFFSET,
+};
+
+#define OID_CEILING_KEY space_of(InvalidOid, 3)
+
+/* Stands for a deleted row that the image may have. */
+#define ROW_DELETED ((Bytes){"-", 1})
+
+/* InvalidOid means the shared catalogs. */
+Bytes catalog_space(Oid database);
+
+/* For KEY_ROW, the prefix of a catalog's rows. */
+Bytes catalog_key(Oid database, CatalogKeyKind kind, Oid number);
+
+/* The catalog of a row's key, or InvalidOid for a key of another kind. */
+Oid catalog_of_key(Bytes key);
+
+Bytes catalog_row_key(Oid database, Relation catalog, HeapTuple row);
+
+/* Whether the row's key has none of the OIDs that users' objects get. */
+bool catalog_row_may_be_in_image(Relation catalog, HeapTuple row);
+
+Bytes catalog_row_encode(Relation catalog, HeapTuple row);
+
+/* NULL for ROW_DELETED. */
+HeapTuple catalog_row_decode(Bytes value);
+
+/* All stored pairs of a database's catalog, in the order of their keys. */
+List *catalog_read(Oid database);

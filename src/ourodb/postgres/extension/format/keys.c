@@ -1,0 +1,218 @@
+/* Keys whose bytes sort as their values do. This is a stored format. All numbers are big-endian.
+ *
+ *   row              table's space | columns of the primary key
+ *   row, hidden key  table's space | 04 | u64 microseconds | 6 random bytes of the backend
+ *   entry            index's space | columns | row's key without its space   ->   row's key without its space
+ *
+ * The entry of a strict index ends after the columns, unless a null frees it from the constraint. Rows keep their keys
+ * when the primary key is dropped. A column is 01 for a null that comes first, 03 for one that comes last, or 02 and
+ * the value, with all bits of the value inverted if the column descends. No value is the beginning of another.
+ *
+ *   integer    80 + n and its n lowest bytes, as few as possible; 7f - n if it is negative. Also boolean, "char",
+ *              oid, money, date, time and timestamps, as the numbers that PostgreSQL keeps, and an enum, as its OID
+ *   interval   two integers: whole days, with 30 for a month, and the microseconds that remain
+ *   float      the bits of a float8 as an integer, all but the sign inverted if it is negative; -0 is 0, NaN is highest
+ *   string     its bytes, with 00 ff for 00, then 00 01. For text, name, bytea, and char(n) without trailing blanks
+ *   numeric    01 -Infinity, 02 negative, 03 zero, 04 positive, 05 Infinity, 06 NaN. After 02 and 04 come the integer e
+ *              and the string d, both inverted after 02, where the amount is 0.d times 10^e and d has no outer zeros
+ *   uuid       its 16 bytes
+ *   any other  the u32 of a hash function, or nothing, as the index's birth says
+ */
+
+#include "keys.h"
+
+#include <math.h>
+
+#include "../base/gateway.h"
+
+#include "common/pg_prng.h"
+#include "libpq/pqformat.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/numeric.h"
+#include "utils/timestamp.h"
+#include "utils/uuid.h"
+
+enum { NULL_FIRST = 1, NOT_NULL, NULL_LAST, HIDDEN };
+enum { MINUS_INFINITY = 1, NEGATIVE, ZERO, POSITIVE, PLUS_INFINITY, NOT_A_NUMBER };
+enum { USUAL_VALUE_BYTES = 32, BACKEND_BYTES = 6 };
+
+Oid key_kind_of(Oid type) {
+    switch (type) {
+    case INT2OID:
+    case INT4OID: return INT8OID;
+    case FLOAT4OID: return FLOAT8OID;
+    case NAMEOID: return TEXTOID;
+    case ANYENUMOID:
+    case BOOLOID:
+    case BPCHAROID:
+    case BYTEAOID:
+    case CHAROID:
+    case DATEOID:
+    case FLOAT8OID:
+    case INT8OID:
+    case INTERVALOID:
+    case MONEYOID:
+    case NUMERICOID:
+    case OIDOID:
+    case TEXTOID:
+    case TIMEOID:
+    case TIMESTAMPOID:
+    case TIMESTAMPTZOID:
+    case UUIDOID: return type;
+    default: return InvalidOid;
+    }
+}
+
+static void invert_from(StringInfo key, int start) {
+    for (int i = start; i < key->len; i++) key->data[i] = ~key->data[i];
+}
+
+static void add_integer(StringInfo key, int64 number) {
+    int length = 0;
+    for (uint64 rest = number < 0 ? ~number : number; rest != 0; rest >>= 8) length++;
+    uint64 bytes = pg_hton64(number);
+    pq_sendbyte(key, number < 0 ? 0x7f - length : 0x80 + length);
+    pq_sendbytes(key, (char *)&bytes + sizeof bytes - length, length);
+}
+
+static void add_interval(StringInfo key, const Interval *interval) {
+    int64 days = (int64)interval->month * DAYS_PER_MONTH + interval->day + interval->time / USECS_PER_DAY;
+    int64 rest_us = interval->time % USECS_PER_DAY;
+    add_integer(key, rest_us < 0 ? days - 1 : days);
+    add_integer(key, rest_us < 0 ? rest_us + USECS_PER_DAY : rest_us);
+}
+
+static void add_float(StringInfo key, double number) {
+    int64 bits = 0;
+    if (isnan(number)) bits = PG_INT64_MAX;
+    else if (number != 0) memcpy(&bits, &number, sizeof bits);
+    add_integer(key, bits < 0 ? bits ^ PG_INT64_MAX : bits);
+}
+
+static void add_string(StringInfo key, const char *data, int length) {
+    for (int i = 0; i < length; i++) {
+        appendStringInfoCharMacro(key, data[i]);
+        if (data[i] == '\0') pq_sendbyte(key, 0xff);
+    }
+    pq_sendint16(key, 1);
+}
+
+static void add_text(StringInfo key, text *value, bool is_padded) {
+    int length = VARSIZE_ANY_EXHDR(value);
+    add_string(key, VARDATA_ANY(value), is_padded ? bpchartruelen(VARDATA_ANY(value), length) : length);
+}
+
+static int class_of_numeric(Numeric number, const char *decimal) {
+    if (numeric_is_nan(number)) return NOT_A_NUMBER;
+    if (numeric_is_inf(number)) return decimal[0] == '-' ? MINUS_INFINITY : PLUS_INFINITY;
+    if (strcmp(decimal, "0") == 0) return ZERO;
+    return decimal[0] == '-' ? NEGATIVE : POSITIVE;
+}
+
+static void add_numeric(StringInfo key, Numeric number) {
+    char *digits = numeric_normalize(number);
+    int class = class_of_numeric(number, digits);
+    pq_sendbyte(key, class);
+    if (class != NEGATIVE && class != POSITIVE) return;
+    if (class == NEGATIVE) digits++;
+    int point = strcspn(digits, ".");
+    memmove(digits + point, digits + point + 1, strlen(digits + point));
+    int zeros = strspn(digits, "0");
+    int end = strlen(digits);
+    while (digits[end - 1] == '0') end--;
+    int start = key->len;
+    add_integer(key, point - zeros);
+    add_string(key, digits + zeros, end - zeros);
+    if (class == NEGATIVE) invert_from(key, start);
+}
+
+static int64 integer_of(Oid type, Datum value) {
+    switch (type) {
+    case BOOLOID: return DatumGetBool(value);
+    case CHAROID: return DatumGetUInt8(value);
+    case INT2OID: return DatumGetInt16(value);
+    case INT4OID:
+    case DATEOID: return DatumGetInt32(value);
+    case OIDOID:
+    case ANYENUMOID: return DatumGetObjectId(value);
+    default: return DatumGetInt64(value);
+    }
+}
+
+static void add_exact(StringInfo key, Oid type, Datum value) {
+    if (type == TEXTOID || type == BYTEAOID || type == BPCHAROID)
+        add_text(key, DatumGetTextPP(value), type == BPCHAROID);
+    else if (type == NAMEOID) add_string(key, DatumGetCString(value), strlen(DatumGetCString(value)));
+    else if (type == UUIDOID) pq_sendbytes(key, DatumGetUUIDP(value)->data, UUID_LEN);
+    else if (type == NUMERICOID) add_numeric(key, DatumGetNumeric(value));
+    else if (type == FLOAT4OID) add_float(key, DatumGetFloat4(value));
+    else if (type == FLOAT8OID) add_float(key, DatumGetFloat8(value));
+    else if (type == INTERVALOID) add_interval(key, DatumGetIntervalP(value));
+    else add_integer(key, integer_of(type, value));
+}
+
+static StringInfoData continued(Bytes key, int mark) {
+    StringInfoData longer;
+    initStringInfoExt(&longer, key.length + USUAL_VALUE_BYTES);
+    pq_sendbytes(&longer, key.data, key.length);
+    pq_sendbyte(&longer, mark);
+    return longer;
+}
+
+static Bytes finished(StringInfoData key) { return (Bytes){key.data, key.len}; }
+
+static uint32 hash_of(KeyColumn *column, Datum value) {
+    if (!column->hash.fn_addr)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("index \"%s\" was built with a hash function that has been dropped or replaced",
+                       get_rel_name(column->index)),
+                errhint("Run REINDEX INDEX."));
+    return DatumGetUInt32(FunctionCall1Coll(&column->hash, column->collation, value));
+}
+
+Bytes key_with_value(Bytes key, KeyColumn *column, Oid type, Datum value) {
+    StringInfoData longer = continued(key, NOT_NULL);
+    if (column->form >= FORM_EXACT) add_exact(&longer, type, value);
+    if (column->form == FORM_HASH) pq_sendint32(&longer, hash_of(column, value));
+    if (column->is_descending) invert_from(&longer, key.length + 1);
+    return finished(longer);
+}
+
+Bytes key_with_null(Bytes key, const KeyColumn *column) {
+    return finished(continued(key, column->has_nulls_first ? NULL_FIRST : NULL_LAST));
+}
+
+Bytes key_with_any_value(Bytes key) { return finished(continued(key, NOT_NULL)); }
+
+/* Half of the store's bound is for the values, and half for the row's key. */
+Bytes key_of_values(IndexShape *shape, const Datum *values, const bool *nulls) {
+    Bytes key = shape->space;
+    for (int i = 0; i < shape->column_count; i++) {
+        KeyColumn *column = &shape->columns[i];
+        key = nulls[i] ? key_with_null(key, column) : key_with_value(key, column, column->type, values[i]);
+    }
+    if (key.length > KEY_BYTES_MAX / 2)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("a key of %d bytes for index \"%s\" is over OuroDB's limit of %d", key.length,
+                       get_rel_name(shape->index), KEY_BYTES_MAX / 2),
+                errhint("Use a hash index, or index a digest of the value."));
+    return key;
+}
+
+Bytes key_of_entry(const IndexShape *shape, Bytes of_values, const bool *nulls, Bytes row_key) {
+    if (shape->is_strict && shape_constrains(shape, nulls)) return of_values;
+    return bytes_join(of_values, bytes_from(row_key, SPACE_BYTES));
+}
+
+Bytes key_hidden(Relation table) {
+    static TimestampTz last;
+    static uint64 backend;
+    if (last == 0) backend = pg_prng_uint64(&pg_global_prng_state);
+    TimestampTz now = GetCurrentTimestamp();
+    last = Max(last + 1, now);
+    StringInfoData key = continued(relation_space(table), HIDDEN);
+    pq_sendint64(&key, last);
+    pq_sendbytes(&key, &backend, BACKEND_BYTES);
+    return finished(key);
+}

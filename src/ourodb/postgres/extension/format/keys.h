@@ -1,0 +1,23 @@
+/* The keys of rows and of the entries of indexes. keys.c describes their format. */
+
+#pragma once
+
+#include "layouts.h"
+
+/* Types of one kind have the same bytes for equal values. InvalidOid: the type has no exact form. */
+Oid key_kind_of(Oid type);
+
+/* A key with one more column. The value's type is of the column's kind. */
+Bytes key_with_value(Bytes key, KeyColumn *column, Oid type, Datum value);
+Bytes key_with_null(Bytes key, const KeyColumn *column);
+
+/* What all keys begin with whose next column is not null. */
+Bytes key_with_any_value(Bytes key);
+
+/* The index's space, and the values of its columns. */
+Bytes key_of_values(IndexShape *shape, const Datum *values, const bool *nulls);
+
+/* The key of a row's entry, from the key of its values. */
+Bytes key_of_entry(const IndexShape *shape, Bytes of_values, const bool *nulls, Bytes row_key);
+
+Bytes key_hidden(Relation table);

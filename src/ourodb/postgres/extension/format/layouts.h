@@ -1,0 +1,76 @@
+/* How an index lies in the store. A shape follows from birth and catalog, and lasts until the transaction ends. */
+
+#pragma once
+
+#include "column_forms.h"
+#include "rows.h"
+
+#include "nodes/execnodes.h"
+
+typedef struct {
+    Form form;
+    Oid type; /* The operator class's. */
+    Oid collation;
+    bool is_descending;
+    bool has_nulls_first;
+    Oid index;
+    FmgrInfo hash; /* Without an address if the birth's function is gone. */
+} KeyColumn;
+
+typedef struct {
+    Oid index;
+    Oid owner;
+    Oid schema;
+    Bytes space;      /* Of the keys: the table's, if the index holds the rows. */
+    bool has_entries; /* In a space of its own. */
+    bool holds_rows;  /* It is a strict primary key, and its keys are those of the rows. */
+    bool is_strict;   /* It is unique, immediate and exact, so the claim of one key checks a row. */
+    bool is_guarded;  /* It has another constraint, which needs a lock on the values and a scan. */
+    bool is_invalid;  /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
+    bool may_drift;   /* Its expressions may come to give something else (index_drift.h). */
+    bool is_btree;
+    Bitmapset *inputs; /* The table's columns that it reads, offset by FirstLowInvalidHeapAttributeNumber. */
+    IndexInfo *info;
+    EState *executor; /* For expressions and predicate, in the transaction `executor_of`. */
+    LocalTransactionId executor_of;
+    int column_count;
+    KeyColumn columns[FLEXIBLE_ARRAY_MEMBER];
+} IndexShape;
+
+typedef struct {
+    IndexShape *primary; /* The index that holds the rows, or NULL. */
+    List *indexes;       /* The shapes with entries that writers maintain. */
+    bool has_exclusion;
+} TableShape;
+
+typedef struct {
+    Datum values[INDEX_MAX_KEYS];
+    bool nulls[INDEX_MAX_KEYS];
+} IndexValues;
+
+void shapes_init(void);
+
+void shapes_end(void);
+
+void shapes_outdate(void);
+
+IndexShape *shape_of_index(Relation index);
+
+TableShape *shape_of_table(Relation table);
+
+/* False: a partial index leaves the row out. The values lie in the slot and the current memory context. */
+bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values);
+
+/* Whether the index's constraint applies to a row with these nulls. */
+bool shape_constrains(const IndexShape *shape, const bool *nulls);
+
+/* BuildIndexInfo() as the index's owner, since it runs the owner's functions whose arguments are constants. */
+IndexInfo *index_info_of(Relation index);
+
+bool index_is_stored(Relation index);
+
+/* Whether queries can use an index of this method. */
+bool index_is_searchable(Relation index);
+
+/* Whether PostgreSQL itself implements a collation, so that it is the same on all machines. */
+bool collation_is_built_in(Oid collation);

@@ -1,0 +1,136 @@
+/* PostgreSQL calls a hook before each function for which we ask, and that hook may put another in its place. So the
+ * handler of an extension's index method passes through index_method.c, like the built-in ones.
+ */
+
+#include "extensions.h"
+
+#include "../access/methods.h"
+#include "ourodb.h"
+#include "refusals.h"
+#include "../format/layouts.h"
+
+#include "access/htup_details.h"
+#include "access/relation.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
+#include "executor/spi.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+#include "utils/varlena.h"
+
+/* Their functions take a relation first. They would take its empty local file for a damaged one, or for the truth. */
+static const char *const PAGE_READERS[] = {
+    "$libdir/amcheck",    "$libdir/pageinspect",   "$libdir/pg_freespacemap", "$libdir/pg_prewarm",
+    "$libdir/pg_surgery", "$libdir/pg_visibility", "$libdir/pgrowlocks",      "$libdir/pgstattuple",
+};
+
+static char *text_in(HeapTuple function, AttrNumber column) {
+    return TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, function, column));
+}
+
+static bool has_text(HeapTuple function, AttrNumber column, const char *wanted) {
+    char *text = text_in(function, column);
+    bool is_equal = strcmp(text, wanted) == 0;
+    pfree(text);
+    return is_equal;
+}
+
+static HeapTuple row_of(Oid function) {
+    HeapTuple row = SearchSysCacheCopy1(PROCOID, ObjectIdGetDatum(function));
+    if (!row) elog(ERROR, "cache lookup failed for function %u", function);
+    return row;
+}
+
+static PGFunction original_of(HeapTuple function) {
+    char *library = text_in(function, Anum_pg_proc_probin);
+    return (PGFunction)load_external_function(library, text_in(function, Anum_pg_proc_prosrc), true, NULL);
+}
+
+static Oid first_type(HeapTuple function) {
+    Form_pg_proc form = (Form_pg_proc)GETSTRUCT(function);
+    return form->pronargs > 0 ? form->proargtypes.values[0] : InvalidOid;
+}
+
+static Datum handle_index(PG_FUNCTION_ARGS) {
+    return index_method_wrap(original_of(row_of(fcinfo->flinfo->fn_oid)), fcinfo);
+}
+
+static void refuse_if_stored(Oid function, Oid oid) {
+    Relation relation = relation_open(oid, AccessShareLock);
+    if (relation->rd_index ? index_is_stored(relation) : table_is_stored(relation)) {
+        refuse(psprintf("%s() on \"%s\", which has no pages", get_func_name(function), RelationGetRelationName(relation)),
+               "Nothing is damaged: its data lies in the cluster. Only catalogs and temporary tables have pages.");
+    }
+    relation_close(relation, AccessShareLock);
+}
+
+static Datum read_pages(PG_FUNCTION_ARGS) {
+    HeapTuple function = row_of(fcinfo->flinfo->fn_oid);
+    if (!PG_ARGISNULL(0)) {
+        List *name = first_type(function) == TEXTOID ? textToQualifiedNameList(PG_GETARG_TEXT_PP(0)) : NIL;
+        Oid relation = name ? RangeVarGetRelid(makeRangeVarFromNameList(name), NoLock, false) : PG_GETARG_OID(0);
+        refuse_if_stored(fcinfo->flinfo->fn_oid, relation);
+    }
+    return original_of(function)(fcinfo);
+}
+
+static const char *name_argument(FunctionCallInfo fcinfo, int position) {
+    return quote_identifier(TextDatumGetCString(PG_GETARG_DATUM(position)));
+}
+
+/* PostGIS's ST_EstimatedExtent([schema,] table, column [, parent_only]) would read the root of a GiST index. */
+static Datum measure_extent(PG_FUNCTION_ARGS) {
+    const char *postgis = quote_identifier(get_namespace_name(get_func_namespace(fcinfo->flinfo->fn_oid)));
+    bool has_schema = PG_NARGS() > 2;
+    const char *table = name_argument(fcinfo, 0);
+    if (has_schema) table = psprintf("%s.%s", table, name_argument(fcinfo, 1));
+    const char *column = name_argument(fcinfo, has_schema ? 2 : 1);
+    char *query = psprintf("SELECT %s.st_extent(%s::%s.geometry) FROM %s%s", postgis, column, postgis,
+                           PG_NARGS() > 3 && PG_GETARG_BOOL(3) ? "ONLY " : "", table);
+    Oid type = get_func_rettype(fcinfo->flinfo->fn_oid);
+    SPI_connect();
+    if (SPI_execute(query, true, 1) != SPI_OK_SELECT || SPI_processed != 1 ||
+        SPI_gettypeid(SPI_tuptable->tupdesc, 1) != type)
+        elog(ERROR, "%s gives no extent", query);
+    Datum extent = SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &fcinfo->isnull);
+    if (!fcinfo->isnull) extent = SPI_datumTransfer(extent, get_typbyval(type), get_typlen(type));
+    SPI_finish();
+    return extent;
+}
+
+static PGFunction replacement_in_c(HeapTuple function) {
+    Form_pg_proc form = (Form_pg_proc)GETSTRUCT(function);
+    if (form->prorettype == INDEX_AM_HANDLEROID) return handle_index;
+    if (first_type(function) != REGCLASSOID && first_type(function) != TEXTOID) return NULL;
+    for (size_t i = 0; i < lengthof(PAGE_READERS); i++) {
+        if (has_text(function, Anum_pg_proc_probin, PAGE_READERS[i])) return read_pages;
+    }
+    /* Old versions of PostGIS run it as their owner, who may read more than the caller. */
+    bool is_extent = has_text(function, Anum_pg_proc_prosrc, "gserialized_estimated_extent");
+    return is_extent && form->proisstrict && !form->prosecdef ? measure_extent : NULL;
+}
+
+/* NULL for most. */
+static PGFunction replacement_of(Oid function) {
+    HeapTuple row = function >= FirstNormalObjectId ? SearchSysCache1(PROCOID, ObjectIdGetDatum(function)) : NULL;
+    if (!row) return NULL;
+    PGFunction replacement = ((Form_pg_proc)GETSTRUCT(row))->prolang == ClanguageId ? replacement_in_c(row) : NULL;
+    ReleaseSysCache(row);
+    return replacement;
+}
+
+static bool is_replaced(Oid function) { return replacement_of(function) != NULL; }
+
+/* PostgreSQL also calls this for every function that has settings or SECURITY DEFINER. */
+static void on_call(FmgrHookEventType event, FmgrInfo *function, Datum *state) {
+    PGFunction replacement = event == FHET_START ? replacement_of(function->fn_oid) : NULL;
+    if (replacement) function->fn_addr = replacement;
+}
+
+void extensions_init(void) {
+    needs_fmgr_hook = is_replaced;
+    fmgr_hook = on_call;
+}

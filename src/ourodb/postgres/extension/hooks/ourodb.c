@@ -1,0 +1,69 @@
+/* The extension with which a stock PostgreSQL keeps its tables, indexes and catalog in OuroDB.
+ *
+ * From the executor down: table_method.c and index_method.c are what PostgreSQL calls. They read through cursor.c, and
+ * write through modify.c and entries.c, in the formats of rows.h and keys.c. transaction.c keeps the writes in
+ * buffer.c until the commit, and gateway.c speaks to the node. This file starts the parts, and ends transactions.
+ */
+
+#include "ourodb.h"
+
+#include "../base/activity.h"
+#include "../catalog/catalog.h"
+#include "../write/unique_checks.h"
+#include "../transaction/commits.h"
+#include "../transaction/ddl_barrier.h"
+#include "ctid_ranges.h"
+#include "../access/planner.h"
+#include "../transaction/rewrites.h"
+#include "../format/layouts.h"
+#include "../access/sizes.h"
+#include "../transaction/statement.h"
+#include "../transaction/transaction.h"
+#include "../access/bitmap_scan.h"
+#include "../transaction/xids.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+
+PG_MODULE_MAGIC;
+
+static void on_transaction(XactEvent event, void *argument) {
+    if (event == XACT_EVENT_PRE_COMMIT) {
+        catalog_publish();
+        ctids_close_file();
+        transaction_commit();
+    } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
+        transaction_end(event == XACT_EVENT_COMMIT);
+        ctids_end();
+        unions_end();
+        shapes_end();
+    }
+}
+
+static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTransactionId parent, void *argument) {
+    if (event == SUBXACT_EVENT_ABORT_SUB) transaction_roll_back(own);
+}
+
+void _PG_init(void) {
+    if (!process_shared_preload_libraries_in_progress)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("OuroDB's extension runs only in a server that `ouro serve --postgres` has started"));
+    gateway_init();
+    embargo_init();
+    xids_init();
+    commits_init();
+    rewrites_init();
+    ctids_init();
+    shapes_init();
+    statement_init();
+    planner_init();
+    RegisterXactCallback(on_transaction, NULL);
+    RegisterSubXactCallback(on_subtransaction, NULL);
+    catalog_init();
+    /* Its hooks call those of extensions.c. */
+    claims_init();
+    index_method_init();
+    sizes_init();
+    pieces_init();
+    activity_init();
+}

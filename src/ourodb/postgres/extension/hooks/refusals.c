@@ -1,0 +1,105 @@
+/* Statements, functions and settings that would work on this server alone, or promise more than the store does. */
+
+#include "refusals.h"
+
+#include "../base/builtins.h"
+#include "../catalog/libraries.h"
+#include "../base/release.h"
+
+#include "access/xact.h"
+#include "nodes/parsenodes.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/guc_hooks.h"
+#include "utils/guc_tables.h"
+
+#define REFUSAL "OuroDB does not support %s"
+#define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
+#define SERIALIZABLE_HINT "Use REPEATABLE READ, and lock the rows that a decision rests on with SELECT ... FOR UPDATE."
+
+/* Those that a server of 0.3.0 can take over. */
+static const char *const FIRST_EXTENSIONS[] = {
+    "bloom",   "btree_gin", "btree_gist", "citext",    "cube",     "earthdistance", "fuzzystrmatch",
+    "hstore",  "intarray",  "isn",        "ltree",     "pg_stat_statements",
+    "pg_trgm", "pgcrypto",  "plpgsql",    "tablefunc", "unaccent", "uuid-ossp",
+};
+
+void refuse(const char *what, const char *hint) {
+    ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg(REFUSAL, what), errhint("%s", hint));
+}
+
+static void check_extension(const char *name) {
+    for (size_t i = 0; i < lengthof(FIRST_EXTENSIONS); i++) {
+        if (strcmp(name, FIRST_EXTENSIONS[i]) == 0) return;
+    }
+    require_release_5(psprintf("the extension \"%s\"", name));
+    libraries_check_available(name);
+}
+
+void refusals_check_statement(Node *statement) {
+    switch (nodeTag(statement)) {
+    case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
+    case T_CreateSubscriptionStmt: refuse("subscriptions", "Bring the rows with pg_dump and pg_restore.");
+    case T_CreateExtensionStmt:
+        check_extension(((CreateExtensionStmt *)statement)->extname);
+        return;
+    default: return;
+    }
+}
+
+/* An error here ends the transaction, as clients expect of a PREPARE TRANSACTION that fails. */
+static void on_transaction(XactEvent event, void *argument) {
+    if (event == XACT_EVENT_PRE_PREPARE) refuse("PREPARE TRANSACTION", "Use COMMIT, which is atomic over all nodes.");
+}
+
+static Datum refuse_function(PG_FUNCTION_ARGS) {
+    switch (fcinfo->flinfo->fn_oid) {
+    case F_PG_BACKUP_START: refuse("backups of the data folder", COPIES_HINT);
+    case F_PG_REPLICATION_ORIGIN_CREATE: refuse("replication origins", COPIES_HINT);
+    default: refuse("replication slots", COPIES_HINT);
+    }
+}
+
+/* The check of a setting raises no error itself. */
+static bool refuse_value(const char *what, const char *hint) {
+    GUC_check_errcode(ERRCODE_FEATURE_NOT_SUPPORTED);
+    GUC_check_errmsg(REFUSAL, what);
+    GUC_check_errhint("%s", hint);
+    return false;
+}
+
+static bool check_default_level(int *level, void **extra, GucSource source) {
+    return *level != XACT_SERIALIZABLE || refuse_value("SERIALIZABLE", SERIALIZABLE_HINT);
+}
+
+static bool check_level(int *level, void **extra, GucSource source) {
+    return check_default_level(level, extra, source) && check_transaction_isolation(level, extra, source);
+}
+
+static bool check_counts(bool *is_on, void **extra, GucSource source) {
+    return *is_on || refuse_value("track_counts = off", "Leave it on: the counts show which catalogs have changed.");
+}
+
+static bool check_system_tables(bool *is_on, void **extra, GucSource source) {
+    return !*is_on || refuse_value("allow_system_table_mods", "Leave the structure of the catalogs as it is.");
+}
+
+static void *setting(const char *name) { return find_option(name, false, false, FATAL); }
+
+/* BEGIN, SET, set_config, a login's options and the settings of roles, databases and functions all pass these checks. */
+static void guard_settings(void) {
+    if (DefaultXactIsoLevel == XACT_SERIALIZABLE) refuse("SERIALIZABLE", SERIALIZABLE_HINT);
+    ((struct config_enum *)setting("default_transaction_isolation"))->check_hook = check_default_level;
+    ((struct config_enum *)setting("transaction_isolation"))->check_hook = check_level;
+    ((struct config_bool *)setting("track_counts"))->check_hook = check_counts;
+    ((struct config_bool *)setting("allow_system_table_mods"))->check_hook = check_system_tables;
+}
+
+void refusals_init(void) {
+    guard_settings();
+    builtin_replace(F_PG_BACKUP_START, pg_backup_start, refuse_function);
+    builtin_replace(F_PG_REPLICATION_ORIGIN_CREATE, pg_replication_origin_create, refuse_function);
+    builtin_replace(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, pg_create_logical_replication_slot, refuse_function);
+    builtin_replace(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, pg_create_physical_replication_slot, refuse_function);
+    RegisterXactCallback(on_transaction, NULL);
+}

@@ -1,0 +1,150 @@
+/* Before a statement runs, this refuses what OuroDB lacks, and chooses a table's access method. */
+
+#include "utility.h"
+
+#include "../catalog/adoption.h"
+#include "alter_system.h"
+#include "../transaction/descriptors.h"
+#include "../catalog/databases.h"
+#include "logins.h"
+#include "../transaction/oids.h"
+#include "ourodb.h"
+#include "refusals.h"
+#include "reindexing.h"
+#include "../catalog/sequences.h"
+#include "../transaction/snapshots.h"
+
+#include "access/tableam.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_am.h"
+#include "catalog/pg_class.h"
+#include "commands/defrem.h"
+#include "miscadmin.h"
+#include "parser/parse_func.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+
+/* folder.py gives the methods these names. */
+#define STORED_METHOD "heap"
+#define STORED_HANDLER "ourodb_handler"
+#define LOCAL_METHOD "local_heap"
+
+static bool will_be_temporary(const RangeVar *table) {
+    if (table->relpersistence == RELPERSISTENCE_TEMP) return true;
+    if (table->schemaname) return strncmp(table->schemaname, "pg_temp", strlen("pg_temp")) == 0;
+    List *schemas = fetch_search_path(false);
+    return schemas && isTempNamespace(linitial_oid(schemas));
+}
+
+/* Every method but the local one has our handler. PostgreSQL rejects an unknown name. */
+static void choose_method(char **method, bool is_temporary) {
+    const char *name = *method ? *method : default_table_access_method;
+    if (is_temporary && OidIsValid(get_table_am_oid(name, true))) *method = pstrdup(LOCAL_METHOD);
+    else if (strcmp(name, LOCAL_METHOD) == 0) *method = pstrdup(STORED_METHOD);
+}
+
+/* A second name for heap becomes one for our method. PostgreSQL rejects a function that is no handler. */
+static void choose_handler(CreateAmStmt *statement) {
+    Oid handler = LookupFuncName(statement->handler_name, 1, &(Oid){INTERNALOID}, false);
+    if (get_func_rettype(handler) != TABLE_AM_HANDLEROID) return;
+    if (handler >= FirstNormalObjectId) {
+        refuse("other access methods for tables", "Use heap. Run pg_dump with --no-table-access-method.");
+    }
+    statement->handler_name = list_make2(makeString("pg_catalog"), makeString(STORED_HANDLER));
+}
+
+static void keep_method(AlterTableStmt *statement) {
+    foreach_node(AlterTableCmd, command, statement->cmds) {
+        if (command->subtype != AT_SetAccessMethod) continue;
+        Oid table = RangeVarGetRelid(statement->relation, NoLock, true);
+        if (!OidIsValid(table) || (!command->name && get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE)) continue;
+        choose_method(&command->name, get_rel_persistence(table) == RELPERSISTENCE_TEMP);
+    }
+}
+
+static void choose_methods(Node *statement) {
+    if (IsA(statement, CreateStmt)) {
+        CreateStmt *create = (CreateStmt *)statement;
+        if (create->partspec && !create->accessMethod) return;
+        choose_method(&create->accessMethod, will_be_temporary(create->relation));
+    } else if (IsA(statement, CreateTableAsStmt)) {
+        IntoClause *into = ((CreateTableAsStmt *)statement)->into;
+        choose_method(&into->accessMethod, will_be_temporary(into->rel));
+    } else if (IsA(statement, AlterTableStmt)) {
+        keep_method((AlterTableStmt *)statement);
+    } else if (IsA(statement, CreateAmStmt) && ((CreateAmStmt *)statement)->amtype == AMTYPE_TABLE) {
+        choose_handler((CreateAmStmt *)statement);
+    } else if (IsA(statement, ExplainStmt)) {
+        Query *query = castNode(Query, ((ExplainStmt *)statement)->query);
+        if (query->utilityStmt) choose_methods(query->utilityStmt);
+    }
+}
+
+static bool may_make_spaces(Node *statement) {
+    switch (nodeTag(statement)) {
+    case T_CreateStmt: return !will_be_temporary(((CreateStmt *)statement)->relation);
+    case T_CreateTableAsStmt: return !will_be_temporary(((CreateTableAsStmt *)statement)->into->rel);
+    case T_ExplainStmt: return castNode(Query, ((ExplainStmt *)statement)->query)->utilityStmt != NULL;
+    case T_AlterTableStmt:
+    case T_ClusterStmt:
+    case T_CreatedbStmt:
+    case T_IndexStmt:
+    case T_RefreshMatViewStmt:
+    case T_ReindexStmt:
+    case T_TruncateStmt:
+    case T_VacuumStmt: return true;
+    default: return false;
+    }
+}
+
+/* The statement, if it is a SET of this name. */
+static VariableSetStmt *as_set(Node *statement, const char *name) {
+    VariableSetStmt *set = IsA(statement, VariableSetStmt) ? (VariableSetStmt *)statement : NULL;
+    return set && set->args && strcmp(set->name, name) == 0 ? set : NULL;
+}
+
+static void finish_statement(Node *statement) {
+    births_after_statement(statement);
+    if (IsA(statement, CopyStmt) && ((CopyStmt *)statement)->is_from) {
+        sequences_cover_identities(RangeVarGetRelid(((CopyStmt *)statement)->relation, NoLock, false));
+    }
+    if (IsA(statement, CreatePublicationStmt)) {
+        ereport(WARNING,
+                errmsg("OuroDB accepts the publication \"%s\", but refuses all subscribers",
+                       ((CreatePublicationStmt *)statement)->pubname),
+                errhint("No setting changes that. For a copy elsewhere, use ouro backup or pg_dump."));
+    }
+    VariableSetStmt *import = as_set(statement, "TRANSACTION SNAPSHOT");
+    if (import) snapshot_import_moment(strVal(&linitial_node(A_Const, import->args)->val));
+}
+
+static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
+                       ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
+                       QueryCompletion *completion) {
+    if (is_read_only) planned = copyObject(planned);
+    Node *statement = planned->utilityStmt;
+    /* folder.py types this. A function for it would stand in every catalog. */
+    if (!IsUnderPostmaster && as_set(statement, "ourodb.adopt")) {
+        adopt_catalog(atooid(ExtractSetVariableArgs((VariableSetStmt *)statement)));
+        return;
+    }
+    if (IsA(statement, AlterSystemStmt)) {
+        alter_system((AlterSystemStmt *)statement, context == PROCESS_UTILITY_TOPLEVEL);
+        return;
+    }
+    refusals_check_statement(statement);
+    choose_methods(statement);
+    births_before_statement(statement);
+    if (may_make_spaces(statement)) oids_skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
+    if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
+    if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);
+    statement_run_utility(planned, text, false, context, parameters, environment, receiver, completion);
+    finish_statement(statement);
+}
+
+void utility_init(void) {
+    alter_system_init();
+    logins_init();
+    ProcessUtility_hook = on_utility;
+}

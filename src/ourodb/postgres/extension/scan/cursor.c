@@ -1,0 +1,183 @@
+/* A page is one answer to a scan, or a batch of points. If it has only the keys of rows, further requests read the
+ * rows, as many at a time as fit an answer. Pages grow while the plan asks for more. A cursor that turns round reads
+ * again from its current key; its view gives the same rows.
+ */
+
+#include "cursor.h"
+
+#include "../access/scan_plan.h"
+#include "../transaction/buffer.h"
+
+#include "miscadmin.h"
+#include "utils/memutils.h"
+
+Cursor *cursor_open(Relation table) {
+    MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB cursor", ALLOCSET_SMALL_SIZES);
+    MemoryContext caller = MemoryContextSwitchTo(memory);
+    Cursor *cursor = palloc0_object(Cursor);
+    cursor->table = table;
+    cursor->memory = memory;
+    cursor->search_memory = AllocSetContextCreate(memory, "OuroDB search", ALLOCSET_START_SMALL_SIZES);
+    cursor->page_memory = AllocSetContextCreate(memory, "OuroDB page", ALLOCSET_START_SMALL_SIZES);
+    cursor->rows_memory = AllocSetContextCreate(memory, "OuroDB rows", ALLOCSET_START_SMALL_SIZES);
+    cursor->display = display_create();
+    MemoryContextSwitchTo(caller);
+    return cursor;
+}
+
+void cursor_close(Cursor *cursor) { MemoryContextDelete(cursor->memory); }
+
+static void drop_page(Cursor *cursor) {
+    cursor->count = cursor->fetched = cursor->position = 0;
+    MemoryContextReset(cursor->page_memory);
+}
+
+static void leave_row(Cursor *cursor) {
+    cursor->current = NULL;
+    cursor->display->count = 0;
+}
+
+void cursor_reset(Cursor *cursor) {
+    leave_row(cursor);
+    drop_page(cursor);
+    MemoryContextReset(cursor->search_memory);
+    cursor->view.moment = NULL;
+    cursor->direction = NoMovementScanDirection;
+}
+
+void cursor_start(Cursor *cursor, View view, Search search, bool finds_entries) {
+    cursor->view = view;
+    cursor->search = search;
+    cursor->row_space = finds_entries ? relation_space(cursor->table) : NO_BYTES;
+}
+
+Cursor *cursor_over(Relation table, Bytes space) {
+    Cursor *cursor = cursor_open(table);
+    cursor->advice.expected_rows = PAGE_ROWS_MAX;
+    cursor_start(cursor, view_newest(), search_under(space), false);
+    return cursor;
+}
+
+void cursor_answer(Cursor *cursor, Row row) {
+    cursor->direction = ForwardScanDirection;
+    cursor->span = cursor->search.count;
+    cursor->page = cursor->rows = palloc_object(Row);
+    cursor->rows[0] = row;
+    cursor->count = cursor->fetched = 1;
+}
+
+static bool has_span(const Cursor *cursor) { return cursor->span >= 0 && cursor->span < cursor->search.count; }
+
+static void enter_span(Cursor *cursor, int span) {
+    cursor->span = span;
+    if (has_span(cursor)) cursor->rest = cursor->search.spans[span];
+}
+
+static int first_page_rows(const Advice *advice) {
+    double rows = Max(FIRST_PAGE_ROWS, 2 * advice->expected_rows);
+    if (advice->limit && !advice->limit->noCount) rows = (double)advice->limit->count + advice->limit->offset;
+    return Max(1, Min(rows, PAGE_ROWS_MAX));
+}
+
+/* Goes on from the current row, or else from the end of the search at which the direction begins. */
+static void turn(Cursor *cursor, ScanDirection direction) {
+    bool is_backward = ScanDirectionIsBackward(direction);
+    cursor->direction = direction;
+    cursor->page_rows = cursor->current ? FIRST_PAGE_ROWS : first_page_rows(&cursor->advice);
+    if (cursor->current) {
+        Bytes key = cursor->page[cursor->position - 1].key;
+        int span = search_span_of(&cursor->search, key);
+        enter_span(cursor, cursor->search.is_of_points ? span + direction : span);
+        if (is_backward) cursor->rest.end = key;
+        else cursor->rest.first = bytes_join(key, (Bytes){"", 1});
+    } else {
+        enter_span(cursor, is_backward ? cursor->search.count - 1 : 0);
+    }
+    cursor->position = cursor->count;
+}
+
+static void take_points(Cursor *cursor) {
+    drop_page(cursor);
+    cursor->page = palloc_array(Pair, Min(cursor->page_rows, cursor->search.count));
+    for (; cursor->count < cursor->page_rows && has_span(cursor); cursor->span += cursor->direction)
+        cursor->page[cursor->count++] = (Pair){.key = cursor->search.spans[cursor->span].first};
+    if (cursor->row_space.data) transaction_get(cursor->view, cursor->page, cursor->count);
+}
+
+static Span copy_span(MemoryContext memory, Span span) {
+    return (Span){bytes_copy(memory, span.first), bytes_copy(memory, span.end)};
+}
+
+static void scan_rest(Cursor *cursor) {
+    /* The rest may point into the page that goes. */
+    MemoryContextReset(cursor->rows_memory);
+    Span rest = copy_span(cursor->rows_memory, cursor->rest);
+    drop_page(cursor);
+    cursor->rest = copy_span(cursor->page_memory, rest);
+    bool is_backward = ScanDirectionIsBackward(cursor->direction);
+    if (!span_is_empty(cursor->rest))
+        cursor->count = transaction_scan(cursor->view, &cursor->rest, is_backward, cursor->page_rows, &cursor->page);
+    if (span_is_empty(cursor->rest)) enter_span(cursor, cursor->span + cursor->direction);
+}
+
+static void name_rows(Cursor *cursor) {
+    cursor->rows = palloc_array(Row, cursor->count);
+    int count = 0;
+    for (int i = 0; i < cursor->count; i++) {
+        if (!cursor->page[i].value.data) continue;
+        cursor->rows[count].key = bytes_join(cursor->row_space, cursor->page[i].value);
+        cursor->page[count++] = cursor->page[i];
+    }
+    cursor->count = count;
+}
+
+static void read_page(Cursor *cursor) {
+    CHECK_FOR_INTERRUPTS();
+    if (cursor->search.is_of_points) take_points(cursor);
+    else scan_rest(cursor);
+    cursor->page_rows = Min(PAGE_GROWTH * cursor->page_rows, PAGE_ROWS_MAX);
+    cursor->rows = cursor->page;
+    if (cursor->row_space.data) name_rows(cursor);
+}
+
+static void fetch_rows(Cursor *cursor) {
+    MemoryContextReset(cursor->rows_memory);
+    MemoryContextSwitchTo(cursor->rows_memory);
+    Row *rows = cursor->rows + cursor->fetched;
+    int count = Min(cursor->count - cursor->fetched, BATCH_KEYS_MAX);
+    if (cursor->row_space.data || cursor->search.is_of_points) count = transaction_get_some(cursor->view, rows, count);
+    cursor->fetched += count;
+    advice_lock_ahead(cursor, rows, count);
+    MemoryContextSwitchTo(cursor->page_memory);
+}
+
+/* The actions of a rule share a moment, but each changes a row's newest version. So an entry of that moment can name a
+ * row whose own version has other values.
+ */
+static bool is_outdated(const Cursor *cursor) {
+    if (!cursor->row_space.data || cursor->page == cursor->rows) return false;
+    Write *row = item_write_seen(buffer_find(cursor->rows[cursor->position].key), cursor->view.command);
+    Bytes entry = cursor->page[cursor->position].key;
+    return row && row->has_own_entries && !space_is_private(buffer_space(entry)) &&
+           !item_write_seen(buffer_find(entry), cursor->view.command);
+}
+
+const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
+    MemoryContext caller = MemoryContextSwitchTo(cursor->page_memory);
+    if (direction != cursor->direction) turn(cursor, direction);
+    leave_row(cursor);
+    while (!cursor->current && (cursor->position < cursor->count || has_span(cursor))) {
+        if (cursor->position == cursor->count) read_page(cursor);
+        else if (cursor->position == cursor->fetched) fetch_rows(cursor);
+        else if (cursor->rows[cursor->position].value.length == 0 || is_outdated(cursor)) cursor->position++;
+        else cursor->current = &cursor->rows[cursor->position++];
+    }
+    MemoryContextSwitchTo(caller);
+    return cursor->current;
+}
+
+ItemPointerData cursor_ctid(Cursor *cursor) {
+    if (cursor->advice.keeping != KEEP_NONE) return ctid_keep(cursor->table, *cursor->current, cursor->advice.keeping);
+    display_show(cursor->display, RelationGetRelid(cursor->table), cursor->current, 1);
+    return display_ctid(cursor->display, 0);
+}

@@ -1,0 +1,69 @@
+/* The rows that a search finds, in either direction. A cursor holds one page of them at a time. */
+
+#pragma once
+
+#include "../transaction/ctids.h"
+#include "search.h"
+#include "../transaction/transaction.h"
+
+#include "access/sdir.h"
+
+/* What the plan tells a scan (scan_plan.c). */
+typedef struct {
+    Keeping keeping;
+    double expected_rows;
+    LimitState *limit;  /* The LIMIT that will end the scan, or NULL. */
+    ScanState *locker;  /* The scan's node, if the plan locks each row that the node returns. */
+    LockTupleMode mode; /* Of those locks. */
+    bool may_set_keys;  /* Then only the new values tell the mode, and a wait with too weak a lock could deadlock. */
+    bool is_only_read;  /* Nothing else reads by the statement's moment. */
+} Advice;
+
+typedef struct {
+    Relation table;
+    Advice advice;
+    MemoryContext memory;
+    MemoryContext search_memory; /* Each of these three lives shorter than the one before. */
+    MemoryContext page_memory;
+    MemoryContext rows_memory;
+    Display *display;
+    View view;
+    Search search;
+    Bytes row_space; /* If the search finds entries, and not rows. */
+    ScanDirection direction;
+    int span; /* Where the next page begins: in `rest`, which is a part of this span. */
+    Span rest;
+    int page_rows;
+    Pair *page; /* What the search found. */
+    Row *rows;  /* The row for each of these. */
+    int count;
+    int fetched;  /* How many of the rows have been read. */
+    int position; /* Of the next row. */
+    const Row *current;
+} Cursor;
+
+Cursor *cursor_open(Relation table);
+
+/* Forgets the last search. The caller then builds the next in `search_memory`. */
+void cursor_reset(Cursor *cursor);
+
+void cursor_start(Cursor *cursor, View view, Search search, bool finds_entries);
+
+/* Whether the search is for one value of the primary key. */
+static inline bool cursor_seeks_one_row(const Cursor *cursor) {
+    return cursor->search.is_of_points && cursor->search.count == 1 && !cursor->row_space.data;
+}
+
+/* Lets a search of one point find this row, or none if it has no value, without reading. */
+void cursor_answer(Cursor *cursor, Row row);
+
+/* The row lasts until the next step. NULL: the cursor has passed the last. */
+const Row *cursor_step(Cursor *cursor, ScanDirection direction);
+
+/* Of the current row. */
+ItemPointerData cursor_ctid(Cursor *cursor);
+
+void cursor_close(Cursor *cursor);
+
+/* A started cursor over the newest pairs of a space. They are of one moment only if a lock keeps writers out. */
+Cursor *cursor_over(Relation table, Bytes space);

@@ -1,0 +1,208 @@
+/* Conditions of equality pin the first columns, and each combination of their values is a prefix. The conditions on
+ * the next column narrow the span under each prefix. If any condition stays unused, the executor tests each row.
+ */
+
+#include "search.h"
+
+#include "../base/gateway.h"
+#include "../format/keys.h"
+
+#include "lib/qunique.h"
+#include "utils/array.h"
+#include "utils/date.h"
+#include "utils/lsyscache.h"
+#include "utils/timestamp.h"
+
+/* No time zone is further from UTC than a week. */
+enum { ZONE_DAYS_MAX = 8 };
+
+#define EMPTY_KEY ((Bytes){"", 0})
+
+Search search_under(Bytes prefix) {
+    Search search = {.spans = palloc_object(Span), .count = 1};
+    search.spans[0] = span_under(prefix);
+    return search;
+}
+
+static int compare_with_span(const void *key, const void *span) {
+    if (bytes_compare(*(Bytes *)key, ((Span *)span)->first) < 0) return -1;
+    return bytes_compare(*(Bytes *)key, ((Span *)span)->end) >= 0;
+}
+
+int search_span_of(const Search *search, Bytes key) {
+    if (search->count == 0) return -1;
+    Span *span = bsearch(&key, search->spans, search->count, sizeof(Span), compare_with_span);
+    return span ? span - search->spans : -1;
+}
+
+bool search_can_pin(const KeyColumn *column, Oid type) {
+    if (column->form == FORM_NOTHING) return true;
+    return column->form == FORM_HASH ? type == column->type : key_kind_of(type) == key_kind_of(column->type);
+}
+
+static Oid type_of(const KeyColumn *column, ScanKey condition) {
+    return OidIsValid(condition->sk_subtype) ? condition->sk_subtype : column->type;
+}
+
+/* The best condition that pins a column, or NULL. */
+static ScanKey find_pin(IndexShape *shape, int position, ScanKey conditions, int count) {
+    KeyColumn *column = &shape->columns[position];
+    ScanKey found = NULL;
+    for (int i = 0; i < count; i++) {
+        ScanKey condition = &conditions[i];
+        if (condition->sk_attno != position + 1 || condition->sk_flags & (SK_ROW_HEADER | SK_SEARCHNOTNULL)) continue;
+        if (condition->sk_flags & SK_SEARCHNULL) return condition;
+        if (shape->is_btree && condition->sk_strategy != BTEqualStrategyNumber) continue;
+        if (!search_can_pin(column, type_of(column, condition))) continue;
+        if (!found || found->sk_flags & SK_SEARCHARRAY) found = condition;
+    }
+    return found;
+}
+
+static int compare_parts(const void *left, const void *right) { return bytes_compare(*(Bytes *)left, *(Bytes *)right); }
+
+/* The column's bytes for each value that a pin allows, ascending and distinct. Returns their count. */
+static int parts_of(KeyColumn *column, ScanKey pin, Bytes **parts) {
+    Datum *values = &pin->sk_argument;
+    bool *nulls = NULL;
+    int value_count = 1;
+    if (pin->sk_flags & SK_SEARCHARRAY) {
+        ArrayType *array = DatumGetArrayTypeP(pin->sk_argument);
+        int16 length;
+        bool is_by_value;
+        char alignment;
+        get_typlenbyvalalign(ARR_ELEMTYPE(array), &length, &is_by_value, &alignment);
+        deconstruct_array(array, ARR_ELEMTYPE(array), length, is_by_value, alignment, &values, &nulls, &value_count);
+    }
+    *parts = palloc_array(Bytes, value_count);
+    int count = 0;
+    for (int i = 0; i < value_count; i++) {
+        if (pin->sk_flags & SK_SEARCHNULL) (*parts)[count++] = key_with_null(EMPTY_KEY, column);
+        else if (!nulls || !nulls[i])
+            (*parts)[count++] = key_with_value(EMPTY_KEY, column, type_of(column, pin), values[i]);
+    }
+    qsort(*parts, count, sizeof(Bytes), compare_parts);
+    return qunique(*parts, count, sizeof(Bytes), compare_parts);
+}
+
+/* False: there would be too many prefixes. */
+static bool pin_column(Search *search, KeyColumn *column, ScanKey pin) {
+    Bytes *parts;
+    int part_count = parts_of(column, pin, &parts);
+    if (search->count > 1 && part_count > 1 && (int64)search->count * part_count > COMBINATIONS_MAX) return false;
+    Span *spans = palloc_array(Span, search->count * part_count);
+    int count = 0;
+    for (int i = 0; i < search->count; i++) {
+        for (int j = 0; j < part_count; j++) {
+            Bytes prefix = bytes_join(search->spans[i].first, parts[j]);
+            if (prefix.length <= KEY_BYTES_MAX / 2) spans[count++] = span_under(prefix);
+        }
+    }
+    search->spans = spans;
+    search->count = count;
+    return true;
+}
+
+/* Narrows a span to the values that compare so with the value whose bytes are `part`. */
+static void narrow(Span *span, const KeyColumn *column, Bytes part, StrategyNumber strategy) {
+    /* No key has so long a part, so its beginning divides the keys in the same way. */
+    part.length = Min(part.length, KEY_BYTES_MAX / 2);
+    Span equal = span_under(part);
+    bool includes = strategy != BTLessStrategyNumber && strategy != BTGreaterStrategyNumber;
+    bool keeps_later = (strategy > BTEqualStrategyNumber) != column->is_descending;
+    Bytes bound = keeps_later == includes ? equal.first : equal.end;
+    if (keeps_later && bytes_compare(bound, span->first) > 0) span->first = bound;
+    if (!keeps_later && bytes_compare(bound, span->end) < 0) span->end = bound;
+}
+
+static bool is_of_calendar(Oid type) { return type == DATEOID || type == TIMESTAMPOID || type == TIMESTAMPTZOID; }
+
+static Bytes part_of_day(KeyColumn *column, int64 day) {
+    return key_with_value(EMPTY_KEY, column, INT8OID,
+                          Int64GetDatum(column->type == DATEOID ? day : day * USECS_PER_DAY));
+}
+
+/* A comparison between dates and timestamps of different types depends on the time zone, so this leaves a margin. */
+static void narrow_by_days(Span *span, KeyColumn *column, ScanKey condition) {
+    Datum value = condition->sk_argument;
+    int64 day = condition->sk_subtype == DATEOID ? DatumGetDateADT(value) : DatumGetTimestamp(value) / USECS_PER_DAY;
+    if (i64abs(day) >= END_TIMESTAMP / USECS_PER_DAY - ZONE_DAYS_MAX) return;
+    long offset_seconds;
+    int margin = pg_get_timezone_offset(session_timezone, &offset_seconds) && offset_seconds == 0 ? 1 : ZONE_DAYS_MAX;
+    if (condition->sk_strategy >= BTEqualStrategyNumber)
+        narrow(span, column, part_of_day(column, day - margin), BTGreaterEqualStrategyNumber);
+    if (condition->sk_strategy <= BTEqualStrategyNumber)
+        narrow(span, column, part_of_day(column, day + margin), BTLessEqualStrategyNumber);
+}
+
+/* For (a, b) > (1, 2), as far as the row's members follow the index's columns in one direction. */
+static void narrow_by_row(Span *span, IndexShape *shape, ScanKey row) {
+    KeyColumn *first = &shape->columns[row->sk_attno - 1];
+    ScanKey member = (ScanKey)DatumGetPointer(row->sk_argument);
+    Bytes part = EMPTY_KEY;
+    for (int number = row->sk_attno; member->sk_attno == number && !(member->sk_flags & SK_ISNULL);
+         number++, member++) {
+        KeyColumn *column = &shape->columns[number - 1];
+        Oid type = type_of(column, member);
+        if (column->form != FORM_ORDERED || column->is_descending != first->is_descending) break;
+        if (!search_can_pin(column, type)) break;
+        part = key_with_value(part, column, type, member->sk_argument);
+        if (member->sk_flags & SK_ROW_END) break;
+    }
+    bool is_lower = row->sk_strategy > BTEqualStrategyNumber;
+    if (part.length > 0) narrow(span, first, part, is_lower ? BTGreaterEqualStrategyNumber : BTLessEqualStrategyNumber);
+}
+
+/* Returns whether the span now has only values that meet the condition. */
+static bool narrow_by(Span *span, IndexShape *shape, ScanKey condition) {
+    KeyColumn *column = &shape->columns[condition->sk_attno - 1];
+    Oid type = type_of(column, condition);
+    if (condition->sk_flags & SK_SEARCHNOTNULL) return true;
+    if (column->form != FORM_ORDERED || condition->sk_flags & SK_SEARCHARRAY) return false;
+    if (condition->sk_flags & SK_ROW_HEADER) {
+        narrow_by_row(span, shape, condition);
+    } else if (search_can_pin(column, type)) {
+        narrow(span, column, key_with_value(EMPTY_KEY, column, type, condition->sk_argument), condition->sk_strategy);
+        return true;
+    } else if (is_of_calendar(type) && is_of_calendar(column->type)) {
+        narrow_by_days(span, column, condition);
+    }
+    return false;
+}
+
+/* Returns how many conditions the spans meet by this. */
+static int bound_column(Search *search, IndexShape *shape, int position, ScanKey conditions, int count) {
+    Span values = span_under(key_with_any_value(EMPTY_KEY));
+    bool is_bounded = false;
+    int met = 0;
+    for (int i = 0; i < count; i++) {
+        if (conditions[i].sk_attno != position + 1) continue;
+        is_bounded = true;
+        met += narrow_by(&values, shape, &conditions[i]);
+    }
+    for (int i = 0; is_bounded && i < search->count; i++) {
+        Bytes prefix = search->spans[i].first;
+        search->spans[i] = (Span){bytes_join(prefix, values.first), bytes_join(prefix, values.end)};
+    }
+    return met;
+}
+
+Search search_for(IndexShape *shape, ScanKey conditions, int count) {
+    for (int i = 0; i < count; i++) {
+        if ((conditions[i].sk_flags & (SK_ISNULL | SK_SEARCHNULL | SK_SEARCHNOTNULL)) == SK_ISNULL) return (Search){0};
+    }
+    Search search = search_under(shape->space);
+    bool nulls[INDEX_MAX_KEYS];
+    int met = 0;
+    int position = 0;
+    for (; position < shape->column_count; position++) {
+        ScanKey pin = find_pin(shape, position, conditions, count);
+        if (!pin || !pin_column(&search, &shape->columns[position], pin)) break;
+        nulls[position] = pin->sk_flags & SK_SEARCHNULL;
+        met += nulls[position] || shape->columns[position].form >= FORM_EXACT;
+    }
+    if (position < shape->column_count) met += bound_column(&search, shape, position, conditions, count);
+    else search.is_of_points = shape->is_strict && shape_constrains(shape, nulls);
+    search.is_exact = met == count;
+    return search;
+}

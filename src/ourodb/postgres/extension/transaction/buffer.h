@@ -1,0 +1,112 @@
+/* What a transaction has written and locked, in the backend's memory, space by space and in the order of the keys. */
+
+#pragma once
+
+#include "../base/gateway.h"
+
+#include "nodes/pg_list.h"
+
+typedef struct Write {
+    Bytes value;
+    CommandId seen_from; /* The first command that sees it. */
+    bool has_own_entries; /* The transaction has written all entries of this row, so no stored one is its own. */
+    struct Write *older;
+    Pair *moved_to; /* With VALUE_MOVED, the row under its next key in the same table. */
+} Write;
+
+typedef struct Grant {
+    LockTupleMode mode;
+    uint32 call; /* Of transaction_lock_stored. */
+    struct Grant *weaker;
+    Bytes stored; /* The store's value at the grant. Only KEY SHARE lets others change it. */
+} Grant;
+
+/* A key, as a node of a skip list. */
+typedef struct BufferItem {
+    Bytes key;
+    Write *write; /* The newest, or NULL. */
+    Grant *grant; /* Or NULL. */
+    struct BufferItem *previous;
+    struct BufferItem *next[FLEXIBLE_ARRAY_MEMBER];
+} BufferItem;
+
+/* What an earlier moment finds in a new space (rewrites.h). */
+typedef enum {
+    PAST_UNKNOWN,
+    PAST_NONE,   /* A table that is new, truncated or altered. */
+    PAST_COPIED, /* Its keys and values were those of another space. */
+} Past;
+
+typedef struct {
+    char prefix[SPACE_BYTES];
+    SubTransactionId made_in; /* If this transaction made the space: then it is private, and needs no locks. */
+    uint64 serial;            /* Rises in the order in which spaces were made. */
+    Bytes last_loaded;        /* The highest key that a private space has in the store. */
+    CommandId first_reader;   /* Builds and loads keep no older versions, so earlier commands can't read the space. */
+    Past past;
+    char source[SPACE_BYTES]; /* With PAST_COPIED. */
+    Size written_bytes;
+    MemoryContext memory;
+    BufferItem *head;
+    struct Undo *undo;
+} Space;
+
+static inline Bytes space_prefix(const Space *space) { return (Bytes){space->prefix, SPACE_BYTES}; }
+
+static inline bool space_is_private(const Space *space) { return space && space->made_in != InvalidSubTransactionId; }
+
+/* Whether the store can have this key, or a later one of the space. */
+static inline bool space_may_store(const Space *space, Bytes key) {
+    return !space_is_private(space) || (space->last_loaded.data && bytes_compare(key, space->last_loaded) <= 0);
+}
+
+/* The space of a key, or NULL if the transaction has nothing there. */
+Space *buffer_space(Bytes key);
+
+/* In the order of their prefixes. */
+List *buffer_spaces(void);
+
+void buffer_make_space(Bytes prefix);
+
+/* Notes that a new space has the same keys and versions as another. */
+void buffer_copies_space(Bytes prefix, Bytes source);
+
+/* Returns NULL if there is none. */
+BufferItem *buffer_find(Bytes key);
+
+/* The last item before a key, or the space's head. */
+BufferItem *buffer_before(Space *space, Bytes key);
+
+/* The newest write that a command sees. Both item and result may be NULL. */
+Write *item_write_seen(const BufferItem *item, CommandId command);
+
+BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from);
+
+void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored);
+
+Size buffer_written_bytes(void);
+
+/* Whether the writes may soon be more than a commit takes. */
+bool buffer_is_full(void);
+
+/* Whether a space is private, and every rollback that undoes one of its writes also drops it. */
+bool buffer_can_load(const Space *space);
+
+/* Moves a space's writes to the store, and frees its items. */
+void buffer_load(Space *space);
+
+/* Whether a space can be loaded, and has enough writes for it. */
+bool buffer_should_load(const Space *space);
+
+/* Loads the space of a key if it should. */
+void buffer_relieve(Bytes key);
+
+/* Frees a space's items. */
+void buffer_clear(Space *space);
+
+/* Counts bytes that the transaction keeps, and raises an error once it keeps too many. */
+void buffer_charge(Size bytes);
+
+void buffer_roll_back(SubTransactionId first);
+
+void buffer_end(void);

@@ -1,0 +1,127 @@
+/* Each backend announces its commit while it is in flight, and enters its time in a journal once PostgreSQL has ended
+ * the transaction too.
+ */
+
+#include "commits.h"
+
+#include "../base/builtins.h"
+#include "../base/shared_memory.h"
+#include "xids.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "tcop/pquery.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/snapmgr.h"
+#include "utils/xid8.h"
+
+enum { COMMITS_KEPT = 1 << 18 };
+
+typedef struct {
+    Moment time;
+    TransactionId xid;
+    TransactionId next_xid; /* When it was entered. */
+} Commit;
+
+typedef struct {
+    Moment after; /* Its time will be later. */
+    TransactionId xid;
+} Flight;
+
+static Journal *commits;
+static volatile Flight *flights; /* By the numbers of the backends. */
+
+static struct {
+    Moment time;
+    bool exited_on_error;
+    ErrorContextCallback context;
+} own;
+
+/* Any other code would tell the client that nothing was committed. */
+static void recode_error(void *argument) {
+    int category = ERRCODE_TO_CATEGORY(geterrcode());
+    if (category == ERRCODE_SUCCESSFUL_COMPLETION || category == ERRCODE_WARNING) return;
+    errcode(ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN);
+    errhint("The transaction's rows are committed, but its notifications were not sent. Do not run it again.");
+}
+
+Moment commit_in_store(const Pair *fates, int fate_count, const Pair *writes, int write_count) {
+    xids_reserve();
+    flights[MyProcNumber].after = gateway_last_heard();
+    pg_write_barrier();
+    flights[MyProcNumber].xid = GetTopTransactionIdIfAny();
+    own.time = gateway_commit(CONNECTION_MAIN, fates, fate_count, writes, write_count);
+    HOLD_INTERRUPTS();
+    own.exited_on_error = ExitOnAnyError;
+    ExitOnAnyError = true;
+    own.context = (ErrorContextCallback){.previous = error_context_stack, .callback = recode_error};
+    error_context_stack = &own.context;
+    return own.time;
+}
+
+bool commit_end(bool is_committed) {
+    bool is_in_store = own.time > 0;
+    TransactionId xid = flights[MyProcNumber].xid;
+    if (is_in_store && TransactionIdIsValid(xid)) {
+        Commit *commit = journal_begin_item(commits);
+        *commit = (Commit){own.time, xid, XidFromFullTransactionId(TransamVariables->nextXid)};
+        journal_finish_item(commits);
+    }
+    if (TransactionIdIsValid(xid)) flights[MyProcNumber].xid = InvalidTransactionId;
+    if (is_in_store && is_committed) {
+        error_context_stack = own.context.previous;
+        ExitOnAnyError = own.exited_on_error;
+        /* A cancel has come too late, unless a procedure goes on. Its error would pass for a rollback. */
+        if (!ActivePortal) QueryCancelPending = false;
+        RESUME_INTERRUPTS();
+    }
+    own.time = 0;
+    return is_in_store;
+}
+
+static void await_flights(Moment moment) {
+    for (int backend = 0; backend < MaxBackends; backend++) {
+        TransactionId xid = flights[backend].xid;
+        pg_read_barrier();
+        if (TransactionIdIsValid(xid) && flights[backend].after < moment) XactLockTableWait(xid, NULL, NULL, XLTW_None);
+    }
+}
+
+List *commits_hidden_by(Snapshot snapshot, Moment moment) {
+    await_flights(moment);
+    List *hidden = NIL;
+    for (int64 number = journal_count(commits) - 1; number >= 0; number--) {
+        Commit commit;
+        if (!journal_read(commits, number, &commit))
+            ereport(ERROR, errcode(ERRCODE_SNAPSHOT_TOO_OLD),
+                    errmsg("OuroDB cannot name the transactions of a snapshot after %d later commits", COMMITS_KEPT),
+                    errhint("Call pg_current_snapshot() at the start of the transaction."));
+        /* The snapshot knows an id that was given out later, so it has this commit and all before. */
+        if (TransactionIdPrecedes(commit.next_xid, snapshot->xmax)) break;
+        if (commit.time <= moment && XidInMVCCSnapshot(commit.xid, snapshot)) hidden = lappend_xid(hidden, commit.xid);
+    }
+    return hidden;
+}
+
+/* Clients ask after a lost connection, which is just when PostgreSQL may have aborted what the store has committed. */
+static Datum status_of(PG_FUNCTION_ARGS) {
+    Datum status = pg_xact_status(fcinfo);
+    if (fcinfo->isnull || strcmp(TextDatumGetCString(status), "aborted") != 0) return status;
+    TransactionId xid = XidFromFullTransactionId(PG_GETARG_FULLTRANSACTIONID(0));
+    XactLockTableWait(xid, NULL, NULL, XLTW_None);
+    Commit commit;
+    for (int64 number = journal_count(commits) - 1; number >= 0 && journal_read(commits, number, &commit); number--) {
+        if (commit.xid == xid) return CStringGetTextDatum("committed");
+        if (TransactionIdPrecedes(commit.next_xid, xid)) break;
+    }
+    return status;
+}
+
+void commits_init(void) {
+    commits = journal_create(sizeof(Commit), COMMITS_KEPT);
+    flights = shared_memory(MAX_BACKENDS * sizeof(Flight));
+    builtin_replace(F_PG_XACT_STATUS, pg_xact_status, status_of);
+    builtin_replace(F_TXID_STATUS, pg_xact_status, status_of);
+}

@@ -1,0 +1,275 @@
+/* A ctid holds a place and a number. Each transaction starts its numbers at random, so that a ctid which a client
+ * brings from another transaction is refused, and not taken for another row.
+ */
+
+#include "ctids.h"
+
+#include "buffer.h"
+#include "../base/builtins.h"
+#include "../hooks/refusals.h"
+
+#include "catalog/pg_trigger.h"
+#include "common/hashfn.h"
+#include "common/pg_prng.h"
+#include "storage/buffile.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/memutils.h"
+#include "utils/resowner.h"
+
+/* Applications take the higher ctid for the newer row, so the transaction's own versions add OWN. */
+typedef enum { IN_MEMORY = 1, IN_FILE, ON_DISPLAY, OWN } Place;
+
+enum { OFFSET_BITS = 15, NUMBER_BITS = 44, IDENTITIES_MAX = 7 * 1000 * 1000 };
+
+#define NUMBER_MASK ((UINT64CONST(1) << NUMBER_BITS) - 1)
+
+/* The key follows without its space, which a COPY may change, and then the value. */
+typedef struct {
+    uint64 seal; /* Tells the start of a record from any other place in the file. */
+    Oid table;
+    int key_length;
+    int value_length;
+} Record;
+
+typedef struct {
+    uint64 version;
+    ItemPointerData ctid;
+    bool is_locked;
+    char status;
+} Identity;
+
+#define SH_PREFIX identities
+#define SH_ELEMENT_TYPE Identity
+#define SH_KEY_TYPE uint64
+#define SH_KEY version
+#define SH_HASH_KEY(table, key) ((uint32)murmurhash64(key))
+#define SH_EQUAL(table, left, right) ((left) == (right))
+#define SH_SCOPE static inline
+#define SH_DECLARE
+#define SH_DEFINE
+#include "lib/simplehash.h"
+
+static struct {
+    uint64 start;
+    uint64 secret;
+    identities_hash *identities;
+    int limited_count; /* Of those that count towards IDENTITIES_MAX. */
+    List *records;
+    Size memory_bytes;
+    BufFile *file;
+    uint64 file_bytes;
+} kept;
+
+static dlist_head displays = DLIST_STATIC_INIT(displays);
+static uint64 displayed_count;
+static MemoryContext identity_memory;
+
+static ItemPointerData ctid_of(Place place, uint64 number) {
+    uint64 bits = (uint64)place << NUMBER_BITS | (number & NUMBER_MASK);
+    ItemPointerData ctid;
+    ItemPointerSet(&ctid, bits >> OFFSET_BITS, bits % (1 << OFFSET_BITS) + 1);
+    return ctid;
+}
+
+static void forget_display(void *display) { dlist_delete(&((Display *)display)->link); }
+
+Display *display_create(void) {
+    Display *display = palloc0_object(Display);
+    display->on_free = (MemoryContextCallback){.func = forget_display, .arg = display};
+    MemoryContextRegisterResetCallback(CurrentMemoryContext, &display->on_free);
+    dlist_push_head(&displays, &display->link);
+    return display;
+}
+
+void display_show(Display *display, Oid table, const Row *rows, int count) {
+    display->table = table;
+    display->rows = rows;
+    display->count = count;
+    display->first_number = displayed_count;
+    displayed_count += count;
+}
+
+ItemPointerData display_ctid(const Display *display, int position) {
+    return ctid_of(ON_DISPLAY, display->first_number + position);
+}
+
+bool display_exists_for(Oid table) {
+    dlist_iter each;
+    dlist_foreach(each, &displays) {
+        if (dlist_container(Display, link, each.cur)->table == table) return true;
+    }
+    return false;
+}
+
+static ItemPointerData keep_in_memory(Record record, Bytes key, Bytes value) {
+    Size size = sizeof record + key.length + value.length;
+    char *copy = memcpy(palloc(size), &record, sizeof record);
+    memcpy(copy + sizeof record, key.data, key.length);
+    memcpy(copy + sizeof record + key.length, value.data, value.length);
+    kept.records = lappend(kept.records, copy);
+    kept.memory_bytes += GetMemoryChunkSpace(copy);
+    return ctid_of(IN_MEMORY | (row_is_own(value) ? OWN : 0), kept.start + list_length(kept.records) - 1);
+}
+
+static void seek_file(uint64 offset) {
+    if (BufFileSeek(kept.file, 0, offset, SEEK_SET) != 0)
+        ereport(ERROR, errcode_for_file_access(), errmsg("could not seek in the temporary file of rows"));
+}
+
+static ItemPointerData keep_in_file(Record record, Bytes key, Bytes value) {
+    if (!kept.file) {
+        ResourceOwner owner = CurrentResourceOwner;
+        CurrentResourceOwner = TopTransactionResourceOwner;
+        kept.file = BufFileCreateTemp(false);
+        CurrentResourceOwner = owner;
+        if (!pg_strong_random(&kept.secret, sizeof kept.secret)) elog(ERROR, "could not draw a random number");
+    }
+    uint64 offset = kept.file_bytes;
+    record.seal = kept.secret ^ offset;
+    seek_file(offset);
+    BufFileWrite(kept.file, &record, sizeof record);
+    BufFileWrite(kept.file, key.data, key.length);
+    BufFileWrite(kept.file, value.data, value.length);
+    kept.file_bytes += sizeof record + key.length + value.length;
+    return ctid_of(IN_FILE | (row_is_own(value) ? OWN : 0), kept.start + offset);
+}
+
+ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
+    if (!kept.identities) {
+        kept.identities = identities_create(identity_memory, 8, NULL);
+        kept.start = pg_prng_uint64(&pg_global_prng_state) & NUMBER_MASK >> 1;
+    }
+    uint64 version = row_head(row.value).version;
+    Identity *known = identities_lookup(kept.identities, version);
+    if (known) return known->ctid;
+    if (keeping == KEEP_IDENTITY && ++kept.limited_count > IDENTITIES_MAX)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("the transaction needs the ctids of more than OuroDB's limit of %d rows", IDENTITIES_MAX),
+                errhint("Use several transactions, or the primary key."));
+    Bytes key = bytes_from(row.key, SPACE_BYTES);
+    Record record = {0, RelationGetRelid(table), key.length, row.value.length};
+    bool has_room = kept.memory_bytes < KEPT_BYTES_MAX;
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    ItemPointerData ctid = has_room ? keep_in_memory(record, key, row.value) : keep_in_file(record, key, row.value);
+    MemoryContextSwitchTo(caller);
+    if (has_room || keeping != KEEP_ROW) {
+        bool is_found;
+        Identity *identity = identities_insert(kept.identities, version, &is_found);
+        identity->ctid = ctid;
+        identity->is_locked = false;
+    }
+    return ctid;
+}
+
+Keeping keeping_of_changes(Relation table) {
+    for (int i = 0; table->trigdesc && i < table->trigdesc->numtriggers; i++) {
+        const Trigger *trigger = &table->trigdesc->triggers[i];
+        if (!trigger->tgisinternal && TRIGGER_FOR_ROW(trigger->tgtype)) return KEEP_FOR_TRIGGERS;
+    }
+    return KEEP_ROW;
+}
+
+static Identity *identity_of(Row row) {
+    return kept.identities ? identities_lookup(kept.identities, row_head(row.value).version) : NULL;
+}
+
+void ctid_note_lock(Row row) {
+    Identity *identity = identity_of(row);
+    if (identity) identity->is_locked = true;
+}
+
+bool ctid_was_locked(Row row) {
+    Identity *identity = identity_of(row);
+    return identity && identity->is_locked;
+}
+
+pg_noreturn static void refuse_unknown(void) {
+    refuse("a ctid from outside the transaction", "Find the row by its primary key.");
+}
+
+static Record *read_record(uint64 offset) {
+    Record head;
+    if (!kept.file || offset + sizeof head > kept.file_bytes) refuse_unknown();
+    seek_file(offset);
+    BufFileReadExact(kept.file, &head, sizeof head);
+    if (head.seal != (kept.secret ^ offset)) refuse_unknown();
+    Record *record = palloc(sizeof head + head.key_length + head.value_length);
+    *record = head;
+    BufFileReadExact(kept.file, record + 1, head.key_length + head.value_length);
+    return record;
+}
+
+static Row row_of_record(Relation table, const Record *record) {
+    if (record->table != RelationGetRelid(table)) return (Row){0};
+    Bytes key = {(const char *)(record + 1), record->key_length};
+    return (Row){bytes_join(relation_space(table), key), {key.data + key.length, record->value_length}};
+}
+
+static Row row_on_display(Relation table, uint64 number) {
+    dlist_iter each;
+    dlist_foreach(each, &displays) {
+        Display *display = dlist_container(Display, link, each.cur);
+        uint64 position = (number - display->first_number) & NUMBER_MASK;
+        if (position < (uint64)display->count && display->table == RelationGetRelid(table))
+            return display->rows[position];
+    }
+    refuse_unknown();
+}
+
+static uint64 bits_of(ItemPointer ctid) {
+    return ((uint64)ItemPointerGetBlockNumberNoCheck(ctid) << OFFSET_BITS) + ctid->ip_posid - 1;
+}
+
+static bool is_kept(ItemPointer ctid) {
+    uint64 place = bits_of(ctid) >> NUMBER_BITS & ~OWN;
+    uint64 number = (bits_of(ctid) - kept.start) & NUMBER_MASK;
+    return place == IN_MEMORY ? number < (uint64)list_length(kept.records) : place == IN_FILE && number < kept.file_bytes;
+}
+
+Row ctid_row(Relation table, ItemPointer ctid) {
+    uint64 bits = bits_of(ctid);
+    uint64 place = bits >> NUMBER_BITS & ~OWN;
+    uint64 number = (bits - kept.start) & NUMBER_MASK;
+    if (place == ON_DISPLAY) return row_on_display(table, bits);
+    if (!is_kept(ctid)) refuse_unknown();
+    return row_of_record(table, place == IN_FILE ? read_record(number) : list_nth(kept.records, number));
+}
+
+void ctid_check_bound(ItemPointer bound) {
+    BlockNumber block = bound ? ItemPointerGetBlockNumberNoCheck(bound) : 1;
+    if (block != InvalidBlockNumber && (block > 0 || bound->ip_posid > 0))
+        refuse("ranges of ctid", "Divide the table by its primary key.");
+}
+
+/* A plan shows only some bounds (scan_plan.c). A computed one shows here, when it meets the ctid of a row. */
+static int compare(FunctionCallInfo fcinfo) {
+    ItemPointer left = PG_GETARG_ITEMPOINTER(0);
+    ItemPointer right = PG_GETARG_ITEMPOINTER(1);
+    if (is_kept(left) != is_kept(right)) ctid_check_bound(is_kept(left) ? right : left);
+    return ItemPointerCompare(left, right);
+}
+
+static Datum is_less(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) < 0); }
+static Datum is_at_most(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) <= 0); }
+static Datum is_greater(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) > 0); }
+static Datum is_at_least(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) >= 0); }
+
+void ctids_init(void) {
+    identity_memory = AllocSetContextCreate(TopMemoryContext, "OuroDB ctids", ALLOCSET_DEFAULT_SIZES);
+    builtin_replace(F_TIDLT, tidlt, is_less);
+    builtin_replace(F_TIDLE, tidle, is_at_most);
+    builtin_replace(F_TIDGT, tidgt, is_greater);
+    builtin_replace(F_TIDGE, tidge, is_at_least);
+}
+
+/* After an abort PostgreSQL closes it. */
+void ctids_close_file(void) {
+    if (kept.file) BufFileClose(kept.file);
+    kept.file = NULL;
+}
+
+void ctids_end(void) {
+    MemoryContextReset(identity_memory);
+    memset(&kept, 0, sizeof kept);
+}

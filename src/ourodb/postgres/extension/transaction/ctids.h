@@ -1,0 +1,57 @@
+/* PostgreSQL comes back to a version of a row by its ctid, which is too short for a key. So a ctid names a copy of the
+ * row that the transaction keeps: the first in memory, the others in a temporary file.
+ */
+
+#pragma once
+
+#include "../format/rows.h"
+
+#include "lib/ilist.h"
+
+typedef enum {
+    KEEP_NONE,         /* The ctid lasts while its row is on display. */
+    KEEP_ROW,          /* It lasts for the transaction. */
+    KEEP_IDENTITY,     /* And the same version always gets the same ctid, which costs memory for each row. */
+    KEEP_FOR_TRIGGERS, /* The same without a limit, as PostgreSQL's own queue of their events has none. */
+} Keeping;
+
+/* Rows that have a ctid without being kept: the current one of a scan, or a batch of COPY. */
+typedef struct {
+    Oid table;
+    const Row *rows;
+    int count;
+    uint64 first_number;
+    dlist_node link;
+    MemoryContextCallback on_free;
+} Display;
+
+void ctids_init(void);
+
+/* For the rows that a statement changes. A user's trigger can compare OLD.ctid or NEW.ctid with those of a scan. */
+Keeping keeping_of_changes(Relation table);
+
+/* The display lasts as long as the current memory context. */
+Display *display_create(void);
+
+void display_show(Display *display, Oid table, const Row *rows, int count);
+
+ItemPointerData display_ctid(const Display *display, int position);
+
+/* Each scan of an open plan has a display for its table, also before its first row. */
+bool display_exists_for(Oid table);
+
+ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping);
+
+/* Whether a plan has locked a version that has its identity. */
+void ctid_note_lock(Row row);
+bool ctid_was_locked(Row row);
+
+/* Refuses a bound, or NULL for an unknown one. Only the lowest and the highest mean the same in every transaction. */
+void ctid_check_bound(ItemPointer bound);
+
+/* The row has no value if it is another table's. An unknown ctid raises an error. */
+Row ctid_row(Relation table, ItemPointer ctid);
+
+void ctids_close_file(void);
+
+void ctids_end(void);

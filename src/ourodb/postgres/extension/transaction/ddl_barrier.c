@@ -1,0 +1,51 @@
+/* The store commits before the local catalog does. In between, a reader could find a row that names a new table, and
+ * then miss the table. An embargo is one of PostgreSQL's locks, which a commit frees after it has announced its DDL.
+ */
+
+#include "ddl_barrier.h"
+
+#include "../base/shared_memory.h"
+
+#include "catalog/pg_class.h"
+#include "port/atomics.h"
+#include "storage/lock.h"
+#include "utils/resowner.h"
+
+/* Of all backends. While it is 0, readers spare themselves the lock. */
+static pg_atomic_uint32 *embargo_count;
+static int own_count;
+
+static void on_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level, void *argument) {
+    if (own_count == 0 || phase != RESOURCE_RELEASE_AFTER_LOCKS || !is_top_level) return;
+    pg_atomic_fetch_sub_u32(embargo_count, own_count);
+    own_count = 0;
+}
+
+void embargo_init(void) {
+    embargo_count = shared_memory(sizeof *embargo_count);
+    pg_atomic_init_u32(embargo_count, 0);
+    RegisterResourceReleaseCallback(on_release, NULL);
+}
+
+/* PostgreSQL locks relations by another kind of tag. */
+static LOCKTAG tag_of(Bytes key) {
+    Oid space[2];
+    memcpy(space, key.data, SPACE_BYTES);
+    LOCKTAG tag;
+    SET_LOCKTAG_OBJECT(tag, pg_ntoh32(space[0]), RelationRelationId, pg_ntoh32(space[1]), 0);
+    return tag;
+}
+
+void embargo_impose(Bytes prefix) {
+    LOCKTAG tag = tag_of(prefix);
+    LockAcquire(&tag, RowExclusiveLock, false, false);
+    pg_atomic_fetch_add_u32(embargo_count, 1);
+    own_count++;
+}
+
+void embargo_wait(Bytes key) {
+    if (pg_atomic_read_membarrier_u32(embargo_count) == 0) return;
+    LOCKTAG tag = tag_of(key);
+    LockAcquire(&tag, ShareLock, false, false);
+    LockRelease(&tag, ShareLock, false);
+}

@@ -1,0 +1,203 @@
+/* A server keeps each birth in a local file, so that a new backend needs neither a request nor the catalog's range. The
+ * file is the relation's visibility map: PostgreSQL deletes it with the storage, and ignores less than a block. It is
+ * only a cache. Where it is missing or empty, as after CREATE DATABASE, the first reader fills it.
+ */
+
+#include "descriptors.h"
+
+#include <unistd.h>
+
+#include "../format/catalog_keys.h"
+#include "../base/release.h"
+#include "../format/layouts.h"
+#include "transaction.h"
+
+#include "access/genam.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "commands/extension.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "storage/fd.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
+
+enum { COLUMN_BYTES = 9, BIRTH_BYTES_MAX = 1 + INDEX_MAX_KEYS * COLUMN_BYTES };
+
+static Bytes key_of(RelFileNumber number) { return catalog_key(MyDatabaseId, KEY_BIRTH, number); }
+
+static int count_columns(Relation relation, Format format) {
+    return relation->rd_index && format == FORMAT_PLAIN ? relation->rd_index->indnkeyatts : 0;
+}
+
+static Bytes encode(Relation relation, const Birth *birth) {
+    StringInfoData value;
+    initStringInfoExt(&value, BIRTH_BYTES_MAX);
+    pq_sendbyte(&value, birth->format);
+    for (int i = 0; i < count_columns(relation, birth->format); i++) {
+        pq_sendbyte(&value, birth->columns[i].form);
+        pq_sendint32(&value, birth->columns[i].hash_function);
+        pq_sendint32(&value, birth->columns[i].fingerprint);
+    }
+    return (Bytes){value.data, value.len};
+}
+
+pg_noreturn static void refuse_unknown(Relation relation, const char *what, int number) {
+    ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+            errmsg("%s \"%s\" is stored with %s %d, which this release of OuroDB cannot read",
+                   relation->rd_index ? "index" : "table", RelationGetRelationName(relation), what, number),
+            errhint("Run the release that stored it, or a later one%s.", relation->rd_index ? ", or REINDEX" : ""));
+}
+
+static Birth decode(Relation relation, Bytes stored) {
+    StringInfoData value;
+    initReadOnlyStringInfo(&value, (char *)stored.data, stored.length);
+    Birth birth = {.format = pq_getmsgbyte(&value)};
+    bool is_known = birth.format == FORMAT_PLAIN || (birth.format == FORMAT_EMPTY && relation->rd_index);
+    if (!is_known) refuse_unknown(relation, "format", birth.format);
+    int count = count_columns(relation, birth.format);
+    if (stored.length != 1 + count * COLUMN_BYTES) refuse_unknown(relation, "a variant of format", birth.format);
+    for (int i = 0; i < count; i++) {
+        birth.columns[i].form = pq_getmsgbyte(&value);
+        birth.columns[i].hash_function = pq_getmsgint(&value, 4);
+        birth.columns[i].fingerprint = pq_getmsgint(&value, 4);
+        if (birth.columns[i].form > FORM_ORDERED) refuse_unknown(relation, "column form", birth.columns[i].form);
+    }
+    return birth;
+}
+
+static Bytes by_catalog(Relation relation) {
+    bool is_empty = relation->rd_index && !index_is_searchable(relation) && !relation->rd_index->indisexclusion;
+    Birth birth = {.format = is_empty ? FORMAT_EMPTY : FORMAT_PLAIN};
+    int count = count_columns(relation, birth.format);
+    IndexInfo *info = count > 0 ? index_info_of(relation) : NULL;
+    for (int i = 0; i < count; i++) birth.columns[i] = form_by_catalog(relation, info, i);
+    return encode(relation, &birth);
+}
+
+static Bytes read_local(RelFileLocator locator) {
+    int file = BasicOpenFile(relpathperm(locator, VISIBILITYMAP_FORKNUM).str, O_RDONLY);
+    if (file < 0) return NO_BYTES;
+    char value[BIRTH_BYTES_MAX + 1];
+    int length = read(file, value, sizeof value);
+    close(file);
+    return length > 0 ? bytes_copy(CurrentMemoryContext, (Bytes){value, length}) : NO_BYTES;
+}
+
+/* Backends that race here write the same bytes. */
+void birth_adopt(RelFileLocator locator, Bytes value) {
+    RelPathStr path = relpathperm(locator, VISIBILITYMAP_FORKNUM);
+    int file = BasicOpenFile(path.str, O_WRONLY | O_CREAT);
+    if (file < 0 || write(file, value.data, value.length) != value.length) unlink(path.str);
+    if (file >= 0) close(file);
+}
+
+static Bytes read_stored(RelFileNumber number) { return transaction_get_one(view_newest(), key_of(number)); }
+
+static Bytes value_of(Relation relation) {
+    if (RelationUsesLocalBuffers(relation)) return by_catalog(relation);
+    Bytes value = read_local(relation->rd_locator);
+    if (value.data) return value;
+    /* The catalog comes first: a commit that changes it has stored the birth before. */
+    Bytes derived = by_catalog(relation);
+    value = read_stored(relation->rd_locator.relNumber);
+    if (!value.data) value = derived;
+    /* CONCURRENTLY may have yet to build the index. */
+    if (!relation->rd_index || relation->rd_index->indisready) birth_adopt(relation->rd_locator, value);
+    return value;
+}
+
+Birth birth_of(Relation relation) {
+    scratch_begin();
+    Birth birth = decode(relation, value_of(relation));
+    scratch_end();
+    return birth;
+}
+
+static void give(RelFileLocator locator, Bytes value) {
+    if (has_release_5()) transaction_put(key_of(locator.relNumber), value);
+    birth_adopt(locator, value);
+    shapes_outdate();
+}
+
+void birth_give_to_table(RelFileLocator locator) { give(locator, (Bytes){&(char){FORMAT_PLAIN}, 1}); }
+
+void birth_give_to_index(Relation index) { give(index->rd_locator, by_catalog(index)); }
+
+void birth_give_to_copy(Relation relation, const Birth *original) {
+    give(relation->rd_locator, encode(relation, original));
+}
+
+void birth_delete(RelFileNumber number) { transaction_put(key_of(number), NO_BYTES); }
+
+/* Whether a statement can give an operator a hash function, or take one away. */
+static bool may_change_forms(Node *statement) {
+    switch (nodeTag(statement)) {
+    case T_AlterExtensionContentsStmt:
+    case T_AlterExtensionStmt:
+    case T_AlterOperatorStmt:
+    case T_AlterOpFamilyStmt:
+    case T_CreateExtensionStmt:
+    case T_CreateOpClassStmt:
+    case T_DropOwnedStmt: return true;
+    case T_DropStmt: {
+        DropStmt *drop = (DropStmt *)statement;
+        ObjectType kind = drop->removeType;
+        if (kind == OBJECT_EXTENSION || kind == OBJECT_OPCLASS || kind == OBJECT_OPFAMILY) return true;
+        return drop->behavior == DROP_CASCADE && kind != OBJECT_TABLE && kind != OBJECT_VIEW && kind != OBJECT_INDEX;
+    }
+    default: return false;
+    }
+}
+
+static bool has_fixed_forms(HeapTuple index) {
+    oidvector *classes = (oidvector *)DatumGetPointer(SysCacheGetAttrNotNull(INDEXRELID, index, Anum_pg_index_indclass));
+    for (int i = 0; i < classes->dim1; i++) {
+        if (!form_is_fixed(classes->values[i])) return false;
+    }
+    return true;
+}
+
+static bool lacks_birth(Oid index) {
+    HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(index));
+    Form_pg_class form = row ? (Form_pg_class)GETSTRUCT(row) : NULL;
+    return form && form->relkind == RELKIND_INDEX && form->relpersistence != RELPERSISTENCE_TEMP &&
+           !read_stored(form->relfilenode).data;
+}
+
+/* Visits the indexes without a birth whose forms depend on the catalog. */
+static void visit_endangered(void (*visit)(Relation)) {
+    scratch_begin();
+    Relation catalog = table_open(IndexRelationId, AccessShareLock);
+    SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+    for (HeapTuple row; (row = systable_getnext(scan));) {
+        Oid oid = ((Form_pg_index)GETSTRUCT(row))->indexrelid;
+        if (oid < FirstNormalObjectId || has_fixed_forms(row) || !lacks_birth(oid)) continue;
+        Relation index = try_index_open(oid, AccessShareLock);
+        if (!index) continue;
+        if (index_is_stored(index) && index->rd_index->indisready) visit(index);
+        index_close(index, AccessShareLock);
+    }
+    systable_endscan(scan);
+    table_close(catalog, AccessShareLock);
+    scratch_end();
+}
+
+static void fix_forms(Relation index) { give(index->rd_locator, value_of(index)); }
+
+static void check_forms(Relation index) {
+    if (bytes_equal(value_of(index), by_catalog(index))) return;
+    require_release_5(psprintf("changing how the columns of index \"%s\" hash", RelationGetRelationName(index)));
+    /* The upgrade has finished during the statement. */
+    fix_forms(index);
+}
+
+void births_before_statement(Node *statement) {
+    if (!creating_extension && may_change_forms(statement)) visit_endangered(fix_forms);
+}
+
+void births_after_statement(Node *statement) {
+    if (creating_extension || !may_change_forms(statement)) return;
+    CommandCounterIncrement();
+    visit_endangered(check_forms);
+}

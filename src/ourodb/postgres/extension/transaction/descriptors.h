@@ -1,0 +1,45 @@
+/* A birth says how the keys and values of one space are to be read. The commit that makes the space stores it, and it
+ * never changes. Its key is KEY_BIRTH of catalog_keys.h. Its value is a stored format, with big-endian numbers:
+ *
+ *   u8 format | for each key column of an index:  u8 form | u32 hash function | u32 that function's fingerprint
+ *
+ * A primary key that holds the rows has a birth too, with the forms of the rows' keys.
+ * Spaces from before RELEASE_5 have no birth. They have the format and the forms that column_forms.c takes from the catalog.
+ */
+
+#pragma once
+
+#include "../base/bytes.h"
+#include "../format/column_forms.h"
+
+#include "storage/relfilelocator.h"
+
+typedef enum {
+    FORMAT_EMPTY = 1, /* An index without entries, which no query uses and no writer maintains. */
+    FORMAT_PLAIN = 2, /* The rows of rows.h, and the keys and entries of keys.c. */
+} Format;
+
+typedef struct {
+    Format format;
+    ColumnForm columns[INDEX_MAX_KEYS];
+} Birth;
+
+/* That of a table's or index's space. Refuses one that this release can't read. */
+Birth birth_of(Relation relation);
+
+static inline void birth_check(Relation relation) { birth_of(relation); }
+
+/* These give a new space its birth. */
+void birth_give_to_table(RelFileLocator locator);
+void birth_give_to_index(Relation index);
+void birth_give_to_copy(Relation relation, const Birth *original);
+
+/* Deletes the birth of a space that the commit drops. */
+void birth_delete(RelFileNumber number);
+
+/* Keeps a stored birth on this server. */
+void birth_adopt(RelFileLocator locator, Bytes value);
+
+/* Around each utility statement: keeps it from changing the forms of the indexes without a birth. */
+void births_before_statement(Node *statement);
+void births_after_statement(Node *statement);

@@ -1,0 +1,112 @@
+/* PostgreSQL itself skips the numbers of live databases and spaces, since each has a local file. Any other that may
+ * have keys has a state in the gateway's space (open_transactions/spaces.py).
+ */
+
+#include "oids.h"
+
+#include <unistd.h>
+
+#include "../format/catalog_keys.h"
+#include "../base/gateway.h"
+#include "../base/release.h"
+
+#include "access/transam.h"
+#include "miscadmin.h"
+#include "storage/lwlock.h"
+
+/* A statement that takes more numbers than these may meet a taken one. */
+enum { OIDS_LOOKED_AHEAD = 8192 };
+
+/* The counter wraps here, so that no sum below overflows. */
+#define LAST_OID (OID_MAX - OIDS_RESERVED - OIDS_LOOKED_AHEAD)
+
+/* Moves the counter, unless other backends have taken it out of [first, last]. */
+static void move_counter(Oid first, Oid last, Oid to) {
+    LWLockAcquire(OidGenLock, LW_EXCLUSIVE);
+    Oid next = Max(TransamVariables->nextOid, FirstNormalObjectId);
+    if (first <= next && next <= last) TransamVariables->nextOid = to;
+    LWLockRelease(OidGenLock);
+}
+
+static Oid next_oid(void) {
+    move_counter(LAST_OID, OID_MAX, FirstNormalObjectId);
+    LWLockAcquire(OidGenLock, LW_SHARED);
+    Oid next = TransamVariables->nextOid;
+    LWLockRelease(OidGenLock);
+    return Max(FirstNormalObjectId, Min(next, LAST_OID));
+}
+
+static Oid oid_in(Bytes bytes) {
+    uint32 number;
+    memcpy(&number, bytes.data, sizeof number);
+    return pg_ntoh32(number);
+}
+
+static bool is_reserved(Oid next, Oid ceiling) { return next <= ceiling && ceiling - next <= OIDS_RESERVED; }
+
+/* Lets the stored ceiling follow the counter, and returns it. */
+static Oid move_ceiling(void) {
+    bool may_wrap = has_release_5();
+    Pair pair = {OID_CEILING_KEY, NO_BYTES};
+    gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);
+    Oid ceiling = pair.value.data ? oid_in(pair.value) : FirstNormalObjectId;
+    Oid next = next_oid();
+    if (is_reserved(next, ceiling)) {
+        gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+        return ceiling;
+    }
+    if (next < ceiling && !may_wrap)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("all OIDs are used up, and OuroDB reuses them only once the upgrade to 0.4.0 is finished"),
+                errhint("`ouro upgrade` shows what it waits for."));
+    uint32 stored = pg_hton32(next + OIDS_RESERVED);
+    pair.value = (Bytes){(char *)&stored, sizeof stored};
+    gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
+    return next + OIDS_RESERVED;
+}
+
+void oids_reserve(void) {
+    static Oid ceiling = InvalidOid;
+    if (!is_reserved(next_oid(), ceiling)) ceiling = move_ceiling();
+}
+
+/* The key of a space's state, or with InvalidOid as `database` that of a whole database's. */
+static Bytes state_key(Oid database, Oid number) {
+    Bytes prefix = bytes_from(space_of(database, number), OidIsValid(database) ? 0 : sizeof(Oid));
+    return bytes_join(space_of(InvalidOid, InvalidOid), prefix);
+}
+
+/* The highest of some numbers that has a state, or InvalidOid. For a database, the states of its spaces count too. */
+static Oid last_taken(Oid database, Oid first, int count) {
+    Span span = {state_key(database, first), span_under(state_key(database, first + count - 1)).end};
+    int offset = span.first.length - sizeof(Oid);
+    for (Pair *found; !span_is_empty(span);) {
+        if (gateway_scan(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &span, true, 1, &found) > 0)
+            return oid_in(bytes_from(found->key, offset));
+    }
+    return InvalidOid;
+}
+
+void oids_skip_taken(Oid database) {
+    for (;;) {
+        Oid next = next_oid();
+        Oid taken = last_taken(database, next, OIDS_LOOKED_AHEAD);
+        if (!OidIsValid(taken)) return;
+        move_counter(next, taken, taken + 1);
+    }
+}
+
+pg_noreturn static void report_taken(Oid number) {
+    ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+            errmsg("the counter of OIDs has wrapped around to %u, which is still in use", number),
+            errhint("Run the transaction again."));
+}
+
+void oids_check_database(Oid database) {
+    if (OidIsValid(last_taken(InvalidOid, database, 1))) report_taken(database);
+}
+
+/* PostgreSQL has looked only for a temporary file with this number. */
+void oids_check_temporary_space(RelFileLocator locator) {
+    if (access(relpathperm(locator, MAIN_FORKNUM).str, F_OK) == 0) report_taken(locator.relNumber);
+}

@@ -1,0 +1,105 @@
+/* The gateway refuses to read a space as of a moment before its commit. But VACUUM FULL, CLUSTER and COPY only copy a
+ * table, and its former space lasts as long as the history, so an earlier moment reads there.
+ *
+ * After TRUNCATE, ALTER TABLE or REFRESH, PostgreSQL has no earlier rows either. READ COMMITTED then reads the table as
+ * that commit left it. All other cases, and those that the journal has forgotten, get the gateway's refusal.
+ */
+
+#include "rewrites.h"
+
+#include "../base/shared_memory.h"
+
+#include "access/xact.h"
+
+enum { SPACES_KEPT = 1 << 14 };
+
+typedef struct {
+    Moment time;
+    Moment heard; /* No space up to this one has a later time. */
+    char prefix[SPACE_BYTES];
+    char source[SPACE_BYTES];
+    Past past;
+} MadeSpace;
+
+static Journal *made_spaces;
+
+void rewrites_init(void) { made_spaces = journal_create(sizeof(MadeSpace), SPACES_KEPT); }
+
+void rewrites_note(const Space *space, Moment time) {
+    MadeSpace *made = journal_begin_item(made_spaces);
+    *made = (MadeSpace){time, gateway_last_heard(), .past = space->past};
+    memcpy(made->prefix, space->prefix, SPACE_BYTES);
+    memcpy(made->source, space->source, SPACE_BYTES);
+    journal_finish_item(made_spaces);
+}
+
+/* The earliest step since a moment that has led to a key's space. Its time is 0 if there is none. */
+static MadeSpace trace_back(Bytes key, Moment moment) {
+    MadeSpace found = {0};
+    for (int64 number = journal_count(made_spaces) - 1; number >= 0; number--) {
+        MadeSpace made;
+        if (!journal_read(made_spaces, number, &made)) return (MadeSpace){.time = found.time, .past = PAST_UNKNOWN};
+        if (made.heard <= moment_time(moment)) break;
+        const char *sought = found.time ? found.source : key.data;
+        if (made.time <= moment_time(moment) || memcmp(made.prefix, sought, SPACE_BYTES) != 0) continue;
+        found = made;
+        if (found.past != PAST_COPIED) break;
+    }
+    return found;
+}
+
+bool rewrites_exist_after(Moment moment) {
+    MadeSpace last;
+    int64 count = journal_count(made_spaces);
+    return count > 0 && (!journal_read(made_spaces, count - 1, &last) || last.heard > moment_time(moment));
+}
+
+bool rewrites_is_later(Bytes prefix, Moment moment) { return trace_back(prefix, moment).time > 0; }
+
+/* Returns the space to read in place of a key's own, or NULL, and may lead `moment` to another. */
+static const char *divert(Bytes key, Moment **moment, MadeSpace *made) {
+    *made = trace_back(key, **moment);
+    if (made->past == PAST_COPIED) return made->source;
+    if (made->past == PAST_UNKNOWN || IsolationUsesXactSnapshot()) return NULL;
+    gateway_fix_moment(*moment);
+    *moment = &made->time;
+    return made->prefix;
+}
+
+/* The same place in another space. A span's bound may be the end of its space. */
+static Bytes transpose(Bytes key, const char *from, const char *to) {
+    Bytes prefix = {to, SPACE_BYTES};
+    if (key.length < SPACE_BYTES || memcmp(key.data, from, SPACE_BYTES) != 0) return span_under(prefix).end;
+    return bytes_join(prefix, bytes_from(key, SPACE_BYTES));
+}
+
+static Span transpose_span(Span span, const char *from, const char *to) {
+    return (Span){transpose(span.first, from, to), transpose(span.end, from, to)};
+}
+
+int rewrites_get_some(Moment *moment, Pair *pairs, int count) {
+    if (!rewrites_exist_after(*moment)) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
+    for (int i = 1; i < count; i++) {
+        if (memcmp(pairs[i].key.data, pairs->key.data, SPACE_BYTES) != 0) count = i;
+    }
+    MadeSpace made;
+    const char *other = divert(pairs->key, &moment, &made);
+    if (!other) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
+    Pair *asked = palloc_array(Pair, count);
+    for (int i = 0; i < count; i++) asked[i].key = transpose(pairs[i].key, pairs->key.data, other);
+    count = gateway_get_some(CONNECTION_MAIN, moment, asked, count);
+    for (int i = 0; i < count; i++) pairs[i].value = asked[i].value;
+    return count;
+}
+
+int rewrites_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    MadeSpace made;
+    const char *own = span->first.data;
+    const char *other = divert(span->first, &moment, &made);
+    if (!other) return gateway_scan(CONNECTION_MAIN, moment, span, is_backward, count_max, pairs);
+    Span asked = transpose_span(*span, own, other);
+    int count = gateway_scan(CONNECTION_MAIN, moment, &asked, is_backward, count_max, pairs);
+    for (int i = 0; i < count; i++) (*pairs)[i].key = transpose((*pairs)[i].key, other, own);
+    *span = transpose_span(asked, other, own);
+    return count;
+}

@@ -1,0 +1,302 @@
+/* Reads lay the buffer over the store, and the commit sends the buffer.
+ *
+ * Each of PostgreSQL's snapshots has a moment. At READ COMMITTED a plan takes it once it has its table locks, and
+ * any other scan with its first read. At REPEATABLE READ all share one, except for the "latest" snapshots, with which
+ * PostgreSQL checks constraints.
+ */
+
+#include "transaction.h"
+
+#include <unistd.h>
+
+#include "buffer.h"
+#include "commits.h"
+#include "ddl_barrier.h"
+#include "../hooks/refusals.h"
+#include "rewrites.h"
+#include "../format/rows.h"
+
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+enum { MARK_OF_LATEST = 1 };
+
+typedef struct {
+    Bytes prefix;
+    SubTransactionId subtransaction;
+} Drop;
+
+static struct {
+    Moment moment;
+    List *drops;
+    bool changes_catalog;
+    uint32 lock_calls;
+} transaction;
+
+static Moment newest = MOMENT_NEWEST;
+
+View view_newest(void) { return (View){&newest, InvalidCommandId}; }
+
+View view_of(Snapshot snapshot) {
+    if (!snapshot) return view_newest();
+    if (!IsMVCCSnapshot(snapshot)) return (View){palloc0_object(Moment), InvalidCommandId};
+    if (IsolationUsesXactSnapshot() && snapshot->speculativeToken != MARK_OF_LATEST)
+        return (View){&transaction.moment, snapshot->curcid};
+    /* PostgreSQL sets this field of a copied snapshot to zero, and never reads it. */
+    return (View){snapshot->copied ? &snapshot->snapXactCompletionCount : palloc0_object(Moment), snapshot->curcid};
+}
+
+bool view_begin(View view) {
+    if (*view.moment != MOMENT_NEW) return false;
+    *view.moment = gateway_propose_moment();
+    return true;
+}
+
+void transaction_begin_moment(void) {
+    static bool is_latest_marked;
+    if (!IsolationUsesXactSnapshot() || !FirstSnapshotSet || IsInParallelMode()) return;
+    /* All latest snapshots are copies of one static structure, and only dirty snapshots use this field. */
+    if (!is_latest_marked) GetLatestSnapshot()->speculativeToken = MARK_OF_LATEST;
+    is_latest_marked = true;
+    view_begin((View){.moment = &transaction.moment});
+}
+
+static Moment *moment_for(View view, const Space *space) { return space_is_private(space) ? &newest : view.moment; }
+
+static void check_reader(View view, const Space *space) {
+    if (!space || view.command >= space->first_reader) return;
+    refuse("reading a table as it was before the transaction's own index build, rewrite or large COPY",
+           "Declare the cursor afterwards, or make the function that reads the table VOLATILE.");
+}
+
+static Bytes readable(Bytes value) { return value.length > 0 ? value : NO_BYTES; }
+
+int transaction_get_some(View view, Pair *pairs, int count) {
+    count = Min(count, BATCH_KEYS_MAX);
+    Pair *asked = palloc_array(Pair, count);
+    int *positions = palloc_array(int, count);
+    int asked_count = 0;
+    for (int i = 0; i < count; i++) {
+        Space *space = buffer_space(pairs[i].key);
+        check_reader(view, space);
+        Write *write = item_write_seen(buffer_find(pairs[i].key), view.command);
+        pairs[i].value = write ? readable(write->value) : NO_BYTES;
+        if (write || !space_may_store(space, pairs[i].key)) continue;
+        positions[asked_count] = i;
+        asked[asked_count++] = pairs[i];
+    }
+    if (asked_count == 0) return count;
+    int filled = rewrites_get_some(moment_for(view, buffer_space(asked->key)), asked, asked_count);
+    embargo_wait(asked->key);
+    for (int i = 0; i < filled; i++) pairs[positions[i]].value = asked[i].value;
+    return filled < asked_count ? positions[filled] : count;
+}
+
+void transaction_get(View view, Pair *pairs, int count) {
+    for (int filled = 0; filled < count;) filled += transaction_get_some(view, pairs + filled, count - filled);
+}
+
+Bytes transaction_get_one(View view, Bytes key) {
+    Pair pair = {.key = key};
+    transaction_get(view, &pair, 1);
+    return pair.value;
+}
+
+static bool is_within(const BufferItem *item, Span span) {
+    return item && item->key.data && bytes_compare(item->key, span.first) >= 0 &&
+           bytes_compare(item->key, span.end) < 0;
+}
+
+/* Lays the buffer's writes over all stored pairs of a span, until `merged` is full. Returns its count. */
+static int merge(View view, Span span, bool is_backward, const Pair *stored, int stored_count, Pair *merged, int room) {
+    Space *space = buffer_space(span.first);
+    BufferItem *item = is_backward ? buffer_before(space, span.end) : buffer_before(space, span.first)->next[0];
+    int count = 0;
+    for (int at = 0; count < room;) {
+        if (!is_within(item, span)) item = NULL;
+        if (!item && at == stored_count) break;
+        int order = item ? -1 : 1;
+        if (item && at < stored_count) order = bytes_compare(item->key, stored[at].key) * (is_backward ? -1 : 1);
+        if (order > 0) {
+            merged[count++] = stored[at++];
+            continue;
+        }
+        Write *write = item_write_seen(item, view.command);
+        if (write && order == 0) at++;
+        if (write && write->value.length > 0) merged[count++] = (Pair){item->key, write->value};
+        item = is_backward ? item->previous : item->next[0];
+    }
+    return count;
+}
+
+int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    Space *space = buffer_space(span->first);
+    check_reader(view, space);
+    Span covered = *span;
+    int count = 0;
+    *pairs = NULL;
+    if (space_may_store(space, span->first))
+        count = rewrites_scan(moment_for(view, space), span, is_backward, count_max, pairs);
+    else if (is_backward) span->end = span->first;
+    else span->first = span->end;
+    embargo_wait(covered.first);
+    if (!space || space->written_bytes == 0) return count;
+    if (is_backward) covered.first = span->end;
+    else covered.end = span->first;
+    const Pair *stored = *pairs;
+    int room = count + Min(count_max, BATCH_KEYS_MAX);
+    *pairs = palloc_array(Pair, room);
+    count = merge(view, covered, is_backward, stored, count, *pairs, room);
+    if (count < room) return count;
+    if (is_backward) span->end = (*pairs)[count - 1].key;
+    else span->first = bytes_join((*pairs)[count - 1].key, (Bytes){"", 1});
+    return count;
+}
+
+bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags) {
+    transaction.lock_calls++;
+    Pair *asked = palloc_array(Pair, count);
+    int *positions = palloc_array(int, count);
+    int asked_count = 0;
+    for (int i = 0; i < count; i++) {
+        BufferItem *item = buffer_find(pairs[i].key);
+        if (item && item->grant && item->grant->mode >= mode) {
+            pairs[i].value = item->grant->stored;
+            continue;
+        }
+        positions[asked_count] = i;
+        asked[asked_count++] = pairs[i];
+    }
+    if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
+    for (int i = 0; i < asked_count; i++) {
+        if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0) embargo_wait(asked[i].key);
+        Bytes value = asked[i].value;
+        if (!(flags & (value.length > 0 ? LOCK_IF_ABSENT : LOCK_IF_PRESENT)))
+            buffer_grant(asked[i].key, mode, transaction.lock_calls, value);
+        pairs[positions[i]].value = value;
+    }
+    return true;
+}
+
+void transaction_give_back(Pair *pairs, int count) {
+    int taken = 0;
+    for (int i = 0; i < count; i++) {
+        BufferItem *item = buffer_find(pairs[i].key);
+        if (!item || !item->grant || item->grant->call != transaction.lock_calls) continue;
+        item->grant = item->grant->weaker;
+        pairs[taken++] = pairs[i];
+    }
+    if (taken > 0) gateway_give_back(pairs, taken);
+}
+
+bool transaction_lock_rows(Row *rows, int count, LockTupleMode mode, int flags) {
+    Row *read = memcpy(palloc_array(Row, count), rows, count * sizeof(Row));
+    if (!transaction_lock_stored(rows, count, mode, flags | LOCK_IF_PRESENT)) return false;
+    int gone = 0;
+    for (int i = 0; i < count; i++) {
+        if (!row_lives_in(read[i], rows[i].value)) read[gone++] = read[i];
+    }
+    transaction_give_back(read, gone);
+    return true;
+}
+
+Bytes transaction_lock(Bytes key, LockTupleMode mode, int flags) {
+    if (space_is_private(buffer_space(key))) return transaction_get_one(view_newest(), key);
+    Pair pair = {.key = key};
+    transaction_lock_stored(&pair, 1, mode, flags);
+    Write *write = item_write_seen(buffer_find(key), InvalidCommandId);
+    return readable(write ? write->value : pair.value);
+}
+
+void transaction_put(Bytes key, Bytes value) { buffer_put(key, value, FirstCommandId); }
+
+static bool is_dropped(Bytes prefix) {
+    foreach_ptr(Drop, drop, transaction.drops) {
+        int length = drop->prefix.length;
+        if (length <= prefix.length && memcmp(drop->prefix.data, prefix.data, length) == 0) return true;
+    }
+    return false;
+}
+
+void transaction_drop_space(Bytes prefix) {
+    if (is_dropped(prefix)) return;
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    Drop *drop = palloc_object(Drop);
+    *drop = (Drop){bytes_copy(TopTransactionContext, prefix), GetCurrentSubTransactionId()};
+    transaction.drops = lappend(transaction.drops, drop);
+    MemoryContextSwitchTo(caller);
+}
+
+void transaction_changes_catalog(void) { transaction.changes_catalog = true; }
+
+/* A space that was both made and dropped has no fate. */
+static int list_fates(Pair *fates) {
+    int count = 0;
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (is_dropped(space_prefix(space))) buffer_clear(space);
+        else if (space_is_private(space)) fates[count++] = (Pair){space_prefix(space), FATE_MADE};
+    }
+    foreach_ptr(Drop, drop, transaction.drops) {
+        if (!space_is_private(buffer_space(drop->prefix))) fates[count++] = (Pair){drop->prefix, FATE_DROPPED};
+    }
+    return count;
+}
+
+/* With NULL it only counts. */
+static int list_writes(Pair *writes) {
+    int count = 0;
+    foreach_ptr(Space, space, buffer_spaces()) {
+        for (BufferItem *item = space->head->next[0]; item; item = item->next[0]) {
+            if (!item->write || (item->write->value.length == 0 && !space_may_store(space, item->key))) continue;
+            if (writes) writes[count] = (Pair){item->key, item->write->value};
+            count++;
+        }
+    }
+    return count;
+}
+
+static void impose_embargoes(void) {
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (space->written_bytes > 0 && !space_is_private(space)) embargo_impose(space_prefix(space));
+    }
+}
+
+void transaction_commit(void) {
+    if (!buffer_spaces() && !transaction.drops && !gateway_has_locks(CONNECTION_MAIN)) return;
+    Pair *fates = palloc_array(Pair, list_length(buffer_spaces()) + list_length(transaction.drops));
+    int fate_count = list_fates(fates);
+    foreach_ptr(Space, space, buffer_spaces()) {
+        /* A load costs the store less than a commit. */
+        bool is_large = buffer_written_bytes() > LARGE_COMMIT_BYTES || buffer_is_full();
+        if (space_is_private(space) && (space->last_loaded.data || is_large)) buffer_load(space);
+    }
+    if (transaction.changes_catalog) impose_embargoes();
+    Pair *writes = palloc_array(Pair, list_writes(NULL));
+    Moment time = commit_in_store(fates, fate_count, writes, list_writes(writes));
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (space_is_private(space)) rewrites_note(space, time);
+    }
+}
+
+void transaction_roll_back(SubTransactionId first) {
+    while (transaction.drops && ((Drop *)llast(transaction.drops))->subtransaction >= first)
+        transaction.drops = list_delete_last(transaction.drops);
+    buffer_roll_back(first);
+    gateway_unlock(CONNECTION_MAIN, first);
+    gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+}
+
+void transaction_end(bool is_committed) {
+    if (commit_end(is_committed) && !is_committed && transaction.changes_catalog) {
+        ereport(LOG, errmsg("the server ends, because its catalog lacks a change that OuroDB has committed"));
+        /* The postmaster takes this code for a crash. */
+        _exit(2);
+    }
+    gateway_unlock(CONNECTION_MAIN, InvalidSubTransactionId);
+    if (!is_committed) gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+    gateway_unlock(CONNECTION_REPAIRS, InvalidSubTransactionId);
+    buffer_end();
+    memset(&transaction, 0, sizeof transaction);
+}

@@ -1,0 +1,61 @@
+/* PostgreSQL's transaction in the store: its reads, locks and writes. A rollback to a savepoint undoes all of them. */
+
+#pragma once
+
+#include "../base/gateway.h"
+
+#include "utils/snapshot.h"
+
+/* A read sees the store as of a moment, and over it what this transaction's commands before `command` wrote. */
+typedef struct {
+    Moment *moment;
+    CommandId command;
+} View;
+
+/* The newest values, and all writes of this transaction. */
+View view_newest(void);
+
+/* What a snapshot sees. The view lasts as long as the snapshot and the current memory context. */
+View view_of(Snapshot snapshot);
+
+/* Gives a view the present moment, which else its first read does. False: it had one. */
+bool view_begin(View view);
+
+/* At REPEATABLE READ, takes the transaction's moment once PostgreSQL has taken its snapshot. */
+void transaction_begin_moment(void);
+
+/* Like the gateway's reads, with this transaction's writes. */
+int transaction_get_some(View view, Pair *pairs, int count);
+Bytes transaction_get_one(View view, Bytes key);
+void transaction_get(View view, Pair *pairs, int count);
+int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pair **pairs);
+
+/* Locks a key, and returns its value in the newest view. */
+Bytes transaction_lock(Bytes key, LockTupleMode mode, int flags);
+
+/* Like gateway_lock, but asks only for what the transaction lacks. The values are the store's, without own writes. */
+bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags);
+
+/* The same for rows that the transaction has read. It keeps no lock on a key that now has another row, or none. */
+bool transaction_lock_rows(Pair *rows, int count, LockTupleMode mode, int flags);
+
+/* Undoes what the last transaction_lock_stored took of these keys. It overwrites `pairs`. */
+void transaction_give_back(Pair *pairs, int count);
+
+/* Copies a write into the buffer; NO_BYTES deletes. The commit locks the key if the transaction has not. */
+void transaction_put(Bytes key, Bytes value);
+
+/* The commit drops a space, or all spaces under a shorter prefix, and leaves out the writes to them. */
+void transaction_drop_space(Bytes prefix);
+
+/* From now on an error after the store's commit ends the whole server, whose catalog would be behind the store's. */
+void transaction_changes_catalog(void);
+
+/* Commits in the store. */
+void transaction_commit(void);
+
+/* Undoes the subtransactions from one on. */
+void transaction_roll_back(SubTransactionId first);
+
+/* Forgets the transaction, after PostgreSQL's own commit or abort. */
+void transaction_end(bool is_committed);

@@ -1,0 +1,34 @@
+/* The key and the size of a block are those of xids.py, which takes the server's first block. */
+
+#include "xids.h"
+
+#include "../base/gateway.h"
+#include "../base/shared_memory.h"
+
+#include "access/transam.h"
+#include "port/atomics.h"
+#include "utils/guc.h"
+
+enum { BLOCK_XIDS = 1 << 20 };
+
+static pg_atomic_uint64 *ceiling;
+
+void xids_init(void) {
+    static char *first_ceiling;
+    DefineCustomStringVariable("ourodb.xid_ceiling", "The end of this server's first block of transaction ids.", NULL,
+                               &first_ceiling, "0", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+    ceiling = shared_memory(sizeof *ceiling);
+    pg_atomic_init_u64(ceiling, strtou64(first_ceiling, NULL, 10));
+}
+
+void xids_reserve(void) {
+    if (ReadNextFullTransactionId().value <= pg_atomic_read_u64(ceiling)) return;
+    Pair pair = {.key = bytes_join(space_of(InvalidOid, 1), (Bytes){"xids", 4})};
+    /* Under this lock the ceiling only rises. */
+    gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);
+    uint64 raised = TYPEALIGN64(BLOCK_XIDS, ReadNextFullTransactionId().value);
+    uint64 stored = pg_hton64(raised);
+    pair.value = (Bytes){(char *)&stored, sizeof stored};
+    gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
+    pg_atomic_monotonic_advance_u64(ceiling, raised);
+}

@@ -1,0 +1,346 @@
+/* A build reads the newest rows, since its lock keeps writers out, sorts the new keys, and loads them in order. The
+ * build of a primary key moves the rows themselves to a new space, and then builds the other indexes anew.
+ *
+ * With CONCURRENTLY it reads the rows of one moment. PostgreSQL then marks the index as ready, and waits until all
+ * writers maintain it. The validation compares index and table as of a second moment, and index_validation.c mends what differs.
+ */
+
+#include "builds.h"
+
+#include "../transaction/descriptors.h"
+#include "unique_checks.h"
+#include "../catalog/collations.h"
+#include "entries.h"
+#include "../format/keys.h"
+#include "../transaction/oids.h"
+#include "../hooks/ourodb.h"
+#include "../hooks/refusals.h"
+#include "index_validation.h"
+#include "../transaction/statement.h"
+
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/index.h"
+#include "catalog/namespace.h"
+#include "commands/defrem.h"
+#include "commands/trigger.h"
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+#include "utils/tuplesort.h"
+#include "utils/typcache.h"
+
+/* The columns of the sort. The last counts the first bytes of the key that a duplicate would share, or is 0. */
+enum { SORTED_KEY, SORTED_VALUE, SORTED_UNIQUE_BYTES, SORTED_COLUMNS };
+
+typedef struct {
+    Relation table;
+    Relation index;
+    IndexShape *shape;
+    View view;
+    Tuplesortstate *sort;
+    TupleTableSlot *slot;
+    StringInfoData last; /* The unique bytes of the last sorted row. */
+    IndexBuildResult *counts;
+    bool allows_duplicates; /* VACUUM FULL and CLUSTER do in an index that stays invalid. */
+} Build;
+
+Bytes build_new_space(Relation relation) {
+    oids_skip_taken(MyDatabaseId);
+    RelationSetNewRelfilenumber(relation, relation->rd_rel->relpersistence);
+    buffer_make_space(relation_space(relation));
+    return relation_space(relation);
+}
+
+void build_put(Bytes key, Bytes value) {
+    transaction_put(key, value);
+    buffer_relieve(key);
+}
+
+void build_finish(Bytes space) { buffer_space(space)->first_reader = GetCurrentCommandId(false); }
+
+static Datum datum_of(Bytes bytes) { return PointerGetDatum(cstring_to_text_with_len(bytes.data, bytes.length)); }
+
+static Bytes bytes_in(Datum datum) {
+    bytea *bytes = DatumGetByteaPP(datum);
+    return (Bytes){VARDATA_ANY(bytes), VARSIZE_ANY_EXHDR(bytes)};
+}
+
+static void begin_sort(Build *build) {
+    TupleDesc columns = CreateTemplateTupleDesc(SORTED_COLUMNS);
+    for (int i = 0; i < SORTED_COLUMNS; i++)
+        TupleDescInitEntry(columns, i + 1, NULL, i == SORTED_UNIQUE_BYTES ? INT4OID : BYTEAOID, -1, 0);
+    Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
+    build->sort = tuplesort_begin_heap(columns, 1, &(AttrNumber){SORTED_KEY + 1}, &less, &(Oid){InvalidOid},
+                                       &(bool){false}, maintenance_work_mem, NULL, TUPLESORT_NONE);
+    build->slot = MakeSingleTupleTableSlot(columns, &TTSOpsMinimalTuple);
+    initStringInfo(&build->last);
+}
+
+/* A version stands for one key, so a row with another key is another version. */
+static Bytes as_new_version(Bytes value) {
+    RowHead head = row_new_head();
+    return bytes_join((Bytes){(char *)&head, sizeof head}, bytes_from(value, sizeof head));
+}
+
+static void sort_row(Build *build, Row row) {
+    IndexShape *shape = build->shape;
+    IndexValues own;
+    if (!shape_values(shape, row_slot(build->table, row.value), &own)) return;
+    Bytes key = key_of_values(shape, own.values, own.nulls);
+    bool is_unique = shape_constrains(shape, own.nulls) && !shape->info->ii_ExclusionOps && !build->allows_duplicates;
+    Datum *sorted = ExecClearTuple(build->slot)->tts_values;
+    sorted[SORTED_KEY] = datum_of(bytes_from(key_of_entry(shape, key, own.nulls, row.key), SPACE_BYTES));
+    sorted[SORTED_VALUE] = datum_of(shape->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES));
+    sorted[SORTED_UNIQUE_BYTES] = Int32GetDatum(is_unique ? key.length - SPACE_BYTES : 0);
+    memset(build->slot->tts_isnull, false, SORTED_COLUMNS);
+    tuplesort_puttupleslot(build->sort, ExecStoreVirtualTuple(build->slot));
+    build->counts->index_tuples++;
+}
+
+static void sort_rows(Build *build) {
+    begin_sort(build);
+    Cursor *cursor = cursor_over(build->table, relation_space(build->table));
+    cursor->view = build->view;
+    for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
+        scratch_begin();
+        sort_row(build, *row);
+        scratch_end();
+    }
+    cursor_close(cursor);
+    tuplesort_performsort(build->sort);
+}
+
+/* Whether the unique columns of the sorted row have the same bytes as those of the one before. */
+static bool repeats_last(Build *build) {
+    Datum *sorted = build->slot->tts_values;
+    Bytes unique = {bytes_in(sorted[SORTED_KEY]).data, DatumGetInt32(sorted[SORTED_UNIQUE_BYTES])};
+    bool repeats = unique.length > 0 && bytes_equal(unique, (Bytes){build->last.data, build->last.len});
+    resetStringInfo(&build->last);
+    appendBinaryStringInfo(&build->last, unique.data, unique.length);
+    return repeats;
+}
+
+/* Takes each sorted row in turn. `own` gets the values of a duplicate. */
+static bool is_duplicate(Build *build, Bytes value, IndexValues *own) {
+    if (!repeats_last(build)) return false;
+    IndexShape *shape = build->shape;
+    Row row = {.value = value};
+    if (shape->has_entries) {
+        row.key = bytes_join(relation_space(build->table), value);
+        row.value = transaction_get_one(build->view, row.key);
+    }
+    shape_values(shape, row_slot(build->table, row.value), own);
+    return shape->is_strict ||
+           entry_find_twin(build->table, build->index, build->view, own->values, own->nulls, row.key).value.data;
+}
+
+static void load_sorted(Build *build, Bytes space) {
+    while (tuplesort_gettupleslot(build->sort, true, false, build->slot, NULL)) {
+        scratch_begin();
+        slot_getallattrs(build->slot);
+        Bytes key = bytes_in(build->slot->tts_values[SORTED_KEY]);
+        Bytes value = bytes_in(build->slot->tts_values[SORTED_VALUE]);
+        IndexValues own;
+        if (is_duplicate(build, value, &own))
+            report_duplicate(build->table, build->shape->index, own.values, own.nulls, true);
+        build_put(bytes_join(space, key), value);
+        scratch_end();
+    }
+    tuplesort_end(build->sort);
+    build_finish(space);
+}
+
+static void rebuild(Relation table, Oid index) {
+    Relation opened = index_open(index, AccessExclusiveLock);
+    build_new_space(opened);
+    /* PostgreSQL calls the index's functions as the table's owner. */
+    index_build(table, opened, index_info_of(opened), true, false);
+    index_close(opened, NoLock);
+}
+
+/* Scans and deferred checks know rows by their old keys. PostgreSQL rules both out only for the altered table itself,
+ * and not for a partition.
+ */
+static void check_unused(Relation table) {
+    if (!AfterTriggerPendingOnRel(RelationGetRelid(table)) && !display_exists_for(RelationGetRelid(table))) return;
+    ereport(ERROR, errcode(ERRCODE_OBJECT_IN_USE),
+            errmsg("cannot add a primary key to \"%s\" while it has pending trigger events or active queries",
+                   RelationGetRelationName(table)),
+            errhint("Run SET CONSTRAINTS ALL IMMEDIATE and close the table's cursors first."));
+}
+
+static void rekey(Build *build) {
+    Relation table = build->table;
+    check_unused(table);
+    LockRelation(table, AccessExclusiveLock);
+    sort_rows(build);
+    Space *former = buffer_space(relation_space(table));
+    load_sorted(build, build_new_space(table));
+    /* PostgreSQL rewrites nothing here, so earlier snapshots would still find their rows. */
+    if (!former || former->past != PAST_NONE) buffer_space(relation_space(table))->past = PAST_UNKNOWN;
+    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
+        if (!ReindexIsProcessingIndex(shape->index)) rebuild(table, shape->index);
+    }
+    if (!statement_is(T_AlterTableStmt)) return;
+    MemoryContext caller = MemoryContextSwitchTo(current_statement->memory);
+    current_statement->rekeyed = lappend_oid(current_statement->rekeyed, RelationGetRelid(table));
+    MemoryContextSwitchTo(caller);
+}
+
+static bool is_untouched(const Space *space) {
+    return space_is_private(space) && !space->last_loaded.data && !space->head->next[0];
+}
+
+static void fill_index(Build *build) {
+    build->shape = shape_of_index(build->index);
+    if (build->shape->has_entries) {
+        sort_rows(build);
+        load_sorted(build, build->shape->space);
+    } else if (statement_is(T_ReindexStmt) || statement_is(T_VacuumStmt) || statement_is(T_ClusterStmt)) {
+        /* These leave the rows under their primary key. */
+        build->counts->heap_tuples = -1;
+    } else {
+        rekey(build);
+    }
+}
+
+IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
+    Build build = {.table = table, .index = index, .counts = palloc0_object(IndexBuildResult)};
+    if (!index_is_searchable(index) && !index->rd_index->indisexclusion) {
+        if (statement_is(T_IndexStmt))
+            ereport(WARNING, errcode(ERRCODE_WARNING),
+                    errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
+                           get_am_name(index->rd_rel->relam), RelationGetRelationName(index)));
+        birth_give_to_index(index);
+        build.counts->heap_tuples = -1;
+        return build.counts;
+    }
+    scratch_begin();
+    collations_prepare_index(info);
+    build.allows_duplicates = !info->ii_Unique && !index->rd_index->indisvalid;
+    build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
+    Space *space = buffer_space(relation_space(index));
+    /* TRUNCATE empties the indexes of a table with new storage in place, also those whose own storage is old. */
+    if (space ? !is_untouched(space) : !relation_has_new_storage(index) && !info->ii_Concurrent) build_new_space(index);
+    else if (!space) buffer_make_space(relation_space(index));
+    birth_give_to_index(index);
+    if (!is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
+    /* PostgreSQL checks the constraint next, and tells a row from its conflicts by the ctid. */
+    if (info->ii_ExclusionOps) current_statement->keeping = KEEP_IDENTITY;
+    scratch_end();
+    return build.counts;
+}
+
+static void compare_sorted(Build *build, Repairs *repairs) {
+    Cursor *cursor = cursor_over(build->table, build->shape->space);
+    cursor->view = build->view;
+    const Pair *stored = cursor_step(cursor, ForwardScanDirection);
+    while (tuplesort_gettupleslot(build->sort, true, false, build->slot, NULL)) {
+        scratch_begin();
+        slot_getallattrs(build->slot);
+        Datum *sorted = build->slot->tts_values;
+        Pair wanted = {bytes_join(build->shape->space, bytes_in(sorted[SORTED_KEY])), bytes_in(sorted[SORTED_VALUE])};
+        for (; stored && bytes_compare(stored->key, wanted.key) < 0; stored = cursor_step(cursor, ForwardScanDirection))
+            repairs_add(repairs, *stored);
+        bool is_stored = stored && bytes_equal(stored->key, wanted.key) && bytes_equal(stored->value, wanted.value);
+        if (is_stored) stored = cursor_step(cursor, ForwardScanDirection);
+        IndexValues own;
+        /* Different values can give the same entry, so a row may have become a duplicate under its old one. */
+        bool has_twin = build->shape->is_guarded && is_duplicate(build, wanted.value, &own);
+        if (!is_stored || has_twin) repairs_add(repairs, wanted);
+        scratch_end();
+    }
+    for (; stored; stored = cursor_step(cursor, ForwardScanDirection)) repairs_add(repairs, *stored);
+    cursor_close(cursor);
+    tuplesort_end(build->sort);
+}
+
+void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot snapshot, ValidateIndexState *state) {
+    if (!index_is_searchable(index)) return;
+    scratch_begin();
+    Build build = {table, index, shape_of_index(index), view_of(SnapshotSelf), .counts = &(IndexBuildResult){0}};
+    Repairs *repairs = repairs_create(table, index);
+    sort_rows(&build);
+    compare_sorted(&build, repairs);
+    repairs_carry_out(repairs);
+    scratch_end();
+    /* PostgreSQL drops this snapshot next, and waits for all up to its xmin. Any until now may lack a repair. */
+    snapshot->xmin = ReadNextTransactionId();
+}
+
+double build_copy(Relation from, Relation to) {
+    Birth birth = birth_of(from);
+    birth_give_to_copy(to, &birth);
+    TupleDesc columns = RelationGetDescr(from);
+    Cursor *cursor = cursor_over(from, relation_space(from));
+    double count = 0;
+    for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); count++) {
+        scratch_begin();
+        TupleTableSlot *slot = row_slot(from, row->value);
+        slot_getallattrs(slot);
+        for (int i = 0; i < columns->natts; i++) slot->tts_isnull[i] |= TupleDescCompactAttr(columns, i)->attisdropped;
+        HeapTuple tuple = heap_form_tuple(columns, slot->tts_values, slot->tts_isnull);
+        Bytes key = bytes_join(relation_space(to), bytes_from(row->key, SPACE_BYTES));
+        build_put(key, row_copy(row->value, tuple, columns));
+        scratch_end();
+    }
+    cursor_close(cursor);
+    build_finish(relation_space(to));
+    buffer_copies_space(relation_space(to), relation_space(from));
+    /* PostgreSQL now forgets the defaults of added columns, which the old rows lack. */
+    if (columns->constr && columns->constr->missing) buffer_space(relation_space(to))->past = PAST_UNKNOWN;
+    return count;
+}
+
+/* ADD CONSTRAINT ... USING INDEX can make an index primary or deferrable, and gives it the constraint's name. */
+static List *adopted_names(AlterTableStmt *statement) {
+    List *names = NIL;
+    foreach_node(AlterTableCmd, command, statement->cmds) {
+        if (command->subtype != AT_AddConstraint) continue;
+        Constraint *constraint = castNode(Constraint, command->def);
+        if (constraint->indexname && (constraint->contype == CONSTR_PRIMARY || constraint->deferrable))
+            names = lappend(names, makeString(constraint->conname ? constraint->conname : constraint->indexname));
+    }
+    return names;
+}
+
+static void rebuild_adopted(RangeVar *name, const char *index) {
+    CommandCounterIncrement();
+    Relation table = table_openrv_extended(name, AccessExclusiveLock, true);
+    if (!table) return;
+    if (table_is_stored(table)) rebuild(table, get_relname_relid(index, RelationGetNamespace(table)));
+    table_close(table, NoLock);
+}
+
+/* ALTER COLUMN TYPE drops indexes and brings them back with their storage, perhaps after the rows got new keys. */
+static bool has_returned(Relation rekeyed, const IndexShape *shape) {
+    Space *space = buffer_space(shape->space);
+    return !space || space->serial < buffer_space(relation_space(rekeyed))->serial;
+}
+
+static void rebuild_returned(Oid oid) {
+    Relation table = table_open(oid, NoLock);
+    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
+        if (has_returned(table, shape)) rebuild(table, shape->index);
+    }
+    table_close(table, NoLock);
+}
+
+bool build_is_due(Relation table, Relation index) {
+    for (Statement *statement = current_statement; statement; statement = statement->outer) {
+        if (statement->kind != T_AlterTableStmt) continue;
+        List *adopted = adopted_names((AlterTableStmt *)statement->utility);
+        if (list_member(adopted, makeString(RelationGetRelationName(index)))) return true;
+        if (list_member_oid(statement->rekeyed, RelationGetRelid(table)) && has_returned(table, shape_of_index(index)))
+            return true;
+    }
+    return false;
+}
+
+void build_after_alter(AlterTableStmt *statement) {
+    foreach_node(String, index, adopted_names(statement)) rebuild_adopted(statement->relation, strVal(index));
+    foreach_oid(table, current_statement->rekeyed) rebuild_returned(table);
+}

@@ -1,0 +1,117 @@
+/* COPY writes to the buffer like any insert, so all constraints and triggers work as ever. If the table and its
+ * indexes are in spaces that the current subtransaction made, the buffer loads them into the store between batches.
+ *
+ * A COPY that outgrows the buffer brings this about: it locks the table against all others, and copies its rows and
+ * entries to new spaces. For an empty table that is cheaper than a commit. So a COPY that is about to commit does it
+ * too, if the lock is free: others then wait no longer than for the commit.
+ */
+
+#include "copying.h"
+
+#include "../transaction/descriptors.h"
+#include "builds.h"
+#include "unique_checks.h"
+#include "../scan/cursor.h"
+#include "../transaction/statement.h"
+
+#include "access/genam.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "commands/copyfrom_internal.h"
+#include "storage/lmgr.h"
+#include "utils/memutils.h"
+
+/* PostgreSQL passes its state of COPY only to its own callback for errors. */
+static CopyFromState running_copy(void) {
+    if (!statement_is(T_CopyStmt) || !error_context_stack) return NULL;
+    return error_context_stack->callback == CopyFromErrorCallback ? error_context_stack->arg : NULL;
+}
+
+uint64 copying_line(void) { return running_copy() ? running_copy()->cur_lineno : 0; }
+
+/* A cursor or an outer statement would see the loaded rows. COPY opens its table twice, and a partition once. */
+static bool is_in_use(Relation table) {
+    return !running_copy() || table->rd_refcnt > (table == running_copy()->rel ? 2 : 1);
+}
+
+static bool is_empty_in_store(Relation table) {
+    Span span = span_under(relation_space(table));
+    Pair *pairs;
+    int count = 0;
+    while (count == 0 && !span_is_empty(span))
+        count = gateway_scan(CONNECTION_MAIN, view_newest().moment, &span, false, 1, &pairs);
+    return count == 0;
+}
+
+static void move_to_new_space(Relation relation) {
+    Bytes old = relation_space(relation);
+    Birth birth = birth_of(relation);
+    Bytes new = build_new_space(relation);
+    birth_give_to_copy(relation, &birth);
+    Cursor *cursor = cursor_over(relation, old);
+    for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection));) {
+        scratch_begin();
+        build_put(bytes_join(new, bytes_from(pair->key, SPACE_BYTES)), pair->value);
+        scratch_end();
+    }
+    cursor_close(cursor);
+    build_finish(new);
+    buffer_copies_space(new, old);
+    if (!IsSubTransaction() && buffer_space(old)) buffer_clear(buffer_space(old));
+}
+
+static void move_table(Relation table) {
+    claims_settle_alone(table);
+    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
+        Relation index = index_open(shape->index, AccessExclusiveLock);
+        move_to_new_space(index);
+        index_close(index, NoLock);
+    }
+    move_to_new_space(table);
+}
+
+static void make_room(Relation table) {
+    Space *space = buffer_space(relation_space(table));
+    if (!space || is_in_use(table)) return;
+    if (!buffer_can_load(space)) {
+        if (!buffer_is_full()) return;
+        LockRelation(table, AccessExclusiveLock);
+        move_table(table);
+    } else if (buffer_should_load(space)) {
+        claims_settle_alone(table);
+        buffer_load(space);
+        foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) buffer_relieve(shape->space);
+    }
+}
+
+Display *copying_begin_batch(Relation table, int count, Row **rows) {
+    Statement *statement = current_statement;
+    if (statement->batch_memory) MemoryContextReset(statement->batch_memory);
+    else statement->batch_memory = AllocSetContextCreate(statement->memory, "OuroDB batch", ALLOCSET_DEFAULT_SIZES);
+    make_room(table);
+    MemoryContext caller = MemoryContextSwitchTo(statement->memory);
+    statement->copied = list_append_unique_oid(statement->copied, RelationGetRelid(table));
+    MemoryContextSwitchTo(statement->batch_memory);
+    Display *display = display_create();
+    *rows = palloc0_array(Row, count);
+    MemoryContextSwitchTo(caller);
+    display_show(display, RelationGetRelid(table), *rows, count);
+    return display;
+}
+
+static void move_if_empty(Oid oid) {
+    Relation table = table_open(oid, NoLock);
+    Space *space = buffer_space(relation_space(table));
+    bool is_large = space && !space_is_private(space) && space->written_bytes >= EMPTY_TABLE_BYTES;
+    if (is_large && table->rd_refcnt == 1 && is_empty_in_store(table) &&
+        ConditionalLockRelation(table, AccessExclusiveLock))
+        move_table(table);
+    table_close(table, NoLock);
+}
+
+void copying_finish(bool commits_next) {
+    MemoryContextDelete(current_statement->batch_memory);
+    /* Keys that are locked already cost the commit as much without their rows. */
+    if (!commits_next || gateway_has_locks(CONNECTION_MAIN)) return;
+    foreach_oid(table, current_statement->copied) move_if_empty(table);
+}

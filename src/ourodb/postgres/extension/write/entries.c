@@ -1,0 +1,262 @@
+/* A strict index has one key for equal values, and claims it (unique_checks.c). In a guarded index, rows that may conflict
+ * have entries under one prefix. A transaction locks that prefix, the guard, before it adds or deletes one of them, and
+ * then compares the rows themselves.
+ *
+ * In a strict index that is invalid, a key may be another row's, or no row's any more. There a transaction locks each
+ * key at once, and looks at its owner.
+ *
+ * In an index that drifts (index_drift.h), a delete can miss its entry. An entry is *left over* if its row is gone, or has
+ * another entry with its present values. Searches skip it, and a claim takes its key. If the row is now *outside* the
+ * predicate, no search wants it, but it may still own the key. Any other entry that its row doesn't give is *outdated*.
+ */
+
+#include "entries.h"
+
+#include "unique_checks.h"
+#include "../format/keys.h"
+
+#include "access/nbtree.h"
+#include "access/xact.h"
+#include "utils/datum.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+
+/* After an update the executor enters the new version into all indexes, or none. These have its entry already. */
+static struct {
+    uint64 version;
+    List *indexes;
+} unchanged;
+
+bool columns_differ(const Bitmapset *columns, TupleTableSlot *before, TupleTableSlot *after) {
+    for (int member = bms_next_member(columns, -1); member >= 0; member = bms_next_member(columns, member)) {
+        AttrNumber number = member + FirstLowInvalidHeapAttributeNumber;
+        if (number <= InvalidAttrNumber) return true;
+        CompactAttribute *column = TupleDescCompactAttr(before->tts_tupleDescriptor, number - 1);
+        bool was_null;
+        bool is_null;
+        Datum old = slot_getattr(before, number, &was_null);
+        Datum new = slot_getattr(after, number, &is_null);
+        if (was_null != is_null || (!is_null && !datum_image_eq(old, new, column->attbyval, column->attlen)))
+            return true;
+    }
+    return false;
+}
+
+static void lock_guard(Bytes guard) {
+    claims_settle();
+    if (!space_is_private(buffer_space(guard))) transaction_lock(guard, LockTupleExclusive, 0);
+}
+
+/* The key of the entry that a row calls for, if it calls for one. */
+static Bytes wanted_key(Relation table, IndexShape *shape, Row row) {
+    IndexValues own;
+    if (row.value.length == 0 || !shape_values(shape, row_slot(table, row.value), &own)) return NO_BYTES;
+    return key_of_entry(shape, key_of_values(shape, own.values, own.nulls), own.nulls, row.key);
+}
+
+bool entry_is_of_row(Relation table, IndexShape *shape, Bytes key, Row row) {
+    return bytes_equal(key, wanted_key(table, shape, row));
+}
+
+static bool leads_to(View view, Bytes key, Row row) {
+    return bytes_equal(transaction_get_one(view, key), bytes_from(row.key, SPACE_BYTES));
+}
+
+bool entry_exists(Relation table, IndexShape *shape, View view, Row row) {
+    Bytes wanted = wanted_key(table, shape, row);
+    return wanted.data && leads_to(view, wanted, row);
+}
+
+typedef enum { CURRENT, LEFT_OVER, OUTSIDE, OUTDATED } Standing;
+
+static Standing standing_of(Relation table, IndexShape *shape, View view, Bytes key, Row row) {
+    if (row.value.length == 0) return LEFT_OVER;
+    Bytes wanted = wanted_key(table, shape, row);
+    if (!wanted.data) return OUTSIDE;
+    if (bytes_equal(key, wanted)) return CURRENT;
+    return leads_to(view, wanted, row) ? LEFT_OVER : OUTDATED;
+}
+
+Row entry_owner(Relation table, IndexShape *shape, Pair entry) {
+    if (!entry.value.data) return (Row){0};
+    Row row = {.key = bytes_join(relation_space(table), entry.value)};
+    row.value = transaction_get_one(view_newest(), row.key);
+    return entry_is_of_row(table, shape, entry.key, row) ? row : (Row){0};
+}
+
+pg_noreturn static void report_outdated(const IndexShape *shape) {
+    ereport(ERROR, errcode(ERRCODE_INDEX_CORRUPTED),
+            errmsg("index \"%s\" has an entry that its row does not give", get_rel_name(shape->index)),
+            errhint("Make sure that the index's functions are immutable, and run REINDEX."));
+}
+
+bool entry_is_left_over(Relation table, IndexShape *shape, View view, Pair entry) {
+    Row row = {.key = bytes_join(relation_space(table), entry.value)};
+    row.value = transaction_get_one(view, row.key);
+    Standing standing = standing_of(table, shape, view, entry.key, row);
+    if (standing == OUTSIDE || standing == OUTDATED) report_outdated(shape);
+    return standing == LEFT_OVER;
+}
+
+bool entry_is_skipped(const Cursor *cursor, IndexShape *shape) {
+    if (!shape->may_drift) return false;
+    scratch_begin();
+    Bytes key = cursor->page[cursor->position - 1].key;
+    Standing standing = standing_of(cursor->table, shape, cursor->view, key, *cursor->current);
+    if (standing == OUTDATED) report_outdated(shape);
+    scratch_end();
+    return standing != CURRENT;
+}
+
+/* Earlier claims go first, so that all transactions lock the keys of a row in one order. */
+static Pair lock_entry(Bytes key) {
+    claims_settle();
+    return (Pair){key, transaction_lock(key, LockTupleExclusive, 0)};
+}
+
+/* Returns the row that has a key of a strict index, or else holds the key. */
+static Row claim_or_find(Relation table, IndexShape *shape, Bytes key) {
+    if (shape->is_invalid) return entry_owner(table, shape, lock_entry(key));
+    for (;;) {
+        Write *write = item_write_seen(buffer_find(key), InvalidCommandId);
+        Bytes value = write ? write->value : transaction_lock(key, LockTupleExclusive, LOCK_IF_ABSENT);
+        if (shape->holds_rows || value.length == 0) return (Row){key, value};
+        View view = view_of(SnapshotSelf);
+        Row row = {.key = bytes_join(relation_space(table), value)};
+        if (buffer_find(row.key) && claims_settle()) continue;
+        row.value = transaction_get_one(view, row.key);
+        if (entry_is_of_row(table, shape, key, row)) return row;
+        /* A commit between the two reads has changed the entry too. */
+        if (!bytes_equal(transaction_get_one(view, key), value)) continue;
+        if (!shape->may_drift) report_outdated(shape);
+        Pair locked = lock_entry(key);
+        if (!locked.value.data || entry_is_left_over(table, shape, view_of(SnapshotSelf), locked)) return (Row){0};
+    }
+}
+
+static bool has_values(Relation table, Relation index, Row row, const Datum *values, const bool *nulls) {
+    IndexShape *shape = shape_of_index(index);
+    IndexValues own;
+    if (!shape_values(shape, row_slot(table, row.value), &own)) return false;
+    for (int i = 0; i < shape->column_count; i++) {
+        if (nulls[i] != own.nulls[i]) return false;
+        if (nulls[i]) continue;
+        FmgrInfo *compare = index_getprocinfo(index, i + 1, BTORDER_PROC);
+        if (DatumGetInt32(FunctionCall2Coll(compare, shape->columns[i].collation, values[i], own.values[i])) != 0)
+            return false;
+    }
+    return true;
+}
+
+Row entry_find_twin(Relation table, Relation index, View view, const Datum *values, const bool *nulls, Bytes row_key) {
+    Bytes guard = key_of_values(shape_of_index(index), values, nulls);
+    Cursor *cursor = cursor_open(table);
+    cursor_start(cursor, view, search_under(guard), true);
+    Row twin = {0};
+    for (const Row *row; !twin.value.data && (row = cursor_step(cursor, ForwardScanDirection));) {
+        scratch_begin();
+        bool is_twin = !bytes_equal(row->key, row_key) && has_values(table, index, *row, values, nulls);
+        scratch_end();
+        if (is_twin)
+            twin = (Row){bytes_copy(CurrentMemoryContext, row->key), bytes_copy(CurrentMemoryContext, row->value)};
+    }
+    cursor_close(cursor);
+    return twin;
+}
+
+static Row guard_and_find(Relation table, Relation index, const Datum *values, const bool *nulls, Bytes row_key) {
+    lock_guard(key_of_values(shape_of_index(index), values, nulls));
+    return entry_find_twin(table, index, view_of(SnapshotSelf), values, nulls, row_key);
+}
+
+void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls) {
+    IndexShape *shape = shape_of_index(index);
+    Bytes key = key_of_values(shape, values, nulls);
+    Search search = search_under(key);
+    search.is_exact = !index->rd_index->indisexclusion;
+    cursor_start(cursor, view_of(SnapshotSelf), search, shape->has_entries);
+    if (index->rd_index->indisexclusion) lock_guard(key);
+    else if (shape->is_strict) cursor_answer(cursor, claim_or_find(cursor->table, shape, key));
+    else cursor_answer(cursor, guard_and_find(cursor->table, index, values, nulls, NO_BYTES));
+}
+
+static void put_entry(Relation table, IndexShape *shape, const Datum *values, const bool *nulls, Row row) {
+    BufferItem *item = buffer_find(row.key);
+    Write *write = item ? item->write : NULL;
+    /* A later row of COPY's batch may have the same key, or this one may be pending (modify.c). */
+    while (write && !row_is_version(row, write->value)) write = write->older;
+    if (!write) {
+        item = buffer_put(row.key, row.value, row_fields(row.value).t_field3.t_cid + 1);
+        write = item->write;
+    }
+    if (shape->has_entries) {
+        Bytes key = key_of_entry(shape, key_of_values(shape, values, nulls), nulls, row.key);
+        Row owner = shape->is_strict && shape->is_invalid ? claim_or_find(table, shape, key) : (Row){0};
+        if (owner.value.data && !bytes_equal(owner.key, row.key))
+            report_duplicate(table, shape->index, values, nulls, false);
+        item = buffer_put(key, bytes_from(row.key, SPACE_BYTES), write->seen_from);
+    }
+    if (shape->is_strict && !shape->is_invalid && shape_constrains(shape, nulls))
+        claim_written(table, shape, item, write);
+}
+
+bool entry_insert(Relation table, Relation index, const Datum *values, const bool *nulls, Row row,
+                  IndexUniqueCheck check) {
+    IndexShape *shape = shape_of_index(index);
+    if (!shape->has_entries && !shape->holds_rows) return true;
+    if (check != UNIQUE_CHECK_EXISTING) {
+        if (unchanged.version == row_head(row.value).version && list_member_oid(unchanged.indexes, shape->index))
+            return true;
+        put_entry(table, shape, values, nulls, row);
+    }
+    /* The executor checks an exclusion constraint itself, with a scan. */
+    if (!shape->is_guarded || shape->info->ii_ExclusionOps || !shape_constrains(shape, nulls)) return true;
+    if (!guard_and_find(table, index, values, nulls, row.key).value.data) return true;
+    if (check != UNIQUE_CHECK_PARTIAL) report_duplicate(table, shape->index, values, nulls, false);
+    return false;
+}
+
+static void delete_entry(IndexShape *shape, Row row, TupleTableSlot *slot, CommandId command) {
+    IndexValues old;
+    if (!shape_values(shape, slot, &old)) return;
+    Bytes key = key_of_values(shape, old.values, old.nulls);
+    Bytes entry = key_of_entry(shape, key, old.nulls, row.key);
+    bool may_be_foreign = shape->is_strict && (shape->is_invalid || shape->may_drift);
+    if (may_be_foreign && !bytes_equal(lock_entry(entry).value, bytes_from(row.key, SPACE_BYTES))) return;
+    BufferItem *item = buffer_put(entry, NO_BYTES, command + 1);
+    if (!shape_constrains(shape, old.nulls)) return;
+    if (shape->is_strict) claim_deleted(item);
+    else lock_guard(key);
+}
+
+void entries_delete(Relation table, Row row, CommandId command) {
+    List *indexes = shape_of_table(table)->indexes;
+    TupleTableSlot *slot = indexes ? row_slot(table, row.value) : NULL;
+    foreach_ptr(IndexShape, shape, indexes) delete_entry(shape, row, slot, command);
+}
+
+bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after,
+                    CommandId command, bool renews_all) {
+    TableShape *of_table = shape_of_table(table);
+    bool has_moved = !bytes_equal(old.key, new.key);
+    bool needs_entries = has_moved;
+    List *kept = of_table->primary && !has_moved ? list_make1_oid(of_table->primary->index) : NIL;
+    foreach_ptr(IndexShape, shape, of_table->indexes) {
+        /* The deferred check of an own version ends with it, so the next version needs one. */
+        bool may_await_check = shape->is_guarded && slot_is_current_xact_tuple(before);
+        if (has_moved || may_await_check || renews_all || columns_differ(shape->inputs, before, after)) {
+            delete_entry(shape, old, before, command);
+            needs_entries = true;
+        } else {
+            kept = lappend_oid(kept, shape->index);
+        }
+    }
+    if (!needs_entries) return false;
+    MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+    kept = list_copy(kept);
+    MemoryContextSwitchTo(caller);
+    list_free(unchanged.indexes);
+    unchanged.indexes = kept;
+    unchanged.version = row_head(new.value).version;
+    return true;
+}

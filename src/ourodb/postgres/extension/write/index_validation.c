@@ -1,0 +1,110 @@
+/* A repair takes the one lock that every writer of its entry holds: in a strict index the entry's, and else the row's.
+ * Then it goes by the newest row. A batch commits before it waits for a lock, so it never deadlocks over rows.
+ */
+
+#include "index_validation.h"
+
+#include "unique_checks.h"
+#include "entries.h"
+#include "../format/keys.h"
+
+#include "miscadmin.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+struct Repairs {
+    Relation table;
+    Relation index;
+    IndexShape *shape;
+    MemoryContext memory; /* Of the batch's entries. */
+    Pair entries[REPAIR_ENTRIES_MAX];
+    int entry_count;
+    Pair writes[REPAIR_ENTRIES_MAX];
+    int write_count;
+};
+
+Repairs *repairs_create(Relation table, Relation index) {
+    Repairs *repairs = palloc_object(Repairs);
+    *repairs = (Repairs){.table = table, .index = index, .shape = shape_of_index(index)};
+    repairs->memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB repairs", ALLOCSET_DEFAULT_SIZES);
+    return repairs;
+}
+
+static void commit(Repairs *repairs) {
+    if (gateway_has_locks(CONNECTION_REPAIRS))
+        gateway_commit(CONNECTION_REPAIRS, NULL, 0, repairs->writes, repairs->write_count);
+    else if (repairs->write_count > 0)
+        elog(ERROR, "the repairs of index \"%s\" have lost their locks", RelationGetRelationName(repairs->index));
+    repairs->write_count = 0;
+}
+
+static Pair lock(Repairs *repairs, Bytes key) {
+    Pair pair = {.key = key};
+    LockTupleMode mode = repairs->shape->is_strict ? LockTupleExclusive : LockTupleShare;
+    if (gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, LOCK_NO_WAIT)) return pair;
+    commit(repairs);
+    gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, 0);
+    return pair;
+}
+
+static void put(Repairs *repairs, Pair entry, bool is_wanted) {
+    repairs->writes[repairs->write_count++] = (Pair){entry.key, is_wanted ? entry.value : NO_BYTES};
+}
+
+static void repair_plain(Repairs *repairs, Pair entry) {
+    Row row = lock(repairs, bytes_join(relation_space(repairs->table), entry.value));
+    put(repairs, entry, entry_is_of_row(repairs->table, repairs->shape, entry.key, row));
+}
+
+static void repair_strict(Repairs *repairs, Pair entry) {
+    if (repairs->write_count > 0 && bytes_equal(repairs->writes[repairs->write_count - 1].key, entry.key))
+        commit(repairs);
+    Row owner = entry_owner(repairs->table, repairs->shape, lock(repairs, entry.key));
+    Row row = entry_owner(repairs->table, repairs->shape, entry);
+    if (!owner.value.data) {
+        put(repairs, entry, row.value.data != NULL);
+    } else if (row.value.data && !bytes_equal(row.key, owner.key)) {
+        IndexValues own;
+        shape_values(repairs->shape, row_slot(repairs->table, row.value), &own);
+        report_duplicate(repairs->table, repairs->shape->index, own.values, own.nulls, true);
+    }
+}
+
+/* A writer that holds the guard may have searched before the repair. The row itself may be gone after the wait. */
+static void check_guarded(Repairs *repairs, Pair entry) {
+    IndexShape *shape = repairs->shape;
+    Row row = entry_owner(repairs->table, shape, entry);
+    IndexValues own;
+    if (!row.value.data || !shape_values(shape, row_slot(repairs->table, row.value), &own)) return;
+    if (!shape_constrains(shape, own.nulls)) return;
+    lock(repairs, key_of_values(shape, own.values, own.nulls));
+    View view = view_of(SnapshotSelf);
+    Row twin = entry_find_twin(repairs->table, repairs->index, view, own.values, own.nulls, row.key);
+    if (!twin.value.data) return;
+    if (entry_find_twin(repairs->table, repairs->index, view, own.values, own.nulls, twin.key).value.data)
+        report_duplicate(repairs->table, shape->index, own.values, own.nulls, true);
+}
+
+static void run_batch(Repairs *repairs, void (*step)(Repairs *, Pair)) {
+    scratch_begin();
+    for (int i = 0; i < repairs->entry_count; i++) {
+        CHECK_FOR_INTERRUPTS();
+        step(repairs, repairs->entries[i]);
+        MemoryContextReset(CurrentMemoryContext);
+    }
+    commit(repairs);
+    scratch_end();
+}
+
+void repairs_carry_out(Repairs *repairs) {
+    run_batch(repairs, repairs->shape->is_strict ? repair_strict : repair_plain);
+    if (repairs->shape->is_guarded) run_batch(repairs, check_guarded);
+    repairs->entry_count = 0;
+    MemoryContextReset(repairs->memory);
+}
+
+void repairs_add(Repairs *repairs, Pair entry) {
+    Pair copy = {bytes_copy(repairs->memory, entry.key), bytes_copy(repairs->memory, entry.value)};
+    repairs->entries[repairs->entry_count++] = copy;
+    if (repairs->entry_count == REPAIR_ENTRIES_MAX) repairs_carry_out(repairs);
+}

@@ -1,0 +1,280 @@
+/* A change first locks its row, and tells PostgreSQL what has become of the version that the plan read. The executor
+ * does the rest of each isolation level: it tests the newer version again, or raises an error.
+ */
+
+#include "modify.h"
+
+#include "../transaction/buffer.h"
+#include "unique_checks.h"
+#include "copying.h"
+#include "entries.h"
+#include "../format/keys.h"
+#include "row_movement.h"
+#include "../transaction/statement.h"
+
+#include "pgstat.h"
+#include "storage/proc.h"
+
+/* A wish to lock a version of a row. */
+typedef struct {
+    Relation table;
+    Row row;
+    CommandId command;
+    LockTupleMode mode;
+    bool waits;
+    Snapshot crosscheck;
+} Attempt;
+
+static LocalTransactionId last_to_end_a_row;
+
+bool row_is_visible(Row row, Snapshot snapshot) {
+    if (!row.value.data) return false;
+    if (snapshot->snapshot_type == SNAPSHOT_ANY) return true;
+    if (!IsMVCCSnapshot(snapshot)) {
+        /* PostgreSQL asks only of rows that others can't change: the checks of constraints skip those that are gone. */
+        Write *write = item_write_seen(buffer_find(row.key), InvalidCommandId);
+        if (write) return row_is_version(row, write->value);
+        if (!space_is_private(buffer_space(row.key)) || last_to_end_a_row != MyProc->vxid.lxid) return true;
+    }
+    return row_is_version(row, transaction_get_one(view_of(snapshot), row.key));
+}
+
+static TM_Result judge_absence(Relation table, Row row, Bytes stored) {
+    Departure departure = move_departure_of(table, row, stored);
+    if (departure == ROW_WAS_DELETED) return TM_Deleted;
+    if (departure == ROW_CHANGED_PARTITION)
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("tuple to be locked was already moved to another partition due to concurrent update"));
+    /* Under another key the row can't meet the statement's condition. */
+    if (!IsolationUsesXactSnapshot() && row_head(row.value).version == current_statement->sought_version)
+        return TM_Deleted;
+    ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+            errmsg("could not serialize access due to concurrent update"),
+            IsolationUsesXactSnapshot() ? 0 : errdetail("Another transaction changed the row's primary key."));
+}
+
+void change_refuse_if_moved(Relation table, Row row) {
+    if (space_is_private(buffer_space(row.key)) || item_write_seen(buffer_find(row.key), InvalidCommandId)) return;
+    Row now = row;
+    transaction_lock_rows(&now, 1, LockTupleKeyShare, 0);
+    judge_absence(table, row, now.value);
+}
+
+/* Locks a version that another transaction wrote. */
+static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_FailureData *failure) {
+    Row row = attempt->row;
+    Row now = row;
+    if (!transaction_lock_rows(&now, 1, attempt->mode, attempt->waits ? 0 : LOCK_NO_WAIT)) return TM_WouldBlock;
+    if (!row_lives_in(row, now.value)) return judge_absence(attempt->table, row, now.value);
+    if (row_is_version(row, now.value)) return TM_Ok;
+    bool has_same_keys = row_head(now.value).keyed == row_head(row.value).keyed;
+    if (attempt->mode == LockTupleKeyShare && has_same_keys && !is_overwritten) return TM_Ok;
+    failure->ctid = ctid_keep(attempt->table, now, KEEP_IDENTITY);
+    return TM_Updated;
+}
+
+/* An own insert needs no lock, but an own update may need a stronger one. */
+static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
+    Row row = attempt->row;
+    if (!item->grant) return TM_Ok;
+    return transaction_lock_stored(&row, 1, attempt->mode, attempt->waits ? 0 : LOCK_NO_WAIT) ? TM_Ok : TM_WouldBlock;
+}
+
+static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
+    Row row = attempt->row;
+    /* A claim in an index that drifts looks at the key's owner, which must not be half changed. */
+    foreach_ptr(IndexShape, shape, current_statement->claim_count > 0 ? shape_of_table(attempt->table)->indexes : NIL) {
+        if (shape->may_drift && shape->is_strict) claims_settle();
+    }
+    *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
+    BufferItem *item = buffer_find(row.key);
+    Write *own = item ? item->write : NULL;
+    Write *successor = NULL;
+    for (; own && !row_is_version(row, own->value); own = own->older) successor = own;
+    if (own && own->seen_from > attempt->command) return TM_Invisible;
+    TM_Result result = TM_Ok;
+    /* The plan skips a version that the transaction has ended, so its lock stays as weak as it is. */
+    Attempt needed = *attempt;
+    if (successor) needed.mode = LockTupleKeyShare;
+    if (own) result = take_own(&needed, item);
+    else if (!space_is_private(buffer_space(row.key))) result = take_stored(&needed, successor != NULL, failure);
+    if (result != TM_Ok) return result;
+    if (successor) {
+        failure->xmax = GetCurrentTransactionId();
+        failure->cmax = successor->seen_from - 1;
+        return TM_SelfModified;
+    }
+    return attempt->crosscheck && !own && !row_is_visible(row, attempt->crosscheck) ? TM_Updated : TM_Ok;
+}
+
+static Bytes primary_key_of(IndexShape *primary, TupleTableSlot *slot) {
+    IndexValues key;
+    shape_values(primary, slot, &key);
+    return key_of_values(primary, key.values, key.nulls);
+}
+
+static BufferItem *put_row(Relation table, Bytes key, RowHead head, TupleTableSlot *slot, CommandId command) {
+    HeapTuple tuple = ExecFetchSlotHeapTuple(slot, false, NULL);
+    BufferItem *item = buffer_put(key, row_value(head, tuple, RelationGetDescr(table), command), command + 1);
+    item->write->has_own_entries = current_statement->of_rules != NULL;
+    return item;
+}
+
+static Row row_in(const BufferItem *item) { return (Row){item->key, item->write->value}; }
+
+/* Sets the system columns, which RETURNING can read. */
+static void stamp(Relation table, TupleTableSlot *slot, ItemPointerData ctid, CommandId command, bool was_locked) {
+    slot->tts_tid = ctid;
+    slot->tts_tableOid = RelationGetRelid(table);
+    if (!TTS_IS_HEAPTUPLE(slot) && !TTS_IS_BUFFERTUPLE(slot)) return;
+    HeapTuple tuple = ExecFetchSlotHeapTuple(slot, true, NULL);
+    TransactionId own = GetCurrentTransactionId();
+    tuple->t_self = ctid;
+    tuple->t_tableOid = slot->tts_tableOid;
+    /* Applications tell the update of an upsert from its insert by xmax. */
+    tuple->t_data->t_choice.t_heap = (HeapTupleFields){own, was_locked ? own : InvalidTransactionId, {command}};
+}
+
+/* The primary key's claim follows with the entries of the other indexes. */
+static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
+    IndexShape *primary = shape_of_table(table)->primary;
+    Bytes key = primary ? primary_key_of(primary, slot) : key_hidden(table);
+    pgstat_count_heap_insert(table, 1);
+    return row_in(put_row(table, key, row_new_head(), slot, command));
+}
+
+/* It joins the buffer with its first entry. Before, it could hide a stored row from the checks of earlier rows. */
+static Row pending_row(Relation table, TupleTableSlot *slot, CommandId command) {
+    pgstat_count_heap_insert(table, 1);
+    Bytes value = row_value(row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), RelationGetDescr(table), command);
+    return (Row){primary_key_of(shape_of_table(table)->primary, slot), value};
+}
+
+void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int options,
+                   struct BulkInsertStateData *bulk) {
+    if (bulk && copying_line() > 0) {
+        change_insert_many(table, &slot, 1, command, options, bulk);
+        return;
+    }
+    scratch_begin();
+    Row row = insert_row(table, slot, command);
+    /* The other bulk inserts fill a new table, which has neither indexes nor triggers yet, and seldom a reader. */
+    if (bulk && table->rd_refcnt == 1) buffer_relieve(relation_space(table));
+    else stamp(table, slot, ctid_keep(table, row, KEEP_IDENTITY), command, false);
+    scratch_end();
+}
+
+void change_insert_many(Relation table, TupleTableSlot **slots, int count, CommandId command, int options,
+                        struct BulkInsertStateData *bulk) {
+    scratch_begin();
+    Row *rows;
+    Display *display = copying_begin_batch(table, count, &rows);
+    Keeping keeping = table->trigdesc ? keeping_of_changes(table) : KEEP_NONE;
+    TableShape *shape = shape_of_table(table);
+    if (shape->has_exclusion) keeping = KEEP_IDENTITY;
+    for (int i = 0; i < count; i++) {
+        rows[i] = shape->has_exclusion && shape->primary ? pending_row(table, slots[i], command)
+                                                         : insert_row(table, slots[i], command);
+        ItemPointerData ctid = keeping == KEEP_NONE ? display_ctid(display, i) : ctid_keep(table, rows[i], keeping);
+        stamp(table, slots[i], ctid, command, false);
+    }
+    scratch_end();
+}
+
+void change_insert_speculative(Relation table, TupleTableSlot *slot, CommandId command, int options,
+                               struct BulkInsertStateData *bulk, uint32 token) {
+    change_insert(table, slot, command, options, NULL);
+}
+
+/* The search for conflicts has locked what it found free. */
+void change_complete_speculative(Relation table, TupleTableSlot *slot, uint32 token, bool has_succeeded) {
+    if (!has_succeeded) elog(ERROR, "a row of \"%s\" conflicts only after its insert", RelationGetRelationName(table));
+}
+
+/* The buffer's copy of an own version, because a claim may have marked it. */
+static Row as_marked(Row row) {
+    Write *write = item_write_seen(buffer_find(row.key), InvalidCommandId);
+    return write ? (Row){row.key, write->value} : row;
+}
+
+TM_Result change_delete(Relation table, ItemPointer ctid, CommandId command, Snapshot snapshot, Snapshot crosscheck,
+                        bool waits, TM_FailureData *failure, bool changes_partition) {
+    scratch_begin();
+    Row row = ctid_row(table, ctid);
+    TM_Result result = take(&(Attempt){table, row, command, LockTupleExclusive, waits, crosscheck}, ctid, failure);
+    if (result == TM_Ok) {
+        move_away(table, as_marked(row), changes_partition ? ROW_CHANGED_PARTITION : ROW_WAS_DELETED, (Row){0}, command);
+        entries_delete(table, row, command);
+        last_to_end_a_row = MyProc->vxid.lxid;
+        pgstat_count_heap_delete(table);
+    }
+    scratch_end();
+    return result;
+}
+
+/* Whether the later actions of a rule find the entries of another version (cursor.c). */
+static bool is_ahead_of_rules(Row row, Snapshot snapshot) {
+    Snapshot shared = current_statement->of_rules;
+    if (!shared || space_is_private(buffer_space(row.key))) return false;
+    if (item_write_seen(buffer_find(row.key), InvalidCommandId)) return false;
+    return (snapshot != shared || ctid_was_locked(row)) && !row_is_visible(row, shared);
+}
+
+static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId command, bool changes_keys,
+                       bool renews_entries) {
+    IndexShape *primary = shape_of_table(table)->primary;
+    Bytes key = primary && changes_keys ? primary_key_of(primary, slot) : old.key;
+    bool has_moved = !bytes_equal(key, old.key);
+    RowHead head = row_new_head();
+    head.birth = row_head(as_marked(old).value).birth & ~(has_moved ? BIRTH_AFTER_MOVE : 0);
+    if (!changes_keys) head.keyed = row_head(old.value).keyed;
+    BufferItem *item = put_row(table, key, head, slot, command);
+    if (has_moved) move_away(table, as_marked(old), ROW_CHANGED_KEY, row_in(item), command);
+    else if (!renews_entries) item->write->has_own_entries &= item->write->older && item->write->older->has_own_entries;
+    last_to_end_a_row = MyProc->vxid.lxid;
+    return row_in(item);
+}
+
+TM_Result change_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, CommandId command, Snapshot snapshot,
+                        Snapshot crosscheck, bool waits, TM_FailureData *failure, LockTupleMode *mode,
+                        TU_UpdateIndexes *indexes) {
+    scratch_begin();
+    Row old = ctid_row(table, ctid);
+    TupleTableSlot *before = row_slot(table, old.value);
+    bool changes_keys = columns_differ(RelationGetIndexAttrBitmap(table, INDEX_ATTR_BITMAP_KEY), before, slot);
+    *mode = changes_keys ? LockTupleExclusive : LockTupleNoKeyExclusive;
+    *indexes = TU_None;
+    TM_Result result = take(&(Attempt){table, old, command, *mode, waits, crosscheck}, ctid, failure);
+    if (result == TM_Ok) {
+        bool renews_entries = is_ahead_of_rules(old, snapshot);
+        Row new = replace_row(table, old, slot, command, changes_keys, renews_entries);
+        if (entries_update(table, old, before, new, slot, command, renews_entries)) *indexes = TU_All;
+        stamp(table, slot, ctid_keep(table, new, KEEP_IDENTITY), command, ctid_was_locked(old));
+        pgstat_count_heap_update(table, *indexes == TU_None, false);
+    }
+    scratch_end();
+    return result;
+}
+
+TM_Result change_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
+                      LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
+    scratch_begin();
+    claims_settle();
+    Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
+    TM_Result result = take(&attempt, ctid, failure);
+    if (result == TM_WouldBlock && policy == LockWaitError)
+        ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+                errmsg("could not obtain lock on row in relation \"%s\"", RelationGetRelationName(table)));
+    if (result == TM_Updated && flags & TUPLE_LOCK_FLAG_FIND_LAST_VERSION) {
+        *ctid = failure->ctid;
+        attempt.row = ctid_row(table, ctid);
+        result = take(&attempt, ctid, failure);
+        failure->traversed = true;
+        /* The executor wants the last command that changed the row: a later one than its own is an error. */
+        if (result == TM_SelfModified) failure->cmax = buffer_find(attempt.row.key)->write->seen_from - 1;
+    }
+    if (result == TM_Ok) ctid_note_lock(attempt.row);
+    row_show(RelationGetRelid(table), attempt.row.value, ctid, slot);
+    scratch_end();
+    return result;
+}

@@ -1,0 +1,262 @@
+/* Until its claim is settled, a new row may hide a stored one, whose entries then lead to the new row. So nothing may
+ * read in between: a statement settles before any other runs inside it. It also settles before a function that can
+ * catch errors, since the duplicate is not that function's error. Only the innermost statement thus has claims.
+ *
+ * COPY settles as late as it can: if it outgrows the buffer it locks its table, and then holds no locks on rows.
+ */
+
+#include "unique_checks.h"
+
+#include "copying.h"
+#include "entries.h"
+#include "../hooks/refusals.h"
+#include "../transaction/rewrites.h"
+#include "../transaction/statement.h"
+#include "../transaction/transaction.h"
+
+#include "access/genam.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
+#include "miscadmin.h"
+#include "storage/lwlock.h"
+#include "utils/builtins.h"
+#include "utils/formatting.h"
+#include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+typedef struct Claim {
+    BufferItem *item;
+    Write *row; /* NULL for a deletion. */
+    Oid table;
+    Oid index;
+    uint64 line;  /* Of COPY's input. */
+    Write *entry; /* In an index that drifts; else NULL. */
+} Claim;
+
+static needs_fmgr_hook_type next_needs_hook;
+static fmgr_hook_type next_call;
+
+void report_duplicate(Relation table, Oid index, const Datum *values, const bool *nulls, bool is_building) {
+    Relation opened = index_open(index, AccessShareLock);
+    char *name = RelationGetRelationName(opened);
+    char *key = BuildIndexValueDescription(opened, values, nulls);
+    /* Applications read these messages, so they are PostgreSQL's. */
+    if (is_building)
+        ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION), errmsg("could not create unique index \"%s\"", name),
+                key ? errdetail("Key %s is duplicated.", key) : errdetail("Duplicate keys exist."),
+                errtableconstraint(table, name));
+    ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION),
+            errmsg("duplicate key value violates unique constraint \"%s\"", name),
+            key ? errdetail("Key %s already exists.", key) : 0, errtableconstraint(table, name));
+}
+
+static void name_line(void *claim) {
+    errcontext("COPY %s, line " UINT64_FORMAT, ((CopyStmt *)current_statement->utility)->relation->relname,
+               ((Claim *)claim)->line);
+}
+
+pg_noreturn static void report_claim(Claim *claim) {
+    static ErrorContextCallback context;
+    Statement *statement = current_statement;
+    if (statement->defers_claims) {
+        /* The error may arise inside a function that runs as another user. */
+        SetUserIdAndSecContext(statement->user, statement->security_context);
+        context = (ErrorContextCallback){statement->error_context, name_line, claim};
+        error_context_stack = claim->line > 0 ? &context : statement->error_context;
+    }
+    Relation table = table_open(claim->table, NoLock);
+    IndexValues values;
+    shape_values(shape_of_index(index_open(claim->index, AccessShareLock)), row_slot(table, claim->row->value),
+                 &values);
+    report_duplicate(table, claim->index, values.values, values.nulls, false);
+}
+
+/* Whether the key's earlier value is an entry that no other row needs. The primary key judges one of the own row. */
+static bool is_left_over(Claim *claim, View view, Bytes before) {
+    if (!claim->entry || before.length == 0) return false;
+    if (bytes_equal(before, claim->entry->value)) return true;
+    Relation table = table_open(claim->table, NoLock);
+    Relation index = index_open(claim->index, AccessShareLock);
+    bool is_free = entry_is_left_over(table, shape_of_index(index), view, (Pair){claim->item->key, before});
+    index_close(index, NoLock);
+    table_close(table, NoLock);
+    return is_free;
+}
+
+static void judge(Claim *claim, Bytes before) {
+    if (claim->entry && is_left_over(claim, view_of(SnapshotSelf), before)) return;
+    if (before.length > 0) report_claim(claim);
+    if (!before.data) return;
+    /* Only the key of a row can have VALUE_MOVED. */
+    for (Write *write = claim->item->write; write != claim->row->older; write = write->older) {
+        if (write->value.length > 0) row_mark_after_move(write->value);
+    }
+}
+
+typedef enum { BY_READING, BY_CLAIMING, BY_LOCKING } Way;
+
+static Way way_of(const Claim *claim, Oid locked_table) {
+    if (!claim->row) return BY_LOCKING;
+    return claim->table == locked_table || space_is_private(buffer_space(claim->item->key)) ? BY_READING : BY_CLAIMING;
+}
+
+/* At REPEATABLE READ a key that is free now may have had a row at the moment. One key can't show both rows. */
+static void check_free_at_moment(Pair *pairs, List *claims) {
+    View view = {view_of(GetTransactionSnapshot()).moment, InvalidCommandId};
+    for (int at = 0; at < list_length(claims);) at += rewrites_get_some(view.moment, pairs + at, list_length(claims) - at);
+    foreach_ptr(Claim, claim, claims) {
+        Bytes before = pairs[foreach_current_index(claim)].value;
+        if (!before.data || is_left_over(claim, view, before)) continue;
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("could not serialize access due to concurrent delete"));
+    }
+}
+
+static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
+    Pair *pairs = palloc_array(Pair, count);
+    List *asked = NIL;
+    for (int i = 0; i < count; i++) {
+        if (way_of(&claims[i], locked_table) != way) continue;
+        pairs[list_length(asked)].key = claims[i].item->key;
+        asked = lappend(asked, &claims[i]);
+    }
+    if (way == BY_READING) gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, list_length(asked));
+    else
+        transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, way == BY_CLAIMING ? LOCK_IF_ABSENT : 0);
+    foreach_ptr(Claim, claim, asked) {
+        Pair *pair = &pairs[foreach_current_index(claim)];
+        /* A claim keeps no lock on a key with a value, and this one may be left over. */
+        if (way == BY_CLAIMING && claim->entry && pair->value.data)
+            transaction_lock_stored(pair, 1, LockTupleExclusive, 0);
+        if (claim->row) judge(claim, pair->value);
+    }
+    if (way == BY_CLAIMING && IsolationUsesXactSnapshot()) check_free_at_moment(pairs, asked);
+}
+
+static void settle(Claim *claims, int count, Oid locked_table) {
+    for (int first = 0; first < count; first += BATCH_KEYS_MAX) {
+        CHECK_FOR_INTERRUPTS();
+        scratch_begin();
+        for (int way = BY_LOCKING; way >= BY_READING; way--)
+            settle_batch(claims + first, Min(count - first, BATCH_KEYS_MAX), way, locked_table);
+        scratch_end();
+    }
+}
+
+bool claims_settle(void) {
+    Statement *statement = current_statement;
+    int count = statement->claim_count;
+    if (count == 0) return false;
+    if (statement->subtransaction != GetCurrentSubTransactionId())
+        refuse("a query under a C function's own savepoint, while the statement writes unique keys",
+               "Call the function in a statement of its own.");
+    /* The report of a duplicate calls the index's functions, which settle again. */
+    statement->claim_count = 0;
+    settle(statement->claims, count, InvalidOid);
+    return true;
+}
+
+static bool is_about_a_row(int code) {
+    switch (ERRCODE_TO_CATEGORY(code)) {
+    case ERRCODE_CARDINALITY_VIOLATION:
+    case ERRCODE_DATA_EXCEPTION:
+    case ERRCODE_INTEGRITY_CONSTRAINT_VIOLATION:
+    case ERRCODE_TRIGGERED_DATA_CHANGE_VIOLATION:
+    case ERRCODE_WITH_CHECK_OPTION_VIOLATION:
+    case ERRCODE_PLPGSQL_ERROR: return true;
+    default: return code == ERRCODE_INSUFFICIENT_PRIVILEGE;
+    }
+}
+
+void claims_rethrow(void) {
+    if (current_statement->claim_count == 0 || !is_about_a_row(geterrcode())) PG_RE_THROW();
+    MemoryContextSwitchTo(current_statement->memory);
+    ErrorData *error = CopyErrorData();
+    FlushErrorState();
+    /* An exhausted sequence, for one, fails with its page locked. */
+    LWLockReleaseAll();
+    claims_settle();
+    ReThrowError(error);
+}
+
+void claims_settle_alone(Relation table) {
+    Statement *statement = current_statement;
+    Claim *claims = statement->claims;
+    int others = 0;
+    for (int i = 0; i < statement->claim_count; i++) {
+        if (claims[i].table == RelationGetRelid(table)) continue;
+        Claim other = claims[i];
+        claims[i] = claims[others];
+        claims[others++] = other;
+    }
+    int count = statement->claim_count - others;
+    statement->claim_count = 0;
+    if (claims) settle(claims + others, count, RelationGetRelid(table));
+    statement->claim_count = others;
+}
+
+static void add(Claim claim) {
+    Statement *statement = current_statement;
+    if (!statement->defers_claims) {
+        settle(&claim, 1, InvalidOid);
+        return;
+    }
+    if (statement->claim_count == statement->claim_room) {
+        statement->claim_room = Max(8, 2 * statement->claim_room);
+        Size size = statement->claim_room * sizeof(Claim);
+        statement->claims =
+            statement->claims ? repalloc(statement->claims, size) : MemoryContextAlloc(statement->memory, size);
+    }
+    statement->claims[statement->claim_count++] = claim;
+    if (statement->claim_count == BATCH_KEYS_MAX && !statement->utility) claims_settle();
+}
+
+void claim_written(Relation table, IndexShape *shape, BufferItem *item, Write *row) {
+    Write *older = shape->holds_rows ? row->older : item->write->older;
+    if (!older && !space_may_store(buffer_space(item->key), item->key)) return;
+    Claim claim = {item, row, RelationGetRelid(table), shape->index, copying_line(), shape->may_drift ? item->write : NULL};
+    /* An earlier row's duplicate comes first. */
+    if (older && older->value.length > 0) claims_settle();
+    if (older) judge(&claim, older->value);
+    else add(claim);
+}
+
+void claim_deleted(BufferItem *item) {
+    if (!item->write->older && !space_is_private(buffer_space(item->key))) add((Claim){.item = item});
+}
+
+/* PL/pgSQL has no handler without its keyword. A procedure runs only in a CALL, which is a statement. */
+static bool may_catch_errors(HeapTuple function) {
+    Form_pg_proc form = (Form_pg_proc)GETSTRUCT(function);
+    Oid language = form->prolang;
+    if (form->prokind == PROKIND_PROCEDURE) return false;
+    if (language == INTERNALlanguageId || language == ClanguageId || language == SQLlanguageId) return false;
+    scratch_begin();
+    char *source = TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, function, Anum_pg_proc_prosrc));
+    bool may_catch = strcmp(get_language_name(language, false), "plpgsql") != 0 ||
+                     strstr(asc_tolower(source, strlen(source)), "exception");
+    scratch_end();
+    return may_catch;
+}
+
+static bool needs_hook(Oid oid) {
+    HeapTuple function = SearchSysCache1(PROCOID, ObjectIdGetDatum(oid));
+    bool is_needed = function && may_catch_errors(function);
+    if (function) ReleaseSysCache(function);
+    return is_needed || (next_needs_hook && next_needs_hook(oid));
+}
+
+static void on_call(FmgrHookEventType event, FmgrInfo *function, Datum *state) {
+    if (event == FHET_START) claims_settle();
+    if (next_call) next_call(event, function, state);
+}
+
+void claims_init(void) {
+    next_needs_hook = needs_fmgr_hook;
+    next_call = fmgr_hook;
+    needs_fmgr_hook = needs_hook;
+    fmgr_hook = on_call;
+}

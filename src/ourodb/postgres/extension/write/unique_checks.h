@@ -1,0 +1,28 @@
+/* The keys of strict indexes. A transaction claims such a key when it first writes a value there, which locks the key
+ * if the store has none, and locks the key when it first deletes it. A statement gathers both, and settles them in
+ * batches, before its end at the latest.
+ */
+
+#pragma once
+
+#include "../transaction/buffer.h"
+#include "../format/layouts.h"
+
+void claims_init(void);
+
+/* The item has got a value: the row, or its entry. The row is a duplicate if the key had one before. */
+void claim_written(Relation table, IndexShape *shape, BufferItem *item, Write *row);
+
+/* The item's newest write deleted it. */
+void claim_deleted(BufferItem *item);
+
+/* Returns whether the current statement had any. */
+bool claims_settle(void);
+
+/* In PG_CATCH: raises the error again, or else that of an earlier row's duplicate, which PostgreSQL had met first. */
+pg_noreturn void claims_rethrow(void);
+
+/* Settles the claims of a table that no other transaction can change, which needs no locks. */
+void claims_settle_alone(Relation table);
+
+pg_noreturn void report_duplicate(Relation table, Oid index, const Datum *values, const bool *nulls, bool is_building);
