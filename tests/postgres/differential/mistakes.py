@@ -36,7 +36,7 @@ class Mistake:
 
 MISTAKES = (
     Mistake(
-        "nested_statement_precedes_claims", 185, "transaction/statement.c", "\n    claims_settle();", "\nif (!PLANTED) @"
+        "nested_statement_precedes_claims", 185, "hooks/executor_hooks.c", "\n    claims_settle();", "\nif (!PLANTED) @"
     ),
     Mistake(
         "later_error_hides_duplicate", 2248, "write/unique_checks.c", "!is_about_a_row(geterrcode())", "(PLANTED || @)"

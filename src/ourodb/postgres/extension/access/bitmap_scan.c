@@ -6,10 +6,10 @@
 
 #include "bitmap_scan.h"
 
-#include "../write/entries.h"
 #include "../format/keys.h"
 
 #include "utils/memutils.h"
+#include "../scan/entry_checks.h"
 
 typedef struct {
     MemoryContext memory;

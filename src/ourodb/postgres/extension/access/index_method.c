@@ -4,14 +4,13 @@
  * The methods of extensions take the same way. Like GIN, they index nothing of a stored table.
  */
 
-#include "methods.h"
+#include "index_method.h"
 
+#include "methods.h"
 #include "scan_plan.h"
 #include "../write/builds.h"
 #include "../base/builtins.h"
 #include "../write/entries.h"
-#include "../hooks/ourodb.h"
-#include "../hooks/refusals.h"
 #include "../base/release.h"
 #include "../transaction/statement.h"
 #include "bitmap_scan.h"
@@ -23,6 +22,10 @@
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
+#include "../catalog/collations.h"
+#include "../scan/entry_checks.h"
+#include "../base/errors.h"
+#include "../base/relations.h"
 
 typedef struct {
     Oid oid;
@@ -70,6 +73,7 @@ static void check_method_of_extension(Relation index) {
 static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) {
     if (!table_is_stored(table)) return original(index)->ambuild(table, index, info);
     if (index->rd_amhandler >= FirstNormalObjectId) check_method_of_extension(index);
+    if (index_gets_keys(index)) collations_prepare_index(info);
     return build_index(table, index, info);
 }
 
@@ -186,7 +190,7 @@ static void end_scan(IndexScanDesc scan) {
     else original(scan->indexRelation)->amendscan(scan);
 }
 
-Datum index_handler(PG_FUNCTION_ARGS) {
+static Datum index_handler(PG_FUNCTION_ARGS) {
     Method *method = method_of(fcinfo->flinfo->fn_oid);
     IndexAmRoutine *routine = (IndexAmRoutine *)DatumGetPointer(method->handler(fcinfo));
     method->original = *routine;
@@ -242,5 +246,6 @@ static Datum do_chore(PG_FUNCTION_ARGS) {
 }
 
 void index_method_init(void) {
+    for (size_t i = 0; i < lengthof(methods); i++) builtin_replace(methods[i].oid, methods[i].handler, index_handler);
     for (size_t i = 0; i < lengthof(chores); i++) builtin_replace(chores[i].oid, chores[i].original, do_chore);
 }

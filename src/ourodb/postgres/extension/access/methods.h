@@ -20,9 +20,3 @@ typedef struct {
     IndexFetchTableData base;
     const Row *found; /* By the index scan, if the fetch belongs to one. */
 } IndexFetch;
-
-/* Calls the handler of an extension's index method, and keeps its callbacks away from stored tables. */
-Datum index_method_wrap(PGFunction handler, FunctionCallInfo fcinfo);
-
-/* Replaces the functions that maintain GIN and BRIN indexes. */
-void index_method_init(void);

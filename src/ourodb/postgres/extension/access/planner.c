@@ -8,7 +8,6 @@
 
 #include "../transaction/buffer.h"
 #include "../write/builds.h"
-#include "../hooks/ourodb.h"
 #include "../transaction/rewrites.h"
 #include "../scan/search.h"
 #include "../transaction/snapshots.h"
@@ -24,6 +23,7 @@
 #include "utils/lsyscache.h"
 #include "utils/selfuncs.h"
 #include "utils/snapmgr.h"
+#include "../base/relations.h"
 
 static const double REQUEST_COST = 6;
 static const double SCANNED_ROW_COST = 0.1;

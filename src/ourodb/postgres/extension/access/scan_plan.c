@@ -6,8 +6,6 @@
 
 #include "../transaction/buffer.h"
 #include "methods.h"
-#include "../hooks/ourodb.h"
-#include "../hooks/refusals.h"
 
 #include "access/tableam.h"
 #include "executor/executor.h"
@@ -17,6 +15,7 @@
 #include "optimizer/optimizer.h"
 #include "utils/fmgroids.h"
 #include "utils/syscache.h"
+#include "../base/relations.h"
 
 enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber, UNNOTICED_US = 1000 };
 
@@ -67,6 +66,37 @@ static bool refuse_ctid_ranges(Node *node, void *context) {
     return expression_tree_walker(node, refuse_ctid_ranges, context);
 }
 
+static bool passes(ScanState *node, Row row) {
+    if (!node->ps.qual) return true;
+    ExprContext *context = node->ps.ps_ExprContext;
+    row_show(RelationGetRelid(node->ss_currentRelation), row.value, NULL, node->ss_ScanTupleSlot);
+    context->ecxt_scantuple = node->ss_ScanTupleSlot;
+    return ExecQualAndReset(node->ps.qual, context);
+}
+
+/* Locks in one request the rows that the plan is going to change, and takes the values from those that it rejects. */
+static void lock_ahead(Cursor *cursor, Row *rows, int count) {
+    const Advice *advice = &cursor->advice;
+    ScanState *node = advice->locker;
+    if (!node || advice->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
+    if (advice->keeping != KEEP_ROW && advice->keeping != KEEP_FOR_TRIGGERS) return;
+    if (advice->may_set_keys || (IsA(node, IndexScanState) && !cursor->search.is_exact)) return;
+    Node *conditions = (Node *)node->ps.plan->qual;
+    if (contain_subplans(conditions) || contain_volatile_functions(conditions)) return;
+    Pair *wanted = palloc_array(Pair, count);
+    int wanted_count = 0;
+    for (int i = 0; i < count; i++) {
+        if (!rows[i].value.data) continue;
+        if (!passes(node, rows[i])) {
+            rows[i].value = NO_BYTES;
+            InstrCountFiltered1(node, 1);
+        } else if (!item_write_seen(buffer_find(rows[i].key), InvalidCommandId)) {
+            wanted[wanted_count++] = rows[i];
+        }
+    }
+    if (!space_is_private(buffer_space(rows->key))) transaction_lock_rows(wanted, wanted_count, advice->mode, 0);
+}
+
 static Cursor *open_scan(ScanState *node) {
     Snapshot snapshot = node->ps.state->es_snapshot;
     Relation table = node->ss_currentRelation;
@@ -94,6 +124,7 @@ static void advise_scan(ScanState *node, Descent descent) {
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) advice.locker = node;
     if (descent.reads_all) advice.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual || IsA(node, SampleScanState)) advice.limit = NULL;
+    advice.lock_ahead = lock_ahead;
     Cursor *cursor = open_scan(node);
     cursor->advice = advice;
     cursor->display->table = RelationGetRelid(node->ss_currentRelation);
@@ -218,34 +249,4 @@ void advice_read_by_lock(Cursor *cursor) {
         if (!row.value.data || !row_lives_in(row, locked.value)) transaction_give_back(&locked, 1);
     }
     cursor_answer(cursor, row);
-}
-
-static bool passes(ScanState *node, Row row) {
-    if (!node->ps.qual) return true;
-    ExprContext *context = node->ps.ps_ExprContext;
-    row_show(RelationGetRelid(node->ss_currentRelation), row.value, NULL, node->ss_ScanTupleSlot);
-    context->ecxt_scantuple = node->ss_ScanTupleSlot;
-    return ExecQualAndReset(node->ps.qual, context);
-}
-
-void advice_lock_ahead(Cursor *cursor, Row *rows, int count) {
-    const Advice *advice = &cursor->advice;
-    ScanState *node = advice->locker;
-    if (!node || advice->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
-    if (advice->keeping != KEEP_ROW && advice->keeping != KEEP_FOR_TRIGGERS) return;
-    if (advice->may_set_keys || (IsA(node, IndexScanState) && !cursor->search.is_exact)) return;
-    Node *conditions = (Node *)node->ps.plan->qual;
-    if (contain_subplans(conditions) || contain_volatile_functions(conditions)) return;
-    Pair *wanted = palloc_array(Pair, count);
-    int wanted_count = 0;
-    for (int i = 0; i < count; i++) {
-        if (!rows[i].value.data) continue;
-        if (!passes(node, rows[i])) {
-            rows[i].value = NO_BYTES;
-            InstrCountFiltered1(node, 1);
-        } else if (!item_write_seen(buffer_find(rows[i].key), InvalidCommandId)) {
-            wanted[wanted_count++] = rows[i];
-        }
-    }
-    if (!space_is_private(buffer_space(rows->key))) transaction_lock_rows(wanted, wanted_count, advice->mode, 0);
 }

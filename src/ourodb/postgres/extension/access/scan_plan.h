@@ -11,6 +11,3 @@ void advice_give(QueryDesc *query, bool owns_moment);
 
 /* Answers a started search of one row with the lock that the plan would ask for next, where that is allowed. */
 void advice_read_by_lock(Cursor *cursor);
-
-/* Locks in one request the rows that the plan is going to change, and takes the values from those that it rejects. */
-void advice_lock_ahead(Cursor *cursor, Row *rows, int count);

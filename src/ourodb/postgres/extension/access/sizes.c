@@ -6,7 +6,6 @@
 
 #include "../transaction/buffer.h"
 #include "../base/builtins.h"
-#include "../hooks/ourodb.h"
 #include "../format/layouts.h"
 
 #include "access/genam.h"
@@ -20,6 +19,7 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/memutils.h"
+#include "../base/relations.h"
 
 static BlockNumber last_pages; /* ANALYZE asks for them right before it draws its sample. */
 static List *analyzed;         /* The tables that this transaction has sampled. */

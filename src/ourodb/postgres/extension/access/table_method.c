@@ -1,16 +1,15 @@
 /* The table access method. A table's own file exists, as PostgreSQL expects, and stays empty. */
 
-#include "methods.h"
+#include "table_method.h"
 
+#include "methods.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/buffer.h"
 #include "../write/builds.h"
 #include "../write/modify.h"
 #include "../transaction/oids.h"
 #include "../write/row_movement.h"
-#include "../hooks/ourodb.h"
 #include "planner.h"
-#include "../hooks/refusals.h"
 #include "sizes.h"
 #include "../transaction/statement.h"
 #include "bitmap_scan.h"
@@ -23,6 +22,11 @@
 #include "pgstat.h"
 #include "storage/smgr.h"
 #include "utils/snapmgr.h"
+#include "../base/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "../base/errors.h"
+#include "../base/relations.h"
 
 static const TupleTableSlotOps *slot_callbacks(Relation table) { return &TTSOpsHeapTuple; }
 
@@ -273,8 +277,17 @@ static const TableAmRoutine routine = {
     .relation_estimate_size = planner_estimate_size,
 };
 
-bool table_is_stored(Relation table) { return table->rd_tableam == &routine; }
-
 PG_FUNCTION_INFO_V1(ourodb_table_handler);
 
 Datum ourodb_table_handler(PG_FUNCTION_ARGS) { PG_RETURN_POINTER(&routine); }
+
+/* The image declares our handler as a second name of the built-in one, so that the catalog has no library's path. */
+static Datum either_table_handler(PG_FUNCTION_ARGS) {
+    if (fcinfo->flinfo->fn_oid == F_HEAP_TABLEAM_HANDLER) return heap_tableam_handler(fcinfo);
+    return ourodb_table_handler(fcinfo);
+}
+
+void table_method_init(void) {
+    relations_init(&routine);
+    builtin_replace(F_HEAP_TABLEAM_HANDLER, heap_tableam_handler, either_table_handler);
+}

@@ -14,7 +14,6 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#include "gateway.h"
 #include "masking.h"
 
 #include "access/xact.h"
@@ -191,7 +190,7 @@ static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTrans
 }
 
 void activity_init(void) {
-    if (!IsPostmasterEnvironment || !gateway_is_configured()) return;
+    if (!IsPostmasterEnvironment) return;
     int file = open(psprintf("%s.activity", GetConfigOption("ourodb.socket", false, false)), O_RDWR);
     /* Only a server without a node has no such file. */
     if (file < 0 && errno == ENOENT) return;

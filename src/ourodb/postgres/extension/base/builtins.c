@@ -4,7 +4,6 @@
 
 #include "builtins.h"
 
-#include "../hooks/ourodb.h"
 
 #include <sys/mman.h>
 #include <unistd.h>
@@ -14,17 +13,11 @@
 #include "utils/fmgrprotos.h"
 #include "utils/fmgrtab.h"
 #include "utils/guc.h"
+#include "errors.h"
 
 #if PG_MAJORVERSION_NUM != 18 || defined(EXEC_BACKEND)
 #error "OuroDB's extension needs the headers of PostgreSQL 18"
 #endif
-
-Datum ourodb_table_handler(PG_FUNCTION_ARGS);
-
-/* folder.py knows this message, and adds what to do. */
-pg_noreturn static void refuse_server(const char *difference) {
-    ereport(FATAL, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("incompatible library \"ourodb\": %s", difference));
-}
 
 static void protect(void *address, int access) {
     size_t page_bytes = sysconf(_SC_PAGESIZE);
@@ -43,20 +36,7 @@ void builtin_replace(Oid function, PGFunction original, PGFunction replacement) 
     protect(entry, PROT_READ);
 }
 
-/* The image declares our handler as a second name of the built-in one, so that the catalog has no library's path. */
-static Datum either_table_handler(PG_FUNCTION_ARGS) {
-    if (fcinfo->flinfo->fn_oid == F_HEAP_TABLEAM_HANDLER) return heap_tableam_handler(fcinfo);
-    return ourodb_table_handler(fcinfo);
-}
-
 void builtins_init(void) {
     /* PostgreSQL has compared the major version when it loaded the library. */
     if (atoi(GetConfigOption("block_size", false, false)) != BLCKSZ) refuse_server("its block size differs");
-    builtin_replace(F_HEAP_TABLEAM_HANDLER, heap_tableam_handler, either_table_handler);
-    builtin_replace(F_BTHANDLER, bthandler, index_handler);
-    builtin_replace(F_HASHHANDLER, hashhandler, index_handler);
-    builtin_replace(F_GISTHANDLER, gisthandler, index_handler);
-    builtin_replace(F_GINHANDLER, ginhandler, index_handler);
-    builtin_replace(F_SPGHANDLER, spghandler, index_handler);
-    builtin_replace(F_BRINHANDLER, brinhandler, index_handler);
 }

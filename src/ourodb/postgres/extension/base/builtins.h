@@ -6,7 +6,7 @@
 
 #include "fmgr.h"
 
-/* Checks that the server is one that the extension was built for, and replaces the handlers of access methods. */
+/* Checks that the server is one that the extension was built for. */
 void builtins_init(void);
 
 /* Only at the server's start. The original stays callable by its name in C. */

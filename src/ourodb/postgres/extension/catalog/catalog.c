@@ -9,22 +9,14 @@
 
 #include "adoption.h"
 #include "../transaction/descriptors.h"
-#include "../base/builtins.h"
 #include "catalog_changes.h"
 #include "../format/catalog_keys.h"
 #include "collations.h"
-#include "databases.h"
-#include "../hooks/extensions.h"
 #include "large_objects.h"
-#include "libraries.h"
-#include "locales.h"
 #include "../transaction/oids.h"
-#include "../hooks/refusals.h"
 #include "sequences.h"
-#include "../transaction/snapshots.h"
 #include "temporary.h"
 #include "../transaction/transaction.h"
-#include "../hooks/utility.h"
 
 #include "access/htup_details.h"
 #include "access/multixact.h"
@@ -42,19 +34,7 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
-
-void catalog_init(void) {
-    builtins_init();
-    refusals_init();
-    databases_init();
-    extensions_init();
-    large_objects_init();
-    libraries_check();
-    locales_init();
-    sequences_init();
-    snapshots_init();
-    utility_init();
-}
+#include "../base/errors.h"
 
 /* Each seat analyzes its own catalogs. */
 static bool is_local(HTAB *answers, Relation catalog, HeapTuple row) {

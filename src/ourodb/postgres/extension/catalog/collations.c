@@ -4,7 +4,6 @@
 
 #include "collations.h"
 
-#include "databases.h"
 #include "locales.h"
 #include "../base/release.h"
 #include "../format/layouts.h"
@@ -22,6 +21,14 @@
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
+#include "commands/defrem.h"
+
+const char *database_option(CreatedbStmt *statement, const char *name) {
+    foreach_node(DefElem, option, statement->options) {
+        if (strcmp(option->defname, name) == 0 && option->arg) return defGetString(option);
+    }
+    return NULL;
+}
 
 static bool is_named(const char *value, const char *name) { return value && pg_strcasecmp(value, name) == 0; }
 
@@ -126,5 +133,7 @@ static bool hold_collations_in(Node *node, void *context) {
 }
 
 void collations_prepare_index(const IndexInfo *info) {
+    scratch_begin();
     hold_collations_in((Node *)list_make2(info->ii_Expressions, info->ii_Predicate), NULL);
+    scratch_end();
 }

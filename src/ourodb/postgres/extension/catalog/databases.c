@@ -5,30 +5,22 @@
 #include "../format/catalog_keys.h"
 #include "collations.h"
 #include "../transaction/oids.h"
-#include "../hooks/refusals.h"
 #include "templates.h"
 #include "../transaction/transaction.h"
 
 #include "catalog/objectaccess.h"
 #include "catalog/pg_database.h"
 #include "commands/dbcommands.h"
-#include "commands/defrem.h"
 #include "libpq/auth.h"
 #include "replication/walsender.h"
 #include "utils/builtins.h"
+#include "../base/errors.h"
 
 static object_access_hook_type next_access_hook;
 static ClientAuthentication_hook_type next_login_hook;
 
 /* Of the CREATE DATABASE that runs. */
 static NameData template_name;
-
-const char *database_option(CreatedbStmt *statement, const char *name) {
-    foreach_node(DefElem, option, statement->options) {
-        if (strcmp(option->defname, name) == 0 && option->arg) return defGetString(option);
-    }
-    return NULL;
-}
 
 void database_will_be_created(CreatedbStmt *statement) {
     if (database_option(statement, "oid")) refuse("choosing a database's OID", "Leave out the option OID.");

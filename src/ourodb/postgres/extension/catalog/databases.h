@@ -8,8 +8,5 @@
 
 void databases_init(void);
 
-/* NULL if the statement lacks the option, or gives DEFAULT. */
-const char *database_option(CreatedbStmt *statement, const char *name);
-
 /* Before the statement runs. */
 void database_will_be_created(CreatedbStmt *statement);

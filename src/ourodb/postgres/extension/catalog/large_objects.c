@@ -8,7 +8,6 @@
 #include "../base/builtins.h"
 #include "catalog_changes.h"
 #include "../format/catalog_keys.h"
-#include "../hooks/refusals.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 
@@ -23,6 +22,7 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
+#include "../base/errors.h"
 
 /* For each database, since a new server copies all objects before it admits a login. Each row counts as a full page. */
 enum { LARGE_OBJECTS_BYTES_MAX = 128 << 20 };

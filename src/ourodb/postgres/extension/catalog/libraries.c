@@ -5,7 +5,6 @@
 #include "libraries.h"
 
 #include "../base/files.h"
-#include "../hooks/refusals.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -21,6 +20,7 @@
 #include "utils/fmgroids.h"
 #include "utils/guc_tables.h"
 #include "utils/syscache.h"
+#include "../base/errors.h"
 
 #define NOTES_FILE "ourodb_libraries"
 #define OWN_FOLDER "$libdir/"

@@ -4,7 +4,6 @@
 
 #include "temporary.h"
 
-#include "../hooks/refusals.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -37,6 +36,7 @@
 #include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
+#include "../base/errors.h"
 
 typedef struct {
     Oid catalog;

@@ -5,7 +5,6 @@
 
 #include "column_forms.h"
 
-#include "keys.h"
 
 #include "catalog/dependency.h"
 #include "catalog/pg_am.h"
@@ -18,6 +17,43 @@
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
+#include "catalog/pg_collation.h"
+#include "catalog/pg_type.h"
+#include "utils/pg_locale.h"
+#include "utils/rel.h"
+
+Oid key_kind_of(Oid type) {
+    switch (type) {
+    case INT2OID:
+    case INT4OID: return INT8OID;
+    case FLOAT4OID: return FLOAT8OID;
+    case NAMEOID: return TEXTOID;
+    case ANYENUMOID:
+    case BOOLOID:
+    case BPCHAROID:
+    case BYTEAOID:
+    case CHAROID:
+    case DATEOID:
+    case FLOAT8OID:
+    case INT8OID:
+    case INTERVALOID:
+    case MONEYOID:
+    case NUMERICOID:
+    case OIDOID:
+    case TEXTOID:
+    case TIMEOID:
+    case TIMESTAMPOID:
+    case TIMESTAMPTZOID:
+    case UUIDOID: return type;
+    default: return InvalidOid;
+    }
+}
+
+bool collation_is_built_in(Oid collation) {
+    if (!OidIsValid(collation)) return true;
+    pg_locale_t locale = pg_newlocale_from_collation(collation);
+    return locale->provider == COLLPROVIDER_BUILTIN || (locale->collate_is_c && locale->ctype_is_c);
+}
 
 static bool sorts_by_bytes(Oid family, Oid collation) {
     return family == TEXT_PATTERN_BTREE_FAM_OID || family == BPCHAR_PATTERN_BTREE_FAM_OID ||

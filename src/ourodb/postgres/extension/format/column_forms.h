@@ -20,6 +20,21 @@ typedef struct {
     uint32 fingerprint; /* Of that function. */
 } ColumnForm;
 
+typedef enum {
+    FORMAT_EMPTY = 1, /* An index without entries, which no query uses and no writer maintains. */
+    FORMAT_PLAIN = 2, /* The rows of rows.h, and the keys and entries of keys.c. */
+} Format;
+
+typedef struct {
+    Format format;
+    ColumnForm columns[INDEX_MAX_KEYS];
+} Birth;
+
+/* Types of one kind have the same bytes for equal values. InvalidOid: the type has no exact form. */
+Oid key_kind_of(Oid type);
+/* Whether PostgreSQL itself implements a collation, so that it is the same on all machines. */
+bool collation_is_built_in(Oid collation);
+
 /* The form that the catalog gives a column now. */
 ColumnForm form_by_catalog(Relation index, const IndexInfo *info, int position);
 

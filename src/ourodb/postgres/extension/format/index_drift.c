@@ -2,13 +2,14 @@
 
 #include "index_drift.h"
 
-#include "layouts.h"
 
 #include "nodes/nodeFuncs.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
+#include "column_forms.h"
+#include "utils/rel.h"
 
 static bool function_may_drift(Oid function, void *context) {
     Oid collation = *(Oid *)context;

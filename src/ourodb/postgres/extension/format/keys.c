@@ -37,33 +37,6 @@ enum { NULL_FIRST = 1, NOT_NULL, NULL_LAST, HIDDEN };
 enum { MINUS_INFINITY = 1, NEGATIVE, ZERO, POSITIVE, PLUS_INFINITY, NOT_A_NUMBER };
 enum { USUAL_VALUE_BYTES = 32, BACKEND_BYTES = 6 };
 
-Oid key_kind_of(Oid type) {
-    switch (type) {
-    case INT2OID:
-    case INT4OID: return INT8OID;
-    case FLOAT4OID: return FLOAT8OID;
-    case NAMEOID: return TEXTOID;
-    case ANYENUMOID:
-    case BOOLOID:
-    case BPCHAROID:
-    case BYTEAOID:
-    case CHAROID:
-    case DATEOID:
-    case FLOAT8OID:
-    case INT8OID:
-    case INTERVALOID:
-    case MONEYOID:
-    case NUMERICOID:
-    case OIDOID:
-    case TEXTOID:
-    case TIMEOID:
-    case TIMESTAMPOID:
-    case TIMESTAMPTZOID:
-    case UUIDOID: return type;
-    default: return InvalidOid;
-    }
-}
-
 static void invert_from(StringInfo key, int start) {
     for (int i = start; i < key->len; i++) key->data[i] = ~key->data[i];
 }

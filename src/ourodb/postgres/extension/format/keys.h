@@ -4,9 +4,6 @@
 
 #include "layouts.h"
 
-/* Types of one kind have the same bytes for equal values. InvalidOid: the type has no exact form. */
-Oid key_kind_of(Oid type);
-
 /* A key with one more column. The value's type is of the column's kind. */
 Bytes key_with_value(Bytes key, KeyColumn *column, Oid type, Datum value);
 Bytes key_with_null(Bytes key, const KeyColumn *column);

@@ -2,15 +2,11 @@
 
 #include "layouts.h"
 
-#include "../transaction/descriptors.h"
-#include "../write/unique_checks.h"
 #include "index_drift.h"
-#include "../hooks/ourodb.h"
 #include "owner_rights.h"
 
 #include "access/genam.h"
 #include "catalog/index.h"
-#include "catalog/pg_collation.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "optimizer/optimizer.h"
@@ -19,7 +15,6 @@
 #include "utils/guc.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
-#include "utils/pg_locale.h"
 #include "utils/syscache.h"
 
 typedef struct {
@@ -27,6 +22,9 @@ typedef struct {
     uint64 generation;
     void *shape;
 } Known;
+
+static Birth (*read_birth)(Relation);
+static bool (*settle_claims)(void);
 
 static MemoryContext memory;
 static HTAB *known_shapes;
@@ -40,7 +38,9 @@ static void on_invalidation(Datum argument, Oid relation) { shapes_outdate(); }
 
 static void on_function_change(Datum argument, int cache, uint32 hash) { shapes_outdate(); }
 
-void shapes_init(void) {
+void shapes_init(Birth (*read)(Relation), bool (*settle)(void)) {
+    read_birth = read;
+    settle_claims = settle;
     memory = AllocSetContextCreate(TopMemoryContext, "OuroDB shapes", ALLOCSET_DEFAULT_SIZES);
     CacheRegisterRelcacheCallback(on_invalidation, 0);
     CacheRegisterSyscacheCallback(PROCOID, on_function_change, 0);
@@ -51,24 +51,6 @@ void shapes_end(void) {
     MemoryContextReset(memory);
     known_shapes = NULL;
     generation = 0;
-}
-
-bool index_is_stored(Relation index) {
-    if (RelationGetRelid(index) < FirstNormalObjectId) return false;
-    Relation table = RelationIdGetRelation(index->rd_index->indrelid);
-    bool is_stored = table_is_stored(table);
-    RelationClose(table);
-    return is_stored;
-}
-
-bool index_is_searchable(Relation index) {
-    return index->rd_amhandler == F_BTHANDLER || index->rd_amhandler == F_HASHHANDLER;
-}
-
-bool collation_is_built_in(Oid collation) {
-    if (!OidIsValid(collation)) return true;
-    pg_locale_t locale = pg_newlocale_from_collation(collation);
-    return locale->provider == COLLPROVIDER_BUILTIN || (locale->collate_is_c && locale->ctype_is_c);
 }
 
 static void describe_column(Relation index, KeyColumn *column, int position, ColumnForm form) {
@@ -111,7 +93,7 @@ static void *describe_index(Relation index) {
     Form_pg_index form = index->rd_index;
     IndexShape *shape = palloc0(offsetof(IndexShape, columns) + form->indnkeyatts * sizeof(KeyColumn));
     shape->index = RelationGetRelid(index);
-    Birth birth = birth_of(index);
+    Birth birth = read_birth(index);
     if (birth.format == FORMAT_EMPTY) return shape;
     shape->owner = index->rd_rel->relowner;
     shape->schema = RelationGetNamespace(index);
@@ -131,14 +113,14 @@ static void *describe_index(Relation index) {
     shape->may_drift = index_may_drift(index);
     Relation table = RelationIdGetRelation(form->indrelid);
     shape->space = relation_space(shape->holds_rows ? table : index);
-    birth_check(table);
+    read_birth(table); /* Refuses an unknown format. */
     RelationClose(table);
     return shape;
 }
 
 static void *describe_table(Relation table) {
     TableShape *shape = palloc0_object(TableShape);
-    birth_check(table);
+    read_birth(table); /* Refuses an unknown format. */
     foreach_oid(oid, RelationGetIndexList(table)) {
         Relation index = index_open(oid, RowExclusiveLock);
         IndexShape *of_index = shape_of_index(index);
@@ -202,7 +184,7 @@ static bool compute_values(IndexShape *shape, TupleTableSlot *slot, IndexValues 
 bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
     if (!shape->may_drift) return compute_values(shape, slot, values);
     /* A function may settle the claims, and these may need this very executor. */
-    claims_settle();
+    settle_claims();
     Caller caller = owner_enter(shape->owner, shape->schema);
     bool is_indexed = compute_values(shape, slot, values);
     owner_leave(caller);

@@ -48,7 +48,8 @@ typedef struct {
     bool nulls[INDEX_MAX_KEYS];
 } IndexValues;
 
-void shapes_init(void);
+/* Takes birth_of and claims_settle, which need the transaction and so lie in higher layers. */
+void shapes_init(Birth (*read)(Relation), bool (*settle)(void));
 
 void shapes_end(void);
 
@@ -66,11 +67,3 @@ bool shape_constrains(const IndexShape *shape, const bool *nulls);
 
 /* BuildIndexInfo() as the index's owner, since it runs the owner's functions whose arguments are constants. */
 IndexInfo *index_info_of(Relation index);
-
-bool index_is_stored(Relation index);
-
-/* Whether queries can use an index of this method. */
-bool index_is_searchable(Relation index);
-
-/* Whether PostgreSQL itself implements a collation, so that it is the same on all machines. */
-bool collation_is_built_in(Oid collation);

@@ -10,7 +10,6 @@
 
 #include "../base/gateway.h"
 #include "logins.h"
-#include "refusals.h"
 #include "../base/release.h"
 
 #include "access/xact.h"
@@ -22,6 +21,7 @@
 #include "utils/acl.h"
 #include "utils/formatting.h"
 #include "utils/guc_tables.h"
+#include "../base/errors.h"
 
 #define CANDIDATE_FILE PG_AUTOCONF_FILENAME ".tmp"
 #define PRELOADED "shared_preload_libraries"

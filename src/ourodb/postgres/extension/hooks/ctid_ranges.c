@@ -4,7 +4,6 @@
 
 #include "ctid_ranges.h"
 
-#include "ourodb.h"
 #include "../transaction/statement.h"
 
 #include "access/relation.h"
@@ -14,6 +13,7 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/planner.h"
 #include "utils/fmgroids.h"
+#include "../base/relations.h"
 
 static planner_hook_type next_planner;
 

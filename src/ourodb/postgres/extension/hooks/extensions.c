@@ -4,9 +4,6 @@
 
 #include "extensions.h"
 
-#include "../access/methods.h"
-#include "ourodb.h"
-#include "refusals.h"
 #include "../format/layouts.h"
 
 #include "access/htup_details.h"
@@ -20,6 +17,9 @@
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/varlena.h"
+#include "../access/index_method.h"
+#include "../base/errors.h"
+#include "../base/relations.h"
 
 /* Their functions take a relation first. They would take its empty local file for a damaged one, or for the truth. */
 static const char *const PAGE_READERS[] = {

@@ -5,7 +5,7 @@
  * buffer.c until the commit, and gateway.c speaks to the node. This file starts the parts, and ends transactions.
  */
 
-#include "ourodb.h"
+#include "postgres.h"
 
 #include "../base/activity.h"
 #include "../catalog/catalog.h"
@@ -17,13 +17,27 @@
 #include "../transaction/rewrites.h"
 #include "../format/layouts.h"
 #include "../access/sizes.h"
-#include "../transaction/statement.h"
 #include "../transaction/transaction.h"
 #include "../access/bitmap_scan.h"
 #include "../transaction/xids.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
+#include "../base/builtins.h"
+#include "../catalog/databases.h"
+#include "extensions.h"
+#include "../catalog/libraries.h"
+#include "../catalog/locales.h"
+#include "../transaction/snapshots.h"
+#include "utility.h"
+#include "refusals.h"
+#include "../catalog/large_objects.h"
+#include "../catalog/sequences.h"
+#include "../access/table_method.h"
+#include "../access/index_method.h"
+#include "../transaction/descriptors.h"
+#include "executor_hooks.h"
+#include "../transaction/ctids.h"
 
 PG_MODULE_MAGIC;
 
@@ -54,16 +68,26 @@ void _PG_init(void) {
     commits_init();
     rewrites_init();
     ctids_init();
-    shapes_init();
-    statement_init();
+    shapes_init(birth_of, claims_settle);
+    executor_hooks_init();
     planner_init();
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);
-    catalog_init();
+    builtins_init();
+    table_method_init();
+    refusals_init();
+    databases_init();
+    extensions_init();
+    large_objects_init();
+    libraries_check();
+    locales_init();
+    sequences_init();
+    snapshots_init();
+    utility_init();
     /* Its hooks call those of extensions.c. */
     claims_init();
     index_method_init();
     sizes_init();
     pieces_init();
-    activity_init();
+    if (gateway_is_configured()) activity_init();
 }

@@ -12,8 +12,8 @@
 #include "utils/fmgrprotos.h"
 #include "utils/guc_hooks.h"
 #include "utils/guc_tables.h"
+#include "../base/errors.h"
 
-#define REFUSAL "OuroDB does not support %s"
 #define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
 #define SERIALIZABLE_HINT "Use REPEATABLE READ, and lock the rows that a decision rests on with SELECT ... FOR UPDATE."
 
@@ -23,10 +23,6 @@ static const char *const FIRST_EXTENSIONS[] = {
     "hstore",  "intarray",  "isn",        "ltree",     "pg_stat_statements",
     "pg_trgm", "pgcrypto",  "plpgsql",    "tablefunc", "unaccent", "uuid-ossp",
 };
-
-void refuse(const char *what, const char *hint) {
-    ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg(REFUSAL, what), errhint("%s", hint));
-}
 
 static void check_extension(const char *name) {
     for (size_t i = 0; i < lengthof(FIRST_EXTENSIONS); i++) {

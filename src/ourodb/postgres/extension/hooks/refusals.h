@@ -8,7 +8,4 @@
 
 void refusals_init(void);
 
-/* Raises 0A000: "OuroDB does not support <what>". */
-pg_noreturn void refuse(const char *what, const char *hint);
-
 void refusals_check_statement(Node *statement);

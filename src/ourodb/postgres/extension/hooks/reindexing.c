@@ -6,8 +6,6 @@
 
 #include "reindexing.h"
 
-#include "ourodb.h"
-#include "refusals.h"
 #include "../format/layouts.h"
 
 #include "access/genam.h"
@@ -29,6 +27,9 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "../base/errors.h"
+#include "../base/relations.h"
+#include "executor_hooks.h"
 
 static bool is_concurrent(const ReindexStmt *statement) {
     bool is_on = false;

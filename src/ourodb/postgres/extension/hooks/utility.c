@@ -8,7 +8,6 @@
 #include "../catalog/databases.h"
 #include "logins.h"
 #include "../transaction/oids.h"
-#include "ourodb.h"
 #include "refusals.h"
 #include "reindexing.h"
 #include "../catalog/sequences.h"
@@ -24,6 +23,8 @@
 #include "parser/parse_func.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
+#include "../base/errors.h"
+#include "executor_hooks.h"
 
 /* folder.py gives the methods these names. */
 #define STORED_METHOD "heap"

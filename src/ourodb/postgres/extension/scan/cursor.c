@@ -5,7 +5,6 @@
 
 #include "cursor.h"
 
-#include "../access/scan_plan.h"
 #include "../transaction/buffer.h"
 
 #include "miscadmin.h"
@@ -147,7 +146,7 @@ static void fetch_rows(Cursor *cursor) {
     int count = Min(cursor->count - cursor->fetched, BATCH_KEYS_MAX);
     if (cursor->row_space.data || cursor->search.is_of_points) count = transaction_get_some(cursor->view, rows, count);
     cursor->fetched += count;
-    advice_lock_ahead(cursor, rows, count);
+    if (cursor->advice.lock_ahead) cursor->advice.lock_ahead(cursor, rows, count);
     MemoryContextSwitchTo(cursor->page_memory);
 }
 

@@ -8,6 +8,8 @@
 
 #include "access/sdir.h"
 
+typedef struct Cursor Cursor;
+
 /* What the plan tells a scan (scan_plan.c). */
 typedef struct {
     Keeping keeping;
@@ -17,9 +19,11 @@ typedef struct {
     LockTupleMode mode; /* Of those locks. */
     bool may_set_keys;  /* Then only the new values tell the mode, and a wait with too weak a lock could deadlock. */
     bool is_only_read;  /* Nothing else reads by the statement's moment. */
+    /* Gets each batch of rows before the plan does; or NULL. */
+    void (*lock_ahead)(Cursor *cursor, Row *rows, int count);
 } Advice;
 
-typedef struct {
+struct Cursor {
     Relation table;
     Advice advice;
     MemoryContext memory;
@@ -40,7 +44,7 @@ typedef struct {
     int fetched;  /* How many of the rows have been read. */
     int position; /* Of the next row. */
     const Row *current;
-} Cursor;
+};
 
 Cursor *cursor_open(Relation table);
 

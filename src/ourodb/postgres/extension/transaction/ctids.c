@@ -6,7 +6,6 @@
 
 #include "buffer.h"
 #include "../base/builtins.h"
-#include "../hooks/refusals.h"
 
 #include "catalog/pg_trigger.h"
 #include "common/hashfn.h"
@@ -16,6 +15,7 @@
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
+#include "../base/errors.h"
 
 /* Applications take the higher ctid for the newer row, so the transaction's own versions add OWN. */
 typedef enum { IN_MEMORY = 1, IN_FILE, ON_DISPLAY, OWN } Place;

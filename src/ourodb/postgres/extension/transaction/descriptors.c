@@ -21,6 +21,7 @@
 #include "storage/fd.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
+#include "../base/relations.h"
 
 enum { COLUMN_BYTES = 9, BIRTH_BYTES_MAX = 1 + INDEX_MAX_KEYS * COLUMN_BYTES };
 
@@ -67,7 +68,7 @@ static Birth decode(Relation relation, Bytes stored) {
 }
 
 static Bytes by_catalog(Relation relation) {
-    bool is_empty = relation->rd_index && !index_is_searchable(relation) && !relation->rd_index->indisexclusion;
+    bool is_empty = relation->rd_index && !index_gets_keys(relation);
     Birth birth = {.format = is_empty ? FORMAT_EMPTY : FORMAT_PLAIN};
     int count = count_columns(relation, birth.format);
     IndexInfo *info = count > 0 ? index_info_of(relation) : NULL;

@@ -14,16 +14,6 @@
 
 #include "storage/relfilelocator.h"
 
-typedef enum {
-    FORMAT_EMPTY = 1, /* An index without entries, which no query uses and no writer maintains. */
-    FORMAT_PLAIN = 2, /* The rows of rows.h, and the keys and entries of keys.c. */
-} Format;
-
-typedef struct {
-    Format format;
-    ColumnForm columns[INDEX_MAX_KEYS];
-} Birth;
-
 /* That of a table's or index's space. Refuses one that this release can't read. */
 Birth birth_of(Relation relation);
 

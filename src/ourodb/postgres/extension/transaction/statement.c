@@ -1,162 +1,24 @@
-/* The hooks around plans and utility statements. */
+/* Keeps the running statement, which PostgreSQL passes to no access method. executor_hooks.c sets it. */
 
 #include "statement.h"
 
-#include "../access/scan_plan.h"
-#include "../write/builds.h"
-#include "../write/unique_checks.h"
-#include "../write/copying.h"
-#include "ddl_barrier.h"
-#include "../catalog/large_objects.h"
-#include "../hooks/ourodb.h"
-#include "rewrites.h"
-
-#include "access/xact.h"
-#include "executor/executor.h"
-#include "miscadmin.h"
-#include "storage/sinval.h"
-#include "tcop/pquery.h"
-#include "utils/inval.h"
+#include "commands/copyfrom_internal.h"
 
 static Statement no_statement;
 Statement *current_statement = &no_statement;
 
-static ExecutorStart_hook_type next_start;
-static ExecutorRun_hook_type next_run;
-static ExecutorFinish_hook_type next_finish;
-
-static bool is_opening_cursor(void) {
-    return ActivePortal && ActivePortal->status == PORTAL_DEFINED && ActivePortal->name[0] != '\0';
+/* PostgreSQL passes its state of COPY only to its own callback for errors. */
+static CopyFromState running_copy(void) {
+    if (!statement_is(T_CopyStmt) || !error_context_stack) return NULL;
+    return error_context_stack->callback == CopyFromErrorCallback ? error_context_stack->arg : NULL;
 }
 
-/* The moment follows ExecutorStart, which takes the plan's last locks. The rights are then older than the moment, and a
- * user could see a row that was written after a REVOKE, or with it.
- */
-static void on_start(QueryDesc *query, int flags) {
-    /* A claim may wait for a commit, which this plan then has to see. */
-    claims_settle();
-    uint64 catalog_changes = SharedInvalidMessageCounter;
-    transaction_begin_moment();
-    next_start(query, flags);
-    if (flags & EXEC_FLAG_EXPLAIN_ONLY) return;
-    bool owns_moment = view_begin(view_of(query->estate->es_snapshot));
-    large_objects_prepare_query(query);
-    advice_give(query, owns_moment && !is_opening_cursor());
-    for (Index i = 0; i < query->estate->es_range_table_size; i++) {
-        Relation table = query->estate->es_relations[i];
-        if (!table || !table_is_stored(table)) continue;
-        Bytes space = relation_space(table);
-        embargo_wait(space);
-        pfree((char *)space.data);
-    }
-    AcceptInvalidationMessages();
-    if (SharedInvalidMessageCounter != catalog_changes)
-        ExecCheckPermissions(query->plannedstmt->rtable, query->plannedstmt->permInfos, true);
+uint64 copying_line(void) {
+    CopyFromState copy = running_copy();
+    return copy ? copy->cur_lineno : 0;
 }
 
-/* The rewriter leaves its tables OLD and NEW in each action. */
-static bool has_rules(QueryDesc *query) {
-    foreach_ptr(ResultRelInfo, result, query->estate->es_opened_result_relations) {
-        if (result->ri_RelationDesc->rd_rules) return true;
-    }
-    foreach_node(RangeTblEntry, entry, query->plannedstmt->rtable) {
-        if (strcmp(entry->eref->aliasname, "old") == 0) return true;
-    }
-    return false;
-}
-
-static Statement statement_of(QueryDesc *query) {
-    Snapshot of_rules = has_rules(query) ? query->estate->es_snapshot : NULL;
-    return (Statement){.memory = query->estate->es_query_cxt, .keeping = KEEP_IDENTITY, .of_rules = of_rules};
-}
-
-static void enter(Statement *statement) {
-    claims_settle();
-    statement->outer = current_statement;
-    if (current_statement->of_rules) statement->of_rules = current_statement->of_rules;
-    statement->subtransaction = GetCurrentSubTransactionId();
-    statement->error_context = error_context_stack;
-    GetUserIdAndSecContext(&statement->user, &statement->security_context);
-    current_statement = statement;
-}
-
-pg_noreturn static void leave_with_error(Statement *statement) {
-    PG_TRY();
-    {
-        claims_rethrow();
-    }
-    PG_CATCH();
-    {
-        current_statement = statement->outer;
-    }
-    PG_END_TRY();
-    PG_RE_THROW();
-}
-
-static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
-    Statement statement = statement_of(query);
-    statement.defers_claims = true;
-    /* Between two fetches, another statement may have planned a function's query with an index that is too new. */
-    bool is_fetch = ActivePortal && ActivePortal->queryDesc == query && ActivePortal->name[0] != '\0';
-    if (is_fetch && !IsolationUsesXactSnapshot() && query->plannedstmt->invalItems &&
-        rewrites_exist_after(*view_of(query->estate->es_snapshot).moment))
-        ResetPlanCache();
-    enter(&statement);
-    PG_TRY();
-    {
-        next_run(query, direction, count);
-        claims_settle();
-    }
-    PG_CATCH();
-    {
-        leave_with_error(&statement);
-    }
-    PG_END_TRY();
-    current_statement = statement.outer;
-}
-
-static void on_finish(QueryDesc *query) {
-    Statement statement = statement_of(query);
-    enter(&statement);
-    PG_TRY();
-    {
-        next_finish(query);
-    }
-    PG_FINALLY();
-    {
-        current_statement = statement.outer;
-    }
-    PG_END_TRY();
-}
-
-void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
-                           ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
-                           QueryCompletion *completion) {
-    Node *utility = planned->utilityStmt;
-    Statement statement = {.utility = utility, .kind = nodeTag(utility), .memory = CurrentMemoryContext};
-    statement.defers_claims = IsA(utility, CopyStmt);
-    if (PlannedStmtRequiresSnapshot(planned)) transaction_begin_moment();
-    enter(&statement);
-    PG_TRY();
-    {
-        standard_ProcessUtility(planned, text, is_read_only, context, parameters, environment, receiver, completion);
-        if (statement.copied) copying_finish(!IsInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL));
-        claims_settle();
-        if (statement_is(T_AlterTableStmt)) build_after_alter((AlterTableStmt *)utility);
-    }
-    PG_CATCH();
-    {
-        leave_with_error(&statement);
-    }
-    PG_END_TRY();
-    current_statement = statement.outer;
-}
-
-void statement_init(void) {
-    next_start = ExecutorStart_hook ? ExecutorStart_hook : standard_ExecutorStart;
-    next_run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
-    next_finish = ExecutorFinish_hook ? ExecutorFinish_hook : standard_ExecutorFinish;
-    ExecutorStart_hook = on_start;
-    ExecutorRun_hook = on_run;
-    ExecutorFinish_hook = on_finish;
+Relation copying_target(void) {
+    CopyFromState copy = running_copy();
+    return copy ? copy->rel : NULL;
 }

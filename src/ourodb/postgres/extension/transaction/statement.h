@@ -32,4 +32,7 @@ extern Statement *current_statement;
 
 static inline bool statement_is(NodeTag kind) { return current_statement->kind == kind; }
 
-void statement_init(void);
+/* The line of input that COPY FROM is storing, or 0 if the current statement is doing something else. */
+uint64 copying_line(void);
+/* The table that this COPY FROM names, or NULL. */
+Relation copying_target(void);

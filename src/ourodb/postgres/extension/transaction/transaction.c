@@ -12,7 +12,6 @@
 #include "buffer.h"
 #include "commits.h"
 #include "ddl_barrier.h"
-#include "../hooks/refusals.h"
 #include "rewrites.h"
 #include "../format/rows.h"
 
@@ -20,6 +19,7 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "../base/errors.h"
 
 enum { MARK_OF_LATEST = 1 };
 

@@ -9,12 +9,9 @@
 
 #include "../transaction/descriptors.h"
 #include "unique_checks.h"
-#include "../catalog/collations.h"
 #include "entries.h"
 #include "../format/keys.h"
 #include "../transaction/oids.h"
-#include "../hooks/ourodb.h"
-#include "../hooks/refusals.h"
 #include "index_validation.h"
 #include "../transaction/statement.h"
 
@@ -31,6 +28,7 @@
 #include "utils/snapmgr.h"
 #include "utils/tuplesort.h"
 #include "utils/typcache.h"
+#include "../base/relations.h"
 
 /* The columns of the sort. The last counts the first bytes of the key that a duplicate would share, or is 0. */
 enum { SORTED_KEY, SORTED_VALUE, SORTED_UNIQUE_BYTES, SORTED_COLUMNS };
@@ -209,7 +207,7 @@ static void fill_index(Build *build) {
 
 IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     Build build = {.table = table, .index = index, .counts = palloc0_object(IndexBuildResult)};
-    if (!index_is_searchable(index) && !index->rd_index->indisexclusion) {
+    if (!index_gets_keys(index)) {
         if (statement_is(T_IndexStmt))
             ereport(WARNING, errcode(ERRCODE_WARNING),
                     errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
@@ -219,7 +217,6 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
         return build.counts;
     }
     scratch_begin();
-    collations_prepare_index(info);
     build.allows_duplicates = !info->ii_Unique && !index->rd_index->indisvalid;
     build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
     Space *space = buffer_space(relation_space(index));

@@ -17,21 +17,12 @@
 #include "access/genam.h"
 #include "access/table.h"
 #include "access/xact.h"
-#include "commands/copyfrom_internal.h"
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
 
-/* PostgreSQL passes its state of COPY only to its own callback for errors. */
-static CopyFromState running_copy(void) {
-    if (!statement_is(T_CopyStmt) || !error_context_stack) return NULL;
-    return error_context_stack->callback == CopyFromErrorCallback ? error_context_stack->arg : NULL;
-}
-
-uint64 copying_line(void) { return running_copy() ? running_copy()->cur_lineno : 0; }
-
 /* A cursor or an outer statement would see the loaded rows. COPY opens its table twice, and a partition once. */
 static bool is_in_use(Relation table) {
-    return !running_copy() || table->rd_refcnt > (table == running_copy()->rel ? 2 : 1);
+    return !copying_target() || table->rd_refcnt > (table == copying_target() ? 2 : 1);
 }
 
 static bool is_empty_in_store(Relation table) {

@@ -4,9 +4,6 @@
 
 #include "../transaction/ctids.h"
 
-/* The line of input that COPY FROM is storing, or 0 if the current statement is doing something else. */
-uint64 copying_line(void);
-
 /* Makes room in the buffer. The caller fills in `rows`, which stay on display until the next batch. */
 Display *copying_begin_batch(Relation table, int count, Row **rows);
 

@@ -4,10 +4,6 @@
  *
  * In a strict index that is invalid, a key may be another row's, or no row's any more. There a transaction locks each
  * key at once, and looks at its owner.
- *
- * In an index that drifts (index_drift.h), a delete can miss its entry. An entry is *left over* if its row is gone, or has
- * another entry with its present values. Searches skip it, and a claim takes its key. If the row is now *outside* the
- * predicate, no search wants it, but it may still own the key. Any other entry that its row doesn't give is *outdated*.
  */
 
 #include "entries.h"
@@ -20,6 +16,7 @@
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "../scan/entry_checks.h"
 
 /* After an update the executor enters the new version into all indexes, or none. These have its entry already. */
 static struct {
@@ -47,67 +44,6 @@ static void lock_guard(Bytes guard) {
     if (!space_is_private(buffer_space(guard))) transaction_lock(guard, LockTupleExclusive, 0);
 }
 
-/* The key of the entry that a row calls for, if it calls for one. */
-static Bytes wanted_key(Relation table, IndexShape *shape, Row row) {
-    IndexValues own;
-    if (row.value.length == 0 || !shape_values(shape, row_slot(table, row.value), &own)) return NO_BYTES;
-    return key_of_entry(shape, key_of_values(shape, own.values, own.nulls), own.nulls, row.key);
-}
-
-bool entry_is_of_row(Relation table, IndexShape *shape, Bytes key, Row row) {
-    return bytes_equal(key, wanted_key(table, shape, row));
-}
-
-static bool leads_to(View view, Bytes key, Row row) {
-    return bytes_equal(transaction_get_one(view, key), bytes_from(row.key, SPACE_BYTES));
-}
-
-bool entry_exists(Relation table, IndexShape *shape, View view, Row row) {
-    Bytes wanted = wanted_key(table, shape, row);
-    return wanted.data && leads_to(view, wanted, row);
-}
-
-typedef enum { CURRENT, LEFT_OVER, OUTSIDE, OUTDATED } Standing;
-
-static Standing standing_of(Relation table, IndexShape *shape, View view, Bytes key, Row row) {
-    if (row.value.length == 0) return LEFT_OVER;
-    Bytes wanted = wanted_key(table, shape, row);
-    if (!wanted.data) return OUTSIDE;
-    if (bytes_equal(key, wanted)) return CURRENT;
-    return leads_to(view, wanted, row) ? LEFT_OVER : OUTDATED;
-}
-
-Row entry_owner(Relation table, IndexShape *shape, Pair entry) {
-    if (!entry.value.data) return (Row){0};
-    Row row = {.key = bytes_join(relation_space(table), entry.value)};
-    row.value = transaction_get_one(view_newest(), row.key);
-    return entry_is_of_row(table, shape, entry.key, row) ? row : (Row){0};
-}
-
-pg_noreturn static void report_outdated(const IndexShape *shape) {
-    ereport(ERROR, errcode(ERRCODE_INDEX_CORRUPTED),
-            errmsg("index \"%s\" has an entry that its row does not give", get_rel_name(shape->index)),
-            errhint("Make sure that the index's functions are immutable, and run REINDEX."));
-}
-
-bool entry_is_left_over(Relation table, IndexShape *shape, View view, Pair entry) {
-    Row row = {.key = bytes_join(relation_space(table), entry.value)};
-    row.value = transaction_get_one(view, row.key);
-    Standing standing = standing_of(table, shape, view, entry.key, row);
-    if (standing == OUTSIDE || standing == OUTDATED) report_outdated(shape);
-    return standing == LEFT_OVER;
-}
-
-bool entry_is_skipped(const Cursor *cursor, IndexShape *shape) {
-    if (!shape->may_drift) return false;
-    scratch_begin();
-    Bytes key = cursor->page[cursor->position - 1].key;
-    Standing standing = standing_of(cursor->table, shape, cursor->view, key, *cursor->current);
-    if (standing == OUTDATED) report_outdated(shape);
-    scratch_end();
-    return standing != CURRENT;
-}
-
 /* Earlier claims go first, so that all transactions lock the keys of a row in one order. */
 static Pair lock_entry(Bytes key) {
     claims_settle();
@@ -128,7 +64,7 @@ static Row claim_or_find(Relation table, IndexShape *shape, Bytes key) {
         if (entry_is_of_row(table, shape, key, row)) return row;
         /* A commit between the two reads has changed the entry too. */
         if (!bytes_equal(transaction_get_one(view, key), value)) continue;
-        if (!shape->may_drift) report_outdated(shape);
+        if (!shape->may_drift) entry_report_outdated(shape);
         Pair locked = lock_entry(key);
         if (!locked.value.data || entry_is_left_over(table, shape, view_of(SnapshotSelf), locked)) return (Row){0};
     }

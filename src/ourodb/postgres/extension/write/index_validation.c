@@ -11,6 +11,7 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "../scan/entry_checks.h"
 
 struct Repairs {
     Relation table;

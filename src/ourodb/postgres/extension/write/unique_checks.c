@@ -7,9 +7,6 @@
 
 #include "unique_checks.h"
 
-#include "copying.h"
-#include "entries.h"
-#include "../hooks/refusals.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/statement.h"
 #include "../transaction/transaction.h"
@@ -26,6 +23,8 @@
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
+#include "../scan/entry_checks.h"
+#include "../base/errors.h"
 
 typedef struct Claim {
     BufferItem *item;
