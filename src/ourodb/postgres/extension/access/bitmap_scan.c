@@ -13,19 +13,19 @@
 
 typedef struct {
     MemoryContext memory;
-    IndexShape *shape;
+    IndexLayout *layout;
     Search search;
 } Branch;
 
 /* By their numbers. A scan leaves NULL for those that it takes. */
 static List *offered;
 
-void union_add(IndexScanDesc scan, TIDBitmap *bitmap) {
+void bitmap_scan_add(IndexScanDesc scan, TIDBitmap *bitmap) {
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB branch", ALLOCSET_SMALL_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
-    IndexShape *shape = shape_of_index(scan->indexRelation);
+    IndexLayout *layout = layout_of_index(scan->indexRelation);
     Branch *branch = palloc_object(Branch);
-    *branch = (Branch){memory, shape, search_for(shape, scan->keyData, scan->numberOfKeys)};
+    *branch = (Branch){memory, layout, search_for(layout, scan->keyData, scan->numberOfKeys)};
     MemoryContextSwitchTo(TopTransactionContext);
     offered = lappend(offered, branch);
     MemoryContextSwitchTo(caller);
@@ -48,18 +48,18 @@ static bool was_found_before(TableScan *scan, Row row) {
     if (scan->branch == 0) return false;
     scratch_begin();
     TupleTableSlot *slot = row_slot(scan->base.rs_rd, row.value);
-    IndexShape *shape = NULL;
+    IndexLayout *layout = NULL;
     Bytes key = NO_BYTES;
     bool is_found = false;
     for (int i = 0; i < scan->branch && !is_found; i++) {
         Branch *earlier = list_nth(scan->branches, i);
-        if (earlier->shape != shape) {
+        if (earlier->layout != layout) {
             IndexValues own;
-            shape = earlier->shape;
-            key = shape_values(shape, slot, &own) ? key_of_values(shape, own.values, own.nulls) : NO_BYTES;
+            layout = earlier->layout;
+            key = layout_values(layout, slot, &own) ? key_of_values(layout, own.values, own.nulls) : NO_BYTES;
         }
         is_found = key.data && search_span_of(&earlier->search, key) >= 0;
-        if (is_found && shape->may_drift) is_found = entry_exists(scan->base.rs_rd, shape, scan->cursor->view, row);
+        if (is_found && layout->may_drift) is_found = entry_exists(scan->base.rs_rd, layout, scan->cursor->view, row);
     }
     scratch_end();
     return is_found;
@@ -68,16 +68,16 @@ static bool was_found_before(TableScan *scan, Row row) {
 static void start_branch(TableScan *scan) {
     Branch *branch = list_nth(scan->branches, scan->branch);
     MemoryContext caller = MemoryContextSwitchTo(scan->cursor->search_memory);
-    cursor_start(scan->cursor, view_of(scan->base.rs_snapshot), branch->search, branch->shape->has_entries);
+    cursor_start(scan->cursor, view_of(scan->base.rs_snapshot), branch->search, branch->layout->has_entries);
     MemoryContextSwitchTo(caller);
 }
 
-bool union_step(TableScan *scan) {
+bool bitmap_scan_step(TableScan *scan) {
     if (!scan->branches) take_branches(scan);
     for (; scan->branch < list_length(scan->branches); scan->branch++) {
         if (!scan->cursor->view.moment) start_branch(scan);
         for (const Row *row; (row = cursor_step(scan->cursor, ForwardScanDirection));) {
-            if (entry_is_skipped(scan->cursor, ((Branch *)list_nth(scan->branches, scan->branch))->shape)) continue;
+            if (entry_is_skipped(scan->cursor, ((Branch *)list_nth(scan->branches, scan->branch))->layout)) continue;
             if (!was_found_before(scan, *row)) return true;
         }
         cursor_reset(scan->cursor);
@@ -85,11 +85,11 @@ bool union_step(TableScan *scan) {
     return false;
 }
 
-void union_reset(TableScan *scan) {
+void bitmap_scan_reset(TableScan *scan) {
     foreach_ptr(Branch, branch, scan->branches) MemoryContextDelete(branch->memory);
     list_free(scan->branches);
     scan->branches = NIL;
     scan->branch = 0;
 }
 
-void unions_end(void) { offered = NIL; }
+void bitmap_scan_end(void) { offered = NIL; }

@@ -7,12 +7,12 @@
 #include "nodes/tidbitmap.h"
 
 /* Adds the search of an index scan to a bitmap. */
-void union_add(IndexScanDesc scan, TIDBitmap *bitmap);
+void bitmap_scan_add(IndexScanDesc scan, TIDBitmap *bitmap);
 
 /* Moves the scan's cursor to the next row of its bitmap, which the executor must test. False: there is none. */
-bool union_step(TableScan *scan);
+bool bitmap_scan_step(TableScan *scan);
 
 /* Frees the searches that the scan has taken from its bitmap. */
-void union_reset(TableScan *scan);
+void bitmap_scan_reset(TableScan *scan);
 
-void unions_end(void);
+void bitmap_scan_end(void);

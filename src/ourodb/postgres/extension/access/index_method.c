@@ -112,7 +112,7 @@ static IndexScanDesc begin_scan(Relation index, int key_count, int order_count) 
     IndexScanDesc scan = RelationGetIndexScan(index, key_count, order_count);
     /* PostgreSQL names the table only after this call. */
     Cursor *cursor = cursor_open(NULL);
-    cursor->advice.keeping = KEEP_IDENTITY;
+    cursor->plan.keeping = KEEP_IDENTITY;
     scan->opaque = cursor;
     return scan;
 }
@@ -147,15 +147,15 @@ static void count_search(IndexScanDesc scan) {
 
 static void start_search(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
-    IndexShape *shape = shape_of_index(scan->indexRelation);
+    IndexLayout *layout = layout_of_index(scan->indexRelation);
     MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
     cursor->table = scan->heapRelation;
     if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY) {
         start_search_for_conflicts(scan);
     } else {
-        Search search = search_for(shape, scan->keyData, scan->numberOfKeys);
-        cursor_start(cursor, view_of(scan->xs_snapshot), search, shape->has_entries);
-        if (ScanDirectionIsForward(direction)) advice_read_by_lock(cursor);
+        Search search = search_for(layout, scan->keyData, scan->numberOfKeys);
+        cursor_start(cursor, view_of(scan->xs_snapshot), search, layout->has_entries);
+        if (ScanDirectionIsForward(direction)) scan_plan_read_by_lock(cursor);
     }
     MemoryContextSwitchTo(caller);
     count_search(scan);
@@ -169,18 +169,18 @@ static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     bool is_judged = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->indexRelation->rd_index->indisunique;
     do {
         if (!cursor_step(cursor, direction)) return false;
-    } while (cursor->row_space.data && !is_judged && entry_is_skipped(cursor, shape_of_index(scan->indexRelation)));
+    } while (cursor->row_space.data && !is_judged && entry_is_skipped(cursor, layout_of_index(scan->indexRelation)));
     ((IndexFetch *)scan->xs_heapfetch)->found = cursor->current;
     scan->xs_heaptid = cursor_ctid(cursor);
     scan->xs_recheck = !cursor->search.is_exact;
-    if (cursor->advice.locker && cursor_seeks_one_row(cursor))
+    if (cursor->plan.locker && cursor_seeks_one_row(cursor))
         current_statement->sought_version = row_head(cursor->current->value).version;
     return true;
 }
 
 static int64 fill_bitmap(IndexScanDesc scan, TIDBitmap *bitmap) {
     if (!reads_store(scan)) return original(scan->indexRelation)->amgetbitmap(scan, bitmap);
-    union_add(scan, bitmap);
+    bitmap_scan_add(scan, bitmap);
     count_search(scan);
     return 0;
 }

@@ -10,7 +10,7 @@
 typedef struct {
     TableScanDescData base;
     Cursor *cursor;
-    List *branches; /* Of a union, and the position of the one that runs. */
+    List *branches; /* Of a bitmap scan, and the position of the one that runs. */
     int branch;
     Sample *sample;
     double row_weight; /* For ANALYZE. */

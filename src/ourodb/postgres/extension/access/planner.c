@@ -50,11 +50,11 @@ void planner_estimate_size(Relation table, int32 *widths, BlockNumber *pages, do
     *visible_share = 0;
 }
 
-static IndexShape *shape_of_path(const IndexPath *path) {
+static IndexLayout *layout_of_path(const IndexPath *path) {
     Relation index = index_open(path->indexinfo->indexoid, NoLock);
-    IndexShape *shape = shape_of_index(index);
+    IndexLayout *layout = layout_of_index(index);
     index_close(index, NoLock);
-    return shape;
+    return layout;
 }
 
 static List *conditions_on(const IndexPath *path, int position) {
@@ -65,7 +65,7 @@ static List *conditions_on(const IndexPath *path, int position) {
     return conditions;
 }
 
-static bool is_pin(const IndexPath *path, const IndexShape *shape, int position, Expr *condition) {
+static bool is_pin(const IndexPath *path, const IndexLayout *layout, int position, Expr *condition) {
     if (IsA(condition, NullTest)) return ((NullTest *)condition)->nulltesttype == IS_NULL;
     if (IsA(condition, RowCompareExpr)) return false;
     Oid comparison = IsA(condition, OpExpr) ? ((OpExpr *)condition)->opno : ((ScalarArrayOpExpr *)condition)->opno;
@@ -73,15 +73,15 @@ static bool is_pin(const IndexPath *path, const IndexShape *shape, int position,
     Oid left;
     Oid right;
     get_op_opfamily_properties(comparison, path->indexinfo->opfamily[position], false, &strategy, &left, &right);
-    return (!shape->is_btree || strategy == BTEqualStrategyNumber) && search_can_pin(&shape->columns[position], right);
+    return (!layout->is_btree || strategy == BTEqualStrategyNumber) && search_can_pin(&layout->columns[position], right);
 }
 
 /* The condition with which search.c pins a column, or NULL. */
-static RestrictInfo *find_pin(const IndexPath *path, const IndexShape *shape, int position) {
+static RestrictInfo *find_pin(const IndexPath *path, const IndexLayout *layout, int position) {
     RestrictInfo *found = NULL;
     foreach_node(RestrictInfo, condition, conditions_on(path, position)) {
         if (found && !IsA(found->clause, ScalarArrayOpExpr)) break;
-        if (is_pin(path, shape, position, condition->clause)) found = condition;
+        if (is_pin(path, layout, position, condition->clause)) found = condition;
     }
     return found;
 }
@@ -92,11 +92,11 @@ typedef struct {
     bool is_of_points;
 } Reach;
 
-static Reach reach_of(PlannerInfo *root, const IndexPath *path, const IndexShape *shape) {
-    Reach reach = {.spans = 1, .is_of_points = shape->is_strict};
-    for (int position = 0; position < shape->column_count; position++) {
-        Form form = shape->columns[position].form;
-        RestrictInfo *pin = find_pin(path, shape, position);
+static Reach reach_of(PlannerInfo *root, const IndexPath *path, const IndexLayout *layout) {
+    Reach reach = {.spans = 1, .is_of_points = layout->is_strict};
+    for (int position = 0; position < layout->column_count; position++) {
+        Form form = layout->columns[position].form;
+        RestrictInfo *pin = find_pin(path, layout, position);
         if (!pin || IsA(pin->clause, NullTest)) reach.is_of_points = false;
         if (!pin && form == FORM_ORDERED)
             reach.conditions = list_concat(reach.conditions, conditions_on(path, position));
@@ -115,15 +115,15 @@ static Reach reach_of(PlannerInfo *root, const IndexPath *path, const IndexShape
 static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cost *startup, Cost *total,
                            Selectivity *selectivity, double *correlation, double *pages) {
     RelOptInfo *table = path->indexinfo->rel;
-    IndexShape *shape = shape_of_path(path);
-    Reach reach = reach_of(root, path, shape);
+    IndexLayout *layout = layout_of_path(path);
+    Reach reach = reach_of(root, path, layout);
     List *conditions = add_predicate_to_index_quals(path->indexinfo, reach.conditions);
     double rows =
         clamp_row_est(table->tuples * clauselist_selectivity(root, conditions, table->relid, JOIN_INNER, NULL));
     if (reach.is_of_points) rows = Min(rows, reach.spans);
-    double requests = (reach.is_of_points ? 1 : Max(reach.spans, 1)) * (shape->has_entries ? 2 : 1);
+    double requests = (reach.is_of_points ? 1 : Max(reach.spans, 1)) * (layout->has_entries ? 2 : 1);
     double cost =
-        (requests - 1) * REQUEST_COST + rows * (SCANNED_ROW_COST + (shape->has_entries ? FETCHED_ROW_COST : 0));
+        (requests - 1) * REQUEST_COST + rows * (SCANNED_ROW_COST + (layout->has_entries ? FETCHED_ROW_COST : 0));
     if (conditions == NIL) cost = (cost + WHOLE_TABLE_COST) * WHOLE_INDEX_FACTOR;
     *startup = index_other_operands_eval_cost(root, get_quals_from_indexclauses(path->indexclauses));
     *total = *startup + cost * seq_page_cost + rows * (cpu_tuple_cost + table->baserestrictcost.per_tuple);
@@ -138,7 +138,7 @@ static bool is_ahead_of_moment(Relation table, Relation index) {
     if (space_is_private(buffer_space(space)))
         return IsolationUsesXactSnapshot() && !space_is_private(buffer_space(relation_space(table)));
     return ActiveSnapshotSet() && rewrites_is_later(space, *view_of(GetActiveSnapshot()).moment) &&
-           !(index->rd_index->indisprimary && shape_of_index(index)->holds_rows);
+           !(index->rd_index->indisprimary && layout_of_index(index)->holds_rows);
 }
 
 static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relation) {
@@ -164,10 +164,10 @@ static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptI
 
 /* A column whose bytes have no order spoils that of the scan, unless it has only one value there. */
 static bool is_ordered(const IndexPath *path) {
-    IndexShape *shape = shape_of_path(path);
-    for (int position = 0; position < shape->column_count; position++) {
-        if (shape->columns[position].form == FORM_ORDERED) continue;
-        RestrictInfo *pin = find_pin(path, shape, position);
+    IndexLayout *layout = layout_of_path(path);
+    for (int position = 0; position < layout->column_count; position++) {
+        if (layout->columns[position].form == FORM_ORDERED) continue;
+        RestrictInfo *pin = find_pin(path, layout, position);
         if (!pin || IsA(pin->clause, ScalarArrayOpExpr)) return false;
     }
     return true;

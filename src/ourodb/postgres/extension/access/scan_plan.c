@@ -21,7 +21,7 @@ enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttribu
 
 /* What a node hands down to its children. */
 typedef struct {
-    Advice advice;
+    ScanPlan plan;
     bool locks;
     bool reads_all;
 } Descent;
@@ -76,11 +76,11 @@ static bool passes(ScanState *node, Row row) {
 
 /* Locks in one request the rows that the plan is going to change, and takes the values from those that it rejects. */
 static void lock_ahead(Cursor *cursor, Row *rows, int count) {
-    const Advice *advice = &cursor->advice;
-    ScanState *node = advice->locker;
-    if (!node || advice->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
-    if (advice->keeping != KEEP_ROW && advice->keeping != KEEP_FOR_TRIGGERS) return;
-    if (advice->may_set_keys || (IsA(node, IndexScanState) && !cursor->search.is_exact)) return;
+    const ScanPlan *plan = &cursor->plan;
+    ScanState *node = plan->locker;
+    if (!node || plan->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
+    if (plan->keeping != KEEP_ROW && plan->keeping != KEEP_FOR_TRIGGERS) return;
+    if (plan->may_set_keys || (IsA(node, IndexScanState) && !cursor->search.is_exact)) return;
     Node *conditions = (Node *)node->ps.plan->qual;
     if (contain_subplans(conditions) || contain_volatile_functions(conditions)) return;
     Pair *wanted = palloc_array(Pair, count);
@@ -94,7 +94,7 @@ static void lock_ahead(Cursor *cursor, Row *rows, int count) {
             wanted[wanted_count++] = rows[i];
         }
     }
-    if (!space_is_private(buffer_space(rows->key))) transaction_lock_rows(wanted, wanted_count, advice->mode, 0);
+    if (!space_is_private(buffer_space(rows->key))) transaction_lock_rows(wanted, wanted_count, plan->mode, 0);
 }
 
 static Cursor *open_scan(ScanState *node) {
@@ -113,21 +113,21 @@ static Cursor *open_scan(ScanState *node) {
     return scan->iss_ScanDesc->opaque;
 }
 
-static void advise_scan(ScanState *node, Descent descent) {
-    Advice advice = descent.advice;
-    if (advice.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
+static void visit_scan(ScanState *node, Descent descent) {
+    ScanPlan plan = descent.plan;
+    if (plan.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
     Scan *scan = (Scan *)node->ps.plan;
-    if (advice.keeping == KEEP_NONE && returns_ctid(scan)) {
+    if (plan.keeping == KEEP_NONE && returns_ctid(scan)) {
         bool is_target = ExecRelationIsTargetRelation(node->ps.state, scan->scanrelid);
-        advice.keeping = is_target ? keeping_of_changes(node->ss_currentRelation) : KEEP_ROW;
+        plan.keeping = is_target ? keeping_of_changes(node->ss_currentRelation) : KEEP_ROW;
     }
-    if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) advice.locker = node;
-    if (descent.reads_all) advice.expected_rows = node->ps.plan->plan_rows;
-    if (node->ps.qual || IsA(node, SampleScanState)) advice.limit = NULL;
-    advice.lock_ahead = lock_ahead;
+    if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) plan.locker = node;
+    if (descent.reads_all) plan.expected_rows = node->ps.plan->plan_rows;
+    if (node->ps.qual || IsA(node, SampleScanState)) plan.limit = NULL;
+    plan.lock_ahead = lock_ahead;
     Cursor *cursor = open_scan(node);
-    cursor->advice = advice;
-    cursor->display->table = RelationGetRelid(node->ss_currentRelation);
+    cursor->plan = plan;
+    cursor->borrowed->table = RelationGetRelid(node->ss_currentRelation);
 }
 
 /* A partitioned table has one mark for itself, and one for each partition. */
@@ -140,10 +140,10 @@ static bool marks_one_table(List *marks) {
 
 static void note_row_mark(Descent *descent, const PlanRowMark *mark) {
     descent->locks = RowMarkRequiresRowShareLock(mark->markType) && mark->waitPolicy == LockWaitBlock;
-    if (mark->markType == ROW_MARK_EXCLUSIVE) descent->advice.mode = LockTupleExclusive;
-    else if (mark->markType == ROW_MARK_NOKEYEXCLUSIVE) descent->advice.mode = LockTupleNoKeyExclusive;
-    else descent->advice.mode = mark->markType == ROW_MARK_SHARE ? LockTupleShare : LockTupleKeyShare;
-    if (mark->waitPolicy == LockWaitSkip) descent->advice.limit = NULL;
+    if (mark->markType == ROW_MARK_EXCLUSIVE) descent->plan.mode = LockTupleExclusive;
+    else if (mark->markType == ROW_MARK_NOKEYEXCLUSIVE) descent->plan.mode = LockTupleNoKeyExclusive;
+    else descent->plan.mode = mark->markType == ROW_MARK_SHARE ? LockTupleShare : LockTupleKeyShare;
+    if (mark->waitPolicy == LockWaitSkip) descent->plan.limit = NULL;
 }
 
 static bool may_set_keys(ModifyTableState *update) {
@@ -155,7 +155,7 @@ static bool may_set_keys(ModifyTableState *update) {
 
 static Descent descend(PlanState *node, Descent descent) {
     if (IsA(node, LimitState)) {
-        descent.advice.limit = (LimitState *)node;
+        descent.plan.limit = (LimitState *)node;
         descent.reads_all = descent.locks = false;
     } else if (IsA(node, LockRowsState) && marks_one_table(((LockRows *)node->plan)->rowMarks)) {
         note_row_mark(&descent, linitial(((LockRows *)node->plan)->rowMarks));
@@ -166,39 +166,39 @@ static Descent descend(PlanState *node, Descent descent) {
         /* The INSTEAD OF trigger of a view need not touch the rows that the plan reads. */
         bool is_view = ((ModifyTableState *)node)->rootResultRelInfo->ri_RelationDesc->rd_rel->relkind == RELKIND_VIEW;
         descent.locks = !is_view && (operation == CMD_UPDATE || operation == CMD_DELETE);
-        descent.advice.mode = operation == CMD_DELETE ? LockTupleExclusive : LockTupleNoKeyExclusive;
-        descent.advice.may_set_keys = operation == CMD_UPDATE && may_set_keys((ModifyTableState *)node);
+        descent.plan.mode = operation == CMD_DELETE ? LockTupleExclusive : LockTupleNoKeyExclusive;
+        descent.plan.may_set_keys = operation == CMD_UPDATE && may_set_keys((ModifyTableState *)node);
         descent.reads_all = true;
     } else if (IsA(node, AppendState)) {
-        descent.advice.is_only_read = false;
+        descent.plan.is_only_read = false;
     } else {
-        descent.advice = (Advice){.keeping = descent.advice.keeping};
+        descent.plan = (ScanPlan){.keeping = descent.plan.keeping};
         descent.locks = false;
         descent.reads_all = IsA(node, SortState) || IsA(node, HashState) || IsA(node, AggState);
     }
     return descent;
 }
 
-static void advise(PlanState *node, Descent descent);
+static void visit(PlanState *node, Descent descent);
 
 typedef struct {
     List *subplans;
     Descent descent;
 } Walk;
 
-static bool advise_child(PlanState *child, Walk *walk) {
-    if (!list_member_ptr(walk->subplans, child)) advise(child, walk->descent);
+static bool visit_child(PlanState *child, Walk *walk) {
+    if (!list_member_ptr(walk->subplans, child)) visit(child, walk->descent);
     return false;
 }
 
-static void advise(PlanState *node, Descent descent) {
+static void visit(PlanState *node, Descent descent) {
     if (IsA(node, SeqScanState) || IsA(node, IndexScanState) || IsA(node, BitmapHeapScanState) ||
         IsA(node, SampleScanState)) {
-        if (table_is_stored(((ScanState *)node)->ss_currentRelation)) advise_scan((ScanState *)node, descent);
+        if (table_is_stored(((ScanState *)node)->ss_currentRelation)) visit_scan((ScanState *)node, descent);
         return;
     }
     Walk walk = {node->state->es_subplanstates, descend(node, descent)};
-    planstate_tree_walker(node, advise_child, &walk);
+    planstate_tree_walker(node, visit_child, &walk);
 }
 
 /* PostgreSQL lists the functions of a plan that aren't built in. */
@@ -209,26 +209,26 @@ static bool calls_users_functions(const PlannedStmt *statement) {
     return false;
 }
 
-void advice_give(QueryDesc *query, bool owns_moment) {
-    Descent descent = {.advice.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
+void scan_plan_apply(QueryDesc *query, bool owns_moment) {
+    Descent descent = {.plan.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
     MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
     foreach_ptr(PlanState, subplan, query->estate->es_subplanstates) {
-        if (subplan) advise(subplan, descent);
+        if (subplan) visit(subplan, descent);
     }
     descent.reads_all = true;
-    descent.advice.is_only_read =
+    descent.plan.is_only_read =
         owns_moment && query->estate->es_subplanstates == NIL && !calls_users_functions(query->plannedstmt);
-    advise(query->planstate, descent);
+    visit(query->planstate, descent);
     MemoryContextSwitchTo(caller);
 }
 
 /* A statement that has read nothing yet behaves as if it had begun when it got the lock, which saves a request. That
  * must not show: after a pause or a wait that others can see, the statement keeps its moment.
  */
-void advice_read_by_lock(Cursor *cursor) {
-    const Advice *advice = &cursor->advice;
+void scan_plan_read_by_lock(Cursor *cursor) {
+    const ScanPlan *plan = &cursor->plan;
     const Search *search = &cursor->search;
-    if (!advice->locker || advice->may_set_keys || !advice->is_only_read || advice->locker->ps.qual) return;
+    if (!plan->locker || plan->may_set_keys || !plan->is_only_read || plan->locker->ps.qual) return;
     Moment *moment = cursor->view.moment;
     if (!moment_is_open(*moment) || gateway_propose_moment() > *moment + UNNOTICED_US) return;
     if (!cursor_seeks_one_row(cursor) || !search->is_exact) return;
@@ -237,10 +237,10 @@ void advice_read_by_lock(Cursor *cursor) {
     if (space_is_private(buffer_space(row.key)) || (item && item->write)) return;
     /* The value of an earlier KEY SHARE may be old in all but its keys, which is all that a foreign key reads. */
     bool checks_foreign_key =
-        InNoForceRLSOperation() && advice->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
-    if (item && item->grant && advice->mode == LockTupleKeyShare && !checks_foreign_key) return;
+        InNoForceRLSOperation() && plan->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
+    if (item && item->grant && plan->mode == LockTupleKeyShare && !checks_foreign_key) return;
     uint64 wait_count = gateway_wait_count();
-    transaction_lock_stored(&row, 1, advice->mode, LOCK_IF_PRESENT);
+    transaction_lock_stored(&row, 1, plan->mode, LOCK_IF_PRESENT);
     if (gateway_wait_count() == wait_count) {
         *moment = gateway_propose_moment();
     } else {

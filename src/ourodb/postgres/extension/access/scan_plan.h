@@ -1,4 +1,6 @@
-/* What a plan will do with the rows of its scans. Advice saves memory and requests; a scan is right without it. */
+/* What a plan will do with the rows of its scans. Knowing it saves memory and requests.
+ * A scan is right without it.
+ */
 
 #pragma once
 
@@ -6,8 +8,8 @@
 
 #include "executor/execdesc.h"
 
-/* Opens the plan's scans of stored tables, and advises them. `owns_moment`: the plan has just taken its moment. */
-void advice_give(QueryDesc *query, bool owns_moment);
+/* Opens the plan's scans of stored tables, and gives each its ScanPlan. `owns_moment`: the plan has just taken its moment. */
+void scan_plan_apply(QueryDesc *query, bool owns_moment);
 
 /* Answers a started search of one row with the lock that the plan would ask for next, where that is allowed. */
-void advice_read_by_lock(Cursor *cursor);
+void scan_plan_read_by_lock(Cursor *cursor);

@@ -33,19 +33,19 @@ static const TupleTableSlotOps *slot_callbacks(Relation table) { return &TTSOpsH
 static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count, ScanKey keys,
                                 ParallelTableScanDesc parallel, uint32 flags) {
     if (key_count > 0) refuse("scan keys without an index", "Read the table with SQL.");
-    birth_check(table);
+    descriptor_check(table);
     RelationIncrementReferenceCount(table);
     TableScan *scan = palloc_object(TableScan);
     *scan =
         (TableScan){.base = {.rs_rd = table, .rs_snapshot = snapshot, .rs_flags = flags}, .cursor = cursor_open(table)};
-    scan->cursor->advice.keeping = current_statement->keeping;
+    scan->cursor->plan.keeping = current_statement->keeping;
     if (flags & SO_TYPE_SAMPLESCAN) scan->sample = palloc0_object(Sample);
     return &scan->base;
 }
 
 static void rescan(TableScanDesc scan, ScanKey keys, bool sets_options, bool has_strategy, bool syncs, bool by_page) {
     cursor_reset(((TableScan *)scan)->cursor);
-    union_reset((TableScan *)scan);
+    bitmap_scan_reset((TableScan *)scan);
     if (scan->rs_flags & SO_TYPE_SAMPLESCAN) *((TableScan *)scan)->sample = (Sample){0};
 }
 
@@ -101,7 +101,7 @@ static bool next_of_tablesample(TableScanDesc scan, SampleScanState *node, Tuple
 }
 
 static bool next_of_bitmap(TableScanDesc scan, TupleTableSlot *slot, bool *needs_test, uint64 *lossy, uint64 *exact) {
-    if (!union_step((TableScan *)scan)) return false;
+    if (!bitmap_scan_step((TableScan *)scan)) return false;
     show_current(((TableScan *)scan)->cursor, slot);
     pgstat_count_heap_fetch(scan->rs_rd);
     *needs_test = true;
@@ -129,13 +129,13 @@ static bool is_valid_ctid(TableScanDesc scan, ItemPointer ctid) { return ItemPoi
 /* For WHERE CURRENT OF: the version of a cursor's row that the scan sees. */
 static void find_latest_version(TableScanDesc scan, ItemPointer ctid) {
     scratch_begin();
-    View view = view_of(scan->rs_snapshot);
+    ReadView view = view_of(scan->rs_snapshot);
     Row row = ctid_row(scan->rs_rd, ctid);
     if (row.value.data) {
         Row latest = {move_follow(row, view.command), NO_BYTES};
         latest.value = transaction_get_one(view, latest.key);
         if (row_lives_in(row, latest.value)) *ctid = ctid_keep(scan->rs_rd, latest, KEEP_IDENTITY);
-        else change_refuse_if_moved(scan->rs_rd, row);
+        else modify_refuse_if_moved(scan->rs_rd, row);
     }
     scratch_end();
 }
@@ -173,7 +173,7 @@ static void create_storage(Relation table, const RelFileLocator *locator, char p
     *oldest_multi = InvalidMultiXactId;
     smgrclose(RelationCreateStorage(*locator, persistence, true));
     buffer_make_space(space);
-    if (persistence != RELPERSISTENCE_TEMP) birth_give_to_table(*locator);
+    if (persistence != RELPERSISTENCE_TEMP) descriptor_give_to_table(*locator);
     buffer_space(space)->past = PAST_NONE;
 }
 
@@ -256,13 +256,13 @@ static const TableAmRoutine routine = {
     .tuple_tid_valid = is_valid_ctid,
     .tuple_get_latest_tid = find_latest_version,
     .tuple_satisfies_snapshot = satisfies_snapshot,
-    .tuple_insert = change_insert,
-    .tuple_insert_speculative = change_insert_speculative,
-    .tuple_complete_speculative = change_complete_speculative,
-    .multi_insert = change_insert_many,
-    .tuple_delete = change_delete,
-    .tuple_update = change_update,
-    .tuple_lock = change_lock,
+    .tuple_insert = modify_insert,
+    .tuple_insert_speculative = modify_insert_speculative,
+    .tuple_complete_speculative = modify_complete_speculative,
+    .multi_insert = modify_insert_many,
+    .tuple_delete = modify_delete,
+    .tuple_update = modify_update,
+    .tuple_lock = modify_lock,
     .relation_set_new_filelocator = create_storage,
     .relation_nontransactional_truncate = truncate_new_table,
     .relation_copy_data = refuse_tablespace,

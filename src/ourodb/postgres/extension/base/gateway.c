@@ -152,7 +152,7 @@ static void give_up_commit(Line *line) {
     line->number--;
     add_head(line, (Request){.verb = UNLOCK, .flags = GIVE_UP});
     send_outbox(line);
-    farewell_say(line == &lines[CONNECTION_MAIN]);
+    termination_tell_client(line == &lines[CONNECTION_MAIN]);
 }
 
 /* Returns whether bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request. */
@@ -170,7 +170,7 @@ static bool fill_inbox(Line *line, int patience_ms) {
     }
     if (count == 0 || (errno != EINTR && errno != EAGAIN)) report_loss(line);
     if (IsUnderPostmaster && !PostmasterIsAlive()) report_loss(line);
-    if (line->is_committing && farewell_is_due()) give_up_commit(line);
+    if (line->is_committing && termination_is_due()) give_up_commit(line);
     CHECK_FOR_INTERRUPTS();
     return false;
 }
@@ -343,11 +343,11 @@ static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since)
 
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
     Line *line = line_of(connection);
-    TransactionId tag = connection == CONNECTION_MAIN ? GetCurrentTransactionId() : InvalidTransactionId;
+    TransactionId holder_xid = connection == CONNECTION_MAIN ? GetCurrentTransactionId() : InvalidTransactionId;
     TimestampTz since = LockTimeout > 0 ? GetCurrentTimestamp() : 0;
     /* The gateway's savepoints only rise. A parent may use the number of its child: later savepoints are higher. */
     line->savepoint = Max(line->savepoint, GetCurrentSubTransactionId());
-    Request request = {.verb = LOCK_KEYS, .mode = mode, .flags = flags, .count = line->savepoint, .moment = tag};
+    Request request = {.verb = LOCK_KEYS, .mode = mode, .flags = flags, .count = line->savepoint, .moment = holder_xid};
     add_request_of_keys(line, request, pairs, count);
     Answer answer;
     while ((answer = accepted(await_answer(line))).status == WAITING) wait_for_holder(line, answer.moment, since);

@@ -37,14 +37,14 @@ static void send_fatal(int code, const char *text, const char *hint) {
     pq_flush_if_writable();
 }
 
-bool farewell_is_due(void) {
+bool termination_is_due(void) {
     static TimestampTz since;
     if (!(ProcDiePending || TransactionTimeoutPending) || whereToSendOutput != DestRemote) return false;
     if (since == 0) since = GetCurrentTimestamp();
     return TimestampDifferenceExceeds(since, GetCurrentTimestamp(), GRACE_MS);
 }
 
-void farewell_say(bool is_clients_commit) {
+void termination_tell_client(bool is_clients_commit) {
     if (is_clients_commit)
         send_fatal(ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN, "terminating connection before its commit has an outcome",
                    "Connect again, and look whether the transaction was committed. See also ouro status.");

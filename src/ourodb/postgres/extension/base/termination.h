@@ -5,7 +5,7 @@
 #include "postgres.h"
 
 /* Asked again and again during that wait. */
-bool farewell_is_due(void);
+bool termination_is_due(void);
 
 /* A side commit, such as a sequence's, isn't the client's transaction. */
-void farewell_say(bool is_clients_commit);
+void termination_tell_client(bool is_clients_commit);

@@ -98,8 +98,8 @@ static void create_file(const Adoption *adoption, Form_pg_class relation) {
         sequence_adopt(file, state->value);
     }
     smgrclose(file);
-    Pair *birth = find_pair(adoption, catalog_key(adoption->database, KEY_BIRTH, relation->relfilenode));
-    if (birth) birth_adopt(locator, birth->value);
+    Pair *descriptor = find_pair(adoption, catalog_key(adoption->database, KEY_DESCRIPTOR, relation->relfilenode));
+    if (descriptor) descriptor_adopt(locator, descriptor->value);
 }
 
 static void adopt_relation(const Adoption *adoption, Form_pg_class relation) {

@@ -113,7 +113,7 @@ static void drop_spaces(void) {
         if (files[i].dbOid != MyDatabaseId || files[i].relNumber < FirstNormalObjectId) continue;
         oids_reserve();
         transaction_drop_space(space_of(MyDatabaseId, files[i].relNumber));
-        birth_delete(files[i].relNumber);
+        descriptor_delete(files[i].relNumber);
     }
 }
 

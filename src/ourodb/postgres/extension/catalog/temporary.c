@@ -51,8 +51,8 @@ typedef struct {
 static bool is_temporary(HTAB *answers, Object object);
 
 HTAB *temporary_answers(void) {
-    HASHCTL shape = {.keysize = sizeof(Object), .entrysize = sizeof(Answer), .hcxt = CurrentMemoryContext};
-    return hash_create("temporary objects", 64, &shape, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+    HASHCTL layout = {.keysize = sizeof(Object), .entrysize = sizeof(Answer), .hcxt = CurrentMemoryContext};
+    return hash_create("temporary objects", 64, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
 }
 
 /* Every catalog's row begins with the OIDs that say what it describes. */

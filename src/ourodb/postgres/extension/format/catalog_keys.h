@@ -2,7 +2,7 @@
  *
  * A database's keys begin with `database | 0`, and those of the shared catalogs with `0 | 2`. Then follow:
  *
- *   'b' | storage number            the birth of a space (descriptors.h)
+ *   'b' | storage number            the descriptor of a space (descriptors.h)
  *   'e' | relation                  the planner's estimates in pg_class, which PostgreSQL changes in place
  *   'l' | 0                         the Signature of large_objects.c
  *   'r' | catalog | primary key     the row as a heap tuple, with its toasted values inside; or ROW_DELETED
@@ -22,7 +22,7 @@
 #include "utils/relcache.h"
 
 typedef enum {
-    KEY_BIRTH = 'b',
+    KEY_DESCRIPTOR = 'b',
     KEY_ESTIMATES = 'e',
     KEY_LARGE_OBJECTS = 'l',
     KEY_ROW = 'r',

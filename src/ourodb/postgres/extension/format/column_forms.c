@@ -1,4 +1,4 @@
-/* These rules are a stored format: they also say how the indexes without a birth lie in the store.
+/* These rules are a stored format: they also say how the indexes without a descriptor lie in the store.
  *
  * A form is the same on every machine. So no key depends on ICU or the C library, or on a user's own hash function.
  */

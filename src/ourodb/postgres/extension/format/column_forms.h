@@ -1,4 +1,4 @@
-/* What the keys of an index have of each column. An index keeps the forms of its birth (descriptors.h). */
+/* What the keys of an index have of each column. An index keeps the forms of its descriptor (descriptors.h). */
 
 #pragma once
 
@@ -6,7 +6,7 @@
 
 #include "nodes/execnodes.h"
 
-/* In each form, equal values have equal bytes. Births store these numbers. */
+/* In each form, equal values have equal bytes. Descriptors store these numbers. */
 typedef enum {
     FORM_NOTHING = 0,
     FORM_HASH = 1,
@@ -28,7 +28,7 @@ typedef enum {
 typedef struct {
     Format format;
     ColumnForm columns[INDEX_MAX_KEYS];
-} Birth;
+} SpaceDescriptor;
 
 /* Types of one kind have the same bytes for equal values. InvalidOid: the type has no exact form. */
 Oid key_kind_of(Oid type);

@@ -16,7 +16,7 @@
  *   numeric    01 -Infinity, 02 negative, 03 zero, 04 positive, 05 Infinity, 06 NaN. After 02 and 04 come the integer e
  *              and the string d, both inverted after 02, where the amount is 0.d times 10^e and d has no outer zeros
  *   uuid       its 16 bytes
- *   any other  the u32 of a hash function, or nothing, as the index's birth says
+ *   any other  the u32 of a hash function, or nothing, as the index's descriptor says
  */
 
 #include "keys.h"
@@ -159,22 +159,22 @@ Bytes key_with_null(Bytes key, const KeyColumn *column) {
 Bytes key_with_any_value(Bytes key) { return finished(continued(key, NOT_NULL)); }
 
 /* Half of the store's bound is for the values, and half for the row's key. */
-Bytes key_of_values(IndexShape *shape, const Datum *values, const bool *nulls) {
-    Bytes key = shape->space;
-    for (int i = 0; i < shape->column_count; i++) {
-        KeyColumn *column = &shape->columns[i];
+Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls) {
+    Bytes key = layout->space;
+    for (int i = 0; i < layout->column_count; i++) {
+        KeyColumn *column = &layout->columns[i];
         key = nulls[i] ? key_with_null(key, column) : key_with_value(key, column, column->type, values[i]);
     }
     if (key.length > KEY_BYTES_MAX / 2)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("a key of %d bytes for index \"%s\" is over OuroDB's limit of %d", key.length,
-                       get_rel_name(shape->index), KEY_BYTES_MAX / 2),
+                       get_rel_name(layout->index), KEY_BYTES_MAX / 2),
                 errhint("Use a hash index, or index a digest of the value."));
     return key;
 }
 
-Bytes key_of_entry(const IndexShape *shape, Bytes of_values, const bool *nulls, Bytes row_key) {
-    if (shape->is_strict && shape_constrains(shape, nulls)) return of_values;
+Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls, Bytes row_key) {
+    if (layout->is_strict && layout_constrains(layout, nulls)) return of_values;
     return bytes_join(of_values, bytes_from(row_key, SPACE_BYTES));
 }
 

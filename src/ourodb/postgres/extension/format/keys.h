@@ -12,9 +12,9 @@ Bytes key_with_null(Bytes key, const KeyColumn *column);
 Bytes key_with_any_value(Bytes key);
 
 /* The index's space, and the values of its columns. */
-Bytes key_of_values(IndexShape *shape, const Datum *values, const bool *nulls);
+Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls);
 
 /* The key of a row's entry, from the key of its values. */
-Bytes key_of_entry(const IndexShape *shape, Bytes of_values, const bool *nulls, Bytes row_key);
+Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls, Bytes row_key);
 
 Bytes key_hidden(Relation table);

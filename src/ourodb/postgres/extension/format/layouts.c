@@ -1,4 +1,4 @@
-/* Describes indexes and tables from their births and the catalog, and remembers these shapes. */
+/* Describes indexes and tables from their descriptors and the catalog, and remembers these layouts. */
 
 #include "layouts.h"
 
@@ -20,36 +20,36 @@
 typedef struct {
     Oid relation;
     uint64 generation;
-    void *shape;
+    void *layout;
 } Known;
 
-static Birth (*read_birth)(Relation);
+static SpaceDescriptor (*read_descriptor)(Relation);
 static bool (*settle_claims)(void);
 
 static MemoryContext memory;
-static HTAB *known_shapes;
+static HTAB *known_layouts;
 
-/* A change of any relation or function outdates all shapes. The end of the transaction frees them. */
+/* A change of any relation or function outdates all layouts. The end of the transaction frees them. */
 static uint64 generation;
 
-void shapes_outdate(void) { generation++; }
+void layouts_outdate(void) { generation++; }
 
-static void on_invalidation(Datum argument, Oid relation) { shapes_outdate(); }
+static void on_invalidation(Datum argument, Oid relation) { layouts_outdate(); }
 
-static void on_function_change(Datum argument, int cache, uint32 hash) { shapes_outdate(); }
+static void on_function_change(Datum argument, int cache, uint32 hash) { layouts_outdate(); }
 
-void shapes_init(Birth (*read)(Relation), bool (*settle)(void)) {
-    read_birth = read;
+void layouts_init(SpaceDescriptor (*read)(Relation), bool (*settle)(void)) {
+    read_descriptor = read;
     settle_claims = settle;
-    memory = AllocSetContextCreate(TopMemoryContext, "OuroDB shapes", ALLOCSET_DEFAULT_SIZES);
+    memory = AllocSetContextCreate(TopMemoryContext, "OuroDB layouts", ALLOCSET_DEFAULT_SIZES);
     CacheRegisterRelcacheCallback(on_invalidation, 0);
     CacheRegisterSyscacheCallback(PROCOID, on_function_change, 0);
 }
 
-void shapes_end(void) {
+void layouts_end(void) {
     if (generation == 0) return;
     MemoryContextReset(memory);
-    known_shapes = NULL;
+    known_layouts = NULL;
     generation = 0;
 }
 
@@ -91,107 +91,107 @@ IndexInfo *index_info_of(Relation index) {
 
 static void *describe_index(Relation index) {
     Form_pg_index form = index->rd_index;
-    IndexShape *shape = palloc0(offsetof(IndexShape, columns) + form->indnkeyatts * sizeof(KeyColumn));
-    shape->index = RelationGetRelid(index);
-    Birth birth = read_birth(index);
-    if (birth.format == FORMAT_EMPTY) return shape;
-    shape->owner = index->rd_rel->relowner;
-    shape->schema = RelationGetNamespace(index);
-    shape->is_btree = index->rd_amhandler == F_BTHANDLER;
-    shape->info = index_info_of(index);
-    shape->inputs = inputs_of(shape->info);
-    shape->column_count = form->indnkeyatts;
-    shape->is_strict = form->indisunique && form->indimmediate;
-    for (int i = 0; i < shape->column_count; i++) {
-        describe_column(index, &shape->columns[i], i, birth.columns[i]);
-        shape->is_strict &= shape->columns[i].form >= FORM_EXACT;
+    IndexLayout *layout = palloc0(offsetof(IndexLayout, columns) + form->indnkeyatts * sizeof(KeyColumn));
+    layout->index = RelationGetRelid(index);
+    SpaceDescriptor descriptor = read_descriptor(index);
+    if (descriptor.format == FORMAT_EMPTY) return layout;
+    layout->owner = index->rd_rel->relowner;
+    layout->schema = RelationGetNamespace(index);
+    layout->is_btree = index->rd_amhandler == F_BTHANDLER;
+    layout->info = index_info_of(index);
+    layout->inputs = inputs_of(layout->info);
+    layout->column_count = form->indnkeyatts;
+    layout->is_strict = form->indisunique && form->indimmediate;
+    for (int i = 0; i < layout->column_count; i++) {
+        describe_column(index, &layout->columns[i], i, descriptor.columns[i]);
+        layout->is_strict &= layout->columns[i].form >= FORM_EXACT;
     }
-    shape->is_guarded = !shape->is_strict && (form->indisunique || form->indisexclusion);
-    shape->holds_rows = shape->is_strict && form->indisprimary;
-    shape->has_entries = !shape->holds_rows;
-    shape->is_invalid = shape->has_entries && !form->indisvalid;
-    shape->may_drift = index_may_drift(index);
+    layout->is_guarded = !layout->is_strict && (form->indisunique || form->indisexclusion);
+    layout->holds_rows = layout->is_strict && form->indisprimary;
+    layout->has_entries = !layout->holds_rows;
+    layout->is_invalid = layout->has_entries && !form->indisvalid;
+    layout->may_drift = index_may_drift(index);
     Relation table = RelationIdGetRelation(form->indrelid);
-    shape->space = relation_space(shape->holds_rows ? table : index);
-    read_birth(table); /* Refuses an unknown format. */
+    layout->space = relation_space(layout->holds_rows ? table : index);
+    read_descriptor(table); /* Refuses an unknown format. */
     RelationClose(table);
-    return shape;
+    return layout;
 }
 
 static void *describe_table(Relation table) {
-    TableShape *shape = palloc0_object(TableShape);
-    read_birth(table); /* Refuses an unknown format. */
+    TableLayout *layout = palloc0_object(TableLayout);
+    read_descriptor(table); /* Refuses an unknown format. */
     foreach_oid(oid, RelationGetIndexList(table)) {
         Relation index = index_open(oid, RowExclusiveLock);
-        IndexShape *of_index = shape_of_index(index);
-        if (of_index->holds_rows) shape->primary = of_index;
-        if (of_index->has_entries && index->rd_index->indisready) shape->indexes = lappend(shape->indexes, of_index);
-        shape->has_exclusion |= index->rd_index->indisexclusion;
+        IndexLayout *of_index = layout_of_index(index);
+        if (of_index->holds_rows) layout->primary = of_index;
+        if (of_index->has_entries && index->rd_index->indisready) layout->indexes = lappend(layout->indexes, of_index);
+        layout->has_exclusion |= index->rd_index->indisexclusion;
         index_close(index, RowExclusiveLock);
     }
-    return shape;
+    return layout;
 }
 
-static void *shape_of(Relation relation, void *(*describe)(Relation)) {
-    if (!known_shapes) {
+static void *layout_of(Relation relation, void *(*describe)(Relation)) {
+    if (!known_layouts) {
         HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(Known), .hcxt = memory};
-        known_shapes = hash_create("OuroDB shapes", 16, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+        known_layouts = hash_create("OuroDB layouts", 16, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
     }
-    Known *known = hash_search(known_shapes, &relation->rd_id, HASH_FIND, NULL);
-    if (known && known->generation == generation) return known->shape;
+    Known *known = hash_search(known_layouts, &relation->rd_id, HASH_FIND, NULL);
+    if (known && known->generation == generation) return known->layout;
     Known fresh = {RelationGetRelid(relation), generation, NULL};
     MemoryContext caller = MemoryContextSwitchTo(memory);
-    fresh.shape = describe(relation);
+    fresh.layout = describe(relation);
     MemoryContextSwitchTo(caller);
-    *(Known *)hash_search(known_shapes, &relation->rd_id, HASH_ENTER, NULL) = fresh;
-    return fresh.shape;
+    *(Known *)hash_search(known_layouts, &relation->rd_id, HASH_ENTER, NULL) = fresh;
+    return fresh.layout;
 }
 
-IndexShape *shape_of_index(Relation index) { return shape_of(index, describe_index); }
+IndexLayout *layout_of_index(Relation index) { return layout_of(index, describe_index); }
 
-TableShape *shape_of_table(Relation table) { return shape_of(table, describe_table); }
+TableLayout *layout_of_table(Relation table) { return layout_of(table, describe_table); }
 
-static void prepare_expressions(IndexShape *shape) {
+static void prepare_expressions(IndexLayout *layout) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
-    shape->executor = CreateExecutorState();
+    layout->executor = CreateExecutorState();
     MemoryContextSwitchTo(caller);
-    shape->info->ii_ExpressionsState = NIL;
-    shape->info->ii_PredicateState = ExecPrepareQual(shape->info->ii_Predicate, shape->executor);
+    layout->info->ii_ExpressionsState = NIL;
+    layout->info->ii_PredicateState = ExecPrepareQual(layout->info->ii_Predicate, layout->executor);
 }
 
-static bool compute_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
-    IndexInfo *info = shape->info;
+static bool compute_values(IndexLayout *layout, TupleTableSlot *slot, IndexValues *values) {
+    IndexInfo *info = layout->info;
     if (!info->ii_Expressions && !info->ii_Predicate) {
         FormIndexDatum(info, slot, NULL, values->values, values->nulls);
         return true;
     }
-    if (shape->executor_of != MyProc->vxid.lxid) prepare_expressions(shape);
+    if (layout->executor_of != MyProc->vxid.lxid) prepare_expressions(layout);
     /* A function may lead back here, by a query or by settling claims. That call prepares a state of its own. */
     IndexInfo own = *info;
-    EState *executor = shape->executor;
-    shape->executor_of = InvalidLocalTransactionId;
+    EState *executor = layout->executor;
+    layout->executor_of = InvalidLocalTransactionId;
     ExprContext *context = GetPerTupleExprContext(executor);
     context->ecxt_per_tuple_memory = CurrentMemoryContext;
     context->ecxt_scantuple = slot;
     bool is_indexed = ExecQual(own.ii_PredicateState, context);
     if (is_indexed) FormIndexDatum(&own, slot, executor, values->values, values->nulls);
     *info = own;
-    shape->executor = executor;
-    shape->executor_of = MyProc->vxid.lxid;
+    layout->executor = executor;
+    layout->executor_of = MyProc->vxid.lxid;
     return is_indexed;
 }
 
-bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values) {
-    if (!shape->may_drift) return compute_values(shape, slot, values);
+bool layout_values(IndexLayout *layout, TupleTableSlot *slot, IndexValues *values) {
+    if (!layout->may_drift) return compute_values(layout, slot, values);
     /* A function may settle the claims, and these may need this very executor. */
     settle_claims();
-    Caller caller = owner_enter(shape->owner, shape->schema);
-    bool is_indexed = compute_values(shape, slot, values);
+    Caller caller = owner_enter(layout->owner, layout->schema);
+    bool is_indexed = compute_values(layout, slot, values);
     owner_leave(caller);
     return is_indexed;
 }
 
-bool shape_constrains(const IndexShape *shape, const bool *nulls) {
-    if (!shape->is_strict && !shape->is_guarded) return false;
-    return shape->info->ii_NullsNotDistinct || !memchr(nulls, true, shape->column_count);
+bool layout_constrains(const IndexLayout *layout, const bool *nulls) {
+    if (!layout->is_strict && !layout->is_guarded) return false;
+    return layout->info->ii_NullsNotDistinct || !memchr(nulls, true, layout->column_count);
 }

@@ -1,4 +1,4 @@
-/* How an index lies in the store. A shape follows from birth and catalog, and lasts until the transaction ends. */
+/* How an index lies in the store. A layout follows from descriptor and catalog, and lasts until the transaction ends. */
 
 #pragma once
 
@@ -14,7 +14,7 @@ typedef struct {
     bool is_descending;
     bool has_nulls_first;
     Oid index;
-    FmgrInfo hash; /* Without an address if the birth's function is gone. */
+    FmgrInfo hash; /* Without an address if the descriptor's function is gone. */
 } KeyColumn;
 
 typedef struct {
@@ -35,35 +35,35 @@ typedef struct {
     LocalTransactionId executor_of;
     int column_count;
     KeyColumn columns[FLEXIBLE_ARRAY_MEMBER];
-} IndexShape;
+} IndexLayout;
 
 typedef struct {
-    IndexShape *primary; /* The index that holds the rows, or NULL. */
-    List *indexes;       /* The shapes with entries that writers maintain. */
+    IndexLayout *primary; /* The index that holds the rows, or NULL. */
+    List *indexes;       /* The layouts with entries that writers maintain. */
     bool has_exclusion;
-} TableShape;
+} TableLayout;
 
 typedef struct {
     Datum values[INDEX_MAX_KEYS];
     bool nulls[INDEX_MAX_KEYS];
 } IndexValues;
 
-/* Takes birth_of and claims_settle, which need the transaction and so lie in higher layers. */
-void shapes_init(Birth (*read)(Relation), bool (*settle)(void));
+/* Takes descriptor_of and claims_settle, which need the transaction and so lie in higher layers. */
+void layouts_init(SpaceDescriptor (*read)(Relation), bool (*settle)(void));
 
-void shapes_end(void);
+void layouts_end(void);
 
-void shapes_outdate(void);
+void layouts_outdate(void);
 
-IndexShape *shape_of_index(Relation index);
+IndexLayout *layout_of_index(Relation index);
 
-TableShape *shape_of_table(Relation table);
+TableLayout *layout_of_table(Relation table);
 
 /* False: a partial index leaves the row out. The values lie in the slot and the current memory context. */
-bool shape_values(IndexShape *shape, TupleTableSlot *slot, IndexValues *values);
+bool layout_values(IndexLayout *layout, TupleTableSlot *slot, IndexValues *values);
 
 /* Whether the index's constraint applies to a row with these nulls. */
-bool shape_constrains(const IndexShape *shape, const bool *nulls);
+bool layout_constrains(const IndexLayout *layout, const bool *nulls);
 
 /* BuildIndexInfo() as the index's owner, since it runs the owner's functions whose arguments are constants. */
 IndexInfo *index_info_of(Relation index);

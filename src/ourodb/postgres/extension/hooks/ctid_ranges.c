@@ -58,7 +58,7 @@ static PlannedStmt *on_plan(Query *query, const char *text, int options, ParamLi
     return next_planner(query, text, options, parameters);
 }
 
-void pieces_init(void) {
+void ctid_ranges_init(void) {
     next_planner = planner_hook ? planner_hook : standard_planner;
     planner_hook = on_plan;
 }

@@ -2,4 +2,4 @@
 
 #pragma once
 
-void pieces_init(void);
+void ctid_ranges_init(void);

@@ -39,12 +39,12 @@ static void on_start(QueryDesc *query, int flags) {
     if (flags & EXEC_FLAG_EXPLAIN_ONLY) return;
     bool owns_moment = view_begin(view_of(query->estate->es_snapshot));
     large_objects_prepare_query(query);
-    advice_give(query, owns_moment && !is_opening_cursor());
+    scan_plan_apply(query, owns_moment && !is_opening_cursor());
     for (Index i = 0; i < query->estate->es_range_table_size; i++) {
         Relation table = query->estate->es_relations[i];
         if (!table || !table_is_stored(table)) continue;
         Bytes space = relation_space(table);
-        embargo_wait(space);
+        ddl_barrier_wait(space);
         pfree((char *)space.data);
     }
     AcceptInvalidationMessages();

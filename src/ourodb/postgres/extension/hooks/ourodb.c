@@ -49,8 +49,8 @@ static void on_transaction(XactEvent event, void *argument) {
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
         transaction_end(event == XACT_EVENT_COMMIT);
         ctids_end();
-        unions_end();
-        shapes_end();
+        bitmap_scan_end();
+        layouts_end();
     }
 }
 
@@ -63,12 +63,12 @@ void _PG_init(void) {
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("OuroDB's extension runs only in a server that `ouro serve --postgres` has started"));
     gateway_init();
-    embargo_init();
+    ddl_barrier_init();
     xids_init();
     commits_init();
     rewrites_init();
     ctids_init();
-    shapes_init(birth_of, claims_settle);
+    layouts_init(descriptor_of, claims_settle);
     executor_hooks_init();
     planner_init();
     RegisterXactCallback(on_transaction, NULL);
@@ -88,6 +88,6 @@ void _PG_init(void) {
     claims_init();
     index_method_init();
     sizes_init();
-    pieces_init();
+    ctid_ranges_init();
     if (gateway_is_configured()) activity_init();
 }

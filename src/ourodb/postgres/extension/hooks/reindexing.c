@@ -49,7 +49,7 @@ static void lock_table_of_index(const RangeVar *name, Oid index, Oid earlier, vo
     LockRelationOid(table, ShareUpdateExclusiveLock);
 }
 
-static bool holds_rows(Relation index) { return index_is_stored(index) && shape_of_index(index)->holds_rows; }
+static bool holds_rows(Relation index) { return index_is_stored(index) && layout_of_index(index)->holds_rows; }
 
 static bool is_deferrable(Relation index) {
     return index_is_stored(index) && !index->rd_index->indimmediate && !index->rd_index->indisexclusion;

@@ -106,7 +106,7 @@ static VariableSetStmt *as_set(Node *statement, const char *name) {
 }
 
 static void finish_statement(Node *statement) {
-    births_after_statement(statement);
+    descriptors_after_statement(statement);
     if (IsA(statement, CopyStmt) && ((CopyStmt *)statement)->is_from) {
         sequences_cover_identities(RangeVarGetRelid(((CopyStmt *)statement)->relation, NoLock, false));
     }
@@ -136,7 +136,7 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     }
     refusals_check_statement(statement);
     choose_methods(statement);
-    births_before_statement(statement);
+    descriptors_before_statement(statement);
     if (may_make_spaces(statement)) oids_skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);

@@ -19,7 +19,7 @@ Cursor *cursor_open(Relation table) {
     cursor->search_memory = AllocSetContextCreate(memory, "OuroDB search", ALLOCSET_START_SMALL_SIZES);
     cursor->page_memory = AllocSetContextCreate(memory, "OuroDB page", ALLOCSET_START_SMALL_SIZES);
     cursor->rows_memory = AllocSetContextCreate(memory, "OuroDB rows", ALLOCSET_START_SMALL_SIZES);
-    cursor->display = display_create();
+    cursor->borrowed = borrowed_rows_create();
     MemoryContextSwitchTo(caller);
     return cursor;
 }
@@ -33,7 +33,7 @@ static void drop_page(Cursor *cursor) {
 
 static void leave_row(Cursor *cursor) {
     cursor->current = NULL;
-    cursor->display->count = 0;
+    cursor->borrowed->count = 0;
 }
 
 void cursor_reset(Cursor *cursor) {
@@ -44,7 +44,7 @@ void cursor_reset(Cursor *cursor) {
     cursor->direction = NoMovementScanDirection;
 }
 
-void cursor_start(Cursor *cursor, View view, Search search, bool finds_entries) {
+void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entries) {
     cursor->view = view;
     cursor->search = search;
     cursor->row_space = finds_entries ? relation_space(cursor->table) : NO_BYTES;
@@ -52,7 +52,7 @@ void cursor_start(Cursor *cursor, View view, Search search, bool finds_entries) 
 
 Cursor *cursor_over(Relation table, Bytes space) {
     Cursor *cursor = cursor_open(table);
-    cursor->advice.expected_rows = PAGE_ROWS_MAX;
+    cursor->plan.expected_rows = PAGE_ROWS_MAX;
     cursor_start(cursor, view_newest(), search_under(space), false);
     return cursor;
 }
@@ -72,9 +72,9 @@ static void enter_span(Cursor *cursor, int span) {
     if (has_span(cursor)) cursor->rest = cursor->search.spans[span];
 }
 
-static int first_page_rows(const Advice *advice) {
-    double rows = Max(FIRST_PAGE_ROWS, 2 * advice->expected_rows);
-    if (advice->limit && !advice->limit->noCount) rows = (double)advice->limit->count + advice->limit->offset;
+static int first_page_rows(const ScanPlan *plan) {
+    double rows = Max(FIRST_PAGE_ROWS, 2 * plan->expected_rows);
+    if (plan->limit && !plan->limit->noCount) rows = (double)plan->limit->count + plan->limit->offset;
     return Max(1, Min(rows, PAGE_ROWS_MAX));
 }
 
@@ -82,7 +82,7 @@ static int first_page_rows(const Advice *advice) {
 static void turn(Cursor *cursor, ScanDirection direction) {
     bool is_backward = ScanDirectionIsBackward(direction);
     cursor->direction = direction;
-    cursor->page_rows = cursor->current ? FIRST_PAGE_ROWS : first_page_rows(&cursor->advice);
+    cursor->page_rows = cursor->current ? FIRST_PAGE_ROWS : first_page_rows(&cursor->plan);
     if (cursor->current) {
         Bytes key = cursor->page[cursor->position - 1].key;
         int span = search_span_of(&cursor->search, key);
@@ -146,7 +146,7 @@ static void fetch_rows(Cursor *cursor) {
     int count = Min(cursor->count - cursor->fetched, BATCH_KEYS_MAX);
     if (cursor->row_space.data || cursor->search.is_of_points) count = transaction_get_some(cursor->view, rows, count);
     cursor->fetched += count;
-    if (cursor->advice.lock_ahead) cursor->advice.lock_ahead(cursor, rows, count);
+    if (cursor->plan.lock_ahead) cursor->plan.lock_ahead(cursor, rows, count);
     MemoryContextSwitchTo(cursor->page_memory);
 }
 
@@ -176,7 +176,7 @@ const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
 }
 
 ItemPointerData cursor_ctid(Cursor *cursor) {
-    if (cursor->advice.keeping != KEEP_NONE) return ctid_keep(cursor->table, *cursor->current, cursor->advice.keeping);
-    display_show(cursor->display, RelationGetRelid(cursor->table), cursor->current, 1);
-    return display_ctid(cursor->display, 0);
+    if (cursor->plan.keeping != KEEP_NONE) return ctid_keep(cursor->table, *cursor->current, cursor->plan.keeping);
+    borrowed_rows_set(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, 1);
+    return borrowed_rows_ctid(cursor->borrowed, 0);
 }

@@ -21,17 +21,17 @@ typedef struct {
     bool is_only_read;  /* Nothing else reads by the statement's moment. */
     /* Gets each batch of rows before the plan does; or NULL. */
     void (*lock_ahead)(Cursor *cursor, Row *rows, int count);
-} Advice;
+} ScanPlan;
 
 struct Cursor {
     Relation table;
-    Advice advice;
+    ScanPlan plan;
     MemoryContext memory;
     MemoryContext search_memory; /* Each of these three lives shorter than the one before. */
     MemoryContext page_memory;
     MemoryContext rows_memory;
-    Display *display;
-    View view;
+    BorrowedRows *borrowed;
+    ReadView view;
     Search search;
     Bytes row_space; /* If the search finds entries, and not rows. */
     ScanDirection direction;
@@ -51,7 +51,7 @@ Cursor *cursor_open(Relation table);
 /* Forgets the last search. The caller then builds the next in `search_memory`. */
 void cursor_reset(Cursor *cursor);
 
-void cursor_start(Cursor *cursor, View view, Search search, bool finds_entries);
+void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entries);
 
 /* Whether the search is for one value of the primary key. */
 static inline bool cursor_seeks_one_row(const Cursor *cursor) {

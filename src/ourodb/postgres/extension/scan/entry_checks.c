@@ -11,62 +11,62 @@
 #include "utils/lsyscache.h"
 
 /* The key of the entry that a row calls for, if it calls for one. */
-static Bytes wanted_key(Relation table, IndexShape *shape, Row row) {
+static Bytes wanted_key(Relation table, IndexLayout *layout, Row row) {
     IndexValues own;
-    if (row.value.length == 0 || !shape_values(shape, row_slot(table, row.value), &own)) return NO_BYTES;
-    return key_of_entry(shape, key_of_values(shape, own.values, own.nulls), own.nulls, row.key);
+    if (row.value.length == 0 || !layout_values(layout, row_slot(table, row.value), &own)) return NO_BYTES;
+    return key_of_entry(layout, key_of_values(layout, own.values, own.nulls), own.nulls, row.key);
 }
 
-bool entry_is_of_row(Relation table, IndexShape *shape, Bytes key, Row row) {
-    return bytes_equal(key, wanted_key(table, shape, row));
+bool entry_is_of_row(Relation table, IndexLayout *layout, Bytes key, Row row) {
+    return bytes_equal(key, wanted_key(table, layout, row));
 }
 
-static bool leads_to(View view, Bytes key, Row row) {
+static bool leads_to(ReadView view, Bytes key, Row row) {
     return bytes_equal(transaction_get_one(view, key), bytes_from(row.key, SPACE_BYTES));
 }
 
-bool entry_exists(Relation table, IndexShape *shape, View view, Row row) {
-    Bytes wanted = wanted_key(table, shape, row);
+bool entry_exists(Relation table, IndexLayout *layout, ReadView view, Row row) {
+    Bytes wanted = wanted_key(table, layout, row);
     return wanted.data && leads_to(view, wanted, row);
 }
 
 typedef enum { CURRENT, LEFT_OVER, OUTSIDE, OUTDATED } Standing;
 
-static Standing standing_of(Relation table, IndexShape *shape, View view, Bytes key, Row row) {
+static Standing standing_of(Relation table, IndexLayout *layout, ReadView view, Bytes key, Row row) {
     if (row.value.length == 0) return LEFT_OVER;
-    Bytes wanted = wanted_key(table, shape, row);
+    Bytes wanted = wanted_key(table, layout, row);
     if (!wanted.data) return OUTSIDE;
     if (bytes_equal(key, wanted)) return CURRENT;
     return leads_to(view, wanted, row) ? LEFT_OVER : OUTDATED;
 }
 
-Row entry_owner(Relation table, IndexShape *shape, Pair entry) {
+Row entry_owner(Relation table, IndexLayout *layout, Pair entry) {
     if (!entry.value.data) return (Row){0};
     Row row = {.key = bytes_join(relation_space(table), entry.value)};
     row.value = transaction_get_one(view_newest(), row.key);
-    return entry_is_of_row(table, shape, entry.key, row) ? row : (Row){0};
+    return entry_is_of_row(table, layout, entry.key, row) ? row : (Row){0};
 }
 
-void entry_report_outdated(const IndexShape *shape) {
+void entry_report_outdated(const IndexLayout *layout) {
     ereport(ERROR, errcode(ERRCODE_INDEX_CORRUPTED),
-            errmsg("index \"%s\" has an entry that its row does not give", get_rel_name(shape->index)),
+            errmsg("index \"%s\" has an entry that its row does not give", get_rel_name(layout->index)),
             errhint("Make sure that the index's functions are immutable, and run REINDEX."));
 }
 
-bool entry_is_left_over(Relation table, IndexShape *shape, View view, Pair entry) {
+bool entry_is_left_over(Relation table, IndexLayout *layout, ReadView view, Pair entry) {
     Row row = {.key = bytes_join(relation_space(table), entry.value)};
     row.value = transaction_get_one(view, row.key);
-    Standing standing = standing_of(table, shape, view, entry.key, row);
-    if (standing == OUTSIDE || standing == OUTDATED) entry_report_outdated(shape);
+    Standing standing = standing_of(table, layout, view, entry.key, row);
+    if (standing == OUTSIDE || standing == OUTDATED) entry_report_outdated(layout);
     return standing == LEFT_OVER;
 }
 
-bool entry_is_skipped(const Cursor *cursor, IndexShape *shape) {
-    if (!shape->may_drift) return false;
+bool entry_is_skipped(const Cursor *cursor, IndexLayout *layout) {
+    if (!layout->may_drift) return false;
     scratch_begin();
     Bytes key = cursor->page[cursor->position - 1].key;
-    Standing standing = standing_of(cursor->table, shape, cursor->view, key, *cursor->current);
-    if (standing == OUTDATED) entry_report_outdated(shape);
+    Standing standing = standing_of(cursor->table, layout, cursor->view, key, *cursor->current);
+    if (standing == OUTDATED) entry_report_outdated(layout);
     scratch_end();
     return standing != CURRENT;
 }

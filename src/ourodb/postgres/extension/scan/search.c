@@ -45,14 +45,14 @@ static Oid type_of(const KeyColumn *column, ScanKey condition) {
 }
 
 /* The best condition that pins a column, or NULL. */
-static ScanKey find_pin(IndexShape *shape, int position, ScanKey conditions, int count) {
-    KeyColumn *column = &shape->columns[position];
+static ScanKey find_pin(IndexLayout *layout, int position, ScanKey conditions, int count) {
+    KeyColumn *column = &layout->columns[position];
     ScanKey found = NULL;
     for (int i = 0; i < count; i++) {
         ScanKey condition = &conditions[i];
         if (condition->sk_attno != position + 1 || condition->sk_flags & (SK_ROW_HEADER | SK_SEARCHNOTNULL)) continue;
         if (condition->sk_flags & SK_SEARCHNULL) return condition;
-        if (shape->is_btree && condition->sk_strategy != BTEqualStrategyNumber) continue;
+        if (layout->is_btree && condition->sk_strategy != BTEqualStrategyNumber) continue;
         if (!search_can_pin(column, type_of(column, condition))) continue;
         if (!found || found->sk_flags & SK_SEARCHARRAY) found = condition;
     }
@@ -136,13 +136,13 @@ static void narrow_by_days(Span *span, KeyColumn *column, ScanKey condition) {
 }
 
 /* For (a, b) > (1, 2), as far as the row's members follow the index's columns in one direction. */
-static void narrow_by_row(Span *span, IndexShape *shape, ScanKey row) {
-    KeyColumn *first = &shape->columns[row->sk_attno - 1];
+static void narrow_by_row(Span *span, IndexLayout *layout, ScanKey row) {
+    KeyColumn *first = &layout->columns[row->sk_attno - 1];
     ScanKey member = (ScanKey)DatumGetPointer(row->sk_argument);
     Bytes part = EMPTY_KEY;
     for (int number = row->sk_attno; member->sk_attno == number && !(member->sk_flags & SK_ISNULL);
          number++, member++) {
-        KeyColumn *column = &shape->columns[number - 1];
+        KeyColumn *column = &layout->columns[number - 1];
         Oid type = type_of(column, member);
         if (column->form != FORM_ORDERED || column->is_descending != first->is_descending) break;
         if (!search_can_pin(column, type)) break;
@@ -154,13 +154,13 @@ static void narrow_by_row(Span *span, IndexShape *shape, ScanKey row) {
 }
 
 /* Returns whether the span now has only values that meet the condition. */
-static bool narrow_by(Span *span, IndexShape *shape, ScanKey condition) {
-    KeyColumn *column = &shape->columns[condition->sk_attno - 1];
+static bool narrow_by(Span *span, IndexLayout *layout, ScanKey condition) {
+    KeyColumn *column = &layout->columns[condition->sk_attno - 1];
     Oid type = type_of(column, condition);
     if (condition->sk_flags & SK_SEARCHNOTNULL) return true;
     if (column->form != FORM_ORDERED || condition->sk_flags & SK_SEARCHARRAY) return false;
     if (condition->sk_flags & SK_ROW_HEADER) {
-        narrow_by_row(span, shape, condition);
+        narrow_by_row(span, layout, condition);
     } else if (search_can_pin(column, type)) {
         narrow(span, column, key_with_value(EMPTY_KEY, column, type, condition->sk_argument), condition->sk_strategy);
         return true;
@@ -171,14 +171,14 @@ static bool narrow_by(Span *span, IndexShape *shape, ScanKey condition) {
 }
 
 /* Returns how many conditions the spans meet by this. */
-static int bound_column(Search *search, IndexShape *shape, int position, ScanKey conditions, int count) {
+static int bound_column(Search *search, IndexLayout *layout, int position, ScanKey conditions, int count) {
     Span values = span_under(key_with_any_value(EMPTY_KEY));
     bool is_bounded = false;
     int met = 0;
     for (int i = 0; i < count; i++) {
         if (conditions[i].sk_attno != position + 1) continue;
         is_bounded = true;
-        met += narrow_by(&values, shape, &conditions[i]);
+        met += narrow_by(&values, layout, &conditions[i]);
     }
     for (int i = 0; is_bounded && i < search->count; i++) {
         Bytes prefix = search->spans[i].first;
@@ -187,22 +187,22 @@ static int bound_column(Search *search, IndexShape *shape, int position, ScanKey
     return met;
 }
 
-Search search_for(IndexShape *shape, ScanKey conditions, int count) {
+Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     for (int i = 0; i < count; i++) {
         if ((conditions[i].sk_flags & (SK_ISNULL | SK_SEARCHNULL | SK_SEARCHNOTNULL)) == SK_ISNULL) return (Search){0};
     }
-    Search search = search_under(shape->space);
+    Search search = search_under(layout->space);
     bool nulls[INDEX_MAX_KEYS];
     int met = 0;
     int position = 0;
-    for (; position < shape->column_count; position++) {
-        ScanKey pin = find_pin(shape, position, conditions, count);
-        if (!pin || !pin_column(&search, &shape->columns[position], pin)) break;
+    for (; position < layout->column_count; position++) {
+        ScanKey pin = find_pin(layout, position, conditions, count);
+        if (!pin || !pin_column(&search, &layout->columns[position], pin)) break;
         nulls[position] = pin->sk_flags & SK_SEARCHNULL;
-        met += nulls[position] || shape->columns[position].form >= FORM_EXACT;
+        met += nulls[position] || layout->columns[position].form >= FORM_EXACT;
     }
-    if (position < shape->column_count) met += bound_column(&search, shape, position, conditions, count);
-    else search.is_of_points = shape->is_strict && shape_constrains(shape, nulls);
+    if (position < layout->column_count) met += bound_column(&search, layout, position, conditions, count);
+    else search.is_of_points = layout->is_strict && layout_constrains(layout, nulls);
     search.is_exact = met == count;
     return search;
 }

@@ -15,7 +15,7 @@ typedef struct {
 
 Search search_under(Bytes prefix);
 
-Search search_for(IndexShape *shape, ScanKey conditions, int count);
+Search search_for(IndexLayout *layout, ScanKey conditions, int count);
 
 /* The position of the span that holds a key, or -1. */
 int search_span_of(const Search *search, Bytes key);

@@ -18,7 +18,7 @@
 #include "../base/errors.h"
 
 /* Applications take the higher ctid for the newer row, so the transaction's own versions add OWN. */
-typedef enum { IN_MEMORY = 1, IN_FILE, ON_DISPLAY, OWN } Place;
+typedef enum { IN_MEMORY = 1, IN_FILE, BORROWED, OWN } Place;
 
 enum { OFFSET_BITS = 15, NUMBER_BITS = 44, IDENTITIES_MAX = 7 * 1000 * 1000 };
 
@@ -61,8 +61,8 @@ static struct {
     uint64 file_bytes;
 } kept;
 
-static dlist_head displays = DLIST_STATIC_INIT(displays);
-static uint64 displayed_count;
+static dlist_head all_borrowed = DLIST_STATIC_INIT(all_borrowed);
+static uint64 borrowed_count;
 static MemoryContext identity_memory;
 
 static ItemPointerData ctid_of(Place place, uint64 number) {
@@ -72,32 +72,32 @@ static ItemPointerData ctid_of(Place place, uint64 number) {
     return ctid;
 }
 
-static void forget_display(void *display) { dlist_delete(&((Display *)display)->link); }
+static void forget_borrowed(void *borrowed) { dlist_delete(&((BorrowedRows *)borrowed)->link); }
 
-Display *display_create(void) {
-    Display *display = palloc0_object(Display);
-    display->on_free = (MemoryContextCallback){.func = forget_display, .arg = display};
-    MemoryContextRegisterResetCallback(CurrentMemoryContext, &display->on_free);
-    dlist_push_head(&displays, &display->link);
-    return display;
+BorrowedRows *borrowed_rows_create(void) {
+    BorrowedRows *borrowed = palloc0_object(BorrowedRows);
+    borrowed->on_free = (MemoryContextCallback){.func = forget_borrowed, .arg = borrowed};
+    MemoryContextRegisterResetCallback(CurrentMemoryContext, &borrowed->on_free);
+    dlist_push_head(&all_borrowed, &borrowed->link);
+    return borrowed;
 }
 
-void display_show(Display *display, Oid table, const Row *rows, int count) {
-    display->table = table;
-    display->rows = rows;
-    display->count = count;
-    display->first_number = displayed_count;
-    displayed_count += count;
+void borrowed_rows_set(BorrowedRows *borrowed, Oid table, const Row *rows, int count) {
+    borrowed->table = table;
+    borrowed->rows = rows;
+    borrowed->count = count;
+    borrowed->first_number = borrowed_count;
+    borrowed_count += count;
 }
 
-ItemPointerData display_ctid(const Display *display, int position) {
-    return ctid_of(ON_DISPLAY, display->first_number + position);
+ItemPointerData borrowed_rows_ctid(const BorrowedRows *borrowed, int position) {
+    return ctid_of(BORROWED, borrowed->first_number + position);
 }
 
-bool display_exists_for(Oid table) {
+bool borrowed_rows_exist_for(Oid table) {
     dlist_iter each;
-    dlist_foreach(each, &displays) {
-        if (dlist_container(Display, link, each.cur)->table == table) return true;
+    dlist_foreach(each, &all_borrowed) {
+        if (dlist_container(BorrowedRows, link, each.cur)->table == table) return true;
     }
     return false;
 }
@@ -206,13 +206,13 @@ static Row row_of_record(Relation table, const Record *record) {
     return (Row){bytes_join(relation_space(table), key), {key.data + key.length, record->value_length}};
 }
 
-static Row row_on_display(Relation table, uint64 number) {
+static Row borrowed_row(Relation table, uint64 number) {
     dlist_iter each;
-    dlist_foreach(each, &displays) {
-        Display *display = dlist_container(Display, link, each.cur);
-        uint64 position = (number - display->first_number) & NUMBER_MASK;
-        if (position < (uint64)display->count && display->table == RelationGetRelid(table))
-            return display->rows[position];
+    dlist_foreach(each, &all_borrowed) {
+        BorrowedRows *borrowed = dlist_container(BorrowedRows, link, each.cur);
+        uint64 position = (number - borrowed->first_number) & NUMBER_MASK;
+        if (position < (uint64)borrowed->count && borrowed->table == RelationGetRelid(table))
+            return borrowed->rows[position];
     }
     refuse_unknown();
 }
@@ -231,7 +231,7 @@ Row ctid_row(Relation table, ItemPointer ctid) {
     uint64 bits = bits_of(ctid);
     uint64 place = bits >> NUMBER_BITS & ~OWN;
     uint64 number = (bits - kept.start) & NUMBER_MASK;
-    if (place == ON_DISPLAY) return row_on_display(table, bits);
+    if (place == BORROWED) return borrowed_row(table, bits);
     if (!is_kept(ctid)) refuse_unknown();
     return row_of_record(table, place == IN_FILE ? read_record(number) : list_nth(kept.records, number));
 }

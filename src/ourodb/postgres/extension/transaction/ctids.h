@@ -9,7 +9,7 @@
 #include "lib/ilist.h"
 
 typedef enum {
-    KEEP_NONE,         /* The ctid lasts while its row is on display. */
+    KEEP_NONE,         /* The ctid lasts while its row is borrowed. */
     KEEP_ROW,          /* It lasts for the transaction. */
     KEEP_IDENTITY,     /* And the same version always gets the same ctid, which costs memory for each row. */
     KEEP_FOR_TRIGGERS, /* The same without a limit, as PostgreSQL's own queue of their events has none. */
@@ -23,22 +23,22 @@ typedef struct {
     uint64 first_number;
     dlist_node link;
     MemoryContextCallback on_free;
-} Display;
+} BorrowedRows;
 
 void ctids_init(void);
 
 /* For the rows that a statement changes. A user's trigger can compare OLD.ctid or NEW.ctid with those of a scan. */
 Keeping keeping_of_changes(Relation table);
 
-/* The display lasts as long as the current memory context. */
-Display *display_create(void);
+/* The result lasts as long as the current memory context. */
+BorrowedRows *borrowed_rows_create(void);
 
-void display_show(Display *display, Oid table, const Row *rows, int count);
+void borrowed_rows_set(BorrowedRows *borrowed, Oid table, const Row *rows, int count);
 
-ItemPointerData display_ctid(const Display *display, int position);
+ItemPointerData borrowed_rows_ctid(const BorrowedRows *borrowed, int position);
 
-/* Each scan of an open plan has a display for its table, also before its first row. */
-bool display_exists_for(Oid table);
+/* Each scan of an open plan borrows rows of its table, also before its first row. */
+bool borrowed_rows_exist_for(Oid table);
 
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping);
 

@@ -1,5 +1,5 @@
 /* The store commits before the local catalog does. In between, a reader could find a row that names a new table, and
- * then miss the table. An embargo is one of PostgreSQL's locks, which a commit frees after it has announced its DDL.
+ * then miss the table. A barrier is one of PostgreSQL's locks, which a commit frees after it has announced its DDL.
  */
 
 #include "ddl_barrier.h"
@@ -12,18 +12,18 @@
 #include "utils/resowner.h"
 
 /* Of all backends. While it is 0, readers spare themselves the lock. */
-static pg_atomic_uint32 *embargo_count;
+static pg_atomic_uint32 *barrier_count;
 static int own_count;
 
 static void on_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level, void *argument) {
     if (own_count == 0 || phase != RESOURCE_RELEASE_AFTER_LOCKS || !is_top_level) return;
-    pg_atomic_fetch_sub_u32(embargo_count, own_count);
+    pg_atomic_fetch_sub_u32(barrier_count, own_count);
     own_count = 0;
 }
 
-void embargo_init(void) {
-    embargo_count = shared_memory(sizeof *embargo_count);
-    pg_atomic_init_u32(embargo_count, 0);
+void ddl_barrier_init(void) {
+    barrier_count = shared_memory(sizeof *barrier_count);
+    pg_atomic_init_u32(barrier_count, 0);
     RegisterResourceReleaseCallback(on_release, NULL);
 }
 
@@ -36,15 +36,15 @@ static LOCKTAG tag_of(Bytes key) {
     return tag;
 }
 
-void embargo_impose(Bytes prefix) {
+void ddl_barrier_raise(Bytes prefix) {
     LOCKTAG tag = tag_of(prefix);
     LockAcquire(&tag, RowExclusiveLock, false, false);
-    pg_atomic_fetch_add_u32(embargo_count, 1);
+    pg_atomic_fetch_add_u32(barrier_count, 1);
     own_count++;
 }
 
-void embargo_wait(Bytes key) {
-    if (pg_atomic_read_membarrier_u32(embargo_count) == 0) return;
+void ddl_barrier_wait(Bytes key) {
+    if (pg_atomic_read_membarrier_u32(barrier_count) == 0) return;
     LOCKTAG tag = tag_of(key);
     LockAcquire(&tag, ShareLock, false, false);
     LockRelease(&tag, ShareLock, false);

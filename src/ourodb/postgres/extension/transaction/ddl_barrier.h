@@ -4,10 +4,10 @@
 
 #include "../base/bytes.h"
 
-void embargo_init(void);
+void ddl_barrier_init(void);
 
 /* For each space that a transaction with DDL writes, before the store's commit. It ends with the transaction. */
-void embargo_impose(Bytes prefix);
+void ddl_barrier_raise(Bytes prefix);
 
-/* After a moment or the store's answer, waits until the space of the key is under no embargo. */
-void embargo_wait(Bytes key);
+/* After a moment or the store's answer, waits until the space of the key has no barrier. */
+void ddl_barrier_wait(Bytes key);

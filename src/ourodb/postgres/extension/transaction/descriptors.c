@@ -1,4 +1,4 @@
-/* A server keeps each birth in a local file, so that a new backend needs neither a request nor the catalog's range. The
+/* A server keeps each descriptor in a local file, so that a new backend needs neither a request nor the catalog's range. The
  * file is the relation's visibility map: PostgreSQL deletes it with the storage, and ignores less than a block. It is
  * only a cache. Where it is missing or empty, as after CREATE DATABASE, the first reader fills it.
  */
@@ -23,22 +23,22 @@
 #include "utils/syscache.h"
 #include "../base/relations.h"
 
-enum { COLUMN_BYTES = 9, BIRTH_BYTES_MAX = 1 + INDEX_MAX_KEYS * COLUMN_BYTES };
+enum { COLUMN_BYTES = 9, DESCRIPTOR_BYTES_MAX = 1 + INDEX_MAX_KEYS * COLUMN_BYTES };
 
-static Bytes key_of(RelFileNumber number) { return catalog_key(MyDatabaseId, KEY_BIRTH, number); }
+static Bytes key_of(RelFileNumber number) { return catalog_key(MyDatabaseId, KEY_DESCRIPTOR, number); }
 
 static int count_columns(Relation relation, Format format) {
     return relation->rd_index && format == FORMAT_PLAIN ? relation->rd_index->indnkeyatts : 0;
 }
 
-static Bytes encode(Relation relation, const Birth *birth) {
+static Bytes encode(Relation relation, const SpaceDescriptor *descriptor) {
     StringInfoData value;
-    initStringInfoExt(&value, BIRTH_BYTES_MAX);
-    pq_sendbyte(&value, birth->format);
-    for (int i = 0; i < count_columns(relation, birth->format); i++) {
-        pq_sendbyte(&value, birth->columns[i].form);
-        pq_sendint32(&value, birth->columns[i].hash_function);
-        pq_sendint32(&value, birth->columns[i].fingerprint);
+    initStringInfoExt(&value, DESCRIPTOR_BYTES_MAX);
+    pq_sendbyte(&value, descriptor->format);
+    for (int i = 0; i < count_columns(relation, descriptor->format); i++) {
+        pq_sendbyte(&value, descriptor->columns[i].form);
+        pq_sendint32(&value, descriptor->columns[i].hash_function);
+        pq_sendint32(&value, descriptor->columns[i].fingerprint);
     }
     return (Bytes){value.data, value.len};
 }
@@ -50,43 +50,43 @@ pg_noreturn static void refuse_unknown(Relation relation, const char *what, int 
             errhint("Run the release that stored it, or a later one%s.", relation->rd_index ? ", or REINDEX" : ""));
 }
 
-static Birth decode(Relation relation, Bytes stored) {
+static SpaceDescriptor decode(Relation relation, Bytes stored) {
     StringInfoData value;
     initReadOnlyStringInfo(&value, (char *)stored.data, stored.length);
-    Birth birth = {.format = pq_getmsgbyte(&value)};
-    bool is_known = birth.format == FORMAT_PLAIN || (birth.format == FORMAT_EMPTY && relation->rd_index);
-    if (!is_known) refuse_unknown(relation, "format", birth.format);
-    int count = count_columns(relation, birth.format);
-    if (stored.length != 1 + count * COLUMN_BYTES) refuse_unknown(relation, "a variant of format", birth.format);
+    SpaceDescriptor descriptor = {.format = pq_getmsgbyte(&value)};
+    bool is_known = descriptor.format == FORMAT_PLAIN || (descriptor.format == FORMAT_EMPTY && relation->rd_index);
+    if (!is_known) refuse_unknown(relation, "format", descriptor.format);
+    int count = count_columns(relation, descriptor.format);
+    if (stored.length != 1 + count * COLUMN_BYTES) refuse_unknown(relation, "a variant of format", descriptor.format);
     for (int i = 0; i < count; i++) {
-        birth.columns[i].form = pq_getmsgbyte(&value);
-        birth.columns[i].hash_function = pq_getmsgint(&value, 4);
-        birth.columns[i].fingerprint = pq_getmsgint(&value, 4);
-        if (birth.columns[i].form > FORM_ORDERED) refuse_unknown(relation, "column form", birth.columns[i].form);
+        descriptor.columns[i].form = pq_getmsgbyte(&value);
+        descriptor.columns[i].hash_function = pq_getmsgint(&value, 4);
+        descriptor.columns[i].fingerprint = pq_getmsgint(&value, 4);
+        if (descriptor.columns[i].form > FORM_ORDERED) refuse_unknown(relation, "column form", descriptor.columns[i].form);
     }
-    return birth;
+    return descriptor;
 }
 
 static Bytes by_catalog(Relation relation) {
     bool is_empty = relation->rd_index && !index_gets_keys(relation);
-    Birth birth = {.format = is_empty ? FORMAT_EMPTY : FORMAT_PLAIN};
-    int count = count_columns(relation, birth.format);
+    SpaceDescriptor descriptor = {.format = is_empty ? FORMAT_EMPTY : FORMAT_PLAIN};
+    int count = count_columns(relation, descriptor.format);
     IndexInfo *info = count > 0 ? index_info_of(relation) : NULL;
-    for (int i = 0; i < count; i++) birth.columns[i] = form_by_catalog(relation, info, i);
-    return encode(relation, &birth);
+    for (int i = 0; i < count; i++) descriptor.columns[i] = form_by_catalog(relation, info, i);
+    return encode(relation, &descriptor);
 }
 
 static Bytes read_local(RelFileLocator locator) {
     int file = BasicOpenFile(relpathperm(locator, VISIBILITYMAP_FORKNUM).str, O_RDONLY);
     if (file < 0) return NO_BYTES;
-    char value[BIRTH_BYTES_MAX + 1];
+    char value[DESCRIPTOR_BYTES_MAX + 1];
     int length = read(file, value, sizeof value);
     close(file);
     return length > 0 ? bytes_copy(CurrentMemoryContext, (Bytes){value, length}) : NO_BYTES;
 }
 
 /* Backends that race here write the same bytes. */
-void birth_adopt(RelFileLocator locator, Bytes value) {
+void descriptor_adopt(RelFileLocator locator, Bytes value) {
     RelPathStr path = relpathperm(locator, VISIBILITYMAP_FORKNUM);
     int file = BasicOpenFile(path.str, O_WRONLY | O_CREAT);
     if (file < 0 || write(file, value.data, value.length) != value.length) unlink(path.str);
@@ -99,37 +99,37 @@ static Bytes value_of(Relation relation) {
     if (RelationUsesLocalBuffers(relation)) return by_catalog(relation);
     Bytes value = read_local(relation->rd_locator);
     if (value.data) return value;
-    /* The catalog comes first: a commit that changes it has stored the birth before. */
+    /* The catalog comes first: a commit that changes it has stored the descriptor before. */
     Bytes derived = by_catalog(relation);
     value = read_stored(relation->rd_locator.relNumber);
     if (!value.data) value = derived;
     /* CONCURRENTLY may have yet to build the index. */
-    if (!relation->rd_index || relation->rd_index->indisready) birth_adopt(relation->rd_locator, value);
+    if (!relation->rd_index || relation->rd_index->indisready) descriptor_adopt(relation->rd_locator, value);
     return value;
 }
 
-Birth birth_of(Relation relation) {
+SpaceDescriptor descriptor_of(Relation relation) {
     scratch_begin();
-    Birth birth = decode(relation, value_of(relation));
+    SpaceDescriptor descriptor = decode(relation, value_of(relation));
     scratch_end();
-    return birth;
+    return descriptor;
 }
 
 static void give(RelFileLocator locator, Bytes value) {
     if (has_release_5()) transaction_put(key_of(locator.relNumber), value);
-    birth_adopt(locator, value);
-    shapes_outdate();
+    descriptor_adopt(locator, value);
+    layouts_outdate();
 }
 
-void birth_give_to_table(RelFileLocator locator) { give(locator, (Bytes){&(char){FORMAT_PLAIN}, 1}); }
+void descriptor_give_to_table(RelFileLocator locator) { give(locator, (Bytes){&(char){FORMAT_PLAIN}, 1}); }
 
-void birth_give_to_index(Relation index) { give(index->rd_locator, by_catalog(index)); }
+void descriptor_give_to_index(Relation index) { give(index->rd_locator, by_catalog(index)); }
 
-void birth_give_to_copy(Relation relation, const Birth *original) {
+void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original) {
     give(relation->rd_locator, encode(relation, original));
 }
 
-void birth_delete(RelFileNumber number) { transaction_put(key_of(number), NO_BYTES); }
+void descriptor_delete(RelFileNumber number) { transaction_put(key_of(number), NO_BYTES); }
 
 /* Whether a statement can give an operator a hash function, or take one away. */
 static bool may_change_forms(Node *statement) {
@@ -159,21 +159,21 @@ static bool has_fixed_forms(HeapTuple index) {
     return true;
 }
 
-static bool lacks_birth(Oid index) {
+static bool lacks_descriptor(Oid index) {
     HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(index));
     Form_pg_class form = row ? (Form_pg_class)GETSTRUCT(row) : NULL;
     return form && form->relkind == RELKIND_INDEX && form->relpersistence != RELPERSISTENCE_TEMP &&
            !read_stored(form->relfilenode).data;
 }
 
-/* Visits the indexes without a birth whose forms depend on the catalog. */
+/* Visits the indexes without a descriptor whose forms depend on the catalog. */
 static void visit_endangered(void (*visit)(Relation)) {
     scratch_begin();
     Relation catalog = table_open(IndexRelationId, AccessShareLock);
     SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
     for (HeapTuple row; (row = systable_getnext(scan));) {
         Oid oid = ((Form_pg_index)GETSTRUCT(row))->indexrelid;
-        if (oid < FirstNormalObjectId || has_fixed_forms(row) || !lacks_birth(oid)) continue;
+        if (oid < FirstNormalObjectId || has_fixed_forms(row) || !lacks_descriptor(oid)) continue;
         Relation index = try_index_open(oid, AccessShareLock);
         if (!index) continue;
         if (index_is_stored(index) && index->rd_index->indisready) visit(index);
@@ -193,11 +193,11 @@ static void check_forms(Relation index) {
     fix_forms(index);
 }
 
-void births_before_statement(Node *statement) {
+void descriptors_before_statement(Node *statement) {
     if (!creating_extension && may_change_forms(statement)) visit_endangered(fix_forms);
 }
 
-void births_after_statement(Node *statement) {
+void descriptors_after_statement(Node *statement) {
     if (creating_extension || !may_change_forms(statement)) return;
     CommandCounterIncrement();
     visit_endangered(check_forms);

@@ -1,10 +1,10 @@
-/* A birth says how the keys and values of one space are to be read. The commit that makes the space stores it, and it
- * never changes. Its key is KEY_BIRTH of catalog_keys.h. Its value is a stored format, with big-endian numbers:
+/* A descriptor says how the keys and values of one space are to be read. The commit that makes the space stores it, and it
+ * never changes. Its key is KEY_DESCRIPTOR of catalog_keys.h. Its value is a stored format, with big-endian numbers:
  *
  *   u8 format | for each key column of an index:  u8 form | u32 hash function | u32 that function's fingerprint
  *
- * A primary key that holds the rows has a birth too, with the forms of the rows' keys.
- * Spaces from before RELEASE_5 have no birth. They have the format and the forms that column_forms.c takes from the catalog.
+ * A primary key that holds the rows has a descriptor too, with the forms of the rows' keys.
+ * Spaces from before RELEASE_5 have no descriptor. They have the format and the forms that column_forms.c takes from the catalog.
  */
 
 #pragma once
@@ -15,21 +15,21 @@
 #include "storage/relfilelocator.h"
 
 /* That of a table's or index's space. Refuses one that this release can't read. */
-Birth birth_of(Relation relation);
+SpaceDescriptor descriptor_of(Relation relation);
 
-static inline void birth_check(Relation relation) { birth_of(relation); }
+static inline void descriptor_check(Relation relation) { descriptor_of(relation); }
 
-/* These give a new space its birth. */
-void birth_give_to_table(RelFileLocator locator);
-void birth_give_to_index(Relation index);
-void birth_give_to_copy(Relation relation, const Birth *original);
+/* These give a new space its descriptor. */
+void descriptor_give_to_table(RelFileLocator locator);
+void descriptor_give_to_index(Relation index);
+void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original);
 
-/* Deletes the birth of a space that the commit drops. */
-void birth_delete(RelFileNumber number);
+/* Deletes the descriptor of a space that the commit drops. */
+void descriptor_delete(RelFileNumber number);
 
-/* Keeps a stored birth on this server. */
-void birth_adopt(RelFileLocator locator, Bytes value);
+/* Keeps a stored descriptor on this server. */
+void descriptor_adopt(RelFileLocator locator, Bytes value);
 
-/* Around each utility statement: keeps it from changing the forms of the indexes without a birth. */
-void births_before_statement(Node *statement);
-void births_after_statement(Node *statement);
+/* Around each utility statement: keeps it from changing the forms of the indexes without a descriptor. */
+void descriptors_before_statement(Node *statement);
+void descriptors_after_statement(Node *statement);

@@ -26,7 +26,7 @@ static FILE *open_snapshot(const char *name, const char *mode) {
 }
 
 static Datum export_snapshot(PG_FUNCTION_ARGS) {
-    View view = view_of(GetActiveSnapshot());
+    ReadView view = view_of(GetActiveSnapshot());
     gateway_fix_moment(view.moment);
     Datum name = pg_export_snapshot(fcinfo);
     FILE *file = open_snapshot(TextDatumGetCString(name), PG_BINARY_A);
@@ -37,7 +37,7 @@ static Datum export_snapshot(PG_FUNCTION_ARGS) {
 }
 
 void snapshot_import_moment(const char *name) {
-    View view = view_of(GetTransactionSnapshot());
+    ReadView view = view_of(GetTransactionSnapshot());
     FILE *file = open_snapshot(name, PG_BINARY_R);
     if (!file || fseek(file, -(long)sizeof(Moment), SEEK_END) != 0 || fread(view.moment, sizeof(Moment), 1, file) != 1) {
         ereport(ERROR, errcode_for_file_access(), errmsg("could not read the snapshot \"%s\": %m", name));

@@ -11,7 +11,7 @@ typedef struct Statement {
     Node *utility;         /* NULL for a plan. */
     NodeTag kind;          /* Of the utility statement. */
     MemoryContext memory;  /* Lasts at least as long as the statement. */
-    Keeping keeping;       /* For scans without advice. */
+    Keeping keeping;       /* For scans without a ScanPlan. */
     uint64 sought_version; /* Of the row that the plan has found by one value of its primary key. */
     Snapshot of_rules;       /* Which it, or a statement around it, shares with the later actions of a rule. */
     bool defers_claims;
@@ -22,7 +22,7 @@ typedef struct Statement {
     ErrorContextCallback *error_context;
     Oid user;
     int security_context;
-    MemoryContext batch_memory; /* Of the rows that COPY has on display. */
+    MemoryContext batch_memory; /* Of the rows in COPY's current batch. */
     List *rekeyed;              /* The OIDs of the tables whose rows got new keys. */
     List *copied;               /* Those of the tables that COPY has filled. */
 } Statement;

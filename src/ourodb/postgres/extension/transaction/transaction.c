@@ -37,18 +37,18 @@ static struct {
 
 static Moment newest = MOMENT_NEWEST;
 
-View view_newest(void) { return (View){&newest, InvalidCommandId}; }
+ReadView view_newest(void) { return (ReadView){&newest, InvalidCommandId}; }
 
-View view_of(Snapshot snapshot) {
+ReadView view_of(Snapshot snapshot) {
     if (!snapshot) return view_newest();
-    if (!IsMVCCSnapshot(snapshot)) return (View){palloc0_object(Moment), InvalidCommandId};
+    if (!IsMVCCSnapshot(snapshot)) return (ReadView){palloc0_object(Moment), InvalidCommandId};
     if (IsolationUsesXactSnapshot() && snapshot->speculativeToken != MARK_OF_LATEST)
-        return (View){&transaction.moment, snapshot->curcid};
+        return (ReadView){&transaction.moment, snapshot->curcid};
     /* PostgreSQL sets this field of a copied snapshot to zero, and never reads it. */
-    return (View){snapshot->copied ? &snapshot->snapXactCompletionCount : palloc0_object(Moment), snapshot->curcid};
+    return (ReadView){snapshot->copied ? &snapshot->snapXactCompletionCount : palloc0_object(Moment), snapshot->curcid};
 }
 
-bool view_begin(View view) {
+bool view_begin(ReadView view) {
     if (*view.moment != MOMENT_NEW) return false;
     *view.moment = gateway_propose_moment();
     return true;
@@ -60,12 +60,12 @@ void transaction_begin_moment(void) {
     /* All latest snapshots are copies of one static structure, and only dirty snapshots use this field. */
     if (!is_latest_marked) GetLatestSnapshot()->speculativeToken = MARK_OF_LATEST;
     is_latest_marked = true;
-    view_begin((View){.moment = &transaction.moment});
+    view_begin((ReadView){.moment = &transaction.moment});
 }
 
-static Moment *moment_for(View view, const Space *space) { return space_is_private(space) ? &newest : view.moment; }
+static Moment *moment_for(ReadView view, const Space *space) { return space_is_private(space) ? &newest : view.moment; }
 
-static void check_reader(View view, const Space *space) {
+static void check_reader(ReadView view, const Space *space) {
     if (!space || view.command >= space->first_reader) return;
     refuse("reading a table as it was before the transaction's own index build, rewrite or large COPY",
            "Declare the cursor afterwards, or make the function that reads the table VOLATILE.");
@@ -73,7 +73,7 @@ static void check_reader(View view, const Space *space) {
 
 static Bytes readable(Bytes value) { return value.length > 0 ? value : NO_BYTES; }
 
-int transaction_get_some(View view, Pair *pairs, int count) {
+int transaction_get_some(ReadView view, Pair *pairs, int count) {
     count = Min(count, BATCH_KEYS_MAX);
     Pair *asked = palloc_array(Pair, count);
     int *positions = palloc_array(int, count);
@@ -89,16 +89,16 @@ int transaction_get_some(View view, Pair *pairs, int count) {
     }
     if (asked_count == 0) return count;
     int filled = rewrites_get_some(moment_for(view, buffer_space(asked->key)), asked, asked_count);
-    embargo_wait(asked->key);
+    ddl_barrier_wait(asked->key);
     for (int i = 0; i < filled; i++) pairs[positions[i]].value = asked[i].value;
     return filled < asked_count ? positions[filled] : count;
 }
 
-void transaction_get(View view, Pair *pairs, int count) {
+void transaction_get(ReadView view, Pair *pairs, int count) {
     for (int filled = 0; filled < count;) filled += transaction_get_some(view, pairs + filled, count - filled);
 }
 
-Bytes transaction_get_one(View view, Bytes key) {
+Bytes transaction_get_one(ReadView view, Bytes key) {
     Pair pair = {.key = key};
     transaction_get(view, &pair, 1);
     return pair.value;
@@ -110,7 +110,7 @@ static bool is_within(const BufferItem *item, Span span) {
 }
 
 /* Lays the buffer's writes over all stored pairs of a span, until `merged` is full. Returns its count. */
-static int merge(View view, Span span, bool is_backward, const Pair *stored, int stored_count, Pair *merged, int room) {
+static int merge(ReadView view, Span span, bool is_backward, const Pair *stored, int stored_count, Pair *merged, int room) {
     Space *space = buffer_space(span.first);
     BufferItem *item = is_backward ? buffer_before(space, span.end) : buffer_before(space, span.first)->next[0];
     int count = 0;
@@ -131,7 +131,7 @@ static int merge(View view, Span span, bool is_backward, const Pair *stored, int
     return count;
 }
 
-int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pair **pairs) {
+int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs) {
     Space *space = buffer_space(span->first);
     check_reader(view, space);
     Span covered = *span;
@@ -141,7 +141,7 @@ int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pai
         count = rewrites_scan(moment_for(view, space), span, is_backward, count_max, pairs);
     else if (is_backward) span->end = span->first;
     else span->first = span->end;
-    embargo_wait(covered.first);
+    ddl_barrier_wait(covered.first);
     if (!space || space->written_bytes == 0) return count;
     if (is_backward) covered.first = span->end;
     else covered.end = span->first;
@@ -171,7 +171,7 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
     }
     if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
     for (int i = 0; i < asked_count; i++) {
-        if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0) embargo_wait(asked[i].key);
+        if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0) ddl_barrier_wait(asked[i].key);
         Bytes value = asked[i].value;
         if (!(flags & (value.length > 0 ? LOCK_IF_ABSENT : LOCK_IF_PRESENT)))
             buffer_grant(asked[i].key, mode, transaction.lock_calls, value);
@@ -257,9 +257,9 @@ static int list_writes(Pair *writes) {
     return count;
 }
 
-static void impose_embargoes(void) {
+static void raise_ddl_barriers(void) {
     foreach_ptr(Space, space, buffer_spaces()) {
-        if (space->written_bytes > 0 && !space_is_private(space)) embargo_impose(space_prefix(space));
+        if (space->written_bytes > 0 && !space_is_private(space)) ddl_barrier_raise(space_prefix(space));
     }
 }
 
@@ -272,7 +272,7 @@ void transaction_commit(void) {
         bool is_large = buffer_written_bytes() > LARGE_COMMIT_BYTES || buffer_is_full();
         if (space_is_private(space) && (space->last_loaded.data || is_large)) buffer_load(space);
     }
-    if (transaction.changes_catalog) impose_embargoes();
+    if (transaction.changes_catalog) raise_ddl_barriers();
     Pair *writes = palloc_array(Pair, list_writes(NULL));
     Moment time = commit_in_store(fates, fate_count, writes, list_writes(writes));
     foreach_ptr(Space, space, buffer_spaces()) {

@@ -10,25 +10,25 @@
 typedef struct {
     Moment *moment;
     CommandId command;
-} View;
+} ReadView;
 
 /* The newest values, and all writes of this transaction. */
-View view_newest(void);
+ReadView view_newest(void);
 
 /* What a snapshot sees. The view lasts as long as the snapshot and the current memory context. */
-View view_of(Snapshot snapshot);
+ReadView view_of(Snapshot snapshot);
 
 /* Gives a view the present moment, which else its first read does. False: it had one. */
-bool view_begin(View view);
+bool view_begin(ReadView view);
 
 /* At REPEATABLE READ, takes the transaction's moment once PostgreSQL has taken its snapshot. */
 void transaction_begin_moment(void);
 
 /* Like the gateway's reads, with this transaction's writes. */
-int transaction_get_some(View view, Pair *pairs, int count);
-Bytes transaction_get_one(View view, Bytes key);
-void transaction_get(View view, Pair *pairs, int count);
-int transaction_scan(View view, Span *span, bool is_backward, int count_max, Pair **pairs);
+int transaction_get_some(ReadView view, Pair *pairs, int count);
+Bytes transaction_get_one(ReadView view, Bytes key);
+void transaction_get(ReadView view, Pair *pairs, int count);
+int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs);
 
 /* Locks a key, and returns its value in the newest view. */
 Bytes transaction_lock(Bytes key, LockTupleMode mode, int flags);

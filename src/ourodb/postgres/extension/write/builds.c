@@ -36,8 +36,8 @@ enum { SORTED_KEY, SORTED_VALUE, SORTED_UNIQUE_BYTES, SORTED_COLUMNS };
 typedef struct {
     Relation table;
     Relation index;
-    IndexShape *shape;
-    View view;
+    IndexLayout *layout;
+    ReadView view;
     Tuplesortstate *sort;
     TupleTableSlot *slot;
     StringInfoData last; /* The unique bytes of the last sorted row. */
@@ -84,14 +84,14 @@ static Bytes as_new_version(Bytes value) {
 }
 
 static void sort_row(Build *build, Row row) {
-    IndexShape *shape = build->shape;
+    IndexLayout *layout = build->layout;
     IndexValues own;
-    if (!shape_values(shape, row_slot(build->table, row.value), &own)) return;
-    Bytes key = key_of_values(shape, own.values, own.nulls);
-    bool is_unique = shape_constrains(shape, own.nulls) && !shape->info->ii_ExclusionOps && !build->allows_duplicates;
+    if (!layout_values(layout, row_slot(build->table, row.value), &own)) return;
+    Bytes key = key_of_values(layout, own.values, own.nulls);
+    bool is_unique = layout_constrains(layout, own.nulls) && !layout->info->ii_ExclusionOps && !build->allows_duplicates;
     Datum *sorted = ExecClearTuple(build->slot)->tts_values;
-    sorted[SORTED_KEY] = datum_of(bytes_from(key_of_entry(shape, key, own.nulls, row.key), SPACE_BYTES));
-    sorted[SORTED_VALUE] = datum_of(shape->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES));
+    sorted[SORTED_KEY] = datum_of(bytes_from(key_of_entry(layout, key, own.nulls, row.key), SPACE_BYTES));
+    sorted[SORTED_VALUE] = datum_of(layout->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES));
     sorted[SORTED_UNIQUE_BYTES] = Int32GetDatum(is_unique ? key.length - SPACE_BYTES : 0);
     memset(build->slot->tts_isnull, false, SORTED_COLUMNS);
     tuplesort_puttupleslot(build->sort, ExecStoreVirtualTuple(build->slot));
@@ -124,14 +124,14 @@ static bool repeats_last(Build *build) {
 /* Takes each sorted row in turn. `own` gets the values of a duplicate. */
 static bool is_duplicate(Build *build, Bytes value, IndexValues *own) {
     if (!repeats_last(build)) return false;
-    IndexShape *shape = build->shape;
+    IndexLayout *layout = build->layout;
     Row row = {.value = value};
-    if (shape->has_entries) {
+    if (layout->has_entries) {
         row.key = bytes_join(relation_space(build->table), value);
         row.value = transaction_get_one(build->view, row.key);
     }
-    shape_values(shape, row_slot(build->table, row.value), own);
-    return shape->is_strict ||
+    layout_values(layout, row_slot(build->table, row.value), own);
+    return layout->is_strict ||
            entry_find_twin(build->table, build->index, build->view, own->values, own->nulls, row.key).value.data;
 }
 
@@ -143,7 +143,7 @@ static void load_sorted(Build *build, Bytes space) {
         Bytes value = bytes_in(build->slot->tts_values[SORTED_VALUE]);
         IndexValues own;
         if (is_duplicate(build, value, &own))
-            report_duplicate(build->table, build->shape->index, own.values, own.nulls, true);
+            report_duplicate(build->table, build->layout->index, own.values, own.nulls, true);
         build_put(bytes_join(space, key), value);
         scratch_end();
     }
@@ -163,7 +163,7 @@ static void rebuild(Relation table, Oid index) {
  * and not for a partition.
  */
 static void check_unused(Relation table) {
-    if (!AfterTriggerPendingOnRel(RelationGetRelid(table)) && !display_exists_for(RelationGetRelid(table))) return;
+    if (!AfterTriggerPendingOnRel(RelationGetRelid(table)) && !borrowed_rows_exist_for(RelationGetRelid(table))) return;
     ereport(ERROR, errcode(ERRCODE_OBJECT_IN_USE),
             errmsg("cannot add a primary key to \"%s\" while it has pending trigger events or active queries",
                    RelationGetRelationName(table)),
@@ -179,8 +179,8 @@ static void rekey(Build *build) {
     load_sorted(build, build_new_space(table));
     /* PostgreSQL rewrites nothing here, so earlier snapshots would still find their rows. */
     if (!former || former->past != PAST_NONE) buffer_space(relation_space(table))->past = PAST_UNKNOWN;
-    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
-        if (!ReindexIsProcessingIndex(shape->index)) rebuild(table, shape->index);
+    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
+        if (!ReindexIsProcessingIndex(layout->index)) rebuild(table, layout->index);
     }
     if (!statement_is(T_AlterTableStmt)) return;
     MemoryContext caller = MemoryContextSwitchTo(current_statement->memory);
@@ -193,10 +193,10 @@ static bool is_untouched(const Space *space) {
 }
 
 static void fill_index(Build *build) {
-    build->shape = shape_of_index(build->index);
-    if (build->shape->has_entries) {
+    build->layout = layout_of_index(build->index);
+    if (build->layout->has_entries) {
         sort_rows(build);
-        load_sorted(build, build->shape->space);
+        load_sorted(build, build->layout->space);
     } else if (statement_is(T_ReindexStmt) || statement_is(T_VacuumStmt) || statement_is(T_ClusterStmt)) {
         /* These leave the rows under their primary key. */
         build->counts->heap_tuples = -1;
@@ -212,7 +212,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
             ereport(WARNING, errcode(ERRCODE_WARNING),
                     errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
                            get_am_name(index->rd_rel->relam), RelationGetRelationName(index)));
-        birth_give_to_index(index);
+        descriptor_give_to_index(index);
         build.counts->heap_tuples = -1;
         return build.counts;
     }
@@ -223,7 +223,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     /* TRUNCATE empties the indexes of a table with new storage in place, also those whose own storage is old. */
     if (space ? !is_untouched(space) : !relation_has_new_storage(index) && !info->ii_Concurrent) build_new_space(index);
     else if (!space) buffer_make_space(relation_space(index));
-    birth_give_to_index(index);
+    descriptor_give_to_index(index);
     if (!is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
     /* PostgreSQL checks the constraint next, and tells a row from its conflicts by the ctid. */
     if (info->ii_ExclusionOps) current_statement->keeping = KEEP_IDENTITY;
@@ -232,21 +232,21 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
 }
 
 static void compare_sorted(Build *build, Repairs *repairs) {
-    Cursor *cursor = cursor_over(build->table, build->shape->space);
+    Cursor *cursor = cursor_over(build->table, build->layout->space);
     cursor->view = build->view;
     const Pair *stored = cursor_step(cursor, ForwardScanDirection);
     while (tuplesort_gettupleslot(build->sort, true, false, build->slot, NULL)) {
         scratch_begin();
         slot_getallattrs(build->slot);
         Datum *sorted = build->slot->tts_values;
-        Pair wanted = {bytes_join(build->shape->space, bytes_in(sorted[SORTED_KEY])), bytes_in(sorted[SORTED_VALUE])};
+        Pair wanted = {bytes_join(build->layout->space, bytes_in(sorted[SORTED_KEY])), bytes_in(sorted[SORTED_VALUE])};
         for (; stored && bytes_compare(stored->key, wanted.key) < 0; stored = cursor_step(cursor, ForwardScanDirection))
             repairs_add(repairs, *stored);
         bool is_stored = stored && bytes_equal(stored->key, wanted.key) && bytes_equal(stored->value, wanted.value);
         if (is_stored) stored = cursor_step(cursor, ForwardScanDirection);
         IndexValues own;
         /* Different values can give the same entry, so a row may have become a duplicate under its old one. */
-        bool has_twin = build->shape->is_guarded && is_duplicate(build, wanted.value, &own);
+        bool has_twin = build->layout->is_guarded && is_duplicate(build, wanted.value, &own);
         if (!is_stored || has_twin) repairs_add(repairs, wanted);
         scratch_end();
     }
@@ -258,7 +258,7 @@ static void compare_sorted(Build *build, Repairs *repairs) {
 void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot snapshot, ValidateIndexState *state) {
     if (!index_is_searchable(index)) return;
     scratch_begin();
-    Build build = {table, index, shape_of_index(index), view_of(SnapshotSelf), .counts = &(IndexBuildResult){0}};
+    Build build = {table, index, layout_of_index(index), view_of(SnapshotSelf), .counts = &(IndexBuildResult){0}};
     Repairs *repairs = repairs_create(table, index);
     sort_rows(&build);
     compare_sorted(&build, repairs);
@@ -269,8 +269,8 @@ void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot sn
 }
 
 double build_copy(Relation from, Relation to) {
-    Birth birth = birth_of(from);
-    birth_give_to_copy(to, &birth);
+    SpaceDescriptor descriptor = descriptor_of(from);
+    descriptor_give_to_copy(to, &descriptor);
     TupleDesc columns = RelationGetDescr(from);
     Cursor *cursor = cursor_over(from, relation_space(from));
     double count = 0;
@@ -313,15 +313,15 @@ static void rebuild_adopted(RangeVar *name, const char *index) {
 }
 
 /* ALTER COLUMN TYPE drops indexes and brings them back with their storage, perhaps after the rows got new keys. */
-static bool has_returned(Relation rekeyed, const IndexShape *shape) {
-    Space *space = buffer_space(shape->space);
+static bool has_returned(Relation rekeyed, const IndexLayout *layout) {
+    Space *space = buffer_space(layout->space);
     return !space || space->serial < buffer_space(relation_space(rekeyed))->serial;
 }
 
 static void rebuild_returned(Oid oid) {
     Relation table = table_open(oid, NoLock);
-    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
-        if (has_returned(table, shape)) rebuild(table, shape->index);
+    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
+        if (has_returned(table, layout)) rebuild(table, layout->index);
     }
     table_close(table, NoLock);
 }
@@ -331,7 +331,7 @@ bool build_is_due(Relation table, Relation index) {
         if (statement->kind != T_AlterTableStmt) continue;
         List *adopted = adopted_names((AlterTableStmt *)statement->utility);
         if (list_member(adopted, makeString(RelationGetRelationName(index)))) return true;
-        if (list_member_oid(statement->rekeyed, RelationGetRelid(table)) && has_returned(table, shape_of_index(index)))
+        if (list_member_oid(statement->rekeyed, RelationGetRelid(table)) && has_returned(table, layout_of_index(index)))
             return true;
     }
     return false;

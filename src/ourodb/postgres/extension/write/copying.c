@@ -36,9 +36,9 @@ static bool is_empty_in_store(Relation table) {
 
 static void move_to_new_space(Relation relation) {
     Bytes old = relation_space(relation);
-    Birth birth = birth_of(relation);
+    SpaceDescriptor descriptor = descriptor_of(relation);
     Bytes new = build_new_space(relation);
-    birth_give_to_copy(relation, &birth);
+    descriptor_give_to_copy(relation, &descriptor);
     Cursor *cursor = cursor_over(relation, old);
     for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection));) {
         scratch_begin();
@@ -53,8 +53,8 @@ static void move_to_new_space(Relation relation) {
 
 static void move_table(Relation table) {
     claims_settle_alone(table);
-    foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) {
-        Relation index = index_open(shape->index, AccessExclusiveLock);
+    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
+        Relation index = index_open(layout->index, AccessExclusiveLock);
         move_to_new_space(index);
         index_close(index, NoLock);
     }
@@ -71,11 +71,11 @@ static void make_room(Relation table) {
     } else if (buffer_should_load(space)) {
         claims_settle_alone(table);
         buffer_load(space);
-        foreach_ptr(IndexShape, shape, shape_of_table(table)->indexes) buffer_relieve(shape->space);
+        foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) buffer_relieve(layout->space);
     }
 }
 
-Display *copying_begin_batch(Relation table, int count, Row **rows) {
+BorrowedRows *copying_begin_batch(Relation table, int count, Row **rows) {
     Statement *statement = current_statement;
     if (statement->batch_memory) MemoryContextReset(statement->batch_memory);
     else statement->batch_memory = AllocSetContextCreate(statement->memory, "OuroDB batch", ALLOCSET_DEFAULT_SIZES);
@@ -83,11 +83,11 @@ Display *copying_begin_batch(Relation table, int count, Row **rows) {
     MemoryContext caller = MemoryContextSwitchTo(statement->memory);
     statement->copied = list_append_unique_oid(statement->copied, RelationGetRelid(table));
     MemoryContextSwitchTo(statement->batch_memory);
-    Display *display = display_create();
+    BorrowedRows *borrowed = borrowed_rows_create();
     *rows = palloc0_array(Row, count);
     MemoryContextSwitchTo(caller);
-    display_show(display, RelationGetRelid(table), *rows, count);
-    return display;
+    borrowed_rows_set(borrowed, RelationGetRelid(table), *rows, count);
+    return borrowed;
 }
 
 static void move_if_empty(Oid oid) {

@@ -4,8 +4,8 @@
 
 #include "../transaction/ctids.h"
 
-/* Makes room in the buffer. The caller fills in `rows`, which stay on display until the next batch. */
-Display *copying_begin_batch(Relation table, int count, Row **rows);
+/* Makes room in the buffer. The caller fills in `rows`, which keep their ctids until the next batch. */
+BorrowedRows *copying_begin_batch(Relation table, int count, Row **rows);
 
 /* After the last batch and its triggers. */
 void copying_finish(bool commits_next);

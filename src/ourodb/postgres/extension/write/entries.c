@@ -51,41 +51,41 @@ static Pair lock_entry(Bytes key) {
 }
 
 /* Returns the row that has a key of a strict index, or else holds the key. */
-static Row claim_or_find(Relation table, IndexShape *shape, Bytes key) {
-    if (shape->is_invalid) return entry_owner(table, shape, lock_entry(key));
+static Row claim_or_find(Relation table, IndexLayout *layout, Bytes key) {
+    if (layout->is_invalid) return entry_owner(table, layout, lock_entry(key));
     for (;;) {
         Write *write = item_write_seen(buffer_find(key), InvalidCommandId);
         Bytes value = write ? write->value : transaction_lock(key, LockTupleExclusive, LOCK_IF_ABSENT);
-        if (shape->holds_rows || value.length == 0) return (Row){key, value};
-        View view = view_of(SnapshotSelf);
+        if (layout->holds_rows || value.length == 0) return (Row){key, value};
+        ReadView view = view_of(SnapshotSelf);
         Row row = {.key = bytes_join(relation_space(table), value)};
         if (buffer_find(row.key) && claims_settle()) continue;
         row.value = transaction_get_one(view, row.key);
-        if (entry_is_of_row(table, shape, key, row)) return row;
+        if (entry_is_of_row(table, layout, key, row)) return row;
         /* A commit between the two reads has changed the entry too. */
         if (!bytes_equal(transaction_get_one(view, key), value)) continue;
-        if (!shape->may_drift) entry_report_outdated(shape);
+        if (!layout->may_drift) entry_report_outdated(layout);
         Pair locked = lock_entry(key);
-        if (!locked.value.data || entry_is_left_over(table, shape, view_of(SnapshotSelf), locked)) return (Row){0};
+        if (!locked.value.data || entry_is_left_over(table, layout, view_of(SnapshotSelf), locked)) return (Row){0};
     }
 }
 
 static bool has_values(Relation table, Relation index, Row row, const Datum *values, const bool *nulls) {
-    IndexShape *shape = shape_of_index(index);
+    IndexLayout *layout = layout_of_index(index);
     IndexValues own;
-    if (!shape_values(shape, row_slot(table, row.value), &own)) return false;
-    for (int i = 0; i < shape->column_count; i++) {
+    if (!layout_values(layout, row_slot(table, row.value), &own)) return false;
+    for (int i = 0; i < layout->column_count; i++) {
         if (nulls[i] != own.nulls[i]) return false;
         if (nulls[i]) continue;
         FmgrInfo *compare = index_getprocinfo(index, i + 1, BTORDER_PROC);
-        if (DatumGetInt32(FunctionCall2Coll(compare, shape->columns[i].collation, values[i], own.values[i])) != 0)
+        if (DatumGetInt32(FunctionCall2Coll(compare, layout->columns[i].collation, values[i], own.values[i])) != 0)
             return false;
     }
     return true;
 }
 
-Row entry_find_twin(Relation table, Relation index, View view, const Datum *values, const bool *nulls, Bytes row_key) {
-    Bytes guard = key_of_values(shape_of_index(index), values, nulls);
+Row entry_find_twin(Relation table, Relation index, ReadView view, const Datum *values, const bool *nulls, Bytes row_key) {
+    Bytes guard = key_of_values(layout_of_index(index), values, nulls);
     Cursor *cursor = cursor_open(table);
     cursor_start(cursor, view, search_under(guard), true);
     Row twin = {0};
@@ -101,22 +101,22 @@ Row entry_find_twin(Relation table, Relation index, View view, const Datum *valu
 }
 
 static Row guard_and_find(Relation table, Relation index, const Datum *values, const bool *nulls, Bytes row_key) {
-    lock_guard(key_of_values(shape_of_index(index), values, nulls));
+    lock_guard(key_of_values(layout_of_index(index), values, nulls));
     return entry_find_twin(table, index, view_of(SnapshotSelf), values, nulls, row_key);
 }
 
 void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls) {
-    IndexShape *shape = shape_of_index(index);
-    Bytes key = key_of_values(shape, values, nulls);
+    IndexLayout *layout = layout_of_index(index);
+    Bytes key = key_of_values(layout, values, nulls);
     Search search = search_under(key);
     search.is_exact = !index->rd_index->indisexclusion;
-    cursor_start(cursor, view_of(SnapshotSelf), search, shape->has_entries);
+    cursor_start(cursor, view_of(SnapshotSelf), search, layout->has_entries);
     if (index->rd_index->indisexclusion) lock_guard(key);
-    else if (shape->is_strict) cursor_answer(cursor, claim_or_find(cursor->table, shape, key));
+    else if (layout->is_strict) cursor_answer(cursor, claim_or_find(cursor->table, layout, key));
     else cursor_answer(cursor, guard_and_find(cursor->table, index, values, nulls, NO_BYTES));
 }
 
-static void put_entry(Relation table, IndexShape *shape, const Datum *values, const bool *nulls, Row row) {
+static void put_entry(Relation table, IndexLayout *layout, const Datum *values, const bool *nulls, Row row) {
     BufferItem *item = buffer_find(row.key);
     Write *write = item ? item->write : NULL;
     /* A later row of COPY's batch may have the same key, or this one may be pending (modify.c). */
@@ -125,66 +125,66 @@ static void put_entry(Relation table, IndexShape *shape, const Datum *values, co
         item = buffer_put(row.key, row.value, row_fields(row.value).t_field3.t_cid + 1);
         write = item->write;
     }
-    if (shape->has_entries) {
-        Bytes key = key_of_entry(shape, key_of_values(shape, values, nulls), nulls, row.key);
-        Row owner = shape->is_strict && shape->is_invalid ? claim_or_find(table, shape, key) : (Row){0};
+    if (layout->has_entries) {
+        Bytes key = key_of_entry(layout, key_of_values(layout, values, nulls), nulls, row.key);
+        Row owner = layout->is_strict && layout->is_invalid ? claim_or_find(table, layout, key) : (Row){0};
         if (owner.value.data && !bytes_equal(owner.key, row.key))
-            report_duplicate(table, shape->index, values, nulls, false);
+            report_duplicate(table, layout->index, values, nulls, false);
         item = buffer_put(key, bytes_from(row.key, SPACE_BYTES), write->seen_from);
     }
-    if (shape->is_strict && !shape->is_invalid && shape_constrains(shape, nulls))
-        claim_written(table, shape, item, write);
+    if (layout->is_strict && !layout->is_invalid && layout_constrains(layout, nulls))
+        claim_written(table, layout, item, write);
 }
 
 bool entry_insert(Relation table, Relation index, const Datum *values, const bool *nulls, Row row,
                   IndexUniqueCheck check) {
-    IndexShape *shape = shape_of_index(index);
-    if (!shape->has_entries && !shape->holds_rows) return true;
+    IndexLayout *layout = layout_of_index(index);
+    if (!layout->has_entries && !layout->holds_rows) return true;
     if (check != UNIQUE_CHECK_EXISTING) {
-        if (unchanged.version == row_head(row.value).version && list_member_oid(unchanged.indexes, shape->index))
+        if (unchanged.version == row_head(row.value).version && list_member_oid(unchanged.indexes, layout->index))
             return true;
-        put_entry(table, shape, values, nulls, row);
+        put_entry(table, layout, values, nulls, row);
     }
     /* The executor checks an exclusion constraint itself, with a scan. */
-    if (!shape->is_guarded || shape->info->ii_ExclusionOps || !shape_constrains(shape, nulls)) return true;
+    if (!layout->is_guarded || layout->info->ii_ExclusionOps || !layout_constrains(layout, nulls)) return true;
     if (!guard_and_find(table, index, values, nulls, row.key).value.data) return true;
-    if (check != UNIQUE_CHECK_PARTIAL) report_duplicate(table, shape->index, values, nulls, false);
+    if (check != UNIQUE_CHECK_PARTIAL) report_duplicate(table, layout->index, values, nulls, false);
     return false;
 }
 
-static void delete_entry(IndexShape *shape, Row row, TupleTableSlot *slot, CommandId command) {
+static void delete_entry(IndexLayout *layout, Row row, TupleTableSlot *slot, CommandId command) {
     IndexValues old;
-    if (!shape_values(shape, slot, &old)) return;
-    Bytes key = key_of_values(shape, old.values, old.nulls);
-    Bytes entry = key_of_entry(shape, key, old.nulls, row.key);
-    bool may_be_foreign = shape->is_strict && (shape->is_invalid || shape->may_drift);
+    if (!layout_values(layout, slot, &old)) return;
+    Bytes key = key_of_values(layout, old.values, old.nulls);
+    Bytes entry = key_of_entry(layout, key, old.nulls, row.key);
+    bool may_be_foreign = layout->is_strict && (layout->is_invalid || layout->may_drift);
     if (may_be_foreign && !bytes_equal(lock_entry(entry).value, bytes_from(row.key, SPACE_BYTES))) return;
     BufferItem *item = buffer_put(entry, NO_BYTES, command + 1);
-    if (!shape_constrains(shape, old.nulls)) return;
-    if (shape->is_strict) claim_deleted(item);
+    if (!layout_constrains(layout, old.nulls)) return;
+    if (layout->is_strict) claim_deleted(item);
     else lock_guard(key);
 }
 
 void entries_delete(Relation table, Row row, CommandId command) {
-    List *indexes = shape_of_table(table)->indexes;
+    List *indexes = layout_of_table(table)->indexes;
     TupleTableSlot *slot = indexes ? row_slot(table, row.value) : NULL;
-    foreach_ptr(IndexShape, shape, indexes) delete_entry(shape, row, slot, command);
+    foreach_ptr(IndexLayout, layout, indexes) delete_entry(layout, row, slot, command);
 }
 
 bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after,
                     CommandId command, bool renews_all) {
-    TableShape *of_table = shape_of_table(table);
+    TableLayout *of_table = layout_of_table(table);
     bool has_moved = !bytes_equal(old.key, new.key);
     bool needs_entries = has_moved;
     List *kept = of_table->primary && !has_moved ? list_make1_oid(of_table->primary->index) : NIL;
-    foreach_ptr(IndexShape, shape, of_table->indexes) {
+    foreach_ptr(IndexLayout, layout, of_table->indexes) {
         /* The deferred check of an own version ends with it, so the next version needs one. */
-        bool may_await_check = shape->is_guarded && slot_is_current_xact_tuple(before);
-        if (has_moved || may_await_check || renews_all || columns_differ(shape->inputs, before, after)) {
-            delete_entry(shape, old, before, command);
+        bool may_await_check = layout->is_guarded && slot_is_current_xact_tuple(before);
+        if (has_moved || may_await_check || renews_all || columns_differ(layout->inputs, before, after)) {
+            delete_entry(layout, old, before, command);
             needs_entries = true;
         } else {
-            kept = lappend_oid(kept, shape->index);
+            kept = lappend_oid(kept, layout->index);
         }
     }
     if (!needs_entries) return false;

@@ -16,7 +16,7 @@
 struct Repairs {
     Relation table;
     Relation index;
-    IndexShape *shape;
+    IndexLayout *layout;
     MemoryContext memory; /* Of the batch's entries. */
     Pair entries[REPAIR_ENTRIES_MAX];
     int entry_count;
@@ -26,7 +26,7 @@ struct Repairs {
 
 Repairs *repairs_create(Relation table, Relation index) {
     Repairs *repairs = palloc_object(Repairs);
-    *repairs = (Repairs){.table = table, .index = index, .shape = shape_of_index(index)};
+    *repairs = (Repairs){.table = table, .index = index, .layout = layout_of_index(index)};
     repairs->memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB repairs", ALLOCSET_DEFAULT_SIZES);
     return repairs;
 }
@@ -41,7 +41,7 @@ static void commit(Repairs *repairs) {
 
 static Pair lock(Repairs *repairs, Bytes key) {
     Pair pair = {.key = key};
-    LockTupleMode mode = repairs->shape->is_strict ? LockTupleExclusive : LockTupleShare;
+    LockTupleMode mode = repairs->layout->is_strict ? LockTupleExclusive : LockTupleShare;
     if (gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, LOCK_NO_WAIT)) return pair;
     commit(repairs);
     gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, 0);
@@ -54,36 +54,36 @@ static void put(Repairs *repairs, Pair entry, bool is_wanted) {
 
 static void repair_plain(Repairs *repairs, Pair entry) {
     Row row = lock(repairs, bytes_join(relation_space(repairs->table), entry.value));
-    put(repairs, entry, entry_is_of_row(repairs->table, repairs->shape, entry.key, row));
+    put(repairs, entry, entry_is_of_row(repairs->table, repairs->layout, entry.key, row));
 }
 
 static void repair_strict(Repairs *repairs, Pair entry) {
     if (repairs->write_count > 0 && bytes_equal(repairs->writes[repairs->write_count - 1].key, entry.key))
         commit(repairs);
-    Row owner = entry_owner(repairs->table, repairs->shape, lock(repairs, entry.key));
-    Row row = entry_owner(repairs->table, repairs->shape, entry);
+    Row owner = entry_owner(repairs->table, repairs->layout, lock(repairs, entry.key));
+    Row row = entry_owner(repairs->table, repairs->layout, entry);
     if (!owner.value.data) {
         put(repairs, entry, row.value.data != NULL);
     } else if (row.value.data && !bytes_equal(row.key, owner.key)) {
         IndexValues own;
-        shape_values(repairs->shape, row_slot(repairs->table, row.value), &own);
-        report_duplicate(repairs->table, repairs->shape->index, own.values, own.nulls, true);
+        layout_values(repairs->layout, row_slot(repairs->table, row.value), &own);
+        report_duplicate(repairs->table, repairs->layout->index, own.values, own.nulls, true);
     }
 }
 
 /* A writer that holds the guard may have searched before the repair. The row itself may be gone after the wait. */
 static void check_guarded(Repairs *repairs, Pair entry) {
-    IndexShape *shape = repairs->shape;
-    Row row = entry_owner(repairs->table, shape, entry);
+    IndexLayout *layout = repairs->layout;
+    Row row = entry_owner(repairs->table, layout, entry);
     IndexValues own;
-    if (!row.value.data || !shape_values(shape, row_slot(repairs->table, row.value), &own)) return;
-    if (!shape_constrains(shape, own.nulls)) return;
-    lock(repairs, key_of_values(shape, own.values, own.nulls));
-    View view = view_of(SnapshotSelf);
+    if (!row.value.data || !layout_values(layout, row_slot(repairs->table, row.value), &own)) return;
+    if (!layout_constrains(layout, own.nulls)) return;
+    lock(repairs, key_of_values(layout, own.values, own.nulls));
+    ReadView view = view_of(SnapshotSelf);
     Row twin = entry_find_twin(repairs->table, repairs->index, view, own.values, own.nulls, row.key);
     if (!twin.value.data) return;
     if (entry_find_twin(repairs->table, repairs->index, view, own.values, own.nulls, twin.key).value.data)
-        report_duplicate(repairs->table, shape->index, own.values, own.nulls, true);
+        report_duplicate(repairs->table, layout->index, own.values, own.nulls, true);
 }
 
 static void run_batch(Repairs *repairs, void (*step)(Repairs *, Pair)) {
@@ -98,8 +98,8 @@ static void run_batch(Repairs *repairs, void (*step)(Repairs *, Pair)) {
 }
 
 void repairs_carry_out(Repairs *repairs) {
-    run_batch(repairs, repairs->shape->is_strict ? repair_strict : repair_plain);
-    if (repairs->shape->is_guarded) run_batch(repairs, check_guarded);
+    run_batch(repairs, repairs->layout->is_strict ? repair_strict : repair_plain);
+    if (repairs->layout->is_guarded) run_batch(repairs, check_guarded);
     repairs->entry_count = 0;
     MemoryContextReset(repairs->memory);
 }

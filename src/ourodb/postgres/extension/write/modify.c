@@ -53,7 +53,7 @@ static TM_Result judge_absence(Relation table, Row row, Bytes stored) {
             IsolationUsesXactSnapshot() ? 0 : errdetail("Another transaction changed the row's primary key."));
 }
 
-void change_refuse_if_moved(Relation table, Row row) {
+void modify_refuse_if_moved(Relation table, Row row) {
     if (space_is_private(buffer_space(row.key)) || item_write_seen(buffer_find(row.key), InvalidCommandId)) return;
     Row now = row;
     transaction_lock_rows(&now, 1, LockTupleKeyShare, 0);
@@ -83,8 +83,8 @@ static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
     Row row = attempt->row;
     /* A claim in an index that drifts looks at the key's owner, which must not be half changed. */
-    foreach_ptr(IndexShape, shape, current_statement->claim_count > 0 ? shape_of_table(attempt->table)->indexes : NIL) {
-        if (shape->may_drift && shape->is_strict) claims_settle();
+    foreach_ptr(IndexLayout, layout, current_statement->claim_count > 0 ? layout_of_table(attempt->table)->indexes : NIL) {
+        if (layout->may_drift && layout->is_strict) claims_settle();
     }
     *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
     BufferItem *item = buffer_find(row.key);
@@ -107,9 +107,9 @@ static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *
     return attempt->crosscheck && !own && !row_is_visible(row, attempt->crosscheck) ? TM_Updated : TM_Ok;
 }
 
-static Bytes primary_key_of(IndexShape *primary, TupleTableSlot *slot) {
+static Bytes primary_key_of(IndexLayout *primary, TupleTableSlot *slot) {
     IndexValues key;
-    shape_values(primary, slot, &key);
+    layout_values(primary, slot, &key);
     return key_of_values(primary, key.values, key.nulls);
 }
 
@@ -137,7 +137,7 @@ static void stamp(Relation table, TupleTableSlot *slot, ItemPointerData ctid, Co
 
 /* The primary key's claim follows with the entries of the other indexes. */
 static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
-    IndexShape *primary = shape_of_table(table)->primary;
+    IndexLayout *primary = layout_of_table(table)->primary;
     Bytes key = primary ? primary_key_of(primary, slot) : key_hidden(table);
     pgstat_count_heap_insert(table, 1);
     return row_in(put_row(table, key, row_new_head(), slot, command));
@@ -147,13 +147,13 @@ static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
 static Row pending_row(Relation table, TupleTableSlot *slot, CommandId command) {
     pgstat_count_heap_insert(table, 1);
     Bytes value = row_value(row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), RelationGetDescr(table), command);
-    return (Row){primary_key_of(shape_of_table(table)->primary, slot), value};
+    return (Row){primary_key_of(layout_of_table(table)->primary, slot), value};
 }
 
-void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int options,
+void modify_insert(Relation table, TupleTableSlot *slot, CommandId command, int options,
                    struct BulkInsertStateData *bulk) {
     if (bulk && copying_line() > 0) {
-        change_insert_many(table, &slot, 1, command, options, bulk);
+        modify_insert_many(table, &slot, 1, command, options, bulk);
         return;
     }
     scratch_begin();
@@ -164,30 +164,30 @@ void change_insert(Relation table, TupleTableSlot *slot, CommandId command, int 
     scratch_end();
 }
 
-void change_insert_many(Relation table, TupleTableSlot **slots, int count, CommandId command, int options,
+void modify_insert_many(Relation table, TupleTableSlot **slots, int count, CommandId command, int options,
                         struct BulkInsertStateData *bulk) {
     scratch_begin();
     Row *rows;
-    Display *display = copying_begin_batch(table, count, &rows);
+    BorrowedRows *borrowed = copying_begin_batch(table, count, &rows);
     Keeping keeping = table->trigdesc ? keeping_of_changes(table) : KEEP_NONE;
-    TableShape *shape = shape_of_table(table);
-    if (shape->has_exclusion) keeping = KEEP_IDENTITY;
+    TableLayout *layout = layout_of_table(table);
+    if (layout->has_exclusion) keeping = KEEP_IDENTITY;
     for (int i = 0; i < count; i++) {
-        rows[i] = shape->has_exclusion && shape->primary ? pending_row(table, slots[i], command)
+        rows[i] = layout->has_exclusion && layout->primary ? pending_row(table, slots[i], command)
                                                          : insert_row(table, slots[i], command);
-        ItemPointerData ctid = keeping == KEEP_NONE ? display_ctid(display, i) : ctid_keep(table, rows[i], keeping);
+        ItemPointerData ctid = keeping == KEEP_NONE ? borrowed_rows_ctid(borrowed, i) : ctid_keep(table, rows[i], keeping);
         stamp(table, slots[i], ctid, command, false);
     }
     scratch_end();
 }
 
-void change_insert_speculative(Relation table, TupleTableSlot *slot, CommandId command, int options,
+void modify_insert_speculative(Relation table, TupleTableSlot *slot, CommandId command, int options,
                                struct BulkInsertStateData *bulk, uint32 token) {
-    change_insert(table, slot, command, options, NULL);
+    modify_insert(table, slot, command, options, NULL);
 }
 
 /* The search for conflicts has locked what it found free. */
-void change_complete_speculative(Relation table, TupleTableSlot *slot, uint32 token, bool has_succeeded) {
+void modify_complete_speculative(Relation table, TupleTableSlot *slot, uint32 token, bool has_succeeded) {
     if (!has_succeeded) elog(ERROR, "a row of \"%s\" conflicts only after its insert", RelationGetRelationName(table));
 }
 
@@ -197,7 +197,7 @@ static Row as_marked(Row row) {
     return write ? (Row){row.key, write->value} : row;
 }
 
-TM_Result change_delete(Relation table, ItemPointer ctid, CommandId command, Snapshot snapshot, Snapshot crosscheck,
+TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Snapshot snapshot, Snapshot crosscheck,
                         bool waits, TM_FailureData *failure, bool changes_partition) {
     scratch_begin();
     Row row = ctid_row(table, ctid);
@@ -222,7 +222,7 @@ static bool is_ahead_of_rules(Row row, Snapshot snapshot) {
 
 static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId command, bool changes_keys,
                        bool renews_entries) {
-    IndexShape *primary = shape_of_table(table)->primary;
+    IndexLayout *primary = layout_of_table(table)->primary;
     Bytes key = primary && changes_keys ? primary_key_of(primary, slot) : old.key;
     bool has_moved = !bytes_equal(key, old.key);
     RowHead head = row_new_head();
@@ -235,7 +235,7 @@ static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId 
     return row_in(item);
 }
 
-TM_Result change_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, CommandId command, Snapshot snapshot,
+TM_Result modify_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, CommandId command, Snapshot snapshot,
                         Snapshot crosscheck, bool waits, TM_FailureData *failure, LockTupleMode *mode,
                         TU_UpdateIndexes *indexes) {
     scratch_begin();
@@ -256,7 +256,7 @@ TM_Result change_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, 
     return result;
 }
 
-TM_Result change_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
+TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
     claims_settle();

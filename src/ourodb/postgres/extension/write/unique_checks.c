@@ -68,18 +68,18 @@ pg_noreturn static void report_claim(Claim *claim) {
     }
     Relation table = table_open(claim->table, NoLock);
     IndexValues values;
-    shape_values(shape_of_index(index_open(claim->index, AccessShareLock)), row_slot(table, claim->row->value),
+    layout_values(layout_of_index(index_open(claim->index, AccessShareLock)), row_slot(table, claim->row->value),
                  &values);
     report_duplicate(table, claim->index, values.values, values.nulls, false);
 }
 
 /* Whether the key's earlier value is an entry that no other row needs. The primary key judges one of the own row. */
-static bool is_left_over(Claim *claim, View view, Bytes before) {
+static bool is_left_over(Claim *claim, ReadView view, Bytes before) {
     if (!claim->entry || before.length == 0) return false;
     if (bytes_equal(before, claim->entry->value)) return true;
     Relation table = table_open(claim->table, NoLock);
     Relation index = index_open(claim->index, AccessShareLock);
-    bool is_free = entry_is_left_over(table, shape_of_index(index), view, (Pair){claim->item->key, before});
+    bool is_free = entry_is_left_over(table, layout_of_index(index), view, (Pair){claim->item->key, before});
     index_close(index, NoLock);
     table_close(table, NoLock);
     return is_free;
@@ -104,7 +104,7 @@ static Way way_of(const Claim *claim, Oid locked_table) {
 
 /* At REPEATABLE READ a key that is free now may have had a row at the moment. One key can't show both rows. */
 static void check_free_at_moment(Pair *pairs, List *claims) {
-    View view = {view_of(GetTransactionSnapshot()).moment, InvalidCommandId};
+    ReadView view = {view_of(GetTransactionSnapshot()).moment, InvalidCommandId};
     for (int at = 0; at < list_length(claims);) at += rewrites_get_some(view.moment, pairs + at, list_length(claims) - at);
     foreach_ptr(Claim, claim, claims) {
         Bytes before = pairs[foreach_current_index(claim)].value;
@@ -213,10 +213,10 @@ static void add(Claim claim) {
     if (statement->claim_count == BATCH_KEYS_MAX && !statement->utility) claims_settle();
 }
 
-void claim_written(Relation table, IndexShape *shape, BufferItem *item, Write *row) {
-    Write *older = shape->holds_rows ? row->older : item->write->older;
+void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write *row) {
+    Write *older = layout->holds_rows ? row->older : item->write->older;
     if (!older && !space_may_store(buffer_space(item->key), item->key)) return;
-    Claim claim = {item, row, RelationGetRelid(table), shape->index, copying_line(), shape->may_drift ? item->write : NULL};
+    Claim claim = {item, row, RelationGetRelid(table), layout->index, copying_line(), layout->may_drift ? item->write : NULL};
     /* An earlier row's duplicate comes first. */
     if (older && older->value.length > 0) claims_settle();
     if (older) judge(&claim, older->value);

@@ -11,7 +11,7 @@
 void claims_init(void);
 
 /* The item has got a value: the row, or its entry. The row is a duplicate if the key had one before. */
-void claim_written(Relation table, IndexShape *shape, BufferItem *item, Write *row);
+void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write *row);
 
 /* The item's newest write deleted it. */
 void claim_deleted(BufferItem *item);
