@@ -7,9 +7,9 @@
 #include "bitmap_scan.h"
 
 #include "../format/keys.h"
+#include "../scan/entry_checks.h"
 
 #include "utils/memutils.h"
-#include "../scan/entry_checks.h"
 
 typedef struct {
     MemoryContext memory;

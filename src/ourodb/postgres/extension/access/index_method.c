@@ -6,14 +6,18 @@
 
 #include "index_method.h"
 
+#include "../base/builtins.h"
+#include "../base/errors.h"
+#include "../base/relations.h"
+#include "../base/release.h"
+#include "../catalog/collations.h"
+#include "../scan/entry_checks.h"
+#include "../transaction/statement.h"
+#include "../write/builds.h"
+#include "../write/entries.h"
+#include "bitmap_scan.h"
 #include "methods.h"
 #include "scan_plan.h"
-#include "../write/builds.h"
-#include "../base/builtins.h"
-#include "../write/entries.h"
-#include "../base/release.h"
-#include "../transaction/statement.h"
-#include "bitmap_scan.h"
 
 #include "access/amapi.h"
 #include "access/relation.h"
@@ -22,10 +26,6 @@
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
-#include "../catalog/collations.h"
-#include "../scan/entry_checks.h"
-#include "../base/errors.h"
-#include "../base/relations.h"
 
 typedef struct {
     Oid oid;

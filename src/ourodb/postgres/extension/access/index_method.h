@@ -3,6 +3,7 @@
 #pragma once
 
 #include "postgres.h"
+
 #include "fmgr.h"
 
 /* Calls the handler of an extension's index method, and keeps its callbacks away from stored tables. */

@@ -6,12 +6,13 @@
 
 #include <math.h>
 
-#include "../transaction/buffer.h"
-#include "../write/builds.h"
-#include "../transaction/rewrites.h"
+#include "../base/relations.h"
 #include "../scan/search.h"
+#include "../transaction/buffer.h"
+#include "../transaction/rewrites.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
+#include "../write/builds.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -23,7 +24,6 @@
 #include "utils/lsyscache.h"
 #include "utils/selfuncs.h"
 #include "utils/snapmgr.h"
-#include "../base/relations.h"
 
 static const double REQUEST_COST = 6;
 static const double SCANNED_ROW_COST = 0.1;
@@ -73,7 +73,8 @@ static bool is_pin(const IndexPath *path, const IndexLayout *layout, int positio
     Oid left;
     Oid right;
     get_op_opfamily_properties(comparison, path->indexinfo->opfamily[position], false, &strategy, &left, &right);
-    return (!layout->is_btree || strategy == BTEqualStrategyNumber) && search_can_pin(&layout->columns[position], right);
+    return (!layout->is_btree || strategy == BTEqualStrategyNumber) &&
+           search_can_pin(&layout->columns[position], right);
 }
 
 /* The condition with which search.c pins a column, or NULL. */

@@ -4,6 +4,7 @@
 
 #include "scan_plan.h"
 
+#include "../base/relations.h"
 #include "../transaction/buffer.h"
 #include "methods.h"
 
@@ -15,7 +16,6 @@
 #include "optimizer/optimizer.h"
 #include "utils/fmgroids.h"
 #include "utils/syscache.h"
-#include "../base/relations.h"
 
 enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber, UNNOTICED_US = 1000 };
 

@@ -4,9 +4,10 @@
 
 #include "sizes.h"
 
-#include "../transaction/buffer.h"
 #include "../base/builtins.h"
+#include "../base/relations.h"
 #include "../format/layouts.h"
+#include "../transaction/buffer.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -19,7 +20,6 @@
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/memutils.h"
-#include "../base/relations.h"
 
 static BlockNumber last_pages; /* ANALYZE asks for them right before it draws its sample. */
 static List *analyzed;         /* The tables that this transaction has sampled. */

@@ -2,17 +2,20 @@
 
 #include "table_method.h"
 
-#include "methods.h"
-#include "../transaction/descriptors.h"
+#include "../base/builtins.h"
+#include "../base/errors.h"
+#include "../base/relations.h"
 #include "../transaction/buffer.h"
+#include "../transaction/descriptors.h"
+#include "../transaction/oids.h"
+#include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/modify.h"
-#include "../transaction/oids.h"
 #include "../write/row_movement.h"
+#include "bitmap_scan.h"
+#include "methods.h"
 #include "planner.h"
 #include "sizes.h"
-#include "../transaction/statement.h"
-#include "bitmap_scan.h"
 
 #include "access/multixact.h"
 #include "catalog/storage.h"
@@ -21,12 +24,9 @@
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/smgr.h"
-#include "utils/snapmgr.h"
-#include "../base/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
-#include "../base/errors.h"
-#include "../base/relations.h"
+#include "utils/snapmgr.h"
 
 static const TupleTableSlotOps *slot_callbacks(Relation table) { return &TTSOpsHeapTuple; }
 

@@ -170,9 +170,7 @@ static int on_message(char type, const char *body, size_t length) {
     case PqMsg_CommandComplete: complete_statement(body); break;
     case PqMsg_PortalSuspended: complete_statement("SELECT"); break;
     case PqMsg_ReadyForQuery: count_statement(""); break;
-    case PqMsg_ErrorResponse:
-        complete_statement("");
-        count_statement(sqlstate_in(body));
+    case PqMsg_ErrorResponse: complete_statement(""); count_statement(sqlstate_in(body));
     }
     return next_methods->putmessage(type, body, length);
 }

@@ -4,16 +4,16 @@
 
 #include "builtins.h"
 
-
 #include <sys/mman.h>
 #include <unistd.h>
+
+#include "errors.h"
 
 #include "miscadmin.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/fmgrtab.h"
 #include "utils/guc.h"
-#include "errors.h"
 
 #if PG_MAJORVERSION_NUM != 18 || defined(EXEC_BACKEND)
 #error "OuroDB's extension needs the headers of PostgreSQL 18"

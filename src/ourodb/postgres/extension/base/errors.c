@@ -2,7 +2,6 @@
 
 #include "errors.h"
 
-
 void refuse(const char *what, const char *hint) {
     ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg(REFUSAL, what), errhint("%s", hint));
 }

@@ -6,7 +6,9 @@
 #include "miscadmin.h"
 #include "storage/fd.h"
 
-void file_fail(const char *path) { ereport(ERROR, errcode_for_file_access(), errmsg("could not use \"%s\": %m", path)); }
+void file_fail(const char *path) {
+    ereport(ERROR, errcode_for_file_access(), errmsg("could not use \"%s\": %m", path));
+}
 
 Bytes file_read(const char *path) {
     FILE *file = AllocateFile(path, "r");

@@ -6,10 +6,9 @@
 #include <sys/socket.h>
 #include <sys/un.h>
 
-#include "termination.h"
-
 #include "activity.h"
 #include "shared_memory.h"
+#include "termination.h"
 
 #include "access/subtrans.h"
 #include "access/xact.h"

@@ -21,7 +21,9 @@ static inline bool moment_is_open(Moment moment) {
     return moment == MOMENT_NEW || (moment != MOMENT_NEWEST && moment & MOMENT_PROPOSED);
 }
 
-static inline Moment moment_time(Moment moment) { return moment == MOMENT_NEW ? MOMENT_NEWEST : moment & ~MOMENT_PROPOSED; }
+static inline Moment moment_time(Moment moment) {
+    return moment == MOMENT_NEW ? MOMENT_NEWEST : moment & ~MOMENT_PROPOSED;
+}
 
 /* A deletion which tells later locks that the row has another key. */
 #define VALUE_MOVED ((Bytes){"", 0})
@@ -38,8 +40,8 @@ enum { LOCK_NO_WAIT = 2, LOCK_IF_PRESENT = 4, LOCK_IF_ABSENT = 8 };
 
 /* Each connection of a backend has its own transaction in the store. */
 typedef enum {
-    CONNECTION_MAIN, /* PostgreSQL's transaction: only transaction.c locks and commits here. */
-    CONNECTION_SIDE, /* For what no rollback undoes. An abort of any (sub)transaction releases its locks. */
+    CONNECTION_MAIN,    /* PostgreSQL's transaction: only transaction.c locks and commits here. */
+    CONNECTION_SIDE,    /* For what no rollback undoes. An abort of any (sub)transaction releases its locks. */
     CONNECTION_REPAIRS, /* Holds locks while an index's functions run, which may use the side or catch errors. */
 } Connection;
 

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "postgres.h"
+
 #include "utils/relcache.h"
 
 struct TableAmRoutine;

@@ -2,8 +2,8 @@
 
 #include "adoption.h"
 
-#include "../transaction/descriptors.h"
 #include "../format/catalog_keys.h"
+#include "../transaction/descriptors.h"
 #include "libraries.h"
 #include "locales.h"
 #include "sequences.h"

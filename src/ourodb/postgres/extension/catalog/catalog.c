@@ -7,16 +7,17 @@
 
 #include "catalog.h"
 
-#include "adoption.h"
-#include "../transaction/descriptors.h"
-#include "catalog_changes.h"
+#include "../base/errors.h"
 #include "../format/catalog_keys.h"
+#include "../transaction/descriptors.h"
+#include "../transaction/oids.h"
+#include "../transaction/transaction.h"
+#include "adoption.h"
+#include "catalog_changes.h"
 #include "collations.h"
 #include "large_objects.h"
-#include "../transaction/oids.h"
 #include "sequences.h"
 #include "temporary.h"
-#include "../transaction/transaction.h"
 
 #include "access/htup_details.h"
 #include "access/multixact.h"
@@ -34,7 +35,6 @@
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
-#include "../base/errors.h"
 
 /* Each seat analyzes its own catalogs. */
 static bool is_local(HTAB *answers, Relation catalog, HeapTuple row) {

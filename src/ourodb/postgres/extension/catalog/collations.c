@@ -4,9 +4,9 @@
 
 #include "collations.h"
 
-#include "locales.h"
 #include "../base/release.h"
 #include "../format/layouts.h"
+#include "locales.h"
 #include "templates.h"
 
 #include "access/htup_details.h"
@@ -14,6 +14,7 @@
 #include "catalog/pg_database.h"
 #include "catalog/pg_type.h"
 #include "commands/dbcommands.h"
+#include "commands/defrem.h"
 #include "mb/pg_wchar.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -21,7 +22,6 @@
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
-#include "commands/defrem.h"
 
 const char *database_option(CreatedbStmt *statement, const char *name) {
     foreach_node(DefElem, option, statement->options) {

@@ -2,11 +2,12 @@
 
 #include "databases.h"
 
+#include "../base/errors.h"
 #include "../format/catalog_keys.h"
-#include "collations.h"
 #include "../transaction/oids.h"
-#include "templates.h"
 #include "../transaction/transaction.h"
+#include "collations.h"
+#include "templates.h"
 
 #include "catalog/objectaccess.h"
 #include "catalog/pg_database.h"
@@ -14,7 +15,6 @@
 #include "libpq/auth.h"
 #include "replication/walsender.h"
 #include "utils/builtins.h"
-#include "../base/errors.h"
 
 static object_access_hook_type next_access_hook;
 static ClientAuthentication_hook_type next_login_hook;

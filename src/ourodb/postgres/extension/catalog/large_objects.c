@@ -6,10 +6,11 @@
 #include "large_objects.h"
 
 #include "../base/builtins.h"
-#include "catalog_changes.h"
+#include "../base/errors.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
+#include "catalog_changes.h"
 
 #include "access/xact.h"
 #include "catalog/pg_largeobject.h"
@@ -22,7 +23,6 @@
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
-#include "../base/errors.h"
 
 /* For each database, since a new server copies all objects before it admits a login. Each row counts as a full page. */
 enum { LARGE_OBJECTS_BYTES_MAX = 128 << 20 };

@@ -4,6 +4,7 @@
 
 #include "libraries.h"
 
+#include "../base/errors.h"
 #include "../base/files.h"
 
 #include "access/genam.h"
@@ -20,7 +21,6 @@
 #include "utils/fmgroids.h"
 #include "utils/guc_tables.h"
 #include "utils/syscache.h"
-#include "../base/errors.h"
 
 #define NOTES_FILE "ourodb_libraries"
 #define OWN_FOLDER "$libdir/"
@@ -104,8 +104,8 @@ static void check_note(const char *extension, const char *version, const char *l
     char *own = isdigit((unsigned char)*version) ? newest_version(extension) : NULL;
     if (!own || strverscmp(own, version) >= 0) return;
     ereport(FATAL, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-            errmsg("a database uses version %s of the extension \"%s\", and this machine has only %s: upgrade it", version,
-                   extension, own));
+            errmsg("a database uses version %s of the extension \"%s\", and this machine has only %s: upgrade it",
+                   version, extension, own));
 }
 
 void libraries_check(void) {
@@ -123,7 +123,8 @@ void libraries_check(void) {
 void libraries_check_available(const char *extension) {
     /* No later server would find the library, and so none would start. */
     if (find_option("dynamic_library_path", false, false, ERROR)->source > PGC_S_ARGV)
-        refuse("an extension from a session's own dynamic_library_path", "Give it to each node with --postgres-settings.");
+        refuse("an extension from a session's own dynamic_library_path",
+               "Give it to each node with --postgres-settings.");
     const char *package = package_of(extension);
     if (!package || extension_file_exists(extension) || OidIsValid(get_extension_oid(extension, true))) return;
     ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("extension \"%s\" is not available", extension),

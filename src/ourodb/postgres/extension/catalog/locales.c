@@ -7,15 +7,15 @@
 
 #include "locales.h"
 
+#include <locale.h>
+#include <unistd.h>
+
 #include "../base/files.h"
 #include "../base/gateway.h"
 #include "../base/imports.h"
-#include "../format/locale_files.h"
 #include "../base/release.h"
+#include "../format/locale_files.h"
 #include "../transaction/statement.h"
-
-#include <locale.h>
-#include <unistd.h>
 
 #include "access/xact.h"
 #include "lib/stringinfo.h"

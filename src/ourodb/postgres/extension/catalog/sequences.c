@@ -174,9 +174,11 @@ static Node *with_nextval_calls(Node *node, void *context) {
     if (IsA(node, Query)) return (Node *)query_tree_mutator((Query *)node, with_nextval_calls, context, 0);
     if (!IsA(node, NextValueExpr)) return expression_tree_mutator(node, with_nextval_calls, context);
     NextValueExpr *identity = (NextValueExpr *)node;
-    Const *sequence = makeConst(REGCLASSOID, -1, InvalidOid, sizeof(Oid), ObjectIdGetDatum(identity->seqid), false, true);
+    Const *sequence =
+        makeConst(REGCLASSOID, -1, InvalidOid, sizeof(Oid), ObjectIdGetDatum(identity->seqid), false, true);
     FuncExpr *call = makeFuncExpr(F_NEXTVAL, INT8OID, list_make1(sequence), InvalidOid, InvalidOid, COERCE_SQL_SYNTAX);
-    return coerce_type(NULL, (Node *)call, INT8OID, identity->typeId, -1, COERCION_ASSIGNMENT, COERCE_IMPLICIT_CAST, -1);
+    return coerce_type(NULL, (Node *)call, INT8OID, identity->typeId, -1, COERCION_ASSIGNMENT, COERCE_IMPLICIT_CAST,
+                       -1);
 }
 
 static PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters) {

@@ -7,9 +7,9 @@
 
 #include "templates.h"
 
+#include "../format/catalog_keys.h"
 #include "../transaction/buffer.h"
 #include "../write/builds.h"
-#include "../format/catalog_keys.h"
 
 #include "access/htup_details.h"
 #include "miscadmin.h"

@@ -4,6 +4,7 @@
 
 #include "temporary.h"
 
+#include "../base/errors.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -36,7 +37,6 @@
 #include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
-#include "../base/errors.h"
 
 typedef struct {
     Oid catalog;

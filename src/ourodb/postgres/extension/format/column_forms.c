@@ -5,22 +5,21 @@
 
 #include "column_forms.h"
 
-
 #include "catalog/dependency.h"
 #include "catalog/pg_am.h"
+#include "catalog/pg_collation.h"
 #include "catalog/pg_operator.h"
 #include "catalog/pg_opfamily.h"
 #include "catalog/pg_proc.h"
+#include "catalog/pg_type.h"
 #include "common/hashfn.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
-#include "utils/syscache.h"
-#include "catalog/pg_collation.h"
-#include "catalog/pg_type.h"
 #include "utils/pg_locale.h"
 #include "utils/rel.h"
+#include "utils/syscache.h"
 
 Oid key_kind_of(Oid type) {
     switch (type) {
@@ -93,7 +92,9 @@ static uint32 fingerprint_of(Oid function) {
     return hash_bytes((unsigned char *)source, strlen(source)) | 1;
 }
 
-static bool has_exact_form(Oid family, Oid type) { return family < FirstGenbkiObjectId && OidIsValid(key_kind_of(type)); }
+static bool has_exact_form(Oid family, Oid type) {
+    return family < FirstGenbkiObjectId && OidIsValid(key_kind_of(type));
+}
 
 ColumnForm form_by_catalog(Relation index, const IndexInfo *info, int position) {
     Oid family = index->rd_opfamily[position];
@@ -101,7 +102,8 @@ ColumnForm form_by_catalog(Relation index, const IndexInfo *info, int position) 
     Oid collation = index->rd_indcollation[position];
     if (OidIsValid(collation) && !get_collation_isdeterministic(collation)) return (ColumnForm){.form = FORM_NOTHING};
     if (index->rd_amhandler == F_BTHANDLER && has_exact_form(family, type))
-        return (ColumnForm){.form = type != ANYENUMOID && sorts_by_bytes(family, collation) ? FORM_ORDERED : FORM_EXACT};
+        return (ColumnForm){.form =
+                                type != ANYENUMOID && sorts_by_bytes(family, collation) ? FORM_ORDERED : FORM_EXACT};
     Oid function = hash_function_of(index, info, position);
     if (!OidIsValid(function)) return (ColumnForm){.form = FORM_NOTHING};
     return (ColumnForm){FORM_HASH, function, fingerprint_of(function)};

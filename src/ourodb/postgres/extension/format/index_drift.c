@@ -2,14 +2,14 @@
 
 #include "index_drift.h"
 
+#include "column_forms.h"
 
 #include "nodes/nodeFuncs.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
-#include "utils/syscache.h"
-#include "column_forms.h"
 #include "utils/rel.h"
+#include "utils/syscache.h"
 
 static bool function_may_drift(Oid function, void *context) {
     Oid collation = *(Oid *)context;
@@ -27,7 +27,8 @@ static bool function_may_drift(Oid function, void *context) {
     case F_LOWER_TEXT:
     case F_UPPER_TEXT: return !collation_is_built_in(collation);
     /* The leakproof functions are plain comparisons, widening casts and digests. */
-    default: return function >= FirstGenbkiObjectId || !get_func_leakproof(function) || !collation_is_built_in(collation);
+    default:
+        return function >= FirstGenbkiObjectId || !get_func_leakproof(function) || !collation_is_built_in(collation);
     }
 }
 

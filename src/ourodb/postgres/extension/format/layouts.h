@@ -39,7 +39,7 @@ typedef struct {
 
 typedef struct {
     IndexLayout *primary; /* The index that holds the rows, or NULL. */
-    List *indexes;       /* The layouts with entries that writers maintain. */
+    List *indexes;        /* The layouts with entries that writers maintain. */
     bool has_exclusion;
 } TableLayout;
 

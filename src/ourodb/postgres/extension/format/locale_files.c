@@ -4,10 +4,10 @@
 
 #include "locale_files.h"
 
-#include "../base/files.h"
-
 #include <fcntl.h>
 #include <unistd.h>
+
+#include "../base/files.h"
 
 #include "common/pg_lzcompress.h"
 #include "libpq/pqformat.h"

@@ -34,8 +34,8 @@ static void set_search_path(Oid caller, Oid owner, Oid schema) {
     foreach_oid(each, schemas) {
         if (is_trusted(each, caller)) path = psprintf("%s, %s", path, quote_identifier(get_namespace_name(each)));
     }
-    set_config_option("search_path", psprintf("%s, pg_temp", path), PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true, 0,
-                      false);
+    set_config_option("search_path", psprintf("%s, pg_temp", path), PGC_USERSET, PGC_S_SESSION, GUC_ACTION_SAVE, true,
+                      0, false);
 }
 
 Caller owner_enter(Oid owner, Oid schema) {

@@ -8,9 +8,10 @@
 
 #include <fnmatch.h>
 
+#include "../base/errors.h"
 #include "../base/gateway.h"
-#include "logins.h"
 #include "../base/release.h"
+#include "logins.h"
 
 #include "access/xact.h"
 #include "catalog/pg_parameter_acl.h"
@@ -21,7 +22,6 @@
 #include "utils/acl.h"
 #include "utils/formatting.h"
 #include "utils/guc_tables.h"
-#include "../base/errors.h"
 
 #define CANDIDATE_FILE PG_AUTOCONF_FILENAME ".tmp"
 #define PRELOADED "shared_preload_libraries"

@@ -4,6 +4,7 @@
 
 #include "ctid_ranges.h"
 
+#include "../base/relations.h"
 #include "../transaction/statement.h"
 
 #include "access/relation.h"
@@ -13,7 +14,6 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/planner.h"
 #include "utils/fmgroids.h"
-#include "../base/relations.h"
 
 static planner_hook_type next_planner;
 
@@ -49,7 +49,7 @@ static Node *without_piece(Node *condition) {
     if (list_length(parts) == 2 && first >= 0 && page_of(lsecond(parts), F_TIDLE) > first)
         return makeBoolConst(first == 0, false);
     ListCell *part;
-    foreach (part, parts) lfirst(part) = without_piece(lfirst(part));
+    foreach(part, parts) lfirst(part) = without_piece(lfirst(part));
     return condition;
 }
 

@@ -2,14 +2,15 @@
 
 #include "executor_hooks.h"
 
-#include "../transaction/statement.h"
 #include "../access/scan_plan.h"
-#include "../write/builds.h"
-#include "../write/unique_checks.h"
-#include "../write/copying.h"
-#include "../transaction/ddl_barrier.h"
+#include "../base/relations.h"
 #include "../catalog/large_objects.h"
+#include "../transaction/ddl_barrier.h"
 #include "../transaction/rewrites.h"
+#include "../transaction/statement.h"
+#include "../write/builds.h"
+#include "../write/copying.h"
+#include "../write/unique_checks.h"
 
 #include "access/xact.h"
 #include "executor/executor.h"
@@ -17,7 +18,6 @@
 #include "storage/sinval.h"
 #include "tcop/pquery.h"
 #include "utils/inval.h"
-#include "../base/relations.h"
 
 static ExecutorStart_hook_type next_start;
 static ExecutorRun_hook_type next_run;

@@ -3,6 +3,7 @@
 #pragma once
 
 #include "postgres.h"
+
 #include "tcop/utility.h"
 
 void executor_hooks_init(void);

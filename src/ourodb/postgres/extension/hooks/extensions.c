@@ -4,6 +4,9 @@
 
 #include "extensions.h"
 
+#include "../access/index_method.h"
+#include "../base/errors.h"
+#include "../base/relations.h"
 #include "../format/layouts.h"
 
 #include "access/htup_details.h"
@@ -17,9 +20,6 @@
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 #include "utils/varlena.h"
-#include "../access/index_method.h"
-#include "../base/errors.h"
-#include "../base/relations.h"
 
 /* Their functions take a relation first. They would take its empty local file for a damaged one, or for the truth. */
 static const char *const PAGE_READERS[] = {
@@ -61,8 +61,9 @@ static Datum handle_index(PG_FUNCTION_ARGS) {
 static void refuse_if_stored(Oid function, Oid oid) {
     Relation relation = relation_open(oid, AccessShareLock);
     if (relation->rd_index ? index_is_stored(relation) : table_is_stored(relation)) {
-        refuse(psprintf("%s() on \"%s\", which has no pages", get_func_name(function), RelationGetRelationName(relation)),
-               "Nothing is damaged: its data lies in the cluster. Only catalogs and temporary tables have pages.");
+        refuse(
+            psprintf("%s() on \"%s\", which has no pages", get_func_name(function), RelationGetRelationName(relation)),
+            "Nothing is damaged: its data lies in the cluster. Only catalogs and temporary tables have pages.");
     }
     relation_close(relation, AccessShareLock);
 }

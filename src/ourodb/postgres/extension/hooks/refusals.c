@@ -3,8 +3,9 @@
 #include "refusals.h"
 
 #include "../base/builtins.h"
-#include "../catalog/libraries.h"
+#include "../base/errors.h"
 #include "../base/release.h"
+#include "../catalog/libraries.h"
 
 #include "access/xact.h"
 #include "nodes/parsenodes.h"
@@ -12,16 +13,15 @@
 #include "utils/fmgrprotos.h"
 #include "utils/guc_hooks.h"
 #include "utils/guc_tables.h"
-#include "../base/errors.h"
 
 #define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
 #define SERIALIZABLE_HINT "Use REPEATABLE READ, and lock the rows that a decision rests on with SELECT ... FOR UPDATE."
 
 /* Those that a server of 0.3.0 can take over. */
 static const char *const FIRST_EXTENSIONS[] = {
-    "bloom",   "btree_gin", "btree_gist", "citext",    "cube",     "earthdistance", "fuzzystrmatch",
-    "hstore",  "intarray",  "isn",        "ltree",     "pg_stat_statements",
-    "pg_trgm", "pgcrypto",  "plpgsql",    "tablefunc", "unaccent", "uuid-ossp",
+    "bloom",         "btree_gin", "btree_gist", "citext",    "cube",     "earthdistance",
+    "fuzzystrmatch", "hstore",    "intarray",   "isn",       "ltree",    "pg_stat_statements",
+    "pg_trgm",       "pgcrypto",  "plpgsql",    "tablefunc", "unaccent", "uuid-ossp",
 };
 
 static void check_extension(const char *name) {
@@ -36,9 +36,7 @@ void refusals_check_statement(Node *statement) {
     switch (nodeTag(statement)) {
     case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
     case T_CreateSubscriptionStmt: refuse("subscriptions", "Bring the rows with pg_dump and pg_restore.");
-    case T_CreateExtensionStmt:
-        check_extension(((CreateExtensionStmt *)statement)->extname);
-        return;
+    case T_CreateExtensionStmt: check_extension(((CreateExtensionStmt *)statement)->extname); return;
     default: return;
     }
 }

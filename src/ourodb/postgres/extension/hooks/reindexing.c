@@ -6,7 +6,10 @@
 
 #include "reindexing.h"
 
+#include "../base/errors.h"
+#include "../base/relations.h"
 #include "../format/layouts.h"
+#include "executor_hooks.h"
 
 #include "access/genam.h"
 #include "access/relation.h"
@@ -27,9 +30,6 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-#include "../base/errors.h"
-#include "../base/relations.h"
-#include "executor_hooks.h"
 
 static bool is_concurrent(const ReindexStmt *statement) {
     bool is_on = false;

@@ -2,16 +2,18 @@
 
 #include "utility.h"
 
+#include "../base/errors.h"
 #include "../catalog/adoption.h"
-#include "alter_system.h"
-#include "../transaction/descriptors.h"
 #include "../catalog/databases.h"
-#include "logins.h"
+#include "../catalog/sequences.h"
+#include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
+#include "../transaction/snapshots.h"
+#include "alter_system.h"
+#include "executor_hooks.h"
+#include "logins.h"
 #include "refusals.h"
 #include "reindexing.h"
-#include "../catalog/sequences.h"
-#include "../transaction/snapshots.h"
 
 #include "access/tableam.h"
 #include "access/xact.h"
@@ -23,8 +25,6 @@
 #include "parser/parse_func.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
-#include "../base/errors.h"
-#include "executor_hooks.h"
 
 /* folder.py gives the methods these names. */
 #define STORED_METHOD "heap"

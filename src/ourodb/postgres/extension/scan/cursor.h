@@ -3,8 +3,8 @@
 #pragma once
 
 #include "../transaction/ctids.h"
-#include "search.h"
 #include "../transaction/transaction.h"
+#include "search.h"
 
 #include "access/sdir.h"
 

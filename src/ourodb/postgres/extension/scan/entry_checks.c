@@ -8,6 +8,7 @@
 #include "entry_checks.h"
 
 #include "../format/keys.h"
+
 #include "utils/lsyscache.h"
 
 /* The key of the entry that a row calls for, if it calls for one. */

@@ -8,7 +8,7 @@
 
 typedef struct Write {
     Bytes value;
-    CommandId seen_from; /* The first command that sees it. */
+    CommandId seen_from;  /* The first command that sees it. */
     bool has_own_entries; /* The transaction has written all entries of this row, so no stored one is its own. */
     struct Write *older;
     Pair *moved_to; /* With VALUE_MOVED, the row under its next key in the same table. */

@@ -4,8 +4,9 @@
 
 #include "ctids.h"
 
-#include "buffer.h"
 #include "../base/builtins.h"
+#include "../base/errors.h"
+#include "buffer.h"
 
 #include "catalog/pg_trigger.h"
 #include "common/hashfn.h"
@@ -15,7 +16,6 @@
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
-#include "../base/errors.h"
 
 /* Applications take the higher ctid for the newer row, so the transaction's own versions add OWN. */
 typedef enum { IN_MEMORY = 1, IN_FILE, BORROWED, OWN } Place;
@@ -224,7 +224,8 @@ static uint64 bits_of(ItemPointer ctid) {
 static bool is_kept(ItemPointer ctid) {
     uint64 place = bits_of(ctid) >> NUMBER_BITS & ~OWN;
     uint64 number = (bits_of(ctid) - kept.start) & NUMBER_MASK;
-    return place == IN_MEMORY ? number < (uint64)list_length(kept.records) : place == IN_FILE && number < kept.file_bytes;
+    return place == IN_MEMORY ? number < (uint64)list_length(kept.records)
+                              : place == IN_FILE && number < kept.file_bytes;
 }
 
 Row ctid_row(Relation table, ItemPointer ctid) {

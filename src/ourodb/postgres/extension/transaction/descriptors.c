@@ -7,8 +7,9 @@
 
 #include <unistd.h>
 
-#include "../format/catalog_keys.h"
+#include "../base/relations.h"
 #include "../base/release.h"
+#include "../format/catalog_keys.h"
 #include "../format/layouts.h"
 #include "transaction.h"
 
@@ -21,7 +22,6 @@
 #include "storage/fd.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
-#include "../base/relations.h"
 
 enum { COLUMN_BYTES = 9, DESCRIPTOR_BYTES_MAX = 1 + INDEX_MAX_KEYS * COLUMN_BYTES };
 
@@ -62,7 +62,8 @@ static SpaceDescriptor decode(Relation relation, Bytes stored) {
         descriptor.columns[i].form = pq_getmsgbyte(&value);
         descriptor.columns[i].hash_function = pq_getmsgint(&value, 4);
         descriptor.columns[i].fingerprint = pq_getmsgint(&value, 4);
-        if (descriptor.columns[i].form > FORM_ORDERED) refuse_unknown(relation, "column form", descriptor.columns[i].form);
+        if (descriptor.columns[i].form > FORM_ORDERED)
+            refuse_unknown(relation, "column form", descriptor.columns[i].form);
     }
     return descriptor;
 }
@@ -152,7 +153,8 @@ static bool may_change_forms(Node *statement) {
 }
 
 static bool has_fixed_forms(HeapTuple index) {
-    oidvector *classes = (oidvector *)DatumGetPointer(SysCacheGetAttrNotNull(INDEXRELID, index, Anum_pg_index_indclass));
+    oidvector *classes =
+        (oidvector *)DatumGetPointer(SysCacheGetAttrNotNull(INDEXRELID, index, Anum_pg_index_indclass));
     for (int i = 0; i < classes->dim1; i++) {
         if (!form_is_fixed(classes->values[i])) return false;
     }

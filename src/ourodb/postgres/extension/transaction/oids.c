@@ -6,9 +6,9 @@
 
 #include <unistd.h>
 
-#include "../format/catalog_keys.h"
 #include "../base/gateway.h"
 #include "../base/release.h"
+#include "../format/catalog_keys.h"
 
 #include "access/transam.h"
 #include "miscadmin.h"

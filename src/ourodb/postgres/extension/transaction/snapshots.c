@@ -39,7 +39,8 @@ static Datum export_snapshot(PG_FUNCTION_ARGS) {
 void snapshot_import_moment(const char *name) {
     ReadView view = view_of(GetTransactionSnapshot());
     FILE *file = open_snapshot(name, PG_BINARY_R);
-    if (!file || fseek(file, -(long)sizeof(Moment), SEEK_END) != 0 || fread(view.moment, sizeof(Moment), 1, file) != 1) {
+    if (!file || fseek(file, -(long)sizeof(Moment), SEEK_END) != 0 ||
+        fread(view.moment, sizeof(Moment), 1, file) != 1) {
         ereport(ERROR, errcode_for_file_access(), errmsg("could not read the snapshot \"%s\": %m", name));
     }
     FreeFile(file);

@@ -9,17 +9,17 @@
 
 #include <unistd.h>
 
+#include "../base/errors.h"
+#include "../format/rows.h"
 #include "buffer.h"
 #include "commits.h"
 #include "ddl_barrier.h"
 #include "rewrites.h"
-#include "../format/rows.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-#include "../base/errors.h"
 
 enum { MARK_OF_LATEST = 1 };
 
@@ -110,7 +110,8 @@ static bool is_within(const BufferItem *item, Span span) {
 }
 
 /* Lays the buffer's writes over all stored pairs of a span, until `merged` is full. Returns its count. */
-static int merge(ReadView view, Span span, bool is_backward, const Pair *stored, int stored_count, Pair *merged, int room) {
+static int merge(ReadView view, Span span, bool is_backward, const Pair *stored, int stored_count, Pair *merged,
+                 int room) {
     Space *space = buffer_space(span.first);
     BufferItem *item = is_backward ? buffer_before(space, span.end) : buffer_before(space, span.first)->next[0];
     int count = 0;
@@ -171,7 +172,8 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
     }
     if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
     for (int i = 0; i < asked_count; i++) {
-        if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0) ddl_barrier_wait(asked[i].key);
+        if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0)
+            ddl_barrier_wait(asked[i].key);
         Bytes value = asked[i].value;
         if (!(flags & (value.length > 0 ? LOCK_IF_ABSENT : LOCK_IF_PRESENT)))
             buffer_grant(asked[i].key, mode, transaction.lock_calls, value);

@@ -7,13 +7,14 @@
 
 #include "builds.h"
 
-#include "../transaction/descriptors.h"
-#include "unique_checks.h"
-#include "entries.h"
+#include "../base/relations.h"
 #include "../format/keys.h"
+#include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
-#include "index_validation.h"
 #include "../transaction/statement.h"
+#include "entries.h"
+#include "index_validation.h"
+#include "unique_checks.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -28,7 +29,6 @@
 #include "utils/snapmgr.h"
 #include "utils/tuplesort.h"
 #include "utils/typcache.h"
-#include "../base/relations.h"
 
 /* The columns of the sort. The last counts the first bytes of the key that a duplicate would share, or is 0. */
 enum { SORTED_KEY, SORTED_VALUE, SORTED_UNIQUE_BYTES, SORTED_COLUMNS };
@@ -88,7 +88,8 @@ static void sort_row(Build *build, Row row) {
     IndexValues own;
     if (!layout_values(layout, row_slot(build->table, row.value), &own)) return;
     Bytes key = key_of_values(layout, own.values, own.nulls);
-    bool is_unique = layout_constrains(layout, own.nulls) && !layout->info->ii_ExclusionOps && !build->allows_duplicates;
+    bool is_unique =
+        layout_constrains(layout, own.nulls) && !layout->info->ii_ExclusionOps && !build->allows_duplicates;
     Datum *sorted = ExecClearTuple(build->slot)->tts_values;
     sorted[SORTED_KEY] = datum_of(bytes_from(key_of_entry(layout, key, own.nulls, row.key), SPACE_BYTES));
     sorted[SORTED_VALUE] = datum_of(layout->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES));

@@ -8,11 +8,11 @@
 
 #include "copying.h"
 
+#include "../scan/cursor.h"
 #include "../transaction/descriptors.h"
+#include "../transaction/statement.h"
 #include "builds.h"
 #include "unique_checks.h"
-#include "../scan/cursor.h"
-#include "../transaction/statement.h"
 
 #include "access/genam.h"
 #include "access/table.h"

@@ -8,15 +8,15 @@
 
 #include "entries.h"
 
-#include "unique_checks.h"
 #include "../format/keys.h"
+#include "../scan/entry_checks.h"
+#include "unique_checks.h"
 
 #include "access/nbtree.h"
 #include "access/xact.h"
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
-#include "../scan/entry_checks.h"
 
 /* After an update the executor enters the new version into all indexes, or none. These have its entry already. */
 static struct {
@@ -84,7 +84,8 @@ static bool has_values(Relation table, Relation index, Row row, const Datum *val
     return true;
 }
 
-Row entry_find_twin(Relation table, Relation index, ReadView view, const Datum *values, const bool *nulls, Bytes row_key) {
+Row entry_find_twin(Relation table, Relation index, ReadView view, const Datum *values, const bool *nulls,
+                    Bytes row_key) {
     Bytes guard = key_of_values(layout_of_index(index), values, nulls);
     Cursor *cursor = cursor_open(table);
     cursor_start(cursor, view, search_under(guard), true);
@@ -171,8 +172,8 @@ void entries_delete(Relation table, Row row, CommandId command) {
     foreach_ptr(IndexLayout, layout, indexes) delete_entry(layout, row, slot, command);
 }
 
-bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after,
-                    CommandId command, bool renews_all) {
+bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after, CommandId command,
+                    bool renews_all) {
     TableLayout *of_table = layout_of_table(table);
     bool has_moved = !bytes_equal(old.key, new.key);
     bool needs_entries = has_moved;

@@ -18,7 +18,8 @@ bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, Tu
                     bool renews_all);
 
 /* Another row with these values in a guarded unique index; it has no value if there is none. */
-Row entry_find_twin(Relation table, Relation index, ReadView view, const Datum *values, const bool *nulls, Bytes row_key);
+Row entry_find_twin(Relation table, Relation index, ReadView view, const Datum *values, const bool *nulls,
+                    Bytes row_key);
 
 /* Starts a cursor over the rows that may conflict with these values. Until the transaction ends, no more can come. */
 void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls);

@@ -4,14 +4,14 @@
 
 #include "index_validation.h"
 
-#include "unique_checks.h"
-#include "entries.h"
 #include "../format/keys.h"
+#include "../scan/entry_checks.h"
+#include "entries.h"
+#include "unique_checks.h"
 
 #include "miscadmin.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
-#include "../scan/entry_checks.h"
 
 struct Repairs {
     Relation table;

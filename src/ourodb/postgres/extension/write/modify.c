@@ -4,13 +4,13 @@
 
 #include "modify.h"
 
+#include "../format/keys.h"
 #include "../transaction/buffer.h"
-#include "unique_checks.h"
+#include "../transaction/statement.h"
 #include "copying.h"
 #include "entries.h"
-#include "../format/keys.h"
 #include "row_movement.h"
-#include "../transaction/statement.h"
+#include "unique_checks.h"
 
 #include "pgstat.h"
 #include "storage/proc.h"
@@ -83,7 +83,8 @@ static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
     Row row = attempt->row;
     /* A claim in an index that drifts looks at the key's owner, which must not be half changed. */
-    foreach_ptr(IndexLayout, layout, current_statement->claim_count > 0 ? layout_of_table(attempt->table)->indexes : NIL) {
+    foreach_ptr(IndexLayout, layout,
+                current_statement->claim_count > 0 ? layout_of_table(attempt->table)->indexes : NIL) {
         if (layout->may_drift && layout->is_strict) claims_settle();
     }
     *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
@@ -146,7 +147,8 @@ static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
 /* It joins the buffer with its first entry. Before, it could hide a stored row from the checks of earlier rows. */
 static Row pending_row(Relation table, TupleTableSlot *slot, CommandId command) {
     pgstat_count_heap_insert(table, 1);
-    Bytes value = row_value(row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), RelationGetDescr(table), command);
+    Bytes value =
+        row_value(row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), RelationGetDescr(table), command);
     return (Row){primary_key_of(layout_of_table(table)->primary, slot), value};
 }
 
@@ -174,8 +176,9 @@ void modify_insert_many(Relation table, TupleTableSlot **slots, int count, Comma
     if (layout->has_exclusion) keeping = KEEP_IDENTITY;
     for (int i = 0; i < count; i++) {
         rows[i] = layout->has_exclusion && layout->primary ? pending_row(table, slots[i], command)
-                                                         : insert_row(table, slots[i], command);
-        ItemPointerData ctid = keeping == KEEP_NONE ? borrowed_rows_ctid(borrowed, i) : ctid_keep(table, rows[i], keeping);
+                                                           : insert_row(table, slots[i], command);
+        ItemPointerData ctid =
+            keeping == KEEP_NONE ? borrowed_rows_ctid(borrowed, i) : ctid_keep(table, rows[i], keeping);
         stamp(table, slots[i], ctid, command, false);
     }
     scratch_end();
@@ -203,7 +206,8 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
     Row row = ctid_row(table, ctid);
     TM_Result result = take(&(Attempt){table, row, command, LockTupleExclusive, waits, crosscheck}, ctid, failure);
     if (result == TM_Ok) {
-        move_away(table, as_marked(row), changes_partition ? ROW_CHANGED_PARTITION : ROW_WAS_DELETED, (Row){0}, command);
+        move_away(table, as_marked(row), changes_partition ? ROW_CHANGED_PARTITION : ROW_WAS_DELETED, (Row){0},
+                  command);
         entries_delete(table, row, command);
         last_to_end_a_row = MyProc->vxid.lxid;
         pgstat_count_heap_delete(table);

@@ -53,7 +53,8 @@ Departure move_departure_of(Relation table, Row row, Bytes stored) {
 Bytes move_follow(Row row, CommandId command) {
     for (;;) {
         Write *write = item_write_seen(buffer_find(row.key), command);
-        while (write && !row_lives_in(row, write->moved_to ? write->moved_to->value : write->value)) write = write->older;
+        while (write && !row_lives_in(row, write->moved_to ? write->moved_to->value : write->value))
+            write = write->older;
         if (!write || !write->moved_to) return row.key;
         row.key = write->moved_to->key;
     }

@@ -7,6 +7,8 @@
 
 #include "unique_checks.h"
 
+#include "../base/errors.h"
+#include "../scan/entry_checks.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/statement.h"
 #include "../transaction/transaction.h"
@@ -23,8 +25,6 @@
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
-#include "../scan/entry_checks.h"
-#include "../base/errors.h"
 
 typedef struct Claim {
     BufferItem *item;
@@ -69,7 +69,7 @@ pg_noreturn static void report_claim(Claim *claim) {
     Relation table = table_open(claim->table, NoLock);
     IndexValues values;
     layout_values(layout_of_index(index_open(claim->index, AccessShareLock)), row_slot(table, claim->row->value),
-                 &values);
+                  &values);
     report_duplicate(table, claim->index, values.values, values.nulls, false);
 }
 
@@ -105,7 +105,8 @@ static Way way_of(const Claim *claim, Oid locked_table) {
 /* At REPEATABLE READ a key that is free now may have had a row at the moment. One key can't show both rows. */
 static void check_free_at_moment(Pair *pairs, List *claims) {
     ReadView view = {view_of(GetTransactionSnapshot()).moment, InvalidCommandId};
-    for (int at = 0; at < list_length(claims);) at += rewrites_get_some(view.moment, pairs + at, list_length(claims) - at);
+    for (int at = 0; at < list_length(claims);)
+        at += rewrites_get_some(view.moment, pairs + at, list_length(claims) - at);
     foreach_ptr(Claim, claim, claims) {
         Bytes before = pairs[foreach_current_index(claim)].value;
         if (!before.data || is_left_over(claim, view, before)) continue;
@@ -216,7 +217,8 @@ static void add(Claim claim) {
 void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write *row) {
     Write *older = layout->holds_rows ? row->older : item->write->older;
     if (!older && !space_may_store(buffer_space(item->key), item->key)) return;
-    Claim claim = {item, row, RelationGetRelid(table), layout->index, copying_line(), layout->may_drift ? item->write : NULL};
+    Claim claim = {
+        item, row, RelationGetRelid(table), layout->index, copying_line(), layout->may_drift ? item->write : NULL};
     /* An earlier row's duplicate comes first. */
     if (older && older->value.length > 0) claims_settle();
     if (older) judge(&claim, older->value);

@@ -5,8 +5,8 @@
 
 #pragma once
 
-#include "../transaction/buffer.h"
 #include "../format/layouts.h"
+#include "../transaction/buffer.h"
 
 void claims_init(void);
 
