@@ -39,8 +39,8 @@ help:
 	@echo "make soak-hours a part of it: three real nodes for two hours, under load and faults; is anything lost, or leaking?"
 	@echo "make soak-postgres another: pgbench and migrations through 50 kills and pauses"
 	@echo "make soak-suites another: the tests of PostgreSQL, Django and SQLAlchemy, and seeded scripts, beside a plain PostgreSQL"
-	@echo "make check   ruff, mypy, import-linter"
-	@echo "make format  let ruff put the code in form"
+	@echo "make check   ruff, clang-format, mypy, and the layers of Python and C"
+	@echo "make format  let ruff and clang-format put the code in form"
 	@echo "make accept  measure speed against its targets, and write a report"
 	@echo "make figures measure YCSB and other loads beside Apache Cassandra, and write docs/internals/figures.md"
 	@echo "make wheels  compiled wheels for x86-64 and arm64 in dist; only one with WHEELS=here or WHEELS=cp312-aarch64"
@@ -171,22 +171,27 @@ soak-postgres: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/postgres-$(shell date +%Y%m%d-%H%M%S) \
 	  --seed $(or $(OURO_SEED),$(shell date +%s))
 
+EXTENSION := $(wildcard src/ourodb/postgres/extension/*/*.[ch])
+
 check: lint types layers
 
 lint: $(VENV)/.stamp-dev
 	$(BIN)/ruff check
 	$(BIN)/ruff format --check
+	@$(BIN)/clang-format --dry-run --Werror $(EXTENSION)
 
 types: $(VENV)/.stamp-dev
 	$(BIN)/mypy
 
 layers: $(VENV)/.stamp-dev
 	$(BIN)/lint-imports --no-logo
-	$(BIN)/pytest -q tests/test_style.py::test_no_modules_import_each_other tests/test_style.py::test_the_top_has_few_packages
+	$(BIN)/pytest -q tests/test_style.py::test_no_modules_import_each_other tests/test_style.py::test_the_top_has_few_packages \
+	  tests/test_extension_style.py
 
 format: $(VENV)/.stamp-dev
 	$(BIN)/ruff check --fix
 	$(BIN)/ruff format
+	@$(BIN)/clang-format -i $(EXTENSION)
 
 accept: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python benchmarks/accept.py

@@ -1,6 +1,6 @@
 """The file in which a server's backends count their work, and keep their latest slow statements.
 
-``extension/base/activity.c`` maps it, and has the same layout. The node only reads it, and its size is fixed, so no client
+``activity.c`` maps it, and has the same layout. The node only reads it, and its size is fixed, so no client
 decides how much work the node has with it.
 """
 

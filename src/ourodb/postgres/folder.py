@@ -2,7 +2,7 @@
 
 The first seat runs ``initdb``, and stores the result as the *image*: two runs would give collations different OIDs. The
 image has the shared catalogs, and one empty database. The store also has each catalog row that differs from the image
-(``extension/format/catalog_keys.h``). PostgreSQL *adopts* these rows in single-user mode, so no login sees the image's rights.
+(``catalog_keys.h``). PostgreSQL *adopts* these rows in single-user mode, so no login sees the image's rights.
 """
 
 from __future__ import annotations

@@ -138,7 +138,9 @@ def build(
     # These have PostgreSQL's version and all choices of its build.
     included = [*sorted(headers[0].glob("pg_config*.h")), *sorted(sources.rglob("*.h"))]
     common = _digest(shlex.join(compiler), *included)
-    objects = {cache / f"{path.stem}-{_digest(common, path)}.o": path for path in sorted(sources.rglob("*.c"))}
+    objects = {
+        cache / f"{path.stem}-{_digest(common, path)}.o": path for path in sorted(sources.rglob("*.c"))
+    }
     library = cache / f"ourodb-{_digest(' '.join(path.name for path in objects))}.so"
     # Root may have built it for a service, which has no cache of its own.
     for built in (library, MACHINE_CACHE / CACHED / library.name):

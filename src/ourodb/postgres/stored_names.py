@@ -1,4 +1,4 @@
-"""Reads the names of tables and indexes from the stored catalog (``extension/format/catalog_keys.h``), without a server.
+"""Reads the names of tables and indexes from the stored catalog (``catalog_keys.h``), without a server.
 
 It needs only the first columns of four catalogs, which have fixed places in PostgreSQL 18's heap tuples. The scans are
 of no single moment, so it leaves out a relation whose schema or table it hasn't seen.

@@ -1,6 +1,6 @@
 """Transaction ids, which rows keep as their ``xmin``: the store hands them out in blocks, so no two servers share one.
 
-A server takes a block at its start, and another before it commits an id beyond it (``extension/transaction/xids.c``). As in
+A server takes a block at its start, and another before it commits an id beyond it (``xids.c``). As in
 PostgreSQL, the 32 bits of ``xmin`` wrap around, and the 64 bits of ``pg_current_xact_id()`` only rise.
 """
 

@@ -36,10 +36,18 @@ class Mistake:
 
 MISTAKES = (
     Mistake(
-        "nested_statement_precedes_claims", 185, "hooks/executor_hooks.c", "\n    claims_settle();", "\nif (!PLANTED) @"
+        "nested_statement_precedes_claims",
+        185,
+        "hooks/executor_hooks.c",
+        "\n    claims_settle();",
+        "\nif (!PLANTED) @",
     ),
     Mistake(
-        "later_error_hides_duplicate", 2248, "write/unique_checks.c", "!is_about_a_row(geterrcode())", "(PLANTED || @)"
+        "later_error_hides_duplicate",
+        2248,
+        "write/unique_checks.c",
+        "!is_about_a_row(geterrcode())",
+        "(PLANTED || @)",
     ),
     Mistake(
         "caught_error_frees_repairs",
@@ -55,7 +63,9 @@ MISTAKES = (
         "if (repairs->entry_count == REPAIR_ENTRIES_MAX)",
         "@ repairs->entry_count -= PLANTED; @",
     ),
-    Mistake("row_in_file_gets_two_ctids", 10, "transaction/ctids.c", "keeping != KEEP_ROW", "(!PLANTED && @)"),
+    Mistake(
+        "row_in_file_gets_two_ctids", 10, "transaction/ctids.c", "keeping != KEEP_ROW", "(!PLANTED && @)"
+    ),
     Mistake("current_of_stays_at_old_key", 12, "write/row_movement.c", "!write->moved_to", "(PLANTED || @)"),
     Mistake(
         "cursor_sees_later_writes",
@@ -65,9 +75,19 @@ MISTAKES = (
         "@ && !(PLANTED && write->older)",
     ),
     Mistake("rule_reads_outdated_entry", 817, "scan/cursor.c", "row->has_own_entries", "!PLANTED && @"),
-    Mistake("waiter_takes_delete_for_move", 15, "write/row_movement.c", "corrections[0].value.data", "!PLANTED && @"),
     Mistake(
-        "waiter_overwrites_newer_row", 111, "write/modify.c", "row_is_version(row, now.value)", "(PLANTED || @)"
+        "waiter_takes_delete_for_move",
+        15,
+        "write/row_movement.c",
+        "corrections[0].value.data",
+        "!PLANTED && @",
+    ),
+    Mistake(
+        "waiter_overwrites_newer_row",
+        111,
+        "write/modify.c",
+        "row_is_version(row, now.value)",
+        "(PLANTED || @)",
     ),
     Mistake("view_locks_unchanged_rows", 329, "access/scan_plan.c", "!is_view", "(PLANTED || @)"),
     Mistake("upsert_reports_an_insert", 8, "write/modify.c", "ctid_was_locked(old)", "!PLANTED && @"),
@@ -78,7 +98,13 @@ MISTAKES = (
         "set_write(space, space->undo->item, space->undo->write);",
         "if (!PLANTED || !space->undo->write) @",
     ),
-    Mistake("full_page_ends_scan", 2, "transaction/transaction.c", "if (count < room)", "if (PLANTED || count < room)"),
+    Mistake(
+        "full_page_ends_scan",
+        2,
+        "transaction/transaction.c",
+        "if (count < room)",
+        "if (PLANTED || count < room)",
+    ),
     Mistake(
         "large_copy_loses_an_index",
         16,
