@@ -18,6 +18,7 @@ from urllib.request import urlopen
 import pytest
 from cassandra.cluster import Cluster
 from tests.cli import COMMAND, environment, free_ports, ouro, refused, said
+from tests.harness import fork
 
 from ourodb.client.local.process import started_at
 from ourodb.testing.process import until
@@ -172,7 +173,8 @@ def test_a_core_that_has_left_is_not_started_again(served: Served) -> None:
     assert served.pid(2) is None
 
 
-def test_cores_end_with_a_parent_that_is_killed(served: Served) -> None:
+def test_cores_end_with_a_parent_that_is_killed(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(subprocess, "Popen", fork.REAL)
     served.start()
     pids = served.pids()
     assert len(pids) == 2

@@ -26,8 +26,9 @@ LEFT = "find ~ -mindepth 1 ! -name 'typed*' ! -name fresh; grep -las 'ourodb[.]'
 
 
 @pytest.fixture
-def terminal(tmp_path: Path) -> Iterator[Terminal]:
-    with closing(Terminal(tmp_path)) as opened:
+def terminal(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Terminal]:
+    """Signals have to meet real children."""
+    with closing(Terminal(tmp_path, is_forked="signal" not in request.fixturenames)) as opened:
         yield opened
 
 

@@ -5,13 +5,14 @@ replaces ``subprocess.Popen``, in the tests' process and in each fork. It hands 
 
 - ``python -m ourodb.cli``, also after ``ip netns exec NAME``;
 - OuroDB's own children (``child_command``) with an entry point in ``ENTRIES``;
-- a module, script or ``-c`` after the words of ``PYTHON``.
+- a module, script or ``-c`` after the words of ``PYTHON``;
+- the ``ouro`` that a shell finds on ``search_path``.
 
 A fork has its own process id, command line, environment, files, network and exit code. It differs from a real child in
 that it descends from the server, it isn't in the tests' session or process group, and it skips the interpreter's last
 cleaning.
 
-A real interpreter runs everything else: the script ``ouro``, ``python -c``, asyncio's children, and whatever has a
+A real interpreter runs everything else: the script ``ouro``, ``python -c``, uvloop's children, and whatever has a
 terminal, a ``preexec_fn``, another user, or other values in the variables that Python reads as it starts.
 """
 
@@ -21,13 +22,16 @@ import atexit
 import inspect
 import os
 import select
+import shlex
 import shutil
 import socket
 import subprocess
 import sys
 import tempfile
 import threading
+from functools import cache
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 from tests.harness import fork_client
 
@@ -44,6 +48,8 @@ ONLY_REAL = ("executable", "preexec_fn", "uid", "gid", "gids")
 SERVER = (sys.executable, "-P", str(Path(__file__).with_name("fork_server.py")))
 
 REAL = subprocess.Popen
+_WAITPID = os.waitpid
+_FORKS = WeakValueDictionary()
 _EXECUTE = inspect.signature(REAL._execute_child)
 
 
@@ -93,7 +99,7 @@ class Popen(REAL):
         given = _EXECUTE.bind(self, *arguments).arguments
         environment = os.environ if given["env"] is None else given["env"]
         words = [*map(os.fsdecode, given["args"])] if isinstance(given["args"], list | tuple) else []
-        network = fork_client.OWN_NETWORK
+        network = None
         if words[:3] == ["ip", "netns", "exec"]:
             network, words = f"/var/run/netns/{words[3]}", words[4:]
         standard = enumerate(given[name] for name in ("p2cread", "c2pwrite", "errwrite"))
@@ -104,8 +110,6 @@ class Popen(REAL):
             or any(given[name] is not None for name in ONLY_REAL)
             or given["umask"] != -1
             or any(map(os.isatty, files.values()))
-            # It asks the kernel for its children's exit codes.
-            or sys._getframe(2).f_globals["__name__"].startswith("asyncio.")
         ):
             super()._execute_child(*arguments)
             return
@@ -121,6 +125,7 @@ class Popen(REAL):
             network=network,
         )
         self.pid = fork_client.number_from(self._keeper)
+        _FORKS[self.pid] = self
         ends = ("p2cread", "p2cwrite", "c2pread", "c2pwrite", "errread", "errwrite")
         self._close_pipe_fds(*(given[name] for name in ends))
 
@@ -161,6 +166,32 @@ def _may_be_forked(words):
     return False
 
 
+def _waitpid(pid, options):
+    """asyncio asks the kernel for a child's exit code, not its ``Popen``."""
+    try:
+        return _WAITPID(pid, options)
+    except ChildProcessError:
+        if options or pid not in _FORKS:
+            raise
+    code = _FORKS[pid].wait()
+    return pid, code << 8 if code >= 0 else -code
+
+
+@cache
+def search_path():
+    """Return a PATH whose ``ouro`` is forked, in the namespaces of its caller. Only root can enter those."""
+    real = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    if os.geteuid():
+        return real
+    folder = Popen.server.folder()
+    ouro = Path(folder, "ouro")
+    program = f'import sys; sys.argv[0] = "{ouro}"; from ourodb.cli import main; main()'
+    words = [sys.executable, "-IS", fork_client.__file__, folder, sys.executable, "-P", "-c", program]
+    ouro.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
+    ouro.chmod(0o700)
+    return f"{folder}:{real}"
+
+
 def install(folder=None):
     Popen.server = Server(folder)
-    subprocess.Popen = Popen
+    subprocess.Popen, os.waitpid = Popen, _waitpid

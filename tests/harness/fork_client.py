@@ -1,6 +1,6 @@
 """Orders a process from ``fork_server``.
 
-For a shell, ``python -S fork_client.py FOLDER PYTHON SCRIPT ARGUMENTS...`` stands in for that process: it passes
+For a shell, ``python fork_client.py FOLDER PYTHON ARGUMENTS...`` stands in for that process: it passes
 signals on, and ends with its exit code. So this module imports little.
 """
 
@@ -11,16 +11,18 @@ import signal
 import socket
 import sys
 
-OWN_NETWORK = "/proc/thread-self/ns/net"
+OWN = "/proc/thread-self/ns"
 LIMITS = (resource.RLIMIT_NOFILE, resource.RLIMIT_FSIZE)
 
 
-def order(folder, words, environment, cwd, files, *, group=0, network=OWN_NETWORK):
+def order(folder, words, environment, cwd, files, *, group=0, network=None, is_bound=False):
     """Return a connection on which the process's id arrives, and then its exit code.
 
     Args:
         files: descriptors of this process, by their numbers in the new one.
         group: its process group; 0 for a new one, None for a new session.
+        network: the file of a namespace, in place of this thread's.
+        is_bound: it is killed when this process ends.
     """
     with open("/proc/self/status") as status:  # noqa: PTH123
         umask = int(status.read().partition("Umask:")[2].split()[0], 8)
@@ -31,12 +33,14 @@ def order(folder, words, environment, cwd, files, *, group=0, network=OWN_NETWOR
         "limits": {limit: resource.getrlimit(limit) for limit in LIMITS},
         "cores": os.sched_getaffinity(0),
         "umask": umask,
+        "is_bound": is_bound,
         "group": group,
         "nice": os.nice(0),
     }
     keeper = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     keeper.connect(f"{folder}/{'nodes' if 'serve' in words else 'commands'}")
-    opened = [os.open(cwd, os.O_PATH), os.open(network, os.O_RDONLY), os.pidfd_open(os.getpid())]
+    places = (cwd, f"{OWN}/pid", f"{OWN}/mnt", network or f"{OWN}/net")
+    opened = [os.pidfd_open(os.getpid()), *(os.open(place, os.O_RDONLY) for place in places)]
     try:
         socket.send_fds(keeper, [marshal.dumps(wanted)], [*opened, *files.values()])
     finally:
@@ -53,7 +57,7 @@ def main():
     folder, *words = sys.argv[1:]
     if os.isatty(0):
         os.execv(words[0], words)
-    keeper = order(folder, words, os.environ, ".", {0: 0, 1: 1, 2: 2})
+    keeper = order(folder, words, os.environ, ".", {0: 0, 1: 1, 2: 2}, is_bound=True)
     pid = number_from(keeper)
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda number, _: os.killpg(pid, number))

@@ -47,7 +47,7 @@ def main():
     gc.disable()
     sys.dont_write_bytecode = False
     sys.path.append(str(Path(__file__).parents[2]))
-    import_module("tests.harness.fork").install(folder)
+    import_module("tests.harness.fork")
     sys.path.pop()
     listeners = {kind: socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) for kind in MODULES}
     for kind, listener in listeners.items():
@@ -98,20 +98,24 @@ def _keep(connection, owner):
     message, descriptors, _, _ = socket.recv_fds(connection, ORDER_BYTES_MAX, FILES_MAX)
     if not message:
         return
-    wanted, (cwd, network, parent, *files) = marshal.loads(message), descriptors
+    wanted, (parent, cwd, processes, mounts, network, *files) = marshal.loads(message), descriptors
     words = wanted["words"][1:]
     while words[0] in ("-P", "-X", "forked"):
         del words[0]
     signals = {owner: signal.SIGKILL}
     if words[:2] == ["-m", "ourodb.base.children"]:
-        words[2], signals[parent] = str(os.getpid()), int(words[3])
+        signals[parent] = int(words[3])
+    elif wanted["is_bound"]:
+        signals[parent] = signal.SIGKILL
+    _enter(pid=processes, net=network, mnt=mounts)
     if not (pid := os.fork()):
-        _take_on(wanted, cwd, network)
+        _take_on(wanted, cwd)
+        sys.modules["tests.harness.fork"].install(sys.argv[1])
         connection.send(b"%d" % os.getpid())
         connection.close()
         _take_files(dict(zip(wanted["numbers"], files, strict=True)))
         _exit(_run(words, is_path_safe="-P" in wanted["words"][: -len(words)]))
-    for descriptor in (cwd, network, *files):
+    for descriptor in files:
         os.close(descriptor)
     child = os.pidfd_open(pid)
     while child not in (ended := select.select([child, *signals], [], [])[0]):
@@ -120,7 +124,14 @@ def _keep(connection, owner):
         connection.send(b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
 
 
-def _take_on(wanted, cwd, network):
+def _enter(**namespaces):
+    for kind, wanted in namespaces.items():
+        is_inside = os.path.samestat(os.fstat(wanted), Path("/proc/self/ns", kind).stat())
+        if not is_inside and LIBC.setns(wanted, 0):
+            raise OSError(ctypes.get_errno(), "setns")
+
+
+def _take_on(wanted, cwd):
     """Take what a child inherits."""
     if wanted["group"] is None:
         os.setsid()
@@ -133,8 +144,6 @@ def _take_on(wanted, cwd, network):
     os.chdir(cwd)
     os.umask(wanted["umask"])
     os.sched_setaffinity(0, wanted["cores"])
-    if not os.path.samestat(os.fstat(network), Path("/proc/self/ns/net").stat()) and LIBC.setns(network, 0):
-        raise OSError(ctypes.get_errno(), "setns")
     for limit, values in wanted["limits"].items():
         resource.setrlimit(limit, values)
     os.environ.clear()
@@ -157,7 +166,7 @@ def _take_files(files):
     # A stream remembers whether its file can seek.
     for number, name in enumerate(("stdin", "stdout", "stderr")):
         old = getattr(sys, name)
-        by_line = 1 if old.line_buffering or old.write_through else -1
+        by_line = 1 if name == "stderr" or os.environ.get("PYTHONUNBUFFERED") else -1
         new = os.fdopen(number, old.mode, by_line, old.encoding, old.errors, "\n", closefd=False)
         setattr(sys, name, new)
         setattr(sys, f"__{name}__", new)
@@ -170,9 +179,9 @@ def _run(words, *, is_path_safe):
         sys.path.insert(0, str(Path.cwd() if words[0] in ("-m", "-c") else Path(words[0]).resolve().parent))
     try:
         match words:
-            case ["-m", "ourodb.base.children" as name, *arguments]:
+            case ["-m", "ourodb.base.children" as name, _, *arguments]:
                 # runpy would warn that it is imported already.
-                sys.argv = [sys.modules[name].__file__, *arguments]
+                sys.argv = [sys.modules[name].__file__, str(os.getppid()), *arguments]
                 sys.modules[name].main()
             case ["-m", module, *arguments]:
                 sys.argv = ["-m", *arguments]

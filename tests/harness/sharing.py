@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 SHARED = {
-    *("node", "ouro_node", "ouro", "ring", "mortal_nodes", "source", "target", "unforked_nodes"),
+    *("node", "ouro_node", "ouro", "ring", "mortal_nodes", "source", "target"),
     *("postgres_node", "postgres_cluster", "ouro_postgres"),
 }
 """Fixtures of session scope that end early. Fixtures that depend on one of them end with it."""

@@ -20,9 +20,12 @@ from itertools import count
 from pathlib import Path
 
 import pytest
+from tests.harness import fork
 from tests.harness.namespaces import need_namespaces
 
 UNSHARE = ("unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc")
+PATH = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+INHERITED = ("PYTHONPATH", "SSL_CERT_FILE")
 COMMAND_SECONDS_MAX = 240
 LOOK_EVERY_S = 0.1
 SERVES = re.compile(r"(\w+=\S* +)*ouro serve\b(?!.*--help)")
@@ -45,8 +48,8 @@ class Result:
 class Terminal:
     """Types commands, one after the other."""
 
-    def __init__(self, folder: Path) -> None:
-        """Skips the test where there are no namespaces."""
+    def __init__(self, folder: Path, *, is_forked: bool = False) -> None:
+        """Skips the test where there are no namespaces. With ``is_forked``, ``ouro`` skips its imports (``fork``)."""
         need_namespaces()
         tried = subprocess.run([*UNSHARE, "true"], capture_output=True, text=True, check=False)
         if tried.returncode:
@@ -64,7 +67,8 @@ class Terminal:
             start_new_session=True,
             cwd=folder / "fresh",
             env={
-                "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}",
+                **{name: os.environ[name] for name in INHERITED if name in os.environ},
+                "PATH": fork.search_path() if is_forked else PATH,
                 "HOME": str(folder),
                 "TMPDIR": str(folder),
                 "LANG": "C.UTF-8",

@@ -21,13 +21,12 @@ from ourodb.testing import cluster
 
 pytestmark = pytest.mark.slow
 
-COMMAND = [sys.executable, "-c", "from ourodb.cli import main; main()", "bench"]
-SOURCES = Path(__file__).resolve().parents[3] / "src"
+COMMAND = [sys.executable, "-m", "ourodb.cli", "bench"]
 LATENCY_KEYS = {"mean_us", "p50_us", "p99_us", "p99.9_us", "max_us"}
 
 
 def start(*arguments: str) -> subprocess.Popen[str]:
-    environment = {**os.environ, "PYTHONPATH": str(SOURCES), "COLUMNS": "50"}
+    environment = {**os.environ, "COLUMNS": "50"}
     return subprocess.Popen(
         [*COMMAND, *arguments],
         stdout=subprocess.PIPE,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from pathlib import Path
 from xml.dom.minidom import parse
 
 import pytest
+from tests.harness import fork
 
 pytestmark = [pytest.mark.slow, pytest.mark.thorough]
 
@@ -19,7 +19,7 @@ SCRIPT = Path(__file__).resolve().parents[3] / "benchmarks" / "cores.py"
 def test_each_client_gets_its_row_and_its_line(tmp_path: Path) -> None:
     plot = tmp_path / "cores.svg"
     options = ["--cores=2", "--loads", "half and half", "--runs=1", "--seconds=0.1", "--keys=500"]
-    output = subprocess.check_output([sys.executable, SCRIPT, *options, f"--plot={plot}"], text=True)
+    output = subprocess.check_output([*fork.PYTHON, SCRIPT, *options, f"--plot={plot}"], text=True)
     clients = [row.split(" | ")[2] for row in output.splitlines()[2:]]
     assert clients == ["any", "tokens", "all ports", "one port"]
     assert len(parse(str(plot)).getElementsByTagName("circle")) == 6
