@@ -18,7 +18,7 @@ from tests.harness.availability import silent_seconds
 from tests.harness.bulk import BulkWorkload
 from tests.harness.nodes import NodeProcess
 from tests.harness.ring import Ring
-from tests.harness.run import IS_FULL, PACED_PER_SECOND, SECOND_NS, WATCHED, Run, seed_of_run
+from tests.harness.run import IS_FULL, SECOND_NS, WATCHED, Run, seed_of_run
 
 from ourodb.base.limits import REBALANCE_RATIO_MAX
 from ourodb.sim.workloads.stage import Script
@@ -87,7 +87,7 @@ class MovingRun(Run):
         """Let clients work while the moves are made."""
         self._moves = moves
         self._clients += [self.bulk.run_client(number) for number in range(BULK_CLIENTS)]
-        self.play(crews, operations_min=0, per_second=PACED_PER_SECOND)
+        self.play(crews, operations_min=0)
 
     def _let_faults_strike(self, operations_min: int) -> Script[None]:
         yield from self._begin("before any move", is_fault=False)

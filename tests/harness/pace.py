@@ -14,9 +14,9 @@ from typing import Any, Final
 
 from ourodb.testing.stage import Pause, RingStage
 
-BURST_SECONDS: Final = 0.2
+BURST_SECONDS: Final = 0.8
 """From the start of one burst to that of the next."""
-HURRY_SECONDS: Final = 0.4
+HURRY_SECONDS: Final = 0.3
 
 
 class Pace:
@@ -33,7 +33,7 @@ class Pace:
         """
         self.per_second = math.inf
         self._counted = counted
-        self._burst_ends_s = 0.0
+        self._burst_ends_s = self._rest_ends_s = 0.0
         self._count_max = math.inf
         self._count = 0
 
@@ -44,13 +44,18 @@ class Pace:
             self._burst_ends_s = now_s + BURST_SECONDS
             self._count_max = self._count + self.per_second * BURST_SECONDS
         self._count = self._counted()
-        return self._burst_ends_s - now_s if self._count >= self._count_max else 0.0
+        if self._count < self._count_max:
+            return 0.0
+        self._rest_ends_s = self._burst_ends_s
+        return self._rest_ends_s - now_s
 
     def hurry(self) -> Pause:
         """Lift the limit for a moment; after the pause that is returned, all clients are at work."""
-        self._burst_ends_s = time.monotonic() + BURST_SECONDS + HURRY_SECONDS
+        now_s = time.monotonic()
+        wait_s = max(self._rest_ends_s - now_s, 0.0)
+        self._burst_ends_s = now_s + wait_s + HURRY_SECONDS
         self._count_max = math.inf
-        return Pause(0 if self.per_second == math.inf else BURST_SECONDS)
+        return Pause(wait_s)
 
 
 class PacedStage(RingStage):

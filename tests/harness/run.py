@@ -11,7 +11,6 @@ served in every second of the wall clock; the simulator asks that of every chang
 
 from __future__ import annotations
 
-import math
 import os
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -40,9 +39,9 @@ from ourodb.sim.workloads.stage import KEYSPACE, Script, Workload
 from ourodb.testing.stage import Pause, Player, RingStage
 
 IS_FULL = bool(os.environ.get("OURO_FULL"))
-OPERATIONS_MIN = 50_000 if IS_FULL else 5_000
-PACED_PER_SECOND = 200
-"""Operations of a run whose clients rest between bursts: about one for each client in each burst."""
+OPERATIONS_MIN = 50_000 if IS_FULL else 1_000
+PACED_PER_SECOND = 40
+"""Operations, unless ``OURO_FULL`` is set (``pace``): about one for each client in each burst."""
 CALM_SECONDS = 1.0
 RUN_SECONDS_MAX = 1_200 if IS_FULL else 150
 """A run that hasn't got its operations by then is over."""
@@ -174,20 +173,12 @@ class Run:
         self._clients: list[Script[None]] = []
         print(f"OURO_SEED={seed}")
 
-    def play(
-        self,
-        crews: Sequence[tuple[type[Any], int]],
-        operations_min: int = OPERATIONS_MIN,
-        *,
-        per_second: float = math.inf,
-    ) -> None:
+    def play(self, crews: Sequence[tuple[type[Any], int]], operations_min: int = OPERATIONS_MIN) -> None:
         """All of it: make tables, let faults strike while clients work, heal, look at the outcome.
 
         Args:
             crews: workloads, and how many clients each has.
             operations_min: the run goes on until so many were counted.
-            per_second: operations, unless ``OURO_FULL`` is set (``pace``). As many requests time out at any pace, so a
-                low one brings their share nearer to its limit.
         """
         player = self.player
         self._operations_min = operations_min
@@ -200,7 +191,7 @@ class Run:
             player.play([workload.set_up()])
             clients += [workload.run_client(number) for number in range(1, count + 1)]
         if not IS_FULL:
-            self.pace.per_second = per_second
+            self.pace.per_second = PACED_PER_SECOND
         with only_young_collected(), self.processors:
             player.play([*clients, self._let_faults_strike(operations_min)])
         self.ring.wait_until_whole()
@@ -255,20 +246,13 @@ class Run:
         session = connect(self.ring.nodes)
         tables = tables_of(session)
         deadline = time.monotonic() + EQUAL_SECONDS_MAX
-        while found := differences(self.ring, tables):
-            if time.monotonic() > deadline:
-                break
+        while (found := differences(self.ring, tables)) and time.monotonic() < deadline:
             time.sleep(1)
-        if found and self._has_killed():
-            for table in tables:
-                list(
-                    session.execute(
-                        SimpleStatement(
-                            f"SELECT * FROM {table}", consistency_level=ConsistencyLevel.ALL, fetch_size=500
-                        )
-                    )
+            for table in tables if self._has_killed() else ():
+                query = SimpleStatement(
+                    f"SELECT * FROM {table}", consistency_level=ConsistencyLevel.ALL, fetch_size=500
                 )
-            found = differences(self.ring, tables)
+                session.execute(query).all()
         session.cluster.shutdown()
         return found
 

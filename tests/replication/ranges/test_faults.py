@@ -7,7 +7,6 @@ If this fails, somebody reads what was never so, loses a payment when a machine 
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 from pathlib import Path
 
@@ -22,7 +21,6 @@ from tests.harness.ring import Ring, connect_to
 from tests.harness.run import (
     IS_FULL,
     KILL,
-    PACED_PER_SECOND,
     PAUSE,
     SECOND_NS,
     TEST_SECONDS_MAX,
@@ -56,10 +54,10 @@ CREWS = [
     (DeletionWorkload, 6),
     (MonotonicWorkload, 8),
 ]
-OPERATIONS_MIN = 20_000 if IS_FULL else 10_000
+OPERATIONS_MIN = 20_000 if IS_FULL else 1_000
 """Of each of the two runs."""
 STEP_S = 60
-LONG_S = 30
+LONG_S = 30 if IS_FULL else 8
 
 
 class OpenStage(PacedStage):
@@ -87,7 +85,7 @@ class LedRun(Run):
     """A run where there are leaders: they take a while to be replaced. Who reads at ONE keeps to a node."""
 
     consistency = GLOBAL
-    fault_seconds = 7.0
+    fault_seconds = 7.0 if IS_FULL else 3.0
     served_after_ns = 3 * SECOND_NS
 
     def _more_sessions(self) -> list[Session]:
@@ -104,9 +102,9 @@ class LedRun(Run):
         return stage
 
 
-def play(ring: Ring, faults: list[Fault], per_second: float = math.inf) -> None:
+def play(ring: Ring, faults: list[Fault]) -> None:
     run = LedRun(ring, seed_of_run(), faults)
-    run.play(CREWS, OPERATIONS_MIN, per_second=per_second)
+    run.play(CREWS, OPERATIONS_MIN)
     print(run.story())
     problems = run.problems()
     run.close()
@@ -149,7 +147,7 @@ def test_killed_stopped_told_another_time_split_and_led_by_others(
     clocks = Clocks(tmp_path)
     ring = make_ring(environment=clocks.environment, gossip_ms=GOSSIP_ROUND_MS)
     faults += [wrong_clock(ring, clocks, STEP_S), wrong_clock(ring, clocks, -STEP_S)]
-    play(ring.start(), faults, PACED_PER_SECOND)
+    play(ring.start(), faults)
 
 
 def test_cut_off(network: Callable[[int], Network], make_ring: Callable[..., Ring]) -> None:

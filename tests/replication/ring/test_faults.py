@@ -6,7 +6,6 @@ counters and in batches. If this fails, the ring loses or invents data when a ma
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable
 
 import pytest
@@ -15,7 +14,6 @@ from tests.harness.nodes import NodeProcess
 from tests.harness.ring import Ring
 from tests.harness.run import (
     KILL,
-    PACED_PER_SECOND,
     PAUSE,
     TEST_SECONDS_MAX,
     Fault,
@@ -54,20 +52,16 @@ CREWS = [
 
 def play(ring: Ring, faults: list[Fault], *, quorum_is_up: bool = True) -> None:
     run = Run(ring, seed_of_run(), faults, quorum_is_up=quorum_is_up)
-    run.play(CREWS, per_second=math.inf if quorum_is_up else PACED_PER_SECOND)
+    run.play(CREWS)
     print(run.story())
     problems = run.problems()
     run.close()
     assert problems == []
 
 
-def test_killed_or_stopped(make_ring: Callable[..., Ring]) -> None:
-    play(make_ring(gossip_ms=GOSSIP_ROUND_MS).start(), [KILL, PAUSE])
-
-
-def test_cut_off(network: Callable[[int], Network], make_ring: Callable[..., Ring]) -> None:
+def test_killed_stopped_or_cut_off(network: Callable[[int], Network], make_ring: Callable[..., Ring]) -> None:
     ring = make_ring(network=network(3), gossip_ms=GOSSIP_ROUND_MS).start()
-    play(ring, [cut_off(ring), half_cut_off(ring), link_cut(ring)])
+    play(ring, [KILL, PAUSE, cut_off(ring), half_cut_off(ring), link_cut(ring)])
 
 
 def test_more_than_a_quorum_can_miss(

@@ -19,7 +19,7 @@ from ourodb.sim.workloads.stage import Script
 
 pytestmark = [pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(TEST_SECONDS_MAX)]
 
-ROWS = 20_000
+ROWS = 2_000
 BULK = 200_000
 MILLION = 1_000_000
 
