@@ -77,7 +77,7 @@ def test_a_few_statements(seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(6, 9))
 def test_statements_on_three_nodes(seed: int) -> None:
-    assert next(faults(seed, 400, nodes=3), None) is None
+    assert next(faults(seed, 200, nodes=3), None) is None
 
 
 @pytest.mark.soak

@@ -148,6 +148,7 @@ class Ring:
         data_centers: int = 1,
         racks: int = 1,
         sync_period_ms: int | None = None,
+        tokens: int | None = None,
     ) -> None:
         self.fate: Fate = everything_passes
         self.seen: list[Message] = []
@@ -165,6 +166,7 @@ class Ring:
             # Nothing by chance: a test says what goes wrong.
             machine.disk.conditions = Conditions(sync_stall_one_in=0, later_one_in=0)
             machine.repair_every_s = 0
+            machine.tokens = tokens or machine.tokens
         self.world.start(machines)
         self._clients: dict[int, CqlClient] = {}
         assert self.world.run_until(lambda: self.is_whole() and self.has_voters(), 20)

@@ -7,6 +7,7 @@ from random import Random
 import msgspec
 import pytest
 from tests.harness.distant import LEADERS, MBIT, RING, Distant
+from tests.harness.variants import sampled
 from tests.harness.virtual_ring import LOSE, PASS, TWICE, Message
 
 from ourodb.base import limits
@@ -107,15 +108,16 @@ def test_before_release_4_no_request_has_a_turn(kind: str) -> None:
 
 
 @both_kinds
-@pytest.mark.thorough
-def test_small_rows_fill_a_link(kind: str) -> None:
+@pytest.mark.parametrize("partitions", sampled([200, 1_000], gate=[200]))
+def test_small_rows_fill_a_link(kind: str, partitions: int) -> None:
     ring = Distant(kind, is_on_both=False)
-    ring.put([0], ring.mutations(range(1_000), 100, 128))
-    ring.link(100, 20 * MBIT)
+    ring.put([0], ring.mutations(range(partitions), 100, 128))
+    rate = partitions * MBIT // 50
+    ring.link(100, rate)
     seconds, _ = copy(ring)
     carried = sum(len(one.body) for one in ring.seen if one.verb in COPYING and one.is_reply)
-    assert carried < 100_000 * 200
-    assert carried / seconds > 0.7 * 20 * MBIT
+    assert carried < partitions * 100 * 200
+    assert carried / seconds > 0.7 * rate
 
 
 @pytest.mark.parametrize("rate", [20 * MBIT, MBIT // 3])

@@ -22,8 +22,13 @@ pytestmark = pytest.mark.slow
 TABLE = "CREATE TABLE IF NOT EXISTS sim.locks (id bigint PRIMARY KEY, holder bigint)"
 LOCKS = 20
 DAY_US = 86_400 * 1_000_000
-PURGES_S = 130
+PURGES_S = 25
 """Time for two."""
+
+
+@pytest.fixture(autouse=True)
+def frequent_purges(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("ourodb.storage.purge.upkeep.PURGE_EVERY_MS", 10_000)
 
 
 class Locks:

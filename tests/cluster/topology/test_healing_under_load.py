@@ -38,8 +38,8 @@ from ourodb.sim.world import World
 pytestmark = pytest.mark.slow
 
 HEAL_AFTER_S = 12
-LEISURE = 16
-"""Of clients: what is waited for takes a minute, in which they write hundreds of rows all the same."""
+LEISURE = 40
+"""Of clients: what is waited for takes a minute, in which they write over a hundred rows all the same."""
 
 
 class Loaded:

@@ -343,12 +343,15 @@ def test_rows_that_are_gone_do_not_cost_a_round_each() -> None:
     ],
 )
 @pytest.mark.slow
-def test_tombstones_are_counted_over_all_chunks_and_replicas(how: str, text: str) -> None:
+def test_tombstones_are_counted_over_all_chunks_and_replicas(
+    how: str, text: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Past one bound the client is warned, past the other the read fails; both name the partition."""
-    for count, warned, fails in ((900, False, False), (1_300, True, False), (2_600, True, True)):
+    monkeypatch.setattr(limits, "CHUNK_KEYS_PER_PASS", 102)
+    for count, warned, fails in ((90, False, False), (130, True, False), (260, True, True)):
         net = Net(TABLE, 3)
         for node in net.nodes.values():
-            bounds = node.all_rows.tombstones = TombstoneBounds(1_000, 2_000)
+            bounds = node.all_rows.tombstones = TombstoneBounds(100, 200)
             node.rows = node.rows.__class__(node.store, TABLE, node.rows.use, bounds)
             node.all_rows._tables[TABLE.incarnation] = node.rows
         keys = net.nodes[NodeId(1)].rows.keys

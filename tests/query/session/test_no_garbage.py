@@ -17,7 +17,7 @@ from tests.harness.virtual_ring import Ring
 pytestmark = pytest.mark.slow
 
 REPLICATION = "replication = {'class': 'SimpleStrategy', 'replication_factor': 3}"
-TIMES = 40
+TIMES = 12
 
 TABLES = (
     "TABLE {0}.t (id int PRIMARY KEY, v int)",

@@ -6,7 +6,6 @@ If this fails, somebody who has deleted what he shouldn't have gets it back wron
 from __future__ import annotations
 
 import pytest
-from tests.harness.variants import variants
 from tests.harness.virtual_ring import Ring
 
 from ourodb.cql.wire.codes import Consistency
@@ -145,10 +144,9 @@ def test_keyspaces_without_leaders_have_no_past(ring: Ring) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("keys", variants(["", " WHERE id IN (0, 1, 2, 3)"], usual=[""]))
-def test_rows_that_nobody_has_asked_for_in_long_are_read_as_ever(ring: Ring, keys: str) -> None:
+def test_rows_that_nobody_has_asked_for_in_long_are_read_as_ever(ring: Ring) -> None:
     """What the last writes replaced has been let go by then."""
-    for waited_s in (100, 300):
+    for waited_s, keys in ((100, ""), (300, " WHERE id IN (0, 1, 2, 3)")):
         ring.world.run_for(waited_s)
         found = rows(ring, f"SELECT id, at, v FROM bank.notes{keys}")
         assert sorted(found) == [[cell(id), cell(at), cell(at)] for id in range(4) for at in range(5)]

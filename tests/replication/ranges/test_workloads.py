@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 import pytest
-from tests.harness.variants import variants
+from tests.harness.variants import sampled
 
 from ourodb.cql.schema.model import GLOBAL
 from ourodb.sim.faults.kinds import FAULTS
@@ -31,7 +31,7 @@ OPTIONS: Final[dict[str, Any]] = {
 
 
 @pytest.mark.parametrize(
-    "workload", variants(["register", "append", "set", "counter", "monotonic"], usual=["register", "append"])
+    "workload", sampled(["register", "append", "set", "counter", "monotonic"], gate=["monotonic"])
 )
 def test_nothing_is_ever_wrong_where_there_are_leaders(workload: str) -> None:
     for seed in (1,):

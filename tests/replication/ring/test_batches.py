@@ -39,7 +39,8 @@ def ring() -> Iterator[Ring]:
     ring.set_up(T, U)
     yield ring
     ring.rest()
-    ring.run_for(WAIT_S)
+    if kept(ring):
+        ring.run_for(WAIT_S)
     assert kept(ring) == []
     assert not any(ring.in_flight())
 

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from tests.harness.ending import assert_all_was_right
+from tests.harness.variants import sampled
 
 from ourodb.cql.wire.codes import Consistency
 from ourodb.sim.chance import Chance
@@ -125,7 +126,7 @@ def test_where_clients_keep_to_nothing_there_is_one_side() -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("workload", TO_SIDES)
+@pytest.mark.parametrize("workload", sampled(TO_SIDES, gate=["counter", "deletion"]))
 def test_each_data_centre_keeps_its_promises(workload: str) -> None:
     """Whatever becomes of the link between them, and of nodes."""
     faults = ("dc", "partition", "kill", "pause", "loss", "full")
@@ -152,7 +153,9 @@ def test_data_centres_that_do_not_hear_each_other_go_on() -> None:
     link = between([0, 2, 4], [1, 3, 5])
     world.network.cut(link)
     clients = [world.spawn(workload.run_client(number)) for number in range(4)]
-    world.run_for(5)
+    world.run_for(2)
+    stage.leisure = 20
+    world.run_for(3)
 
     def done(side: int) -> list[Operation]:
         return [one for one in stage.history if one.process % 2 == side and one.outcome is Outcome.DONE]

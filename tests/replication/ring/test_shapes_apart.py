@@ -103,7 +103,8 @@ class Apart:
     """
 
     def __init__(self, layout: Layout) -> None:
-        self.ring = ring = Ring(layout.nodes, data_centers=layout.data_centers)
+        # The nodes copy and compare each range of each table, so few tokens save most of the work.
+        self.ring = ring = Ring(layout.nodes, data_centers=layout.data_centers, tokens=4)
         tables = [f"CREATE TABLE ks.{name} {shape.columns}" for name, shape in SHAPES.items()]
         ring.set_up(*tables, "CREATE INDEX ON ks.indexed (v)", per_data_center=layout.copies)
         self._level = layout.level

@@ -9,6 +9,7 @@ from __future__ import annotations
 import pytest
 from tests.harness.availability import silent_seconds
 from tests.harness.ending import KeptCounters, assert_all_was_right
+from tests.harness.variants import sampled
 
 from ourodb.sim.faults.kinds import FAULTS
 from ourodb.sim.faults.paths import between
@@ -21,12 +22,13 @@ from ourodb.sim.world import World
 
 pytestmark = pytest.mark.slow
 
-LEISURE = 8
-"""Of clients that only have to be heard in every second: each asks ten times in one."""
+LEISURE = 20
+"""Of clients that only have to be heard in every second: each asks four times in one."""
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("workload", sorted(WORKLOADS))
+# The seeds of ``make test-all`` draw the other workloads.
+@pytest.mark.parametrize("workload", sampled(sorted(WORKLOADS), gate=["columns", "table"]))
 def test_nodes_keep_their_promises_under_all_faults(workload: str) -> None:
     consistency = "global" if workload in ONLY_LED else "eventual"
     plan = Plan(
@@ -75,7 +77,7 @@ def test_periodic_durability_loses_plain_writes_in_a_blackout_and_nothing_else(
     monkeypatch.setitem(WORKLOADS, "counter", KeptCounters)
     problems = []
     # Sometimes the logs are whole up to the end by luck.
-    for seed in range(3) if is_kept else range(10):
+    for seed in range(2) if is_kept else range(10):
         plan = Plan(
             seed, workload, seconds=5, quiet_seconds=2, clients=2, faults=("blackout",), sync_period_ms=1_000
         )

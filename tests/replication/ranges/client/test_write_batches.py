@@ -48,7 +48,7 @@ class Crowd:
     """Clients of a node that wants changes of one range, which another node leads, all in one pass of its loop."""
 
     def __init__(self) -> None:
-        self.led = Led("register")
+        self.led = Led("register", leisure=20)
         self.leader, self.group = self.lead_of(1)
         self.asked = next(machine for machine in self.led.machines if machine is not self.leader)
         (table,) = tables(self.led.world)

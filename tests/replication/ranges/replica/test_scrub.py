@@ -32,7 +32,7 @@ class Scrubbed(Led):
     """Copies that compare their rows once a second, when clients have gone."""
 
     def __init__(self, workload: str = "set") -> None:
-        super().__init__(workload)
+        super().__init__(workload, leisure=10)
         self.finish()
         self.nodes = [node_of(machine) for machine in self.machines]
         for node in self.nodes:

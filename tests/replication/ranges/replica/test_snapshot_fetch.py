@@ -35,14 +35,14 @@ ENTRIES_MAX = 8
 class Led:
     """Three nodes with ranges, of which each keeps few entries, under load."""
 
-    def __init__(self, workload: str) -> None:
+    def __init__(self, workload: str, leisure: float = 2) -> None:
         self.world = World(1)
         self.machines = list(self.world.add_machines(3, build_node))
         for machine in self.machines:
             machine.range_entries_max = ENTRIES_MAX
         self.world.start(self.machines)
         self.stage = SimStage(self.world, consistency=GLOBAL)
-        self.stage.leisure = 2
+        self.stage.leisure = leisure
         self.workload = WORKLOADS[workload](self.stage)
         self.world.carry_out(self.workload.set_up(), 20)
         self.clients = [self.world.spawn(self.workload.run_client(number)) for number in range(3)]
