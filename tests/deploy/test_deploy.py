@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.harness import fork
 from tests.harness.guard import GUARD
 from tests.harness.hosts import HostsFile
 from tests.harness.namespaces import Network, need_namespaces
@@ -35,7 +36,7 @@ pytestmark = pytest.mark.slow
 
 DEPLOY = Path(__file__).parents[2] / "deploy"
 BIN = Path(sys.executable).parent
-FOR_TESTS = {"OURO_GOSSIP_MS": "200", "OURO_MEMTABLE_MB": "8", "PATH": f"{BIN}:{os.environ['PATH']}"}
+FOR_TESTS = {"OURO_GOSSIP_MS": "200", "OURO_MEMTABLE_MB": "8"}
 STOP_SECONDS_MAX = 60
 """What the unit and the manifest allow."""
 JOIN = "SELECT a.key FROM system.local a JOIN system.local b ON b.key = a.key"
@@ -51,7 +52,10 @@ def start(tmp_path: Path) -> Iterator[Start]:
     def begin(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Popen[bytes]:
         with (tmp_path / f"log{len(processes)}").open("wb") as log:
             process = subprocess.Popen(
-                command, env={**os.environ, **FOR_TESTS, **variables}, stdout=log, stderr=log
+                command,
+                env={**os.environ, **FOR_TESTS, "PATH": fork.search_path(), **variables},
+                stdout=log,
+                stderr=log,
             )
         GUARD.process(process.pid)
         processes.append(process)
@@ -107,7 +111,11 @@ def test_container(start: Start, tmp_path: Path) -> None:
     text = (DEPLOY / "Dockerfile").read_text(encoding="utf-8")
     names = HostsFile(tmp_path)
     check = re.search(r"^HEALTHCHECK .*CMD (.*)$", text, re.MULTILINE)[1]  # type: ignore[index]
-    variables = {"HOSTNAME": "box", "OURO_DATA": str(tmp_path / "data")}
+    variables = {
+        "HOSTNAME": "box",
+        "OURO_DATA": str(tmp_path / "data"),
+        "PATH": f"{BIN}:{os.environ['PATH']}",
+    }
 
     def is_healthy() -> bool:
         environment = {**os.environ, **FOR_TESTS, **variables}

@@ -79,13 +79,11 @@ def run_pytest(folder: Path, *arguments: str) -> str:
     return process.stdout
 
 
-@pytest.mark.thorough
-def test_the_test_in_the_manual_runs_as_it_stands_there(tmp_path: Path) -> None:
+def test_the_test_in_the_manual_is_short() -> None:
+    """``tests/manual`` runs it."""
     blocks = re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)
     (text,) = [block for block in blocks if block.startswith("def test_")]
     assert len(text.splitlines()) <= 10
-    (tmp_path / "test_manual.py").write_text(text)
-    assert "1 passed" in run_pytest(tmp_path)
 
 
 def test_each_test_has_a_keyspace_of_its_own_and_a_whole_ring(tmp_path: Path) -> None:
