@@ -17,6 +17,8 @@ ESSENTIAL = tuple(
 )
 NODES = {"node", "ouro_node", "own_node", "ouro", "frail_ring", "make_ring", "mariadb", "postgres"}
 """A test that takes one of these fixtures starts a process, so it is slow."""
+FIRST = "tests/postgres/test_first_run.py"
+"""On a new machine it fetches and compiles for long, so the other workers must have work meanwhile."""
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow", re.MULTILINE)
 
 
@@ -64,7 +66,7 @@ def pytest_collection_modifyitems(config, items):
         if not NODES.isdisjoint(item.fixturenames):
             item.add_marker("slow")
         (wanted if _is_wanted(item, config.option) else others).append(item)
-    items[:] = wanted
+    items[:] = sorted(wanted, key=lambda item: not item.nodeid.startswith(FIRST))
     if config.option.tier == "test" and not config.option.file_or_dir:
         unmet = [one for one in ESSENTIAL if not any(item.nodeid.startswith(one) for item in wanted)]
         if unmet:
