@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from unittest.mock import patch
@@ -14,6 +17,15 @@ from ourodb.client.local.process import start_detached
 from ourodb.postgres.library import COMPILER_VARIABLE
 from ourodb.testing.ring import Ring, RingNode
 
+BUILD = "from ourodb.server.postgres import library, programs; library.find_library(programs.find_programs())"
+
+
+def _environment(folder, given):
+    return given | {
+        "PYTHONPATH": str(sources(folder / "released", RELEASE_4)),
+        COMPILER_VARIABLE: given.get(COMPILER_VARIABLE) or QUICK_COMPILER,
+    }
+
 
 class UpgradableNode(RingNode):
     is_released = True
@@ -24,17 +36,15 @@ class UpgradableNode(RingNode):
             super().launch()
 
     def _start(self, arguments, log, given):
-        released = {
-            "PYTHONPATH": str(sources(self.data.parent / "released", RELEASE_4)),
-            COMPILER_VARIABLE: given.get(COMPILER_VARIABLE) or QUICK_COMPILER,
-        }
-        return start_detached(child_command(arguments), log, given | released)
+        return start_detached(child_command(arguments), log, _environment(self.data.parent, given))
 
 
 @contextmanager
 def released_cluster(nodes: int) -> Iterator[Ring]:
     with closing(Ring(nodes, postgres=True)) as ring:
         ring.nodes = [UpgradableNode(ring, node.number, node.plan) for node in ring.nodes]
+        # A node would build it too, but on a busy machine that takes longer than a ring waits for a start.
+        subprocess.run([sys.executable, "-c", BUILD], env=_environment(ring.folder, os.environ), check=True)
         ring.start()
         assert "OuroDB 0.3.0 ready" in ring.nodes[0].log
         yield ring
