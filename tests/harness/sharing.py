@@ -12,9 +12,12 @@ from pathlib import Path
 
 import pytest
 
+POSTGRES_TESTS = Path(__file__).parents[1] / "postgres"
+OF_POSTGRES = ("postgres_node", "tiny_node", "plain_postgres")
+"""These cost much to start and little to keep, so they last through all folders of ``POSTGRES_TESTS``."""
 SHARED = {
     *("node", "ouro_node", "ouro", "ring", "mortal_nodes", "source", "target"),
-    *("postgres_node", "postgres_cluster", "ouro_postgres"),
+    *("postgres_cluster", "ouro_postgres", *OF_POSTGRES),
 }
 """Fixtures of session scope that end early. Fixtures that depend on one of them end with it."""
 
@@ -39,6 +42,8 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> 
     yield
     folder = item.path.parent
     for name in list(_running):
+        if name in OF_POSTGRES and nextitem and nextitem.path.is_relative_to(POSTGRES_TESTS):
+            continue
         # A worker's tests may end in the middle of a folder.
         if nextitem and (nextitem.path.parent != folder or _last_users.get((folder, name)) is item):
             for finish in _running.pop(name):
