@@ -1,4 +1,4 @@
-"""The extension's C keeps its layers. These tests read the sources, so they need no compiler and no PostgreSQL."""
+"""The extension's C keeps its layers and its lists. These tests read the sources, and need no compiler."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import re
 from collections.abc import Iterator
 
 import pytest
+from tests.postgres import protocol_header
 
 from ourodb.postgres.library import SOURCES
 
@@ -62,3 +63,25 @@ def test_a_use_of_a_later_file_is_found(line, complaint):
     texts = sources()
     texts["format/rows.c"] += line
     assert list(upward_uses(texts)) == [f"format/rows.c {complaint}"]
+
+
+def test_c_has_the_constants_of_python():
+    assert protocol_header.PATH.read_text() == protocol_header.header(), protocol_header.__doc__
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        r'#include "(\w+/(?:\w+_(?:internals?|private)|fmgrtab|guc_\w+)\.h)"',
+        r'import_replace\(("\w+")',
+        r'setting\(("\w+")\)\)->check_hook',
+    ],
+    ids=["headers", "imports", "settings"],
+)
+def test_one_file_lists_what_is_private_to_postgresql(use):
+    """The server itself refuses to replace a built-in function that isn't listed."""
+    texts = sources()
+    listed = INCLUDE.sub("", texts["base/internals.c"])
+    used = re.findall(use, "".join(texts.values()))
+    assert used
+    assert [name for name in used if name not in listed] == []

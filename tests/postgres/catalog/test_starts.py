@@ -81,7 +81,7 @@ def test_the_extension_refuses_another_build_before_anything_is_stored(other_bui
         assert ring.psql("SHOW data_checksums") == "off"
         assert problem == (
             "OuroDB's extension was not built for this PostgreSQL, and `ouro install-postgres` fetches one that fits:"
-            " its built-in function 1574 differs"
+            " its built-in function nextval_oid differs"
         )
 
 

@@ -246,6 +246,6 @@ static Datum do_chore(PG_FUNCTION_ARGS) {
 }
 
 void index_method_init(void) {
-    for (size_t i = 0; i < lengthof(methods); i++) builtin_replace(methods[i].oid, methods[i].handler, index_handler);
-    for (size_t i = 0; i < lengthof(chores); i++) builtin_replace(chores[i].oid, chores[i].original, do_chore);
+    for (size_t i = 0; i < lengthof(methods); i++) builtin_replace(methods[i].oid, index_handler);
+    for (size_t i = 0; i < lengthof(chores); i++) builtin_replace(chores[i].oid, do_chore);
 }

@@ -240,7 +240,7 @@ void scan_plan_read_by_lock(Cursor *cursor) {
         InNoForceRLSOperation() && plan->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
     if (item && item->grant && plan->mode == LockTupleKeyShare && !checks_foreign_key) return;
     uint64 wait_count = gateway_wait_count();
-    transaction_lock_stored(&row, 1, plan->mode, LOCK_IF_PRESENT);
+    transaction_lock_stored(&row, 1, plan->mode, FLAG_IF_PRESENT);
     if (gateway_wait_count() == wait_count) {
         *moment = gateway_propose_moment();
     } else {

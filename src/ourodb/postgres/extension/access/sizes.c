@@ -146,14 +146,14 @@ static Datum tablespace_size_by_name(PG_FUNCTION_ARGS) {
 }
 
 void sizes_init(void) {
-    builtin_replace(F_PG_RELATION_SIZE_REGCLASS_TEXT, pg_relation_size, relation_size);
-    builtin_replace(F_PG_TABLE_SIZE, pg_table_size, table_size);
-    builtin_replace(F_PG_INDEXES_SIZE, pg_indexes_size, indexes_size);
-    builtin_replace(F_PG_TOTAL_RELATION_SIZE, pg_total_relation_size, total_size);
-    builtin_replace(F_PG_DATABASE_SIZE_OID, pg_database_size_oid, database_size_by_oid);
-    builtin_replace(F_PG_DATABASE_SIZE_NAME, pg_database_size_name, database_size_by_name);
-    builtin_replace(F_PG_TABLESPACE_SIZE_OID, pg_tablespace_size_oid, tablespace_size_by_oid);
-    builtin_replace(F_PG_TABLESPACE_SIZE_NAME, pg_tablespace_size_name, tablespace_size_by_name);
+    builtin_replace(F_PG_RELATION_SIZE_REGCLASS_TEXT, relation_size);
+    builtin_replace(F_PG_TABLE_SIZE, table_size);
+    builtin_replace(F_PG_INDEXES_SIZE, indexes_size);
+    builtin_replace(F_PG_TOTAL_RELATION_SIZE, total_size);
+    builtin_replace(F_PG_DATABASE_SIZE_OID, database_size_by_oid);
+    builtin_replace(F_PG_DATABASE_SIZE_NAME, database_size_by_name);
+    builtin_replace(F_PG_TABLESPACE_SIZE_OID, tablespace_size_by_oid);
+    builtin_replace(F_PG_TABLESPACE_SIZE_NAME, tablespace_size_by_name);
     /* Later callbacks run first, so this one precedes the commit in the store. */
     RegisterXactCallback(on_transaction, NULL);
 }

@@ -289,5 +289,5 @@ static Datum either_table_handler(PG_FUNCTION_ARGS) {
 
 void table_method_init(void) {
     relations_init(&routine);
-    builtin_replace(F_HEAP_TABLEAM_HANDLER, heap_tableam_handler, either_table_handler);
+    builtin_replace(F_HEAP_TABLEAM_HANDLER, either_table_handler);
 }

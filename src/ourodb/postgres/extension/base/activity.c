@@ -15,6 +15,7 @@
 #include <unistd.h>
 
 #include "masking.h"
+#include "protocol.h"
 
 #include "access/xact.h"
 #include "libpq/libpq.h"
@@ -29,7 +30,7 @@
 static const char *const COMMANDS[] = {"SELECT", "INSERT", "UPDATE", "DELETE", ""};
 static const char *const ERRORS[] = {"40001", "40P01", "55P03", "57014", "23", "53", "54", ""};
 
-enum { STEPS = 128, SLOW_SLOTS = 100, TEXT_BYTES = 2048 };
+enum { TEXT_BYTES = 2048 };
 
 typedef pg_atomic_uint64 Counter;
 
@@ -57,7 +58,7 @@ static struct {
     Counter errors[lengthof(ERRORS)];
     Counter waits[WAIT_NONE];
     Counter waits_us[WAIT_NONE];
-    Counter steps[STEPS]; /* By the bit length of the squared nanoseconds. */
+    Counter steps[HISTOGRAM_STEPS]; /* By the bit length of the squared nanoseconds. */
     Slow slow[SLOW_SLOTS];
 } *shared;
 
@@ -133,7 +134,7 @@ static void count_statement(const char *sqlstate) {
     if (statement.commit_at && !debug_query_string) add_time_since(statement.commit_at);
     int step;
     frexp(1e6 * statement.took_us * statement.took_us, &step);
-    add(&shared->steps[Min(step, STEPS - 1)], 1);
+    add(&shared->steps[Min(step, HISTOGRAM_STEPS - 1)], 1);
     add(&shared->total_us, statement.took_us);
     add(sqlstate[0] ? &shared->errors[place_in(ERRORS, sqlstate)] : &shared->commands[statement.command], 1);
     if (shared->slow_us > 0 && statement.took_us > shared->slow_us) note_slow(sqlstate);

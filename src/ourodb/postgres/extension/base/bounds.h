@@ -6,6 +6,8 @@
 
 #pragma once
 
+#include "protocol.h"
+
 #ifdef OURODB_TINY_BOUNDS
 #define BOUND(usual, tiny) (tiny)
 #else
@@ -22,7 +24,7 @@ enum {
 enum {
     FIRST_PAGE_ROWS = BOUND(64, 2),
     PAGE_GROWTH = BOUND(4, 2),
-    PAGE_ROWS_MAX = BOUND(2048, 7),
+    PAGE_ROWS_MAX = BOUND(SCAN_KEYS_MAX, 7),
     COMBINATIONS_MAX = BOUND(100 * 1000, 4), /* Of the values that a search lists for several columns. */
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
@@ -54,3 +56,6 @@ enum {
     NUMBERS_MIN = BOUND(32, 2), /* Of a sequence's reservation. */
     NUMBERS_MAX = BOUND(32768, 8),
 };
+
+_Static_assert((int)BATCH_KEYS_MAX <= GET_KEYS_MAX, "one answer can hold a batch");
+_Static_assert((int)CHUNK_BYTES >= 2 * REQUEST_HEAD_BYTES, "the outbox holds a request behind HELLO");

@@ -5,6 +5,7 @@
 #include "postgres.h"
 
 #include "bounds.h"
+#include "protocol.h"
 
 #include "port/pg_bswap.h"
 
@@ -25,8 +26,6 @@ typedef struct {
 } Span;
 
 #define NO_BYTES ((Bytes){NULL, 0})
-
-enum { SPACE_BYTES = 8 };
 
 static inline int bytes_compare(Bytes left, Bytes right) {
     int order = memcmp(left.data, right.data, Min(left.length, right.length));

@@ -24,11 +24,11 @@
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
-typedef enum { HELLO = 1, MOMENT, GET, SCAN, LOCK_KEYS, UNLOCK, COMMIT, LOAD, LEVEL, SIZE } Verb;
-typedef enum { OK, WAITING, BUSY, ABORTED, HISTORY_GONE, TOO_LARGE, DISK_FULL, FAILED, STOPPING } Status;
+StaticAssertDecl((int)LockTupleKeyShare == MODE_KEY_SHARE && (int)LockTupleShare == MODE_SHARE &&
+                     (int)LockTupleNoKeyExclusive == MODE_NO_KEY_UPDATE && (int)LockTupleExclusive == MODE_UPDATE,
+                 "requests carry PostgreSQL's numbers of the modes");
 
-enum { BACKWARD = 1, GIVE_UP = 16, MORE = 1 };
-enum { REQUEST_HEAD_BYTES = 24, ANSWER_HEAD_BYTES = 20, PATIENCE_MS = 200 };
+enum { PATIENCE_MS = 200 };
 
 typedef struct {
     pgsocket socket;
@@ -72,7 +72,7 @@ void gateway_init(void) {
     DefineCustomStringVariable("ourodb.socket", "The socket of the node's gateway.", NULL, &socket_path, "",
                                PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
     DefineCustomIntVariable("ourodb.keys_max", "The keys that a transaction may lock and write.", NULL, &keys_max,
-                            1000000, 1, INT_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
+                            TRANSACTION_KEYS_MAX, 1, INT_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
     DefineCustomStringVariable("ourodb.seat", "The number of this server's seat.", NULL, &seat, "0", PGC_POSTMASTER, 0,
                                NULL, NULL, NULL);
 }
@@ -149,7 +149,7 @@ static bool has_cells(const Answer *answer) { return answer->cells.cursor < answ
 /* The gateway hears of it before the client does. The commit's answer is still awaited, so its number stays the last. */
 static void give_up_commit(Line *line) {
     line->number--;
-    add_head(line, (Request){.verb = UNLOCK, .flags = GIVE_UP});
+    add_head(line, (Request){.verb = VERB_UNLOCK, .flags = FLAG_GIVE_UP});
     send_outbox(line);
     termination_tell_client(line == &lines[CONNECTION_MAIN]);
 }
@@ -193,19 +193,19 @@ static Answer receive(Line *line) {
 
 static int error_code_of(Status status) {
     switch (status) {
-    case ABORTED: return ERRCODE_T_R_SERIALIZATION_FAILURE;
-    case HISTORY_GONE: return ERRCODE_SNAPSHOT_TOO_OLD;
-    case TOO_LARGE: return ERRCODE_PROGRAM_LIMIT_EXCEEDED;
-    case DISK_FULL: return ERRCODE_DISK_FULL;
+    case ANSWER_ABORTED: return ERRCODE_T_R_SERIALIZATION_FAILURE;
+    case ANSWER_HISTORY_GONE: return ERRCODE_SNAPSHOT_TOO_OLD;
+    case ANSWER_TOO_LARGE: return ERRCODE_PROGRAM_LIMIT_EXCEEDED;
+    case ANSWER_DISK_FULL: return ERRCODE_DISK_FULL;
     default: return ERRCODE_SYSTEM_ERROR;
     }
 }
 
 static Wait wait_of(Verb verb) {
     switch (verb) {
-    case LOCK_KEYS: return WAIT_LOCK;
-    case COMMIT: return WAIT_COMMIT;
-    case LOAD: return WAIT_LOAD;
+    case VERB_LOCK: return WAIT_LOCK;
+    case VERB_COMMIT: return WAIT_COMMIT;
+    case VERB_LOAD: return WAIT_LOAD;
     default: return WAIT_READ;
     }
 }
@@ -216,15 +216,15 @@ static Answer await_answer(Line *line) {
     send_outbox(line);
     Answer answer = receive(line);
     while (answer.number != line->number) answer = receive(line);
-    if (answer.status == WAITING) activity_wait(WAIT_TRANSACTION);
+    if (answer.status == ANSWER_WAITING) activity_wait(WAIT_TRANSACTION);
     else activity_end_wait();
     return answer;
 }
 
 static Answer accepted(Answer answer) {
-    if (answer.status < ABORTED) return answer;
+    if (answer.status < ANSWER_ABORTED) return answer;
     Bytes message = take_cell(&answer);
-    if (answer.status == STOPPING)
+    if (answer.status == ANSWER_STOPPING)
         ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("%.*s", message.length, message.data),
                 errhint("Connect again. The open transaction was not committed."));
     ereport(ERROR, errcode(error_code_of(answer.status)), errmsg("%.*s", message.length, message.data));
@@ -246,7 +246,7 @@ static Line *line_of(Connection connection) {
         ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server cannot reach its OuroDB node: %m"));
     line->is_open = true;
     /* The gateway refuses by closing, so the first request need not wait for this answer. */
-    add_head(line, (Request){.verb = HELLO, .moment = strtou64(seat, NULL, 10)});
+    add_head(line, (Request){.verb = VERB_HELLO, .moment = strtou64(seat, NULL, 10)});
     return line;
 }
 
@@ -267,25 +267,25 @@ Moment gateway_propose_moment(void) {
 void gateway_fix_moment(Moment *moment) {
     if (!moment_is_open(*moment)) return;
     Line *line = line_of(CONNECTION_MAIN);
-    add_head(line, (Request){.verb = MOMENT, .moment = *moment});
+    add_head(line, (Request){.verb = VERB_MOMENT, .moment = *moment});
     *moment = hear(accepted(await_answer(line)).moment);
 }
 
 int gateway_level(void) {
     Line *line = line_of(CONNECTION_MAIN);
-    add_head(line, (Request){.verb = LEVEL});
+    add_head(line, (Request){.verb = VERB_LEVEL});
     return accepted(await_answer(line)).moment;
 }
 
 int64 gateway_size(Bytes prefix, int unit) {
     Line *line = line_of(CONNECTION_MAIN);
-    add_request_of_keys(line, (Request){.verb = SIZE, .count = unit}, &(Pair){.key = prefix}, 1);
+    add_request_of_keys(line, (Request){.verb = VERB_SIZE, .count = unit}, &(Pair){.key = prefix}, 1);
     return accepted(await_answer(line)).moment;
 }
 
 int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int count) {
     Line *line = line_of(connection);
-    add_request_of_keys(line, (Request){.verb = GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
+    add_request_of_keys(line, (Request){.verb = VERB_GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
     Answer answer = accepted(await_answer(line));
     if (moment_is_open(*moment)) *moment = hear(answer.moment);
     int filled = 0;
@@ -301,7 +301,8 @@ void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count) 
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
     Line *line = line_of(connection);
     Pair ends[] = {{.key = span->first}, {.key = span->end}};
-    Request request = {.verb = SCAN, .flags = is_backward ? BACKWARD : 0, .count = count_max, .moment = *moment};
+    Request request = {
+        .verb = VERB_SCAN, .flags = is_backward ? FLAG_BACKWARD : 0, .count = count_max, .moment = *moment};
     add_request_of_keys(line, request, ends, lengthof(ends));
     Answer answer = accepted(await_answer(line));
     if (moment_is_open(*moment)) *moment = hear(answer.moment);
@@ -312,8 +313,8 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
         (*pairs)[i].key = take_cell(&answer);
         (*pairs)[i].value = take_cell(&answer);
     }
-    if (is_backward) span->end = answer.flags & MORE ? take_cell(&answer) : span->first;
-    else span->first = answer.flags & MORE ? take_cell(&answer) : span->end;
+    if (is_backward) span->end = answer.flags & FLAG_MORE ? take_cell(&answer) : span->first;
+    else span->first = answer.flags & FLAG_MORE ? take_cell(&answer) : span->end;
     return cell_count / 2;
 }
 
@@ -346,11 +347,12 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     TimestampTz since = LockTimeout > 0 ? GetCurrentTimestamp() : 0;
     /* The gateway's savepoints only rise. A parent may use the number of its child: later savepoints are higher. */
     line->savepoint = Max(line->savepoint, GetCurrentSubTransactionId());
-    Request request = {.verb = LOCK_KEYS, .mode = mode, .flags = flags, .count = line->savepoint, .moment = holder_xid};
+    Request request = {.verb = VERB_LOCK, .mode = mode, .flags = flags, .count = line->savepoint, .moment = holder_xid};
     add_request_of_keys(line, request, pairs, count);
     Answer answer;
-    while ((answer = accepted(await_answer(line))).status == WAITING) wait_for_holder(line, answer.moment, since);
-    if (answer.status == BUSY) return false;
+    while ((answer = accepted(await_answer(line))).status == ANSWER_WAITING)
+        wait_for_holder(line, answer.moment, since);
+    if (answer.status == ANSWER_BUSY) return false;
     hear(answer.moment);
     for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
     return true;
@@ -360,7 +362,7 @@ uint64 gateway_wait_count(void) { return wait_count; }
 
 void gateway_give_back(const Pair *pairs, int count) {
     Line *line = line_of(CONNECTION_MAIN);
-    add_request_of_keys(line, (Request){.verb = UNLOCK}, pairs, count);
+    add_request_of_keys(line, (Request){.verb = VERB_UNLOCK}, pairs, count);
     send_outbox(line);
 }
 
@@ -369,7 +371,7 @@ bool gateway_has_locks(Connection connection) { return lines[connection].savepoi
 void gateway_unlock(Connection connection, SubTransactionId first) {
     Line *line = &lines[connection];
     if (!gateway_has_locks(connection) || line->savepoint < first) return;
-    add_head(line, (Request){.verb = UNLOCK, .count = first});
+    add_head(line, (Request){.verb = VERB_UNLOCK, .count = first});
     send_outbox(line);
     if (first == InvalidSubTransactionId) line->savepoint = InvalidSubTransactionId;
 }
@@ -377,7 +379,7 @@ void gateway_unlock(Connection connection, SubTransactionId first) {
 void gateway_load(const Pair *pairs, int count) {
     Line *line = line_of(CONNECTION_MAIN);
     line->savepoint = Max(line->savepoint, TopSubTransactionId);
-    add_head(line, (Request){.verb = LOAD, .cell_bytes = size_of_pairs(pairs, count)});
+    add_head(line, (Request){.verb = VERB_LOAD, .cell_bytes = size_of_pairs(pairs, count)});
     add_pairs(line, pairs, count);
     pfree(accepted(await_answer(line)).cells.data);
 }
@@ -397,7 +399,7 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     HOLD_INTERRUPTS();
     line->is_committing = true;
     line->savepoint = InvalidSubTransactionId;
-    add_head(line, (Request){.verb = COMMIT, .count = fate_count, .cell_bytes = size});
+    add_head(line, (Request){.verb = VERB_COMMIT, .count = fate_count, .cell_bytes = size});
     add_pairs(line, fates, fate_count);
     add_pairs(line, writes, write_count);
     Answer answer = await_answer(line);

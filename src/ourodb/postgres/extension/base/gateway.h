@@ -9,14 +9,10 @@
 
 #include "nodes/lockoptions.h"
 
+/* The time as of which a read sees the store, in microseconds; or one of the marks in protocol.h. */
 typedef uint64 Moment;
 
-#define MOMENT_NEW ((Moment)0)
-#define MOMENT_NEWEST PG_UINT64_MAX
-
-/* Marks a moment that the backend has chosen. Its first read has the gateway confirm it. */
-#define MOMENT_PROPOSED (UINT64CONST(1) << 61)
-
+/* Whether the gateway has yet to take the moment, or to confirm one that the backend has proposed. */
 static inline bool moment_is_open(Moment moment) {
     return moment == MOMENT_NEW || (moment != MOMENT_NEWEST && moment & MOMENT_PROPOSED);
 }
@@ -25,18 +21,7 @@ static inline Moment moment_time(Moment moment) {
     return moment == MOMENT_NEW ? MOMENT_NEWEST : moment & ~MOMENT_PROPOSED;
 }
 
-/* A deletion which tells later locks that the row has another key. */
-#define VALUE_MOVED ((Bytes){"", 0})
-
 #define ERRCODE_SNAPSHOT_TOO_OLD MAKE_SQLSTATE('7', '2', '0', '0', '0')
-
-#define FATE_MADE ((Bytes){"m", 1})
-#define FATE_DROPPED ((Bytes){"d", 1})
-
-/* The gateway's bounds, as in limits.py. */
-enum { KEY_BYTES_MAX = 16 << 10, VALUE_BYTES_MAX = 3 << 20, COMMIT_BYTES_MAX = 64 << 20 };
-
-enum { LOCK_NO_WAIT = 2, LOCK_IF_PRESENT = 4, LOCK_IF_ABSENT = 8 };
 
 /* Each connection of a backend has its own transaction in the store. */
 typedef enum {
@@ -78,7 +63,7 @@ int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int cou
 /* Reads the next pairs of a span, perhaps none, and shrinks the span. Returns their count. */
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs);
 
-/* Locks distinct keys for the current subtransaction, and fills in their newest values. False: LOCK_NO_WAIT failed. */
+/* Locks distinct keys for the current subtransaction, and fills in their newest values. False: FLAG_NO_WAIT failed. */
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags);
 
 /* Releases the locks of the subtransactions from one on. InvalidSubTransactionId ends the store's transaction. */

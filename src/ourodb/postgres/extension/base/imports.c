@@ -10,6 +10,8 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "errors.h"
+
 typedef struct dl_phdr_info Program;
 
 #if SIZEOF_VOID_P == 8
@@ -48,12 +50,13 @@ static void overwrite(const Program *program, uintptr_t offset, pg_funcptr_t rep
     bool is_sealed = offset >= sealed.p_vaddr && offset < TYPEALIGN_DOWN(page_bytes, sealed.p_vaddr + sealed.p_memsz);
     void *page = (void *)TYPEALIGN_DOWN(page_bytes, program->dlpi_addr + offset);
     if (is_sealed && mprotect(page, page_bytes, PROT_READ | PROT_WRITE) != 0)
-        elog(FATAL, "the server's table of imports can't be changed: %m");
+        refuse_server(psprintf("its table of imports can't be changed (%m)"));
     *(volatile pg_funcptr_t *)(program->dlpi_addr + offset) = replacement;
     if (is_sealed) mprotect(page, page_bytes, PROT_READ);
 }
 
-void import_replace(const char *name, pg_funcptr_t replacement) {
+/* Returns whether the function has a slot. Without a replacement it only looks. */
+static bool fill_slots(const char *name, pg_funcptr_t replacement) {
     Program program;
     dl_iterate_phdr(take_first, &program);
     const ElfW(Sym) *symbols = dynamic_table(&program, DT_SYMTAB);
@@ -67,9 +70,16 @@ void import_replace(const char *name, pg_funcptr_t replacement) {
         for (size_t at = 0, size = dynamic_value(&program, tables[i][1]); at < size; at += step) {
             const ElfW(Rel) *slot = (const void *)(table + at);
             if (strcmp(names + symbols[SYMBOL_NUMBER(slot->r_info)].st_name, name) != 0) continue;
-            overwrite(&program, slot->r_offset, replacement);
+            if (replacement) overwrite(&program, slot->r_offset, replacement);
             is_found = true;
         }
     }
-    if (!is_found) elog(FATAL, "incompatible library \"ourodb\": the server doesn't import %s", name);
+    return is_found;
+}
+
+bool import_exists(const char *name) { return fill_slots(name, NULL); }
+
+void import_replace(const char *name, pg_funcptr_t replacement) {
+    Assert(replacement && import_exists(name));
+    fill_slots(name, replacement);
 }

@@ -4,5 +4,6 @@
 
 #include "postgres.h"
 
+bool import_exists(const char *name);
 /* Only at the server's start. The extension and other libraries still call the original by its name. */
 void import_replace(const char *name, pg_funcptr_t replacement);

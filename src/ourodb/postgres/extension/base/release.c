@@ -4,16 +4,13 @@
 
 #include "gateway.h"
 
-enum { RELEASE_5 = 15 };
-
-/* FORMAT_KEY of folder.py, and how its JSON begins in the first format. */
-static const char FORMAT_KEY[] = "\0\0\0\0\0\0\0\1format";
+/* How the JSON under FORMAT_KEY begins in the first format. */
 static const char FIRST_FORMAT[] = "{\"format\": 1,";
 
 bool has_release_5(void) {
     static bool has_it;
     if (has_it) return true;
-    Pair format = {.key = {FORMAT_KEY, sizeof FORMAT_KEY - 1}};
+    Pair format = {.key = FORMAT_KEY};
     gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &format, 1);
     char *text = pnstrdup(format.value.data ? format.value.data : "", format.value.length);
     if (strncmp(text, FIRST_FORMAT, strlen(FIRST_FORMAT)) == 0) {

@@ -2,6 +2,7 @@
 
 #include "adoption.h"
 
+#include "../base/internals.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/descriptors.h"
 #include "libraries.h"
@@ -143,6 +144,7 @@ static void adopt_rows(const Adoption *adoption, Oid oid, List *pairs) {
 }
 
 void adopt_catalog(Oid database) {
+    internals_check_in_transaction();
     has_run = true;
     List *pairs = catalog_read(database);
     Adoption adoption = {database, pairs, indexed_tables(pairs)};

@@ -7,6 +7,7 @@
 
 #include "../base/builtins.h"
 #include "../base/errors.h"
+#include "../base/internals.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
@@ -19,7 +20,6 @@
 #include "storage/large_object.h"
 #include "storage/lmgr.h"
 #include "utils/fmgroids.h"
-#include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
@@ -92,29 +92,25 @@ void large_objects_prepare_query(QueryDesc *query) {
 }
 
 /* The functions that look an object up. The others take a descriptor, which keeps the snapshot of lo_open. */
-static const struct {
-    Oid oid;
-    PGFunction original;
-} lookups[] = {
-    {F_LO_OPEN, be_lo_open},
-    {F_LO_GET_OID, be_lo_get},
-    {F_LO_GET_OID_INT8_INT4, be_lo_get_fragment},
-    {F_LO_PUT, be_lo_put},
-    {F_LO_EXPORT, be_lo_export},
-    {F_LO_UNLINK, be_lo_unlink},
-    {F_HAS_LARGEOBJECT_PRIVILEGE_OID_TEXT, has_largeobject_privilege_id},
-    {F_HAS_LARGEOBJECT_PRIVILEGE_OID_OID_TEXT, has_largeobject_privilege_id_id},
-    {F_HAS_LARGEOBJECT_PRIVILEGE_NAME_OID_TEXT, has_largeobject_privilege_name_id},
+static const Oid LOOKUPS[] = {
+    F_LO_OPEN,
+    F_LO_GET_OID,
+    F_LO_GET_OID_INT8_INT4,
+    F_LO_PUT,
+    F_LO_EXPORT,
+    F_LO_UNLINK,
+    F_HAS_LARGEOBJECT_PRIVILEGE_OID_TEXT,
+    F_HAS_LARGEOBJECT_PRIVILEGE_OID_OID_TEXT,
+    F_HAS_LARGEOBJECT_PRIVILEGE_NAME_OID_TEXT,
 };
 
 static Datum look_up(PG_FUNCTION_ARGS) {
     if (ActiveSnapshotSet()) catch_up(GetActiveSnapshot());
-    for (size_t i = 0; i < lengthof(lookups); i++) {
-        if (lookups[i].oid == fcinfo->flinfo->fn_oid) return lookups[i].original(fcinfo);
-    }
-    refuse("an alias of this function", "Call the built-in function.");
+    PGFunction original = internals_original(fcinfo->flinfo->fn_oid);
+    if (!original) refuse("an alias of this function", "Call the built-in function.");
+    return original(fcinfo);
 }
 
 void large_objects_init(void) {
-    for (size_t i = 0; i < lengthof(lookups); i++) builtin_replace(lookups[i].oid, lookups[i].original, look_up);
+    for (size_t i = 0; i < lengthof(LOOKUPS); i++) builtin_replace(LOOKUPS[i], look_up);
 }

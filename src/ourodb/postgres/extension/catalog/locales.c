@@ -41,9 +41,7 @@ enum { CASUAL_LOCALES_MAX = 32 };
 
 static Bytes bytes_of_text(const char *text) { return (Bytes){text, strlen(text)}; }
 
-static Bytes version_key(void) { return bytes_join(space_of(InvalidOid, 1), bytes_of_text("locale")); }
-
-static Bytes prefix_of(const char *name) { return bytes_join(version_key(), (Bytes){name, strlen(name) + 1}); }
+static Bytes prefix_of(const char *name) { return bytes_join(GLIBC_KEY, (Bytes){name, strlen(name) + 1}); }
 
 /* Returns whether the store has the locale. */
 static bool unpack_stored(const char *name) {
@@ -61,10 +59,10 @@ static bool unpack_stored(const char *name) {
 void locales_adopt(void) {
     folder_make(FOLDER);
     Moment moment = MOMENT_NEW;
-    for (Span span = span_under(version_key()); !span_is_empty(span);) {
+    for (Span span = span_under(GLIBC_KEY); !span_is_empty(span);) {
         Pair *first;
         if (gateway_scan(CONNECTION_SIDE, &moment, &span, false, 1, &first) == 0) continue;
-        Bytes name = bytes_from(first->key, version_key().length);
+        Bytes name = bytes_from(first->key, GLIBC_KEY.length);
         if (name.length == 0) {
             file_write(VERSION_FILE, first->value);
             continue;
@@ -77,7 +75,7 @@ void locales_adopt(void) {
 /* All writers lock the version's key, so the first one's files stay. */
 static void store(const char *name, Bytes packed) {
     Pair *writes = palloc_array(Pair, packed.length / LOCALE_PIECE_BYTES + 2);
-    writes[0].key = version_key();
+    writes[0].key = GLIBC_KEY;
     gateway_lock(CONNECTION_SIDE, writes, 1, LockTupleExclusive, 0);
     if (!writes[0].value.data) writes[0].value = bytes_of_text(gnu_get_libc_version());
     file_write(VERSION_FILE, writes[0].value);

@@ -235,9 +235,9 @@ void sequence_adopt(SMgrRelation file, Bytes value) {
 }
 
 void sequences_init(void) {
-    builtin_replace(F_NEXTVAL, nextval_oid, next_value);
-    builtin_replace(F_SETVAL_REGCLASS_INT8, setval_oid, set_value);
-    builtin_replace(F_SETVAL_REGCLASS_INT8_BOOL, setval3_oid, set_value);
+    builtin_replace(F_NEXTVAL, next_value);
+    builtin_replace(F_SETVAL_REGCLASS_INT8, set_value);
+    builtin_replace(F_SETVAL_REGCLASS_INT8_BOOL, set_value);
     next_planner = planner_hook ? planner_hook : standard_planner;
     planner_hook = plan;
 }

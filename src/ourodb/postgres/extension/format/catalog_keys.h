@@ -34,8 +34,6 @@ enum {
     ESTIMATES_BYTES = offsetof(FormData_pg_class, reltoastrelid) - ESTIMATES_OFFSET,
 };
 
-#define OID_CEILING_KEY space_of(InvalidOid, 3)
-
 /* Stands for a deleted row that the image may have. */
 #define ROW_DELETED ((Bytes){"-", 1})
 

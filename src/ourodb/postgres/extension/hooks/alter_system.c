@@ -29,9 +29,6 @@
 /* A value must fit into one argument of a program. */
 enum { SETTING_BYTES_MAX = 64 << 10 };
 
-/* SETTINGS_PREFIX of stored_settings.py. A setting's name follows, in lower case. */
-static const char PREFIX[] = "\0\0\0\0\0\0\0\1setting/";
-
 /* Without a value it is a RESET, and without a name a RESET ALL. */
 typedef struct {
     const char *name;
@@ -182,9 +179,8 @@ static void try_candidate(Change change) {
                 errdetail_internal("%s", said->len ? said->data : wait_result_to_str(status)));
 }
 
-static Bytes key_of(const char *name) {
-    return bytes_join((Bytes){PREFIX, sizeof PREFIX - 1}, (Bytes){name, strlen(name)});
-}
+/* The name is in lower case. */
+static Bytes key_of(const char *name) { return bytes_join(SETTINGS_PREFIX, (Bytes){name, strlen(name)}); }
 
 static void store_one(Change change) {
     /* The store takes an empty value for a deletion. */
@@ -201,7 +197,7 @@ static void delete_all(Change change) {
         int stored_count = gateway_scan(CONNECTION_SIDE, &moment, &span, false, BATCH_KEYS_MAX, &stored);
         deletions = repalloc_array(deletions, Pair, count + stored_count);
         for (int i = 0; i < stored_count; i++) {
-            Bytes name = bytes_from(stored[i].key, sizeof PREFIX - 1);
+            Bytes name = bytes_from(stored[i].key, SETTINGS_PREFIX.length);
             if (replaces(change, pnstrdup(name.data, name.length)))
                 deletions[count++] = (Pair){stored[i].key, NO_BYTES};
         }

@@ -13,7 +13,7 @@
 #include "../access/sizes.h"
 #include "../access/table_method.h"
 #include "../base/activity.h"
-#include "../base/builtins.h"
+#include "../base/internals.h"
 #include "../catalog/catalog.h"
 #include "../catalog/databases.h"
 #include "../catalog/large_objects.h"
@@ -62,6 +62,8 @@ void _PG_init(void) {
     if (!process_shared_preload_libraries_in_progress)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("OuroDB's extension runs only in a server that `ouro serve --postgres` has started"));
+    internals_check();
+    /* The order matters: a later hook runs first, and calls the earlier one. */
     gateway_init();
     ddl_barrier_init();
     xids_init();
@@ -73,7 +75,6 @@ void _PG_init(void) {
     planner_init();
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);
-    builtins_init();
     table_method_init();
     refusals_init();
     databases_init();

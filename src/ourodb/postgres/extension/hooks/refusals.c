@@ -10,7 +10,6 @@
 #include "access/xact.h"
 #include "nodes/parsenodes.h"
 #include "utils/fmgroids.h"
-#include "utils/fmgrprotos.h"
 #include "utils/guc_hooks.h"
 #include "utils/guc_tables.h"
 
@@ -91,9 +90,9 @@ static void guard_settings(void) {
 
 void refusals_init(void) {
     guard_settings();
-    builtin_replace(F_PG_BACKUP_START, pg_backup_start, refuse_function);
-    builtin_replace(F_PG_REPLICATION_ORIGIN_CREATE, pg_replication_origin_create, refuse_function);
-    builtin_replace(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, pg_create_logical_replication_slot, refuse_function);
-    builtin_replace(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, pg_create_physical_replication_slot, refuse_function);
+    builtin_replace(F_PG_BACKUP_START, refuse_function);
+    builtin_replace(F_PG_REPLICATION_ORIGIN_CREATE, refuse_function);
+    builtin_replace(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, refuse_function);
+    builtin_replace(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, refuse_function);
     RegisterXactCallback(on_transaction, NULL);
 }

@@ -122,6 +122,6 @@ static Datum status_of(PG_FUNCTION_ARGS) {
 void commits_init(void) {
     commits = journal_create(sizeof(Commit), COMMITS_KEPT);
     flights = shared_memory(MAX_BACKENDS * sizeof(Flight));
-    builtin_replace(F_PG_XACT_STATUS, pg_xact_status, status_of);
-    builtin_replace(F_TXID_STATUS, pg_xact_status, status_of);
+    builtin_replace(F_PG_XACT_STATUS, status_of);
+    builtin_replace(F_TXID_STATUS, status_of);
 }

@@ -13,7 +13,6 @@
 #include "common/pg_prng.h"
 #include "storage/buffile.h"
 #include "utils/fmgroids.h"
-#include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
 
@@ -258,10 +257,10 @@ static Datum is_at_least(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) >= 0
 
 void ctids_init(void) {
     identity_memory = AllocSetContextCreate(TopMemoryContext, "OuroDB ctids", ALLOCSET_DEFAULT_SIZES);
-    builtin_replace(F_TIDLT, tidlt, is_less);
-    builtin_replace(F_TIDLE, tidle, is_at_most);
-    builtin_replace(F_TIDGT, tidgt, is_greater);
-    builtin_replace(F_TIDGE, tidge, is_at_least);
+    builtin_replace(F_TIDLT, is_less);
+    builtin_replace(F_TIDLE, is_at_most);
+    builtin_replace(F_TIDGT, is_greater);
+    builtin_replace(F_TIDGE, is_at_least);
 }
 
 /* After an abort PostgreSQL closes it. */

@@ -109,7 +109,7 @@ static Datum current_snapshot(PG_FUNCTION_ARGS) {
 }
 
 void snapshots_init(void) {
-    builtin_replace(F_PG_EXPORT_SNAPSHOT, pg_export_snapshot, export_snapshot);
-    builtin_replace(F_PG_CURRENT_SNAPSHOT, pg_current_snapshot, current_snapshot);
-    builtin_replace(F_TXID_CURRENT_SNAPSHOT, pg_current_snapshot, current_snapshot);
+    builtin_replace(F_PG_EXPORT_SNAPSHOT, export_snapshot);
+    builtin_replace(F_PG_CURRENT_SNAPSHOT, current_snapshot);
+    builtin_replace(F_TXID_CURRENT_SNAPSHOT, current_snapshot);
 }

@@ -175,7 +175,7 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
         if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0)
             ddl_barrier_wait(asked[i].key);
         Bytes value = asked[i].value;
-        if (!(flags & (value.length > 0 ? LOCK_IF_ABSENT : LOCK_IF_PRESENT)))
+        if (!(flags & (value.length > 0 ? FLAG_IF_ABSENT : FLAG_IF_PRESENT)))
             buffer_grant(asked[i].key, mode, transaction.lock_calls, value);
         pairs[positions[i]].value = value;
     }
@@ -195,7 +195,7 @@ void transaction_give_back(Pair *pairs, int count) {
 
 bool transaction_lock_rows(Row *rows, int count, LockTupleMode mode, int flags) {
     Row *read = memcpy(palloc_array(Row, count), rows, count * sizeof(Row));
-    if (!transaction_lock_stored(rows, count, mode, flags | LOCK_IF_PRESENT)) return false;
+    if (!transaction_lock_stored(rows, count, mode, flags | FLAG_IF_PRESENT)) return false;
     int gone = 0;
     for (int i = 0; i < count; i++) {
         if (!row_lives_in(read[i], rows[i].value)) read[gone++] = read[i];

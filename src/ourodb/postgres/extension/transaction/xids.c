@@ -9,8 +9,6 @@
 #include "port/atomics.h"
 #include "utils/guc.h"
 
-enum { BLOCK_XIDS = 1 << 20 };
-
 static pg_atomic_uint64 *ceiling;
 
 void xids_init(void) {
@@ -23,7 +21,7 @@ void xids_init(void) {
 
 void xids_reserve(void) {
     if (ReadNextFullTransactionId().value <= pg_atomic_read_u64(ceiling)) return;
-    Pair pair = {.key = bytes_join(space_of(InvalidOid, 1), (Bytes){"xids", 4})};
+    Pair pair = {.key = XID_CEILING_KEY};
     /* Under this lock the ceiling only rises. */
     gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);
     uint64 raised = TYPEALIGN64(BLOCK_XIDS, ReadNextFullTransactionId().value);

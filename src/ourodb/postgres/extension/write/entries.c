@@ -55,7 +55,7 @@ static Row claim_or_find(Relation table, IndexLayout *layout, Bytes key) {
     if (layout->is_invalid) return entry_owner(table, layout, lock_entry(key));
     for (;;) {
         Write *write = item_write_seen(buffer_find(key), InvalidCommandId);
-        Bytes value = write ? write->value : transaction_lock(key, LockTupleExclusive, LOCK_IF_ABSENT);
+        Bytes value = write ? write->value : transaction_lock(key, LockTupleExclusive, FLAG_IF_ABSENT);
         if (layout->holds_rows || value.length == 0) return (Row){key, value};
         ReadView view = view_of(SnapshotSelf);
         Row row = {.key = bytes_join(relation_space(table), value)};

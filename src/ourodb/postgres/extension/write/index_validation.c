@@ -42,7 +42,7 @@ static void commit(Repairs *repairs) {
 static Pair lock(Repairs *repairs, Bytes key) {
     Pair pair = {.key = key};
     LockTupleMode mode = repairs->layout->is_strict ? LockTupleExclusive : LockTupleShare;
-    if (gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, LOCK_NO_WAIT)) return pair;
+    if (gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, FLAG_NO_WAIT)) return pair;
     commit(repairs);
     gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, 0);
     return pair;

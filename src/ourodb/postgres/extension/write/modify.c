@@ -64,7 +64,7 @@ void modify_refuse_if_moved(Relation table, Row row) {
 static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_FailureData *failure) {
     Row row = attempt->row;
     Row now = row;
-    if (!transaction_lock_rows(&now, 1, attempt->mode, attempt->waits ? 0 : LOCK_NO_WAIT)) return TM_WouldBlock;
+    if (!transaction_lock_rows(&now, 1, attempt->mode, attempt->waits ? 0 : FLAG_NO_WAIT)) return TM_WouldBlock;
     if (!row_lives_in(row, now.value)) return judge_absence(attempt->table, row, now.value);
     if (row_is_version(row, now.value)) return TM_Ok;
     bool has_same_keys = row_head(now.value).keyed == row_head(row.value).keyed;
@@ -77,7 +77,7 @@ static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_Fai
 static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
     Row row = attempt->row;
     if (!item->grant) return TM_Ok;
-    return transaction_lock_stored(&row, 1, attempt->mode, attempt->waits ? 0 : LOCK_NO_WAIT) ? TM_Ok : TM_WouldBlock;
+    return transaction_lock_stored(&row, 1, attempt->mode, attempt->waits ? 0 : FLAG_NO_WAIT) ? TM_Ok : TM_WouldBlock;
 }
 
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {

@@ -44,7 +44,7 @@ Departure move_departure_of(Relation table, Row row, Bytes stored) {
     if (!has_mark(stored)) return ROW_WAS_DELETED;
     Pair corrections[] = {{.key = correction_key(row, ROW_WAS_DELETED)}, {.key = correction_key(row, ROW_CHANGED_KEY)}};
     /* Only a lock tells VALUE_MOVED from no value, and it keeps neither key. */
-    transaction_lock_stored(corrections, lengthof(corrections), LockTupleKeyShare, LOCK_IF_PRESENT);
+    transaction_lock_stored(corrections, lengthof(corrections), LockTupleKeyShare, FLAG_IF_PRESENT);
     if (corrections[0].value.data) return ROW_WAS_DELETED;
     /* A row that has come back through another partition has a new birth. */
     return corrections[1].value.data && stored.length == 0 ? ROW_CHANGED_KEY : usual_departure(table);

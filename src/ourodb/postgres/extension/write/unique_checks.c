@@ -125,7 +125,7 @@ static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
     }
     if (way == BY_READING) gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, list_length(asked));
     else
-        transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, way == BY_CLAIMING ? LOCK_IF_ABSENT : 0);
+        transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, way == BY_CLAIMING ? FLAG_IF_ABSENT : 0);
     foreach_ptr(Claim, claim, asked) {
         Pair *pair = &pairs[foreach_current_index(claim)];
         /* A claim keeps no lock on a key with a value, and this one may be left over. */

@@ -1,0 +1,215 @@
+/* Lists and checks what the extension uses beyond PostgreSQL's public interfaces. Read it before a new major version.
+ *
+ * The tables below have the replaced built-in functions, imports and checks of settings. The rest is:
+ *
+ *   private header                 for                                           checked by
+ *   utils/fmgrtab.h                the table of built-in functions (builtins.c)  check_builtins
+ *   utils/guc_tables.h             the checks and sources of settings            check_settings
+ *   utils/guc_hooks.h              the check of the isolation level              check_settings
+ *   utils/pgstat_internal.h        the counts of changed catalog rows            check_statistics
+ *   commands/copyfrom_internal.h   the table and line of COPY (statement.c)      check_copy
+ *   access/toast_internals.h       a function that compresses (rows.c)           the linker, which names what it lacks
+ *
+ *   borrowed field of a snapshot   holds (transaction.c)
+ *   snapXactCompletionCount        the moment of a copied snapshot               check_snapshots
+ *   speculativeToken               the mark of the "latest" snapshots            check_snapshots
+ *
+ * The start can't try these without making objects or serving a client, so only the tests check them:
+ *
+ *   sequences.c     writes a sequence's page, and keeps a reservation in its unused middle
+ *   descriptors.c   keeps a note in the file of a visibility map
+ *   snapshots.c     appends to the file of an exported snapshot, and changes which transactions a snapshot hides
+ *   oids.c          moves the counter of OIDs
+ *   scan_plan.c     opens scans in the executor's nodes
+ *   activity.c      wraps the function that sends messages to the client
+ *   logins.c        calls the parsers of pg_hba.conf and pg_ident.conf
+ */
+
+#include "internals.h"
+
+#include "errors.h"
+#include "imports.h"
+
+#include "access/table.h"
+#include "catalog/pg_am.h"
+#include "commands/copyfrom_internal.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/fmgrtab.h"
+#include "utils/guc_hooks.h"
+#include "utils/guc_tables.h"
+#include "utils/pgstat_internal.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+
+/* PostgreSQL compares the major version when it loads the library. */
+#if PG_MAJORVERSION_NUM != 18 || defined(EXEC_BACKEND)
+#error "OuroDB's extension needs the headers of PostgreSQL 18"
+#endif
+
+#define BUILTIN(oid, original) {oid, original, #original}
+
+static const struct {
+    Oid oid;
+    PGFunction original;
+    const char *name;
+} BUILTINS[] = {
+    /* table_method.c: our method stands behind the name heap. */
+    BUILTIN(F_HEAP_TABLEAM_HANDLER, heap_tableam_handler),
+    /* index_method.c: an index of a stored table has no pages. */
+    BUILTIN(F_BTHANDLER, bthandler),
+    BUILTIN(F_HASHHANDLER, hashhandler),
+    BUILTIN(F_GISTHANDLER, gisthandler),
+    BUILTIN(F_GINHANDLER, ginhandler),
+    BUILTIN(F_SPGHANDLER, spghandler),
+    BUILTIN(F_BRINHANDLER, brinhandler),
+    BUILTIN(F_BRIN_SUMMARIZE_NEW_VALUES, brin_summarize_new_values),
+    BUILTIN(F_BRIN_SUMMARIZE_RANGE, brin_summarize_range),
+    BUILTIN(F_BRIN_DESUMMARIZE_RANGE, brin_desummarize_range),
+    BUILTIN(F_GIN_CLEAN_PENDING_LIST, gin_clean_pending_list),
+    /* sequences.c: the store reserves numbers. */
+    BUILTIN(F_NEXTVAL, nextval_oid),
+    BUILTIN(F_SETVAL_REGCLASS_INT8, setval_oid),
+    BUILTIN(F_SETVAL_REGCLASS_INT8_BOOL, setval3_oid),
+    /* snapshots.c: a snapshot has a moment. */
+    BUILTIN(F_PG_EXPORT_SNAPSHOT, pg_export_snapshot),
+    BUILTIN(F_PG_CURRENT_SNAPSHOT, pg_current_snapshot),
+    BUILTIN(F_TXID_CURRENT_SNAPSHOT, pg_current_snapshot),
+    /* commits.c: the store decides a commit. */
+    BUILTIN(F_PG_XACT_STATUS, pg_xact_status),
+    BUILTIN(F_TXID_STATUS, pg_xact_status),
+    /* ctids.c: ranges of ctid are refused. */
+    BUILTIN(F_TIDLT, tidlt),
+    BUILTIN(F_TIDLE, tidle),
+    BUILTIN(F_TIDGT, tidgt),
+    BUILTIN(F_TIDGE, tidge),
+    /* large_objects.c: large objects follow the moment. */
+    BUILTIN(F_LO_OPEN, be_lo_open),
+    BUILTIN(F_LO_GET_OID, be_lo_get),
+    BUILTIN(F_LO_GET_OID_INT8_INT4, be_lo_get_fragment),
+    BUILTIN(F_LO_PUT, be_lo_put),
+    BUILTIN(F_LO_EXPORT, be_lo_export),
+    BUILTIN(F_LO_UNLINK, be_lo_unlink),
+    BUILTIN(F_HAS_LARGEOBJECT_PRIVILEGE_OID_TEXT, has_largeobject_privilege_id),
+    BUILTIN(F_HAS_LARGEOBJECT_PRIVILEGE_OID_OID_TEXT, has_largeobject_privilege_id_id),
+    BUILTIN(F_HAS_LARGEOBJECT_PRIVILEGE_NAME_OID_TEXT, has_largeobject_privilege_name_id),
+    /* sizes.c: the bytes lie in the store. */
+    BUILTIN(F_PG_RELATION_SIZE_REGCLASS_TEXT, pg_relation_size),
+    BUILTIN(F_PG_TABLE_SIZE, pg_table_size),
+    BUILTIN(F_PG_INDEXES_SIZE, pg_indexes_size),
+    BUILTIN(F_PG_TOTAL_RELATION_SIZE, pg_total_relation_size),
+    BUILTIN(F_PG_DATABASE_SIZE_OID, pg_database_size_oid),
+    BUILTIN(F_PG_DATABASE_SIZE_NAME, pg_database_size_name),
+    BUILTIN(F_PG_TABLESPACE_SIZE_OID, pg_tablespace_size_oid),
+    BUILTIN(F_PG_TABLESPACE_SIZE_NAME, pg_tablespace_size_name),
+    /* refusals.c: the local log has no rows. */
+    BUILTIN(F_PG_BACKUP_START, pg_backup_start),
+    BUILTIN(F_PG_REPLICATION_ORIGIN_CREATE, pg_replication_origin_create),
+    BUILTIN(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, pg_create_logical_replication_slot),
+    BUILTIN(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, pg_create_physical_replication_slot),
+};
+
+/* Of glibc, for locales.c. */
+static const char *const IMPORTS[] = {
+#ifdef __GLIBC__
+    "setlocale",
+    "newlocale",
+    "gnu_get_libc_version",
+#endif
+    NULL,
+};
+
+/* refusals.c replaces their checks, and would lose one that it doesn't know. */
+static const struct {
+    const char *name;
+    enum config_type type;
+    pg_funcptr_t check;
+} SETTINGS[] = {
+    {"allow_system_table_mods", PGC_BOOL, NULL},
+    {"default_transaction_isolation", PGC_ENUM, NULL},
+    {"track_counts", PGC_BOOL, NULL},
+    {"transaction_isolation", PGC_ENUM, (pg_funcptr_t)check_transaction_isolation},
+};
+
+PGFunction internals_original(Oid function) {
+    for (size_t i = 0; i < lengthof(BUILTINS); i++) {
+        if (BUILTINS[i].oid == function) return BUILTINS[i].original;
+    }
+    return NULL;
+}
+
+static void expect(bool is_same, const char *kind, const char *name) {
+    if (!is_same) refuse_server(psprintf("its %s %s differs", kind, name));
+}
+
+static void check_builtins(void) {
+    for (size_t i = 0; i < lengthof(BUILTINS); i++) {
+        Oid oid = BUILTINS[i].oid;
+        uint16 at = oid <= fmgr_last_builtin_oid ? fmgr_builtin_oid_index[oid] : InvalidOidBuiltinMapping;
+        expect(at < fmgr_nbuiltins && fmgr_builtins[at].foid == oid && fmgr_builtins[at].func == BUILTINS[i].original,
+               "built-in function", BUILTINS[i].name);
+    }
+}
+
+static pg_funcptr_t check_of(const struct config_generic *setting) {
+    if (setting->vartype == PGC_BOOL) return (pg_funcptr_t)((const struct config_bool *)setting)->check_hook;
+    return (pg_funcptr_t)((const struct config_enum *)setting)->check_hook;
+}
+
+static void check_settings(void) {
+    expect(atoi(GetConfigOption("block_size", false, false)) == BLCKSZ, "setting", "block_size");
+    for (size_t i = 0; i < lengthof(SETTINGS); i++) {
+        struct config_generic *setting = find_option(SETTINGS[i].name, false, true, DEBUG5);
+        expect(setting && setting->vartype == SETTINGS[i].type && check_of(setting) == SETTINGS[i].check, "setting",
+               SETTINGS[i].name);
+    }
+}
+
+void internals_check(void) {
+    check_builtins();
+    check_settings();
+    for (const char *const *name = IMPORTS; *name; name++) expect(import_exists(*name), "import of", *name);
+}
+
+static void check_statistics(void) {
+    const PgStat_KindInfo *kind = pgstat_get_kind_info(PGSTAT_KIND_RELATION);
+    expect(kind->shared_size == sizeof(PgStatShared_Relation) &&
+               kind->shared_data_off == offsetof(PgStatShared_Relation, stats),
+           "structure", "PgStatShared_Relation");
+    expect(kind->pending_size == sizeof(PgStat_TableStatus), "structure", "PgStat_TableStatus");
+    expect(pgstat_get_xact_stack_level(1)->nest_level == 1, "structure", "PgStat_SubXactStatus");
+}
+
+static int give_empty_line(void *buffer, int bytes_min, int bytes_max) {
+    *(char *)buffer = '\n';
+    return 1;
+}
+
+/* This COPY only parses, so any table serves. */
+static void check_copy(void) {
+    Relation table = table_open(AccessMethodRelationId, AccessShareLock);
+    CopyFromState copy = BeginCopyFrom(NULL, table, NULL, NULL, false, give_empty_line, NIL, NIL);
+    char **fields;
+    int count;
+    NextCopyFromRawFields(copy, &fields, &count);
+    expect(copy->rel == table && copy->cur_lineno == 1, "structure", "CopyFromStateData");
+    EndCopyFrom(copy);
+    table_close(table, AccessShareLock);
+}
+
+static void check_snapshots(void) {
+    Snapshot usual = GetTransactionSnapshot();
+    GetLatestSnapshot()->speculativeToken = 1;
+    PushCopiedSnapshot(GetLatestSnapshot());
+    Snapshot copy = GetActiveSnapshot();
+    expect(copy->speculativeToken == 1 && usual->speculativeToken == 0, "use of a snapshot's", "speculativeToken");
+    expect(copy->copied && copy->snapXactCompletionCount == 0, "use of a snapshot's", "snapXactCompletionCount");
+    PopActiveSnapshot();
+    GetLatestSnapshot()->speculativeToken = 0;
+}
+
+void internals_check_in_transaction(void) {
+    check_snapshots();
+    check_statistics();
+    check_copy();
+}

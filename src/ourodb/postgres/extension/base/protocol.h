@@ -1,0 +1,79 @@
+/* The verbs, statuses, bounds and keys that the extension shares with the node. kv/messages/protocol.py explains them.
+ *
+ * Don't edit this file: `python -m tests.postgres.protocol_header` writes it from the constants in Python.
+ */
+
+#pragma once
+
+typedef enum {
+    VERB_HELLO = 1,
+    VERB_MOMENT = 2,
+    VERB_GET = 3,
+    VERB_SCAN = 4,
+    VERB_LOCK = 5,
+    VERB_UNLOCK = 6,
+    VERB_COMMIT = 7,
+    VERB_LOAD = 8,
+    VERB_LEVEL = 9,
+    VERB_SIZE = 10,
+} Verb;
+
+typedef enum {
+    ANSWER_OK = 0,
+    ANSWER_WAITING = 1,
+    ANSWER_BUSY = 2,
+    ANSWER_ABORTED = 3,
+    ANSWER_HISTORY_GONE = 4,
+    ANSWER_TOO_LARGE = 5,
+    ANSWER_DISK_FULL = 6,
+    ANSWER_FAILED = 7,
+    ANSWER_STOPPING = 8,
+} Status;
+
+enum {
+    MODE_KEY_SHARE = 0,
+    MODE_SHARE = 1,
+    MODE_NO_KEY_UPDATE = 2,
+    MODE_UPDATE = 3,
+};
+
+enum {
+    FLAG_BACKWARD = 1,
+    FLAG_NO_WAIT = 2,
+    FLAG_IF_PRESENT = 4,
+    FLAG_IF_ABSENT = 8,
+    FLAG_GIVE_UP = 16,
+};
+
+enum {
+    FLAG_MORE = 1,
+};
+
+enum {
+    REQUEST_HEAD_BYTES = 24,
+    ANSWER_HEAD_BYTES = 20,
+    SPACE_BYTES = 8,
+    KEY_BYTES_MAX = 16384,
+    VALUE_BYTES_MAX = 3145728,
+    COMMIT_BYTES_MAX = 67108864,
+    GET_KEYS_MAX = 1024,
+    SCAN_KEYS_MAX = 2048,
+    TRANSACTION_KEYS_MAX = 1000000,
+    BLOCK_XIDS = 1048576,
+    HISTOGRAM_STEPS = 128,
+    SLOW_SLOTS = 100,
+    RELEASE_5 = 15,
+};
+
+#define MOMENT_NEW UINT64CONST(0x0)
+#define MOMENT_NEWEST UINT64CONST(0xffffffffffffffff)
+#define MOMENT_PROPOSED UINT64CONST(0x2000000000000000)
+
+#define VALUE_MOVED ((Bytes){"", 0})
+#define FATE_MADE ((Bytes){"m", 1})
+#define FATE_DROPPED ((Bytes){"d", 1})
+#define FORMAT_KEY ((Bytes){"\0\0\0\0\0\0\0\1format", 14})
+#define GLIBC_KEY ((Bytes){"\0\0\0\0\0\0\0\1locale", 14})
+#define OID_CEILING_KEY ((Bytes){"\0\0\0\0\0\0\0\3", 8})
+#define XID_CEILING_KEY ((Bytes){"\0\0\0\0\0\0\0\1xids", 12})
+#define SETTINGS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1setting\57", 16})
