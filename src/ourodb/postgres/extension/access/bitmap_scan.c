@@ -37,6 +37,7 @@ static void take_branches(TableScan *scan) {
     TBMIterateResult block;
     while (tbm_iterate(&scan->base.st.rs_tbmiterator, &block)) {
         ListCell *place = list_nth_cell(offered, block.blockno);
+        Assert(lfirst(place));
         scan->branches = lappend(scan->branches, lfirst(place));
         lfirst(place) = NULL;
     }

@@ -128,6 +128,7 @@ static void rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orde
 
 /* ON CONFLICT and exclusion constraints search with a dirty snapshot, and one condition for each column. */
 static void start_search_for_conflicts(IndexScanDesc scan) {
+    Assert(scan->numberOfKeys == IndexRelationGetNumberOfKeyAttributes(scan->indexRelation));
     IndexValues wanted;
     for (int i = 0; i < scan->numberOfKeys; i++) {
         wanted.values[i] = scan->keyData[i].sk_argument;

@@ -98,6 +98,7 @@ static void lock_ahead(Cursor *cursor, Row *rows, int count) {
 }
 
 static Cursor *open_scan(ScanState *node) {
+    Assert(table_is_stored(node->ss_currentRelation));
     Snapshot snapshot = node->ps.state->es_snapshot;
     Relation table = node->ss_currentRelation;
     if (IsA(node, SeqScanState)) node->ss_currentScanDesc = table_beginscan(table, snapshot, 0, NULL);

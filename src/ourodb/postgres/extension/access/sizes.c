@@ -52,6 +52,7 @@ double size_take_sample(Relation table, ReadStream *pages) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     analyzed = list_append_unique_oid(analyzed, RelationGetRelid(table));
     MemoryContextSwitchTo(caller);
+    Assert(last_pages > 0);
     return count / last_pages;
 }
 

@@ -87,6 +87,7 @@ static int place_in(const char *const *starts, const char *text) {
 }
 
 void activity_wait(Wait cause) {
+    Assert(cause < WAIT_NONE);
     if (!has_client || cause == wait_cause || wait_cause == WAIT_TRANSACTION) return;
     if (wait_cause == WAIT_NONE) wait_since = GetCurrentTimestamp();
     if (cause == WAIT_TRANSACTION) add(&shared->blocked, 1);
@@ -102,6 +103,7 @@ void activity_end_wait(void) {
 }
 
 static void note_slow(const char *sqlstate) {
+    Assert(statement.is_complete);
     /* With wrong syntax, a password may stand outside any string. */
     if (strcmp(sqlstate, "42601") == 0) strcpy(statement.text, "?");
     mask_literals(statement.text);

@@ -20,6 +20,7 @@ static void protect(void *address, int access) {
 }
 
 void builtin_replace(Oid function, PGFunction replacement) {
+    Assert(process_shared_preload_libraries_in_progress);
     if (!internals_original(function)) elog(FATAL, "internals.c does not list the function %u", function);
     void *entry = (void *)&fmgr_builtins[fmgr_builtin_oid_index[function]].func;
     protect(entry, PROT_READ | PROT_WRITE);

@@ -36,7 +36,15 @@ static inline bool bytes_equal(Bytes left, Bytes right) {
     return left.length == right.length && bytes_compare(left, right) == 0;
 }
 
-static inline Bytes bytes_from(Bytes bytes, int offset) { return (Bytes){bytes.data + offset, bytes.length - offset}; }
+static inline Bytes bytes_from(Bytes bytes, int offset) {
+    Assert(0 <= offset && offset <= bytes.length);
+    return (Bytes){bytes.data + offset, bytes.length - offset};
+}
+
+/* Before a stored value is read as a structure of this size. */
+static inline void bytes_require(Bytes value, int length, const char *what) {
+    if (value.length < length) elog(ERROR, "a stored %s has %d bytes, and needs %d", what, value.length, length);
+}
 
 /* The copy is aligned for any type. */
 static inline Bytes bytes_copy(MemoryContext context, Bytes bytes) {
@@ -59,8 +67,10 @@ static inline Bytes space_of(Oid database, Oid number) {
 
 /* The keys that begin with a prefix, which has a byte below 255. */
 static inline Span span_under(Bytes prefix) {
+    Assert(prefix.length > 0);
     int length = prefix.length;
     while ((uint8)prefix.data[length - 1] == PG_UINT8_MAX) length--;
+    Assert(length > 0);
     uint8 *end = memcpy(palloc(length), prefix.data, length);
     end[length - 1]++;
     return (Span){prefix, {(char *)end, length}};

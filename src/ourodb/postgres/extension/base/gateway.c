@@ -93,6 +93,7 @@ pg_noreturn static void report_loss(Line *line) {
 
 /* Raises nothing, since an abort sends too. The next wait reports a failure. */
 static void send_outbox(Line *line) {
+    Assert(line->outbox.maxlen == 3 * CHUNK_BYTES);
     for (int sent = 0; sent < line->outbox.len && !line->is_broken;) {
         ssize_t count = send(line->socket, line->outbox.data + sent, line->outbox.len - sent, 0);
         if (count >= 0) sent += count;
@@ -102,6 +103,7 @@ static void send_outbox(Line *line) {
 }
 
 static void add_head(Line *line, Request request) {
+    Assert(line->is_open);
     pq_sendint32(&line->outbox, REQUEST_HEAD_BYTES + request.cell_bytes);
     pq_sendint32(&line->outbox, ++line->number);
     pq_sendint8(&line->outbox, line->verb = request.verb);
@@ -113,6 +115,8 @@ static void add_head(Line *line, Request request) {
 
 /* The outbox never grows, so no lack of memory can cut a request short. */
 static void add_cell(Line *line, Bytes cell) {
+    Assert(cell.length >= 0);
+    Assert(cell.data || cell.length == 0);
     pq_sendint32(&line->outbox, cell.data ? cell.length : -1);
     for (int at = 0; at <= cell.length; at += CHUNK_BYTES) {
         if (line->outbox.len >= CHUNK_BYTES) send_outbox(line);
@@ -148,6 +152,7 @@ static bool has_cells(const Answer *answer) { return answer->cells.cursor < answ
 
 /* The gateway hears of it before the client does. The commit's answer is still awaited, so its number stays the last. */
 static void give_up_commit(Line *line) {
+    Assert(line->is_committing && InterruptHoldoffCount > 0);
     line->number--;
     add_head(line, (Request){.verb = VERB_UNLOCK, .flags = FLAG_GIVE_UP});
     send_outbox(line);
@@ -178,6 +183,7 @@ static Answer receive(Line *line) {
     StringInfo inbox = &line->inbox;
     while (inbox->len < ANSWER_HEAD_BYTES) fill_inbox(line, PATIENCE_MS);
     int size = pg_ntoh32(*(uint32 *)inbox->data);
+    Assert(size >= ANSWER_HEAD_BYTES);
     while (inbox->len < size) fill_inbox(line, PATIENCE_MS);
     Answer answer;
     initReadOnlyStringInfo(&answer.cells, memcpy(palloc(size), inbox->data, size), size);
@@ -251,6 +257,7 @@ static Line *line_of(Connection connection) {
 }
 
 static Moment hear(Moment time) {
+    Assert(time < MOMENT_PROPOSED);
     pg_atomic_monotonic_advance_u64(last_heard, time);
     return time;
 }
@@ -284,12 +291,14 @@ int64 gateway_size(Bytes prefix, int unit) {
 }
 
 int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int count) {
+    Assert(count > 0);
     Line *line = line_of(connection);
     add_request_of_keys(line, (Request){.verb = VERB_GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
     Answer answer = accepted(await_answer(line));
     if (moment_is_open(*moment)) *moment = hear(answer.moment);
     int filled = 0;
     while (filled < count && has_cells(&answer)) pairs[filled++].value = take_cell(&answer);
+    Assert(!has_cells(&answer));
     return filled;
 }
 
@@ -299,6 +308,7 @@ void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count) 
 }
 
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    Assert(count_max > 0);
     Line *line = line_of(connection);
     Pair ends[] = {{.key = span->first}, {.key = span->end}};
     Request request = {
@@ -308,10 +318,12 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
     if (moment_is_open(*moment)) *moment = hear(answer.moment);
     int cell_count = 0;
     for (Answer counted = answer; has_cells(&counted); take_cell(&counted)) cell_count++;
+    Assert(cell_count % 2 == ((answer.flags & FLAG_MORE) != 0));
     *pairs = palloc_array(Pair, cell_count / 2);
     for (int i = 0; i < cell_count / 2; i++) {
         (*pairs)[i].key = take_cell(&answer);
         (*pairs)[i].value = take_cell(&answer);
+        Assert(i == 0 || (bytes_compare((*pairs)[i - 1].key, (*pairs)[i].key) > 0) == is_backward);
     }
     if (is_backward) span->end = answer.flags & FLAG_MORE ? take_cell(&answer) : span->first;
     else span->first = answer.flags & FLAG_MORE ? take_cell(&answer) : span->end;
@@ -342,6 +354,8 @@ static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since)
 }
 
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
+    Assert(count > 0);
+    Assert(!(flags & FLAG_NO_WAIT) || count == 1);
     Line *line = line_of(connection);
     TransactionId holder_xid = connection == CONNECTION_MAIN ? GetCurrentTransactionId() : InvalidTransactionId;
     TimestampTz since = LockTimeout > 0 ? GetCurrentTimestamp() : 0;
@@ -352,6 +366,7 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     Answer answer;
     while ((answer = accepted(await_answer(line))).status == ANSWER_WAITING)
         wait_for_holder(line, answer.moment, since);
+    Assert(answer.status == ANSWER_OK || flags & FLAG_NO_WAIT);
     if (answer.status == ANSWER_BUSY) return false;
     hear(answer.moment);
     for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
@@ -361,6 +376,7 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
 uint64 gateway_wait_count(void) { return wait_count; }
 
 void gateway_give_back(const Pair *pairs, int count) {
+    Assert(count > 0 && gateway_has_locks(CONNECTION_MAIN));
     Line *line = line_of(CONNECTION_MAIN);
     add_request_of_keys(line, (Request){.verb = VERB_UNLOCK}, pairs, count);
     send_outbox(line);
@@ -376,7 +392,14 @@ void gateway_unlock(Connection connection, SubTransactionId first) {
     if (first == InvalidSubTransactionId) line->savepoint = InvalidSubTransactionId;
 }
 
+static void check_ascending(const Pair *writes, int count) {
+    for (int i = 1; i < count; i++) {
+        if (bytes_compare(writes[i - 1].key, writes[i].key) >= 0) elog(ERROR, "the keys to write are out of order");
+    }
+}
+
 void gateway_load(const Pair *pairs, int count) {
+    check_ascending(pairs, count);
     Line *line = line_of(CONNECTION_MAIN);
     line->savepoint = Max(line->savepoint, TopSubTransactionId);
     add_head(line, (Request){.verb = VERB_LOAD, .cell_bytes = size_of_pairs(pairs, count)});
@@ -385,6 +408,7 @@ void gateway_load(const Pair *pairs, int count) {
 }
 
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {
+    check_ascending(writes, write_count);
     Line *line = line_of(connection);
     Size size = size_of_pairs(fates, fate_count) + size_of_pairs(writes, write_count);
     if (REQUEST_HEAD_BYTES + size > COMMIT_BYTES_MAX)

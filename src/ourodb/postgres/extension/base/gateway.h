@@ -77,7 +77,7 @@ void gateway_give_back(const Pair *pairs, int count);
 
 bool gateway_has_locks(Connection connection);
 
-/* Writes distinct keys of one new space at once. */
+/* Writes ascending keys of one new space at once. */
 void gateway_load(const Pair *pairs, int count);
 
 /* `fates` pairs spaces with their fates; the keys of `writes` ascend. No interrupt ends the wait for the outcome. */

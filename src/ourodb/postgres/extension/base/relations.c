@@ -10,7 +10,10 @@ static const struct TableAmRoutine *stored_method;
 
 void relations_init(const struct TableAmRoutine *method) { stored_method = method; }
 
-bool table_is_stored(Relation table) { return table->rd_tableam == stored_method; }
+bool table_is_stored(Relation table) {
+    Assert(stored_method);
+    return table->rd_tableam == stored_method;
+}
 
 bool index_is_stored(Relation index) {
     if (RelationGetRelid(index) < FirstNormalObjectId) return false;

@@ -4,6 +4,7 @@
 
 #include <sys/mman.h>
 
+#include "miscadmin.h"
 #include "port/atomics.h"
 #include "storage/spin.h"
 
@@ -16,12 +17,14 @@ struct Journal {
 };
 
 void *shared_memory(Size bytes) {
+    Assert(!IsUnderPostmaster);
     void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (memory == MAP_FAILED) ereport(FATAL, errmsg("OuroDB's extension cannot map shared memory: %m"));
     return memory;
 }
 
 Journal *journal_create(Size item_bytes, int room) {
+    Assert(room > 0 && item_bytes % MAXIMUM_ALIGNOF == 0);
     Journal *journal = shared_memory(sizeof(Journal) + room * item_bytes);
     SpinLockInit(&journal->lock);
     journal->room = room;
@@ -52,6 +55,7 @@ void journal_finish_item(Journal *journal) {
 }
 
 bool journal_read(Journal *journal, int64 number, void *item) {
+    Assert(0 <= number && number < journal_count(journal));
     memcpy(item, item_at(journal, number), journal->item_bytes);
     return journal_count(journal) < number + journal->room;
 }

@@ -45,6 +45,7 @@ bool termination_is_due(void) {
 }
 
 void termination_tell_client(bool is_clients_commit) {
+    Assert(whereToSendOutput == DestRemote);
     if (is_clients_commit)
         send_fatal(ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN, "terminating connection before its commit has an outcome",
                    "Connect again, and look whether the transaction was committed. See also ouro status.");

@@ -106,7 +106,10 @@ static void create_file(const Adoption *adoption, Form_pg_class relation) {
 static void adopt_relation(const Adoption *adoption, Form_pg_class relation) {
     if (relation->oid < FirstNormalObjectId) return;
     Pair *estimates = find_pair(adoption, catalog_key(adoption->database, KEY_ESTIMATES, relation->oid));
-    if (estimates) memcpy((char *)relation + ESTIMATES_OFFSET, estimates->value.data, ESTIMATES_BYTES);
+    if (estimates) {
+        bytes_require(estimates->value, ESTIMATES_BYTES, "size estimate");
+        memcpy((char *)relation + ESTIMATES_OFFSET, estimates->value.data, ESTIMATES_BYTES);
+    }
     relation->relhasindex |= is_indexed(adoption, relation->oid);
     if (RELKIND_HAS_STORAGE(relation->relkind)) create_file(adoption, relation);
 }
@@ -144,6 +147,7 @@ static void adopt_rows(const Adoption *adoption, Oid oid, List *pairs) {
 }
 
 void adopt_catalog(Oid database) {
+    Assert(!IsUnderPostmaster);
     internals_check_in_transaction();
     has_run = true;
     List *pairs = catalog_read(database);

@@ -20,6 +20,7 @@
 #include "utils/rel.h"
 
 List *changed_catalogs(void) {
+    Assert(!IsSubTransaction());
     List *catalogs = NIL;
     for (PgStat_TableXactStatus *counts = pgstat_get_xact_stack_level(1)->first; counts; counts = counts->next) {
         Oid table = counts->parent->id;
@@ -56,6 +57,7 @@ static void search_page(Relation catalog, Page page, CatalogChanges *changes) {
 }
 
 CatalogChanges changed_rows(Relation catalog) {
+    Assert(IsCatalogRelation(catalog));
     CatalogChanges changes = {NIL, NIL};
     Buffer map = InvalidBuffer;
     BlockNumber count = RelationGetNumberOfBlocks(catalog);

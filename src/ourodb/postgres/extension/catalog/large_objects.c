@@ -35,6 +35,7 @@ typedef struct {
     FullTransactionId next; /* Above the writer's subtransactions. */
     Moment before;          /* Shows the previous signature. */
 } Signature;
+StaticAssertDecl(sizeof(Signature) == 40, "this is a stored format");
 
 static Bytes signature_key(void) { return catalog_key(MyDatabaseId, KEY_LARGE_OBJECTS, InvalidOid); }
 
@@ -42,7 +43,9 @@ static Signature signature_at(Moment *moment) {
     Signature signature = {0};
     Pair pair = {.key = signature_key()};
     gateway_get(CONNECTION_MAIN, moment, &pair, 1);
-    if (pair.value.data) memcpy(&signature, pair.value.data, sizeof signature);
+    if (!pair.value.data) return signature;
+    bytes_require(pair.value, sizeof signature, "count of large objects");
+    memcpy(&signature, pair.value.data, sizeof signature);
     return signature;
 }
 

@@ -74,6 +74,7 @@ void locales_adopt(void) {
 
 /* All writers lock the version's key, so the first one's files stay. */
 static void store(const char *name, Bytes packed) {
+    Assert(!gateway_has_locks(CONNECTION_SIDE));
     Pair *writes = palloc_array(Pair, packed.length / LOCALE_PIECE_BYTES + 2);
     writes[0].key = GLIBC_KEY;
     gateway_lock(CONNECTION_SIDE, writes, 1, LockTupleExclusive, 0);

@@ -120,6 +120,7 @@ static int64 value_ahead(Relation sequence, int64 value, int64 calls) {
 }
 
 static void reserve(Relation sequence) {
+    Assert(is_in_store(sequence));
     State state = end_reservation(sequence);
     bool is_busy = !TimestampDifferenceExceeds(state.reservation.time, GetCurrentTimestamp(), BUSY_MS);
     int64 count = is_busy ? state.reservation.count * 2 : state.reservation.count / 2;
@@ -132,6 +133,7 @@ static void reserve(Relation sequence) {
 
 /* Sees to it that the next seat repeats no number that the sequence has given. The caller has locked the sequence. */
 static void cover(Oid oid) {
+    Assert(CheckRelationOidLockedByMe(oid, RowExclusiveLock, true));
     Relation sequence = relation_open(oid, NoLock);
     if (is_in_store(sequence) && !is_reserved(read_state(sequence))) {
         lock_stored_value(sequence);
@@ -225,6 +227,7 @@ static HeapTuple frozen_counter(int64 last_value, bool is_called) {
 
 void sequence_adopt(SMgrRelation file, Bytes value) {
     uint64 number;
+    bytes_require(value, sizeof number + sizeof(bool), "sequence");
     memcpy(&number, value.data, sizeof number);
     HeapTuple row = frozen_counter(pg_ntoh64(number), value.data[sizeof number]);
     PGIOAlignedBlock page;

@@ -26,6 +26,7 @@ static RelFileNumber storage_number(Pair pair) {
 
 /* Space 0 is the catalog, and is copied with all spaces that it names. */
 static void copy_space(Oid template, Oid database, RelFileNumber number) {
+    Assert(template != database);
     Bytes target = space_of(database, number);
     buffer_make_space(target);
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB template", ALLOCSET_DEFAULT_SIZES);

@@ -25,6 +25,7 @@ Bytes catalog_key(Oid database, CatalogKeyKind kind, Oid number) {
 }
 
 Oid catalog_of_key(Bytes key) {
+    Assert(key.length > SPACE_BYTES);
     if (key.data[SPACE_BYTES] != KEY_ROW) return InvalidOid;
     Oid catalog;
     memcpy(&catalog, key.data + SPACE_BYTES + 1, sizeof catalog);
@@ -57,6 +58,7 @@ Bytes catalog_row_key(Oid database, Relation catalog, HeapTuple row) {
         bool is_null;
         Datum value = heap_getattr(row, columns[i], RelationGetDescr(catalog), &is_null);
         /* Only the provider of a security label is no number, and it ends its key. */
+        Assert(!is_null && (column->attbyval || i == count - 1));
         if (column->attbyval) pq_sendint(&tail, DatumGetUInt32(value), column->attlen);
         else appendStringInfoString(&tail, TextDatumGetCString(value));
     }
@@ -88,6 +90,7 @@ Bytes catalog_row_encode(Relation catalog, HeapTuple row) {
 
 HeapTuple catalog_row_decode(Bytes value) {
     if (bytes_equal(value, ROW_DELETED)) return NULL;
+    bytes_require(value, SizeofHeapTupleHeader, "catalog row");
     HeapTuple row = palloc0(HEAPTUPLESIZE + value.length);
     row->t_len = value.length;
     row->t_data = memcpy((char *)row + HEAPTUPLESIZE, value.data, value.length);

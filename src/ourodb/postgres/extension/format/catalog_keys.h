@@ -34,6 +34,8 @@ enum {
     ESTIMATES_BYTES = offsetof(FormData_pg_class, reltoastrelid) - ESTIMATES_OFFSET,
 };
 
+StaticAssertDecl(ESTIMATES_BYTES == 16, "this is a stored format");
+
 /* Stands for a deleted row that the image may have. */
 #define ROW_DELETED ((Bytes){"-", 1})
 

@@ -97,6 +97,7 @@ static bool has_exact_form(Oid family, Oid type) {
 }
 
 ColumnForm form_by_catalog(Relation index, const IndexInfo *info, int position) {
+    Assert(position < IndexRelationGetNumberOfKeyAttributes(index));
     Oid family = index->rd_opfamily[position];
     Oid type = index->rd_opcintype[position];
     Oid collation = index->rd_indcollation[position];
@@ -116,4 +117,7 @@ bool form_is_fixed(Oid class) {
            get_opclass_method(class) == BTREE_AM_OID && has_exact_form(family, type);
 }
 
-bool form_has_its_function(ColumnForm form) { return fingerprint_of(form.hash_function) == form.fingerprint; }
+bool form_has_its_function(ColumnForm form) {
+    Assert(form.form == FORM_HASH);
+    return fingerprint_of(form.hash_function) == form.fingerprint;
+}

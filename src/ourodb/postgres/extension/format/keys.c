@@ -114,6 +114,7 @@ static int64 integer_of(Oid type, Datum value) {
 }
 
 static void add_exact(StringInfo key, Oid type, Datum value) {
+    Assert(OidIsValid(key_kind_of(type)));
     if (type == TEXTOID || type == BYTEAOID || type == BPCHAROID)
         add_text(key, DatumGetTextPP(value), type == BPCHAROID);
     else if (type == NAMEOID) add_string(key, DatumGetCString(value), strlen(DatumGetCString(value)));
@@ -160,6 +161,7 @@ Bytes key_with_any_value(Bytes key) { return finished(continued(key, NOT_NULL));
 
 /* Half of the store's bound is for the values, and half for the row's key. */
 Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls) {
+    Assert(layout->space.length == SPACE_BYTES);
     Bytes key = layout->space;
     for (int i = 0; i < layout->column_count; i++) {
         KeyColumn *column = &layout->columns[i];
@@ -174,6 +176,7 @@ Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls)
 }
 
 Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls, Bytes row_key) {
+    Assert(of_values.length > SPACE_BYTES && row_key.length > SPACE_BYTES);
     if (layout->is_strict && layout_constrains(layout, nulls)) return of_values;
     return bytes_join(of_values, bytes_from(row_key, SPACE_BYTES));
 }

@@ -2,6 +2,7 @@
 
 #include "layouts.h"
 
+#include "../base/relations.h"
 #include "index_drift.h"
 #include "owner_rights.h"
 
@@ -147,9 +148,15 @@ static void *layout_of(Relation relation, void *(*describe)(Relation)) {
     return fresh.layout;
 }
 
-IndexLayout *layout_of_index(Relation index) { return layout_of(index, describe_index); }
+IndexLayout *layout_of_index(Relation index) {
+    Assert(index->rd_index);
+    return layout_of(index, describe_index);
+}
 
-TableLayout *layout_of_table(Relation table) { return layout_of(table, describe_table); }
+TableLayout *layout_of_table(Relation table) {
+    Assert(table_is_stored(table));
+    return layout_of(table, describe_table);
+}
 
 static void prepare_expressions(IndexLayout *layout) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
@@ -182,6 +189,7 @@ static bool compute_values(IndexLayout *layout, TupleTableSlot *slot, IndexValue
 }
 
 bool layout_values(IndexLayout *layout, TupleTableSlot *slot, IndexValues *values) {
+    Assert(layout->has_entries != layout->holds_rows);
     if (!layout->may_drift) return compute_values(layout, slot, values);
     /* A function may settle the claims, and these may need this very executor. */
     settle_claims();

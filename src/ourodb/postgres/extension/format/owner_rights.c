@@ -48,6 +48,7 @@ Caller owner_enter(Oid owner, Oid schema) {
 }
 
 void owner_leave(Caller caller) {
+    Assert(InSecurityRestrictedOperation());
     AtEOXact_GUC(false, caller.settings_level);
     SetUserIdAndSecContext(caller.user, caller.restrictions);
 }

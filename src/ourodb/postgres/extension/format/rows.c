@@ -40,6 +40,7 @@ Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId comm
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("a row of %u bytes is over OuroDB's limit of %d MiB", tuple->t_len, VALUE_BYTES_MAX >> 20),
                 errhint("Split the value over several rows."));
+    Assert(!HeapTupleHasExternal(tuple));
     Bytes value = bytes_join((Bytes){(char *)&head, sizeof head}, (Bytes){(char *)tuple->t_data, tuple->t_len});
     HeapTupleHeader header = (HeapTupleHeader)(value.data + sizeof head);
     header->t_choice.t_heap = (HeapTupleFields){GetCurrentTransactionId(), InvalidTransactionId, {command}};
@@ -56,6 +57,7 @@ Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns) {
 }
 
 HeapTupleFields row_fields(Bytes value) {
+    Assert(value.length >= (int)(sizeof(RowHead) + sizeof(HeapTupleFields)));
     HeapTupleFields fields;
     memcpy(&fields, value.data + sizeof(RowHead), sizeof fields);
     return fields;
@@ -63,9 +65,13 @@ HeapTupleFields row_fields(Bytes value) {
 
 bool row_is_own(Bytes value) { return TransactionIdIsCurrentTransactionId(row_fields(value).t_xmin); }
 
-void row_mark_after_move(Bytes value) { ((RowHead *)value.data)->birth |= BIRTH_AFTER_MOVE; }
+void row_mark_after_move(Bytes value) {
+    Assert(value.length > 0 && PointerIsAligned(value.data, uint64));
+    ((RowHead *)value.data)->birth |= BIRTH_AFTER_MOVE;
+}
 
 void row_show(Oid table, Bytes value, ItemPointer ctid, TupleTableSlot *slot) {
+    bytes_require(value, sizeof(RowHead) + SizeofHeapTupleHeader, "row");
     Bytes stored = bytes_from(value, sizeof(RowHead));
     ItemPointerData place = ctid ? *ctid : (ItemPointerData){0};
     HeapTuple tuple = MemoryContextAlloc(slot->tts_mcxt, HEAPTUPLESIZE + stored.length);
@@ -88,4 +94,7 @@ void scratch_begin(void) {
     MemoryContextSwitchTo(AllocSetContextCreate(CurrentMemoryContext, "OuroDB scratch", ALLOCSET_DEFAULT_SIZES));
 }
 
-void scratch_end(void) { MemoryContextDelete(MemoryContextSwitchTo(MemoryContextGetParent(CurrentMemoryContext))); }
+void scratch_end(void) {
+    Assert(strcmp(CurrentMemoryContext->name, "OuroDB scratch") == 0);
+    MemoryContextDelete(MemoryContextSwitchTo(MemoryContextGetParent(CurrentMemoryContext)));
+}

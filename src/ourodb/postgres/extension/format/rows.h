@@ -20,11 +20,13 @@ typedef struct {
     uint32 birth; /* Lasts through all updates. Its lowest bit is BIRTH_AFTER_MOVE. */
     uint32 keyed; /* Lasts through the updates that KEY SHARE allows. */
 } RowHead;
+StaticAssertDecl(sizeof(RowHead) == 16, "this is a stored format");
 
 /* The row replaced VALUE_MOVED, and tells the same to those who lock the row that was there before. */
 enum { BIRTH_AFTER_MOVE = 1 };
 
 static inline RowHead row_head(Bytes value) {
+    Assert(value.length >= (int)sizeof(RowHead));
     RowHead head;
     memcpy(&head, value.data, sizeof head);
     return head;

@@ -79,6 +79,7 @@ static void enter(Statement *statement) {
 }
 
 pg_noreturn static void leave_with_error(Statement *statement) {
+    Assert(current_statement == statement);
     PG_TRY();
     {
         claims_rethrow();
@@ -110,6 +111,7 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
         leave_with_error(&statement);
     }
     PG_END_TRY();
+    Assert(current_statement == &statement && statement.claim_count == 0);
     current_statement = statement.outer;
 }
 
@@ -147,6 +149,7 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
         leave_with_error(&statement);
     }
     PG_END_TRY();
+    Assert(current_statement == &statement && statement.claim_count == 0);
     current_statement = statement.outer;
 }
 

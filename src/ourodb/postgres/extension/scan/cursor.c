@@ -45,6 +45,7 @@ void cursor_reset(Cursor *cursor) {
 }
 
 void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entries) {
+    Assert(view.moment && !cursor->current);
     cursor->view = view;
     cursor->search = search;
     cursor->row_space = finds_entries ? relation_space(cursor->table) : NO_BYTES;
@@ -58,6 +59,7 @@ Cursor *cursor_over(Relation table, Bytes space) {
 }
 
 void cursor_answer(Cursor *cursor, Row row) {
+    Assert(cursor->search.count == 1 && cursor->count == 0);
     cursor->direction = ForwardScanDirection;
     cursor->span = cursor->search.count;
     cursor->page = cursor->rows = palloc_object(Row);
@@ -86,6 +88,7 @@ static void turn(Cursor *cursor, ScanDirection direction) {
     if (cursor->current) {
         Bytes key = cursor->page[cursor->position - 1].key;
         int span = search_span_of(&cursor->search, key);
+        Assert(span >= 0);
         enter_span(cursor, cursor->search.is_of_points ? span + direction : span);
         if (is_backward) cursor->rest.end = key;
         else cursor->rest.first = bytes_join(key, (Bytes){"", 1});
@@ -140,6 +143,7 @@ static void read_page(Cursor *cursor) {
 }
 
 static void fetch_rows(Cursor *cursor) {
+    Assert(cursor->position == cursor->fetched && cursor->fetched < cursor->count);
     MemoryContextReset(cursor->rows_memory);
     MemoryContextSwitchTo(cursor->rows_memory);
     Row *rows = cursor->rows + cursor->fetched;
@@ -162,6 +166,7 @@ static bool is_outdated(const Cursor *cursor) {
 }
 
 const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
+    Assert(cursor->view.moment && !ScanDirectionIsNoMovement(direction));
     MemoryContext caller = MemoryContextSwitchTo(cursor->page_memory);
     if (direction != cursor->direction) turn(cursor, direction);
     leave_row(cursor);
@@ -176,6 +181,7 @@ const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
 }
 
 ItemPointerData cursor_ctid(Cursor *cursor) {
+    Assert(cursor->current);
     if (cursor->plan.keeping != KEEP_NONE) return ctid_keep(cursor->table, *cursor->current, cursor->plan.keeping);
     borrowed_rows_set(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, 1);
     return borrowed_rows_ctid(cursor->borrowed, 0);

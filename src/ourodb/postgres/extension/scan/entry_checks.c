@@ -55,6 +55,7 @@ void entry_report_outdated(const IndexLayout *layout) {
 }
 
 bool entry_is_left_over(Relation table, IndexLayout *layout, ReadView view, Pair entry) {
+    Assert(layout->may_drift && entry.value.length > 0);
     Row row = {.key = bytes_join(relation_space(table), entry.value)};
     row.value = transaction_get_one(view, row.key);
     Standing standing = standing_of(table, layout, view, entry.key, row);
@@ -63,6 +64,7 @@ bool entry_is_left_over(Relation table, IndexLayout *layout, ReadView view, Pair
 }
 
 bool entry_is_skipped(const Cursor *cursor, IndexLayout *layout) {
+    Assert(cursor->current);
     if (!layout->may_drift) return false;
     scratch_begin();
     Bytes key = cursor->page[cursor->position - 1].key;

@@ -65,5 +65,6 @@ bool sample_includes(Sample *sample, SampleScanState *node, Row row) {
     int bytes = MAXALIGN(row.value.length - sizeof(RowHead)) + sizeof(ItemIdData);
     if (bytes > sample->free_bytes) begin_page(sample, node);
     sample->free_bytes -= bytes;
+    Assert(sample->row_count < MaxHeapTuplesPerPage);
     return sample->is_chosen[sample->row_count++];
 }

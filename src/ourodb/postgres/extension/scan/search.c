@@ -98,6 +98,7 @@ static bool pin_column(Search *search, KeyColumn *column, ScanKey pin) {
             if (prefix.length <= KEY_BYTES_MAX / 2) spans[count++] = span_under(prefix);
         }
     }
+    for (int i = 1; i < count; i++) Assert(bytes_compare(spans[i - 1].end, spans[i].first) <= 0);
     search->spans = spans;
     search->count = count;
     return true;
@@ -105,6 +106,7 @@ static bool pin_column(Search *search, KeyColumn *column, ScanKey pin) {
 
 /* Narrows a span to the values that compare so with the value whose bytes are `part`. */
 static void narrow(Span *span, const KeyColumn *column, Bytes part, StrategyNumber strategy) {
+    Assert(column->form == FORM_ORDERED && strategy != BTEqualStrategyNumber);
     /* No key has so long a part, so its beginning divides the keys in the same way. */
     part.length = Min(part.length, KEY_BYTES_MAX / 2);
     Span equal = span_under(part);
@@ -203,6 +205,7 @@ Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     }
     if (position < layout->column_count) met += bound_column(&search, layout, position, conditions, count);
     else search.is_of_points = layout->is_strict && layout_constrains(layout, nulls);
+    Assert(met <= count);
     search.is_exact = met == count;
     return search;
 }

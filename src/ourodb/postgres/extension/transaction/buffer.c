@@ -70,6 +70,7 @@ Space *buffer_space(Bytes key) {
 static Size size_of_item(int levels) { return offsetof(BufferItem, next) + levels * sizeof(BufferItem *); }
 
 static Space *ensure_space(Bytes key) {
+    Assert(key.length >= SPACE_BYTES);
     Space *space = buffer_space(key);
     if (space) return space;
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
@@ -84,6 +85,7 @@ static Space *ensure_space(Bytes key) {
 }
 
 void buffer_make_space(Bytes prefix) {
+    Assert(prefix.length == SPACE_BYTES);
     static uint64 made_count;
     Space *space = ensure_space(prefix);
     space->made_in = GetCurrentSubTransactionId();
@@ -93,6 +95,7 @@ void buffer_make_space(Bytes prefix) {
 void buffer_copies_space(Bytes prefix, Bytes source) {
     Space *copy = buffer_space(prefix);
     Space *original = buffer_space(source);
+    Assert(copy && copy != original && space_is_private(copy));
     copy->past = space_is_private(original) ? original->past : PAST_COPIED;
     memcpy(copy->source, space_is_private(original) ? original->source : source.data, SPACE_BYTES);
 }
@@ -131,6 +134,7 @@ static BufferItem *ensure_item(Space *space, Bytes key) {
         item->next[level] = path[level]->next[level];
         path[level]->next[level] = item;
     }
+    Assert(!item->next[0] || bytes_compare(key, item->next[0]->key) < 0);
     if (item->next[0]) item->next[0]->previous = item;
     return item;
 }
@@ -152,6 +156,7 @@ static int size_in_commit(const BufferItem *item) {
 
 static void set_write(Space *space, BufferItem *item, Write *write) {
     int before = size_in_commit(item);
+    Assert(space->written_bytes >= (Size)before);
     item->write = write;
     space->written_bytes += size_in_commit(item) - before;
     written_bytes += size_in_commit(item) - before;
@@ -181,6 +186,7 @@ Write *item_write_seen(const BufferItem *item, CommandId command) {
 }
 
 void buffer_clear(Space *space) {
+    Assert(written_bytes >= space->written_bytes);
     written_bytes -= space->written_bytes;
     space->written_bytes = 0;
     space->undo = NULL;
@@ -191,6 +197,7 @@ void buffer_clear(Space *space) {
 bool buffer_can_load(const Space *space) { return space && space->made_in >= GetCurrentSubTransactionId(); }
 
 static void load_piece(Space *space, const Pair *pairs, int count) {
+    Assert(0 < count && count <= PIECE_KEYS_MAX);
     CHECK_FOR_INTERRUPTS();
     Bytes before = space->last_loaded;
     if (!before.data || bytes_compare(before, pairs[count - 1].key) < 0) {
@@ -202,6 +209,7 @@ static void load_piece(Space *space, const Pair *pairs, int count) {
 }
 
 void buffer_load(Space *space) {
+    if (!buffer_can_load(space)) elog(ERROR, "cannot store rows early that a rollback would have to undo");
     Pair *pairs = palloc_array(Pair, PIECE_KEYS_MAX);
     for (BufferItem *item = space->head->next[0]; item;) {
         int count = 0;
@@ -228,6 +236,7 @@ void buffer_relieve(Bytes key) {
 }
 
 void buffer_roll_back(SubTransactionId first) {
+    Assert(first > TopSubTransactionId);
     foreach_ptr(Space, space, spaces) {
         if (space->made_in >= first) {
             /* The commit won't name the space, so the gateway drops what was loaded. */

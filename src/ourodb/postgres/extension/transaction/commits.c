@@ -48,11 +48,13 @@ static void recode_error(void *argument) {
 }
 
 Moment commit_in_store(const Pair *fates, int fate_count, const Pair *writes, int write_count) {
+    Assert(own.time == 0 && !IsSubTransaction());
     xids_reserve();
     flights[MyProcNumber].after = gateway_last_heard();
     pg_write_barrier();
     flights[MyProcNumber].xid = GetTopTransactionIdIfAny();
     own.time = gateway_commit(CONNECTION_MAIN, fates, fate_count, writes, write_count);
+    Assert(write_count == 0 || own.time > flights[MyProcNumber].after);
     HOLD_INTERRUPTS();
     own.exited_on_error = ExitOnAnyError;
     ExitOnAnyError = true;
@@ -90,6 +92,7 @@ static void await_flights(Moment moment) {
 }
 
 List *commits_hidden_by(Snapshot snapshot, Moment moment) {
+    Assert(!moment_is_open(moment));
     await_flights(moment);
     List *hidden = NIL;
     for (int64 number = journal_count(commits) - 1; number >= 0; number--) {

@@ -90,6 +90,7 @@ void borrowed_rows_set(BorrowedRows *borrowed, Oid table, const Row *rows, int c
 }
 
 ItemPointerData borrowed_rows_ctid(const BorrowedRows *borrowed, int position) {
+    Assert(0 <= position && position < borrowed->count);
     return ctid_of(BORROWED, borrowed->first_number + position);
 }
 
@@ -135,6 +136,7 @@ static ItemPointerData keep_in_file(Record record, Bytes key, Bytes value) {
 }
 
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
+    Assert(keeping != KEEP_NONE);
     if (!kept.identities) {
         kept.identities = identities_create(identity_memory, 8, NULL);
         kept.start = pg_prng_uint64(&pg_global_prng_state) & NUMBER_MASK >> 1;

@@ -6,6 +6,7 @@
 
 #include "../base/shared_memory.h"
 
+#include "access/xact.h"
 #include "catalog/pg_class.h"
 #include "port/atomics.h"
 #include "storage/lock.h"
@@ -17,6 +18,7 @@ static int own_count;
 
 static void on_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level, void *argument) {
     if (own_count == 0 || phase != RESOURCE_RELEASE_AFTER_LOCKS || !is_top_level) return;
+    Assert(pg_atomic_read_u32(barrier_count) >= (uint32)own_count);
     pg_atomic_fetch_sub_u32(barrier_count, own_count);
     own_count = 0;
 }
@@ -29,6 +31,7 @@ void ddl_barrier_init(void) {
 
 /* PostgreSQL locks relations by another kind of tag. */
 static LOCKTAG tag_of(Bytes key) {
+    Assert(key.length >= SPACE_BYTES);
     Oid space[2];
     memcpy(space, key.data, SPACE_BYTES);
     LOCKTAG tag;
@@ -37,6 +40,7 @@ static LOCKTAG tag_of(Bytes key) {
 }
 
 void ddl_barrier_raise(Bytes prefix) {
+    Assert(!IsSubTransaction());
     LOCKTAG tag = tag_of(prefix);
     LockAcquire(&tag, RowExclusiveLock, false, false);
     pg_atomic_fetch_add_u32(barrier_count, 1);

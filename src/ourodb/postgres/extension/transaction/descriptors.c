@@ -40,6 +40,7 @@ static Bytes encode(Relation relation, const SpaceDescriptor *descriptor) {
         pq_sendint32(&value, descriptor->columns[i].hash_function);
         pq_sendint32(&value, descriptor->columns[i].fingerprint);
     }
+    Assert(value.len <= DESCRIPTOR_BYTES_MAX);
     return (Bytes){value.data, value.len};
 }
 

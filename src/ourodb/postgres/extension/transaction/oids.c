@@ -22,6 +22,7 @@ enum { OIDS_LOOKED_AHEAD = 8192 };
 
 /* Moves the counter, unless other backends have taken it out of [first, last]. */
 static void move_counter(Oid first, Oid last, Oid to) {
+    Assert(first <= last && to >= FirstNormalObjectId);
     LWLockAcquire(OidGenLock, LW_EXCLUSIVE);
     Oid next = Max(TransamVariables->nextOid, FirstNormalObjectId);
     if (first <= next && next <= last) TransamVariables->nextOid = to;
@@ -38,6 +39,7 @@ static Oid next_oid(void) {
 
 static Oid oid_in(Bytes bytes) {
     uint32 number;
+    bytes_require(bytes, sizeof number, "OID");
     memcpy(&number, bytes.data, sizeof number);
     return pg_ntoh32(number);
 }
@@ -78,6 +80,7 @@ static Bytes state_key(Oid database, Oid number) {
 
 /* The highest of some numbers that has a state, or InvalidOid. For a database, the states of its spaces count too. */
 static Oid last_taken(Oid database, Oid first, int count) {
+    Assert(count > 0);
     Span span = {state_key(database, first), span_under(state_key(database, first + count - 1)).end};
     int offset = span.first.length - sizeof(Oid);
     for (Pair *found; !span_is_empty(span);) {

@@ -26,6 +26,7 @@ static Journal *made_spaces;
 void rewrites_init(void) { made_spaces = journal_create(sizeof(MadeSpace), SPACES_KEPT); }
 
 void rewrites_note(const Space *space, Moment time) {
+    Assert(space_is_private(space));
     MadeSpace *made = journal_begin_item(made_spaces);
     *made = (MadeSpace){time, gateway_last_heard(), .past = space->past};
     memcpy(made->prefix, space->prefix, SPACE_BYTES);
@@ -78,6 +79,7 @@ static Span transpose_span(Span span, const char *from, const char *to) {
 }
 
 int rewrites_get_some(Moment *moment, Pair *pairs, int count) {
+    Assert(count > 0);
     if (!rewrites_exist_after(*moment)) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
     for (int i = 1; i < count; i++) {
         if (memcmp(pairs[i].key.data, pairs->key.data, SPACE_BYTES) != 0) count = i;

@@ -55,6 +55,7 @@ bool snapshot_is_imported_before(Relation index) {
 
 /* A snapshot hides the transactions in `xip`, and all from `xmax` on. */
 void snapshot_reveal(Snapshot snapshot, List *xids, TransactionId end, MemoryContext memory) {
+    Assert(xids != NIL && IsMVCCSnapshot(snapshot));
     if (TransactionIdPrecedes(end, snapshot->xmax)) end = snapshot->xmax;
     Size room = (Size)snapshot->xcnt + (end - snapshot->xmax);
     TransactionId *hidden = MemoryContextAlloc(memory, room * sizeof *hidden);

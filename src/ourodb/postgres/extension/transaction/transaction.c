@@ -74,6 +74,7 @@ static void check_reader(ReadView view, const Space *space) {
 static Bytes readable(Bytes value) { return value.length > 0 ? value : NO_BYTES; }
 
 int transaction_get_some(ReadView view, Pair *pairs, int count) {
+    Assert(view.moment);
     count = Min(count, BATCH_KEYS_MAX);
     Pair *asked = palloc_array(Pair, count);
     int *positions = palloc_array(int, count);
@@ -112,6 +113,7 @@ static bool is_within(const BufferItem *item, Span span) {
 /* Lays the buffer's writes over all stored pairs of a span, until `merged` is full. Returns its count. */
 static int merge(ReadView view, Span span, bool is_backward, const Pair *stored, int stored_count, Pair *merged,
                  int room) {
+    Assert(stored_count < room);
     Space *space = buffer_space(span.first);
     BufferItem *item = is_backward ? buffer_before(space, span.end) : buffer_before(space, span.first)->next[0];
     int count = 0;
@@ -133,6 +135,7 @@ static int merge(ReadView view, Span span, bool is_backward, const Pair *stored,
 }
 
 int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    Assert(view.moment && !span_is_empty(*span));
     Space *space = buffer_space(span->first);
     check_reader(view, space);
     Span covered = *span;
@@ -223,6 +226,8 @@ static bool is_dropped(Bytes prefix) {
 }
 
 void transaction_drop_space(Bytes prefix) {
+    if (prefix.length != SPACE_BYTES && prefix.length != sizeof(Oid))
+        elog(ERROR, "cannot drop keys that are neither a relation nor a database");
     if (is_dropped(prefix)) return;
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     Drop *drop = palloc_object(Drop);
@@ -266,6 +271,7 @@ static void raise_ddl_barriers(void) {
 }
 
 void transaction_commit(void) {
+    Assert(!IsSubTransaction());
     if (!buffer_spaces() && !transaction.drops && !gateway_has_locks(CONNECTION_MAIN)) return;
     Pair *fates = palloc_array(Pair, list_length(buffer_spaces()) + list_length(transaction.drops));
     int fate_count = list_fates(fates);

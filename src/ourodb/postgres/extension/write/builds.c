@@ -53,11 +53,15 @@ Bytes build_new_space(Relation relation) {
 }
 
 void build_put(Bytes key, Bytes value) {
+    if (!space_is_private(buffer_space(key))) elog(ERROR, "cannot build in storage that other transactions use");
     transaction_put(key, value);
     buffer_relieve(key);
 }
 
-void build_finish(Bytes space) { buffer_space(space)->first_reader = GetCurrentCommandId(false); }
+void build_finish(Bytes space) {
+    Assert(space_is_private(buffer_space(space)));
+    buffer_space(space)->first_reader = GetCurrentCommandId(false);
+}
 
 static Datum datum_of(Bytes bytes) { return PointerGetDatum(cstring_to_text_with_len(bytes.data, bytes.length)); }
 
@@ -172,6 +176,7 @@ static void check_unused(Relation table) {
 }
 
 static void rekey(Build *build) {
+    Assert(build->layout->holds_rows);
     Relation table = build->table;
     check_unused(table);
     LockRelation(table, AccessExclusiveLock);
@@ -339,6 +344,7 @@ bool build_is_due(Relation table, Relation index) {
 }
 
 void build_after_alter(AlterTableStmt *statement) {
+    Assert(statement_is(T_AlterTableStmt));
     foreach_node(String, index, adopted_names(statement)) rebuild_adopted(statement->relation, strVal(index));
     foreach_oid(table, current_statement->rekeyed) rebuild_returned(table);
 }

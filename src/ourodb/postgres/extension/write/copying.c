@@ -52,6 +52,7 @@ static void move_to_new_space(Relation relation) {
 }
 
 static void move_table(Relation table) {
+    Assert(CheckRelationLockedByMe(table, AccessExclusiveLock, false));
     claims_settle_alone(table);
     foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
         Relation index = index_open(layout->index, AccessExclusiveLock);
@@ -101,6 +102,7 @@ static void move_if_empty(Oid oid) {
 }
 
 void copying_finish(bool commits_next) {
+    Assert(current_statement->batch_memory);
     MemoryContextDelete(current_statement->batch_memory);
     /* Keys that are locked already cost the commit as much without their rows. */
     if (!commits_next || gateway_has_locks(CONNECTION_MAIN)) return;

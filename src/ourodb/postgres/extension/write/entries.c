@@ -10,6 +10,7 @@
 
 #include "../format/keys.h"
 #include "../scan/entry_checks.h"
+#include "../transaction/statement.h"
 #include "unique_checks.h"
 
 #include "access/nbtree.h"
@@ -52,6 +53,7 @@ static Pair lock_entry(Bytes key) {
 
 /* Returns the row that has a key of a strict index, or else holds the key. */
 static Row claim_or_find(Relation table, IndexLayout *layout, Bytes key) {
+    Assert(layout->is_strict);
     if (layout->is_invalid) return entry_owner(table, layout, lock_entry(key));
     for (;;) {
         Write *write = item_write_seen(buffer_find(key), InvalidCommandId);
@@ -123,6 +125,7 @@ static void put_entry(Relation table, IndexLayout *layout, const Datum *values, 
     /* A later row of COPY's batch may have the same key, or this one may be pending (modify.c). */
     while (write && !row_is_version(row, write->value)) write = write->older;
     if (!write) {
+        Assert(statement_is(T_CopyStmt) && row_is_own(row.value));
         item = buffer_put(row.key, row.value, row_fields(row.value).t_field3.t_cid + 1);
         write = item->write;
     }
@@ -154,6 +157,7 @@ bool entry_insert(Relation table, Relation index, const Datum *values, const boo
 }
 
 static void delete_entry(IndexLayout *layout, Row row, TupleTableSlot *slot, CommandId command) {
+    Assert(layout->has_entries);
     IndexValues old;
     if (!layout_values(layout, slot, &old)) return;
     Bytes key = key_of_values(layout, old.values, old.nulls);
@@ -174,6 +178,7 @@ void entries_delete(Relation table, Row row, CommandId command) {
 
 bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after, CommandId command,
                     bool renews_all) {
+    Assert(row_lives_in(old, new.value) && !row_is_version(old, new.value));
     TableLayout *of_table = layout_of_table(table);
     bool has_moved = !bytes_equal(old.key, new.key);
     bool needs_entries = has_moved;

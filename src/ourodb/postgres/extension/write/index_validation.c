@@ -44,11 +44,13 @@ static Pair lock(Repairs *repairs, Bytes key) {
     LockTupleMode mode = repairs->layout->is_strict ? LockTupleExclusive : LockTupleShare;
     if (gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, FLAG_NO_WAIT)) return pair;
     commit(repairs);
+    Assert(!gateway_has_locks(CONNECTION_REPAIRS));
     gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, 0);
     return pair;
 }
 
 static void put(Repairs *repairs, Pair entry, bool is_wanted) {
+    Assert(repairs->write_count < REPAIR_ENTRIES_MAX);
     repairs->writes[repairs->write_count++] = (Pair){entry.key, is_wanted ? entry.value : NO_BYTES};
 }
 
@@ -105,6 +107,8 @@ void repairs_carry_out(Repairs *repairs) {
 }
 
 void repairs_add(Repairs *repairs, Pair entry) {
+    Assert(repairs->entry_count < REPAIR_ENTRIES_MAX);
+    Assert(repairs->entry_count == 0 || bytes_compare(repairs->entries[repairs->entry_count - 1].key, entry.key) <= 0);
     Pair copy = {bytes_copy(repairs->memory, entry.key), bytes_copy(repairs->memory, entry.value)};
     repairs->entries[repairs->entry_count++] = copy;
     if (repairs->entry_count == REPAIR_ENTRIES_MAX) repairs_carry_out(repairs);

@@ -62,6 +62,7 @@ void modify_refuse_if_moved(Relation table, Row row) {
 
 /* Locks a version that another transaction wrote. */
 static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_FailureData *failure) {
+    Assert(!space_is_private(buffer_space(attempt->row.key)));
     Row row = attempt->row;
     Row now = row;
     if (!transaction_lock_rows(&now, 1, attempt->mode, attempt->waits ? 0 : FLAG_NO_WAIT)) return TM_WouldBlock;
@@ -75,6 +76,7 @@ static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_Fai
 
 /* An own insert needs no lock, but an own update may need a stronger one. */
 static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
+    Assert(item && item->write);
     Row row = attempt->row;
     if (!item->grant) return TM_Ok;
     return transaction_lock_stored(&row, 1, attempt->mode, attempt->waits ? 0 : FLAG_NO_WAIT) ? TM_Ok : TM_WouldBlock;
@@ -109,6 +111,7 @@ static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *
 }
 
 static Bytes primary_key_of(IndexLayout *primary, TupleTableSlot *slot) {
+    Assert(primary->holds_rows);
     IndexValues key;
     layout_values(primary, slot, &key);
     return key_of_values(primary, key.values, key.nulls);

@@ -24,6 +24,7 @@ static bool has_mark(Bytes value) {
 }
 
 void move_away(Relation table, Row row, Departure departure, Row next, CommandId command) {
+    Assert((departure == ROW_CHANGED_KEY) == (next.value.data != NULL));
     bool leaves_mark = departure != ROW_WAS_DELETED || has_mark(row.value);
     BufferItem *item = buffer_put(row.key, leaves_mark ? VALUE_MOVED : NO_BYTES, command + 1);
     if (departure == ROW_CHANGED_KEY) {

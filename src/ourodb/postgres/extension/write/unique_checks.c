@@ -86,6 +86,7 @@ static bool is_left_over(Claim *claim, ReadView view, Bytes before) {
 }
 
 static void judge(Claim *claim, Bytes before) {
+    Assert(claim->row);
     if (claim->entry && is_left_over(claim, view_of(SnapshotSelf), before)) return;
     if (before.length > 0) report_claim(claim);
     if (!before.data) return;
@@ -104,6 +105,7 @@ static Way way_of(const Claim *claim, Oid locked_table) {
 
 /* At REPEATABLE READ a key that is free now may have had a row at the moment. One key can't show both rows. */
 static void check_free_at_moment(Pair *pairs, List *claims) {
+    Assert(IsolationUsesXactSnapshot());
     ReadView view = {view_of(GetTransactionSnapshot()).moment, InvalidCommandId};
     for (int at = 0; at < list_length(claims);)
         at += rewrites_get_some(view.moment, pairs + at, list_length(claims) - at);
@@ -116,6 +118,7 @@ static void check_free_at_moment(Pair *pairs, List *claims) {
 }
 
 static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
+    Assert(count <= BATCH_KEYS_MAX);
     Pair *pairs = palloc_array(Pair, count);
     List *asked = NIL;
     for (int i = 0; i < count; i++) {
@@ -215,6 +218,8 @@ static void add(Claim claim) {
 }
 
 void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write *row) {
+    Assert(layout->is_strict && !layout->is_invalid);
+    Assert(item->write && row->value.length > 0);
     Write *older = layout->holds_rows ? row->older : item->write->older;
     if (!older && !space_may_store(buffer_space(item->key), item->key)) return;
     Claim claim = {
@@ -226,6 +231,7 @@ void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write 
 }
 
 void claim_deleted(BufferItem *item) {
+    Assert(item->write && item->write->value.length == 0);
     if (!item->write->older && !space_is_private(buffer_space(item->key))) add((Claim){.item = item});
 }
 
