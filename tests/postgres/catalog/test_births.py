@@ -110,7 +110,7 @@ def test_an_unknown_birth_is_refused_by_name(postgres_node, url, connect):
         ("SELECT FROM a WHERE id = 1", 'table "a"'),
         ("INSERT INTO a VALUES (1)", 'table "a"'),
         ("VACUUM FULL a", 'table "a"'),
-        ("SELECT FROM b WHERE id = 1", 'index "b_id_key" is stored with column form 7'),
+        ("SELECT FROM b WHERE id = 1", 'index "b_id_key" is stored with column format 7'),
         ("INSERT INTO c VALUES ('{1}')", 'index "terms" is stored with format 8'),
     ):
         with pytest.raises(psycopg2.errors.FeatureNotSupported, match=message):

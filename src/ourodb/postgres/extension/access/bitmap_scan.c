@@ -1,4 +1,6 @@
-/* A bitmap holds no rows here: each of its blocks is the number of a search. The table's scan runs these one after the
+/* Runs a bitmap scan as the union of its index searches.
+ *
+ * A bitmap holds no rows here: each of its blocks is the number of a search. The table's scan runs these one after the
  * other, and skips a row whose key lies in an earlier one. So it needs no memory for the rows.
  *
  * Such bitmaps can't be intersected. The planner never tries, because planner.c lets it gain nothing by that.

@@ -191,6 +191,7 @@ static void end_scan(IndexScanDesc scan) {
     else original(scan->indexRelation)->amendscan(scan);
 }
 
+/* PostgreSQL asks a handler for its callbacks without naming the index, so each callback chooses for itself. */
 static Datum index_handler(PG_FUNCTION_ARGS) {
     Method *method = method_of(fcinfo->flinfo->fn_oid);
     IndexAmRoutine *routine = (IndexAmRoutine *)DatumGetPointer(method->handler(fcinfo));

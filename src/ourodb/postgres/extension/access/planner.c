@@ -1,4 +1,6 @@
-/* A scan pays for its requests and for the rows that cross the socket. The unit is seq_page_cost, and a table's pages
+/* Gives the planner the costs and abilities of stored tables and indexes.
+ *
+ * A scan pays for its requests and for the rows that cross the socket. The unit is seq_page_cost, and a table's pages
  * are the cost of reading all of it. There are no parallel or index-only scans.
  */
 

@@ -1,4 +1,6 @@
-/* PostgreSQL tells an access method nothing of the plan. The executor opens a scan at its first row unless the node has
+/* Tells each scan what its plan will do with the rows, and locks rows early where that saves requests.
+ *
+ * PostgreSQL tells an access method nothing of the plan. The executor opens a scan at its first row unless the node has
  * one already, so this file opens them first.
  */
 

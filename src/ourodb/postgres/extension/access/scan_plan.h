@@ -8,7 +8,9 @@
 
 #include "executor/execdesc.h"
 
-/* Opens the plan's scans of stored tables, and gives each its ScanPlan. `owns_moment`: the plan has just taken its moment. */
+/* Opens the plan's scans of stored tables, and gives each its ScanPlan. `owns_moment`: the plan has just taken its
+ * moment.
+ */
 void scan_plan_apply(QueryDesc *query, bool owns_moment);
 
 /* Answers a started search of one row with the lock that the plan would ask for next, where that is allowed. */

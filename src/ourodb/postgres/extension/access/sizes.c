@@ -1,5 +1,7 @@
-/* Each size function first runs as PostgreSQL has it, which checks arguments and rights, and measures the local files.
- * Then it adds what the store has (open_transactions/sizes.py), and what this transaction has yet to send there.
+/* Reports the sizes of stored tables, indexes and databases.
+ *
+ * Each size function first runs as PostgreSQL has it, which checks arguments and rights, and measures the local files.
+ * Then it adds what the store has (kv/gateway/sizes.py), and what this transaction has yet to send there.
  */
 
 #include "sizes.h"

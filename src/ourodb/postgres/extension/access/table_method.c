@@ -1,4 +1,6 @@
-/* The table access method. A table's own file exists, as PostgreSQL expects, and stays empty. */
+/* The table access method: leads PostgreSQL's reads to cursor.c, and its writes to modify.c. A table's own file exists,
+ * as PostgreSQL expects, and stays empty.
+ */
 
 #include "table_method.h"
 
@@ -150,6 +152,7 @@ static void reset_fetch(IndexFetchTableData *fetch) { ((IndexFetch *)fetch)->fou
 
 static void end_fetch(IndexFetchTableData *fetch) { pfree(fetch); }
 
+/* The executor asks the index for a ctid, and then the table for its row. The cursor has read both. */
 static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot,
                         bool *has_more, bool *is_dead) {
     const Row *found = ((IndexFetch *)fetch)->found;
@@ -177,6 +180,7 @@ static void create_storage(Relation table, const RelFileLocator *locator, char p
     buffer_space(space)->past = PAST_NONE;
 }
 
+/* PostgreSQL empties a table in place if this subtransaction made it. The store may have its rows already. */
 static void truncate_new_table(Relation table) { build_new_space(table); }
 
 static void refuse_tablespace(Relation table, const RelFileLocator *locator) {

@@ -1,4 +1,6 @@
-/* The counters lie in a file that the node has made, and reads at its own pace (activity_file.py).
+/* Counts statements and waits for the node's metrics.
+ *
+ * The counters lie in a file that the node has made, and reads at its own pace (activity_file.py).
  *
  * This watches the messages that a backend sends to its client. So it sees no statement of a function or a worker, and
  * the times include parsing, table locks and the commit. It runs after commits and inside the reports of errors, so

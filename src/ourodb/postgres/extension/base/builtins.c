@@ -1,4 +1,6 @@
-/* This is outside PostgreSQL's interfaces: the postmaster changes its table of built-in functions, and the backends
+/* Replaces built-in functions.
+ *
+ * This is outside PostgreSQL's interfaces: the postmaster changes its table of built-in functions, and the backends
  * inherit it. So the server doesn't start unless each entry is exactly what the headers promised.
  */
 

@@ -59,7 +59,7 @@ static inline Bytes bytes_join(Bytes head, Bytes tail) {
     return (Bytes){joined, head.length + tail.length};
 }
 
-/* The prefix of a space. */
+/* The prefix of a *space*: the keys of one table or index, by its database and the number of its file. */
 static inline Bytes space_of(Oid database, Oid number) {
     uint32 both[] = {pg_hton32(database), pg_hton32(number)};
     return bytes_copy(CurrentMemoryContext, (Bytes){(char *)both, SPACE_BYTES});

@@ -1,4 +1,4 @@
-/* Nothing is synced: no server reads the folder of an earlier one. */
+/* Reads and writes small local files. Nothing is synced: no server reads the folder of an earlier one. */
 
 #include "files.h"
 

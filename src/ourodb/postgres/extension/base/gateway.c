@@ -69,12 +69,12 @@ static uint64 wait_count;
 void gateway_init(void) {
     last_heard = shared_memory(sizeof *last_heard);
     pg_atomic_init_u64(last_heard, 0);
-    DefineCustomStringVariable("ourodb.socket", "The socket of the node's gateway.", NULL, &socket_path, "",
-                               PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
+    DefineCustomStringVariable("ourodb.socket", "The socket through which this server reaches its node.", NULL,
+                               &socket_path, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
     DefineCustomIntVariable("ourodb.keys_max", "The keys that a transaction may lock and write.", NULL, &keys_max,
                             TRANSACTION_KEYS_MAX, 1, INT_MAX, PGC_POSTMASTER, 0, NULL, NULL, NULL);
-    DefineCustomStringVariable("ourodb.seat", "The number of this server's seat.", NULL, &seat, "0", PGC_POSTMASTER, 0,
-                               NULL, NULL, NULL);
+    DefineCustomStringVariable("ourodb.seat", "A number that rises with each new server of the cluster.", NULL, &seat,
+                               "0", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 }
 
 int gateway_keys_max(void) { return keys_max; }
@@ -150,7 +150,8 @@ static Bytes take_cell(Answer *answer) {
 
 static bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
 
-/* The gateway hears of it before the client does. The commit's answer is still awaited, so its number stays the last. */
+/* The gateway hears of it before the client does. The commit's answer is still awaited, so its number stays the last.
+ */
 static void give_up_commit(Line *line) {
     Assert(line->is_committing && InterruptHoldoffCount > 0);
     line->number--;

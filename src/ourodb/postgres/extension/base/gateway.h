@@ -1,4 +1,4 @@
-/* The client of the seat's gateway. replication/ranges/open_transactions/protocol.py defines the requests.
+/* The client of the node's gateway. replication/kv/messages/protocol.py defines the requests.
  *
  * A refusal raises an ERROR, and a lost connection is FATAL. Results lie in the current memory context, unaligned.
  */

@@ -1,4 +1,6 @@
-/* The program calls such a function through a slot that the dynamic linker has filled. The postmaster overwrites the
+/* Replaces functions that the server's program imports from the C library.
+ *
+ * The program calls such a function through a slot that the dynamic linker has filled. The postmaster overwrites the
  * slot, and the backends inherit it.
  *
  * Source: the Linux manual's elf(5) and dl_iterate_phdr(3).

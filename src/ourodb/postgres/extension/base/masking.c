@@ -1,4 +1,7 @@
-/* The tokens are those of PostgreSQL's scan.l. Where a token's end is in doubt, it takes the rest of the text. */
+/* Masks the literals in a statement's text.
+ *
+ * The tokens are those of PostgreSQL's scan.l. Where a token's end is in doubt, it takes the rest of the text.
+ */
 
 #include "masking.h"
 

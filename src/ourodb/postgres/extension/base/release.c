@@ -1,4 +1,7 @@
-/* The format of the stored data rises when a running server first needs it. */
+/* Holds new stored formats back until the cluster's upgrade is finished.
+ *
+ * The format of the stored data rises when a running server first needs it.
+ */
 
 #include "release.h"
 

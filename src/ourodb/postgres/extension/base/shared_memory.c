@@ -1,4 +1,7 @@
-/* The size of PostgreSQL's own shared memory would need two more hooks, and no server outlives a backend's crash. */
+/* Maps memory that all backends share, and keeps journals in it.
+ *
+ * The size of PostgreSQL's own shared memory would need two more hooks, and no server outlives a backend's crash.
+ */
 
 #include "shared_memory.h"
 

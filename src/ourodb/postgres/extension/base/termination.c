@@ -1,4 +1,6 @@
-/* A commit may lack its outcome for as long as a range lacks its majority. The backend can't exit meanwhile: without
+/* Disconnects the client of a backend that is terminated during its commit.
+ *
+ * A commit may lack its outcome for as long as a range lacks its majority. The backend can't exit meanwhile: without
  * its table locks, an index build could miss the commit's rows. So only its client leaves. The backend ends its
  * transaction as the store decides, and then finds the pending signal.
  */

@@ -1,4 +1,7 @@
-/* Adoption is one command of one transaction, so PostgreSQL's caches see only the image until all rows are there. */
+/* Copies the stored catalog into a new data folder, which is called adoption.
+ *
+ * Adoption is one command of one transaction, so PostgreSQL's caches see only the image until all rows are there.
+ */
 
 #include "adoption.h"
 
@@ -95,7 +98,7 @@ static void create_file(const Adoption *adoption, Form_pg_class relation) {
     smgrcreate(file, MAIN_FORKNUM, false);
     if (relation->relkind == RELKIND_SEQUENCE) {
         Pair *state = find_pair(adoption, catalog_key(adoption->database, KEY_SEQUENCE, relation->relfilenode));
-        if (!state) elog(ERROR, "the store has no value of the sequence \"%s\"", NameStr(relation->relname));
+        if (!state) elog(ERROR, "the cluster has no value of the sequence \"%s\"", NameStr(relation->relname));
         sequence_adopt(file, state->value);
     }
     smgrclose(file);

@@ -1,4 +1,6 @@
-/* The catalog rows that a transaction has changed join its commit in the store, so DDL is atomic with the rows.
+/* Stores a transaction's changes of the catalog.
+ *
+ * The catalog rows that a transaction has changed join its commit in the store, so DDL is atomic with the rows.
  *
  * DDL runs on the local catalog, under PostgreSQL's own locks. The store commits before PostgreSQL does, and the next
  * writer of a row waits for PostgreSQL's commit, so both see each row's changes in one order. Changes in place wait for

@@ -1,8 +1,10 @@
-/* PostgreSQL has no hook for changes of the catalog, but each leaves traces.
+/* Finds the catalog rows that a transaction has changed.
  *
- * The transaction's counts for pg_stat name the catalogs. A page that it has changed is not all-visible, and has a later
- * position in the log than the backend's last commit. On such a page, the rows' transaction ids tell the rest. So the
- * search reads only the pages that have changed since autovacuum's last visit.
+ * PostgreSQL has no hook for changes of the catalog, but each leaves traces.
+ *
+ * The transaction's counts for pg_stat name the catalogs. A page that it has changed is not all-visible, and has a
+ * later position in the log than the backend's last commit. On such a page, the rows' transaction ids tell the rest. So
+ * the search reads only the pages that have changed since autovacuum's last visit.
  */
 
 #include "catalog_changes.h"

@@ -1,4 +1,6 @@
-/* The image's templates have the built-in provider, and those of most other servers have libc. Dumps before PostgreSQL
+/* Stores the locales that a new database, column or index depends on.
+ *
+ * The image's templates have the built-in provider, and those of most other servers have libc. Dumps before PostgreSQL
  * 15, and most applications, name a locale and take libc for granted.
  */
 

@@ -1,4 +1,7 @@
-/* A new database gets a copy of its template's keys, and a dropped one loses all keys under its OID. */
+/* Creates and drops databases in the store, and refuses logins once another server has taken over.
+ *
+ * A new database gets a copy of its template's keys, and a dropped one loses all keys under its OID.
+ */
 
 #include "databases.h"
 

@@ -1,4 +1,6 @@
-/* PostgreSQL reads large objects by its own snapshot, which is older than the moment of the tables. A commit between
+/* Keeps large objects consistent with the rows that name them.
+ *
+ * PostgreSQL reads large objects by its own snapshot, which is older than the moment of the tables. A commit between
  * the two would show its rows without its objects. So the writers of objects commit in turn, and each signs one key.
  * The versions of that key tell a reader which writers its moment sees, and the reader adds these to its snapshot.
  */

@@ -1,4 +1,6 @@
-/* Adoption sees the catalogs, but only the postmaster has the operator's search paths. So a file leads from one to the
+/* Checks at the start that this machine has the extensions in use.
+ *
+ * Adoption sees the catalogs, but only the postmaster has the operator's search paths. So a file leads from one to the
  * other. Each of its notes is an extension, its version and one library, with a zero after each.
  */
 

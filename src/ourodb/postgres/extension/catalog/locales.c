@@ -1,4 +1,6 @@
-/* PostgreSQL opens every locale with setlocale or newlocale, for databases, collations and settings alike. Their
+/* Makes every server use the stored copy of a locale.
+ *
+ * PostgreSQL opens every locale with setlocale or newlocale, for databases, collations and settings alike. Their
  * replacements store the locale at its first use, and lead glibc to the stored files.
  *
  * LOCPATH is set only for such a call. Set for good, it would hide the machine's archive, and glibc would remember that

@@ -1,7 +1,10 @@
-/* PostgreSQL's own sequence gives the numbers, so rights, currval, CACHE, pg_dump and pg_sequences need no code.
+/* Keeps sequences from repeating a number after a takeover.
  *
- * Before nextval returns, the store has a value at or beyond the local one. A backend *reserves* numbers ahead by a commit
- * outside its transaction, and a takeover skips the rest of them. setval stores its exact value, and ends the reservation.
+ * PostgreSQL's own sequence gives the numbers, so rights, currval, CACHE, pg_dump and pg_sequences need no code.
+ *
+ * Before nextval returns, the store has a value at or beyond the local one. A backend *reserves* numbers ahead by a
+ * commit outside its transaction, and a takeover skips the rest of them. setval stores its exact value, and ends the
+ * reservation.
  *
  * CREATE, ALTER and RESTART give a sequence new storage, and so a new key. No other transaction counts there until the
  * commit, which stores the exact value. A rollback returns to the old storage and its key.

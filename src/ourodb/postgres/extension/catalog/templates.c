@@ -1,4 +1,6 @@
-/* Only the first four bytes of a key name its database, and no value does. So a copy has the same storage numbers and
+/* Copies a template's keys to a new database.
+ *
+ * Only the first four bytes of a key name its database, and no value does. So a copy has the same storage numbers and
  * the same bytes. The catalog's space brings sequences, large objects and the formats of indexes along.
  *
  * All spaces of the copy are new ones, which the commit makes live. So their size has no limit, and the gateway drops

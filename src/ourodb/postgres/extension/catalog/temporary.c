@@ -1,5 +1,8 @@
-/* Each catalog row describes one object. An object is temporary if pg_depend says that it lies in a temporary schema, or
- * is a part of a temporary object. No object ever changes sides, so the rows that the transaction has deleted count too.
+/* Decides whether a catalog row belongs to a temporary object.
+ *
+ * Each catalog row describes one object. An object is temporary if pg_depend says that it lies in a temporary schema,
+ * or is a part of a temporary object. No object ever changes sides, so the rows that the transaction has deleted count
+ * too.
  */
 
 #include "temporary.h"

@@ -1,4 +1,4 @@
-/* catalog_keys.h has the format. */
+/* Turns catalog rows into keys and values, and back. catalog_keys.h has the format. */
 
 #include "catalog_keys.h"
 

@@ -1,4 +1,6 @@
-/* These rules are a stored format: they also say how the indexes without a descriptor lie in the store.
+/* Chooses how a key holds each column: in order, exactly, as a hash, or not at all.
+ *
+ * These rules are a stored format: they also say how the indexes without a descriptor lie in the store.
  *
  * A form is the same on every machine. So no key depends on ICU or the C library, or on a user's own hash function.
  */

@@ -1,4 +1,7 @@
-/* Many of PostgreSQL's own immutable functions can drift, so this lists what can't. The list only saves time. */
+/* Decides whether an index's expressions may come to give other results.
+ *
+ * Many of PostgreSQL's own immutable functions can drift, so this lists what can't. The list only saves time.
+ */
 
 #include "index_drift.h"
 

@@ -1,4 +1,5 @@
-/* How an index lies in the store. A layout follows from descriptor and catalog, and lasts until the transaction ends. */
+/* How an index lies in the store. A layout follows from descriptor and catalog, and lasts until the transaction ends.
+ */
 
 #pragma once
 

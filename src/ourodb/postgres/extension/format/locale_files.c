@@ -1,4 +1,6 @@
-/* A locale comes from the first of these that has it: the machine's archive, the machine's folders, the archive that
+/* Finds, packs and unpacks the files of glibc's locales.
+ *
+ * A locale comes from the first of these that has it: the machine's archive, the machine's folders, the archive that
  * `ouro install-postgres` fetches, and the sources of localedef.
  */
 

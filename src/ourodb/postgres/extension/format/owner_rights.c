@@ -1,4 +1,6 @@
-/* The functions run as the owner, unless the owner may become the caller anyway. A caller who may not become the owner
+/* Chooses the user and the search path with which an index's functions run.
+ *
+ * The functions run as the owner, unless the owner may become the caller anyway. A caller who may not become the owner
  * must not choose what their names mean. The search path then has only the table's schema, public, and those of the
  * caller's that belong to the owner or a superuser; and of these none in which the caller may create objects.
  */

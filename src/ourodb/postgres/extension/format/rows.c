@@ -1,4 +1,4 @@
-/* Between the values of rows and PostgreSQL's tuples. */
+/* Turns PostgreSQL's tuples into stored values, and back. A stored table has no TOAST table, so values lie inline. */
 
 #include "rows.h"
 

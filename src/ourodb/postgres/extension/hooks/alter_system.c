@@ -1,4 +1,6 @@
-/* A change is tried on a second server, then stored, and only then put into postgresql.auto.conf.
+/* Runs ALTER SYSTEM for the whole cluster.
+ *
+ * A change is tried on a second server, then stored, and only then put into postgresql.auto.conf.
  *
  * PostgreSQL's own code replaces that file at once, where any reload would find an untried value. It also refuses the
  * line breaks of ourodb.hba. stored_settings.py gives the stored settings to each new server.

@@ -1,4 +1,6 @@
-/* Rows lie on no page, so ranges of ctid are refused. But in a binary COPY of a query, the piece
+/* Answers clients that copy a table out in ranges of ctid.
+ *
+ * Rows lie on no page, so ranges of ctid are refused. But in a binary COPY of a query, the piece
  * `ctid BETWEEN '(a,0)' AND '(b,0)'` that begins at page 0 has all rows, and the other pieces have none.
  */
 

@@ -1,4 +1,8 @@
-/* The hooks around plans and utility statements. */
+/* Begins and ends each plan and utility statement: takes its moment, and checks its unique keys.
+ *
+ * PostgreSQL tells an access method neither when a statement begins nor when it ends. ExecutorFinish counts as a
+ * statement of its own, since it runs the AFTER triggers, and the changes of a WITH query that nobody has read.
+ */
 
 #include "executor_hooks.h"
 

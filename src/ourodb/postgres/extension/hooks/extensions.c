@@ -1,4 +1,6 @@
-/* PostgreSQL calls a hook before each function for which we ask, and that hook may put another in its place. So the
+/* Keeps other extensions' functions away from the empty files of stored relations.
+ *
+ * PostgreSQL calls a hook before each function for which we ask, and that hook may put another in its place. So the
  * handler of an extension's index method passes through index_method.c, like the built-in ones.
  */
 

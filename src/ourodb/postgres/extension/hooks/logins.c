@@ -1,4 +1,6 @@
-/* The texts of pg_hba.conf and pg_ident.conf are settings, so ALTER SYSTEM tries and stores them like any other.
+/* Applies the cluster's rules for logins.
+ *
+ * The texts of pg_hba.conf and pg_ident.conf are settings, so ALTER SYSTEM tries and stores them like any other.
  *
  * The postmaster reads its settings before these files, at its start and at each reload. So it writes a file whenever
  * it assigns the setting, and PostgreSQL's own code then loads and applies the rules.

@@ -3,6 +3,8 @@
  * From the executor down: table_method.c and index_method.c are what PostgreSQL calls. They read through cursor.c, and
  * write through modify.c and entries.c, in the formats of rows.h and keys.c. transaction.c keeps the writes in
  * buffer.c until the commit, and gateway.c speaks to the node. This file starts the parts, and ends transactions.
+ *
+ * layers.txt has the order of the files, and internals.c what they use beyond PostgreSQL's public interfaces.
  */
 
 #include "postgres.h"
@@ -41,6 +43,7 @@
 
 PG_MODULE_MAGIC;
 
+/* The store commits at PRE_COMMIT, the last event at which an error still rolls PostgreSQL's transaction back. */
 static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_PRE_COMMIT) {
         catalog_publish();

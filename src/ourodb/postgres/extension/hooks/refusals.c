@@ -1,4 +1,5 @@
-/* Statements, functions and settings that would work on this server alone, or promise more than the store does. */
+/* Refuses statements, functions and settings that would work on this server alone, or promise more than the store does.
+ */
 
 #include "refusals.h"
 
@@ -79,7 +80,8 @@ static bool check_system_tables(bool *is_on, void **extra, GucSource source) {
 
 static void *setting(const char *name) { return find_option(name, false, false, FATAL); }
 
-/* BEGIN, SET, set_config, a login's options and the settings of roles, databases and functions all pass these checks. */
+/* BEGIN, SET, set_config, a login's options and the settings of roles, databases and functions all pass these checks.
+ */
 static void guard_settings(void) {
     if (DefaultXactIsoLevel == XACT_SERIALIZABLE) refuse("SERIALIZABLE", SERIALIZABLE_HINT);
     ((struct config_enum *)setting("default_transaction_isolation"))->check_hook = check_default_level;

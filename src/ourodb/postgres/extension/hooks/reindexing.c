@@ -1,5 +1,8 @@
-/* PostgreSQL builds a copy of each index, and swaps the two while others use them. A primary key that holds the rows has
- * nothing to build, and its readers would lose the rows by the swap. So PostgreSQL gets a statement for each other index.
+/* Runs REINDEX CONCURRENTLY one index at a time.
+ *
+ * PostgreSQL builds a copy of each index, and swaps the two while others use them. A primary key that holds the rows
+ * has nothing to build, and its readers would lose the rows by the swap. So PostgreSQL gets a statement for each other
+ * index.
  *
  * The swap also marks an old deferrable index as immediate, and its readers would then search for other keys.
  */

@@ -123,6 +123,7 @@ static void finish_statement(Node *statement) {
 static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
                        ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
                        QueryCompletion *completion) {
+    /* A cached plan owns a read-only statement, and choose_methods changes it. */
     if (is_read_only) planned = copyObject(planned);
     Node *statement = planned->utilityStmt;
     /* folder.py types this. A function for it would stand in every catalog. */

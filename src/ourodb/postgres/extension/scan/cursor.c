@@ -1,4 +1,6 @@
-/* A page is one answer to a scan, or a batch of points. If it has only the keys of rows, further requests read the
+/* Reads the rows of a search, page by page.
+ *
+ * A page is one answer to a scan, or a batch of points. If it has only the keys of rows, further requests read the
  * rows, as many at a time as fit an answer. Pages grow while the plan asks for more. A cursor that turns round reads
  * again from its current key; its view gives the same rows.
  */

@@ -1,8 +1,9 @@
 /* Computes the entry that a row calls for, to tell whether a stored one is current.
  *
- * In an index that drifts (index_drift.h), a delete can miss its entry. An entry is *left over* if its row is gone, or has
- * another entry with its present values. Searches skip it, and a claim takes its key. If the row is now *outside* the
- * predicate, no search wants it, but it may still own the key. Any other entry that its row doesn't give is *outdated*.
+ * In an index that drifts (index_drift.h), a delete can miss its entry. An entry is *left over* if its row is gone, or
+ * has another entry with its present values. Searches skip it, and a claim takes its key. If the row is now *outside*
+ * the predicate, no search wants it, but it may still own the key. Any other entry that its row doesn't give is
+ * *outdated*.
  */
 
 #include "entry_checks.h"

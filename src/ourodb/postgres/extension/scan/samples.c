@@ -1,4 +1,6 @@
-/* A sampling method chooses pages, and places on them. So each row gets the place that it would have in a heap that was
+/* Chooses the rows of a TABLESAMPLE.
+ *
+ * A sampling method chooses pages, and places on them. So each row gets the place that it would have in a heap that was
  * loaded in the order of the keys.
  */
 

@@ -1,4 +1,6 @@
-/* Conditions of equality pin the first columns, and each combination of their values is a prefix. The conditions on
+/* Turns the conditions of an index scan into spans of keys.
+ *
+ * Conditions of equality pin the first columns, and each combination of their values is a prefix. The conditions on
  * the next column narrow the span under each prefix. If any condition stays unused, the executor tests each row.
  */
 

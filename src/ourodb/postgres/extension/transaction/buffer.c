@@ -1,4 +1,6 @@
-/* Each space has a skip list in a memory context of its own, so that a load can free it.
+/* Keeps a transaction's writes and locks in memory until it commits.
+ *
+ * Each space has a skip list in a memory context of its own, so that a load can free it.
  *
  * An item keeps all its writes, because a cursor or an outer statement must not see the later ones. Inside a
  * subtransaction each change leaves a note of what the item was before.

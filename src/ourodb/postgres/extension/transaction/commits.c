@@ -1,4 +1,6 @@
-/* Each backend announces its commit while it is in flight, and enters its time in a journal once PostgreSQL has ended
+/* Commits in the store, and keeps PostgreSQL's account of transactions in agreement with it.
+ *
+ * Each backend announces its commit while it is in flight, and enters its time in a journal once PostgreSQL has ended
  * the transaction too.
  */
 

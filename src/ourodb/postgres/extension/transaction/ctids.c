@@ -1,4 +1,6 @@
-/* A ctid holds a place and a number. Each transaction starts its numbers at random, so that a ctid which a client
+/* Gives rows their ctids, and finds a row by its ctid.
+ *
+ * A ctid holds a place and a number. Each transaction starts its numbers at random, so that a ctid which a client
  * brings from another transaction is refused, and not taken for another row.
  */
 

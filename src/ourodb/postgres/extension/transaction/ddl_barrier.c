@@ -1,4 +1,6 @@
-/* The store commits before the local catalog does. In between, a reader could find a row that names a new table, and
+/* Makes readers wait for the DDL of a transaction whose rows they can already see.
+ *
+ * The store commits before the local catalog does. In between, a reader could find a row that names a new table, and
  * then miss the table. A barrier is one of PostgreSQL's locks, which a commit frees after it has announced its DDL.
  */
 

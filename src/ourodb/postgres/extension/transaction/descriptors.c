@@ -1,6 +1,8 @@
-/* A server keeps each descriptor in a local file, so that a new backend needs neither a request nor the catalog's range. The
- * file is the relation's visibility map: PostgreSQL deletes it with the storage, and ignores less than a block. It is
- * only a cache. Where it is missing or empty, as after CREATE DATABASE, the first reader fills it.
+/* Writes, reads and caches the descriptors of spaces.
+ *
+ * A server keeps each descriptor in a local file, so that a new backend needs neither a request nor the catalog's
+ * range. The file is the relation's visibility map: PostgreSQL deletes it with the storage, and ignores less than a
+ * block. It is only a cache. Where it is missing or empty, as after CREATE DATABASE, the first reader fills it.
  */
 
 #include "descriptors.h"
@@ -64,7 +66,7 @@ static SpaceDescriptor decode(Relation relation, Bytes stored) {
         descriptor.columns[i].hash_function = pq_getmsgint(&value, 4);
         descriptor.columns[i].fingerprint = pq_getmsgint(&value, 4);
         if (descriptor.columns[i].form > FORM_ORDERED)
-            refuse_unknown(relation, "column form", descriptor.columns[i].form);
+            refuse_unknown(relation, "column format", descriptor.columns[i].form);
     }
     return descriptor;
 }

@@ -1,5 +1,7 @@
-/* PostgreSQL itself skips the numbers of live databases and spaces, since each has a local file. Any other that may
- * have keys has a state in the gateway's space (open_transactions/spaces.py).
+/* Keeps OIDs unique across servers, and across a wraparound of their counter.
+ *
+ * PostgreSQL itself skips the numbers of live databases and spaces, since each has a local file. Any other that may
+ * have keys has a state in the gateway's space (kv/gateway/spaces.py).
  */
 
 #include "oids.h"

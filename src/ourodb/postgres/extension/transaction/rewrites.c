@@ -1,4 +1,6 @@
-/* The gateway refuses to read a space as of a moment before its commit. But VACUUM FULL, CLUSTER and COPY only copy a
+/* Reads a table whose storage is newer than the reader's snapshot.
+ *
+ * The gateway refuses to read a space as of a moment before its commit. But VACUUM FULL, CLUSTER and COPY only copy a
  * table, and its former space lasts as long as the history, so an earlier moment reads there.
  *
  * After TRUNCATE, ALTER TABLE or REFRESH, PostgreSQL has no earlier rows either. READ COMMITTED then reads the table as

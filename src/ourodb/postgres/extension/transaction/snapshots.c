@@ -1,4 +1,6 @@
-/* An exported snapshot carries its moment, so that the workers of pg_dump --jobs read the same rows. The moment lies at
+/* Exports, imports and shows snapshots, together with their moments.
+ *
+ * An exported snapshot carries its moment, so that the workers of pg_dump --jobs read the same rows. The moment lies at
  * the end of the snapshot's file. PostgreSQL ignores it there, and deletes the file in due time.
  */
 

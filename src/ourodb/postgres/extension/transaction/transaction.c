@@ -1,4 +1,6 @@
-/* Reads lay the buffer over the store, and the commit sends the buffer.
+/* Reads, locks and commits for PostgreSQL's transaction.
+ *
+ * Reads lay the buffer over the store, and the commit sends the buffer.
  *
  * Each of PostgreSQL's snapshots has a moment. At READ COMMITTED a plan takes it once it has its table locks, and
  * any other scan with its first read. At REPEATABLE READ all share one, except for the "latest" snapshots, with which

@@ -1,4 +1,4 @@
-/* The key and the size of a block are those of xids.py, which takes the server's first block. */
+/* Reserves blocks of transaction ids in the store. xids.py takes the server's first block. */
 
 #include "xids.h"
 

@@ -1,8 +1,11 @@
-/* A build reads the newest rows, since its lock keeps writers out, sorts the new keys, and loads them in order. The
+/* Builds indexes, and copies tables to new storage.
+ *
+ * A build reads the newest rows, since its lock keeps writers out, sorts the new keys, and loads them in order. The
  * build of a primary key moves the rows themselves to a new space, and then builds the other indexes anew.
  *
  * With CONCURRENTLY it reads the rows of one moment. PostgreSQL then marks the index as ready, and waits until all
- * writers maintain it. The validation compares index and table as of a second moment, and index_validation.c mends what differs.
+ * writers maintain it. The validation compares index and table as of a second moment, and index_validation.c mends what
+ * differs.
  */
 
 #include "builds.h"

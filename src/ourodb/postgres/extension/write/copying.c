@@ -1,4 +1,6 @@
-/* COPY writes to the buffer like any insert, so all constraints and triggers work as ever. If the table and its
+/* Lets COPY FROM store more rows than a transaction can buffer.
+ *
+ * COPY writes to the buffer like any insert, so all constraints and triggers work as ever. If the table and its
  * indexes are in spaces that the current subtransaction made, the buffer loads them into the store between batches.
  *
  * A COPY that outgrows the buffer brings this about: it locks the table against all others, and copies its rows and

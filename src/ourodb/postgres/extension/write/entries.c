@@ -1,6 +1,8 @@
-/* A strict index has one key for equal values, and claims it (unique_checks.c). In a guarded index, rows that may conflict
- * have entries under one prefix. A transaction locks that prefix, the guard, before it adds or deletes one of them, and
- * then compares the rows themselves.
+/* Adds and deletes the entries of indexes, and finds conflicting rows.
+ *
+ * A strict index has one key for equal values, and claims it (unique_checks.c). In a guarded index, rows that may
+ * conflict have entries under one prefix. A transaction locks that prefix, the guard, before it adds or deletes one of
+ * them, and then compares the rows themselves.
  *
  * In a strict index that is invalid, a key may be another row's, or no row's any more. There a transaction locks each
  * key at once, and looks at its owner.

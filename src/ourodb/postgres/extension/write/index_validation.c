@@ -1,4 +1,6 @@
-/* A repair takes the one lock that every writer of its entry holds: in a strict index the entry's, and else the row's.
+/* Repairs the entries that CREATE INDEX CONCURRENTLY has missed.
+ *
+ * A repair takes the one lock that every writer of its entry holds: in a strict index the entry's, and else the row's.
  * Then it goes by the newest row. A batch commits before it waits for a lock, so it never deadlocks over rows.
  */
 
@@ -35,7 +37,7 @@ static void commit(Repairs *repairs) {
     if (gateway_has_locks(CONNECTION_REPAIRS))
         gateway_commit(CONNECTION_REPAIRS, NULL, 0, repairs->writes, repairs->write_count);
     else if (repairs->write_count > 0)
-        elog(ERROR, "the repairs of index \"%s\" have lost their locks", RelationGetRelationName(repairs->index));
+        elog(ERROR, "the validation of index \"%s\" has lost its locks", RelationGetRelationName(repairs->index));
     repairs->write_count = 0;
 }
 

@@ -1,4 +1,6 @@
-/* A change first locks its row, and tells PostgreSQL what has become of the version that the plan read. The executor
+/* Inserts, updates, deletes and locks rows.
+ *
+ * A change first locks its row, and tells PostgreSQL what has become of the version that the plan read. The executor
  * does the rest of each isolation level: it tests the newer version again, or raises an error.
  */
 
@@ -15,7 +17,7 @@
 #include "pgstat.h"
 #include "storage/proc.h"
 
-/* A wish to lock a version of a row. */
+/* A request to lock a version of a row. */
 typedef struct {
     Relation table;
     Row row;
@@ -82,6 +84,7 @@ static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
     return transaction_lock_stored(&row, 1, attempt->mode, attempt->waits ? 0 : FLAG_NO_WAIT) ? TM_Ok : TM_WouldBlock;
 }
 
+/* Locks a version, and answers as a heap would: the executor has a different course for each result. */
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
     Row row = attempt->row;
     /* A claim in an index that drifts looks at the key's owner, which must not be half changed. */
@@ -117,6 +120,7 @@ static Bytes primary_key_of(IndexLayout *primary, TupleTableSlot *slot) {
     return key_of_values(primary, key.values, key.nulls);
 }
 
+/* Only later commands see the row, as in a heap. Else an UPDATE would meet its own new versions. */
 static BufferItem *put_row(Relation table, Bytes key, RowHead head, TupleTableSlot *slot, CommandId command) {
     HeapTuple tuple = ExecFetchSlotHeapTuple(slot, false, NULL);
     BufferItem *item = buffer_put(key, row_value(head, tuple, RelationGetDescr(table), command), command + 1);

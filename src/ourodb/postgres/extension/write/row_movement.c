@@ -1,5 +1,7 @@
-/* A row that moves leaves VALUE_MOVED, so that a waiter doesn't take it for deleted. Later rows under that key carry the
- * mark on (BIRTH_AFTER_MOVE), and leave it again. In a partition it stands for a move to another partition.
+/* Records that an update has given a row another primary key or partition.
+ *
+ * A row that moves leaves VALUE_MOVED, so that a waiter doesn't take it for deleted. Later rows under that key carry
+ * the mark on (BIRTH_AFTER_MOVE), and leave it again. In a partition it stands for a move to another partition.
  *
  * Where the mark would so mislead a row's own waiters, the row also leaves a correction: VALUE_MOVED under
  * `key | birth | departure`. This is a stored format. No read sees it, and it ends with the history.

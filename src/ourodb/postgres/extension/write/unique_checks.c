@@ -1,4 +1,6 @@
-/* Until its claim is settled, a new row may hide a stored one, whose entries then lead to the new row. So nothing may
+/* Checks unique keys in batches, where PostgreSQL would search the index for each row.
+ *
+ * Until its claim is settled, a new row may hide a stored one, whose entries then lead to the new row. So nothing may
  * read in between: a statement settles before any other runs inside it. It also settles before a function that can
  * catch errors, since the duplicate is not that function's error. Only the innermost statement thus has claims.
  *
