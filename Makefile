@@ -27,7 +27,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-of-sources tests-apart tests-demo \
   tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format accept figures compiled lock clean \
-  quick-instructions instructions wheels wheel-tried soak-suites
+  quick-instructions instructions wheels wheel-tried soak-suites analyse
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
@@ -40,6 +40,7 @@ help:
 	@echo "make soak-postgres another: pgbench and migrations through 50 kills and pauses"
 	@echo "make soak-suites another: the tests of PostgreSQL, Django and SQLAlchemy, and seeded scripts, beside a plain PostgreSQL"
 	@echo "make check   ruff, clang-format, mypy, and the layers of Python and C"
+	@echo "make analyse the extension of PostgreSQL under gcc's analyser; any warning fails"
 	@echo "make format  let ruff and clang-format put the code in form"
 	@echo "make accept  measure speed against its targets, and write a report"
 	@echo "make figures measure YCSB and other loads beside Apache Cassandra, and write docs/internals/figures.md"
@@ -107,7 +108,7 @@ OWN_NETWORK := $(if $(shell $(UNSHARE) echo works 2>/dev/null),$(UNSHARE))
 test-all:
 	@$(ALL_OF) --jobs 4 setup
 	@failed=; \
-	$(ALL_OF) --jobs 2 tests-of-sources wheel-tried || failed=yes; \
+	$(ALL_OF) --jobs 2 tests-of-sources wheel-tried analyse || failed=yes; \
 	$(ALL_OF) --jobs 2 tests-compiled seeds-compiled || failed=yes; \
 	[ -z "$$failed" ] && echo "make test-all: all tests passed" || { echo "make test-all: something failed; see above"; exit 1; }
 
@@ -187,6 +188,10 @@ layers: $(VENV)/.stamp-dev
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/pytest -q tests/test_style.py::test_no_modules_import_each_other tests/test_style.py::test_the_top_has_few_packages \
 	  tests/test_extension_style.py
+
+# It needs gcc, and the headers of `ouro install-postgres`.
+analyse: $(VENV)/.stamp-dev
+	nice $(BIN)/python -m tests.postgres.builds
 
 format: $(VENV)/.stamp-dev
 	$(BIN)/ruff check --fix

@@ -15,6 +15,7 @@ from hypothesis import settings
 from tests.harness import fork
 from tests.harness.authorities import hide_authorities
 from tests.harness.nodes import NodeProcess
+from tests.postgres.builds import turn_assertions_on
 
 from ourodb.base.observe import log
 from ourodb.config import SMALL_VARIABLE
@@ -53,6 +54,7 @@ typer.main.get_command = cache(typer.main.get_command)
 
 hide_authorities()
 os.environ[SMALL_VARIABLE] = "1"
+turn_assertions_on()
 fork.install()
 
 

@@ -17,6 +17,7 @@ from tests.harness import conda
 from tests.harness.postgres import Postgres
 from tests.postgres.tiny import tiny_cluster
 
+from ourodb.postgres.library import find_library
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 
@@ -24,7 +25,9 @@ from ourodb.testing.ring import Ring
 @pytest.fixture(scope="session")
 def postgres_programs() -> Path:
     """The folder with psql, pgbench and pg_dump. A test that depends on this fixture is ``thorough``."""
-    return conda.programs("postgresql")
+    programs = conda.programs("postgresql")
+    find_library(programs)
+    return programs
 
 
 @pytest.fixture(scope="session")

@@ -36,7 +36,7 @@ def _enum(values: dict[str, int], name: str = "") -> str:
 
 
 def _bytes(value: bytes) -> str:
-    text = "".join(chr(byte) if chr(byte).isalpha() else f"\\{byte:o}" for byte in value)
+    text = "".join(chr(byte) if re.match(r"[a-z/]", chr(byte)) else f"\\{byte:o}" for byte in value)
     return f'((Bytes){{"{text}", {len(value)}}})'
 
 

@@ -1,4 +1,7 @@
-"""Nodes whose inner bounds are tiny, in the extension (bounds.h) and in the gateway, so that a few rows cross each."""
+"""Nodes whose inner bounds are tiny, in the extension (bounds.h) and in the gateway, so that a few rows cross each.
+
+Their extension has assertions and sanitizers.
+"""
 
 from __future__ import annotations
 
@@ -10,16 +13,18 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from unittest.mock import patch
 
+from tests.postgres.builds import SANITIZERS, checking_compiler
+
 from ourodb import cli
 from ourodb.base import limits
 from ourodb.base.children import child_command
 from ourodb.client.local.process import start_detached
 from ourodb.postgres import library
+from ourodb.postgres.programs import find_programs
 from ourodb.sim.knobs import OF_SEAT
 from ourodb.testing.ring import Ring, RingNode
 
 ROOT = Path(__file__).parents[2]
-QUICK_COMPILER = "cc -O0"
 GATEWAY_BOUNDS = {name: max(values) for name, values in OF_SEAT.items()} | {
     # These two lie below the extension's, so that answers come short.
     "GATEWAY_GET_KEYS_MAX": 2,
@@ -29,6 +34,10 @@ GATEWAY_BOUNDS = {name: max(values) for name, values in OF_SEAT.items()} | {
     "OPEN_PIECE_KEYS_MAX": 5,
     "OPEN_PIECE_BYTES_MAX": 1024,
 }
+
+
+def _compiler() -> dict[str, str]:
+    return {library.COMPILER_VARIABLE: f"{checking_compiler()} {SANITIZERS} -DOURODB_TINY_BOUNDS"}
 
 
 class TinyNode(RingNode):
@@ -41,9 +50,8 @@ class TinyNode(RingNode):
     def _start(
         self, arguments: Sequence[str], log: Path, given: Mapping[str, str]
     ) -> subprocess.Popen[bytes]:
-        compiler = given.get(library.COMPILER_VARIABLE) or QUICK_COMPILER
         own = {
-            library.COMPILER_VARIABLE: f"{compiler} -DOURODB_TINY_BOUNDS",
+            **_compiler(),
             "PYTHONPATH": os.pathsep.join(filter(None, [given.get("PYTHONPATH"), str(ROOT)])),
         }
         command = child_command([self.sources, *arguments], entry=f"{__name__}:main")
@@ -54,7 +62,10 @@ class TinyNode(RingNode):
 def tiny_cluster(
     nodes: int = 1, options: Sequence[str] = (), sources: Path = library.SOURCES
 ) -> Iterator[Ring]:
-    """Like ``cluster(postgres=True)``. The nodes build the extension from these sources."""
+    """Like ``cluster(postgres=True)``. The extension is built from these sources."""
+    # A node's start has too little patience for a build on a busy machine.
+    with patch.dict(os.environ, _compiler()), patch.object(library, "SOURCES", sources):
+        library.find_library(find_programs())
     with closing(Ring(nodes, options=options, postgres=True)) as ring:
         ring.nodes = [TinyNode(ring, node.number, node.plan) for node in ring.nodes]
         for node in ring.nodes:

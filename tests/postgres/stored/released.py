@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager, nullcontext
 from unittest.mock import patch
 
 from tests.harness.released import RELEASE_4, sources
-from tests.postgres.tiny import QUICK_COMPILER
+from tests.postgres.builds import QUICK_COMPILER
 
 from ourodb.base.children import child_command
 from ourodb.client.local.process import start_detached

@@ -28,7 +28,7 @@ from ourodb.testing.process import until
 PROGRAMS = conda.FOLDER / "postgresql" / "bin"
 RESTART_S = 180
 PLAIN_SETTINGS = {"wal_level": "replica", "max_prepared_transactions": "0", "shared_buffers": "128MB"}
-SANITIZING_COMPILER = "gcc -O1 -g -fsanitize=address,undefined"
+SANITIZING_COMPILER = "gcc -O1 -g -fsanitize=address,undefined -DUSE_ASSERT_CHECKING"
 CRASH = re.compile(
     r"was terminated by signal|PANIC: |ERROR: \w+Sanitizer|runtime error: |Traceback \(most recent"
 )

@@ -33,6 +33,7 @@ static inline int bytes_compare(Bytes left, Bytes right) {
 }
 
 static inline bool bytes_equal(Bytes left, Bytes right) {
+    if (!left.data || !right.data) return left.length == right.length;
     return left.length == right.length && bytes_compare(left, right) == 0;
 }
 

@@ -76,4 +76,4 @@ enum {
 #define GLIBC_KEY ((Bytes){"\0\0\0\0\0\0\0\1locale", 14})
 #define OID_CEILING_KEY ((Bytes){"\0\0\0\0\0\0\0\3", 8})
 #define XID_CEILING_KEY ((Bytes){"\0\0\0\0\0\0\0\1xids", 12})
-#define SETTINGS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1setting\57", 16})
+#define SETTINGS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1setting/", 16})

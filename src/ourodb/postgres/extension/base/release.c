@@ -19,7 +19,7 @@ bool has_release_5(void) {
     if (strncmp(text, FIRST_FORMAT, strlen(FIRST_FORMAT)) == 0) {
         if (gateway_level() < RELEASE_5) return false;
         Assert(!gateway_has_locks(CONNECTION_SIDE));
-        *strchr(text, '1') = '2';
+        text[strcspn(text, "1")] = '2';
         format.value.data = text;
         gateway_commit(CONNECTION_SIDE, NULL, 0, &format, 1);
     }

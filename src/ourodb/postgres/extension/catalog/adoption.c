@@ -151,7 +151,7 @@ static void adopt_rows(const Adoption *adoption, Oid oid, List *pairs) {
 
 void adopt_catalog(Oid database) {
     Assert(!IsUnderPostmaster);
-    internals_check_in_transaction();
+    if (!OidIsValid(database)) internals_check_in_transaction();
     has_run = true;
     List *pairs = catalog_read(database);
     Adoption adoption = {database, pairs, indexed_tables(pairs)};

@@ -1,0 +1,58 @@
+"""The checks of C are really on. If this fails, other tests pass over faults of the extension."""
+
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+from tests.postgres.builds import ANALYSER, ASSERTIONS
+
+from ourodb.errors import ConfigurationProblem
+from ourodb.postgres.library import SOURCES, build, header_folders
+
+STRUCTURE = re.compile(r"^(?:typedef )?(?:struct|union)[\w ]*\s*\{.*?^\}.*?;", re.MULTILINE | re.DOTALL)
+
+
+def loaded_library(ring):
+    maps = Path(f"/proc/{ring.nodes[0].postgres_pid}/maps").read_text()
+    return Path(re.search(r"/\S*/ourodb[-\w]*\.so", maps)[0]).read_bytes()
+
+
+def test_nodes_have_assertions_and_the_tiny_one_sanitizers(postgres_node, tiny_node):
+    assert b"ExceptionalCondition" in loaded_library(postgres_node)
+    for symbol in (b"ExceptionalCondition", b"__asan_report", b"__ubsan_handle"):
+        assert symbol in loaded_library(tiny_node)
+
+
+def test_assertions_move_no_field_of_the_server(postgres_programs, tmp_path):
+    """The stock server has none, and shares its structures with the extension."""
+    folders = header_folders(postgres_programs)
+    texts = "".join(path.read_text() for path in SOURCES.rglob("*.[ch]"))
+    names = sorted(set(re.findall(r'#include "(.*)"', texts)))
+    includes = "".join(
+        f'#include "{name}"\n' for name in ["postgres.h", *names] if (folders[0] / name).exists()
+    )
+    (tmp_path / "xlocale.h").touch()
+
+    def structures(*flags):
+        command = ["cc", "-E", "-P", *flags, *(f"-I{folder}" for folder in (*folders, tmp_path)), "-"]
+        return set(STRUCTURE.findall(subprocess.check_output(command, input=includes, text=True)))
+
+    stock, checking = structures(), structures(ASSERTIONS)
+    (before,), (after,) = stock - checking, checking - stock
+    # Only the server has instances of this one, and the new field comes last.
+    assert after.startswith(before.removesuffix("} MemoryContextMethods;"))
+
+
+@pytest.mark.parametrize(
+    ("source", "warning"),
+    [
+        ("int f(void) { return 0; }", "missing-prototypes"),
+        ("int a; int main(void) { int a = 0; return a; }", "shadow"),
+        ("int main(void) { int *a = 0; return *a; }", "analyzer-null-dereference"),
+    ],
+)
+def test_the_analysis_fails_at_a_warning(postgres_programs, tmp_path, source, warning):
+    (tmp_path / "wrong.c").write_text(source)
+    with pytest.raises(ConfigurationProblem, match=f"-Werror={warning}"):
+        build(ANALYSER, header_folders(postgres_programs), tmp_path / "cache", tmp_path)
