@@ -73,7 +73,7 @@ def sanitizer_environment() -> dict[str, str]:
     }
     found = {name: f"{value}:{os.environ.get(name, '')}" for name, value in defaults.items()}
     if "address" in sanitizers:
-        found["LD_PRELOAD"] = _run([chosen[0], "-print-file-name=libasan.so"]).strip()
+        found["LD_PRELOAD"] = _run([*chosen, "-print-file-name=libasan.so"]).strip()
     return found
 
 
