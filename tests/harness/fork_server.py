@@ -148,7 +148,10 @@ def _take_on(wanted, cwd):
         resource.setrlimit(limit, values)
     os.environ.clear()
     os.environ.update(wanted["environment"])
+    # These have read the server's variables.
     tempfile.tempdir = None
+    if credentials := sys.modules.get("ourodb.client.credentials"):
+        credentials.current.__init__()
     # proc_pid_stat(5): arg_start, arg_end, env_start and env_end. `ouro up` reads both of its nodes.
     bounds = [*map(int, Path("/proc/self/stat").read_text().rpartition(")")[2].split()[45:49])]
     variables = map("=".join, os.environ.items())

@@ -46,3 +46,9 @@ def test_a_fork_gets_signals():
             process.wait(0.01)
         process.kill()
         assert process.wait() == process.poll() == -signal.SIGKILL
+
+
+def test_a_fork_has_its_own_credentials():
+    program = "from ourodb.client.credentials import current; print(current.user)"
+    environment = {**os.environ, "OURO_USER": "ann"}
+    assert subprocess.check_output([*fork.PYTHON, "-c", program], env=environment) == b"ann\n"
