@@ -14,25 +14,39 @@
  *   snapXactCompletionCount        the moment of a copied snapshot               check_snapshots
  *   speculativeToken               the mark of the "latest" snapshots            check_snapshots
  *
- * The start can't try these without making objects or serving a client, so only the tests check them:
+ *   file            what else it does                                            checked by
+ *   descriptors.c   keeps a note in the file of a visibility map                 check_short_file
+ *   snapshots.c     appends to the file of an exported snapshot                  check_export
+ *   snapshots.c     changes which transactions a snapshot hides                  check_hidden_transactions
+ *   oids.c          moves the counter of OIDs                                    check_oid_counter
+ *   scan_plan.c     opens scans in the executor's nodes                          check_scan_nodes
+ *   activity.c      wraps the function that sends messages to the client         check_messages
+ *   logins.c        calls the parsers of pg_hba.conf and pg_ident.conf           check_login_parsers
+ *   sequences.c     keeps a reservation in the middle of a sequence's page       itself, at each use of the page
  *
- *   sequences.c     writes a sequence's page, and keeps a reservation in its unused middle
- *   descriptors.c   keeps a note in the file of a visibility map
- *   snapshots.c     appends to the file of an exported snapshot, and changes which transactions a snapshot hides
- *   oids.c          moves the counter of OIDs
- *   scan_plan.c     opens scans in the executor's nodes
- *   activity.c      wraps the function that sends messages to the client
- *   logins.c        calls the parsers of pg_hba.conf and pg_ident.conf
+ * A new catalog has no sequence that the start could look at.
  */
 
 #include "internals.h"
+
+#include <unistd.h>
 
 #include "errors.h"
 #include "imports.h"
 
 #include "access/table.h"
+#include "access/tableam.h"
+#include "access/transam.h"
 #include "catalog/pg_am.h"
 #include "commands/copyfrom_internal.h"
+#include "executor/executor.h"
+#include "libpq/hba.h"
+#include "libpq/libpq.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "optimizer/planner.h"
+#include "storage/smgr.h"
+#include "tcop/tcopprot.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/fmgrtab.h"
@@ -208,8 +222,105 @@ static void check_snapshots(void) {
     GetLatestSnapshot()->speculativeToken = 0;
 }
 
+static void check_hidden_transactions(void) {
+    TransactionId hidden = 11;
+    SnapshotData made = {.snapshot_type = SNAPSHOT_MVCC, .xmin = 10, .xmax = 13, .xip = &hidden, .xcnt = 1};
+    expect(XidInMVCCSnapshot(11, &made) && !XidInMVCCSnapshot(12, &made) && XidInMVCCSnapshot(13, &made),
+           "use of a snapshot's", "xip");
+}
+
+/* The transaction's end deletes the file. */
+static void check_export(void) {
+    const char *name = ExportSnapshot(GetTransactionSnapshot());
+    expect(access(psprintf("pg_snapshots/%s", name), W_OK) == 0, "folder", "pg_snapshots");
+}
+
+/* PostgreSQL must count a file of less than a page as empty. No relation has the number 1. */
+static void check_short_file(void) {
+    RelFileLocator locator = {MyDatabaseTableSpace, MyDatabaseId, 1};
+    RelPathStr path = relpathperm(locator, VISIBILITYMAP_FORKNUM);
+    FILE *file = AllocateFile(path.str, PG_BINARY_W);
+    if (!file || fputc(1, file) == EOF || FreeFile(file) != 0)
+        ereport(ERROR, errcode_for_file_access(), errmsg("could not write file \"%s\": %m", path.str));
+    SMgrRelation storage = smgropen(locator, INVALID_PROC_NUMBER);
+    expect(smgrnblocks(storage, VISIBILITYMAP_FORKNUM) == 0, "file of a", "visibility map");
+    smgrclose(storage);
+    unlink(path.str);
+}
+
+/* No other process counts yet. With an OID in stock, PostgreSQL logs nothing. */
+static void check_oid_counter(void) {
+    TransamVariablesData before = *TransamVariables;
+    TransamVariables->nextOid = OID_MAX - 1;
+    TransamVariables->oidCount = 1;
+    expect(GetNewObjectId() == OID_MAX - 1, "structure", "TransamVariablesData");
+    *TransamVariables = before;
+}
+
+/* A node opens its scan only for its first row, and takes one that is open already. */
+static void check_scan_nodes(void) {
+    const char *text = "SELECT amhandler FROM pg_catalog.pg_am";
+    PushActiveSnapshot(GetTransactionSnapshot());
+    List *queries = pg_analyze_and_rewrite_fixedparams(linitial(pg_parse_query(text)), text, NULL, 0, NULL);
+    PlannedStmt *plan = standard_planner(linitial(queries), text, 0, NULL);
+    QueryDesc *query = CreateQueryDesc(plan, text, GetActiveSnapshot(), InvalidSnapshot, None_Receiver, NULL, NULL, 0);
+    standard_ExecutorStart(query, 0);
+    ScanState *node = (ScanState *)query->planstate;
+    expect(IsA(node, SeqScanState) && !node->ss_currentScanDesc, "structure", "ScanState");
+    TableScanDesc scan = table_beginscan(node->ss_currentRelation, query->snapshot, 0, NULL);
+    node->ss_currentScanDesc = scan;
+    standard_ExecutorRun(query, ForwardScanDirection, 1);
+    expect(node->ss_currentScanDesc == scan, "structure", "ScanState");
+    standard_ExecutorFinish(query);
+    standard_ExecutorEnd(query);
+    FreeQueryDesc(query);
+    PopActiveSnapshot();
+}
+
+static char sent_type;
+
+static int note_message(char type, const char *body, size_t length) {
+    sent_type = type;
+    return 0;
+}
+
+static void check_messages(void) {
+    static const PQcommMethods noting = {.putmessage = note_message};
+    const PQcommMethods *before = PqCommMethods;
+    PqCommMethods = &noting;
+    pq_putemptymessage(PqMsg_NoData);
+    PqCommMethods = before;
+    expect(sent_type == PqMsg_NoData, "structure", "PQcommMethods");
+}
+
+static TokenizedAuthLine line_of(List *words) {
+    TokenizedAuthLine line = {.file_name = "", .raw_line = ""};
+    foreach_ptr(char, word, words) {
+        AuthToken *token = palloc0(sizeof *token);
+        token->string = word;
+        line.fields = lappend(line.fields, list_make1(token));
+    }
+    return line;
+}
+
+static void check_login_parsers(void) {
+    TokenizedAuthLine line = line_of(list_make4("local", "all", "all", "trust"));
+    HbaLine *rule = parse_hba_line(&line, DEBUG3);
+    expect(rule && rule->conntype == ctLocal && rule->auth_method == uaTrust, "parser of", "pg_hba.conf");
+    line = line_of(list_make1("incomplete"));
+    expect(!parse_ident_line(&line, DEBUG3) && line.err_msg, "parser of", "pg_ident.conf");
+}
+
 void internals_check_in_transaction(void) {
+    Assert(!IsUnderPostmaster);
     check_snapshots();
     check_statistics();
     check_copy();
+    check_hidden_transactions();
+    check_export();
+    check_short_file();
+    check_oid_counter();
+    check_scan_nodes();
+    check_messages();
+    check_login_parsers();
 }

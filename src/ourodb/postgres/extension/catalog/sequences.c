@@ -13,6 +13,7 @@
 #include "sequences.h"
 
 #include "../base/builtins.h"
+#include "../base/errors.h"
 #include "../format/catalog_keys.h"
 #include "../format/rows.h"
 #include "../transaction/transaction.h"
@@ -58,11 +59,18 @@ typedef struct {
 
 static planner_hook_type next_planner;
 
+static bool has_unused_middle(Page page) {
+    PageHeader header = (PageHeader)page;
+    return header->pd_lower <= RESERVATION_OFFSET && header->pd_upper >= RESERVATION_OFFSET + sizeof(Reservation) &&
+           *(uint32 *)PageGetSpecialPointer(page) == SEQUENCE_MAGIC;
+}
+
 /* Returns the state, and replaces the reservation in the same step, unless `replacement` is NULL. */
 static State exchange_state(Relation sequence, const Reservation *replacement) {
     Buffer buffer = ReadBuffer(sequence, 0);
     LockBuffer(buffer, replacement ? BUFFER_LOCK_EXCLUSIVE : BUFFER_LOCK_SHARE);
     Page page = BufferGetPage(buffer);
+    if (!has_unused_middle(page)) refuse_server("its page of a sequence differs");
     HeapTupleData row = {.t_data = (HeapTupleHeader)PageGetItem(page, PageGetItemId(page, FirstOffsetNumber))};
     Form_pg_sequence_data counter = (Form_pg_sequence_data)GETSTRUCT(&row);
     Reservation *reservation = (Reservation *)(page + RESERVATION_OFFSET);
