@@ -35,6 +35,8 @@ SOURCES: Final = ("pyproject.toml", "setup.py", "mypyc.ini", "MANIFEST.in", "REA
 REQUIREMENTS: Final = [ROOT / "requirements" / name for name in ("runtime.txt", "wheels.txt")]
 EXTENSION: Final = "ourodb/postgres/extension/"
 EXTENSION_LIBRARY: Final = f"{EXTENSION}ourodb.so"
+FORMER_LIBRARY: Final = "ourodb/server/postgres/extension/ourodb.so"
+"""An empty file. A running node of 0.3.0 copies it before it starts the child that asks for a restart."""
 
 GLIBC: Final = (2, 28)
 """The wheels of rocksdict and cramjam need this one, so an older one would help no user."""
@@ -231,6 +233,8 @@ def build(target: Target) -> Path:
         shutil.copy(ROOT / name, folder)
     if extension := postgres_extension(target):
         shutil.copy(extension, folder / "src" / EXTENSION_LIBRARY)
+    (folder / "src" / FORMER_LIBRARY).parent.mkdir(exist_ok=True)
+    (folder / "src" / FORMER_LIBRARY).touch()
     command = (python, "-c", BACKEND, target.suffix, target.platform)
     log = folder / "log.txt"
     with log.open("w") as file:
@@ -257,7 +261,7 @@ def faults_of_wheel(wheel: Path, target: Target) -> Iterator[str]:
             if name in libraries or name == EXTENSION_LIBRARY:
                 faults = faults_of_library(archive.read(name), target, is_module=name != EXTENSION_LIBRARY)
                 yield from (f"{name} {fault}" for fault in faults)
-            elif name.endswith((".c", ".h", ".so")) and not name.startswith(EXTENSION):
+            elif name.endswith((".c", ".h", ".so")) and not name.startswith((EXTENSION, FORMER_LIBRARY)):
                 yield f"{name} doesn't belong there"
 
 

@@ -25,6 +25,20 @@
  *   sequences.c     keeps a reservation in the middle of a sequence's page       itself, at each use of the page
  *
  * A new catalog has no sequence that the start could look at.
+ *
+ * These files use public names, and rely on how PostgreSQL behaves around them. That shows only in whole statements, so
+ * tests/postgres judges it, and the start doesn't:
+ *
+ *   builds.c               CREATE INDEX CONCURRENTLY reads its snapshot's xmin after the validation
+ *   catalog_changes.c      a catalog's changed page has a new LSN, and isn't all-visible
+ *   copying.c, modify.c    rd_refcnt tells whether the statement uses a table a second time
+ *   extensions.c           fmgr_hook may replace the function that is about to run
+ *   unique_checks.c        a backend can ask the gateway between an error and its abort
+ *   commits.c, gateway.c   ExitOnAnyError ends a backend whose commit stands
+ *   termination.c          a backend lives on without its client
+ *   sequences.c            the planner leaves a call's funcformat as it is
+ *   adoption.c             catalog rows and empty files make a relation
+ *   executor_hooks.c       SharedInvalidMessageCounter rises with each change of the catalog
  */
 
 #include "internals.h"

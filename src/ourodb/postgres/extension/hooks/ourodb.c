@@ -66,7 +66,7 @@ void _PG_init(void) {
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("OuroDB's extension runs only in a server that `ouro serve --postgres` has started"));
     internals_check();
-    /* The order matters: a later hook runs first, and calls the earlier one. */
+    /* A later hook runs first, and calls the earlier one. Those of extensions.c and utility.c must be the earliest. */
     gateway_init();
     ddl_barrier_init();
     xids_init();
