@@ -2,7 +2,6 @@
 
 import re
 import subprocess
-from pathlib import Path
 
 import pytest
 from tests.postgres.builds import ANALYSER, ASSERTIONS
@@ -11,17 +10,6 @@ from ourodb.errors import ConfigurationProblem
 from ourodb.postgres.library import SOURCES, build, header_folders
 
 STRUCTURE = re.compile(r"^(?:typedef )?(?:struct|union)[\w ]*\s*\{.*?^\}.*?;", re.MULTILINE | re.DOTALL)
-
-
-def loaded_library(ring):
-    maps = Path(f"/proc/{ring.nodes[0].postgres_pid}/maps").read_text()
-    return Path(re.search(r"/\S*/ourodb[-\w]*\.so", maps)[0]).read_bytes()
-
-
-def test_nodes_have_assertions_and_the_tiny_one_sanitizers(postgres_node, tiny_node):
-    assert b"ExceptionalCondition" in loaded_library(postgres_node)
-    for symbol in (b"ExceptionalCondition", b"__asan_report", b"__ubsan_handle"):
-        assert symbol in loaded_library(tiny_node)
 
 
 def test_assertions_move_no_field_of_the_server(postgres_programs, tmp_path):

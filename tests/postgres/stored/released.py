@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager, nullcontext
 from unittest.mock import patch
 
 from tests.harness.released import RELEASE_4, sources
-from tests.postgres.builds import QUICK_COMPILER
+from tests.postgres.builds import ASSERTIONS, checking_compiler
 
 from ourodb.base.children import child_command
 from ourodb.client.local.process import start_detached
@@ -23,7 +23,7 @@ BUILD = "from ourodb.server.postgres import library, programs; library.find_libr
 def _environment(folder, given):
     return given | {
         "PYTHONPATH": str(sources(folder / "released", RELEASE_4)),
-        COMPILER_VARIABLE: given.get(COMPILER_VARIABLE) or QUICK_COMPILER,
+        COMPILER_VARIABLE: checking_compiler().replace(ASSERTIONS, ""),
     }
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 from tests.postgres.differential.comparison import assert_same
 from tests.postgres.differential.player import play
@@ -188,3 +191,14 @@ def test_every_spelling_of_a_range_of_ctid_is_refused(url):
     *refused, counted = play(url, STOCK + "".join(f"SELECT FROM {one}\n" for one in ranges) + pairs)[2:]
     assert [one.error for one in refused] == ["0A000"] * len(ranges)
     assert list(counted.rows) == [(15,)]
+
+
+def loaded_library(ring):
+    maps = Path(f"/proc/{ring.nodes[0].postgres_pid}/maps").read_text()
+    return Path(re.search(r"/\S*/ourodb[-\w]*\.so", maps)[0]).read_bytes()
+
+
+def test_nodes_have_assertions_and_the_tiny_one_sanitizers(postgres_node, tiny_node):
+    assert b"ExceptionalCondition" in loaded_library(postgres_node)
+    for symbol in (b"ExceptionalCondition", b"__asan_report", b"__ubsan_handle"):
+        assert symbol in loaded_library(tiny_node)
