@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 from tests.harness import conda
 from tests.harness.postgres import Postgres
+from tests.postgres.rings import postgres_ring
 from tests.postgres.tiny import tiny_cluster
 
 from ourodb.postgres.library import find_library
-from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 
 
@@ -33,14 +33,14 @@ def postgres_programs() -> Path:
 @pytest.fixture(scope="session")
 def postgres_node(postgres_programs: Path) -> Iterator[Ring]:
     options = ["--postgres-settings=shared_preload_libraries=pg_stat_statements"]
-    with cluster(nodes=1, postgres=True, options=options) as ring:
+    with postgres_ring(*options) as ring:
         yield ring
 
 
 @pytest.fixture(scope="session")
 def postgres_cluster(postgres_programs: Path) -> Iterator[Ring]:
     """Three nodes, whose ranges split early."""
-    with cluster(nodes=3, postgres=True, options=["--range-mb=4"]) as ring:
+    with postgres_ring("--range-mb=4", nodes=3) as ring:
         yield ring
 
 

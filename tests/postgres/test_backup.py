@@ -10,9 +10,9 @@ import psycopg2
 import pytest
 from cassandra import InvalidRequest
 from tests.backup.commands import answer, home, into, ouro_here, refusal, snapshots_of
+from tests.postgres.rings import postgres_ring
 
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
-from ourodb.testing import cluster
 from ourodb.testing.ring import RingError
 
 NOTES = "SELECT string_agg(body, ' ' ORDER BY id) FROM notes"
@@ -21,7 +21,7 @@ REPLICATION = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
 
 @pytest.fixture(scope="module")
 def ring(postgres_programs):
-    with cluster(nodes=1, postgres=True) as ring:
+    with postgres_ring() as ring:
         ring.session.execute(f"CREATE KEYSPACE shop WITH replication = {REPLICATION}")
         ring.session.execute("CREATE TABLE shop.items (id blob PRIMARY KEY)")
         yield ring
@@ -63,7 +63,7 @@ def test_a_restore_ends_the_server_and_brings_back_a_moment(ring, accident, conn
 
 
 def test_a_new_cluster_takes_a_backup(accident):
-    with cluster(nodes=3, postgres=True) as new:
+    with postgres_ring(nodes=3) as new:
         check_restores(new, *accident)
 
 

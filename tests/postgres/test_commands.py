@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.harness.nodes import free_port
+from tests.postgres.rings import postgres_ring
 
 from ourodb.base.children import child_command
 from ourodb.base.trust import Trust
@@ -21,7 +22,6 @@ from ourodb.client.credentials import CA
 from ourodb.client.local.authority import NODE, make_authority
 from ourodb.config import Config
 from ourodb.postgres.installation import Installation
-from ourodb.testing import cluster
 from ourodb.testing.places import free_network, free_postgres_port
 from ourodb.testing.process import RingError, start_node, until
 from ourodb.testing.psql import run_psql
@@ -102,7 +102,7 @@ def test_a_node_that_shares_its_user_warns_and_closes_its_folder(tmp_path: Path)
 
 
 def test_passwords_and_tls() -> None:
-    with cluster(nodes=1, postgres=True, login=True, tls=True) as ring:
+    with postgres_ring(login=True, tls=True) as ring:
         (node,), url = ring.nodes, ring.postgres_url()
 
         def login(who: str) -> str:

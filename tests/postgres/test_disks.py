@@ -6,10 +6,10 @@ import shutil
 
 import pytest
 from tests.durability.small_disk import small_disk
+from tests.postgres.rings import postgres_ring
 from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
 
 from ourodb.base import limits
-from ourodb.testing import cluster
 from ourodb.testing.process import until
 
 __all__ = ["small_disk"]
@@ -31,7 +31,7 @@ def test_drop_and_truncate_empty_full_disks(small_disk, monkeypatch, connect):
     def used_mib() -> int:
         return shutil.disk_usage(small_disk.path).used >> 20
 
-    with cluster(nodes=3, postgres=True) as ring:
+    with postgres_ring(nodes=3) as ring:
         ring.psql("CREATE DATABASE other", "CREATE TABLE kept AS SELECT 1 id UNION SELECT 2")
         ring.psql(FILL.format("dropped", TABLE_MIB), FILL.format("truncated", TABLE_MIB))
         ring.psql(FILL.format("t", TABLE_MIB), url=ring.postgres_url("other"))
@@ -58,7 +58,7 @@ def test_drop_and_truncate_empty_full_disks(small_disk, monkeypatch, connect):
 
 
 def test_the_data_outlast_the_node_from_which_a_ring_has_grown(connect):
-    with cluster(nodes=1, postgres=True) as ring:
+    with postgres_ring() as ring:
         ring.psql("CREATE TABLE t AS SELECT 'old' v")
         dump = connect(ring.postgres_url())
         run(dump, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")

@@ -6,7 +6,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -14,16 +13,16 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.backup.commands import ouro_here
+from tests.postgres.rings import postgres_ring
 from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
 
-from ourodb.testing import cluster
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring, RingNode
 
 
 def ouro(node: RingNode, *words: object) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "ourodb.cli", *map(str, words), "--data", str(node.data)]
-    return subprocess.run(command, capture_output=True, text=True, check=False)
+    return ouro_here(*map(str, words), "--data", str(node.data))
 
 
 def candidates(node: RingNode) -> dict[str, Any]:
@@ -76,7 +75,7 @@ def writers(ring: Ring, psql: Any) -> Iterator[None]:
 
 
 def test_each_planned_end_answers_all_commits(psql) -> None:
-    with cluster(nodes=3, postgres=True) as ring:
+    with postgres_ring(nodes=3) as ring:
         first, second, third = ring.nodes
         assert wait_for_standbys(ring) is first
         heir = candidates(first)[third.address]["id"]

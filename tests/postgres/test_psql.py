@@ -30,7 +30,7 @@ def run(tmp_path: Path, postgres_programs: Path) -> Iterator[Run]:
         return result.output
 
     # The server's user can't enter pytest's folders.
-    with tempfile.TemporaryDirectory() as temporary, closing(Terminal(tmp_path)) as terminal:
+    with tempfile.TemporaryDirectory() as temporary, closing(Terminal(tmp_path, is_forked=True)) as terminal:
         Path(temporary).chmod(0o755)
         kept = [f"{name}={os.environ[name]}" for name in ("PYTHONPATH", "OURODB_CC") if name in os.environ]
         typed(shlex.join(["export", f"TMPDIR={temporary}", *kept]))

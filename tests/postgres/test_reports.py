@@ -10,14 +10,20 @@ from urllib.request import urlopen
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
+from tests.backup.commands import ouro_here
 from tests.postgres.tables.sessions import PATIENCE_S, blocked, outcome, run
-from tests.postgres.test_commands import ouro
 from tests.server.admin.browser import PROGRAM, Browser
 
 from ourodb.testing.process import until
 from ourodb.testing.ring import RingError, RingNode
 
 SLEEP = "SELECT pg_sleep(0.51)"
+
+
+def ouro(*arguments: str) -> str:
+    done = ouro_here(*arguments)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 def metrics(node: RingNode) -> Counter[str]:
@@ -85,7 +91,7 @@ def test_another_node_names_tables_and_shows_the_load(postgres_cluster, cluster_
 
 
 @pytest.mark.skipif(PROGRAM is None, reason="no browser here (package chromium)")
-def test_the_page_shows_names_as_text(postgres_node, url, connect) -> None:
+def test_the_page_shows_the_url_and_names_as_text(postgres_node, url, connect) -> None:
     run(connect(url), 'CREATE TABLE "<img src=x>" AS SELECT generate_series(1, 500)')
     wanted = {"relations": "public.<img src=x>", "ranges": "public.<img src=x>", "activity": "Commits/s"}
 
@@ -94,6 +100,10 @@ def test_the_page_shows_names_as_text(postgres_node, url, connect) -> None:
             await browser.open(f"http://{postgres_node.nodes[0].admin}/")
             for part, text in wanted.items():
                 await browser.until(f"document.getElementById('{part}')?.innerText.includes('{text}')")
+            await browser.until("!document.querySelector('#postgres').hidden")
+            server = await browser.run("document.querySelector('#postgres').innerText")
+            assert "PostgreSQL serves on node 1" in server
+            assert f"psql '{postgres_node.postgres_url()}'" in server
             assert browser.problems == []
 
     asyncio.run(look())

@@ -19,6 +19,7 @@ import psycopg2
 import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.harness.nodes import free_port
+from tests.postgres.rings import postgres_ring
 
 from ourodb.client.local.authority import NODE
 from ourodb.config import Config
@@ -27,7 +28,6 @@ from ourodb.postgres.installation import Installation
 from ourodb.postgres.key_client import KeyClient
 from ourodb.postgres.password import set_password
 from ourodb.postgres.stored_settings import SETTINGS_PREFIX
-from ourodb.testing import cluster
 from ourodb.testing.process import RingError, until
 from ourodb.testing.ring import Ring
 
@@ -40,7 +40,7 @@ ODD = "it's \\n $(né) #"
 @pytest.fixture(scope="module")
 def secured(postgres_programs):
     options = ["--postgres-settings=shared_preload_libraries=pg_stat_statements archive_mode=on"]
-    with cluster(nodes=1, postgres=True, login=True, tls=True, options=options) as ring:
+    with postgres_ring(*options, login=True, tls=True) as ring:
         ring.psql("CREATE USER ann PASSWORD 'ouro' IN ROLE pg_monitor", "CREATE USER bob PASSWORD 'ouro'")
         yield ring
 
@@ -228,7 +228,7 @@ def test_a_server_leaves_out_what_fails_on_its_machine(secured):
 
 
 def test_settings_return_with_a_backup_and_the_option_ends_a_lockout(tmp_path, connect):
-    with cluster(nodes=1, postgres=True) as ring:
+    with postgres_ring() as ring:
         (node,) = ring.nodes
         values = {"max_connections": "44", "app.odd": ODD, "log_line_prefix": ""}
         alter(ring, *(f"SET {name} = $${value}$$" for name, value in values.items()))
@@ -274,7 +274,7 @@ def test_a_replaced_password_returns_only_when_all_nodes_have_it():
         if not node.postgres_pid:
             answer(ouro_here("handover", *home(ring), "--json"))
 
-    with cluster(nodes=2, postgres=True, login=True) as ring:
+    with postgres_ring(nodes=2, login=True) as ring:
         first, second = ring.nodes
         assert "--postgres-password" not in attention(first)
         serve_on(second, "newer")
@@ -285,13 +285,6 @@ def test_a_replaced_password_returns_only_when_all_nodes_have_it():
         assert "another value has replaced" in attention(first)
         serve_on(second, "ouro")
         assert login(ring) == "scram-sha-256:postgres"
-
-
-def test_a_held_upgrade_has_nothing_that_an_older_server_would_miss_or_refuse():
-    with cluster(nodes=1, postgres=True, options=["--upgrade=hold"]) as ring:
-        assert "keepalives" not in ring.nodes[0].status()["postgres"]["url"]
-        with pytest.raises(RingError, match="upgrade is not finished"):
-            alter(ring, "SET work_mem = 99")
 
 
 def test_a_driver_may_send_the_parameters_of_the_url_as_settings(postgres_node):

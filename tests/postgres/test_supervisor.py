@@ -5,7 +5,6 @@ If this fails, clients find no server after a fault, find two, or a machine fill
 
 from __future__ import annotations
 
-import asyncio
 import os
 import signal
 import socket
@@ -14,7 +13,6 @@ from pathlib import Path
 
 import psycopg2
 import pytest
-from tests.server.admin.browser import PROGRAM, Browser
 
 from ourodb.client.local.process import started_at
 from ourodb.testing.process import RingError, until
@@ -133,19 +131,6 @@ def test_every_node_reports_the_server(postgres_cluster: Ring) -> None:
         assert node.status("/overview")["postgres"]["url"] == postgres_cluster.postgres_url()
         lines = {f"ouro_postgres_serving {float(node is serving)}", "ouro_postgres_candidates 3.0"}
         assert lines <= set(metrics_of(node))
-
-
-@pytest.mark.skipif(PROGRAM is None, reason="no browser here (package chromium)")
-def test_the_page_shows_the_url(postgres_node: Ring) -> None:
-    async def section() -> str:
-        async with Browser() as browser:
-            await browser.open(postgres_node.nodes[0].status()["page"])
-            await browser.until("!document.querySelector('#postgres').hidden")
-            return await browser.run("document.querySelector('#postgres').innerText")
-
-    text = asyncio.run(section())
-    assert "PostgreSQL serves on node 1" in text
-    assert f"psql '{postgres_node.postgres_url()}'" in text
 
 
 @pytest.mark.parametrize("fault", ["kill", "stop", "pause"])

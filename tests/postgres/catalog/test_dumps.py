@@ -7,8 +7,7 @@ import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.harness.postgres import Postgres
 from tests.postgres.catalog.servers import SCHEMA, dump, load, rows, run, value
-
-from ourodb.testing import cluster
+from tests.postgres.rings import postgres_ring
 
 # The options of pg_dump, by the way of restoring.
 WAYS = {
@@ -39,7 +38,7 @@ def test_in_and_out(way, postgres_programs, plain_postgres, plain_url, url, conn
 def test_a_whole_cluster_moves_by_dump_and_by_backup(postgres_programs, tmp_path):
     """The dump is the way to another major version."""
     pg_dumpall = postgres_programs / "pg_dumpall"
-    with cluster(nodes=1, postgres=True) as old:
+    with postgres_ring() as old:
         old.psql(
             "CREATE USER clerk PASSWORD 'secret' IN ROLE pg_monitor",
             "CREATE DATABASE shop OWNER clerk",
@@ -53,7 +52,7 @@ def test_a_whole_cluster_moves_by_dump_and_by_backup(postgres_programs, tmp_path
         )
         original = dump(pg_dumpall, old.postgres_url())
         answer(ouro_here("backup", str(tmp_path), *home(old), "--json"))
-    with cluster(nodes=1, postgres=True) as new, Postgres(programs=postgres_programs) as plain:
+    with postgres_ring() as new, Postgres(programs=postgres_programs) as plain:
         for target in (new.postgres_url(), plain.url()):
             psql = [postgres_programs / "psql", "-X", target]
             done = subprocess.run(psql, input="\n".join(original), capture_output=True, text=True, check=True)

@@ -10,8 +10,8 @@ import psycopg2
 import pytest
 from tests.harness import conda
 from tests.postgres.catalog.servers import new_seat, rows, run, value
+from tests.postgres.rings import postgres_ring
 
-from ourodb.testing import cluster
 from ourodb.testing.process import until
 
 # The extension, the value of row n, its indexes, and the rest of a query.
@@ -120,7 +120,7 @@ def test_a_machine_without_a_library_says_which(postgres_programs):
         )
         library = Path(shutil.copy(original, folder / "sounds.so"))
         options = [f"--postgres-settings=dynamic_library_path=$libdir:{folder}"]
-        with cluster(nodes=1, postgres=True, options=options) as ring:
+        with postgres_ring(*options) as ring:
             (node,) = ring.nodes
             ring.psql(f"SET extension_control_path = '{folder}'", "CREATE EXTENSION sounds")
             library.unlink()

@@ -10,8 +10,7 @@ import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.harness.postgres import Postgres
 from tests.postgres.catalog.servers import dump, new_seat, rows, run, value
-
-from ourodb.testing import cluster
+from tests.postgres.rings import postgres_ring
 
 DATABASES = {
     "usual": "",
@@ -69,7 +68,7 @@ def test_a_server_moves_in_and_survives_a_restore(ordinary, postgres_programs, t
         ordinary.run(name, PEOPLE)
     ordinary.run("postgres", "ALTER DATABASE usual SET lc_monetary = 'en_US.UTF-8'")
     run(pg_dumpall, "--clean", f"--file={script}", f"--dbname={ordinary.url()}")
-    with cluster(nodes=1, postgres=True) as old:
+    with postgres_ring() as old:
         psql = [postgres_programs / "psql", "-X", f"--file={script}", old.postgres_url()]
         said = subprocess.run(psql, capture_output=True, text=True, check=True).stderr
         assert re.findall("(?:ERROR|WARNING): +(?! |database .* does not exist)(.*)", said) == [
@@ -78,7 +77,7 @@ def test_a_server_moves_in_and_survives_a_restore(ordinary, postgres_programs, t
         ]
         assert answers(old.postgres_url) == answers(ordinary.url)
         answer(ouro_here("backup", str(tmp_path / "backup"), *home(old), "--json"))
-    with cluster(nodes=1, postgres=True) as new:
+    with postgres_ring() as new:
         answer(ouro_here("restore", str(tmp_path / "backup"), *home(new), "--replace", "--json"))
         new.wait_for_postgres()
         assert unpacked(new) >= {"en_US.utf8", "de_DE@euro", "C.utf8"}
@@ -139,8 +138,10 @@ def test_what_an_older_server_would_misread_waits_for_the_upgrade(postgres_progr
         'CREATE INDEX ON t (lower(v COLLATE "en-x-icu"))',
         "CREATE INDEX ON t USING bloom (v)",
         "CREATE EXTENSION seg",
+        "ALTER SYSTEM SET work_mem = 99",
     ]
-    with cluster(nodes=1, postgres=True, options=["--upgrade=hold"]) as ring:
+    with postgres_ring("--upgrade=hold") as ring:
+        assert "keepalives" not in ring.nodes[0].status()["postgres"]["url"]
         session = connect(ring.postgres_url())
         rows(session, "CREATE EXTENSION bloom; CREATE TABLE t (v text)")
         rows(session, "CREATE DATABASE d TEMPLATE template0 LOCALE_PROVIDER libc LOCALE 'C'")

@@ -5,8 +5,8 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg2
 import pytest
 from tests.postgres.catalog.servers import SCHEMA, dump, load, new_seat, rows, value
+from tests.postgres.rings import postgres_ring
 
-from ourodb.testing import cluster
 from ourodb.testing.process import until
 
 CHANGES_OF_THE_IMAGE = (
@@ -41,7 +41,7 @@ TEMPORARY_OBJECTS = """
 @pytest.fixture(scope="module")
 def own_node(postgres_programs):
     """These tests change roles and templates."""
-    with cluster(nodes=1, postgres=True, options=["--postgres-settings=autovacuum=off"]) as ring:
+    with postgres_ring("--postgres-settings=autovacuum=off") as ring:
         yield ring
 
 
@@ -150,7 +150,7 @@ def test_concurrent_ddl_lasts_and_no_number_is_reused(own_node, connect):
 
 
 def test_tables_are_analyzed_and_catalogs_vacuumed_by_themselves(postgres_programs, connect):
-    with cluster(nodes=1, postgres=True, options=["--postgres-settings=autovacuum_naptime=1"]) as ring:
+    with postgres_ring("--postgres-settings=autovacuum_naptime=1") as ring:
         columns = ", ".join(f"c{number} int" for number in range(1500))
         ring.psql(f"CREATE TABLE wide ({columns})", "DROP TABLE wide")
         ring.psql("CREATE TABLE t (a int)", "INSERT INTO t SELECT n % 7 FROM generate_series(1, 300) n")

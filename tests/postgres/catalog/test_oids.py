@@ -1,10 +1,10 @@
 """The counter of OIDs wraps around. If this fails, DDL ends for good, or a new table gets an old one's keys."""
 
 from tests.postgres.catalog.servers import new_seat, open_store, value
+from tests.postgres.rings import postgres_ring
 from tests.postgres.tables.sessions import blocked, outcome, run
 
 from ourodb.postgres.folder import OID_CEILING_KEY
-from ourodb.testing import cluster
 
 TABLE = "CREATE TABLE {0} (id serial PRIMARY KEY, name text UNIQUE); INSERT INTO {0} (name) VALUES ('{0}')"
 BURN = """
@@ -22,7 +22,7 @@ def count_from(ring, oid):
 
 
 def test_numbers_come_again_but_none_whose_keys_may_be_there(postgres_programs, connect):
-    with cluster(nodes=1, postgres=True) as ring:
+    with postgres_ring() as ring:
         ring.psql("CREATE DATABASE gone", "DROP DATABASE gone")
         ring.psql(*map(TABLE.format, ["dropped", "kept", "late"]), "DROP TABLE dropped", "VACUUM FULL kept")
         count_from(ring, 2**32 - 16_500)

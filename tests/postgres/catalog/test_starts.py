@@ -11,11 +11,11 @@ from tempfile import TemporaryDirectory
 
 import pytest
 from tests.backup.commands import answer, home, ouro_here
+from tests.postgres.rings import postgres_ring
 
 from ourodb.postgres.folder import FORMAT_KEY
 from ourodb.postgres.key_client import KeyClient
 from ourodb.postgres.library import header_folders
-from ourodb.testing import cluster
 from ourodb.testing.process import RingError, until
 from ourodb.testing.ring import Ring
 
@@ -86,7 +86,7 @@ def test_the_extension_refuses_another_build_before_anything_is_stored(other_bui
 
 
 def test_data_of_another_major_version_gets_no_server(postgres_programs, tmp_path):
-    with cluster(nodes=1, postgres=True) as ring:
+    with postgres_ring() as ring:
         (node,) = ring.nodes
         ring.psql("CREATE TABLE t AS SELECT 7")
         answer(ouro_here("backup", str(tmp_path), *home(ring), "--json"))
@@ -103,7 +103,7 @@ def test_data_of_another_major_version_gets_no_server(postgres_programs, tmp_pat
 
 
 def test_a_new_password_lets_the_superuser_in_again(postgres_programs):
-    with cluster(nodes=1, postgres=True) as ring:
+    with postgres_ring() as ring:
         (node,), url = ring.nodes, ring.postgres_url()
         ring.psql(
             "CREATE USER ann SUPERUSER; SET SESSION AUTHORIZATION ann",

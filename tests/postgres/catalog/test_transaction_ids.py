@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 from tests.postgres.catalog.servers import new_seat, rows, run, value
+from tests.postgres.rings import postgres_ring
 
 from ourodb.postgres.key_client import KeyClient
 from ourodb.postgres.xids import AFTER_FORMAT_1, BLOCK, CEILING_KEY, EPOCH
-from ourodb.testing import cluster
 
 WRITE = "UPDATE t SET v = v + 1 RETURNING xmin::text::bigint, txid_current()"
 
@@ -21,7 +21,7 @@ def set_ceiling(connection, ceiling):
 
 
 def test_ids_rise_through_takeovers_and_wrap_around(postgres_programs, connect):
-    with cluster(nodes=1, postgres=True) as ring:
+    with postgres_ring() as ring:
         one = connect(ring.postgres_url())
         rows(one, "CREATE TABLE t AS SELECT 0 AS v")
         ((_, last),) = rows(one, WRITE)

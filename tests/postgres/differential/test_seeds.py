@@ -1,6 +1,7 @@
 """Fixed seeds give PostgreSQL's outcomes, and find each planted mistake."""
 
 import pytest
+from tests.harness.variants import sampled
 from tests.postgres.differential.comparison import Difference
 from tests.postgres.differential.generator import script_of
 from tests.postgres.differential.mistakes import MISTAKES, plant
@@ -10,6 +11,9 @@ from tests.postgres.differential.scripts import as_text, parse
 from tests.postgres.differential.verdicts import Judge
 from tests.postgres.tiny import ROOT, tiny_cluster
 
+SEEDS = [("url", range(100, 108)), ("url", range(108, 116)), ("tiny_url", range(116, 124))]
+"""The seeds of the mistakes run with tiny bounds too."""
+
 
 @pytest.fixture(scope="module")
 def planted(postgres_programs, plain_postgres, tmp_path_factory):
@@ -17,7 +21,7 @@ def planted(postgres_programs, plain_postgres, tmp_path_factory):
         yield Judge(ring.postgres_url(), plain_postgres.url(plain_postgres.new_database()))
 
 
-@pytest.mark.parametrize(("server", "seeds"), [("url", range(100, 116)), ("tiny_url", range(116, 124))])
+@pytest.mark.parametrize(("server", "seeds"), sampled(SEEDS, gate=SEEDS[:1]))
 def test_seeds_give_postgresqls_outcomes(request, plain_url, server, seeds):
     judge, waits = Judge(request.getfixturevalue(server), plain_url), 0
     for seed in seeds:

@@ -9,8 +9,7 @@ from tests.harness.ring import eventually
 from tests.postgres.faults.audit import audit
 from tests.postgres.faults.load import TABLES, Migrator, Pgbench
 from tests.postgres.faults.run import PATIENCE_S, run, split_tables
-
-from ourodb.testing import cluster
+from tests.postgres.rings import postgres_ring
 
 
 def test_no_commit_is_lost_when_the_seat_is_killed_or_paused(postgres_programs, tmp_path):
@@ -22,7 +21,7 @@ def test_no_commit_is_lost_when_the_seat_is_killed_or_paused(postgres_programs, 
 
 def test_a_backup_under_load_has_one_moment_of_all_ranges(postgres_programs, tmp_path):
     over, target = Event(), str(tmp_path / "backups")
-    with cluster(postgres=True) as ring, ThreadPoolExecutor() as threads:
+    with postgres_ring(nodes=3) as ring, ThreadPoolExecutor() as threads:
         url = ring.postgres_url()
         ring.psql(TABLES)
         split_tables(ring)

@@ -9,15 +9,17 @@ from typing import Any
 
 import psycopg2
 import pytest
+from tests.harness.variants import sampled
+from tests.postgres.rings import postgres_ring
 from tests.postgres.tables.sessions import outcome, run
-
-from ourodb.testing import cluster
 
 NOISE = Random(1).randbytes(4000).hex()
 ROWS_OVER_BUFFER = 2200
 COLUMNS = "(id int PRIMARY KEY, u int UNIQUE, padding text STORAGE EXTERNAL)"
 COUNTS = "SELECT (SELECT count(*) FROM t), (SELECT count(*) FROM t WHERE u BETWEEN -99999 AND 0)"
 STORAGE = "SELECT pg_relation_filenode('t')"
+COPIES = [("little_url", 250, 500), ("url", 2500, 9000)]
+"""Each number of rows overfills its server's buffer. The last is also over the limit of a commit."""
 
 
 def copy(connection: Any, keys: Iterable[int]) -> None:
@@ -25,27 +27,49 @@ def copy(connection: Any, keys: Iterable[int]) -> None:
     connection.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(lines))
 
 
-def test_a_copy_over_the_limit_of_a_commit_joins_old_rows_and_keeps_its_constraints(url, connect):
-    one = connect(url)
+@pytest.fixture(scope="module")
+def little_node(postgres_programs):
+    """Its memory allows a transaction 64,000 keys, so a megabyte fills the buffer."""
+    with postgres_ring("--memory-mb=256") as ring:
+        yield ring
+
+
+@pytest.fixture
+def little_url(little_node):
+    with little_node.postgres_database() as url:
+        yield url
+
+
+@pytest.mark.usefixtures("postgres_programs")
+@pytest.mark.parametrize(("server", "undone", "kept"), sampled(COPIES, gate=COPIES[:1]))
+def test_a_large_copy_joins_old_rows_and_keeps_its_constraints(request, connect, server, undone, kept):
+    one = connect(request.getfixturevalue(server))
     run(one, f"CREATE TABLE t {COLUMNS}; ALTER TABLE t ADD FOREIGN KEY (id) REFERENCES t INITIALLY DEFERRED")
     copy(one, range(10))
+    storage = run(one, STORAGE)
     run(one, "BEGIN; DELETE FROM t WHERE id = 0; SAVEPOINT s")
-    with pytest.raises(psycopg2.errors.UniqueViolation, match="COPY t, line 2491"):
-        copy(one, [*range(10, 2500), 5])
+    with pytest.raises(psycopg2.errors.UniqueViolation, match=f"COPY t, line {undone - 9}"):
+        copy(one, [*range(10, undone), 5])
     assert run(one, f"ROLLBACK TO s; {COUNTS}") == [(9, 9)]
-    copy(one, range(10, 9000))
-    assert run(one, f"COMMIT; {COUNTS}") == [(8999, 8999)]
-    assert outcome(one, "UPDATE t SET padding = padding || 'y'") == "54000"
+    copy(one, range(10, kept))
+    assert run(one, f"COMMIT; {COUNTS}") == [(kept - 1, kept - 1)]
+    assert run(one, STORAGE) != storage
 
 
-def test_little_memory_bounds_a_transaction_but_no_copy(postgres_programs, connect):
-    with cluster(nodes=1, postgres=True, options=["--memory-mb=256"]) as ring:
-        one = connect(ring.postgres_url())
-        run(one, "CREATE TABLE t AS SELECT 0 n; CREATE INDEX ON t (n)")
-        with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match=r"64,000 rows.*--postgres-keys"):
-            run(one, "INSERT INTO t SELECT generate_series(1, 32001)")
-        one.cursor().copy_expert("COPY t FROM STDIN", io.StringIO("1\n" * 33_000))
-        assert run(one, "SELECT count(*) FROM t") == [(33_001,)]
+def test_a_commit_over_its_limit_is_refused(url, connect):
+    one = connect(url)
+    run(one, f"CREATE TABLE t {COLUMNS}; INSERT INTO t SELECT generate_series(1, 650)")
+    with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match="limit of 64 MiB"):
+        run(one, "UPDATE t SET padding = repeat('x', 105000)")
+
+
+def test_little_memory_bounds_a_transaction_but_no_copy(little_url, connect):
+    one = connect(little_url)
+    run(one, "CREATE TABLE t AS SELECT 0 n; CREATE INDEX ON t (n)")
+    with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match=r"64,000 rows.*--postgres-keys"):
+        run(one, "INSERT INTO t SELECT generate_series(1, 32001)")
+    one.cursor().copy_expert("COPY t FROM STDIN", io.StringIO("1\n" * 33_000))
+    assert run(one, "SELECT count(*) FROM t") == [(33_001,)]
 
 
 def test_a_rollback_undoes_a_copy_into_a_table_of_the_same_transaction(url, connect):

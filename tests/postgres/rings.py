@@ -1,0 +1,53 @@
+"""Rings with PostgreSQL for tests whose subject is not the first start. They share one run of ``initdb``."""
+
+from __future__ import annotations
+
+import atexit
+import shlex
+import shutil
+import tempfile
+from contextlib import AbstractContextManager
+from functools import cache
+from pathlib import Path
+
+from tests.harness import conda
+
+from ourodb.postgres.account import find_account
+from ourodb.testing import cluster
+from ourodb.testing.ring import Ring
+
+INITDB = """#!/bin/bash
+set -e
+options=("${{@:1:$#-1}}")
+made={kept}/$(echo "${{options[@]}}" | cksum | tr ' ' -)
+exec 9<{kept}
+flock 9
+if [ ! -d "$made" ]; then
+    {initdb} "${{options[@]}}" "$made.$$"
+    rm "$made.$$"/base/[45]/*
+    mv "$made.$$" "$made"
+fi
+cp -R "$made" "${{!#}}"
+"""
+"""Runs once for each set of options. A node uses only template1, so the other databases lose their files."""
+
+
+@cache
+def _programs() -> Path:
+    real, folder = conda.programs("postgresql"), Path(tempfile.mkdtemp(prefix="ouro-programs-"))
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    for program in real.iterdir():
+        if program.name != "initdb":
+            (folder / program.name).symlink_to(program)
+    kept, initdb = folder / "kept", folder / "initdb"
+    kept.mkdir()
+    find_account("").give(kept, 0o700)
+    initdb.write_text(INITDB.format(kept=shlex.quote(str(kept)), initdb=shlex.quote(str(real / "initdb"))))
+    for path in (folder, initdb):
+        path.chmod(0o755)
+    return folder
+
+
+def postgres_ring(*options: str, nodes: int = 1, **more: bool) -> AbstractContextManager[Ring]:
+    """Like ``cluster(postgres=True)``."""
+    return cluster(nodes, postgres=True, options=[f"--postgres-bin={_programs()}", *options], **more)
