@@ -2,36 +2,38 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable
+from functools import cache
 from typing import Any
 
 import pytest
-from cassandra.concurrent import execute_concurrent_with_args
-from tests.sql.tables import tables
+from tests.sql.tables import shop_tables
 
 from ourodb.testing.ring import Ring
 
 REPLICATION = "{'class': 'SimpleStrategy', 'replication_factor': 3}"
 
 
-@pytest.fixture(scope="session", params=["eventual", "global"])
-def shop(ouro: Ring, request: pytest.FixtureRequest) -> Iterator[Any]:
-    """A session in a keyspace of each kind."""
-    session = ouro.connect()
-    name = f"shop_{request.param}"
-    # A worker that takes over tests of another one may come here again.
-    session.execute(f"DROP KEYSPACE IF EXISTS {name}")
-    session.execute(
-        f"CREATE KEYSPACE {name} WITH replication = {REPLICATION} AND consistency = '{request.param}'"
-    )
-    session.set_keyspace(name)
-    for table in tables():
-        session.execute(table.cql(name))
-        markers = ", ".join("?" * len(table.columns))
-        insert = session.prepare(f"INSERT INTO {table.name} ({', '.join(table.columns)}) VALUES ({markers})")
-        execute_concurrent_with_args(session, insert, table.rows)
-    # The first query starts a node's process for joins, and the driver gives a PREPARE ten seconds.
-    for host in session.cluster.metadata.all_hosts():
-        session.execute("SELECT 1 + 1", host=host)
-    yield session
-    session.shutdown()
+@pytest.fixture(scope="session")
+def shops(ouro: Ring) -> Callable[[str], Any]:
+    """Gives a session in the keyspace of a kind, which it fills at the first call."""
+
+    @cache
+    def shop_of(kind: str) -> Any:
+        session, name = ouro.connect(schema_metadata_enabled=False), f"shop_{kind}"
+        session.execute(f"CREATE KEYSPACE {name} WITH replication = {REPLICATION} AND consistency = '{kind}'")
+        session.set_keyspace(name)
+        for table in shop_tables():
+            table.fill(session)
+        # The first query starts a node's process for joins, and the driver gives a PREPARE ten seconds.
+        for host in session.cluster.metadata.all_hosts():
+            session.execute("SELECT 1 + 1", host=host)
+        return session
+
+    return shop_of
+
+
+@pytest.fixture
+def shop(shops: Callable[[str], Any], request: pytest.FixtureRequest) -> Any:
+    """A session in the keyspace without leaders, unless the test's parameter names the kind."""
+    return shops(getattr(request, "param", "eventual"))

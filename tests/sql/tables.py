@@ -14,6 +14,8 @@ from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from cassandra.concurrent import execute_concurrent_with_args
+
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "demo"))
 
 FLIGHTS = 600
@@ -40,9 +42,13 @@ class Table(NamedTuple):
     key: str
     rows: Sequence[tuple[Any, ...]]
 
-    def cql(self, keyspace: str) -> str:
+    def fill(self, session: Any) -> None:
+        """Create it in the session's keyspace, with its rows."""
         columns = ", ".join(f"{name} {type_}" for name, type_ in self.columns.items())
-        return f"CREATE TABLE {keyspace}.{self.name} ({columns}, PRIMARY KEY ({self.key}))"
+        session.execute(f"CREATE TABLE {self.name} ({columns}, PRIMARY KEY ({self.key}))")
+        markers = ", ".join("?" * len(self.columns))
+        insert = session.prepare(f"INSERT INTO {self.name} ({', '.join(self.columns)}) VALUES ({markers})")
+        execute_concurrent_with_args(session, insert, self.rows)
 
     def sql(self) -> str:
         columns = ", ".join(f"{name} {POSTGRES[type_]}" for name, type_ in self.columns.items())
@@ -50,10 +56,10 @@ class Table(NamedTuple):
 
 
 def tables() -> list[Table]:
-    return [*_flights(), *_shop()]
+    return [*flight_tables(), *shop_tables()]
 
 
-def _flights() -> Iterator[Table]:
+def flight_tables() -> Iterator[Table]:
     import dataset
 
     flights = list(islice(dataset.flights((1,)), FLIGHTS))
@@ -98,7 +104,7 @@ def _flights() -> Iterator[Table]:
     yield Table("planes", columns, "tail_number", planes)
 
 
-def _shop() -> Iterator[Table]:
+def shop_tables() -> Iterator[Table]:
     chance = random.Random(5)
 
     def maybe(value: Any) -> Any:

@@ -28,17 +28,17 @@ APART = ("-0.0",)
 TYPES = [type_ for type_ in VALUES if "<" not in type_]
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def session(node: NodeProcess) -> Iterator[Session]:
-    cluster = Cluster([node.host], port=node.port, protocol_version=5)
+    cluster = Cluster([node.host], port=node.port, protocol_version=5, schema_metadata_enabled=False)
     session = cluster.connect()
     session.default_timeout = 60
     replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
-    # A worker that takes over tests of another one may come here again.
-    session.execute("DROP KEYSPACE IF EXISTS joined")
     session.execute(f"CREATE KEYSPACE joined WITH replication = {replication}")
     session.set_keyspace("joined")
     yield session
+    # The process for joins reads the whole schema after each change.
+    session.execute("DROP KEYSPACE joined")
     cluster.shutdown()
 
 

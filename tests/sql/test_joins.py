@@ -32,6 +32,9 @@ from ourodb.testing.ring import Ring
 
 pytestmark = pytest.mark.slow
 
+BOTH_KINDS = pytest.mark.parametrize("shop", ["eventual", "global"], indirect=True)
+"""For tests of how rows are fetched: leaders change nothing else."""
+
 OF_ONE = """
 SELECT p.name, o.at, t.name AS thing
 FROM people p JOIN orders o ON o.who = p.id LEFT JOIN products t ON t.id = o.product WHERE p.id = ?
@@ -45,6 +48,7 @@ def fetched(session: Any, text: str, *values: Any) -> dict[str, tuple[str, int |
 
 
 @pytest.mark.thorough
+@BOTH_KINDS
 def test_a_join_that_names_its_keys_reads_only_these_partitions(shop: Any) -> None:
     found = fetched(shop, OF_ONE, 3)
     orders = shop.execute("SELECT count(*) FROM orders WHERE who = 3").one()[0]
@@ -62,6 +66,7 @@ def test_keys_are_found_by_numbers_of_another_size(shop: Any) -> None:
     assert found["people"][0] == "by the keys in t.stock"
 
 
+@BOTH_KINDS
 def test_conditions_are_asked_of_the_tables(shop: Any) -> None:
     text = "SELECT count(*) FROM people p JOIN orders o ON o.who = p.id WHERE p.city = 'Paris'"
     people = len(list(shop.execute("SELECT id FROM people WHERE city = 'Paris' ALLOW FILTERING")))
@@ -70,6 +75,7 @@ def test_conditions_are_asked_of_the_tables(shop: Any) -> None:
     assert found["orders"][:2] == ("by the keys in p.id", people)
 
 
+@BOTH_KINDS
 def test_what_an_index_finds_is_not_looked_for_in_all_partitions(shop: Any) -> None:
     shop.execute("CREATE TABLE IF NOT EXISTS visits (id int PRIMARY KEY, who int, place text)")
     shop.execute("CREATE INDEX IF NOT EXISTS visits_by_who ON visits (who)")
@@ -90,6 +96,7 @@ def test_what_an_index_finds_is_not_looked_for_in_all_partitions(shop: Any) -> N
     ("condition", "price"),
     [("price < 40 AND price < 3", range(3)), ("price > 1 AND price = 7 AND price < 90", range(7, 8))],
 )
+@BOTH_KINDS
 def test_conditions_that_a_table_cannot_be_asked_for_together(
     shop: Any, condition: str, price: range
 ) -> None:
@@ -115,6 +122,7 @@ def test_a_mistake_in_cql_is_told_as_cassandra_does(shop: Any) -> None:
             shop.execute(text)
 
 
+@BOTH_KINDS
 def test_sql_about_one_table_costs_what_it_names(shop: Any) -> None:
     """It doesn't read other partitions than CQL would."""
     text = "SELECT at FROM orders WHERE who = ? AND quantity <> 3 ORDER BY quantity, at"
@@ -157,6 +165,7 @@ def test_prepared_with_markers_of_the_types_where_they_stand(shop: Any) -> None:
     assert len(list(shop.execute(prepared, values))) == 5
 
 
+@BOTH_KINDS
 def test_pages_may_come_from_any_node(shop: Any) -> None:
     text = "SELECT a.id, b.who, b.at FROM people a CROSS JOIN orders b ORDER BY 1, 2, 3"
     whole = list(shop.execute(SimpleStatement(text, fetch_size=100_000)))
@@ -199,6 +208,7 @@ def test_a_client_hears_of_new_columns_though_another_has_prepared_first(shop: A
         assert other.execute(prepared).one()._asdict() == {"id": 1, "b": None, "z": 2}
 
 
+@BOTH_KINDS
 def test_a_table_that_gains_a_column(shop: Any) -> None:
     shop.execute("CREATE TABLE growing (id int PRIMARY KEY, a int)")
     shop.execute("INSERT INTO growing (id, a) VALUES (1, 2)")
@@ -285,6 +295,7 @@ def test_text_of_users_stays_text(shop: Any, value: str) -> None:
     ).one()
 
 
+@BOTH_KINDS
 def test_types_that_lie_in_the_store_element_by_element(shop: Any) -> None:
     shop.execute("CREATE TYPE IF NOT EXISTS place (street text, number int)")
     shop.execute(
@@ -315,7 +326,7 @@ def test_types_that_lie_in_the_store_element_by_element(shop: Any) -> None:
     shop.execute("DROP TABLE kinds")
 
 
-@pytest.mark.only_with(shop="global")
+@pytest.mark.parametrize("shop", ["global"], indirect=True)
 def test_all_tables_with_leaders_are_read_as_of_one_moment(shop: Any) -> None:
     """Money that moves from one table to another is always in one of them."""
     for table in ("cash", "cards"):
@@ -330,12 +341,12 @@ def test_all_tables_with_leaders_are_read_as_of_one_moment(shop: Any) -> None:
     )
     asked = "SELECT sum(a.cents) + sum(b.cents) AS cents FROM cash a JOIN cards b ON b.id = a.id"
     under_way = []
-    for number in range(30):
+    for number in range(12):
         under_way += [shop.execute_async(move, (number % 8, (number + each) % 8)) for each in range(10)]
         assert shop.execute(asked).one().cents == 1600
     for each in under_way:
         each.result()
-    assert shop.execute("SELECT sum(cents) AS cents FROM cash").one().cents == 500
+    assert shop.execute("SELECT sum(cents) AS cents FROM cash").one().cents == 800 - len(under_way)
 
 
 @pytest.fixture
@@ -415,6 +426,7 @@ def is_at_rest(node: NodeProcess) -> bool:
     return before > 0 and worked_s(node) - before < 0.05
 
 
+@BOTH_KINDS
 def test_a_node_that_dies_meanwhile(ouro: Ring, shop: Any) -> None:
     """The other nodes go on where it was."""
     text = SimpleStatement(

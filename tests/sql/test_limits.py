@@ -26,12 +26,10 @@ REFUSED = re.escape("bob has no SELECT permission on <table ks.t>")
 PAGED = SimpleStatement("SELECT a.k, b.k AS other FROM ks.t a CROSS JOIN ks.t b", fetch_size=500)
 
 
-@pytest.fixture(scope="module")
-def held(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+def serving(folder: Path, seconds: int) -> Iterator[NodeProcess]:
     """A node that gives a statement little, with a table of forty rows."""
-    folder = tmp_path_factory.mktemp("held")
-    node = NodeProcess(folder / "data", "--auth=password", "--joins-mb=256", "--joins-seconds=4").start()
-    add_superuser(node)
+    node = NodeProcess(folder / "data", "--auth=password", "--joins-mb=256", f"--joins-seconds={seconds}")
+    add_superuser(node.start())
     with logged_in(node, *SUPERUSER) as session:
         session.execute(f"CREATE KEYSPACE ks WITH replication = {REPLICATION}")
         session.execute("CREATE TABLE ks.t (k int PRIMARY KEY)")
@@ -40,6 +38,17 @@ def held(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
         session.execute("CREATE ROLE bob WITH PASSWORD = 'pw' AND LOGIN = true")
     yield node
     node.stop()
+
+
+@pytest.fixture(scope="module")
+def held(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    yield from serving(tmp_path_factory.mktemp("held"), 4)
+
+
+@pytest.fixture(scope="module")
+def patient(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
+    """Its statements run out of memory before their time is over, even on a busy machine."""
+    yield from serving(tmp_path_factory.mktemp("patient"), 60)
 
 
 @pytest.fixture
@@ -70,10 +79,10 @@ def process_of(node: NodeProcess) -> dict[str, int]:
         "sum(length(string_agg(repeat('x', 30000000 + k), ','))) OVER ()",
     ],
 )
-def test_much_of_little(held: NodeProcess, session: Any, value: str) -> None:
-    with pytest.raises(InvalidRequest, match="needs more memory"):
-        session.execute(f"SELECT {value} AS n FROM ks.t WHERE k < 30 OR k > 31 GROUP BY k")
-    assert process_of(held)["VmHWM"] < 256 + 512
+def test_much_of_little(patient: NodeProcess, value: str) -> None:
+    with logged_in(patient, *SUPERUSER) as session, pytest.raises(InvalidRequest, match="needs more memory"):
+        session.execute(f"SELECT {value} AS n FROM ks.t WHERE k < 30 OR k > 31 GROUP BY k", timeout=60)
+    assert process_of(patient)["VmHWM"] < 256 + 512
 
 
 def test_one_long_step_takes_nothing_from_others(held: NodeProcess, session: Any) -> None:

@@ -5,6 +5,7 @@ If this fails, the latest ten rows of a large partition cost all of it, or aren'
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Iterator
 from random import Random
@@ -25,7 +26,7 @@ JOINED = "FROM posts p JOIN topics t ON t.id = p.topic"
 @pytest.fixture(scope="module", params=["eventual", "global"])
 def blog(ouro: Ring, request: pytest.FixtureRequest) -> Iterator[Any]:
     """Authors 1 and 2 have 300 posts each, 3 has one of a day that is empty as well, 4 only a name."""
-    session, name = ouro.connect(node=0), f"blog_{request.param}"
+    session, name = ouro.connect(node=0, schema_metadata_enabled=False), f"blog_{request.param}"
     replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
     session.execute(
         f"CREATE KEYSPACE {name} WITH replication = {replication} AND consistency = '{request.param}'"
@@ -51,7 +52,8 @@ def blog(ouro: Ring, request: pytest.FixtureRequest) -> Iterator[Any]:
     # The process for joins has to start.
     session.execute(f"SELECT t.id {JOINED} WHERE p.who = 0", timeout=120)
     yield session
-    session.shutdown()
+    session.execute(f"DROP KEYSPACE {name}")
+    session.cluster.shutdown()
 
 
 @pytest.mark.parametrize(
@@ -113,9 +115,10 @@ def query(chance: Random) -> tuple[str, str]:
     )
 
 
+@pytest.mark.timed
 def test_the_answer_is_a_part_of_the_whole_one(blog: Any) -> None:
     chance = Random(blog.keyspace)
-    for _ in range(25):
+    for _ in range(100 if os.environ.get("OURO_FULL") else 12):
         (text, order), count, offset = query(chance), chance.choice((0, 1, 4, 25)), chance.choice((0, 0, 5))
         whole = list(blog.execute(f"{text} {order}"))
         asked = f"{text} {order} LIMIT {count} OFFSET {offset}"

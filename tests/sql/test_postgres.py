@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.sql.tables import flight_tables
 
 pytestmark = pytest.mark.slow
 
@@ -93,11 +94,11 @@ def difference(session: Any, recorded: dict[str, Any]) -> str:
     return "" if not wrong else f"{wrong[0][0]} instead of {wrong[0][1]}"
 
 
-# Leaders change only how rows are fetched, and test_joins holds that.
-@pytest.mark.parametrize(
-    "shop", ["eventual", pytest.param("global", marks=pytest.mark.thorough)], indirect=True
-)
+# Leaders change only how rows are fetched, and test_joins and test_sqlite hold that.
+@pytest.mark.parametrize("shop", ["eventual", pytest.param("global", marks=pytest.mark.soak)], indirect=True)
 def test_as_in_postgresql(shop: Any) -> None:
+    for table in flight_tables():
+        table.fill(shop)
     differences = {recorded["sql"]: difference(shop, recorded) for recorded in RECORDED}
     assert len(differences) > 200
     assert {sql: told for sql, told in differences.items() if told} == {}

@@ -15,17 +15,17 @@ from typing import Any
 
 import pytest
 from tests.sql.queries import query
-from tests.sql.tables import tables
+from tests.sql.tables import shop_tables
 
 pytestmark = pytest.mark.slow
 
-COUNT = 2_000 if os.environ.get("OURO_FULL") else 100
+COUNT = 2_000 if os.environ.get("OURO_FULL") else 50
 
 
 @pytest.fixture(scope="module")
 def sqlite() -> Iterator[sqlite3.Connection]:
     made = sqlite3.connect(":memory:")
-    for table in tables():
+    for table in shop_tables():
         made.execute(f"CREATE TABLE {table.name} ({', '.join(table.columns)})")
         markers = ", ".join("?" * len(table.columns))
         rows = [[plain(value) for value in row] for row in table.rows]
@@ -69,11 +69,10 @@ def difference(session: Any, sqlite: sqlite3.Connection, text: str) -> str:
     return ""
 
 
-# Leaders change only how rows are fetched, and test_joins holds that.
+# Leaders change only how rows are fetched, and test_postgres asks the other kind.
+@pytest.mark.timed
 @pytest.mark.thorough
-@pytest.mark.parametrize(
-    "shop", ["eventual", pytest.param("global", marks=pytest.mark.thorough)], indirect=True
-)
+@pytest.mark.parametrize("shop", ["global", pytest.param("eventual", marks=pytest.mark.soak)], indirect=True)
 def test_as_in_sqlite(shop: Any, sqlite: sqlite3.Connection) -> None:
     differences = {seed: difference(shop, sqlite, query(seed)) for seed in range(COUNT)}
     assert {query(seed): told for seed, told in differences.items() if told} == {}

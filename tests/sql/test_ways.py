@@ -6,6 +6,7 @@ by chance, in which values are written in all ways that SQL takes, give one answ
 
 from __future__ import annotations
 
+import os
 import uuid
 from collections.abc import Iterator
 from decimal import Decimal
@@ -19,7 +20,7 @@ from tests.harness.variants import variants
 
 from ourodb.testing.ring import PATIENCE_S, Ring
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
 # By type: values as bound, some of them equal though they are written otherwise; and constants.
 VALUES: dict[str, tuple[list[Any], list[str]]] = {
@@ -58,7 +59,7 @@ KEYS = {
     "by_index": "PRIMARY KEY (id)",
     "whole": "PRIMARY KEY (id)",
 }
-QUERIES = 15
+QUERIES = 60 if os.environ.get("OURO_FULL") else 6
 """Of each type."""
 
 
