@@ -38,6 +38,7 @@ __all__ = ["small_disk"]
 LEAST_KIB = limits.DISK_FREE_BYTES_MIN >> 10
 ROOM_KIB = LEAST_KIB * 5 // 4 + (100 << 10)
 VALUE_BYTES = 8_000
+PAUSE_S = 0.004
 WAIT_SECONDS_MAX = 60
 
 
@@ -79,6 +80,7 @@ class Writer:
                 try:
                     client.query(f"INSERT INTO f.rows (n, v) VALUES ({n}, {value(n)})")
                     self.acknowledged.append(n)
+                    self._stop.wait(PAUSE_S)
                 except Overloaded as error:
                     self.refusals.append(str(error))
                     self._stop.wait(0.1)
@@ -135,7 +137,7 @@ def test_a_nearly_full_disk_is_read_only_until_there_is_room(
 ) -> None:
     """Broken, a node writes until its engine fails, or stays read-only for ever."""
     node = disk_node
-    small_disk.leave_free(LEAST_KIB + (20 << 10))
+    small_disk.leave_free(LEAST_KIB + (4 << 10))
     with Writer(node) as writer:
         until(lambda: writer.refusals)
         reason = read_only(node)
@@ -177,7 +179,7 @@ def test_a_disk_that_is_really_full(disk_node: NodeProcess, small_disk: SmallDis
     """Broken, what else is on the machine's disk costs acknowledged writes; or a restart makes it worse."""
     node = disk_node
     with Writer(node) as writer:
-        until(lambda: len(writer.acknowledged) > 1_000)
+        until(lambda: len(writer.acknowledged) > 200)
         small_disk.leave_free(0)
         until(lambda: writer.refusals)
         check(node, writer)

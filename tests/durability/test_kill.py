@@ -10,12 +10,13 @@ from pathlib import Path
 
 import pytest
 from tests.harness.nodes import NodeProcess
+from tests.harness.run import IS_FULL
 
 from ourodb.client.connection import Client, ClientError
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
-KILLS = 25
+KILLS = 25 if IS_FULL else 10
 KILLS_WHILE_STARTING = 5
 CLIENTS = 4
 LOCKS = 1_000_000
@@ -177,7 +178,7 @@ def _write_until_killed(node: NodeProcess, writers: list[Writer], kill: int, dra
 
 def _kill_while_starting(node: NodeProcess, draw: random.Random) -> None:
     process = subprocess.Popen(node.command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
-    time.sleep(draw.uniform(0.2, 1.0))
+    time.sleep(draw.uniform(0.02, 0.3))
     process.kill()
     process.wait()
 

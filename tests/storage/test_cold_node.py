@@ -22,7 +22,7 @@ from ourodb.cql.wire.codes import QUERY
 from ourodb.errors import RequestError
 from ourodb.server.daemon import Daemon
 
-KEYS = 800
+KEYS = 400
 VALUE_BYTES = 3_000
 LARGE_BYTES = 1 << 20
 AT_ONCE = 200

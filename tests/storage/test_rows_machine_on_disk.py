@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 from tests.durability.folders import HandScheduler
+from tests.harness.run import IS_FULL
 from tests.storage.machine import RowsMachine
 
 from ourodb.base.ports import Store
@@ -49,10 +50,13 @@ class ColdRowsOnDisk(RowsOnDisk):
         return store
 
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
 EXAMPLES = settings(
-    max_examples=12, stateful_step_count=40, deadline=None, suppress_health_check=list(HealthCheck)
+    max_examples=40 if IS_FULL else 6,
+    stateful_step_count=40,
+    deadline=None,
+    suppress_health_check=list(HealthCheck),
 )
 TestRowsOnDisk = RowsOnDisk.TestCase
 TestRowsOnDisk.settings = EXAMPLES

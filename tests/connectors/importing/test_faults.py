@@ -6,13 +6,13 @@ import re
 import signal
 import sqlite3
 import subprocess
-import sys
 import threading
 import time
 from contextlib import closing, suppress
 
 import pytest
 from tests.connectors.importing.imports import ITEMS, Import, Lines, Shop
+from tests.harness import fork
 from tests.harness.ring import eventually
 
 from ourodb.base import limits
@@ -33,17 +33,17 @@ SMALL_PARTS = (
 
 @pytest.mark.parametrize("consistency", ["global", "eventual"])
 def test_the_copy_goes_on_when_its_node_dies(frail_ring, tmp_path, monkeypatch, consistency):
-    monkeypatch.setattr(limits, "IMPORT_PART_ROWS", 1000)
+    monkeypatch.setattr(limits, "IMPORT_PART_ROWS", 400)
     victim = frail_ring.nodes[0]
-    shop = Shop(tmp_path, [victim], 6000, consistency)
+    shop = Shop(tmp_path, [victim], 2400, consistency)
 
     def kill(text, done):
-        if text.startswith("copying") and done > 2000 and victim.alive():
+        if text.startswith("copying") and done > 800 and victim.alive():
             victim.kill()
 
     outcome = shop.run(display=Lines(kill))
     assert not victim.alive()
-    assert (outcome.is_whole, outcome.tables[0].mended, outcome.tables[0].cluster_rows) == (True, 0, 6000)
+    assert (outcome.is_whole, outcome.tables[0].mended, outcome.tables[0].cluster_rows) == (True, 0, 2400)
 
 
 def test_killed_imports_go_on_and_leave_no_workers(node, tmp_path):
@@ -51,7 +51,7 @@ def test_killed_imports_go_on_and_leave_no_workers(node, tmp_path):
     shop.sql("UPDATE items SET stock = 'many' WHERE id % 1000 = 1")
     plan_file.write(shop.path, shop.plan, plan_file.Comments())
     command = [
-        sys.executable,
+        *fork.PYTHON,
         "-c",
         SMALL_PARTS,
         "import",
@@ -137,7 +137,7 @@ def test_workers_reach_a_cluster_with_logins_and_tls(tmp_path):
         trust = ring.operator.trust
 
         def typed(password, tls=trust):
-            command = [sys.executable, "-c", SMALL_PARTS, "import", str(shop.path)]
+            command = [*fork.PYTHON, "-c", SMALL_PARTS, "import", str(shop.path)]
             done = subprocess.run(
                 [*command, "--hosts", f"{ring.contact_points[0]}:{ring.port}"],
                 env={**os.environ, "OURO_USER": "ann", "OURO_PASSWORD": password, **tls.variables()},

@@ -23,8 +23,8 @@ from ourodb.connectors.problems import ImportProblem
 
 WORDS = ["Ann", "Zoë", "a,b", "c;d", 'the "best"', "two\nlines", "it's", "x\ty", "50% off", "C:\\temp", "e|f"]
 SEEDS = [
-    pytest.param(range(15), id="few"),
-    pytest.param(range(15, 400), id="many", marks=pytest.mark.thorough),
+    pytest.param(range(40), id="few"),
+    pytest.param(range(40, 400), id="many", marks=pytest.mark.soak),
 ]
 
 Kind = tuple[Callable[[], Any], Callable[[Any], str], Any]

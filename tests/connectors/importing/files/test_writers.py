@@ -25,9 +25,12 @@ from tests.connectors.exporting.exports import Keyspace
 from tests.harness.files import read
 from tests.harness.nodes import NodeProcess
 from tests.harness.postgres import Postgres, postgres  # noqa: F401
+from tests.harness.run import IS_FULL
 
 from ourodb.base import limits
 from ourodb.connectors.problems import ImportProblem
+
+pytestmark = pytest.mark.timed
 
 START = datetime(1960, 1, 1, tzinfo=UTC)
 TEXTS = {
@@ -160,6 +163,11 @@ def difference(table: Table, path: Path, *, has_header: bool) -> str:
     return ""
 
 
+def seeds_from(first: int, count: int, *, usual: int = 25) -> range:
+    """``make soak`` tries them all, other runs the first few."""
+    return range(first, first + (count if IS_FULL else usual))
+
+
 def check(write: Writer, path: Path, seeds: range, *, has_empty_text: bool = False) -> None:
     different, refused = [], []
     for seed in seeds:
@@ -182,10 +190,9 @@ def check(write: Writer, path: Path, seeds: range, *, has_empty_text: bool = Fal
 @pytest.mark.parametrize(
     ("dialect", "seeds"),
     [
-        ("excel", range(50)),
-        pytest.param("excel", range(50, 200), marks=pytest.mark.thorough),
-        pytest.param("unix", range(200, 300), marks=pytest.mark.thorough),
-        pytest.param("excel-tab", range(300, 400), marks=pytest.mark.thorough),
+        ("excel", seeds_from(0, 200, usual=50)),
+        pytest.param("unix", seeds_from(200, 100), marks=pytest.mark.thorough),
+        pytest.param("excel-tab", seeds_from(300, 100), marks=pytest.mark.thorough),
     ],
 )
 def test_pythons_csv(path: Path, dialect: str, seeds: range) -> None:
@@ -211,7 +218,7 @@ def test_pandas(path: Path) -> None:
         frame = frame.astype({name: dtypes.get(kind, object) for name, kind in table.types.items()})
         frame.to_csv(path, index=False, header=has_header)
 
-    check(write, path, range(400, 500))
+    check(write, path, seeds_from(400, 100))
 
 
 @pytest.mark.thorough
@@ -230,7 +237,7 @@ def test_postgresqls_copy(path: Path, postgres: Postgres, form: str) -> None:  #
         cursor.execute("DROP TABLE drawn")
 
     with closing(postgres.connect()) as connection, connection.cursor() as cursor:
-        check(write, path, range(500, 600), has_empty_text=True)
+        check(write, path, seeds_from(500, 100), has_empty_text=True)
 
 
 @pytest.mark.thorough
@@ -257,4 +264,4 @@ def test_ouro_export(path: Path, node: NodeProcess) -> None:
         assert keyspace.ouro("export", query, path, *([] if has_header else ["--no-header"])) == 0
         Path(f"{path}.schema").unlink()  # It would tell the types.
 
-    check(write, path, range(600, 640), has_empty_text=True)
+    check(write, path, seeds_from(600, 40, usual=15), has_empty_text=True)
