@@ -15,10 +15,14 @@ from typing import Any
 import pytest
 from tests.harness.nodes import NodeProcess
 from tests.harness.raw import Raw
+from tests.hostile.mutations import IS_FULL
 from tests.hostile.slow_clients import SlowClients
+
+from ourodb.base import limits
 
 ROOT = Path(__file__).resolve().parents[2]
 SAMPLE_SECONDS = 0.05
+TOMBSTONES_FAIL = limits.TOMBSTONES_FAIL if IS_FULL else 5_000
 KEYSPACE_OPTIONS = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
 
 
@@ -85,7 +89,9 @@ def many_files() -> None:
 
 @pytest.fixture(scope="package")
 def hostile_node(many_files: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[NodeProcess]:
-    process = NodeProcess(tmp_path_factory.mktemp("hostile") / "data").start()
+    process = NodeProcess(
+        tmp_path_factory.mktemp("hostile") / "data", f"--tombstone-fail={TOMBSTONES_FAIL}"
+    ).start()
     yield process
     if process.alive():
         process.stop()

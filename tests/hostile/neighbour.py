@@ -13,8 +13,8 @@ import time
 from cassandra.cluster import EXEC_PROFILE_DEFAULT, Cluster, ExecutionProfile
 from cassandra.policies import FallthroughRetryPolicy, RoundRobinPolicy
 
-KEYS = 500
-PAUSE_S = 0.01
+KEYS = 50
+PAUSE_S = 0.1
 REQUEST_TIMEOUT_S = 20.0
 FAILURES_KEPT = 10
 

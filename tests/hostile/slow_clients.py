@@ -133,7 +133,9 @@ def never_reads_options(address: tuple[str, int], stop: threading.Event) -> str:
 
 
 def never_reads_errors(address: tuple[str, int], stop: threading.Event) -> str:
-    return _never_reads(address, stop, envelope(4, QUERY, encode_query(4, "SELECT", bound())))
+    """Each error repeats the long name, so a few thousand fill the sockets' buffers."""
+    body = encode_query(4, f"SELECT {'x' * 2_000} FROM hostile.t", bound())
+    return _never_reads(address, stop, envelope(4, QUERY, body))
 
 
 _CLIENTS = {

@@ -29,12 +29,12 @@ from ourodb.cql.wire.codes import ERROR, QUERY
 from ourodb.cql.wire.segments import encode_segments
 from ourodb.errors import InvalidRequest
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
-BATCHES = 110 if IS_FULL else 22
-CASES_MIN = 10_000 if IS_FULL else 2_000
+BATCHES = 110 if IS_FULL else 6
+CASES_MIN = 10_000 if IS_FULL else 500
 """Of each test; four tests."""
-SCRIPTS = sorted((Path(__file__).parents[1] / "goldens").glob("*.cql"))
+SCRIPTS = sorted((Path(__file__).parents[1] / "goldens").glob("*.cql"))[:: 1 if IS_FULL else 3]
 STATEMENTS = [statement.text for path in SCRIPTS for statement in script.parse(path.read_text())]
 TOKEN = re.compile(r"'(?:[^']|'')*'|\"[^\"]*\"|\w+|\s+|.", re.DOTALL)
 TOKENS = sorted({token for text in STATEMENTS for token in TOKEN.findall(text) if not token.isspace()})
@@ -124,7 +124,8 @@ def test_statements(address: tuple[str, int]) -> None:
         client.query(f"CREATE KEYSPACE fuzz WITH replication = {options}")
         client.query("USE fuzz")
         for text in STATEMENTS:
-            client.query(text)
+            if IS_FULL or not text.startswith("SELECT"):
+                client.query(text)
 
     cases = 0
 

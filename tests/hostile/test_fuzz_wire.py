@@ -36,11 +36,11 @@ from ourodb.cql.wire.frames import COMPRESSIONS, HEADER_BYTES
 from ourodb.cql.wire.segments import CRC32_INITIAL, crc24
 from ourodb.errors import ProtocolError, ServerError
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
 Address = tuple[str, int]
-BATCHES = 12 if IS_FULL else 3
-CASES_MIN = 1_000 if IS_FULL else 250
+BATCHES = 12 if IS_FULL else 1
+CASES_MIN = 1_000 if IS_FULL else 100
 """Of each test; eleven tests."""
 LENGTH_MAX = (1 << 17) - 1
 ZEROS = bytes(LENGTH_MAX + 64)

@@ -33,7 +33,7 @@ def test_half_sent_messages_of_many_clients_are_bounded(own_node: NodeProcess) -
         client.setblocking(False)
         sockets.append(client)
     head = struct.pack(">BBhBi", 4, 0, 1, 7, limits.FRAME_BYTES_MAX)
-    left = {client: head + bytes(SENT_BYTES) for client in sockets}
+    left = dict.fromkeys(sockets, memoryview(head + bytes(SENT_BYTES)))
     stuck = 0
     while left and stuck < 200:
         stuck += 1

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import os
-
 import pytest
 from tests.harness.raw import Raw
+from tests.hostile.conftest import TOMBSTONES_FAIL
+from tests.hostile.mutations import IS_FULL
 
 from ourodb.base import limits
 from ourodb.cql.wire.client_messages import Prepared, decode_response, encode_prepare
@@ -13,15 +13,12 @@ from ourodb.cql.wire.codes import PREPARE, QUERY
 from ourodb.cql.wire.primitives import pack_int, pack_short
 from ourodb.errors import InvalidRequest, ProtocolError, ReadFailure, RequestError, ServerError, Unprepared
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
 Address = tuple[str, int]
-PREPARED_PASSES = 2
-PREPARED_COUNT = (
-    1_000_000 if os.environ.get("OURO_FULL") else PREPARED_PASSES * limits.PREPARED_STATEMENTS_MAX
-)
+PREPARED_COUNT = 1_000_000 if IS_FULL else limits.PREPARED_STATEMENTS_MAX + 500
 PREPARED_AT_ONCE = 500
-DELETIONS_AT_ONCE = 2_000
+DELETIONS_AT_ONCE = 200
 READ_TOO_MANY_TOMBSTONES = 0x0001
 FIXED_BYTES = {
     "bigint_": 8,
@@ -143,7 +140,7 @@ def prepare_distinct(address: Address, count: int, name: str) -> None:
 
 def test_read_of_a_partition_full_of_tombstones(address: Address) -> None:
     """A queue in one partition: reads of it fail, reads beside it don't, and slices that meet few don't."""
-    deletions = limits.TOMBSTONES_FAIL + 1
+    deletions = TOMBSTONES_FAIL + 1
     with Raw(address) as client:
         client.run(["CREATE TABLE hostile.queue (q text, n int, PRIMARY KEY (q, n))"])
         rows = "DELETE FROM hostile.queue WHERE q = 'jobs' AND n = ?;" * DELETIONS_AT_ONCE

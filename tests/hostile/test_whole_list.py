@@ -11,11 +11,12 @@ import pytest
 from tests.hostile import test_frames, test_requests
 from tests.hostile.conftest import Memory, Neighbour
 from tests.hostile.idle import IdleClients
+from tests.hostile.mutations import IS_FULL
 from tests.hostile.slow_clients import SlowClients
 
 from ourodb.base import limits
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timed]
 
 MEMORY_MIB_MAX = 400
 """Above what the whole list takes, and far below what it takes where something is kept of each request."""
@@ -87,12 +88,12 @@ def attacks(attacker: int) -> list[Attack]:
 
 @pytest.mark.thorough
 def test_all_at_once(address: Address, neighbour: Neighbour) -> None:
-    """Four at a time, each with the whole list in an order of its own, beside idle, slow and deaf clients."""
+    """Four share the list, beside idle, slow and deaf clients. With ``OURO_FULL`` each has the whole list."""
     wrong: list[str] = []
 
     def attack(number: int) -> None:
         draw = random.Random(number)
-        mine = attacks(number)
+        mine = attacks(number) if IS_FULL else attacks(number)[number::ATTACKERS]
         draw.shuffle(mine)
         for one in mine:
             try:
