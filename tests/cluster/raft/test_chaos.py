@@ -16,6 +16,7 @@ from unittest.mock import patch
 
 import pytest
 from tests.cluster.raft.group import Disk, Draws, Group, Letter, Machine, bootstrap
+from tests.harness.variants import sampled
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
@@ -247,7 +248,9 @@ def _batches() -> list[range]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", _batches(), ids=lambda seeds: f"{seeds.start}-{seeds.stop - 1}")
+@pytest.mark.parametrize(
+    "seeds", sampled(_batches(), gate=_batches()[:1]), ids=lambda seeds: f"{seeds.start}-{seeds.stop - 1}"
+)
 def test_what_raft_promises_holds_under_faults(seeds: range) -> None:
     seen: Counter[str] = Counter()
     for seed in seeds:

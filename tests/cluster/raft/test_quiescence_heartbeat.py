@@ -10,6 +10,7 @@ import random
 
 import pytest
 from tests.cluster.raft.group import TIMING, Draws, Group, bootstrap
+from tests.harness.variants import sampled
 
 from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.quiescence_heartbeat import (
@@ -164,7 +165,7 @@ def test_idle_groups_cost_one_message_between_two_nodes() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", sampled(range(8), gate=range(3)))
 def test_groups_wake_when_they_must(seed: int) -> None:
     nodes = Nodes(seed, 6)
     rng = nodes.random

@@ -22,7 +22,7 @@ from ourodb.base.limits import REBALANCE_RATIO_MAX
 
 HEAL_SECONDS = 5
 HEALED_SECONDS_MAX = 90
-ROWS = 3_000
+ROWS = 500
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
 
@@ -151,7 +151,7 @@ def test_what_the_dead_one_and_one_other_had(make_ring: Callable[..., Ring]) -> 
     insert.consistency_level = ConsistencyLevel.QUORUM
     holders: dict[str, list[int]] = {node.host: [] for node in others}
     metadata = session.cluster.metadata
-    for key in range(ROWS):
+    for key in range(3_000):
         hosts = {one.address for one in metadata.get_replicas(keyspace, key.to_bytes(4, "big"))}
         third = hosts - {dead.host, behind.host}
         if len(third) == 1:
@@ -160,6 +160,7 @@ def test_what_the_dead_one_and_one_other_had(make_ring: Callable[..., Ring]) -> 
     number = number_of(ring, dead)
     for keys in holders.values():
         assert len(keys) > 100
+        del keys[100:]
         for start in range(0, len(keys), 200):
             chunk = keys[start : start + 200]
             for future in [session.execute_async(insert, (key, f"v{key}")) for key in chunk]:

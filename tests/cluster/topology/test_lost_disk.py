@@ -91,7 +91,7 @@ def test_a_machine_that_lost_its_disk_is_told_the_command_that_brings_its_rows_b
 
     def write() -> None:
         key = ROWS
-        while not is_over.is_set():
+        while not is_over.wait(0.05):
             key += 1
             try:
                 session.execute(insert, (key,))

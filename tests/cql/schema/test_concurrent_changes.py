@@ -18,10 +18,12 @@ from tests.harness.nodes import NodeProcess
 from tests.harness.ring import SIMPLE_3, Ring, connect, connect_to, eventually
 from tests.harness.run import IS_FULL, TEST_SECONDS_MAX, seed_of_run
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(TEST_SECONDS_MAX)]
+pytestmark = [pytest.mark.slow, pytest.mark.timed, pytest.mark.timeout(TEST_SECONDS_MAX)]
 
 CLIENTS = 20
-KILLS = 12 if IS_FULL else 3
+KILLS = 12 if IS_FULL else 2
+PAUSE_SECONDS = 0 if IS_FULL else 2
+"""Clients begin together once in so long, so that their changes meet."""
 DEAD_SECONDS = 2.5
 ALIVE_SECONDS = 1.5
 AGREED_SECONDS_MAX = 10
@@ -48,7 +50,7 @@ class Client:
 
     def work(self, stopped: threading.Event) -> None:
         count = 0
-        while not stopped.is_set():
+        while not stopped.wait(PAUSE_SECONDS and -time.monotonic() % PAUSE_SECONDS):
             if self._draw.random() < 0.5:
                 self._fight()
             else:

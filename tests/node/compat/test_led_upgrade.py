@@ -31,7 +31,7 @@ ROWS = 100
 PURSES = 8
 CENTS = 1_000
 PAYERS = 2
-PAUSE_SECONDS = 0.02
+PAUSE_SECONDS = 0.25
 OPTIONS = ("--auth", "optional", "--functions", "on", "--durability", "periodic")
 
 STORED = [

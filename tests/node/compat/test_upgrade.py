@@ -37,10 +37,10 @@ from ourodb.base.secret import proof
 
 pytestmark = pytest.mark.slow
 
-PAUSE_SECONDS = 0.02
+PAUSE_SECONDS = 0.08
 """Between two requests of a client: steady, and well within what a busy machine can do."""
 KEYS_WRITTEN_MIN = 100
-PREPARED_EVERY = 50
+PREPARED_EVERY = 15
 """After so many requests a client prepares its statements anew."""
 OPTIONS = ("--gossip-ms", "200", "--durability", "periodic")
 
@@ -109,8 +109,8 @@ class Load:
         count = 0
         while not self._over.wait(PAUSE_SECONDS):
             count += 1
-            # A few hundred keys, so that they are written again and again by nodes of both states.
-            key = 2 * (count % 300) + number
+            # Few keys, so that they are written again and again by nodes of both states.
+            key = 2 * (count % 60) + number
             try:
                 if count % PREPARED_EVERY == 0:
                     with suppress(NoHostAvailable, OperationTimedOut):  # It isn't tried elsewhere.

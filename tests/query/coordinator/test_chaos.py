@@ -10,7 +10,7 @@ import random
 from typing import Any
 
 import pytest
-from tests.harness.variants import variants
+from tests.harness.variants import sampled
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, TWICE, Message, Ring
 
 from ourodb.cluster.peer.messages import Verb
@@ -71,17 +71,17 @@ def run(
     return workload.problems(), stage
 
 
-@pytest.mark.parametrize("seed", variants(range(2), usual=[0]))
+@pytest.mark.parametrize("seed", sampled(range(2), gate=[0]))
 @pytest.mark.parametrize(
     ("workload", "nodes", "factor"),
     [
-        ("register", 3, 3),
+        pytest.param("register", 3, 3, marks=pytest.mark.soak),
         ("register", 5, 3),
         ("register", 3, 1),
         ("register", 3, 2),
         ("counter", 4, 3),
         ("settlement", 3, 3),
-        ("settlement", 5, 3),
+        pytest.param("settlement", 5, 3, marks=pytest.mark.soak),
         ("set", 4, 3),
     ],
 )

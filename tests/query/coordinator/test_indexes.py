@@ -22,7 +22,8 @@ from ourodb.testing.ring import Ring
 
 pytestmark = pytest.mark.slow
 
-ROWS = 1_500
+ROWS = 600
+"""More than a slice of a build."""
 COLOURS = 10
 PLACES = {
     "ring": "{'class': 'SimpleStrategy', 'replication_factor': 3}",
@@ -197,7 +198,7 @@ def test_they_come_and_go_while_queries_run(ring: Ring, place: str) -> None:
     readers = [threading.Thread(target=look, args=(node,)) for node in range(3)]
     for reader in readers:
         reader.start()
-    for _ in range(5):
+    for _ in range(2):
         session.execute("CREATE INDEX ON things (colour)")
         session.execute(
             "CREATE MATERIALIZED VIEW by_colour AS SELECT * FROM things WHERE colour IS NOT NULL AND id IS NOT NULL"

@@ -6,6 +6,7 @@ from random import Random
 
 import pytest
 from tests.harness.distant import LEADERS, MBIT, RING, Distant
+from tests.harness.variants import sampled
 from tests.harness.virtual_ring import LOSE, PASS, as_int
 
 from ourodb.base import limits
@@ -29,9 +30,21 @@ def timed(ring: Distant, query: str) -> tuple[list[list[int | None]], float]:
 
 
 @pytest.mark.parametrize(
-    ("kind", "is_on_both"), [(RING, True), (RING, False), (LEADERS, True), (BY_KEY, False)]
+    ("kind", "is_on_both", "partitions", "rows"),
+    sampled(
+        [
+            (*layout, *shape)
+            for layout in ((RING, True), (RING, False), (LEADERS, True), (BY_KEY, False))
+            for shape in ((3_200, 1), (640, 5), (1, 3_200))
+        ],
+        gate=[
+            (RING, True, 640, 5),
+            (RING, False, 1, 3_200),
+            (LEADERS, True, 1, 3_200),
+            (BY_KEY, False, 3_200, 1),
+        ],
+    ),
 )
-@pytest.mark.parametrize(("partitions", "rows"), [(3_200, 1), (640, 5), (1, 3_200)])
 def test_a_count_of_a_hundred_chunks(
     kind: str, is_on_both: bool, partitions: int, rows: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -101,7 +114,7 @@ def test_pieces_of_a_partition_show_one_state(kind: str, query: str, monkeypatch
         assert list(found) == [found[0]] * 60
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", sampled(range(3), gate=[0]))
 def test_replicas_that_differ_from_the_surveyed_one(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CHUNK_KEYS_PER_PASS", 8)
     ring, draw = Distant(), Random(seed)

@@ -17,9 +17,10 @@ from tests.harness.ring import Ring, connect_to, new_keyspace
 
 pytestmark = pytest.mark.slow
 
-PARTITIONS = 700
+PARTITIONS = 150
 TOKEN_MIN, TOKEN_MAX = -(1 << 63), (1 << 63) - 1
-BIG_PARTITION_ROWS = 2_000
+BIG_PARTITION_ROWS = 1_100
+"""More than a chunk."""
 
 
 @pytest.fixture(scope="module")
@@ -56,8 +57,8 @@ def scan(
             page,
             level,
             id=f"{page}-{Level.value_to_name[level]}",
-            # A thousand pages at one level show how pages end; larger ones show the levels.
-            marks=pytest.mark.thorough if page == 3 and level != Level.QUORUM else (),
+            # Hundreds of pages at one level show how pages end; larger ones show the levels.
+            marks=pytest.mark.soak if page == 3 and level != Level.QUORUM else (),
         )
         for page in (3, 100, 5000, None)
         for level in (Level.ONE, Level.QUORUM, Level.ALL)

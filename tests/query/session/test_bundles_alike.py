@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import product
 from random import Random
 from typing import Any
 
 import pytest
 from tests.harness.pipelines import Bundled, Pipeline, settled_ring
+from tests.harness.variants import sampled
 
 from ourodb.cql.wire.codes import BATCH_COUNTER, BATCH_LOGGED, BATCH_UNLOGGED, ERROR, Consistency
 from ourodb.cql.wire.primitives import UNSET
@@ -252,16 +254,9 @@ class Player:
         return {name: copies(self.ring.world, tables[name]) for name in ("flat", "wide", "found")}
 
 
-def cases() -> list[Any]:
-    usual = ("one node", "three", "one leader")
-    return [
-        pytest.param(name, seed, marks=() if seed == 2 and name in usual else pytest.mark.thorough)
-        for name in LAYOUTS
-        for seed in (1, 2, 3)
-    ]
-
-
-@pytest.mark.parametrize(("name", "seed"), cases())
+@pytest.mark.parametrize(
+    ("name", "seed"), sampled(product(LAYOUTS, (1, 2, 3)), gate=[("three", 1), *product(LAYOUTS, [2])])
+)
 def test_bundles_change_no_response_and_no_row(name: str, seed: int) -> None:
     layout, forms = LAYOUTS[name], FORMS[:1] if seed == 1 else FORMS
     with pytest.MonkeyPatch.context() as patch:

@@ -6,6 +6,7 @@ import random
 
 import pytest
 from tests.harness.seated import Client, Seated, cells_of, key, space
+from tests.harness.variants import sampled
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
 
 from ourodb.base import limits
@@ -80,7 +81,7 @@ def test_reads_equal_a_dict_on_one_node() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", sampled(range(4), gate=[0, 1]))
 def test_reads_equal_a_dict_through_splits_merges_moves_and_elections(
     seed: int, request: pytest.FixtureRequest
 ) -> None:

@@ -9,6 +9,7 @@ from itertools import combinations
 
 import pytest
 from msgspec import msgpack
+from tests.harness.variants import sampled
 from tests.harness.virtual_ring import LOSE, PASS, Message, Ring
 
 from ourodb.base import limits
@@ -86,8 +87,15 @@ class Distant(Ring):
         pytest.fail("the followers don't catch up")
 
 
-@pytest.mark.parametrize(("ranges", "through"), [(3, 0), (48, 1)])
-@pytest.mark.parametrize(("size", "count"), [(4 * KIB, 1_200), (MIB, 16)])
+@pytest.mark.parametrize(
+    ("size", "count", "ranges", "through"),
+    [
+        (4 * KIB, 1_200, 3, 0),
+        pytest.param(4 * KIB, 1_200, 48, 1, marks=pytest.mark.soak),
+        (MIB, 16, 3, 0),
+        (MIB, 16, 48, 1),
+    ],
+)
 def test_at_70_percent_of_the_link_no_write_fails_and_each_crosses_it_once(
     size: int, count: int, ranges: int, through: int
 ) -> None:
@@ -183,7 +191,7 @@ def test_a_large_schema_change_holds_up_no_heartbeats(through: int) -> None:
     assert ring.carried(0, 2) + ring.carried(1, 2) - before < 1.5 * 600_000, "one copy, and heartbeats"
 
 
-@pytest.mark.parametrize("round_trip_ms", [300, 800, 1_200])
+@pytest.mark.parametrize("round_trip_ms", sampled([300, 800, 1_200], gate=[300, 1_200]))
 def test_distant_nodes_serve_every_kind_of_request_and_elect_leaders(round_trip_ms: int) -> None:
     ring = Distant(round_trip_ms, None)
     ring.run_for(20)

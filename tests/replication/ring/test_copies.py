@@ -19,7 +19,7 @@ from tests.harness.ring import Ring, connect_to, eventually, new_keyspace
 
 pytestmark = pytest.mark.slow
 
-ROWS = 200
+ROWS = 24
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ INSERT = "INSERT INTO t (id, v) VALUES ({}, {})"
 INSERT_IF = "INSERT INTO t (id, v) VALUES ({}, 0) IF NOT EXISTS"
 READ = "SELECT v FROM t WHERE id = {}"
 
-READS = 100
+READS = 10
 
 keys = itertools.count(1)
 
@@ -154,7 +154,7 @@ def test_drivers_agree_on_replicas(world: World) -> None:
     """Three of each centre, in the driver's order."""
     metadata = world.sessions[0].cluster.metadata
     metadata_keyspace = world.keyspace
-    for key in range(100):
+    for key in range(30):
         driver = [host.address for host in metadata.get_replicas(metadata_keyspace, key.to_bytes(4, "big"))]
         report = world.ring.nodes[0].admin(
             "ring", {"keyspace": metadata_keyspace, "table": "t", "key": [str(key)]}

@@ -137,7 +137,7 @@ class Steady:
         self.done_s.sort()
 
     def _work(self) -> None:
-        while not self._stopped.wait(0.02):
+        while not self._stopped.wait(0.02 if IS_FULL else 0.1):
             key = next(self._keys)
             for future in (
                 self._client.write_async(key, 0, self._level),

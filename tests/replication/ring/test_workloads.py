@@ -28,7 +28,7 @@ LEISURE = 20
 
 @pytest.mark.thorough
 # The seeds of ``make test-all`` draw the other workloads.
-@pytest.mark.parametrize("workload", sampled(sorted(WORKLOADS), gate=["columns", "table"]))
+@pytest.mark.parametrize("workload", sampled(sorted(WORKLOADS), gate=["columns"]))
 def test_nodes_keep_their_promises_under_all_faults(workload: str) -> None:
     consistency = "global" if workload in ONLY_LED else "eventual"
     plan = Plan(

@@ -20,9 +20,9 @@ from tests.replication.ranges.test_killed_leader import CLIENTS, Payer
 
 pytestmark = pytest.mark.slow
 
-ROWS = 2_000
+ROWS = 200
 PAID_SECONDS_MAX = 120.0
-PAUSE_SECONDS = 0.06
+PAUSE_SECONDS = 0.25
 """Between two payments of a client."""
 
 

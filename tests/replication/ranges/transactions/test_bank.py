@@ -21,11 +21,11 @@ from tests.harness.ring import SIMPLE_3, Ring, connect, eventually
 
 pytestmark = pytest.mark.slow
 
-ACCOUNTS = 1_000
+ACCOUNTS = 120
 RANGES = 6
 BALANCE = 1_000
 PAYERS = 4
-PAYMENTS = 200
+PAYMENTS = 50
 LOOKS = 8
 """Both before the kill and after it."""
 

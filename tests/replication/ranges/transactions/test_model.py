@@ -12,6 +12,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from tests.harness.variants import sampled
 from tests.replication.ranges.transactions.client import Client, decode
 from tests.replication.ranges.transactions.grammar import FEW_ROWS, KEYS, LARGE, TYPES, Drawn, Grammar
 from tests.replication.ranges.transactions.model import STATICS, Refusal, Select, Table, Where
@@ -127,7 +128,7 @@ def test_transactions_agree_with_the_model(client: Client) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", sampled([1, 2], gate=[1]))
 def test_they_agree_where_each_read_takes_several_chunks(
     client: Client, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,7 +137,9 @@ def test_they_agree_where_each_read_takes_several_chunks(
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("seed", "size"), [(3, 1), (4, 1_023), (5, 1_025), (6, 5_001), (7, 100_000)])
+@pytest.mark.parametrize(
+    ("seed", "size"), sampled([(3, 1), (4, 1_023), (5, 1_025), (6, 5_001), (7, 100_000)], gate=[(5, 1_025)])
+)
 def test_they_agree_in_partitions_of_any_size(client: Client, seed: int, size: int) -> None:
     assert Comparison(client, seed, size).run(300)["done"]
 

@@ -9,6 +9,7 @@ import random
 from collections.abc import Callable
 
 import pytest
+from tests.harness.variants import sampled
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, TWICE, Message, Ring, as_int, everything_passes
 from tests.replication.ranges.placement.test_same_name import batch, create, ids, lead_all
 
@@ -164,7 +165,7 @@ def test_a_replica_that_fetches_its_rows_keeps_the_record_that_replaced_an_inten
     assert (intents.promises, kept.position, kept.at_us, kept.others) == ({}, position, 20, record.others)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", sampled(range(4), gate=[0, 1]))
 def test_a_keyspace_has_all_or_nothing_whatever_goes_wrong(ring: Ring, seed: int) -> None:
     """Messages are lost, late or doubled, a node dies, and one of three keyspaces is dropped."""
     chance, names = random.Random(seed), ["first", "ks", "last"]

@@ -9,6 +9,7 @@ import random
 from string import Template
 
 import pytest
+from tests.harness.variants import sampled
 from tests.harness.virtual_ring import Ring
 
 REPLICATION = "replication = {'class': 'SimpleStrategy', 'replication_factor': 3}"
@@ -92,7 +93,7 @@ def filled(text: str, cart: int, no: int, value: int) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("carts", [1, 2, 3])
+@pytest.mark.parametrize("carts", sampled([1, 2, 3], gate=[1, 3]))
 @pytest.mark.parametrize("deletion", DELETIONS)
 def test_what_is_written_after_a_deletion_stays(ring: Ring, deletion: str, carts: int) -> None:
     for turned in (False, True):
@@ -104,7 +105,7 @@ def test_what_is_written_after_a_deletion_stays(ring: Ring, deletion: str, carts
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", sampled(range(24), gate=range(9)))
 def test_any_statements_are_as_one_after_the_other(ring: Ring, seed: int) -> None:
     chance = random.Random(seed)
     kinds = [*DELETIONS, *WRITES, *WRITES, *READS[: seed % 3]]

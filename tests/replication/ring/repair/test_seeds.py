@@ -8,6 +8,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
+from tests.harness.variants import sampled
 from tests.sim.planted.away import KEPT_S, where_all_ends_by_itself
 from tests.sim.planted.hunt import IS_FULL
 
@@ -56,7 +57,7 @@ def absence(hand: Hand) -> Script:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", range(SEEDS))
+@pytest.mark.parametrize("seed", sampled(range(SEEDS), gate=[2, 3]))
 def test_no_row_comes_back_none_is_lost_and_tombstones_go(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     strike, note = Nemesis.run, Missed.note
     without_hints: list[NodeId] = []

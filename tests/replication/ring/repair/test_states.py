@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 from itertools import count, product
 
 import pytest
+from tests.harness.variants import sampled
 from tests.harness.virtual_ring import PASS, Message, Ring, everything_passes
 
 from ourodb.base import limits
@@ -137,9 +138,7 @@ class Replicas:
 
 
 @pytest.mark.parametrize("mode", MODES)
-@pytest.mark.parametrize(
-    "nodes", [2, 3, 4, *[pytest.param(nodes, marks=pytest.mark.thorough) for nodes in (5, 6)]]
-)
+@pytest.mark.parametrize("nodes", sampled(range(2, 7), gate=[2, 3, 4]))
 def test_every_state(nodes: int, mode: str) -> None:
     """With up to three replicas each state has each kind of tombstone; with more the kinds take turns."""
     replicas = Replicas(nodes, mode)

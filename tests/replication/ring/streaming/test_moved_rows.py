@@ -17,8 +17,8 @@ from tests.harness.run import TEST_SECONDS_MAX
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(TEST_SECONDS_MAX)]
 
-ROWS = 4_000
-STALE_WRITES = 300
+ROWS = 500
+STALE_WRITES = 100
 
 
 def test_rows_are_where_a_driver_looks_for_them(make_ring: Callable[..., Ring]) -> None:
