@@ -9,11 +9,12 @@ import re
 import shlex
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 from tests.harness import postgres
-from tests.manual.expected import Does, Interrupts, NotTyped, Shows, can_be_typed, expected_of
+from tests.manual.expected import ELECTED, Does, Interrupts, NotTyped, Shows, can_be_typed, expected_of
 from tests.manual.pages import README, Command, commands, pages, rows, simple_commands
 from tests.manual.terminal import Result, Terminal
 
@@ -46,7 +47,7 @@ class Reader:
         assert isinstance(does, Does)
         assert can_be_typed(command), f"{command}\ncan't be typed; say why in tests/manual/expected.py"
         for step in does.before:
-            self._step(step, f"before {command}")
+            self.step(step, f"before {command}")
         result = self._type(command, does)
         print(f"{command}\n{result.output}")
         told = f"{command}\nended with {result.code}, and printed:\n{result.output}"
@@ -55,7 +56,7 @@ class Reader:
         missing = lines_missing(command.printed, result.output)
         assert not missing, f"{told}\nwithout {missing}"
         for step in does.after:
-            self._step(step, f"after {command}")
+            self.step(step, f"after {command}")
 
     def begin(self) -> None:
         """The README, up to where it has its table; no page needs its demo or its Python."""
@@ -80,7 +81,7 @@ class Reader:
         shell, answers = self._shell
         return terminal.type(f"{shell} -f {shlex.quote(str(terminal.file(text)))}", answers)
 
-    def _step(self, step: str | Shows | Interrupts, when: str) -> None:
+    def step(self, step: str | Shows | Interrupts, when: str) -> None:
         if isinstance(step, Interrupts):
             self._terminal.interrupt(step.words)
             return
@@ -119,15 +120,25 @@ def _finds(pattern: str, output: str) -> bool:
     return re.search(pattern, output, re.DOTALL | re.MULTILINE) is not None
 
 
+def _takes_any_ring(row: Command) -> bool:
+    does = expected_of(row)
+    assert isinstance(does, Does)
+    return does.has_ring and not does.before
+
+
+ROWS = [row for page in pages() for row in typed(rows(page))]
+
+
 @pytest.fixture
 def reader(tmp_path: Path) -> Iterator[Reader]:
-    terminal = Terminal(tmp_path)
-    yield Reader(terminal)
-    terminal.close()
+    with closing(Terminal(tmp_path, is_forked=True)) as terminal:
+        yield Reader(terminal)
 
 
-def test_the_readme(reader: Reader) -> None:
-    reader.read(README)
+def test_the_readme(tmp_path: Path) -> None:
+    """Each command and node is a new interpreter."""
+    with closing(Terminal(tmp_path)) as terminal:
+        Reader(terminal).read(README)
 
 
 @pytest.mark.thorough
@@ -135,9 +146,11 @@ def test_pages_one_after_the_other(reader: Reader) -> None:
     for page in pages():
         if page not in WITH_POSTGRESQL or postgres.is_here():
             reader.read(page)
+    if not postgres.is_here():
+        pytest.skip(f"PostgreSQL isn't installed, so nobody typed {WITH_POSTGRESQL}")
 
 
-@pytest.mark.thorough
+@pytest.mark.soak
 @pytest.mark.parametrize("page", [page for page in pages() if page != README and typed(commands(page))])
 def test_a_page_alone(reader: Reader, page: str) -> None:
     if page in WITH_POSTGRESQL and not postgres.is_here():
@@ -148,8 +161,17 @@ def test_a_page_alone(reader: Reader, page: str) -> None:
 
 
 @pytest.mark.thorough
+def test_rows_of_tables_that_take_any_ring(reader: Reader) -> None:
+    reader.begin()
+    for row in filter(_takes_any_ring, ROWS):
+        for step in ("ouro up", ELECTED):
+            reader.step(step, f"before {row}")
+        reader.follow(row)
+
+
+@pytest.mark.thorough
 @pytest.mark.parametrize(
-    "command", [row for page in pages() for row in typed(rows(page))], ids=lambda row: row.text
+    "command", [row for row in ROWS if not _takes_any_ring(row)], ids=lambda row: row.text
 )
 def test_a_row_of_a_table(reader: Reader, command: Command) -> None:
     does = expected_of(command)
