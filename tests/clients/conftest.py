@@ -9,6 +9,26 @@ from cassandra.cluster import Cluster, Session
 from tests.clients import WAYS, cluster_of, new_keyspace
 from tests.harness.nodes import NodeProcess
 
+USUAL_WAYS = ((4, None), (5, "lz4"))
+IN_EVERY_WAY = {
+    "test_connection_is_as_asked",
+    "test_error_classes",
+    "test_events_reach_other_sessions",
+    "test_large_messages",
+    "test_many_requests_at_once",
+    "test_paging",
+    "test_tracing",
+    "test_warnings",
+}
+"""Tests of how messages are framed and compressed."""
+
+
+def pytest_itemcollected(item: pytest.Function) -> None:
+    """What a message says doesn't depend on compression, so the other tests leave two ways to ``make soak``."""
+    way = item.callspec.params["way"] if "way" in item.fixturenames else None
+    if way and way not in USUAL_WAYS and item.originalname not in IN_EVERY_WAY:
+        item.add_marker("soak")
+
 
 @pytest.fixture(scope="package", params=WAYS)
 def way(request: pytest.FixtureRequest) -> tuple[int, str | None]:

@@ -23,6 +23,8 @@ ROWS = 1000
 
 Shell = Callable[..., str]
 
+in_one_version = pytest.mark.only_with(version=5)
+
 
 @pytest.fixture(scope="module", params=[4, 5], ids=["v4", "v5"])
 def version(request: pytest.FixtureRequest) -> int:
@@ -92,6 +94,7 @@ def test_describe_lists(shell: Shell, keyspace: str) -> None:
     assert "Range ownership" in printed
 
 
+@in_one_version
 def test_describe_is_cql_that_makes_it_again(shell: Shell, keyspace: str, tmp_path: Path) -> None:
     assert f"CREATE TYPE {keyspace}.address" in shell(f"DESCRIBE TYPE {keyspace}.address;")
     table = shell(f"DESCRIBE TABLE {keyspace}.people;")
@@ -130,6 +133,7 @@ def test_select_and_expand(shell: Shell, keyspace: str) -> None:
     assert "(2 rows)" in printed
 
 
+@in_one_version
 def test_options_of_the_command(shell: Shell, keyspace: str) -> None:
     assert "\x1b[" in shell("SELECT id FROM people;", "-C", "-k", keyspace)
     assert "\x1b[" not in shell("SELECT id FROM people;", "--no-color", "-k", keyspace)

@@ -48,7 +48,10 @@ def java(name: str | Path) -> Build:
     def build(folder: Path) -> Sequence[str | Path]:
         copy = ["mvn", "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={folder}"]
         output_of(copy, HERE / name, MAVEN_OPTS=" ".join([os.environ.get("MAVEN_OPTS", ""), *FRUGAL]))
-        return ["java", *FRUGAL, *PATIENT, "-cp", f"{folder}/*", HERE / name / "Main.java"]
+        classes = ("-cp", f"{folder}:{folder}/*")
+        javac = ["javac", *(f"-J{option}" for option in FRUGAL), "-proc:none", "-encoding", "UTF-8"]
+        output_of([*javac, *classes, "-d", folder, "Main.java"], HERE / name)
+        return ["java", *FRUGAL, *PATIENT, *classes, "Main"]
 
     return build
 
@@ -88,7 +91,11 @@ DRIVERS: dict[str, tuple[Build, tuple[int, ...]]] = {
 }
 
 
-@pytest.mark.parametrize("driver", DRIVERS)
+# Rust's driver takes as long to compile as all others take to run.
+@pytest.mark.parametrize(
+    "driver",
+    [pytest.param(name, marks=pytest.mark.soak if name == "scylla-rust" else ()) for name in DRIVERS],
+)
 def test_a_driver_follows_the_schema(node: NodeProcess, driver: str, tmp_path: Path) -> None:
     build, versions = DRIVERS[driver]
     command = build(tmp_path)

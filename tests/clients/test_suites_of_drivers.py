@@ -42,11 +42,19 @@ FAILING = {
     ("go2", "integration"): OF_A_SPECIAL_START | {"TestUDF"},
 }
 """By driver and build tag; docs/applications/clients.md says why."""
+USUAL = {("go1", 4, "integration"), ("go2", 5, "cassandra")}
+"""Each driver, version and tag once: gocql 2 has inherited the tests of gocql 1."""
 
 
 @pytest.mark.timeout(2 * RUN_S)
-@pytest.mark.parametrize("tag", ["cassandra", "integration"])
-@pytest.mark.parametrize(("driver", "version"), [("go1", 4), ("go2", 4), ("go2", 5)])
+@pytest.mark.parametrize(
+    ("driver", "version", "tag"),
+    [
+        pytest.param(*way, tag, marks=() if (*way, tag) in USUAL else pytest.mark.soak)
+        for way in [("go1", 4), ("go2", 4), ("go2", 5)]
+        for tag in ("cassandra", "integration")
+    ],
+)
 def test_the_suite_of_gocql(driver: str, version: int, tag: str, tmp_path: Path) -> None:
     module = output_of(["go", "mod", "download", "-json", MODULES[driver]], HERE / driver)
     sources, suite = Path(json.loads(module)["Dir"]), tmp_path / "suite"
