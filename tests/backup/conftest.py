@@ -5,12 +5,14 @@ from __future__ import annotations
 import itertools
 import logging
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass
 
 import pytest
 from tests.backup.commands import snapshots_of
 from tests.backup.everything import View, definition, fill, view
 
+from ourodb.client.connection import Client
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
 
@@ -54,6 +56,12 @@ def target() -> Iterator[Ring]:
 
 
 @pytest.fixture
-def name() -> str:
-    """Of a keyspace that is nobody else's."""
-    return f"restored_{next(names)}"
+def name(request: pytest.FixtureRequest) -> Iterator[str]:
+    """Of a keyspace that is nobody else's. It leaves ``target`` with the test: later tests would pay for it."""
+    ring = request.getfixturevalue("target") if "target" in request.fixturenames else None
+    yield f"restored_{next(names)}"
+    if ring is not None:
+        with closing(Client((ring.nodes[0].address, ring.port), timeout_s=60)) as client:
+            for (keyspace,) in client.query("SELECT keyspace_name FROM system_schema.keyspaces"):
+                if keyspace.startswith(b"restored_"):
+                    client.query(f"DROP KEYSPACE IF EXISTS {keyspace.decode()}")

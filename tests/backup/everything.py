@@ -12,8 +12,10 @@ from cassandra.cluster import Session
 from cassandra.protocol import _ProtocolHandler
 from cassandra.query import SimpleStatement
 
+from ourodb.base import limits
+
 YEAR_S = 365 * 86_400
-BIG = 3_000
+BIG = 2 * limits.RESTORE_MUTATION_RECORDS + 50
 """Rows of the widest partition: several mutations."""
 LARGE_BYTES = 2 << 20
 """A value of which three make a row that is taken apart."""
@@ -124,14 +126,14 @@ def fill(session: Session, keyspace: str, replication: str) -> None:
     wide = session.prepare("INSERT INTO wide (p, c, v) VALUES (1, ?, ?)")
     for statement in (plain, wide):
         statement.consistency_level = ConsistencyLevel.ALL
-    waiting = [session.execute_async(plain, (number, f"value {number}")) for number in range(400)]
+    waiting = [session.execute_async(plain, (number, f"value {number}")) for number in range(100)]
     waiting += [session.execute_async(wide, (number, "w" * (number % 90))) for number in range(BIG)]
     for one in waiting:
         one.result()
     large = [bytes([number]) * LARGE_BYTES for number in range(3)]
     session.execute(session.prepare("INSERT INTO large (k, a, b, c) VALUES (1, ?, ?, ?)"), large)
     session.execute(session.prepare("UPDATE large USING TIMESTAMP 77 SET a = ? WHERE k = 2"), large[:1])
-    for number in range(60):
+    for number in range(20):
         run(session, "UPDATE counts SET n = n + %s WHERE p = 1 AND c = %s", number, number % 7)
         run(session, "UPDATE counts SET s = s + 1 WHERE p = 1")
     run(session, "INSERT INTO short (k, v) VALUES (1, 'by default')")

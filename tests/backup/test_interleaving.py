@@ -15,7 +15,7 @@ SEEDS = 200
 
 @pytest.mark.parametrize(
     "seeds",
-    [pytest.param(range(3), marks=pytest.mark.slow), pytest.param(range(3, 16), marks=pytest.mark.thorough)],
+    [pytest.param(range(3), marks=pytest.mark.slow), pytest.param(range(3, 16), marks=pytest.mark.soak)],
 )
 def test_backups_stay_whole(seeds: range, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     worlds = [interleave(seed, tmp_path, monkeypatch) for seed in seeds]

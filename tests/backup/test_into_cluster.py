@@ -16,7 +16,7 @@ from cassandra import ConsistencyLevel
 from tests.backup.between import Between, Forward
 from tests.backup.commands import answer, into, ouro_here, refusal, snapshots_of
 from tests.backup.conftest import Source
-from tests.backup.everything import OLD_WRITES, assert_same, definition, run, view
+from tests.backup.everything import BIG, OLD_WRITES, assert_same, definition, run, view
 
 from ourodb.testing import cluster
 from ourodb.testing.ring import Ring
@@ -31,7 +31,7 @@ def test_one_node_to_three_and_back(source: Source, tmp_path: Path) -> None:
     with cluster(nodes=3) as ring:
         report = answer(ouro_here("restore", source.snapshot, *into(ring), "--replication", "3", "--json"))
         assert report["warnings"] == []
-        assert report["keyspaces"]["shop"]["tables"]["wide"]["records"] == 3_000
+        assert report["keyspaces"]["shop"]["tables"]["wide"]["records"] == BIG
         assert_same(source.view, view(ring.session, "shop"))
         assert definition(ring.session, "shop") == source.definition
         # One copy of each row: every node has rows that no other has.
@@ -87,7 +87,7 @@ def test_a_keyspace_that_is_there(source: Source, target: Ring, name: str) -> No
 def test_rows_go_back_into_the_tables_that_they_were_taken_from(source: Source) -> None:
     """Broken, a node that lost rows can't get them back from its own snapshot without counting twice."""
     report = answer(ouro_here("restore", source.snapshot, *into(source.ring), "--merge", "--json"))
-    assert report["records"] > 3_000
+    assert report["records"] > BIG
     assert_same(source.view, view(source.ring.session, "shop"))
 
 
@@ -174,14 +174,7 @@ def test_an_operator_who_has_waited_enough(source: Source, target: Ring, name: s
 
     with Between(target.nodes[0].admin, hold) as between:
         options = ["--into", between.admin, "--keyspace", f"shop={name}", "--replication", "3"]
-        command = [
-            sys.executable,
-            "-c",
-            "from ourodb.cli import main; main()",
-            "restore",
-            source.snapshot,
-            *options,
-        ]
+        command = [sys.executable, "-m", "ourodb.cli", "restore", source.snapshot, *options]
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
             assert begun.wait(60)
             process.send_signal(signal.SIGINT)
@@ -223,7 +216,7 @@ def test_a_node_goes_in_the_midst_of_it(source: Source, target: Ring, name: str,
     session = target.connect(node=2)
     until = time.monotonic() + HINTS_SECONDS_MAX
     while view(session, name, ConsistencyLevel.ONE).rows != source.view.rows and time.monotonic() < until:
-        time.sleep(0.1)
+        time.sleep(1)
     assert_same(source.view, view(session, name, ConsistencyLevel.ONE))
 
 

@@ -126,7 +126,7 @@ def test_restored_rows_read_merge_and_expire_as_the_old_ones(name: str) -> None:
         check(name, seed)
 
 
-@pytest.mark.thorough
+@pytest.mark.soak
 @pytest.mark.parametrize("name", TABLES)
 def test_many_more_of_them(name: str) -> None:
     for seed in range(12, 200):

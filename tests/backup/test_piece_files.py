@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 import time
 from contextlib import closing, suppress
 from functools import partial
@@ -18,6 +17,7 @@ from tests.backup.by_hand import ports_of
 from tests.backup.commands import answer, back_up, home, ouro_here
 from tests.backup.everything import run
 from tests.durability.folders import open_store
+from tests.harness import fork
 from tests.harness.mutations import START_S, TABLES, Changes, Copy
 from tests.storage.tables import PLAIN
 
@@ -155,7 +155,7 @@ def load_until_killed(folder: Path) -> None:
 def test_a_store_opens_after_a_kill_among_ingests_writes_and_compactions(tmp_path: Path) -> None:
     code = f"from {__spec__.name} import *; load_until_killed(Path({str(tmp_path)!r}))"
     for wanted in (1, 15, 25):
-        with subprocess.Popen([sys.executable, "-c", code], stdout=subprocess.PIPE, text=True) as child:
+        with subprocess.Popen([*fork.PYTHON, "-c", code], stdout=subprocess.PIPE, text=True) as child:
             try:
                 lines = (line for line in child.stdout if line.startswith("taken"))
                 files, rows = map(int, [next(lines) for _ in range(wanted)][-1].split()[1:])

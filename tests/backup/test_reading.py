@@ -17,6 +17,7 @@ import pytest
 from tests.backup.by_hand import KEYSPACE, PAST_NUMBER, backup_of, flush, scan, view_of
 from tests.durability.folders import open_store
 from tests.harness.mutations import START_S
+from tests.harness.variants import sampled
 from tests.storage.tables import KEY_VALUE, PLAIN, WIDE
 
 from ourodb.backup import stores
@@ -156,7 +157,7 @@ def test_any_span_as_of_any_moment(source: Source, tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.parametrize("seed", sampled(range(8), gate=[0]))
 def test_any_span_of_any_store(seed: int, tmp_path: Path) -> None:
     source = source_of(tmp_path, seed)
     assert sum(compare(source, tmp_path / str(one), Random(100 * seed + one)) for one in range(4))

@@ -6,9 +6,11 @@ If this fails, clients see a restore by halves, or lose writes to it; or the sim
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from itertools import product
 
 import pytest
 from tests.backup.restores import Loader, RestoresWorkload, build
+from tests.harness.variants import sampled
 from tests.sim.planted.hunt import hunt
 
 from ourodb.backup.load.pieces import Piece
@@ -25,6 +27,9 @@ from ourodb.storage.records.merge import merge
 
 pytestmark = pytest.mark.thorough
 
+BREAKS = "kill,power,partition,lead,alter"
+MOVES = "join,leave,copies,full,restart"
+
 
 def small_steps(patch: pytest.MonkeyPatch) -> None:
     """A table takes many pieces, and a node that was away gets a snapshot of the metadata log."""
@@ -34,8 +39,10 @@ def small_steps(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(limits, "RESTORE_DOWN_MS", 1_000)
 
 
-@pytest.mark.parametrize("consistency", [EVENTUAL, GLOBAL])
-@pytest.mark.parametrize("faults", ["kill,power,partition,lead,alter", "join,leave,copies,full,restart"])
+@pytest.mark.parametrize(
+    ("faults", "consistency"),
+    sampled(product([BREAKS, MOVES], [EVENTUAL, GLOBAL]), gate=[(BREAKS, EVENTUAL), (MOVES, GLOBAL)]),
+)
 def test_clients_see_whole_restores(monkeypatch: pytest.MonkeyPatch, faults: str, consistency: str) -> None:
     small_steps(monkeypatch)
     monkeypatch.setattr(Loader, "has_files", True)

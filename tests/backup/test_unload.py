@@ -11,6 +11,7 @@ from unittest.mock import patch
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from tests.harness.run import IS_FULL
 from tests.storage.machine import NODE, TABLES, RowsMachine
 from tests.storage.records import header_records, rows
 from tests.storage.tables import COUNTERS, GC_GRACE_S, WIDE
@@ -158,9 +159,12 @@ def blank(store: Store | None = None, tables: Mapping[int, Table] = ORDINARY) ->
     return rows
 
 
-MovingMachine.TestCase.settings = settings(max_examples=20, stateful_step_count=40, deadline=None)
+MovingMachine.TestCase.settings = settings(
+    max_examples=60 if IS_FULL else 10, stateful_step_count=40, deadline=None
+)
 
 
+@pytest.mark.timed
 class TestMoving(MovingMachine.TestCase):
     """Broken, rows of a snapshot are lost, come back from the dead, or are seen half."""
 

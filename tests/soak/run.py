@@ -9,7 +9,6 @@ from __future__ import annotations
 import itertools
 import os
 import subprocess
-import sys
 import threading
 import time
 from collections import Counter
@@ -20,6 +19,7 @@ from pathlib import Path
 
 from cassandra import ConsistencyLevel
 from cassandra.cluster import EXEC_PROFILE_DEFAULT
+from tests.harness import fork
 from tests.harness.nodes import NodeProcess
 from tests.harness.ring import SECRET, SIMPLE_3, Ring, connect, profile
 from tests.soak import samples
@@ -61,7 +61,7 @@ RESTORED = "_restored"
 class Node(NodeProcess):
     @property
     def command(self) -> list[str]:
-        return [sys.executable, "-P", str(Path(__file__).with_name("minutes.py")), "serve", *self.arguments]
+        return [*fork.PYTHON, "-P", str(Path(__file__).with_name("minutes.py")), "serve", *self.arguments]
 
 
 def soak(folder: Path, seconds: int, seed: int) -> None:
