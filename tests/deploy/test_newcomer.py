@@ -67,27 +67,27 @@ def home() -> Iterator[Path]:
 
 @pytest.mark.thorough
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("source", ["wheel", "git"])
-def test_the_demo_and_the_readme_run(home: Path, source: str, tmp_path: Path) -> None:
-    url = next(home.glob("*.whl")).as_uri() if source == "wheel" else f"git+{home.as_uri()}/repository"
+def test_the_demo_and_the_readme_run(home: Path, tmp_path: Path) -> None:
+    """The demo runs from the wheel, without extras. The README runs from the repository, which replaces it."""
     (python,) = (command.text for command in commands(README) if command.language == "python")
 
-    def install(name: str) -> None:
-        script = f"{UV} pip install --python ./{source} --constraint dev.txt '{name} @ {url}'"
+    def install(name: str, url: str) -> None:
+        script = f"{UV} pip install --python ./venv --constraint dev.txt '{name} @ {url}'"
         subprocess.run(as_user(home, script), check=True)
 
     def run(script: str) -> str:
-        result = terminal.type(shlex.join(as_user(home, f". {source}/bin/activate; {script}")))
+        result = terminal.type(shlex.join(as_user(home, f". venv/bin/activate; {script}")))
         assert result.code == 0, result.output
         return result.output
 
-    subprocess.run(as_user(home, f"python3 -m venv --without-pip {source}"), check=True)
+    subprocess.run(as_user(home, "python3 -m venv --without-pip venv"), check=True)
     with closing(Terminal(tmp_path)) as terminal:
-        install("ourodb")
+        install("ourodb", next(home.glob("*.whl")).as_uri())
         assert "10000" in run("echo 'SELECT * FROM bank.accounts;' | ouro demo")
         assert not list(home.glob("ouro-demo-*"))
-        install("ourodb[start]")
-        printed = run(f"cd {source}; ouro up; python -c {shlex.quote(python)}; ouro down --kill")
+        install("ourodb[start]", f"git+{home.as_uri()}/repository")
+        assert "vcs_info" in run("cat venv/lib/*/site-packages/ourodb-*/direct_url.json")
+        printed = run(f"cd venv; ouro up; python -c {shlex.quote(python)}; ouro down --kill")
         assert "'Amy': 750" in printed
         assert "'Zoe': 250" in printed
 
