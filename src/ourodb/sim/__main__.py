@@ -191,6 +191,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     plan.add_argument("--clients", type=_count)
     plan.add_argument("--threads", type=_count, help="of each client; they share its connection")
+    plan.add_argument("--leisure", type=_count, help="multiplies the clients' pauses")
     plan.add_argument(
         "--level",
         choices=(QUORUM, LOCAL_QUORUM, *SINGLE),

@@ -60,7 +60,7 @@ FLIGHT_NS = S // 2
 """A fault may also hit an operation that was invoked this long before it."""
 
 QUIET_LEISURE = 4
-"""``SimStage.leisure`` after healing. Bugs of that phase show at any pace, and the nodes get time to recover."""
+"""Multiplies ``SimStage.leisure`` after healing. Bugs of that phase show at any pace, and nodes get time to recover."""
 
 EXPECTED_MIN = 100
 """The fewest expected operations for which a success rate counts. ``operations_min`` requires as many."""
@@ -116,6 +116,7 @@ class Plan:
         pins: how often a keyspace with leaders gets preferred data centres and spans (``pins``), first at its creation.
         round_trip_ms, link_kbit: distance and rate of the links between data centres, or between all nodes if there
             is only one. Both 0: the usual distances (``network``). A rate of 0 is unlimited.
+        leisure: multiplies the clients' pauses. Operations are most of a run's cost, and most faults last for seconds.
     """
 
     seed: int
@@ -144,6 +145,7 @@ class Plan:
     pins: int = 0
     round_trip_ms: int = 0
     link_kbit: int = 0
+    leisure: int = 1
 
 
 @dataclass(slots=True)
@@ -471,6 +473,7 @@ def _play(
     if plan.small_limits:
         world.spawn(_outgrowing(world, plan, stage.history))
     until_ns = world.loop.now_ns + round(plan.seconds * S)
+    stage.leisure = plan.leisure
     clients = [world.spawn(workload.run_client(number)) for number in range(plan.clients * plan.threads)]
     if pins is not None:
         clients.append(world.spawn(pins.alter(plan.pins - 1, plan.seconds)))
@@ -478,7 +481,7 @@ def _play(
     world.loop.run_until(until_ns)
     world.run_until(lambda: faults.is_kept, FINISH_SECONDS_MAX)
     world.tell("world", "all is healed")
-    stage.leisure = QUIET_LEISURE
+    stage.leisure *= QUIET_LEISURE
     world.run_for(plan.quiet_seconds)
     stage.leisure = 1
     stage.is_over = True
