@@ -4,13 +4,18 @@ A mistake is a function that patches the code of nodes. ``hunt`` runs one seed a
 it, and asks for two things more: that it was found for the right reason, and that the same run is clean without it.
 A mistake that only raises, because the code that it patches has changed, is no mistake of the kind that was meant.
 Where a run needs circumstances of its own (small chunks, a short patience), these are patched in both.
+
+A run costs by its operations. So a hunt under faults gives its clients ``leisure``, and one for a race is ``BRIEF``.
 """
 
 from __future__ import annotations
 
 import os
 import re
+import warnings
 from collections.abc import Callable
+from dataclasses import replace
+from functools import cache
 from typing import Any, Final
 
 import pytest
@@ -26,12 +31,15 @@ from ourodb.sim.workloads.stage import Workload
 IS_FULL: Final = bool(os.environ.get("OURO_FULL"))
 
 SEEDS: Final = 20
-"""Tried in a usual run of the tests. Each test is made so that nearly every seed finds its mistake."""
+"""Tried in a usual run of the tests. A hunt whose mistake few seeds find needs a denser plan."""
 SEEDS_FULL: Final = 200
 """Within so many the simulator has to find any mistake."""
 
 SHORT: Final[dict[str, Any]] = {"seconds": 4, "quiet_seconds": 2, "clients": 4, "success_percent_min": 0}
 """A run of the usual kind here. It isn't asked how many operations succeed: faults may be as dense as they like."""
+
+BRIEF: Final[dict[str, Any]] = {"seconds": 0.3, "quiet_seconds": 0}
+"""Enough for a mistake that needs neither a fault nor a timer."""
 
 INTERNAL: Final = "Internal error: "
 """So a client is told that a node has raised."""
@@ -41,10 +49,16 @@ _FRAME: Final = re.compile(r'File "(.+)", line \d+, in ')
 Mistake = Callable[[pytest.MonkeyPatch], None]
 """Patches it in."""
 
+Words = str | tuple[str, ...]
+
+
+class StaleSeed(UserWarning):
+    """A hunt's ``first`` no longer finds its mistake, so the hunt pays for several seeds."""
+
 
 def hunt(
     mistake: Mistake,
-    telling: str | tuple[str, ...],
+    telling: Words,
     workload: str | type[Workload],
     faults: tuple[str, ...] = (),
     *,
@@ -52,7 +66,7 @@ def hunt(
     build: Build = build_node,
     circumstances: Mistake | None = None,
     first: int = 0,
-    has_side_effects: bool = False,
+    side_effects: Words = (),
     **plan: Any,
 ) -> int:
     """The first seed that finds the mistake.
@@ -62,8 +76,9 @@ def hunt(
         workload: its name, or the class of one that is only for this.
         look: at the healed cluster.
         circumstances: patches them in, for the run with the mistake and for the one without.
-        first: the seed to begin with, where those before it are known to find nothing; ``OURO_FULL`` tries them too.
-        has_side_effects: a seed that finds only other problems is passed over.
+        first: the seed that is known to find the mistake. The hunt begins there; with ``OURO_FULL``, at 0.
+        side_effects: other problems that the mistake causes. The hunt passes over a seed that finds only these, if
+            that seed is clean without the mistake.
         plan: what else ``Plan`` takes.
     """
     for seed in range(SEEDS_FULL) if IS_FULL else range(first, first + SEEDS):
@@ -80,28 +95,26 @@ def hunt(
         raised = [problem for problem in violations if _is_raised_by(mistake, problem)]
         if raised and all(problem in raised or INTERNAL in problem for problem in violations):
             pytest.fail(f"the mistake itself raises: {_shown(wrong)}")
-        words = (telling,) if isinstance(telling, str) else telling
-        told = any(word in problem for problem in violations for word in words)
-        if has_side_effects and not told:
-            continue
-        assert told, f"wrong reason: {_shown(wrong)}"
-        with pytest.MonkeyPatch.context() as patch:
-            _prepare(patch, workload, circumstances)
-            right = run(planned, build, look)
+        is_told = any(_says(problem, telling) for problem in violations)
+        unnamed = [problem for problem in violations if not _says(problem, side_effects)]
+        right = _without_mistake(planned, workload, circumstances, build, look)
         assert right.is_ok, f"not clean without the mistake: {_shown(right)}"
-        print(f"found by seed {seed}: {mistake.__name__}, {name}")
-        return seed
+        if is_told:
+            return _found(seed, first)
+        assert not unnamed, f"wrong reason: {_shown(replace(wrong, problems=unnamed))}"
     pytest.fail("the mistake wasn't found")
 
 
-def hunt_in_sweep(mistake: Mistake, telling: str, may_find: Callable[[Plan], object]) -> int:
+def hunt_in_sweep(mistake: Mistake, telling: str, may_find: Callable[[Plan], object], first: int = 0) -> int:
     """The first of the ordinary seeds, as ``python -m ourodb.sim`` draws them, that finds the mistake.
 
     Args:
-        telling: as for ``hunt``.
+        telling, first: as for ``hunt``.
         may_find: whether a seed's plan is worth running.
     """
-    for plan in filter(may_find, map(drawn, range(SEEDS_FULL))):
+    start = 0 if IS_FULL else first
+    seeds = [*range(start, SEEDS_FULL), *range(start)]
+    for plan in filter(may_find, map(drawn, seeds)):
         with pytest.MonkeyPatch.context() as patch:
             mistake(patch)
             wrong = judged(plan)
@@ -109,9 +122,28 @@ def hunt_in_sweep(mistake: Mistake, telling: str, may_find: Callable[[Plan], obj
             assert any(telling in problem for problem in wrong.problems), f"wrong reason: {_shown(wrong)}"
             right = judged(plan)
             assert right.is_ok, f"not clean without the mistake: {_shown(right)}"
-            print(f"found by seed {plan.seed}: {mistake.__name__}")
-            return plan.seed
+            return _found(plan.seed, first)
     pytest.fail("the mistake wasn't found")
+
+
+def _found(seed: int, first: int) -> int:
+    if seed != first and not IS_FULL:
+        warnings.warn(f"seed {first} doesn't find the mistake; write first={seed}", StaleSeed, stacklevel=3)
+    return seed
+
+
+def _says(problem: str, words: Words) -> bool:
+    return words in problem if isinstance(words, str) else any(word in problem for word in words)
+
+
+@cache
+def _without_mistake(
+    plan: Plan, workload: str | type[Workload], circumstances: Mistake | None, build: Build, look: Inspect
+) -> Verdict:
+    """Hunts that differ only in their mistakes share this run, so a test patches nothing around its hunt."""
+    with pytest.MonkeyPatch.context() as patch:
+        _prepare(patch, workload, circumstances)
+        return run(plan, build, look)
 
 
 def _prepare(

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, hunt
 
 from ourodb.base.ports import NodeId
 from ourodb.cql.schema.model import GLOBAL
@@ -34,7 +34,7 @@ def only_the_first_is_sent(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_bundle_of_which_only_the_first_mutation_is_sent() -> None:
-    hunt(only_the_first_is_sent, "an acknowledged element", "set", seconds=1, quiet_seconds=1, **THREADS)
+    hunt(only_the_first_is_sent, "an acknowledged element", "set", **BRIEF, **THREADS)
 
 
 def only_the_first_is_hinted(patch: pytest.MonkeyPatch) -> None:
@@ -49,7 +49,7 @@ def only_the_first_is_hinted(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_bundle_of_which_only_the_first_mutation_is_hinted() -> None:
-    hunt(only_the_first_is_hinted, "all hints are delivered", "set", ("partition",), **THREADS)
+    hunt(only_the_first_is_hinted, "all hints are delivered", "set", ("partition",), leisure=12, **THREADS)
 
 
 def read_from_one_replica(patch: pytest.MonkeyPatch) -> None:
@@ -63,7 +63,7 @@ def read_from_one_replica(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_bundle_of_quorum_reads_that_one_replica_answers() -> None:
-    hunt(read_from_one_replica, "went back in time", "monotonic", ("partition",), **THREADS)
+    hunt(read_from_one_replica, "went back in time", "monotonic", ("partition",), leisure=12, **THREADS)
 
 
 def intents_ignored(patch: pytest.MonkeyPatch) -> None:
@@ -89,8 +89,7 @@ def test_a_bundle_of_reads_whose_leader_ignores_intents() -> None:
         "pairs",
         circumstances=intents_that_stay,
         consistency=GLOBAL,
-        seconds=2,
-        quiet_seconds=1,
         clients=3,
         threads=8,
+        **BRIEF,
     )

@@ -13,7 +13,7 @@ import msgspec
 import pytest
 from tests.harness.virtual_ring import Ring
 from tests.sim.planted.circumstances import with_joins_that_one_misses, with_leaders_that_die
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, hunt
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId, Ports
@@ -82,6 +82,7 @@ def test_a_vote_that_is_given_twice() -> None:
         clients=1,
         seconds=12,
         gap_ms_max=200,
+        leisure=12,
     )
 
 
@@ -91,7 +92,7 @@ def majority_off_by_one(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_majority_that_is_one_too_small() -> None:
-    hunt(majority_off_by_one, "leads term", "set", ("partition",), seconds=40, clients=1)
+    hunt(majority_off_by_one, "leads term", "set", ("partition",), seconds=40, clients=1, leisure=12)
 
 
 def stale_term_accepted(patch: pytest.MonkeyPatch) -> None:
@@ -107,7 +108,7 @@ def stale_term_accepted(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_stale_term_that_is_accepted() -> None:
-    hunt(stale_term_accepted, "lead in term", "set", ("partition",), seconds=40, clients=1)
+    hunt(stale_term_accepted, "lead in term", "set", ("partition",), seconds=40, clients=1, leisure=4)
 
 
 def acknowledged_before_all_have_it(patch: pytest.MonkeyPatch) -> None:
@@ -152,7 +153,7 @@ def entry_applied_twice(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_log_entry_that_is_applied_twice() -> None:
-    hunt(entry_applied_twice, "isn't the others'", "schema")
+    hunt(entry_applied_twice, "isn't the others'", "schema", **BRIEF)
 
 
 def small_snapshots(patch: pytest.MonkeyPatch) -> None:
@@ -178,7 +179,13 @@ def snapshot_without_its_last_entry(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_snapshot_without_its_last_entry() -> None:
-    hunt(snapshot_without_its_last_entry, "its snapshot of entry", "schema", circumstances=small_snapshots)
+    hunt(
+        snapshot_without_its_last_entry,
+        "its snapshot of entry",
+        "schema",
+        circumstances=small_snapshots,
+        **BRIEF,
+    )
 
 
 # --- Gossip ----------------------------------------------------------------------------------------------------
@@ -197,7 +204,16 @@ def generation_ignored(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_generation_that_is_ignored() -> None:
-    hunt(generation_ignored, "takes these for down", "set", ("restart",), clients=1)
+    hunt(
+        generation_ignored,
+        "takes these for down",
+        "set",
+        ("restart",),
+        clients=1,
+        leisure=4,
+        first=4,
+        side_effects="still keeps",
+    )
 
 
 # --- Placement -------------------------------------------------------------------------------------------------
@@ -216,7 +232,7 @@ def hosts_ignored(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_two_replicas_on_one_host() -> None:
-    hunt(hosts_ignored, "two copies on one host", "set", nodes=4, build=four_on_three_hosts, seconds=1)
+    hunt(hosts_ignored, "two copies on one host", "set", nodes=4, build=four_on_three_hosts, **BRIEF)
 
 
 # --- Moves -----------------------------------------------------------------------------------------------------
@@ -246,12 +262,13 @@ def test_a_stale_epoch_that_is_accepted() -> None:
         OneCenterSetWorkload,
         ("join",),
         circumstances=with_joins_that_one_misses,
-        first=1,
         nodes=4,
         data_centers=2,
         clients=16,
         seconds=2,
         gap_ms_max=500,
+        leisure=12,
+        first=1,
     )
 
 
@@ -276,4 +293,11 @@ def serial_read_answered_alone(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_paused_leader_that_serves_a_read() -> None:
-    hunt(serial_read_answered_alone, "isn't linearizable", "register", ("partition", "pause"), first=2)
+    hunt(
+        serial_read_answered_alone,
+        "isn't linearizable",
+        "register",
+        ("partition", "pause"),
+        leisure=3,
+        first=2,
+    )

@@ -35,4 +35,5 @@ def test_old_meanings_that_go_on(mistake: Mistake, consistency: str) -> None:
         "columns",
         circumstances=with_one_that_hears_late,
         consistency=consistency,
+        leisure=4,
     )

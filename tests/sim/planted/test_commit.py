@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import Any
 
 import pytest
 from tests.replication.ranges.transactions import test_parallel as schedules
 from tests.replication.ranges.transactions.test_dead_coordinators import TRANSFER
-from tests.sim.planted.hunt import Mistake, hunt
+from tests.sim.planted.hunt import BRIEF, Mistake, hunt
+from tests.sim.planted.test_transactions import UNDER_FAULTS
 
 from ourodb.base import limits
 from ourodb.cql.schema.model import GLOBAL
@@ -120,17 +122,20 @@ def no_chains(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("mistake", "faults"), [(rows_from_before_a_wound, ()), (a_commit_without_votes, ("kill", "pause"))]
+    ("mistake", "how"),
+    [
+        (rows_from_before_a_wound, {**BRIEF, "first": 1}),
+        (a_commit_without_votes, {**UNDER_FAULTS, "faults": ("kill", "pause"), "first": 2}),
+    ],
 )
-def test_seeds_find_mistakes(mistake: Mistake, faults: tuple[str, ...]) -> None:
+def test_seeds_find_mistakes(mistake: Mistake, how: dict[str, Any]) -> None:
     hunt(
         mistake,
         ("money", "before themselves", "no beginning", "half", "lost", "twice"),
         "transaction",
-        faults,
         circumstances=no_chains,
         consistency=GLOBAL,
         gap_ms_max=500,
-        seconds=2,
         clients=8,
+        **how,
     )

@@ -23,4 +23,7 @@ def test_nodes_that_seek_no_detour() -> None:
         gap_ms_max=500,
         strikes=(0,),
         success_percent_min=95,
+        leisure=24,
+        clients=12,
+        first=1,
     )

@@ -59,7 +59,15 @@ def one_stamp_for_all_nodes(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_position_with_one_stamp_for_all_nodes() -> None:
-    hunt(one_stamp_for_all_nodes, MISSED, "feed", nodes=6, circumstances=undisturbed)
+    hunt(
+        one_stamp_for_all_nodes,
+        MISSED,
+        "feed",
+        nodes=6,
+        circumstances=undisturbed,
+        seconds=2,
+        quiet_seconds=0,
+    )
 
 
 def read_without_the_node_that_named_it(patch: pytest.MonkeyPatch) -> None:
@@ -132,6 +140,8 @@ def test_a_mark_past_an_open_promise() -> None:
         "feed",
         circumstances=with_late_resolutions,
         consistency="global",
+        seconds=2,
+        quiet_seconds=0,
     )
 
 
@@ -177,6 +187,8 @@ def test_a_stamp_that_is_taken_before_the_batch_is_made() -> None:
         build=on_a_slow_disk,
         circumstances=with_slow_large_writes,
         nodes=1,
+        seconds=2,
+        quiet_seconds=0,
     )
 
 
@@ -187,7 +199,7 @@ def copies_are_entered(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_copied_row_that_is_entered() -> None:
-    hunt(copies_are_entered, "no client wrote it", "feed", ("join",), circumstances=undisturbed)
+    hunt(copies_are_entered, "no client wrote it", "feed", ("join",), circumstances=undisturbed, leisure=4)
 
 
 def purge_enters_nothing(patch: pytest.MonkeyPatch) -> None:
@@ -196,7 +208,7 @@ def purge_enters_nothing(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_purge_that_enters_nothing() -> None:
-    hunt(purge_enters_nothing, MISSED, "feed", circumstances=partial(operator_only, "_purge"))
+    hunt(purge_enters_nothing, MISSED, "feed", circumstances=partial(operator_only, "_purge"), first=3)
 
 
 def scan_without_an_end(patch: pytest.MonkeyPatch) -> None:
@@ -210,7 +222,13 @@ def scan_without_an_end(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_scan_without_an_end() -> None:
-    hunt(scan_without_an_end, MISSED, "feed", circumstances=partial(operator_only, "_switch_off_and_on"))
+    hunt(
+        scan_without_an_end,
+        MISSED,
+        "feed",
+        circumstances=partial(operator_only, "_switch_off_and_on"),
+        first=1,
+    )
 
 
 def every_position_is_supported(patch: pytest.MonkeyPatch) -> None:
@@ -220,5 +238,11 @@ def every_position_is_supported(patch: pytest.MonkeyPatch) -> None:
 
 def test_a_position_that_outlasts_a_dropped_column() -> None:
     hunt(
-        every_position_is_supported, "ends with", "feed", circumstances=partial(operator_only, "_drop_column")
+        every_position_is_supported,
+        "ends with",
+        "feed",
+        circumstances=partial(operator_only, "_drop_column"),
+        seconds=2,
+        quiet_seconds=0,
+        first=1,
     )

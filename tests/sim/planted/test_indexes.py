@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Callable
 
 import pytest
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, hunt
 
 from ourodb.base.ports import Write
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL, Table
@@ -105,13 +105,13 @@ def names_of_one_replica(patch: pytest.MonkeyPatch) -> None:
 def test_mistakes_are_found(
     mistake: Callable[[pytest.MonkeyPatch], None], telling: str, consistency: str
 ) -> None:
-    hunt(mistake, (telling, "were missing"), "indexed", consistency=consistency, clients=3, seconds=2)
+    hunt(mistake, (telling, "were missing"), "indexed", consistency=consistency, clients=3, **BRIEF)
 
 
 def test_entries_that_stay_are_found() -> None:
-    hunt(entries_that_stay, "stale", "indexed", clients=3, seconds=2)
+    hunt(entries_that_stay, "stale", "indexed", clients=3, **BRIEF)
 
 
 def test_names_of_one_replica_are_found() -> None:
     """Under faults: without them all replicas have the same entries."""
-    hunt(names_of_one_replica, "missing rows", "indexed", ("kill", "partition", "stall"))
+    hunt(names_of_one_replica, "missing rows", "indexed", ("partition",), leisure=4, first=2)

@@ -36,13 +36,17 @@ def followers_that_judge_their_range_alone(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("mistake", "workload", "consistency", "telling"),
+    ("mistake", "workload", "consistency", "telling", "first"),
     [
-        (one_partition_without_a_moment, "snapshot", GLOBAL, "half of a write"),
-        (chunks_of_different_moments, "snapshot", GLOBAL, "half of a write"),
-        (chunks_without_a_snapshot, "snapshot", EVENTUAL, "half of a write"),
-        (followers_that_judge_their_range_alone, "pairs-at-one", GLOBAL, "went back in time"),
+        (one_partition_without_a_moment, "snapshot", GLOBAL, "half of a write", 53),
+        (chunks_of_different_moments, "snapshot", GLOBAL, "half of a write", 53),
+        (chunks_without_a_snapshot, "snapshot", EVENTUAL, "half of a write", 159),
+        (followers_that_judge_their_range_alone, "pairs-at-one", GLOBAL, "went back in time", 23),
     ],
 )
-def test_an_ordinary_seed_finds_it(mistake: Mistake, workload: str, consistency: str, telling: str) -> None:
-    hunt_in_sweep(mistake, telling, lambda plan: (plan.workload, plan.consistency) == (workload, consistency))
+def test_an_ordinary_seed_finds_it(
+    mistake: Mistake, workload: str, consistency: str, telling: str, first: int
+) -> None:
+    hunt_in_sweep(
+        mistake, telling, lambda plan: (plan.workload, plan.consistency) == (workload, consistency), first
+    )

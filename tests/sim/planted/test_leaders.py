@@ -10,7 +10,7 @@ from collections.abc import Callable
 import pytest
 from tests.harness.virtual_ring import as_int
 from tests.replication.ranges.replica.test_lost_majority import Bank
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, hunt
 
 from ourodb.base.ports import DATA, Link, NodeId
 from ourodb.cluster.peer.messages import HEADER, REPLY, Verb
@@ -128,7 +128,7 @@ def test_mistakes_are_found(
     faults: tuple[str, ...],
     first: int,
 ) -> None:
-    hunt(mistake, telling, workload, faults, first=first, consistency=GLOBAL, gap_ms_max=500)
+    hunt(mistake, telling, workload, faults, first=first, consistency=GLOBAL, gap_ms_max=500, leisure=4)
 
 
 def answers_of_leaders_that_are_lost(patch: pytest.MonkeyPatch) -> None:
@@ -152,7 +152,7 @@ def test_a_write_that_is_sent_again_is_found() -> None:
         "register",
         circumstances=answers_of_leaders_that_are_lost,
         consistency=GLOBAL,
-        seconds=2,
+        **BRIEF,
     )
 
 

@@ -43,5 +43,7 @@ def test_writes_that_go_with_their_node_are_found(mistake: Mistake, level: str) 
         gap_ms_max=1_000,
         # Two might take most voters with them, and then nobody is given up.
         strikes=(0,),
+        leisure=24,
+        clients=12,
         first=2,
     )

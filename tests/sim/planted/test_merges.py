@@ -40,6 +40,7 @@ def test_writes_after_the_seal_are_found() -> None:
         consistency=GLOBAL,
         gap_ms_max=300,
         seconds=2,
+        leisure=12,
     )
 
 

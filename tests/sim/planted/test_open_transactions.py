@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from inspect import signature
 from typing import Any, NamedTuple
 
@@ -22,7 +22,7 @@ from tests.replication.kv import (
     test_seat,
 )
 from tests.replication.kv.locking import two_ranges
-from tests.sim.planted.hunt import Mistake, hunt
+from tests.sim.planted.hunt import Mistake, Words, hunt
 
 from ourodb.base import limits
 from ourodb.cluster.metadata import seat_rules
@@ -60,7 +60,13 @@ from ourodb.sim.workloads.open_transactions.workload import Setting
 pytestmark = pytest.mark.thorough
 
 STALE = ("is stale", "not of its moment", "a moment is before")
-SHARED = ("one lock at once", "order of their locks", "money")
+HELD_TWICE = "one lock at once"
+OUT_OF_ORDER = "order of their locks"
+MONEY = "money"
+SHARED = (HELD_TWICE, OUT_OF_ORDER, MONEY)
+CYCLE = "before themselves"
+INDEX = "an index differs"
+LEFTOVERS = "intents and"
 STUCK = "doesn't get anywhere"
 LOADED = "differs from what was loaded"
 
@@ -224,11 +230,13 @@ def with_lost_messages(patch: pytest.MonkeyPatch) -> None:
 
 class Case(NamedTuple):
     mistake: Mistake
-    telling: str | tuple[str, ...]
+    telling: Words
     setting: Setting
     circumstances: Mistake = with_short_delays
-    seconds: float = 1
+    seconds: float = 0.4
     faults: tuple[str, ...] = ()
+    side_effects: Words = ()
+    first: int = 0
 
 
 def late(setting: Setting, one_in: int = 4) -> Setting:
@@ -241,28 +249,47 @@ def under(setting: Setting, *acts: str) -> Setting:
 
 CASES = {
     # The clock
-    "a commit doesn't carry the clock": Case(around(Leaders, "send", sent_without_the_clock), STALE, BANK),
-    "the clock hears nothing": Case(always(SeatClock, "hear"), STALE, BANK),
-    "the clock doesn't hear intents": Case(unheard(steps.PREPARE), STALE, NAMES, with_slow_commits),
+    "a commit doesn't carry the clock": Case(
+        around(Leaders, "send", sent_without_the_clock), STALE, BANK, side_effects=MONEY
+    ),
+    "the clock hears nothing": Case(
+        always(SeatClock, "hear"), STALE, BANK, side_effects=(MONEY, OUT_OF_ORDER)
+    ),
+    "the clock doesn't hear intents": Case(
+        unheard(steps.PREPARE), STALE, NAMES, with_slow_commits, side_effects=INDEX, first=2
+    ),
     "a seat begins at its wall clock": Case(
-        around(Candidate, "_opened", opened_at_the_wall_clock), STALE, under(LISTS, "usurp"), seconds=2
+        around(Candidate, "_opened", opened_at_the_wall_clock),
+        STALE,
+        under(LISTS, "usurp"),
+        seconds=2,
+        side_effects=CYCLE,
     ),
     # Reads
-    "a get ignores commits in flight": Case(always(SeatClock, "flight_on"), STALE, late(LISTS)),
+    "a get ignores commits in flight": Case(always(SeatClock, "flight_on"), STALE, late(LISTS), seconds=1),
     "a scan ignores commits in flight": Case(
-        always(SeatClock, "flight_between"), STALE, replace(late(BANK, 2), splits=0)
+        always(SeatClock, "flight_between"), STALE, replace(late(BANK, 2), splits=0), seconds=1
     ),
     "a replica answers below the read index": Case(
         around(SeatReadServer, "_has_read_index", lambda right, self, replica, index, term: index > 0),
         STALE,
         BANK,
         faults=("slow",),
+        side_effects=LEFTOVERS,
+        seconds=1,
     ),
-    "a read ignores intents": Case(always(SeatReadServer, "_hidden_span"), STALE, late(BANK)),
-    "a read ignores the past": Case(always(Versions, "_is_newer", False), "an index differs", NAMES),
+    "a read ignores intents": Case(
+        always(SeatReadServer, "_hidden_span"), STALE, late(BANK), side_effects=MONEY, seconds=1
+    ),
+    "a read ignores the past": Case(always(Versions, "_is_newer", False), INDEX, NAMES, side_effects=STALE),
     # Seats
     "a replica answers an old seat": Case(
-        always(SeatReadServer, "_is_deposed", False), STALE, under(BANK, "usurp"), with_seats_that_linger, 2
+        always(SeatReadServer, "_is_deposed", False),
+        STALE,
+        under(BANK, "usurp"),
+        with_seats_that_linger,
+        2,
+        side_effects=MONEY,
     ),
     "a leader serves an old seat": Case(
         always(LeaderStep, "is_deposed", False),
@@ -270,28 +297,35 @@ CASES = {
         under(LISTS, "usurp"),
         with_seats_that_linger,
         2,
+        side_effects=CYCLE,
     ),
     "a seat outlasts a commit that is left": Case(
         setting_first(Session, "close", _may_commit=False),
         "after its client had left",
         replace(late(LISTS), leaves_one_in=3),
+        seconds=1,
     ),
     "a seat gets a second gateway": Case(
         around(Candidate, "_has_won", lambda right, self: self._metadata.view.seat.node == self._peers.me),
         (*STALE, *SHARED, STUCK, "records", "had left"),
         replace(late(LISTS), leaves_one_in=10),
+        seconds=1,
     ),
     # Locks
     "a deletion ignores KEY SHARE": Case(
         lambda patch: patch.setattr(locking_step, "CONFLICTS", (0, 0b1100, 0b1110, 0b1110)),
         "an orphan",
         FAMILIES,
+        side_effects=HELD_TWICE,
     ),
     "a claim keeps no lock": Case(
-        around(Transaction, "lock", claimed_without_a_lock), "a unique value", NAMES
+        around(Transaction, "lock", claimed_without_a_lock),
+        "a unique value",
+        NAMES,
+        side_effects=(HELD_TWICE, INDEX),
     ),
     "a lost lock is taken again": Case(
-        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1
+        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=1
     ),
     "an ended transaction keeps its locks": Case(
         always(LockServer, "is_alive", True), STUCK, under(BANK, "resign"), seconds=1
@@ -300,25 +334,32 @@ CASES = {
         around(Transaction, "unlock", lambda right, self, savepoint: right(self, savepoint and 1 << 32)),
         STUCK,
         BANK,
+        seconds=1,
     ),
     "a savepoint undoes all": Case(
         around(Transaction, "unlock", lambda right, self, savepoint: right(self, min(savepoint, 1))),
         SHARED,
         BANK,
+        seconds=1,
     ),
     "a lock ignores intents": Case(always(row_locks.RowLocks, "_blocking_intent"), (*STALE, *SHARED), BANK),
     "a shared lock ignores written intents": Case(
-        always(row_locks, "writes", False), "a lock is stale", FAMILIES, with_slow_commits
+        always(row_locks, "writes", False), "a lock is stale", FAMILIES, with_slow_commits, seconds=1
     ),
     # Commits
     "a record goes before it is heard": Case(
         around(Commit, "_decide", forgotten_at_once), "refused", late(LISTS, 20), with_lost_messages, 8
     ),
     "silence counts as an abort": Case(
-        around(Commit, "_decided", told_without_asking), "refused", late(LISTS, 20), with_lost_messages, 8
+        around(Commit, "_decided", told_without_asking),
+        "refused",
+        late(LISTS, 20),
+        with_lost_messages,
+        8,
+        side_effects=LEFTOVERS,
     ),
     "a large commit leaves the read indexes": Case(
-        always(ReadIndexes, "forget"), STALE, BANK, with_large_commits
+        always(ReadIndexes, "forget"), STALE, BANK, with_large_commits, side_effects=MONEY
     ),
     "records stay": Case(always(Records, "forget"), "records", BANK),
     # Spaces
@@ -332,13 +373,19 @@ CASES = {
 }
 
 
-def prepare(case: Case, patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(workload, "draw_setting", lambda chance: case.setting)
-    patch.setattr(workload, "TIDY_SECONDS_MAX", 10)
-    patch.setattr(workload, "TRIES_MAX", 40)
-    patch.setattr(run, "FINISH_SECONDS_MAX", 30)
-    patch.setattr(ouro, "GATHERS_MS", 0)
-    case.circumstances(patch)
+@cache
+def prepared(setting: Setting, circumstances: Mistake) -> Mistake:
+    """Equal cases get the same function, and so share their clean run."""
+
+    def prepare(patch: pytest.MonkeyPatch) -> None:
+        patch.setattr(workload, "draw_setting", lambda chance: setting)
+        patch.setattr(workload, "TIDY_SECONDS_MAX", 10)
+        patch.setattr(workload, "TRIES_MAX", 40)
+        patch.setattr(run, "FINISH_SECONDS_MAX", 30)
+        patch.setattr(ouro, "GATHERS_MS", 0)
+        circumstances(patch)
+
+    return prepare
 
 
 PLAN: dict[str, Any] = {"consistency": GLOBAL, "clients": 7, "quiet_seconds": 0, "gap_ms_max": 300}
@@ -347,14 +394,14 @@ PLAN: dict[str, Any] = {"consistency": GLOBAL, "clients": 7, "quiet_seconds": 0,
 @pytest.mark.parametrize("name", CASES)
 def test_seeds_find_mistakes(name: str) -> None:
     case = CASES[name]
-    circumstances = partial(prepare, case)
     hunt(
         case.mistake,
         case.telling,
         "open",
         case.faults,
-        circumstances=circumstances,
-        has_side_effects=True,
+        circumstances=prepared(case.setting, case.circumstances),
+        side_effects=case.side_effects,
+        first=case.first,
         seconds=case.seconds,
         **PLAN,
     )

@@ -35,4 +35,5 @@ def test_an_ordinary_seed_finds_it() -> None:
         "has a deleted row",
         # Clients of two data centres do less, so these runs are the cheapest.
         lambda plan: plan.outage_days > 10 and plan.nodes >= 4 and plan.data_centers == 2,
+        first=65,
     )

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, Final
 
 import pytest
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, hunt
 
 from ourodb.errors import RequestError
 from ourodb.replication import routes
@@ -30,7 +30,7 @@ def quorum_off_by_one(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_quorum_of_paxos_that_is_one_too_small() -> None:
-    hunt(quorum_off_by_one, "isn't linearizable", "register", first=1, seconds=1)
+    hunt(quorum_off_by_one, "isn't linearizable", "register", **BRIEF)
 
 
 class _Forgetful:
@@ -61,7 +61,7 @@ def promise_not_kept(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_ballot_that_is_promised_and_not_kept() -> None:
-    hunt(promise_not_kept, "isn't linearizable", "register", seconds=1)
+    hunt(promise_not_kept, "isn't linearizable", "register", first=1, **BRIEF)
 
 
 def ballot_not_persisted(patch: pytest.MonkeyPatch) -> None:
@@ -80,7 +80,9 @@ def ballot_not_persisted(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_ballot_that_is_answered_for_before_it_is_on_disk() -> None:
-    hunt(ballot_not_persisted, "isn't linearizable", "register", ("blackout",), first=3, sync_period_ms=1_000)
+    hunt(
+        ballot_not_persisted, "isn't linearizable", "register", ("blackout",), sync_period_ms=1_000, leisure=4
+    )
 
 
 def in_doubt_not_finished(patch: pytest.MonkeyPatch) -> None:
@@ -97,7 +99,7 @@ def in_doubt_not_finished(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_commit_that_is_lost_between_propose_and_commit() -> None:
-    hunt(in_doubt_not_finished, "isn't linearizable", "register", first=1, seconds=1)
+    hunt(in_doubt_not_finished, "isn't linearizable", "register", first=2, **BRIEF)
 
 
 def commit_never_sent(patch: pytest.MonkeyPatch) -> None:
@@ -136,4 +138,4 @@ class CommittedWorkload(MonotonicWorkload):
 
 
 def test_a_commit_that_is_never_sent() -> None:
-    hunt(commit_never_sent, "went back in time", CommittedWorkload, seconds=1)
+    hunt(commit_never_sent, "went back in time", CommittedWorkload, **BRIEF)

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 from tests.sim.planted.circumstances import with_coordinators_that_die_in_a_part, with_stalling_stores
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, hunt
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
@@ -40,7 +40,7 @@ def last_key_of_a_range_skipped(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_scan_that_skips_a_ranges_last_key() -> None:
-    hunt(last_key_of_a_range_skipped, "is missing from the final read", "set", seconds=1)
+    hunt(last_key_of_a_range_skipped, "is missing from the final read", "set", **BRIEF)
 
 
 def small_chunks(patch: pytest.MonkeyPatch) -> None:
@@ -63,11 +63,7 @@ def short_read_not_continued(patch: pytest.MonkeyPatch) -> None:
 
 def test_a_short_read_that_is_not_continued() -> None:
     hunt(
-        short_read_not_continued,
-        "is missing from the final read",
-        "set",
-        circumstances=small_chunks,
-        seconds=2,
+        short_read_not_continued, "is missing from the final read", "set", circumstances=small_chunks, **BRIEF
     )
 
 
@@ -81,7 +77,7 @@ def row_limit_lost_between_pages(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_paging_state_that_loses_the_row_limit() -> None:
-    hunt(row_limit_lost_between_pages, "unexpected", "table", seconds=2, clients=2)
+    hunt(row_limit_lost_between_pages, "unexpected", "table", clients=2, seconds=1, quiet_seconds=0, first=1)
 
 
 # --- Deletions -------------------------------------------------------------------------------------------------
@@ -106,6 +102,7 @@ def test_a_tombstone_that_is_purged_early() -> None:
         "deletion",
         ("stall",),
         circumstances=much_missed_and_often_purged,
+        leisure=12,
     )
 
 
@@ -151,4 +148,5 @@ def test_a_batch_log_that_is_deleted_before_the_batch_is_applied() -> None:
         ("kill",),
         circumstances=much_cut_and_soon_judged,
         nodes=5,
+        leisure=12,
     )

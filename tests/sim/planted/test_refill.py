@@ -69,4 +69,5 @@ def test_mistakes_are_found(
         range_entries_max=8,
         gap_ms_max=500,
         seconds=8,
+        leisure=12,
     )

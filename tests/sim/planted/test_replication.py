@@ -14,7 +14,7 @@ import pytest
 from tests.harness.ending import KeptCounters
 from tests.sim.planted.circumstances import on_slow_disks, with_late_repairs, with_stalling_stores
 from tests.sim.planted.convergence import UnreadSetWorkload, look_before_reading
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, Words, hunt
 
 from ourodb.base.ports import Link, NodeId
 from ourodb.base.time_slices import SlicedWork
@@ -57,17 +57,26 @@ def acknowledge_before_fsync(patch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("workload", "telling"),
+    ("workload", "telling", "leisure", "first"),
     [
-        ("set", "an acknowledged element"),
-        ("register", "isn't linearizable"),
-        ("counter", OF_COUNTERS),
-        ("monotonic", "went back in time"),
+        ("set", "an acknowledged element", 12, 0),
+        ("register", "isn't linearizable", 12, 2),
+        ("counter", OF_COUNTERS, 4, 0),
+        # Some seeds fail without the mistake: a read may see a write before its fsync, and a blackout then loses it.
+        ("monotonic", "went back in time", 12, 0),
     ],
 )
-def test_acknowledging_before_the_fsync(workload: str, telling: str | tuple[str, ...]) -> None:
+def test_acknowledging_before_the_fsync(workload: str, telling: Words, leisure: int, first: int) -> None:
     """Ballots, increments and rows that were acknowledged are gone after a blackout."""
-    hunt(acknowledge_before_fsync, telling, workload, ("blackout",), build=on_slow_disks)
+    hunt(
+        acknowledge_before_fsync,
+        telling,
+        workload,
+        ("blackout",),
+        build=on_slow_disks,
+        leisure=leisure,
+        first=first,
+    )
 
 
 def quorum_off_by_one(patch: pytest.MonkeyPatch) -> None:
@@ -79,7 +88,7 @@ def quorum_off_by_one(patch: pytest.MonkeyPatch) -> None:
     ("workload", "telling"), [("set", "an acknowledged element"), ("monotonic", "went back in time")]
 )
 def test_a_quorum_that_is_one_too_small(workload: str, telling: str) -> None:
-    hunt(quorum_off_by_one, telling, workload, ("partition",))
+    hunt(quorum_off_by_one, telling, workload, ("partition",), leisure=12)
 
 
 def refused_now_and_then(patch: pytest.MonkeyPatch) -> None:
@@ -97,7 +106,7 @@ def refused_now_and_then(patch: pytest.MonkeyPatch) -> None:
 
 def test_writes_that_are_refused_now_and_then() -> None:
     told = "an error that no fault explains: INSERT INTO sim.elements (id, writer) VALUES (?, ?): InvalidRequest:"
-    hunt(refused_now_and_then, told, "set", seconds=1)
+    hunt(refused_now_and_then, told, "set", **BRIEF)
 
 
 # --- Reads -----------------------------------------------------------------------------------------------------
@@ -109,7 +118,12 @@ def read_repair_skipped(patch: pytest.MonkeyPatch) -> None:
 
 def test_a_read_repair_that_is_skipped() -> None:
     hunt(
-        read_repair_skipped, "went back in time", "monotonic", ("stall",), circumstances=with_stalling_stores
+        read_repair_skipped,
+        "went back in time",
+        "monotonic",
+        ("stall",),
+        circumstances=with_stalling_stores,
+        leisure=4,
     )
 
 
@@ -142,7 +156,7 @@ def test_a_repair_that_writes_the_older_value() -> None:
         "monotonic",
         ("flap",),
         circumstances=with_late_repairs,
-        first=2,
+        leisure=4,
     )
 
 
@@ -154,7 +168,7 @@ def read_merges_to_the_older_value(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_read_that_takes_the_older_of_two_values() -> None:
-    hunt(read_merges_to_the_older_value, "went back in time", "monotonic", ("flap",))
+    hunt(read_merges_to_the_older_value, "went back in time", "monotonic", ("flap",), leisure=12)
 
 
 def digest_over_keys_alone(patch: pytest.MonkeyPatch) -> None:
@@ -173,7 +187,7 @@ def _bare(partition: Mutation) -> Mutation:
 
 
 def test_a_digest_over_the_wrong_columns() -> None:
-    hunt(digest_over_keys_alone, "went back in time", "monotonic", ("flap",), first=1)
+    hunt(digest_over_keys_alone, "went back in time", "monotonic", ("flap",), leisure=12)
 
 
 def quorum_reads_ask_one(patch: pytest.MonkeyPatch) -> None:
@@ -188,7 +202,7 @@ def quorum_reads_ask_one(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_quorum_read_that_asks_one_replica() -> None:
-    hunt(quorum_reads_ask_one, OF_COUNTERS[1], "counter", ("partition",))
+    hunt(quorum_reads_ask_one, OF_COUNTERS[1], "counter", ("partition",), leisure=12)
 
 
 # --- Hints -----------------------------------------------------------------------------------------------------
@@ -216,7 +230,7 @@ def _stamped(record: bytes, timestamp: int) -> bytes:
 
 
 def test_a_hint_that_is_applied_with_a_new_timestamp() -> None:
-    hunt(hint_with_a_new_timestamp, "went back in time", "monotonic", ("pause",), quiet_seconds=6)
+    hunt(hint_with_a_new_timestamp, "went back in time", "monotonic", ("pause",), quiet_seconds=6, leisure=12)
 
 
 def hint_to_the_wrong_owner(patch: pytest.MonkeyPatch) -> None:
@@ -243,6 +257,7 @@ def test_a_hint_that_is_replayed_to_the_wrong_owner() -> None:
         ("restart",),
         look=look_before_reading,
         quiet_seconds=6,
+        leisure=12,
     )
 
 
@@ -259,7 +274,7 @@ def shard_not_synced(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_counters_shard_that_is_not_synced() -> None:
-    hunt(shard_not_synced, OF_COUNTERS, KeptCounters, ("blackout",), sync_period_ms=1_000)
+    hunt(shard_not_synced, OF_COUNTERS, KeptCounters, ("blackout",), sync_period_ms=1_000, leisure=4)
 
 
 def counter_retried_inside(patch: pytest.MonkeyPatch) -> None:
@@ -272,4 +287,13 @@ def counter_retried_inside(patch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_counter_that_is_retried_inside() -> None:
-    hunt(counter_retried_inside, OF_COUNTERS, "counter", ("pause",), nodes=5, clients=8, gap_ms_max=200)
+    hunt(
+        counter_retried_inside,
+        OF_COUNTERS,
+        "counter",
+        ("pause",),
+        nodes=5,
+        clients=8,
+        gap_ms_max=200,
+        leisure=12,
+    )

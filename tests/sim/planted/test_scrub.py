@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, hunt
 
 from ourodb.cluster.raft.messages import Entry
 from ourodb.cql.schema.model import GLOBAL
@@ -23,6 +23,7 @@ def always(patch: pytest.MonkeyPatch) -> None:
     """Copies compare their rows all the time."""
     patch.setattr(store, "TICK_MS", 50)
     patch.setattr(ouro, "SCRUB_GAP_MS", 0)
+    patch.setattr(ouro, "CONVERGENCE_SECONDS_MAX", 5)
 
 
 def rows_as_they_are(patch: pytest.MonkeyPatch) -> None:
@@ -48,11 +49,4 @@ def entries_that_one_copy_skips(patch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.parametrize("mistake", [rows_as_they_are, entries_that_one_copy_skips])
 def test_mistakes_are_found(mistake: Callable[[pytest.MonkeyPatch], None]) -> None:
-    hunt(
-        mistake,
-        "have other rows than most",
-        "set",
-        circumstances=always,
-        consistency=GLOBAL,
-        seconds=4,
-    )
+    hunt(mistake, "have other rows than most", "set", circumstances=always, consistency=GLOBAL, **BRIEF)

@@ -34,6 +34,7 @@ def test_a_failed_condition_that_is_not_proposed() -> None:
         "what was settled is changed",
         "settlement",
         ("stall",),
-        first=1,
         gap_ms_max=500,
+        leisure=4,
+        first=1,
     )

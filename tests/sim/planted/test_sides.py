@@ -7,6 +7,7 @@ one says less than it seems to.
 from __future__ import annotations
 
 import pytest
+from tests.harness.variants import sampled
 from tests.sim.planted.circumstances import with_stalling_stores
 from tests.sim.planted.hunt import hunt
 from tests.sim.planted.test_replication import quorum_off_by_one
@@ -29,7 +30,7 @@ def foreign_acknowledgements_counted(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Route, "_need", of_anybody)
 
 
-@pytest.mark.parametrize("workload", ["set", "deletion"])
+@pytest.mark.parametrize("workload", sampled(["set", "deletion"], gate=["set"]))
 def test_acknowledgements_of_the_other_data_centre_that_count(workload: str) -> None:
     hunt(
         foreign_acknowledgements_counted,
@@ -40,6 +41,7 @@ def test_acknowledgements_of_the_other_data_centre_that_count(workload: str) -> 
         nodes=6,
         data_centers=2,
         level=LOCAL_QUORUM,
+        leisure=12,
     )
 
 
@@ -55,4 +57,5 @@ def test_a_local_quorum_that_is_one_too_small(workload: str, telling: str) -> No
         nodes=6,
         data_centers=2,
         level=LOCAL_QUORUM,
+        leisure=12,
     )

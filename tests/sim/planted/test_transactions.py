@@ -5,16 +5,19 @@ If this fails, it is blind to money that comes or goes, or to transactions of wh
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from functools import partial
+from typing import Any
 
 import pytest
-from tests.sim.planted.hunt import hunt
+from tests.sim.planted.hunt import BRIEF, Mistake, hunt
 
 from ourodb.cql.schema.model import GLOBAL
+from ourodb.query.coordinator.moments import ReadMoments
 from ourodb.replication.ranges.replica.intents import Intents
 from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.read_gate import ReadGate
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.store import RangeStore
 from ourodb.replication.ranges.transactions import recovery
 from ourodb.replication.ranges.transactions.participant import Participant
 
@@ -30,7 +33,7 @@ def reads_of_what_is_not_known_yet(patch: pytest.MonkeyPatch) -> None:
 
 
 def writes_without_locks(patch: pytest.MonkeyPatch) -> None:
-    """A leader that has just been chosen lets a transaction write that has taken its partitions from the one before."""
+    """A leader lets a transaction write that has lost its locks, or has them from an earlier leader."""
     patch.setattr(Locks, "has", lambda self, holder: True)
 
 
@@ -76,30 +79,53 @@ def ranges_that_settle_by_themselves(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(recovery.Recovery, "committed", lambda *_: None)
 
 
+UNDER_FAULTS: dict[str, Any] = {"seconds": 1.5, "quiet_seconds": 0, "leisure": 4}
+
+
 @pytest.mark.parametrize(
-    ("mistake", "faults", "first"),
+    ("mistake", "faults", "how"),
     [
-        (locks_that_hold_nobody, (), 0),
-        (reads_of_what_is_not_known_yet, (), 0),
-        (writes_without_locks, ("kill", "pause"), 0),
-        (promises_that_are_only_in_memory, ("kill",), 0),
-        (transactions_that_are_over_once_they_are_given_up, ("disk", "slow"), 0),
-        (records_that_go_at_once, ("kill", "pause"), 0),
-        (moments_that_are_not_over, ("clock",), 0),
-        (transactions_at_the_time_of_one_range, ("clock",), 0),
+        (locks_that_hold_nobody, (), BRIEF),
+        (reads_of_what_is_not_known_yet, (), BRIEF),
+        (writes_without_locks, ("disk", "slow"), UNDER_FAULTS),
+        (promises_that_are_only_in_memory, ("kill",), UNDER_FAULTS),
+        (transactions_that_are_over_once_they_are_given_up, ("disk", "slow"), UNDER_FAULTS),
+        (records_that_go_at_once, ("kill", "pause"), UNDER_FAULTS),
+        (transactions_at_the_time_of_one_range, ("clock",), {"quiet_seconds": 0, "first": 1}),
     ],
 )
-def test_mistakes_are_found(
-    mistake: Callable[[pytest.MonkeyPatch], None], faults: tuple[str, ...], first: int
-) -> None:
-    seed = hunt(
+def test_mistakes_are_found(mistake: Mistake, faults: tuple[str, ...], how: dict[str, Any]) -> None:
+    hunt(
         mistake,
         ("money", "before themselves", "no beginning", "half", "lost", "twice", "refused"),
         "transaction",
         faults,
-        first=first,
         circumstances=ranges_that_settle_by_themselves,
         consistency=GLOBAL,
         gap_ms_max=500,
+        **how,
     )
-    print(mistake.__name__, seed)
+
+
+def with_moments_ahead_of_the_logs(patch: pytest.MonkeyPatch) -> None:
+    """A scan's moment is that of a leader whose clock is fast, and transfers commit between its reads of two ranges."""
+    read = RangeStore.read
+
+    def later(self: RangeStore, *given: Any) -> None:
+        self._ports.scheduler.after(self._ports.random.below(30), partial(read, self, *given))
+
+    patch.setattr(RangeStore, "read", later)
+    patch.setattr(ReadMoments, "_lasting", lambda self, last_us, kept_s: last_us + 500_000)
+
+
+def test_a_moment_that_is_not_over_is_found() -> None:
+    hunt(
+        moments_that_are_not_over,
+        "money",
+        "transaction",
+        circumstances=with_moments_ahead_of_the_logs,
+        consistency=GLOBAL,
+        clients=8,
+        seconds=0.6,
+        quiet_seconds=0,
+    )

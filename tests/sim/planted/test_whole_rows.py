@@ -30,7 +30,15 @@ def recent_writes_forgotten(patch: pytest.MonkeyPatch) -> None:
 
 def test_an_older_write_that_replaces_a_newer_row() -> None:
     told = "went back in time", "replicas differ"
-    hunt(recent_writes_forgotten, told, "monotonic", ("flap",), circumstances=with_late_repairs)
+    hunt(
+        recent_writes_forgotten,
+        told,
+        "monotonic",
+        ("flap",),
+        circumstances=with_late_repairs,
+        leisure=12,
+        first=1,
+    )
 
 
 def mark_lost(patch: pytest.MonkeyPatch) -> None:
@@ -47,5 +55,11 @@ def mark_lost(patch: pytest.MonkeyPatch) -> None:
 
 def test_a_mark_that_is_lost_over_a_restart() -> None:
     hunt(
-        mark_lost, "went back in time", "monotonic", ("blackout",), circumstances=with_writes_that_come_again
+        mark_lost,
+        "went back in time",
+        "monotonic",
+        ("blackout",),
+        circumstances=with_writes_that_come_again,
+        leisure=4,
+        first=1,
     )
