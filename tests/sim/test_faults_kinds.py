@@ -475,6 +475,7 @@ def test_production_nodes_under_one_kind(kind: str) -> None:
         quiet_seconds=3,
         # They work until the stranger is given up, which takes half a minute.
         clients=1 if kind == "stranger" else 2,
+        leisure=3,
         faults=(kind,),
         data_centers=2 if kind == "dc" else 1,
         nodes=4 if kind == "dc" else 3,

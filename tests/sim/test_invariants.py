@@ -392,7 +392,7 @@ def test_replicas_are_equal_without_being_read_as_long_as_nobody_dies(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Hints alone make them equal; hints that aren't kept are missed, though the last reads would mend it."""
-    plan = Plan(1, "set", seconds=10, quiet_seconds=3, clients=1, faults=("partition",))
+    plan = Plan(1, "set", seconds=10, quiet_seconds=3, clients=1, leisure=8, faults=("partition",))
     assert run(plan, build_node, inspect).problems == []
     monkeypatch.setattr(Hints, "add", lambda self, node, mutation, written_at_us=0: True)
     problems = run(plan, build_node, inspect).problems
@@ -402,7 +402,9 @@ def test_replicas_are_equal_without_being_read_as_long_as_nobody_dies(
 
 def test_hints_that_are_never_delivered(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Hints, "deliver", lambda self: None)
-    plan = Plan(1, "set", seconds=6, quiet_seconds=3, clients=2, faults=("partition", "one-way", "pause"))
+    plan = Plan(
+        1, "set", seconds=6, quiet_seconds=3, clients=2, leisure=8, faults=("partition", "one-way", "pause")
+    )
     assert "hints, 60 s after all was healed" in run(plan, build_node, inspect).problems[0]
 
 
@@ -414,7 +416,7 @@ def test_a_run_ends_where_an_invariant_breaks_and_says_so(monkeypatch: pytest.Mo
         return True
 
     monkeypatch.setattr(Raft, "_has_won", lead)
-    plan = Plan(1, "set", seconds=30, quiet_seconds=3, clients=2, faults=("partition", "flap"))
+    plan = Plan(1, "set", seconds=30, quiet_seconds=3, clients=2, leisure=8, faults=("partition", "flap"))
     verdict = run(plan, build_node, inspect)
     assert not verdict.is_ok
     assert "an invariant is broken: node" in verdict.problems[0]
@@ -422,7 +424,7 @@ def test_a_run_ends_where_an_invariant_breaks_and_says_so(monkeypatch: pytest.Mo
 
 
 def test_invariants_change_nothing() -> None:
-    plan = Plan(3, "set", seconds=4, quiet_seconds=3, clients=2, faults=tuple(FAULTS))
+    plan = Plan(3, "set", seconds=4, quiet_seconds=3, clients=2, leisure=8, faults=tuple(FAULTS))
     watched, unwatched = run(plan, build_node, inspect), run(plan, build_unwatched, inspect)
     assert watched.is_ok, watched.problems
     assert watched.trace == unwatched.trace

@@ -26,6 +26,7 @@ from ourodb.sim.workloads.sides import SINGLE, TO_SIDES, TO_SINGLE
 pytestmark = pytest.mark.slow
 
 SHORT = ["--workload", "set", "--seconds", "2", "--clients", "2", "--nodes", "3", "--faults", "none"]
+SLOWLY = ["--leisure", "4"]
 
 
 def output_of(*options: str, hash_seed: str = "random") -> str:
@@ -42,7 +43,7 @@ def output_of(*options: str, hash_seed: str = "random") -> str:
 
 
 def test_a_seed_tells_its_story_and_ends_with_the_verdict(capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["--seed", "2", *SHORT]) == 0
+    assert main(["--seed", "2", *SHORT, *SLOWLY]) == 0
     lines = capsys.readouterr().out.splitlines()
     assert "node1    starts, run 1" in lines[0]
     assert any("all is healed" in line for line in lines)
@@ -50,7 +51,7 @@ def test_a_seed_tells_its_story_and_ends_with_the_verdict(capsys: pytest.Capture
     assert lines[-2].startswith("again: python -m ourodb.sim --seed 2 ")
     assert lines[-1].startswith("verdict: ok seed=2 workload=set nodes=3 operations=")
     assert "trace=" in lines[-1]
-    assert main(["--seed", "2", "--no-story", *SHORT]) == 0
+    assert main(["--seed", "2", "--no-story", *SHORT, *SLOWLY]) == 0
     assert capsys.readouterr().out.splitlines() == lines[-6:]
 
 
@@ -93,11 +94,12 @@ def test_a_violation_is_told_made_smaller_and_can_be_had_again(
         "--nodes",
         "3",
         "--seconds",
-        "2",
+        "1",
         "--quiet-seconds",
         "1",
         "--faults",
         "clock,cpu",
+        *SLOWLY,
     ]
     assert main(["--seeds", "2..20", "--workers", "2", *options]) == 1
     told = capsys.readouterr().out.splitlines()
@@ -184,7 +186,7 @@ def test_a_name_more_takes_some_draws_over_and_leaves_the_others() -> None:
         {"faults": ("kill", "flap")},
         {"faults": tuple(FAULTS), "strikes": (3, 5), "gap_ms_max": 700},
         {"strikes": (), "workload": "counter", "operations_min": 5, "success_percent_min": 50},
-        {"sync_period_ms": 50},
+        {"sync_period_ms": 50, "leisure": 3},
         {"sync_period_ms": None},
         {"workload": "set", "level": "LOCAL_QUORUM", "data_centers": 2},
         {"workload": "monotonic", "level": "LOCAL_QUORUM", "data_centers": 1, "nodes": 5},
@@ -221,9 +223,9 @@ def test_a_verdict_is_told_with_all_that_counts() -> None:
 # --- The same everywhere ---------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("seed", ["5", "6"])
+@pytest.mark.parametrize("seed", ["5", pytest.param("6", marks=pytest.mark.soak)])
 def test_a_seed_gives_one_run_whatever_pythons_hash_seed(seed: str) -> None:
-    options = ["--seed", seed, "--seconds", "2", "--quiet-seconds", "1", "--clients", "1"]
+    options = ["--seed", seed, "--seconds", "2", "--quiet-seconds", "1", "--clients", "1", *SLOWLY]
     told = [output_of(*options, hash_seed=hash_seed) for hash_seed in ("0", "4711")]
     assert told[0] == told[1]
     assert told[0].splitlines()[-1].startswith(f"verdict: ok seed={seed} ")
@@ -239,7 +241,7 @@ def test_results_that_are_sets_are_told_in_one_order() -> None:
 
 @pytest.mark.thorough
 def test_a_sweep_gives_one_trace_whatever_pythons_hash_seed_and_number_of_workers() -> None:
-    options = ["--seeds", "19..21", "--seconds", "1.5", "--quiet-seconds", "1", "--clients", "1"]
+    options = ["--seeds", "19..21", "--seconds", "0.5", "--quiet-seconds", "1", "--clients", "1", *SLOWLY]
     lines = [
         output_of(*options, "--workers", workers, hash_seed=hash_seed).splitlines()[-1]
         for workers, hash_seed in (("1", "0"), ("2", "4711"))

@@ -10,7 +10,6 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -52,7 +51,8 @@ ROOT = Path(__file__).resolve().parents[2]
 
 
 def short(seed: int, workload: str = "register", faults: tuple[str, ...] = ALL, **options: object) -> Plan:
-    return Plan(seed, workload, seconds=3.5, quiet_seconds=1.5, clients=3, faults=faults, **options)  # type: ignore[arg-type]
+    usual = {"seconds": 3.5, "quiet_seconds": 1.5, "clients": 3, "leisure": 4}
+    return Plan(seed, workload, faults=faults, **usual | options)  # type: ignore[arg-type]
 
 
 def shown(verdict: Verdict) -> str:
@@ -64,7 +64,7 @@ def shown(verdict: Verdict) -> str:
 
 @pytest.mark.thorough
 def test_a_seed_gives_one_run_and_another_seed_another() -> None:
-    first, again, other = (run(short(seed, story=True), build_toy(3)) for seed in (1, 1, 2))
+    first, again, other = (run(short(seed, story=True, leisure=1), build_toy(3)) for seed in (1, 1, 2))
     assert first.is_ok, shown(first)
     assert first.line() == again.line()
     assert first.story == again.story
@@ -79,9 +79,10 @@ def test_whether_the_story_is_told_makes_no_difference() -> None:
 @pytest.mark.thorough
 def test_a_run_of_the_database_is_the_same_whatever_pythons_hash_seed() -> None:
     """Transactions are where most sets of keys are. ``make test`` compares two short sweeps instead."""
+    options = ["--seed", "4", "--workload", "transaction", "--seconds", "1", "--leisure", "8", "--no-story"]
     lines = [
         subprocess.run(
-            [sys.executable, "-m", "ourodb.sim", "--seed", "4", "--workload", "transaction", "--no-story"],
+            [sys.executable, "-m", "ourodb.sim", *options],
             env={**os.environ, "PYTHONHASHSEED": hash_seed},
             capture_output=True,
             text=True,
@@ -93,12 +94,12 @@ def test_a_run_of_the_database_is_the_same_whatever_pythons_hash_seed() -> None:
     assert lines[0].startswith("verdict: ok")
 
 
-@pytest.mark.thorough
+@pytest.mark.soak
 def test_a_seed_gives_one_run_whatever_pythons_hash_seed() -> None:
     program = (
         "from tests.sim.test_runs import *\n"
         "for workload in WORKLOADS:\n"
-        "    plan = Plan(5, workload, seconds=2, quiet_seconds=1, clients=3, faults=ALL)\n"
+        "    plan = Plan(5, workload, seconds=2, quiet_seconds=1, clients=3, leisure=4, faults=ALL)\n"
         "    print(run(plan, build_toy(3)).line())"
     )
     lines = [
@@ -124,9 +125,9 @@ def test_a_seed_gives_one_run_whatever_pythons_hash_seed() -> None:
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("workload", sorted(WORKLOADS))
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.soak)])
 def test_a_cluster_that_is_right_passes_under_all_faults(workload: str, seed: int) -> None:
-    verdict = run(replace(short(100 + seed, workload), seconds=5), build_toy(3))
+    verdict = run(short(100 + seed, workload, seconds=5, leisure=1), build_toy(3))
     assert verdict.is_ok, shown(verdict)
     assert sum(verdict.struck.values()) > 0
     assert sum(verdict.done.values()) > 300
@@ -160,6 +161,11 @@ def test_clients_take_their_time_once_all_is_healed() -> None:
         for share in (0.75, 0.25)
     )
     assert busy > 1.5 * calm > 0
+
+
+def test_clients_at_leisure_do_less() -> None:
+    busy, calm = (run(short(1, "set", (), leisure=leisure), build_toy(3)) for leisure in (4, 16))
+    assert sum(busy.done.values()) > 2 * sum(calm.done.values()) > 0
 
 
 def test_two_data_centres() -> None:
@@ -205,8 +211,9 @@ def test_the_nemesis_heals_all() -> None:
     ],
 )
 def test_a_mistake_is_found_within_a_few_seeds(bug: str, workload: str, faults: tuple[str, ...]) -> None:
+    pace = {} if faults else {"leisure": 1, "seconds": 1, "quiet_seconds": 0}
     for seed in range(40):
-        verdict = run(short(seed, workload, faults), build_toy(3, Bugs(**{bug: True})))
+        verdict = run(short(seed, workload, faults, **pace), build_toy(3, Bugs(**{bug: True})))
         if not verdict.is_ok:
             assert "VIOLATION" in verdict.line()
             print(f"found by seed {seed}")

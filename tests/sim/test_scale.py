@@ -48,6 +48,12 @@ def timed_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(placement, "TIMINGS", 1)
 
 
+@pytest.fixture
+def young(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first node's long past only widens its versions, and takes longer than a small ring's whole run."""
+    monkeypatch.setattr("ourodb.sim.scale.ring.CHANGES_OF_FIRST", 100)
+
+
 def told_nothing(what: str) -> None:
     pass
 
@@ -77,12 +83,14 @@ def test_sixty_nodes_stay_within_the_bounds(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.thorough
+@pytest.mark.usefixtures("young")
 def test_one_seed_gives_one_measurement() -> None:
     one, same, other = (measure_gossip(5, seed, told_nothing, node_rounds=200) for seed in (3, 3, 4))
     assert one == same
     assert one != other
 
 
+@pytest.mark.usefixtures("young")
 def test_a_death_and_a_pause_are_seen_but_not_counted_as_mistakes() -> None:
     ring, watch = started(5)
     ring.run(10)
@@ -99,6 +107,7 @@ def test_a_death_and_a_pause_are_seen_but_not_counted_as_mistakes() -> None:
     assert watch.wrong_downs == 0
 
 
+@pytest.mark.usefixtures("young")
 def test_a_node_that_runs_and_is_found_down_is_a_mistake() -> None:
     """Nothing but losing everything makes production's detector err; then all of them do."""
     ring, watch = started(4)
@@ -140,6 +149,7 @@ def test_where_news_are_slow_a_pause_as_long_as_a_death_takes_is_no_mistake(
     assert watch.wrong_downs == 0
 
 
+@pytest.mark.usefixtures("young")
 def test_news_is_noted_once_by_each_other_node() -> None:
     ring, watch = started(6)
     watch.await_news([NodeId(1)])
@@ -153,6 +163,7 @@ def test_news_is_noted_once_by_each_other_node() -> None:
     assert len(watch.heard_ns) == 5
 
 
+@pytest.mark.usefixtures("young")
 def test_bytes_are_those_of_frames() -> None:
     """What a node is said to have sent is what its messages are on the wire, headers and all."""
     ring, _ = started(3)

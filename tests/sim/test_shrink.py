@@ -95,7 +95,14 @@ def test_a_real_mistake_stays_in_the_smaller_run() -> None:
         return run(plan, build_toy(plan.nodes, Bugs(reads_locally=True)))
 
     plan = Plan(
-        0, "set", nodes=3, clients=4, seconds=6, quiet_seconds=1, faults=("partition", "clock", "cpu")
+        0,
+        "set",
+        nodes=3,
+        clients=4,
+        leisure=8,
+        seconds=6,
+        quiet_seconds=1,
+        faults=("partition", "clock", "cpu"),
     )
     failed = next(verdict for seed in range(40) if not (verdict := judge(replace(plan, seed=seed))).is_ok)
     smallest = shrink(failed, judge, tries_max=20)

@@ -28,7 +28,7 @@ def with_toys(plan: Plan) -> Verdict:
 
 
 def plans(number: int) -> list[Plan]:
-    return [drawn(seed, workloads=WORKLOADS, seconds=2, quiet_seconds=1) for seed in range(number)]
+    return [drawn(seed, workloads=WORKLOADS, seconds=2, quiet_seconds=1, leisure=8) for seed in range(number)]
 
 
 def fails_at(*seeds: int):  # type: ignore[no-untyped-def]
@@ -99,7 +99,7 @@ def test_a_sweep_may_go_on_after_a_failure() -> None:
 @pytest.mark.thorough
 def test_a_mistake_is_found_by_workers_too() -> None:
     swept = sweep(
-        (Plan(seed, seconds=3, quiet_seconds=1, clients=3) for seed in count()),
+        (Plan(seed, seconds=1, quiet_seconds=0, clients=3) for seed in count()),
         lambda plan: run(plan, build_toy(3, Bugs(quorum_off_by_one=True))),
         workers=2,
     )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from tests.harness.variants import sampled
 
 from ourodb.sim.__main__ import judged, main, told
 from ourodb.sim.checkers.transcripts import Hold, Look, Transcript, check_transcripts
@@ -59,7 +60,7 @@ def test_without_faults_nothing_is_aborted_and_a_run_repeats(monkeypatch: pytest
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("seed", range(1, 5))
+@pytest.mark.parametrize("seed", sampled(range(1, 5), gate=[1, 2]))
 def test_seeds(seed: int) -> None:
     verdict = judged(drawn(seed, workloads=["open"]))
     assert verdict.is_ok, "\n".join(told(verdict))

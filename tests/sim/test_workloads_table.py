@@ -52,7 +52,7 @@ SHAPE = Shape(
     (Column("v", "int"), Column("e", "set<int>"), Column("m", "map<text, int>")),
 )
 COLUMNS = ("c", "d", "s", "v")
-SEEDS = [0, pytest.param(1, marks=pytest.mark.thorough)]
+SEEDS = [0, pytest.param(1, marks=pytest.mark.soak)]
 
 
 @pytest.mark.parametrize("seed", SEEDS)
