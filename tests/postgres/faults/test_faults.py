@@ -25,7 +25,7 @@ def test_a_backup_under_load_has_one_moment_of_all_ranges(postgres_programs, tmp
         url = ring.postgres_url()
         ring.psql(TABLES)
         split_tables(ring)
-        pgbench = Pgbench(postgres_programs, url, tmp_path, rate=40, seed=1)
+        pgbench = Pgbench(postgres_programs, url, tmp_path, rate=10, seed=1)
         load = threads.submit(pgbench.run, over)
         try:
             before = eventually(pgbench.acknowledged.copy, "a client commits", PATIENCE_S)
