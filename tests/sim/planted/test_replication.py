@@ -14,7 +14,7 @@ import pytest
 from tests.harness.ending import KeptCounters
 from tests.sim.planted.circumstances import on_slow_disks, with_late_repairs, with_stalling_stores
 from tests.sim.planted.convergence import UnreadSetWorkload, look_before_reading
-from tests.sim.planted.hunt import BRIEF, Words, hunt
+from tests.sim.planted.hunt import BRIEF, SHORT, Words, hunt
 
 from ourodb.base.ports import Link, NodeId
 from ourodb.base.time_slices import SlicedWork
@@ -28,6 +28,8 @@ from ourodb.replication.replica.writes import OnWritten, Pieces, Writes, as_requ
 from ourodb.replication.ring.counters import _LeaderRequest
 from ourodb.replication.ring.hints import _Delivery
 from ourodb.replication.routes import Route
+from ourodb.sim.ouro import inspect
+from ourodb.sim.run import Plan, run
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read import chunk
 from ourodb.storage.records.mutation import Mutation, decode_mutations
@@ -77,6 +79,14 @@ def test_acknowledging_before_the_fsync(workload: str, telling: Words, leisure: 
         leisure=leisure,
         first=first,
     )
+
+
+@pytest.mark.xfail(
+    raises=AssertionError, reason="a replica answers reads with rows that it hasn't synced yet"
+)
+def test_what_a_quorum_has_read_survives_a_blackout() -> None:
+    verdict = run(Plan(1, "monotonic", faults=("blackout",), leisure=4, **SHORT), on_slow_disks, inspect)
+    assert not [problem for problem in verdict.problems if "went back in time" in problem]
 
 
 def quorum_off_by_one(patch: pytest.MonkeyPatch) -> None:
