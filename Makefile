@@ -32,7 +32,7 @@ unexport PYTHONDONTWRITEBYTECODE
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
 	@echo "make quick   within two minutes: did a change break something?"
-	@echo "make test    within seven minutes: set everything up, check the code, test every mechanism"
+	@echo "make test    within seven minutes: set everything up, check the code, run the main tests"
 	@echo "make test-all the other tests: faults, planted mistakes, other drivers, compiled code; a missing tool fails"
 	@echo "make sweep   clusters in the simulator, by a fixed set of seeds, as sources and compiled"
 	@echo "make soak    fresh seeds, long sweeps and tests by the wall clock, until stopped or one fails"

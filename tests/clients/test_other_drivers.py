@@ -91,11 +91,7 @@ DRIVERS: dict[str, tuple[Build, tuple[int, ...]]] = {
 }
 
 
-# Rust's driver takes as long to compile as all others take to run.
-@pytest.mark.parametrize(
-    "driver",
-    [pytest.param(name, marks=pytest.mark.soak if name == "scylla-rust" else ()) for name in DRIVERS],
-)
+@pytest.mark.parametrize("driver", DRIVERS)
 def test_a_driver_follows_the_schema(node: NodeProcess, driver: str, tmp_path: Path) -> None:
     build, versions = DRIVERS[driver]
     command = build(tmp_path)

@@ -17,8 +17,8 @@ ESSENTIAL = tuple(
 )
 NODES = {"node", "ouro_node", "own_node", "ouro", "frail_ring", "make_ring", "mariadb", "postgres"}
 """A test that takes one of these fixtures starts a process, so it is slow."""
-FIRST = "tests/postgres/test_first_run.py"
-"""On a new machine it fetches and compiles for long, so the other workers must have work meanwhile."""
+FIRST = ("tests/postgres/test_first_run.py", "tests/manual/test_commands.py::test_pages_one_after_the_other")
+"""Each is the longest of its tier, so the other workers must have work meanwhile."""
 SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow", re.MULTILINE)
 
 
