@@ -14,22 +14,23 @@ pytestmark = pytest.mark.slow
 
 
 def test_only_what_has_changed_is_built_again(tmp_path: Path) -> None:
-    headers, cache = tmp_path / "include", tmp_path / "cache"
+    sources, headers, cache = tmp_path / "sources", tmp_path / "include", tmp_path / "cache"
+    sources.mkdir()
     headers.mkdir()
     (headers / "pg_config.h").write_text("#define THEIRS 100")
-    (tmp_path / "own.h").write_text("#include <pg_config.h>\n#define OURS 10\nint one(void);")
-    (tmp_path / "sum.c").write_text('#include "own.h"\nint sum(void) { return THEIRS + OURS + one(); }')
-    (tmp_path / "one.c").write_text("int one(void) { return 1; }")
+    (sources / "own.h").write_text("#include <pg_config.h>\n#define OURS 10\nint one(void);")
+    (sources / "sum.c").write_text('#include "own.h"\nint sum(void) { return THEIRS + OURS + one(); }')
+    (sources / "one.c").write_text("int one(void) { return 1; }")
 
     def sum_and_objects(changed: str, digit: str) -> tuple[int, int]:
-        (tmp_path / changed).write_text((tmp_path / changed).read_text().replace("1", digit))
-        library = build(["cc", "-fPIC"], [headers], cache, tmp_path)
+        (sources / changed).write_text((sources / changed).read_text().replace("1", digit))
+        library = build(["cc", "-fPIC"], [headers], cache, sources)
         return ctypes.CDLL(str(library)).sum(), len(list(cache.glob("*.o")))
 
     assert sum_and_objects("one.c", "1") == sum_and_objects("own.h", "1") == (111, 2)
     assert sum_and_objects("one.c", "2") == (112, 3)
     assert sum_and_objects("own.h", "3") == (132, 5)
-    assert sum_and_objects("include/pg_config.h", "4") == (432, 7)
-    (tmp_path / "one.c").write_text("#error a wrong source")
+    assert sum_and_objects("../include/pg_config.h", "4") == (432, 7)
+    (sources / "one.c").write_text("#error a wrong source")
     with pytest.raises(ConfigurationProblem, match="a wrong source"):
         sum_and_objects("one.c", "1")
