@@ -8,6 +8,7 @@ from __future__ import annotations
 import ast
 import gc
 import re
+from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from graphlib import CycleError, TopologicalSorter
@@ -125,6 +126,14 @@ def test_no_modules_import_each_other() -> None:
         TopologicalSorter(imports).prepare()
     except CycleError as error:
         pytest.fail(f"{' imports '.join(reversed(error.args[1]))}: move what they share to the lower one")
+
+
+def test_no_two_limits_share_a_name() -> None:
+    """The interpreter would take the last, and compiled code the first."""
+    declared = "".join(path.read_text() for path in (PACKAGE / "base" / "limits").glob("*.py"))
+    names = Counter(re.findall(r"^([A-Z]\w+)(?::.*)? = ", declared, re.MULTILINE))
+    assert names["PIECE_BYTES"]
+    assert [name for name, count in names.items() if count > 1] == []
 
 
 def test_the_top_has_few_packages() -> None:

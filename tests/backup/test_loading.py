@@ -39,7 +39,7 @@ ALL = [(b"", None)]
 @pytest.fixture(autouse=True)
 def small_pieces(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "LOAD_BATCH_RECORDS", 3)
-    monkeypatch.setattr(limits, "PIECE_BYTES", 400)
+    monkeypatch.setattr(limits, "LOAD_PIECE_BYTES", 400)
 
 
 def pieces_of(table: Table, stores: list[Store], spans=ALL, cuts: list[bytes] = ()) -> list[Piece]:
@@ -236,7 +236,7 @@ def test_a_row_larger_than_a_request_travels_in_parts(monkeypatch: pytest.Monkey
 
 def test_a_piece_stops_once_it_isnt_wanted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Broken, its later batches overwrite what clients wrote after the restore had ended."""
-    monkeypatch.setattr(limits, "PIECE_BYTES", 10_000)
+    monkeypatch.setattr(limits, "LOAD_PIECE_BYTES", 10_000)
     (piece,) = pieces_of(PLAIN, [filled(PLAIN, 1, 9).rows.store])
     store, answers = MemoryStore(), iter([True, False])
     assert not finish(writing(ports_of(store, START_S), piece, lambda: next(answers)))
@@ -253,7 +253,7 @@ def test_a_piece_waits_for_the_engine_but_not_for_ever() -> None:
 
 
 def test_a_piece_pauses_only_while_the_node_serves_requests(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "PIECE_BYTES", 10_000)
+    monkeypatch.setattr(limits, "LOAD_PIECE_BYTES", 10_000)
     (piece,) = pieces_of(PLAIN, [filled(PLAIN, 1, 12).rows.store])
     served = iter([0, 0, 7, 7, 9])
     steps = writing(ports_of(MemoryStore(), START_S), piece, lambda: True, lambda: next(served))
@@ -262,7 +262,7 @@ def test_a_piece_pauses_only_while_the_node_serves_requests(monkeypatch: pytest.
 
 def test_pieces_side_by_side_keep_each_others_mark(monkeypatch: pytest.MonkeyPatch) -> None:
     """Broken, a later write that doesn't read replaces a newer restored row."""
-    monkeypatch.setattr(limits, "PIECE_BYTES", 10_000)
+    monkeypatch.setattr(limits, "LOAD_PIECE_BYTES", 10_000)
     (older,), (newer,) = (pieces_of(PLAIN, [filled(PLAIN, 1, 9, at_us).rows.store]) for at_us in (5, 50))
     store = MemoryStore()
     steps = writing(ports_of(store, START_S), older, lambda: True)

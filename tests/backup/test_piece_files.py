@@ -75,7 +75,7 @@ def write(store: RocksStore, piece: Piece, folder: Path, is_wanted: Any = lambda
 @pytest.mark.slow
 def test_files_leave_what_batches_leave(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Rows, the purge's index and the marks of all kinds of tables."""
-    for name, bound in (("LOAD_BATCH_RECORDS", 3), ("PIECE_BYTES", 200), ("PIECE_FILE_BYTES", 1_500)):
+    for name, bound in (("LOAD_BATCH_RECORDS", 3), ("LOAD_PIECE_BYTES", 200), ("PIECE_FILE_BYTES", 1_500)):
         monkeypatch.setattr(limits, name, bound)
     found, files = [], 0
     for new_file in (None, partial(FileWriter, tmp_path)):
@@ -119,7 +119,7 @@ def test_a_file_stays_out_once_it_isnt_wanted(tmp_path: Path) -> None:
 def test_an_upload_has_no_holes_and_stays_in_its_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(limits, "PIECE_BYTES", 300)
+    monkeypatch.setattr(limits, "LOAD_PIECE_BYTES", 300)
     path, there = file_of(tmp_path, range(50)), tmp_path / "there"
     parts = list(parts_of(path))
     with pytest.raises(Overloaded):

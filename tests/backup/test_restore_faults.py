@@ -34,7 +34,7 @@ MOVES = "join,leave,copies,full,restart"
 def small_steps(patch: pytest.MonkeyPatch) -> None:
     """A table takes many pieces, and a node that was away gets a snapshot of the metadata log."""
     patch.setattr(limits, "LOAD_BATCH_RECORDS", 3)
-    patch.setattr(limits, "PIECE_BYTES", 400)
+    patch.setattr(limits, "LOAD_PIECE_BYTES", 400)
     patch.setattr(limits, "METADATA_ENTRIES_PER_SNAPSHOT", 4)
     patch.setattr(limits, "RESTORE_DOWN_MS", 1_000)
 
@@ -46,7 +46,7 @@ def small_steps(patch: pytest.MonkeyPatch) -> None:
 def test_clients_see_whole_restores(monkeypatch: pytest.MonkeyPatch, faults: str, consistency: str) -> None:
     small_steps(monkeypatch)
     monkeypatch.setattr(Loader, "has_files", True)
-    monkeypatch.setattr(limits, "PIECE_BYTES", 200)
+    monkeypatch.setattr(limits, "LOAD_PIECE_BYTES", 200)
     monkeypatch.setattr(limits, "PIECE_FILE_BYTES", 400)
     monkeypatch.setitem(WORKLOADS, RestoresWorkload.name, RestoresWorkload)
     plan = Plan(

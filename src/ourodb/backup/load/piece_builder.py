@@ -110,7 +110,7 @@ class _Batches:
     def add(self, batch: Batch) -> bool:
         """Return False if there is no room for it. The first always fits."""
         encoded = encode_batch(batch)
-        if self._batches and self._size + len(encoded) > limits.PIECE_BYTES:
+        if self._batches and self._size + len(encoded) > limits.LOAD_PIECE_BYTES:
             return False
         self._batches.append(encoded)
         self._size += len(encoded)
@@ -139,7 +139,7 @@ class _Filed:
             return False
         self._size += sum(map(len, batch.keys)) + sum(map(len, batch.records))
         self._unwritten.append(batch)
-        if self._size > limits.PIECE_BYTES:
+        if self._size > limits.LOAD_PIECE_BYTES:
             self._file, prefix = self._file or self._new_file(batch.records), self._prefix
             for one in self._unwritten:
                 self._file.add([prefix + key for key in one.keys], one.records)

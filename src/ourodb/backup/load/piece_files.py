@@ -87,7 +87,7 @@ def warm(path: Path) -> None:
 def parts_of(path: Path) -> Iterator[bytes]:
     """The bodies that upload a file."""
     with path.open("rb") as file:
-        while content := file.read(limits.PIECE_BYTES):
+        while content := file.read(limits.LOAD_PIECE_BYTES):
             yield msgspec.msgpack.encode(_Part(path.name, file.tell() - len(content), memoryview(content)))
 
 

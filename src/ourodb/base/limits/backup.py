@@ -93,7 +93,7 @@ LOAD_BATCH_RECORDS: Final = 192
 LOAD_BATCH_BYTES: Final = 64 << 10
 """Records of a restore that a node writes in one pass of its loop; a batch ends with the record that reaches either."""
 
-PIECE_BYTES: Final = 2 << 20
+LOAD_PIECE_BYTES: Final = 128 << 10
 """The batches of one request, if there is more than one. The node syncs after each request."""
 
 PIECE_FILE_BYTES: Final = 64 << 20
