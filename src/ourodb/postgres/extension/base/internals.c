@@ -24,6 +24,12 @@
  *   logins.c        calls the parsers of pg_hba.conf and pg_ident.conf           check_login_parsers
  *   sequences.c     keeps a reservation in the middle of a sequence's page       itself, at each use of the page
  *
+ *   public name                   what we take it for                            checked by
+ *   rd_refcnt                     counts the uses of a table (copying.c)         check_table_uses
+ *   fmgr_hook                     may replace the function (extensions.c)        check_function_hook
+ *   funcformat                    outlasts the planner (sequences.c)             check_call_format
+ *   SharedInvalidMessageCounter   counts invalidations (executor_hooks.c)        check_invalidations
+ *
  * A new catalog has no sequence that the start could look at.
  *
  * These files use public names, and rely on how PostgreSQL behaves around them. That shows only in whole statements, so
@@ -31,14 +37,10 @@
  *
  *   builds.c               CREATE INDEX CONCURRENTLY reads its snapshot's xmin after the validation
  *   catalog_changes.c      a catalog's changed page has a new LSN, and isn't all-visible
- *   copying.c, modify.c    rd_refcnt tells whether the statement uses a table a second time
- *   extensions.c           fmgr_hook may replace the function that is about to run
  *   unique_checks.c        a backend can ask the gateway between an error and its abort
  *   commits.c, gateway.c   ExitOnAnyError ends a backend whose commit stands
  *   termination.c          a backend lives on without its client
- *   sequences.c            the planner leaves a call's funcformat as it is
  *   adoption.c             catalog rows and empty files make a relation
- *   executor_hooks.c       SharedInvalidMessageCounter rises with each change of the catalog
  */
 
 #include "internals.h"
@@ -58,7 +60,10 @@
 #include "libpq/libpq.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "optimizer/optimizer.h"
 #include "optimizer/planner.h"
+#include "storage/sinval.h"
 #include "storage/smgr.h"
 #include "tcop/tcopprot.h"
 #include "utils/fmgroids.h"
@@ -66,6 +71,7 @@
 #include "utils/fmgrtab.h"
 #include "utils/guc_hooks.h"
 #include "utils/guc_tables.h"
+#include "utils/inval.h"
 #include "utils/pgstat_internal.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -325,6 +331,47 @@ static void check_login_parsers(void) {
     expect(!parse_ident_line(&line, DEBUG3) && line.err_msg, "parser of", "pg_ident.conf");
 }
 
+static void check_table_uses(void) {
+    Relation table = table_open(AccessMethodRelationId, AccessShareLock);
+    int first = table->rd_refcnt;
+    table_open(AccessMethodRelationId, NoLock);
+    expect(first == 1 && table->rd_refcnt == 2, "use of a table's", "rd_refcnt");
+    table_close(table, NoLock);
+    table_close(table, AccessShareLock);
+}
+
+static bool is_logarithm(Oid function) { return function == F_LOG10_NUMERIC; }
+
+static void negate_instead(FmgrHookEventType event, FmgrInfo *function, Datum *state) {
+    if (event == FHET_START) function->fn_addr = numeric_uminus;
+}
+
+/* Built-in functions pass the hook by, but log10(numeric) is written in SQL. */
+static void check_function_hook(void) {
+    needs_fmgr_hook_type needs_before = needs_fmgr_hook;
+    fmgr_hook_type hook_before = fmgr_hook;
+    needs_fmgr_hook = is_logarithm;
+    fmgr_hook = negate_instead;
+    Datum result = OidFunctionCall1(F_LOG10_NUMERIC, DirectFunctionCall1(int4_numeric, Int32GetDatum(10)));
+    needs_fmgr_hook = needs_before;
+    fmgr_hook = hook_before;
+    expect(DatumGetInt32(DirectFunctionCall1(numeric_int4, result)) == -10, "hook", "fmgr_hook");
+}
+
+static void check_call_format(void) {
+    FuncExpr *call = makeFuncExpr(F_LASTVAL, INT8OID, NIL, InvalidOid, InvalidOid, COERCE_SQL_SYNTAX);
+    call = (FuncExpr *)expression_planner((Expr *)call);
+    expect(IsA(call, FuncExpr) && call->funcformat == COERCE_SQL_SYNTAX, "use of a call's", "funcformat");
+}
+
+/* This message leaves at once, and names no relation's file. */
+static void check_invalidations(void) {
+    uint64 before = SharedInvalidMessageCounter;
+    CacheInvalidateSmgr((RelFileLocatorBackend){{MyDatabaseTableSpace, MyDatabaseId, 1}, INVALID_PROC_NUMBER});
+    AcceptInvalidationMessages();
+    expect(SharedInvalidMessageCounter > before, "counter", "SharedInvalidMessageCounter");
+}
+
 void internals_check_in_transaction(void) {
     Assert(!IsUnderPostmaster);
     check_snapshots();
@@ -337,4 +384,8 @@ void internals_check_in_transaction(void) {
     check_scan_nodes();
     check_messages();
     check_login_parsers();
+    check_table_uses();
+    check_function_hook();
+    check_call_format();
+    check_invalidations();
 }
