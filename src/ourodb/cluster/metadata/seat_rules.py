@@ -70,7 +70,7 @@ def taken(view: ClusterView, command: TakeSeat) -> ClusterView:
     if reason := obstacle(view):
         raise InvalidRequest(reason)
     if command.after != view.seat.number or command.node not in view.members:
-        raise InvalidRequest("the seat or the members have changed meanwhile")
+        raise InvalidRequest("another node has taken over, or the members have changed")
     return replace(view, seat=Seat(command.after + 1, NodeId(command.node), view.epoch + 1, command.claim))
 
 

@@ -28,7 +28,7 @@ typedef struct {
 } Cell;
 
 typedef struct {
-    int shape, orders; /* orders: bit 0 for less, 1 for equal, 2 for greater, as cql/analysis/restrictions/filters.py has them */
+    int shape, orders; /* orders: bit 0 for less, 1 for equal, 2 for greater, as query/analysis/restrictions/filters.py has them */
     PyObject *passes, *value;
 } Test;
 
