@@ -4,6 +4,7 @@ For a shell, ``python fork_client.py FOLDER PYTHON ARGUMENTS...`` stands in for 
 signals on, and ends with its exit code. So this module imports little.
 """
 
+import ctypes
 import marshal
 import os
 import resource
@@ -13,6 +14,12 @@ import sys
 
 OWN = "/proc/thread-self/ns"
 LIMITS = (resource.RLIMIT_NOFILE, resource.RLIMIT_FSIZE)
+SYS_PIDFD_OPEN = 434
+
+
+def pidfd_open(pid):
+    """The Pythons of conda-forge lack ``os.pidfd_open``."""
+    return ctypes.CDLL(None).syscall(SYS_PIDFD_OPEN, pid, 0)
 
 
 def order(folder, words, environment, cwd, files, *, group=0, network=None, is_bound=False):
@@ -40,7 +47,7 @@ def order(folder, words, environment, cwd, files, *, group=0, network=None, is_b
     keeper = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     keeper.connect(f"{folder}/{'nodes' if 'serve' in words else 'commands'}")
     places = (cwd, f"{OWN}/pid", f"{OWN}/mnt", network or f"{OWN}/net")
-    opened = [os.pidfd_open(os.getpid()), *(os.open(place, os.O_RDONLY) for place in places)]
+    opened = [pidfd_open(os.getpid()), *(os.open(place, os.O_RDONLY) for place in places)]
     try:
         socket.send_fds(keeper, [marshal.dumps(wanted)], [*opened, *files.values()])
     finally:

@@ -43,12 +43,12 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 def main():
     if sys.argv[-1] != ROOM:
         os.execve(sys.executable, [*sys.orig_argv, ROOM], {**os.environ, "ROOM": ROOM})
-    folder, owner = sys.argv[1], os.pidfd_open(int(sys.argv[2]))
     gc.disable()
     sys.dont_write_bytecode = False
     sys.path.append(str(Path(__file__).parents[2]))
     import_module("tests.harness.fork")
     sys.path.pop()
+    folder, owner = sys.argv[1], _pidfd_open(int(sys.argv[2]))
     listeners = {kind: socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) for kind in MODULES}
     for kind, listener in listeners.items():
         listener.bind(f"{folder}/{kind}")
@@ -68,6 +68,10 @@ def main():
                 _keep(connection, owner)
                 break
     os._exit(0)
+
+
+def _pidfd_open(pid):
+    return sys.modules["tests.harness.fork_client"].pidfd_open(pid)
 
 
 def _import(kind):
@@ -117,7 +121,7 @@ def _keep(connection, owner):
         _exit(_run(words, is_path_safe="-P" in wanted["words"][: -len(words)]))
     for descriptor in files:
         os.close(descriptor)
-    child = os.pidfd_open(pid)
+    child = _pidfd_open(pid)
     while child not in (ended := select.select([child, *signals], [], [])[0]):
         os.kill(pid, signals.pop(ended[0]))
     with suppress(ConnectionError):

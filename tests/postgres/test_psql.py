@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import re
 import shlex
+import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -18,6 +19,7 @@ from tests.harness.released import RELEASE_3, sources
 from tests.manual.terminal import Terminal
 
 from ourodb.cli.demo.sql_shop import TOUR
+from ourodb.cli.psql import _file_in_memory
 
 Run = Callable[..., str]
 
@@ -76,3 +78,12 @@ def test_an_upgrade_is_neither_begun_nor_waited_for(run: Run, tmp_path: Path) ->
     assert "a restart would upgrade" in run("ouro up --postgres", 2)
     assert "ouro upgrade --finish" in run("ouro down; ouro up --postgres -- --upgrade hold", 1)
     assert run("ouro upgrade --finish >/dev/null 2>&1; ouro psql -Atc 'SELECT 7'") == "7\n"
+
+
+def test_psql_gets_its_files_from_a_python_of_conda_forge(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)
+    path = _file_in_memory(["a", "b"])
+    try:
+        assert subprocess.check_output(["cat", path], close_fds=False) == b"a\nb\n"
+    finally:
+        os.close(int(Path(path).name))

@@ -8,6 +8,7 @@ Source: PostgreSQL's manual, "The Connection Service File" and "The Password Fil
 
 from __future__ import annotations
 
+import ctypes
 import os
 import re
 import shutil
@@ -146,7 +147,10 @@ def _password_lines(hosts: Sequence[Address], superusers: str) -> list[str]:
 
 def _file_in_memory(lines: Sequence[str]) -> str:
     """Return its path for psql, and for the programs that psql starts."""
-    descriptor = os.memfd_create(SERVICE, 0)
+    # The Pythons of conda-forge lack ``os.memfd_create``.
+    descriptor = ctypes.CDLL(None, use_errno=True).memfd_create(SERVICE.encode(), 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     os.fchmod(descriptor, 0o600)
     os.write(descriptor, os.fsencode("".join(f"{line}\n" for line in lines)))
     return f"/proc/self/fd/{descriptor}"
