@@ -19,7 +19,10 @@ SYS_PIDFD_OPEN = 434
 
 def pidfd_open(pid):
     """The Pythons of conda-forge lack ``os.pidfd_open``."""
-    return ctypes.CDLL(None).syscall(SYS_PIDFD_OPEN, pid, 0)
+    descriptor = ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_OPEN, pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), "pidfd_open")
+    return descriptor
 
 
 def order(folder, words, environment, cwd, files, *, group=0, network=None, is_bound=False):
