@@ -168,7 +168,7 @@ def test_the_log_ends_and_refuses_seats():
     forced, _ = carry_out(view, ForceRanges(((range_.id, range_.generation, 1),)))
     assert (forced.seat.number, forced.seat.node) == (2, 0)
     assert carry_out(view, LeaveSeat(0))[0] is view
-    with pytest.raises(InvalidRequest, match="changed meanwhile"):
+    with pytest.raises(InvalidRequest, match="another node has taken over"):
         carry_out(view, TakeSeat(1, 0, 7, 1))
     with pytest.raises(InvalidRequest, match="upgrade"):
         carry_out(replace(view, feature_level=RELEASE_3), TakeSeat(1, 1, 7, 1))
