@@ -38,13 +38,14 @@ BUILD = f"build/level-{COMPILED}"
 
 
 class BuildSideBySide(build_ext):
-    """One file of C on each core: there are dozens, and all are of one library."""
+    """One file of C on each core: one library has dozens, and each module has a small library that loads it."""
 
     def build_extensions(self) -> None:
         compile_one_by_one = self.compiler.compile
+        self.parallel = len(os.sched_getaffinity(0))
 
         def compile_side_by_side(sources: list[str], *args: Any, **options: Any) -> list[str]:
-            with ThreadPoolExecutor(len(os.sched_getaffinity(0))) as pool:
+            with ThreadPoolExecutor(self.parallel) as pool:
                 built = pool.map(lambda source: compile_one_by_one([source], *args, **options), sources)
             return [name for names in built for name in names]
 
