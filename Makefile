@@ -9,6 +9,8 @@ ZIG := .venv-wheels
 BIN := $(VENV)/bin
 PYTEST_ARGS ?=
 WORKERS ?= 4
+# Most tests of `make test-all` keep their files here. A folder in memory saves time.
+SCRATCH ?= $(or $(TMPDIR),/tmp)
 SEEDS ?= 1..80
 # With those of `make quick` they meet every workload and fault on both kinds of keyspace (tests/sim/test_gate.py).
 SEEDS_COMPARED ?= 5,11,37,46,47,55,58,75
@@ -27,7 +29,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-of-sources tests-apart tests-demo \
   tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format accept figures compiled lock clean \
-  quick-instructions instructions wheels wheel-tried soak-suites analyse
+  quick-instructions instructions wheels wheel-tried soak-suites analyse tests-uncompiled
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
@@ -92,10 +94,12 @@ test:
 tests: $(VENV)/.stamp-bytecode
 	$(PYTEST) --tier test --no-fold-skipped --numprocesses 3 --dist worksteal
 
-# These keep a machine busy by themselves, so they run one after the other: clients that beset one node, and faults on real
-# rings.
-APART := $(addprefix tests/,hostile $(addprefix replication/,ring/test_clocks.py ring/test_faults.py ring/streaming/test_moves.py \
-  ranges/test_faults.py))
+# These clients beset one node in turn, and keep a machine busy by themselves.
+APART := tests/hostile
+# These need no wheel, so they run while it is built: they start few nodes, need a real disk, or expect uncompiled nodes.
+UNCOMPILED := $(addprefix tests/,sim storage durability cli/test_up.py cli/test_cores.py deploy/test_wheels.py)
+# What Cassandra answered, and whatever else compiled code might do otherwise than the sources.
+BOTH_WAYS := tests/goldens/test_goldens.py tests/query/session/test_no_garbage.py
 # It takes the usual ports, where commands look first, so it has a network of its own.
 DEMO := tests/demo
 THE_REST = $(PYTEST) --tier test-all --no-skips
@@ -109,16 +113,21 @@ test-all:
 	@$(ALL_OF) --jobs 4 setup
 	@failed=; \
 	$(ALL_OF) --jobs 2 tests-of-sources wheel-tried analyse || failed=yes; \
-	$(ALL_OF) --jobs 2 tests-compiled seeds-compiled || failed=yes; \
+	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled || failed=yes; \
 	[ -z "$$failed" ] && echo "make test-all: all tests passed" || { echo "make test-all: something failed; see above"; exit 1; }
 
 thorough: test-all
 
-tests-together: setup
-	$(THE_REST) --numprocesses $(WORKERS) --dist worksteal $(addprefix --ignore=,$(APART) $(DEMO) tests/goldens)
+# Nodes and commands run the wheel, as a user's do. pytest's own process keeps the sources, which tests patch.
+tests-together: setup build/compiled/.stamp
+	TMPDIR="$(SCRATCH)" PYTHONPATH="$(CURDIR)/build/compiled" $(THE_REST) --numprocesses $(WORKERS) --dist worksteal \
+	  $(addprefix --ignore=,$(APART) $(DEMO) $(UNCOMPILED))
 
 tests-of-sources:
-	@$(ALL_OF) --jobs 1 tests-apart tests-demo tests-together
+	@$(ALL_OF) --jobs 1 tests-apart tests-demo tests-uncompiled
+
+tests-uncompiled: $(VENV)/.stamp-dev
+	$(THE_REST) --numprocesses 2 --dist worksteal $(UNCOMPILED)
 
 tests-apart: $(VENV)/.stamp-dev
 	$(THE_REST) $(APART)
@@ -126,15 +135,13 @@ tests-apart: $(VENV)/.stamp-dev
 tests-demo: $(VENV)/.stamp-dev
 	$(OWN_NETWORK) $(THE_REST) $(DEMO)
 
-# What Cassandra answered, in all variants, and whatever compiled code might do otherwise.
 tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
-	PYTHONPATH=build/compiled $(PYTEST) --no-skips --numprocesses 3 --override-ini pythonpath=. tests/goldens \
-	  tests/query/session/test_no_garbage.py
+	TMPDIR="$(SCRATCH)" PYTHONPATH=build/compiled $(PYTEST) --no-skips --override-ini pythonpath=. $(BOTH_WAYS)
 
 seeds-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
-	@$(ALL_OF) sweep BUILD=compiled SEEDS=$(SEEDS_COMPARED)
-	@$(ALL_OF) sweep BUILD=compiled SEEDS="1..2 --workload open"
-	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
+	@nice $(ALL_OF) sweep BUILD=compiled SEEDS=$(SEEDS_COMPARED)
+	@nice $(ALL_OF) sweep BUILD=compiled SEEDS="1..2 --workload open"
+	PYTHONPATH=build/compiled nice $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
 
 # Compiled code has to do the same as the sources, to the byte: then the last line, with the hash of all that happened, is
 # the same.

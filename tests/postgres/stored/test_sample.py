@@ -8,6 +8,7 @@ from dataclasses import replace
 
 import pytest
 from tests.backup.commands import answer, home, ouro_here
+from tests.harness.released import extract
 from tests.postgres.stored.sample import ARCHIVE, KEYS, table_of
 
 from ourodb.testing.ring import Ring, RingError
@@ -17,7 +18,7 @@ from ourodb.testing.ring import Ring, RingError
 def restored(sample, target):
     """A ring with a kept backup. Its node gets ``--postgres`` only after the restore."""
     with tarfile.open(sample) as archive:
-        archive.extractall(target, filter="data")
+        extract(archive, target)
     with closing(Ring(1, postgres=True)) as ring:
         plan, port, ring.postgres_port = ring.plan, ring.postgres_port, 0
         ring.plan = replace(
