@@ -96,13 +96,14 @@ def test_describe_lists(shell: Shell, keyspace: str) -> None:
 
 @in_one_version
 def test_describe_is_cql_that_makes_it_again(shell: Shell, keyspace: str, tmp_path: Path) -> None:
-    assert f"CREATE TYPE {keyspace}.address" in shell(f"DESCRIBE TYPE {keyspace}.address;")
-    table = shell(f"DESCRIBE TABLE {keyspace}.people;")
+    subjects = (f"TYPE {keyspace}.address", f"TABLE {keyspace}.people", f"KEYSPACE {keyspace}", "SCHEMA")
+    printed = shell("SHOW HOST;\n".join(f"DESCRIBE {subject};\n" for subject in subjects))
+    address, table, described, schema = re.split(r"Connected to .*\n", printed)
+    assert f"CREATE TYPE {keyspace}.address" in address
     assert f"CREATE TABLE {keyspace}.people" in table
     assert "CLUSTERING ORDER BY (at DESC)" in table
     assert "comment = 'who'" in table
-    described = shell(f"DESCRIBE KEYSPACE {keyspace};")
-    assert described in shell("DESCRIBE SCHEMA;")
+    assert described in schema
     assert f"CREATE KEYSPACE {keyspace}" in described
     assert table.strip() in described
     # SOURCE of what was described, under another name, makes the same.

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 import sys
 from datetime import UTC, date, datetime, time
-from itertools import islice
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -34,7 +33,8 @@ pytestmark = pytest.mark.slow
 DEMO = Path(__file__).resolve().parents[2] / "demo"
 MONTH = 2
 FLIGHTS_OF_MONTH = 24_951
-FLIGHTS_LOADED = 8_000
+BLIZZARD = (8, 9)
+PLANE = "N14228"
 ANSWERED_MIN = 10
 
 
@@ -111,13 +111,18 @@ def test_flights_are_read_as_the_file_has_them() -> None:
     )
 
 
-def test_a_month_of_flights_answers_the_questions(node: NodeProcess) -> None:
+def test_a_month_of_flights_answers_the_questions(node: NodeProcess, monkeypatch: pytest.MonkeyPatch) -> None:
     """What ``make demo`` does, with few of the flights: questions about the others find nothing."""
     import dataset
     import flights  # type: ignore[import-not-found]
     import load  # type: ignore[import-not-found]
     from questions import JOINS, QUESTIONS
 
+    tables = {name: list(dataset.table(name)) for name in ("airlines", "airports", "planes", "weather")}
+    tables["planes"] = [row for row in tables["planes"] if row["tailnum"] == PLANE]
+    tables["weather"] = [row for row in tables["weather"] if row["month"] == "1"]
+    monkeypatch.setattr(dataset, "table", tables.get)
+    loaded = [one for one in dataset.flights((MONTH,)) if one.day.day in BLIZZARD or one.tail_number == PLANE]
     rows = 0
 
     def told(count: int) -> None:
@@ -129,8 +134,8 @@ def test_a_month_of_flights_answers_the_questions(node: NodeProcess) -> None:
         session = cluster.connect()
         flights.create_schema(cluster, session)
         load.load_small_tables(session, told)
-        load._load(session, list(islice(dataset.flights((MONTH,)), FLIGHTS_LOADED)), told)
-        assert rows > 2 * FLIGHTS_LOADED
+        load._load(session, loaded, told)
+        assert rows > 2 * len(loaded)
         answered = 0
         for question in QUESTIONS:
             statement = session.prepare(question.cql)

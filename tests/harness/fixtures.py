@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import structlog
 from cassandra.cluster import Session
 from tests.harness.namespaces import Network, need_namespaces
 from tests.harness.ring import Ring, connect, new_keyspace
@@ -16,6 +17,9 @@ GOSSIP_MS = 200
 
 # What the driver says of nodes that are killed is no news.
 logging.getLogger("cassandra").setLevel(logging.CRITICAL)
+
+# Rich would take seconds to draw each traceback that a node in this process logs.
+structlog.dev.ConsoleRenderer.get_active().exception_formatter = structlog.dev.plain_traceback
 
 
 @pytest.fixture(scope="session")

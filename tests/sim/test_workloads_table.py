@@ -57,7 +57,7 @@ SEEDS = [0, pytest.param(1, marks=pytest.mark.soak)]
 
 @pytest.mark.parametrize("seed", SEEDS)
 def test_nodes_without_faults_answer_as_the_model_says(seed: int) -> None:
-    verdict = run(Plan(seed, "table", seconds=3, quiet_seconds=1, clients=3), build_node, inspect)
+    verdict = run(Plan(seed, "table", seconds=3, quiet_seconds=1, clients=3, leisure=3), build_node, inspect)
     assert verdict.is_ok, "\n".join([*verdict.problems, verdict.line()])
     assert set(verdict.operations) == {"done"}
 

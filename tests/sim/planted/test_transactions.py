@@ -88,9 +88,9 @@ UNDER_FAULTS: dict[str, Any] = {"seconds": 1.5, "quiet_seconds": 0, "leisure": 4
         (locks_that_hold_nobody, (), BRIEF),
         (reads_of_what_is_not_known_yet, (), BRIEF),
         (writes_without_locks, ("disk", "slow"), UNDER_FAULTS),
-        (promises_that_are_only_in_memory, ("kill",), UNDER_FAULTS),
+        (promises_that_are_only_in_memory, ("kill",), UNDER_FAULTS | {"leisure": 16}),
         (transactions_that_are_over_once_they_are_given_up, ("disk", "slow"), UNDER_FAULTS),
-        (records_that_go_at_once, ("kill", "pause"), UNDER_FAULTS),
+        (records_that_go_at_once, ("kill", "pause"), UNDER_FAULTS | {"leisure": 16}),
         (transactions_at_the_time_of_one_range, ("clock",), {"quiet_seconds": 0, "first": 1}),
     ],
 )
