@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from tests.clients import cluster_of
 from tests.harness.nodes import NodeProcess
-from tests.harness.variants import variants
+from tests.harness.variants import sampled
 
 from ourodb.testing.ring import PATIENCE_S, Ring
 
@@ -59,6 +59,8 @@ KEYS = {
     "by_index": "PRIMARY KEY (id)",
     "whole": "PRIMARY KEY (id)",
 }
+CASES = [*[(kind, False) for kind in VALUES], ("text", True), ("blob", True)]
+ON_THREE_NODES = [("decimal", False), ("text", True)]
 QUERIES = 60 if os.environ.get("OURO_FULL") else 6
 """Of each type."""
 
@@ -131,18 +133,12 @@ def answer(session: Any, text: str) -> Any:
         return f"{type(error).__name__}: {error}"
 
 
-@pytest.mark.parametrize(
-    ("kind", "has_empty"),
-    variants(
-        [*[(kind, False) for kind in VALUES], ("text", True), ("blob", True)],
-        usual=[("int", False), ("double", False), ("timestamp", False), ("text", True)],
-    ),
-)
+@pytest.mark.parametrize(("kind", "has_empty"), sampled(CASES, gate=set(CASES) - set(ON_THREE_NODES)))
 def test_all_ways_give_one_answer(one_node: Any, kind: str, has_empty: bool) -> None:
     compare(one_node, kind, has_empty)
 
 
-@pytest.mark.parametrize(("kind", "has_empty"), [("decimal", False), ("text", True)])
+@pytest.mark.parametrize(("kind", "has_empty"), ON_THREE_NODES)
 def test_also_where_other_nodes_have_the_rows(three_nodes: Any, kind: str, has_empty: bool) -> None:
     """With keys that have several spellings, and so several tokens, and with empty values."""
     compare(three_nodes, kind, has_empty)
