@@ -28,7 +28,7 @@ JARS = CACHE / f"kafka-{VERSION}"
 JAVA_MIN = 17
 WAIT_SECONDS_MAX = 120
 CLUSTER_ID = "b3Vyb2RiLXRlc3RzLTAwMQ"
-FRUGAL = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+FRUGAL = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xverify:none")
 """Options of a JVM that lives for seconds."""
 
 PROJECT = f"""\
