@@ -64,7 +64,7 @@ def unevenness(members: Sequence[Member], copies: int, data_center: str = "dc1")
 SIZES = [
     *range(3, 13),
     pytest.param(30, marks=pytest.mark.slow),
-    pytest.param(100, marks=pytest.mark.thorough),
+    pytest.param(100, marks=pytest.mark.soak),
 ]
 
 
