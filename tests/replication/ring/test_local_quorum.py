@@ -131,7 +131,13 @@ def test_each_data_centre_keeps_its_promises(workload: str) -> None:
     """Whatever becomes of the link between them, and of nodes."""
     faults = ("dc", "partition", "kill", "pause", "loss", "full")
     plan = Plan(
-        *(1, workload, 6, 2), clients=4, level=LOCAL_QUORUM, seconds=3, quiet_seconds=2, faults=faults
+        *(1, workload, 6, 2),
+        clients=4,
+        level=LOCAL_QUORUM,
+        seconds=3,
+        quiet_seconds=2,
+        faults=faults,
+        leisure=3,
     )
     verdict = run(plan, build_node, inspect)
     assert verdict.is_ok, "\n".join([*verdict.problems, verdict.line()])

@@ -38,6 +38,7 @@ def test_one_node_that_leads_everything_is_relieved(monkeypatch: pytest.MonkeyPa
     everybody = {node.peers.me for node in nodes}
     assert led.world.run_until(lambda: set(leaders(led).values()) == everybody, 120)
     assert len(leaders(led)) >= before
+    led.stage.leisure = 8
     led.finish()
 
 
@@ -49,4 +50,5 @@ def test_a_range_that_all_ask_for_is_cut(monkeypatch: pytest.MonkeyPatch) -> Non
     led = Led("append")
     before = len(leaders(led))
     assert led.world.run_until(lambda: len(leaders(led)) >= before + 3, 60)
+    led.stage.leisure = 8
     led.finish()

@@ -64,7 +64,7 @@ def test_a_range_that_has_grown_is_split_by_itself(monkeypatch: pytest.MonkeyPat
 )
 def test_a_copy_that_was_down_gets_both_halves(before_s: float, after_s: float) -> None:
     """Which of them it fetches row by row depends on what the logs still have."""
-    led = Led("append")
+    led = Led("append", leisure=8)
     late = led.machines[2]
     late.kill()
     led.world.run_for(before_s)
@@ -73,7 +73,6 @@ def test_a_copy_that_was_down_gets_both_halves(before_s: float, after_s: float) 
     assert made
     led.world.run_for(after_s)
     late.start()
-    led.stage.leisure = 8
     assert led.world.run_until(lambda: [*ranges_of(led).values()] == [3] * (before + made), 30)
     led.finish()
 
@@ -96,8 +95,7 @@ def test_a_copy_that_missed_two_splits_gets_all_parts_though_nobody_writes() -> 
 
 
 def test_who_splits_may_die_at_once() -> None:
-    led = Led("append")
-    led.stage.leisure = 8
+    led = Led("append", leisure=8)
     made = 0
     for machine, end in zip(led.machines, (Machine.kill, Machine.lose_power, Machine.kill), strict=True):
         made += split_all(led, machine)
@@ -141,7 +139,7 @@ class Heard:
 
 def test_who_has_not_heard_of_a_split_is_sent_back() -> None:
     """He may ask for what somebody else leads by now."""
-    led = Led("append")
+    led = Led("append", leisure=8)
     assert split_all(led, led.machines[0])
     assert led.world.run_until(lambda: set(ranges_of(led).values()) == {3}, 30)
     node, group = next(

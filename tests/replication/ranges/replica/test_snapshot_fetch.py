@@ -89,6 +89,7 @@ def test_a_copy_that_stops_while_it_fetches_rows_begins_anew(
     assert not any(group.is_whole or group.leads for group in groups(victim) if group.range.id in begun)
     assert led.world.run_until(lambda: all(group.is_whole and group.leader for group in groups(victim)), 30)
     assert all(unfinished(store, number) is None for number in begun)
+    led.stage.leisure = 8
     led.finish()
 
 
@@ -121,21 +122,21 @@ def test_large_entries_of_all_ranges_together_are_bounded() -> None:
 @pytest.mark.thorough
 def test_rows_are_fetched_once_though_logs_are_soon_cut() -> None:
     """Entries since then are kept until a copy far away has asked for them."""
-    led = Led("indexed")
-    led.stage.leisure = 0.6
+    led = Led("indexed", leisure=4)
     victim = led.machines[2]
     for other in led.machines[:2]:
         led.world.network.set_latency(victim.index, other.index, WAN)
         led.world.network.set_latency(other.index, victim.index, WAN)
     victim.kill()
     led.world.run_for(4)
+    led.stage.leisure = 0.6
     with capture_logs() as told:
         victim.start()
         led.world.run_for(4)
     begun = [each["range"] for each in told if each["event"] == "a replica fetches its rows"]
     assert sorted(begun) == sorted(group.range.id for group in groups(victim))
     assert all(group.is_whole and group.leader for group in groups(victim))
-    led.stage.leisure = 2
+    led.stage.leisure = 8
     led.finish()
 
 
