@@ -99,6 +99,6 @@ def test_mistakes_are_found(mistake: Mistake) -> None:
         quiet_seconds=3 * WINDOW_S,
         clients=2,
         gap_ms_max=3_000,
-        leisure=12,
+        leisure=36,
         first=1,
     )

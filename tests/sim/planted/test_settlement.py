@@ -37,4 +37,6 @@ def test_a_failed_condition_that_is_not_proposed() -> None:
         gap_ms_max=500,
         leisure=4,
         first=1,
+        seconds=2,
+        quiet_seconds=0,
     )

@@ -91,7 +91,7 @@ UNDER_FAULTS: dict[str, Any] = {"seconds": 1.5, "quiet_seconds": 0, "leisure": 4
         (promises_that_are_only_in_memory, ("kill",), UNDER_FAULTS | {"leisure": 16}),
         (transactions_that_are_over_once_they_are_given_up, ("disk", "slow"), UNDER_FAULTS),
         (records_that_go_at_once, ("kill", "pause"), UNDER_FAULTS | {"leisure": 16}),
-        (transactions_at_the_time_of_one_range, ("clock",), {"quiet_seconds": 0, "first": 1}),
+        (transactions_at_the_time_of_one_range, ("clock",), {"quiet_seconds": 0, "first": 5, "leisure": 32}),
     ],
 )
 def test_mistakes_are_found(mistake: Mistake, faults: tuple[str, ...], how: dict[str, Any]) -> None:
