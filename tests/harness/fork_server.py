@@ -31,7 +31,9 @@ MODULES = {
     "nodes": "ourodb.cli.serve ourodb.server.daemon aiohttp.web prometheus_client ourodb.storage.engine.rocks_setup",
     "commands": "ourodb.cli.application ourodb.cli.up ourodb.cli.shell.run ourodb.cli.shell.shell ourodb.cli.follow_run"
     " ourodb.backup.load.loader ourodb.backup.runner.runner ourodb.backup.runner.upload_job"
-    " ourodb.connectors.exporting.run ourodb.connectors.importing.run ourodb.connectors.importing.planner",
+    " ourodb.connectors.exporting.run ourodb.connectors.importing.run ourodb.connectors.importing.planner"
+    # Typer imports this, and pydantic with it, when it reads the first option.
+    " typer._adapters",
 }
 ROOM = " " * 32_768
 """Lengthens the server's command line and environment, which a fork overwrites with its own."""
@@ -79,6 +81,7 @@ def _import(kind):
         _build_commands()
     for name in MODULES[kind].split():
         import_module(name)
+    import_module("ourodb.cql.schema.system").initial_schema()
     # A collection would copy all pages that a fork shares with the server.
     gc.freeze()
 
