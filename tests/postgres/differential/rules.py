@@ -59,12 +59,10 @@ def _meets_duplicate(difference: Difference, past: Past) -> bool:
 def _prompt_duplicate(difference: Difference, past: Past) -> bool:
     """At REPEATABLE READ, PostgreSQL's ON CONFLICT fails over the version for which it has waited."""
     ours, plain = difference.ours, difference.plain
-    if (
-        ours.has_waited
-        or not plain.has_waited
-        or not _meets_duplicate(difference, past)
-        or " SET " not in past.others
-    ):
+    # The statement may have waited for another of its keys, which a rollback to a savepoint frees before the commit.
+    if ours.has_waited and not re.search(r" SET .*\nSAVEPOINT \w+\n", past.others, re.DOTALL):
+        return False
+    if not plain.has_waited or not _meets_duplicate(difference, past) or " SET " not in past.others:
         return False
     fails_after_wait = (
         "REPEATABLE" in past.own and _skips_duplicates(difference.step) and plain.error == "40001"

@@ -165,6 +165,17 @@ B> ROLLBACK""",
 BEGIN; DECLARE mine CURSOR FOR SELECT id FROM stock WHERE id < 3 FOR UPDATE
 UPDATE stock SET count = 0 WHERE id = 1; FETCH ALL mine
 B> SELECT id FROM stock FOR KEY SHARE SKIP LOCKED""",
+    "a MERGE that has waited locks for the action that it takes": """
+B> BEGIN; UPDATE stock SET count = count + 100 WHERE id < 4
+BEGIN; MERGE INTO stock USING generate_series(1, 3) wanted ON id = wanted
+    WHEN MATCHED AND (count < 100 OR id = 3) THEN DELETE WHEN MATCHED AND id = 1 THEN UPDATE SET count = 0
+B> COMMIT
+B> SELECT id FROM stock FOR KEY SHARE SKIP LOCKED
+B> SELECT id FROM stock FOR SHARE SKIP LOCKED""",
+    "an old snapshot can't skip a duplicate for which it has waited": """
+B> BEGIN; UPDATE stock SET count = 0 WHERE id = 1; SAVEPOINT a; INSERT INTO stock VALUES (9, 'x')
+C> BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO stock VALUES (1, 'y'), (9, 'z') ON CONFLICT DO NOTHING
+B> COMMIT""",
     "a view's trigger leaves the rows alone": """
 CREATE VIEW front AS TABLE stock
 CREATE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN OLD; END'

@@ -13,6 +13,7 @@ typedef struct Statement {
     MemoryContext memory;  /* Lasts at least as long as the statement. */
     Keeping keeping;       /* For scans without a ScanPlan. */
     uint64 sought_version; /* Of the row that the plan has found by one value of its primary key. */
+    uint64 spared_version; /* Of the row that a delete has just found outdated. */
     Snapshot of_rules;     /* Which it, or a statement around it, shares with the later actions of a rule. */
     bool defers_claims;
     struct Claim *claims;

@@ -212,6 +212,7 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
     scratch_begin();
     Row row = ctid_row(table, ctid);
     TM_Result result = take(&(Attempt){table, row, command, LockTupleExclusive, waits, crosscheck}, ctid, failure);
+    if (result == TM_Updated) current_statement->spared_version = row_head(row.value).version;
     if (result == TM_Ok) {
         move_away(table, as_marked(row), changes_partition ? ROW_CHANGED_PARTITION : ROW_WAS_DELETED, (Row){0},
                   command);
@@ -267,9 +268,19 @@ TM_Result modify_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, 
     return result;
 }
 
+/* A heap's delete keeps no lock on an outdated row. Ours keeps it for the second try, unless that wants a weaker one:
+ * MERGE locks the newer version as for an update, and only then chooses its action again.
+ */
+static void undo_lock_of_delete(Row row, LockTupleMode next_mode) {
+    bool is_spared = current_statement->spared_version == row_head(row.value).version;
+    if (is_spared && next_mode < LockTupleExclusive) transaction_give_back(&row, 1);
+    current_statement->spared_version = 0;
+}
+
 TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
+    if (current_statement->spared_version) undo_lock_of_delete(ctid_row(table, ctid), mode);
     claims_settle();
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
     TM_Result result = take(&attempt, ctid, failure);
