@@ -7,7 +7,11 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from tests.postgres.differential.comparison import Difference
+from tests.postgres.differential.player import Outcome
 from tests.postgres.differential.scripts import Step, as_text
+
+N_AT = 5
+"""The place of the column n in a row of t."""
 
 
 @dataclass(frozen=True)
@@ -35,13 +39,16 @@ def _changed_key(difference: Difference, past: Past) -> bool:
     return _fails(difference, "40001", "changed the row's primary key") and "SET id =" in past.others
 
 
+def _takes_value(step: Step) -> bool:
+    return re.search("INSERT INTO t|THEN INSERT|COPY|SET (id|k) =", step.text) is not None
+
+
 def _deleted_value(difference: Difference, past: Past) -> bool:
-    takes_value = re.search("INSERT INTO t|THEN INSERT|COPY|SET (id|k) =", difference.step.text)
     frees_value = re.search("DELETE|SET (id|k) =", past.others)
     return (
         _fails(difference, "40001", "concurrent delete")
         and "REPEATABLE" in past.own
-        and bool(takes_value and frees_value)
+        and bool(_takes_value(difference.step) and frees_value)
     )
 
 
@@ -67,14 +74,43 @@ def _prompt_duplicate(difference: Difference, past: Past) -> bool:
     fails_after_wait = (
         "REPEATABLE" in past.own and _skips_duplicates(difference.step) and plain.error == "40001"
     )
+    # The triggers of PostgreSQL's later rows read what was committed during its wait.
+    if re.search(r"NEW.n := .*\n.*BEFORE INSERT", past.script):
+        ours, plain = _without_n(ours), _without_n(plain)
     return fails_after_wait or replace(ours, has_waited=True) == plain
 
 
+def _without_n(outcome: Outcome) -> Outcome:
+    return replace(outcome, rows=tuple(row[:N_AT] + row[N_AT + 1 :] for row in outcome.rows))
+
+
+def _only_adds_wait(difference: Difference) -> bool:
+    return replace(difference.plain, has_waited=True) == difference.ours
+
+
+def _key_of_skipped_row(difference: Difference, past: Past) -> bool:
+    """Without a target, ON CONFLICT may find a row's id free, and then skip the row for another key."""
+    rows = " ".join(re.findall("VALUES (.*) ON CONFLICT DO NOTHING", past.others))
+    shares_id = set(re.findall(r"\((\d+),", rows)) & set(re.findall(r"\d+", difference.step.text))
+    return _only_adds_wait(difference) and _takes_value(difference.step) and bool(shares_id)
+
+
+def _late_check(difference: Difference, past: Past) -> bool:
+    is_by_key = re.search(r"UPDATE t SET .* WHERE id = -?\d+", difference.step.text)
+    fails_at_once = difference.plain.error == "23514" and not difference.plain.has_waited
+    return bool(is_by_key) and fails_at_once and _only_adds_wait(difference)
+
+
+def _kept_nowait(difference: Difference, past: Past) -> bool:
+    asks = re.search("FOR KEY SHARE (NOWAIT|SKIP LOCKED)", difference.step.text)
+    changes_twice = re.search(" SET .*(DELETE|SET (id|k) =)", past.others, re.DOTALL)
+    return bool(asks and changes_twice) and difference.plain.has_waited and not difference.ours.has_waited
+
+
 def _locked_duplicate(difference: Difference, past: Past) -> bool:
-    only_wait_is_added = replace(difference.plain, has_waited=True) == difference.ours
     may_skip = re.search(r"THEN RETURN NULL; END IF.*\n.*BEFORE UPDATE", past.script)
     is_locked = "FOR UPDATE" in past.others or (may_skip and re.search("SET (id|k) =", past.others))
-    return _meets_duplicate(difference, past) and only_wait_is_added and bool(is_locked)
+    return _meets_duplicate(difference, past) and _only_adds_wait(difference) and bool(is_locked)
 
 
 def _one_version(difference: Difference, past: Past) -> bool:
@@ -102,6 +138,9 @@ RULES = (
         "`FOR UPDATE` and for a key's change that a trigger has skipped",
         _locked_duplicate,
     ),
+    Rule("key of a skipped row", "`ON CONFLICT` holds its key from its first look", _key_of_skipped_row),
+    Rule("check after the wait", "It waits before it checks its new values", _late_check),
+    Rule("NOWAIT without a wait", "`SKIP LOCKED` also where PostgreSQL waits", _kept_nowait),
     Rule("changed primary key", "a row whose primary key another transaction has changed", _changed_key),
     Rule("deleted unique value", "inserts a unique value that was deleted since", _deleted_value),
 )

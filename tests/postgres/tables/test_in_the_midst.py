@@ -213,3 +213,18 @@ def test_nodes_have_assertions_and_the_tiny_one_sanitizers(postgres_node, tiny_n
     assert b"ExceptionalCondition" in loaded_library(postgres_node)
     for symbol in (b"ExceptionalCondition", b"__asan_report", b"__ubsan_handle"):
         assert symbol in loaded_library(tiny_node)
+
+
+def test_a_scan_waits_for_a_row_only_after_its_checks(url, plain_url):
+    script = """
+CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n > 0))
+INSERT INTO t SELECT i, 1 FROM generate_series(1, 9) i
+B> BEGIN
+B> UPDATE t SET n = 2 WHERE id = 8
+UPDATE t SET n = 0 WHERE id + 0 = 8
+UPDATE t SET n = n + 1
+C> SELECT id FROM t FOR UPDATE SKIP LOCKED
+B> COMMIT
+TABLE t
+"""
+    assert_same(url, plain_url, script)

@@ -76,7 +76,9 @@ static bool passes(ScanState *node, Row row) {
     return ExecQualAndReset(node->ps.qual, context);
 }
 
-/* Locks in one request the rows that the plan is going to change, and takes the values from those that it rejects. */
+/* Locks in one request the rows that the plan is going to change, and takes the values from those that it rejects. If
+ * one is held, it locks none: PostgreSQL waits for a row only after the checks of that row and of all before it.
+ */
 static void lock_ahead(Cursor *cursor, Row *rows, int count) {
     const ScanPlan *plan = &cursor->plan;
     ScanState *node = plan->locker;
@@ -96,7 +98,8 @@ static void lock_ahead(Cursor *cursor, Row *rows, int count) {
             wanted[wanted_count++] = rows[i];
         }
     }
-    if (!space_is_private(buffer_space(rows->key))) transaction_lock_rows(wanted, wanted_count, plan->mode, 0);
+    if (!space_is_private(buffer_space(rows->key)))
+        transaction_lock_rows(wanted, wanted_count, plan->mode, FLAG_NO_WAIT);
 }
 
 static Cursor *open_scan(ScanState *node) {

@@ -356,7 +356,6 @@ static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since)
 
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
     Assert(count > 0);
-    Assert(!(flags & FLAG_NO_WAIT) || count == 1);
     Line *line = line_of(connection);
     TransactionId holder_xid = connection == CONNECTION_MAIN ? GetCurrentTransactionId() : InvalidTransactionId;
     TimestampTz since = LockTimeout > 0 ? GetCurrentTimestamp() : 0;

@@ -80,7 +80,7 @@ CONFLICTS: Final = (0b1000, 0b1100, 0b1110, 0b1111)
 
 BACKWARD: Final = 1
 NO_WAIT: Final = 2
-"""Answer ``BUSY`` if an open transaction holds the key; for one key."""
+"""Answer ``BUSY`` if an open transaction holds one of the keys, and then lock none."""
 IF_PRESENT: Final = 4
 """Wait for no holder of a key without a value, and keep no lock on such a key."""
 IF_ABSENT: Final = 8
