@@ -30,6 +30,17 @@ enum {
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
 };
 
+/* The cache. */
+enum {
+    CACHE_PAGE_BYTES = BOUND(32 << 10, 512),
+    CACHE_PAGES_MIN = 8,
+    CACHE_PAGES_MAX = BOUND(1 << 18, 16), /* A new page moves half of their array. */
+    CACHE_READ_BYTES_MAX = BOUND(256 << 10, 400),
+    CACHE_DELETED_US = BOUND(200 * 1000, 10), /* So long a deleted key keeps its own time, for earlier moments. */
+    CACHE_IDLE_KEYS_MAX = BOUND(64, 2),       /* A scan that has passed so many older ones removes them. */
+    BULLETIN_SPANS_MAX = BOUND(128, 4),
+};
+
 /* The transaction's buffer. */
 enum {
     MEMORY_CHECK_BYTES = BOUND(1 << 20, 1 << 10),

@@ -5,8 +5,10 @@
 #include <poll.h>
 #include <sys/socket.h>
 #include <sys/un.h>
+#include <unistd.h>
 
 #include "activity.h"
+#include "cache.h"
 #include "shared_memory.h"
 #include "termination.h"
 
@@ -28,7 +30,7 @@ StaticAssertDecl((int)LockTupleKeyShare == MODE_KEY_SHARE && (int)LockTupleShare
                      (int)LockTupleNoKeyExclusive == MODE_NO_KEY_UPDATE && (int)LockTupleExclusive == MODE_UPDATE,
                  "requests carry PostgreSQL's numbers of the modes");
 
-enum { PATIENCE_MS = 200 };
+enum { PATIENCE_MS = 200, CONFIRMED_US = 100 * 1000 };
 
 typedef struct {
     pgsocket socket;
@@ -65,6 +67,13 @@ static int keys_max;
 static Line lines[CONNECTION_REPAIRS + 1];
 static pg_atomic_uint64 *last_heard;
 static uint64 wait_count;
+
+/* The last moment that the gateway has closed for this backend. */
+static struct {
+    Moment moment;
+    TimestampTz statement;
+    TimestampTz time;
+} confirmed;
 
 void gateway_init(void) {
     last_heard = shared_memory(sizeof *last_heard);
@@ -265,18 +274,41 @@ static Moment hear(Moment time) {
 
 Moment gateway_last_heard(void) { return pg_atomic_read_u64(last_heard); }
 
+static Moment moment_at(TimestampTz time) { return time - time_t_to_timestamptz(0); }
+
 /* The wall clock only keeps the moment of an idle server within the history. */
 Moment gateway_propose_moment(void) {
-    Moment wall = GetCurrentTimestamp() - time_t_to_timestamptz(0);
+    Moment wall = moment_at(GetCurrentTimestamp());
     Moment heard = gateway_last_heard();
     return Max(wall, heard) | MOMENT_PROPOSED;
 }
 
+static void close_moment(Moment *moment, Moment answered) {
+    if (!moment_is_open(*moment)) return;
+    *moment = hear(answered);
+    /* A cursor's old moment would not wait for a commit whose client has left since. */
+    if (answered < moment_at(GetCurrentStatementStartTimestamp())) return;
+    confirmed.moment = answered;
+    confirmed.statement = GetCurrentStatementStartTimestamp();
+    confirmed.time = GetCurrentTimestamp();
+}
+
+/* One confirmation of the seat serves the queries that a client's statement runs inside itself, for a short while. */
+static bool is_confirmed(Moment moment) {
+    return confirmed.statement == GetCurrentStatementStartTimestamp() && moment_time(moment) >= confirmed.moment &&
+           i64abs(GetCurrentTimestamp() - confirmed.time) < CONFIRMED_US;
+}
+
 void gateway_fix_moment(Moment *moment) {
     if (!moment_is_open(*moment)) return;
+    if (is_confirmed(*moment)) {
+        Moment heard = gateway_last_heard();
+        *moment = Min(moment_time(*moment), heard);
+        return;
+    }
     Line *line = line_of(CONNECTION_MAIN);
     add_head(line, (Request){.verb = VERB_MOMENT, .moment = *moment});
-    *moment = hear(accepted(await_answer(line)).moment);
+    close_moment(moment, accepted(await_answer(line)).moment);
 }
 
 int gateway_level(void) {
@@ -296,7 +328,7 @@ int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int cou
     Line *line = line_of(connection);
     add_request_of_keys(line, (Request){.verb = VERB_GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
     Answer answer = accepted(await_answer(line));
-    if (moment_is_open(*moment)) *moment = hear(answer.moment);
+    close_moment(moment, answer.moment);
     int filled = 0;
     while (filled < count && has_cells(&answer)) pairs[filled++].value = take_cell(&answer);
     Assert(!has_cells(&answer));
@@ -308,28 +340,40 @@ void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count) 
         filled += gateway_get_some(connection, moment, pairs + filled, count - filled);
 }
 
-int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
-    Assert(count_max > 0);
+Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
+                           int count_max) {
+    Assert(count > 0 && count_max > 0);
     Line *line = line_of(connection);
-    Pair ends[] = {{.key = span->first}, {.key = span->end}};
     Request request = {
         .verb = VERB_SCAN, .flags = is_backward ? FLAG_BACKWARD : 0, .count = count_max, .moment = *moment};
-    add_request_of_keys(line, request, ends, lengthof(ends));
+    for (int i = 0; i < count; i++)
+        request.cell_bytes += 2 * sizeof(int32) + spans[i].first.length + spans[i].end.length;
+    add_head(line, request);
+    for (int i = 0; i < count; i++) {
+        Span span = spans[is_backward ? count - 1 - i : i];
+        add_pairs(line, &(Pair){span.first, span.end}, 1);
+    }
     Answer answer = accepted(await_answer(line));
-    if (moment_is_open(*moment)) *moment = hear(answer.moment);
+    close_moment(moment, answer.moment);
     int cell_count = 0;
     for (Answer counted = answer; has_cells(&counted); take_cell(&counted)) cell_count++;
     Assert(cell_count % 2 == ((answer.flags & FLAG_MORE) != 0));
-    *pairs = palloc_array(Pair, cell_count / 2);
+    Pair *pairs = palloc_array(Pair, cell_count / 2);
     for (int i = 0; i < cell_count / 2; i++) {
-        (*pairs)[i].key = take_cell(&answer);
-        (*pairs)[i].value = take_cell(&answer);
-        Assert(i == 0 || (bytes_compare((*pairs)[i - 1].key, (*pairs)[i].key) > 0) == is_backward);
+        pairs[i].key = take_cell(&answer);
+        pairs[i].value = take_cell(&answer);
+        Assert(i == 0 || (bytes_compare(pairs[i - 1].key, pairs[i].key) > 0) == is_backward);
     }
-    if (is_backward) span->end = answer.flags & FLAG_MORE ? take_cell(&answer) : span->first;
-    else span->first = answer.flags & FLAG_MORE ? take_cell(&answer) : span->end;
-    return cell_count / 2;
+    Bytes end = is_backward ? spans[count - 1].first : spans[count - 1].end;
+    return (Scanned){pairs, cell_count / 2, answer.flags & FLAG_MORE ? take_cell(&answer) : end};
 }
+
+int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    return scanned_take(gateway_scan_spans(connection, moment, span, 1, is_backward, count_max), span, is_backward,
+                        pairs);
+}
+
+uint32 gateway_request_count(void) { return lines[CONNECTION_MAIN].number; }
 
 /* XactLockTableWait goes from a released savepoint straight to the whole transaction. It would sleep through a rollback
  * between the two, which hands this backend the row.
@@ -386,6 +430,8 @@ bool gateway_has_locks(Connection connection) { return lines[connection].savepoi
 
 void gateway_unlock(Connection connection, SubTransactionId first) {
     Line *line = &lines[connection];
+    /* The seat may go on, and the cache would never hear of this commit. The postmaster takes this code for a crash. */
+    if (line->is_committing && !line->is_broken) _exit(2);
     if (!gateway_has_locks(connection) || line->savepoint < first) return;
     add_head(line, (Request){.verb = VERB_UNLOCK, .count = first});
     send_outbox(line);
@@ -421,6 +467,7 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     bool exits_on_error = ExitOnAnyError;
     ExitOnAnyError = true;
     HOLD_INTERRUPTS();
+    cache_begin_commit(fates, fate_count, writes, write_count);
     line->is_committing = true;
     line->savepoint = InvalidSubTransactionId;
     add_head(line, (Request){.verb = VERB_COMMIT, .count = fate_count, .cell_bytes = size});
@@ -428,7 +475,8 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     add_pairs(line, writes, write_count);
     Answer answer = await_answer(line);
     line->is_committing = false;
+    cache_end_commit(answer.status == ANSWER_OK ? hear(answer.moment) : 0);
     RESUME_INTERRUPTS();
     ExitOnAnyError = exits_on_error;
-    return hear(accepted(answer).moment);
+    return accepted(answer).moment;
 }

@@ -30,6 +30,20 @@ typedef enum {
     CONNECTION_REPAIRS, /* Holds locks while an index's functions run, which may use the side or catch errors. */
 } Connection;
 
+/* All pairs of some spans up to a bound. */
+typedef struct {
+    Pair *pairs;
+    int count;
+    Bytes reached;
+} Scanned;
+
+/* Shrinks a span by what was scanned of it, and returns the count of the pairs. */
+static inline int scanned_take(Scanned scanned, Span *span, bool is_backward, Pair **pairs) {
+    *(is_backward ? &span->end : &span->first) = scanned.reached;
+    *pairs = scanned.pairs;
+    return scanned.count;
+}
+
 /* Defines ourodb.socket and ourodb.seat. */
 void gateway_init(void);
 
@@ -62,6 +76,11 @@ int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int cou
 
 /* Reads the next pairs of a span, perhaps none, and shrinks the span. Returns their count. */
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs);
+/* The same for spans of one space, in the order of the read. There may also be pairs from between them. */
+Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
+                           int count_max);
+/* How many requests this backend has sent for PostgreSQL's transactions. It wraps. */
+uint32 gateway_request_count(void);
 
 /* Locks distinct keys for the current subtransaction, and fills in their newest values. False: FLAG_NO_WAIT failed. */
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags);

@@ -1,6 +1,6 @@
 /* Maps memory that all backends share, and keeps journals in it.
  *
- * The size of PostgreSQL's own shared memory would need two more hooks, and no server outlives a backend's crash.
+ * These sizes depend on no setting, so they need none of PostgreSQL's hooks, and no server outlives a backend's crash.
  */
 
 #include "shared_memory.h"

@@ -9,6 +9,7 @@
 #include "../access/scan_plan.h"
 #include "../base/relations.h"
 #include "../catalog/large_objects.h"
+#include "../transaction/cached_reads.h"
 #include "../transaction/ddl_barrier.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/statement.h"
@@ -78,6 +79,8 @@ static void enter(Statement *statement) {
     if (current_statement->of_rules) statement->of_rules = current_statement->of_rules;
     statement->subtransaction = GetCurrentSubTransactionId();
     statement->error_context = error_context_stack;
+    statement->earlier_requests = gateway_request_count();
+    statement->earlier_hits = cache_counts.hits;
     GetUserIdAndSecContext(&statement->user, &statement->security_context);
     current_statement = statement;
 }

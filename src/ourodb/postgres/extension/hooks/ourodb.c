@@ -15,6 +15,7 @@
 #include "../access/sizes.h"
 #include "../access/table_method.h"
 #include "../base/activity.h"
+#include "../base/cache.h"
 #include "../base/internals.h"
 #include "../catalog/catalog.h"
 #include "../catalog/databases.h"
@@ -23,6 +24,7 @@
 #include "../catalog/locales.h"
 #include "../catalog/sequences.h"
 #include "../format/layouts.h"
+#include "../transaction/cached_reads.h"
 #include "../transaction/commits.h"
 #include "../transaction/ctids.h"
 #include "../transaction/ddl_barrier.h"
@@ -34,6 +36,7 @@
 #include "../write/unique_checks.h"
 #include "ctid_ranges.h"
 #include "executor_hooks.h"
+#include "explain.h"
 #include "extensions.h"
 #include "refusals.h"
 #include "utility.h"
@@ -68,6 +71,8 @@ void _PG_init(void) {
     internals_check();
     /* A later hook runs first, and calls the earlier one. Those of extensions.c and utility.c must be the earliest. */
     gateway_init();
+    cache_init();
+    cached_reads_init();
     ddl_barrier_init();
     xids_init();
     commits_init();
@@ -75,6 +80,7 @@ void _PG_init(void) {
     ctids_init();
     layouts_init(descriptor_of, claims_settle);
     executor_hooks_init();
+    explain_init();
     planner_init();
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);

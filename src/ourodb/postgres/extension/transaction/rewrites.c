@@ -10,6 +10,7 @@
 #include "rewrites.h"
 
 #include "../base/shared_memory.h"
+#include "cached_reads.h"
 
 #include "access/xact.h"
 
@@ -82,16 +83,16 @@ static Span transpose_span(Span span, const char *from, const char *to) {
 
 int rewrites_get_some(Moment *moment, Pair *pairs, int count) {
     Assert(count > 0);
-    if (!rewrites_exist_after(*moment)) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
+    if (!rewrites_exist_after(*moment)) return cached_get_some(moment, pairs, count);
     for (int i = 1; i < count; i++) {
         if (memcmp(pairs[i].key.data, pairs->key.data, SPACE_BYTES) != 0) count = i;
     }
     MadeSpace made;
     const char *other = divert(pairs->key, &moment, &made);
-    if (!other) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
+    if (!other) return cached_get_some(moment, pairs, count);
     Pair *asked = palloc_array(Pair, count);
     for (int i = 0; i < count; i++) asked[i].key = transpose(pairs[i].key, pairs->key.data, other);
-    count = gateway_get_some(CONNECTION_MAIN, moment, asked, count);
+    count = cached_get_some(moment, asked, count);
     for (int i = 0; i < count; i++) pairs[i].value = asked[i].value;
     return count;
 }
@@ -100,9 +101,9 @@ int rewrites_scan(Moment *moment, Span *span, bool is_backward, int count_max, P
     MadeSpace made;
     const char *own = span->first.data;
     const char *other = divert(span->first, &moment, &made);
-    if (!other) return gateway_scan(CONNECTION_MAIN, moment, span, is_backward, count_max, pairs);
+    if (!other) return cached_scan(moment, span, is_backward, count_max, pairs);
     Span asked = transpose_span(*span, own, other);
-    int count = gateway_scan(CONNECTION_MAIN, moment, &asked, is_backward, count_max, pairs);
+    int count = cached_scan(moment, &asked, is_backward, count_max, pairs);
     for (int i = 0; i < count; i++) (*pairs)[i].key = transpose((*pairs)[i].key, other, own);
     *span = transpose_span(asked, other, own);
     return count;

@@ -26,6 +26,9 @@ typedef struct Statement {
     MemoryContext batch_memory; /* Of the rows in COPY's current batch. */
     List *rekeyed;              /* The OIDs of the tables whose rows got new keys. */
     List *copied;               /* Those of the tables that COPY has filled. */
+
+    uint32 earlier_requests; /* The backend's counts at its start, for EXPLAIN. */
+    uint64 earlier_hits;
 } Statement;
 
 /* Never NULL. */

@@ -8,7 +8,7 @@ side, and a read of its keys waits for its outcome.
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections.abc import Callable
 
 from ourodb.base import limits
@@ -89,12 +89,14 @@ class SeatClock:
                     return flight
         return None
 
-    def flight_between(self, first: bytes, end: bytes, at_us: int) -> Flight | None:
-        """The same for the keys in [first, end)."""
+    def flight_between(self, bounds: list[bytes], at_us: int) -> Flight | None:
+        """The same for the keys in some spans. ``bounds`` has the first key and the end of each, ascending."""
         for flight in self._flights:
             if flight.after_us >= at_us:
                 break
-            at = bisect_left(flight.keys, first)
-            if at < len(flight.keys) and flight.keys[at] < end:
-                return flight
+            place = 0
+            while place < len(bounds) and (at := bisect_left(flight.keys, bounds[place])) < len(flight.keys):
+                place = bisect_right(bounds, flight.keys[at], place + 1)
+                if place % 2:
+                    return flight
         return None

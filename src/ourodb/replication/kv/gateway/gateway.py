@@ -72,7 +72,9 @@ class SeatGateway:
 
     def _read_states(self, first: bytes, done: Callable[[], None]) -> None:
         read = Read(self._ranges, self._ranges.clock.now_us(), True, partial(self._have_states, first, done))
-        SpanRead(read, first, end_of(OWN_SPACE), limits.GATEWAY_SCAN_KEYS_MAX, False, has_times=True).start()
+        SpanRead(
+            read, [first, end_of(OWN_SPACE)], limits.GATEWAY_SCAN_KEYS_MAX, False, has_times=True
+        ).start()
 
     def _have_states(
         self, first: bytes, done: Callable[[], None], status: int, body: bytes, flags: int

@@ -58,7 +58,7 @@ class Loader:
         begun = partial(self._begun, space, write, done)
         # A space with rows is live, and a failed build would have the cleaner take them.
         read = Read(self._ranges, self._ranges.clock.now_us(), True, partial(self._looked, space, begun))
-        SpanRead(read, space, end_of(space), 1, False).start()
+        SpanRead(read, [space, end_of(space)], 1, False).start()
 
     def _looked(self, space: bytes, begun: Answer, status: int, cells: bytes, flags: int) -> None:
         if status != OK:

@@ -151,35 +151,52 @@ class SpanRead:
     """A SCAN, which asks one range after the other. It stops only at a stored key, since a range's bound is none."""
 
     def __init__(
-        self, read: Read, first: bytes, end: bytes, rows_max: int, is_backward: bool, has_times: bool = False
+        self, read: Read, bounds: list[bytes], rows_max: int, is_backward: bool, has_times: bool = False
     ) -> None:
+        """
+        Args:
+            bounds: the first key and the end of each span, ascending.
+        """
         self._read = read
-        self._first_key = first
-        self._end_key = end
-        self._start = position_of(first)
-        self._end = position_of(end)
+        self._bounds = bounds
+        self._spans = [
+            (position_of(bounds[at]), position_of(bounds[at + 1]))
+            for at in range(0, len(bounds), 2)
+            if bounds[at] < bounds[at + 1]
+        ]
+        """The positions that are left, in the order of the read."""
+        if is_backward:
+            self._spans.reverse()
         self._rows_left = rows_max
         self._is_backward = is_backward
         self._has_times = has_times
         self._cells = b""
 
     def start(self) -> None:
-        flight = self._read.ranges.clock.flight_between(self._first_key, self._end_key, self._read.at_us)
+        flight = self._read.ranges.clock.flight_between(self._bounds, self._read.at_us)
         if flight is not None:
             flight.readers.append(partial(self._read.waited, self.start))
-        elif self._start < self._end:
+        elif self._spans:
             self._ask()
         else:
             self._read.done(OK, b"", 0)
 
     def _ask(self) -> None:
-        read = self._read
-        range_ = read.ranges.before(self._end) if self._is_backward else read.ranges.at(self._start)
-        start, end = within(range_, self._start, self._end)
+        read, spans = self._read, []
+        start, end = self._spans[0]
+        range_ = read.ranges.before(end) if self._is_backward else read.ranges.at(start)
+        for start, end in self._spans:
+            span = within(range_, start, end)
+            if span[0] >= span[1]:
+                break
+            spans.append(span)
+        start, end = min(spans[0][0], spans[-1][0]), max(spans[0][1], spans[-1][1])
         room = limits.GATEWAY_ANSWER_BYTES_MAX - len(self._cells)
         item = Scan(
             start, end, read.at_us, read.is_newest, room, self._rows_left, self._is_backward, self._has_times
         )
+        if len(spans) > 1:
+            item.spans = spans
         read.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._answered, range_, item))
 
     def _answered(self, range_: Range, item: Scan, answer: Answer) -> None:
@@ -190,14 +207,14 @@ class SpanRead:
             return
         self._cells += answer.cells
         self._rows_left -= answer.rows
-        if self._is_backward:
-            self._end = item.start
-        else:
-            self._start = item.end
+        count = len(item.spans) if item.spans else 1
+        start, end = self._spans[count - 1]
+        rest = (start, item.start) if self._is_backward else (item.end, end)
+        self._spans[:count] = [rest] if rest[0] < rest[1] else []
         if last_key is not None:
             bound = last_key if self._is_backward else last_key + b"\x00"
             read.done(OK, self._cells + encode_cells([bound]), MORE)
-        elif self._start < self._end:
+        elif self._spans:
             read.ranges.client.scheduler.soon(self._ask)
         else:
             read.done(OK, self._cells, 0)

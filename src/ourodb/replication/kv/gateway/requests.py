@@ -115,11 +115,14 @@ def keys_of(cells: list[bytes | None], bytes_max: int = limits.GATEWAY_KEY_BYTES
     return keys
 
 
-def span_of(cells: list[bytes | None]) -> list[bytes]:
+def bounds_of(cells: list[bytes | None]) -> list[bytes]:
     """Check the bounds of a scan, which may lie just after the longest key."""
-    if len(cells) != 2:
+    if not cells or len(cells) % 2:
         raise Refused("a scan needs its first key and its end")
-    return keys_of(cells, 2 * limits.GATEWAY_KEY_BYTES_MAX)
+    bounds = keys_of(cells, 2 * limits.GATEWAY_KEY_BYTES_MAX)
+    if len(bounds) > 2 and bounds != sorted(bounds):
+        raise Refused("the spans of a scan don't ascend")
+    return bounds
 
 
 def locked_of(cells: list[bytes | None]) -> list[bytes]:

@@ -26,12 +26,12 @@ from ourodb.replication.kv.gateway.requests import (
     VERB_AT,
     Refused,
     Requests,
+    bounds_of,
     cells_of,
     fates_of,
     keys_of,
     locked_of,
     slices_of,
-    span_of,
     writes_of,
 )
 from ourodb.replication.kv.gateway.spaces import state_key
@@ -250,7 +250,7 @@ class Session:
     # Reads
 
     def _read(self, cells: list[bytes | None]) -> None:
-        self._keys = span_of(cells) if self._verb == SCAN else keys_of(cells)
+        self._keys = bounds_of(cells) if self._verb == SCAN else keys_of(cells)
         if self._verb == MOMENT:
             self._keys = []
         if self._moment == NEW or self._moment >= PROPOSED:
@@ -296,7 +296,7 @@ class Session:
         read = Read(self._ranges, at_us, is_own or self._moment == NEWEST, self._finish)
         if self._verb == SCAN:
             most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
-            SpanRead(read, keys[0], self._keys[1], most, bool(self._flags & BACKWARD)).start()
+            SpanRead(read, self._keys, most, bool(self._flags & BACKWARD)).start()
         else:
             KeysRead(read, keys, len(self._keys)).start()
 

@@ -43,7 +43,7 @@ def scan_newest(
         read = Read(
             ranges, ranges.clock.now_us(), True, lambda status, body, flags: done((status, body, flags))
         )
-        SpanRead(read, first, end, rows, is_backward).start()
+        SpanRead(read, [first, end], rows, is_backward).start()
 
     status, body, flags = yield from waiting(begin)
     cells = [cell or b"" for cell in decode_cells(body)]

@@ -33,6 +33,7 @@ GET: Final = 3
 SCAN: Final = 4
 """Cells: the first key, and the end, which is left out. Answers with the moment, and key and value of ``count`` rows
 at most. With ``MORE`` there may be any fewer, and a last cell has the new first key, or with ``BACKWARD`` the new end.
+Further cells name later spans of the same space. The answer may then also have rows from between the spans.
 """
 LOCK: Final = 5
 """Cells: distinct keys, locked in ``mode``, the least first. ``count`` is the savepoint, and ``moment`` the xid that

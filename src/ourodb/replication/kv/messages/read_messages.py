@@ -22,11 +22,12 @@ class Get(msgspec.Struct, array_like=True, gc=False, tag=0):
     bytes_max: int
 
 
-class Scan(msgspec.Struct, array_like=True, gc=False, tag=1):
+class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True):
     """Asks for the rows at the positions [start, end), which lie in the range; otherwise as ``Get``.
 
     Attributes:
         has_times: each value is followed by the time of its commit (u64).
+        spans: the only parts that are needed, in the order of the read. A replica of 0.3.0 reads all.
     """
 
     start: bytes
@@ -37,6 +38,7 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1):
     rows_max: int
     is_backward: bool
     has_times: bool
+    spans: list[tuple[bytes, bytes]] | None = None
 
 
 class Confirm(msgspec.Struct, array_like=True, gc=False, tag=2):

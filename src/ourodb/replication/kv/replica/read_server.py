@@ -200,8 +200,10 @@ class SeatReadServer:
         """Return positions of the read with an intent from before its moment."""
         intents, seat = ledger_of(replica), self._store.view.seat.number
         if isinstance(item, Scan):
-            hidden = intents.hidden(seat, item.start, item.end, item.at_us)
-            return (hidden[0], next_position(hidden[0])) if hidden else None
+            for start, end in item.spans or [(item.start, item.end)]:
+                if hidden := intents.hidden(seat, start, end, item.at_us):
+                    return hidden[0], next_position(hidden[0])
+            return None
         for position in item.positions:
             if position in intents.promises and intents.hidden(
                 seat, position, next_position(position), item.at_us

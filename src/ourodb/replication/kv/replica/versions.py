@@ -7,6 +7,9 @@ than the moment. A replica that has fetched its rows after the moment can thus s
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from functools import partial
+from itertools import chain
 from typing import Final
 
 from ourodb.base import limits
@@ -70,12 +73,11 @@ class Versions:
 
     def scan(self, item: Scan, answer: Answer) -> None:
         """Fill in the answer's rows, and where they end."""
-        store, prefix = self._rows.store, self._rows.use.incarnation
         room, rows_max, has_times = item.bytes_max, item.rows_max, item.has_times
         rows, keys_left = 0, limits.GATEWAY_SCAN_KEYS_MAX
         cells: list[bytes] = []
-        pairs = store.scan(DATA, prefix + item.start, prefix + item.end, reverse=item.is_backward)
-        for stored_key, record in pairs:
+        spans = item.spans or [(item.start, item.end)]
+        for stored_key, record in chain.from_iterable(map(partial(self._records, item.is_backward), spans)):
             keys_left -= 1
             if self._is_newer(record):
                 keys_left -= limits.GATEWAY_OLD_VALUE_KEYS
@@ -95,6 +97,10 @@ class Versions:
                 answer.last_key = key_of(stored_key)
                 break
         answer.cells, answer.rows = b"".join(cells), rows
+
+    def _records(self, is_backward: bool, span: tuple[bytes, bytes]) -> Iterator[tuple[bytes, bytes]]:
+        prefix = self._rows.use.incarnation
+        return self._rows.store.scan(DATA, prefix + span[0], prefix + span[1], reverse=is_backward)
 
     def _is_newer(self, record: bytes) -> bool:
         return self._may_be_newer and greatest_timestamp(record) > self._at_us

@@ -1,0 +1,234 @@
+/* Shares the cache's map between the backends, and keeps it true through their commits.
+ *
+ * A commit in flight has no time yet. So it makes holes of its keys, and lists a *bulletin*: a few spans around them,
+ * which nobody fills. Once it has its time, the holes get that time and the new values.
+ */
+
+#include "cache.h"
+
+#include "lib/ilist.h"
+#include "miscadmin.h"
+#include "storage/ipc.h"
+#include "storage/lwlock.h"
+#include "storage/shmem.h"
+
+#define LOCK_NAME "OuroDBCache"
+
+enum { STEM_BYTES = 32 };
+
+/* The first bytes of a key, filled up with zeros. Stems sort as their keys do. */
+typedef struct {
+    char bytes[STEM_BYTES];
+} Stem;
+
+/* With both ends. */
+typedef struct {
+    Stem low;
+    Stem high;
+} Stems;
+
+typedef struct {
+    dlist_node link;
+    bool is_listed;
+    int count;
+    Stems spans[BULLETIN_SPANS_MAX]; /* They ascend, and don't overlap. */
+} Bulletin;
+
+static struct Shared {
+    dlist_head in_flight;
+    bool has_lost_commit;                      /* Its backend has died, and the server is about to end. */
+    Bulletin bulletins[FLEXIBLE_ARRAY_MEMBER]; /* By the numbers of the backends. */
+} *shared;
+
+static struct {
+    const Pair *fates;
+    int fate_count;
+    const Pair *writes;
+    int write_count;
+    Bulletin *bulletin; /* NULL if the cache has none of these keys. */
+} own;
+
+static Map *map;
+static LWLock *lock;
+static shmem_request_hook_type next_request;
+static shmem_startup_hook_type next_startup;
+
+/* PostgreSQL's own buffers hold only the catalog, and the system gives them no memory for the rest. */
+Size cache_bytes(void) {
+    Size pages = (Size)NBuffers * BLCKSZ / CACHE_PAGE_BYTES;
+    return Max(CACHE_PAGES_MIN, Min(pages, CACHE_PAGES_MAX)) * CACHE_PAGE_BYTES;
+}
+
+static Size shared_bytes(void) { return MAXALIGN(sizeof *shared + MaxBackends * sizeof(Bulletin)); }
+
+static void on_request(void) {
+    if (next_request) next_request();
+    RequestAddinShmemSpace(shared_bytes() + cache_bytes());
+    RequestNamedLWLockTranche(LOCK_NAME, 1);
+}
+
+static void on_startup(void) {
+    if (next_startup) next_startup();
+    bool is_found;
+    shared = memset(ShmemInitStruct("OuroDB cache", shared_bytes() + cache_bytes(), &is_found), 0, shared_bytes());
+    map = map_create((char *)shared + shared_bytes(), cache_bytes());
+    lock = &GetNamedLWLockTranche(LOCK_NAME)->lock;
+}
+
+void cache_init(void) {
+    next_request = shmem_request_hook;
+    next_startup = shmem_startup_hook;
+    shmem_request_hook = on_request;
+    shmem_startup_hook = on_startup;
+}
+
+bool cache_covers(Bytes key) {
+    Oid space[2] = {InvalidOid};
+    memcpy(space, key.data, Min(key.length, SPACE_BYTES));
+    return OidIsValid(space[0]) && OidIsValid(space[1]);
+}
+
+static Stem stem_of(Bytes key, int filler) {
+    Stem stem;
+    memcpy(memset(stem.bytes, filler, STEM_BYTES), key.data, Min(key.length, STEM_BYTES));
+    return stem;
+}
+
+static int compare_stems(const void *left, const void *right) { return memcmp(left, right, STEM_BYTES); }
+
+/* 0 if they overlap. */
+static int compare_spans(const void *left, const void *right) {
+    if (compare_stems(&((Stems *)left)->high, &((Stems *)right)->low) < 0) return -1;
+    return compare_stems(&((Stems *)left)->low, &((Stems *)right)->high) > 0;
+}
+
+static bool is_changing(Bytes low, Bytes high) {
+    Assert(LWLockHeldByMe(lock));
+    Stems span = {stem_of(low, 0), stem_of(high, 0)};
+    dlist_iter each;
+    dlist_foreach(each, &shared->in_flight) {
+        Bulletin *other = dlist_container(Bulletin, link, each.cur);
+        if (other != own.bulletin && bsearch(&span, other->spans, other->count, sizeof(Stems), compare_spans))
+            return true;
+    }
+    return shared->has_lost_commit;
+}
+
+int cache_get(uint64 moment, Pair *pairs, int count, int *missed, int *missed_count) {
+    *missed_count = 0;
+    int at = 0;
+    LWLockAcquire(lock, LW_SHARED);
+    for (int bytes = 0; at < count && bytes < CACHE_READ_BYTES_MAX; at++) {
+        if (map_get(map, moment, &pairs[at])) bytes += pairs[at].value.length;
+        else missed[(*missed_count)++] = at;
+    }
+    LWLockRelease(lock);
+    return at;
+}
+
+Bytes cache_read(MapRead *read, const Span *spans, int count) {
+    Assert(count > 0);
+    Span rest;
+    int at = 0;
+    LWLockAcquire(lock, LW_SHARED);
+    do {
+        rest = spans[at++];
+        map_read(map, read, &rest);
+    } while (at < count && span_is_empty(rest));
+    LWLockRelease(lock);
+    if (count == 1 && read->idle_count >= CACHE_IDLE_KEYS_MAX) {
+        LWLockAcquire(lock, LW_EXCLUSIVE);
+        map_tidy(map, read->is_backward ? (Span){rest.end, spans->end} : (Span){spans->first, rest.first},
+                 read->moment);
+        LWLockRelease(lock);
+    }
+    return read->is_backward ? rest.end : rest.first;
+}
+
+static void fill_key(uint64 moment, Pair pair) {
+    if (cache_covers(pair.key) && !is_changing(pair.key, pair.key)) map_fill_key(map, moment, pair);
+}
+
+void cache_fill_keys(uint64 moment, const Pair *pairs, int count) {
+    LWLockAcquire(lock, LW_EXCLUSIVE);
+    for (int i = 0; i < count; i++) fill_key(moment, pairs[i]);
+    LWLockRelease(lock);
+}
+
+void cache_fill_span(uint64 moment, Span span, const Pair *ascending, int count) {
+    LWLockAcquire(lock, LW_EXCLUSIVE);
+    map_fill_span(map, moment, span, ascending, count, is_changing);
+    LWLockRelease(lock);
+}
+
+/* Ascending spans around the commit's spaces and keys. Many keys of one space share a span. Returns their count. */
+static int list_spans(Stems *spans) {
+    int count = 0;
+    int keys_each = 1 + 2 * own.write_count / BULLETIN_SPANS_MAX;
+    for (int i = 0; i < own.write_count; i++) {
+        if (!cache_covers(own.writes[i].key)) continue;
+        Stem stem = stem_of(own.writes[i].key, 0);
+        bool is_apart = count == 0 || i % keys_each == 0 || memcmp(&stem, &spans[count - 1].high, SPACE_BYTES) != 0;
+        if (is_apart && count < BULLETIN_SPANS_MAX) spans[count++].low = stem;
+        spans[count - 1].high = stem;
+    }
+    for (int i = 0; i < own.fate_count; i++)
+        spans[count++] = (Stems){stem_of(own.fates[i].key, 0), stem_of(own.fates[i].key, PG_UINT8_MAX)};
+    qsort(spans, count, sizeof(Stems), compare_stems);
+    return count;
+}
+
+static void post_bulletin(const Stems *spans, int count) {
+    Assert(MyProcNumber < MaxBackends);
+    Bulletin *bulletin = own.bulletin = &shared->bulletins[MyProcNumber];
+    if (bulletin->is_listed) shared->has_lost_commit = true;
+    else dlist_push_tail(&shared->in_flight, &bulletin->link);
+    bulletin->is_listed = true;
+    bulletin->spans[0] = spans[0];
+    bulletin->count = 1;
+    for (int i = 1; i < count; i++) {
+        Stems *last = &bulletin->spans[bulletin->count - 1];
+        if (bulletin->count < BULLETIN_SPANS_MAX && compare_spans(last, &spans[i]) < 0)
+            bulletin->spans[bulletin->count++] = spans[i];
+        else if (compare_stems(&last->high, &spans[i].high) < 0) last->high = spans[i].high;
+    }
+}
+
+/* With the time 0 it only makes the holes. A large commit lets others have the lock in between. */
+static void apply_commit(uint64 time) {
+    for (int i = 0; i < own.fate_count; i++) map_forget_span(map, span_under(own.fates[i].key), time);
+    for (int i = 0; i < own.write_count; i++) {
+        if (cache_covers(own.writes[i].key) && map_forget_key(map, own.writes[i].key, time))
+            fill_key(time, own.writes[i]);
+        if ((i + 1) % BATCH_KEYS_MAX > 0) continue;
+        LWLockRelease(lock);
+        LWLockAcquire(lock, LW_EXCLUSIVE);
+    }
+}
+
+void cache_begin_commit(const Pair *fates, int fate_count, const Pair *writes, int write_count) {
+    Assert(!own.bulletin && InterruptHoldoffCount > 0);
+    own.fates = fates;
+    own.fate_count = fate_count;
+    own.writes = writes;
+    own.write_count = write_count;
+    Stems *spans = palloc_array(Stems, Min(write_count, BULLETIN_SPANS_MAX) + fate_count);
+    int count = list_spans(spans);
+    if (count > 0) {
+        LWLockAcquire(lock, LW_EXCLUSIVE);
+        post_bulletin(spans, count);
+        apply_commit(0);
+        LWLockRelease(lock);
+    }
+    pfree(spans);
+}
+
+void cache_end_commit(uint64 time) {
+    if (!own.bulletin) return;
+    LWLockAcquire(lock, LW_EXCLUSIVE);
+    if (time > 0) apply_commit(time);
+    dlist_delete(&own.bulletin->link);
+    own.bulletin->is_listed = false;
+    own.bulletin = NULL;
+    LWLockRelease(lock);
+}

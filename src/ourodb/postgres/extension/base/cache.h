@@ -1,0 +1,24 @@
+/* The rows and index entries that all backends share. docs/internals/postgresql.md has the rules. */
+
+#pragma once
+
+#include "cache_map.h"
+
+void cache_init(void);
+Size cache_bytes(void);
+/* Whether a key is of a table or an index. The catalog has other writers too. */
+bool cache_covers(Bytes key);
+
+/* Fills in the values of the first pairs, and returns their count. `missed` gets the positions of those that it lacks. */
+int cache_get(uint64 moment, Pair *pairs, int count, int *missed, int *missed_count);
+/* Reads spans until the read is full, and returns the bound that it has reached. */
+Bytes cache_read(MapRead *read, const Span *spans, int count);
+
+/* These two take what the gateway has answered as of a moment. */
+void cache_fill_keys(uint64 moment, const Pair *pairs, int count);
+void cache_fill_span(uint64 moment, Span span, const Pair *ascending, int count);
+
+/* Before a commit leaves. Its keys and spaces stay holes until it ends. */
+void cache_begin_commit(const Pair *fates, int fate_count, const Pair *writes, int write_count);
+/* With the commit's time, or 0 if it has written nothing. */
+void cache_end_commit(uint64 time);

@@ -1,0 +1,244 @@
+/* Reads, fills and forgets the parts of the cache's map.
+ *
+ * A key may get no entry, or lose it to an eviction in the midst of a change. So each change first adds the entries that
+ * it would like, and then judges those that are there.
+ */
+
+#include "cache_map.h"
+
+#include "cache_pages.h"
+
+enum { COPY_BYTES_MAX = 8192 };
+
+struct Map {
+    MapPages pages;
+    uint64 latest; /* Of all times. */
+};
+
+typedef struct {
+    MapPlace place;
+    bool is_gap;
+} Part;
+
+Map *map_create(void *memory, Size bytes) {
+    Map *map = memory;
+    map->latest = 0;
+    pages_init(&map->pages, (char *)(map + 1), bytes - sizeof(Map));
+    return map;
+}
+
+static Part part_of(Map *map, Bytes key) {
+    MapPlace place = pages_find(&map->pages, key);
+    return (Part){place, !bytes_equal(entry_key(pages_entry(&map->pages, place)), key)};
+}
+
+static inline Part next_part(Map *map, Part part) {
+    return (Part){part.is_gap ? pages_next(&map->pages, part.place) : part.place, !part.is_gap};
+}
+
+static inline Part previous_part(Map *map, Part part) {
+    return (Part){part.is_gap ? part.place : pages_previous(&map->pages, part.place), !part.is_gap};
+}
+
+/* A bound that ends with a zero lies right after the key without it. */
+static Bytes without_zero(Bytes bound) {
+    return (Bytes){bound.data, bound.length - (bound.data[bound.length - 1] == 0)};
+}
+
+/* The part with the last keys before a bound. */
+static Part part_before(Map *map, Bytes end) {
+    Bytes key = without_zero(end);
+    Part part = part_of(map, key);
+    return part.is_gap || key.length < end.length ? part : previous_part(map, part);
+}
+
+static Bytes start_of(Map *map, Part part) {
+    return bytes_join(entry_key(pages_entry(&map->pages, part.place)), (Bytes){"", part.is_gap});
+}
+
+static inline bool is_known(const MapEntry *entry, bool is_gap, uint64 moment) {
+    return is_gap ? entry->knows_gap && entry->gap_time <= moment : entry->knows_key && entry->key_time <= moment;
+}
+
+static inline bool is_idle(const MapEntry *entry, uint64 moment) {
+    return entry->knows_key && entry->knows_gap && entry->value_length == 0 &&
+           entry->key_time + CACHE_DELETED_US <= moment;
+}
+
+static void note_use(Map *map, int position) {
+    MapPage *page = pages_at(&map->pages, position);
+    if (page->usage < PAGE_USAGE_MAX) page->usage++;
+}
+
+bool map_get(Map *map, uint64 moment, Pair *pair) {
+    Part part = part_of(map, pair->key);
+    MapEntry *entry = pages_entry(&map->pages, part.place);
+    if (!is_known(entry, part.is_gap, moment)) return false;
+    note_use(map, part.place.page);
+    Bytes value = {entry->bytes + entry->key_length, entry->value_length};
+    pair->value = part.is_gap || value.length == 0 ? NO_BYTES : bytes_copy(CurrentMemoryContext, value);
+    return true;
+}
+
+/* Gives an array room for one more. It doubles whenever its count is a power of two. */
+static inline void *grown(void *items, int count, Size item_bytes) {
+    if (count & (count - 1)) return items;
+    return count > 0 ? repalloc(items, 2 * count * item_bytes) : palloc(item_bytes);
+}
+
+static inline void copy_row(MapRead *read, const MapEntry *entry) {
+    int bytes = entry->key_length + entry->value_length;
+    if (read->chunk_room < bytes) {
+        read->chunk_room = Max(bytes, (int)Min(2 * read->copied_bytes, COPY_BYTES_MAX));
+        read->chunk = palloc(read->chunk_room);
+    }
+    char *copy = memcpy(read->chunk, entry->bytes, bytes);
+    read->chunk += bytes;
+    read->chunk_room -= bytes;
+    read->copied_bytes += bytes;
+    read->pairs = grown(read->pairs, read->count, sizeof(Pair));
+    read->pairs[read->count++] = (Pair){{copy, entry->key_length}, {copy + entry->key_length, entry->value_length}};
+}
+
+static void add_hole(MapRead *read, Bytes from, Bytes to) {
+    Span hole = read->is_backward ? (Span){to, from} : (Span){from, to};
+    if (span_is_empty(hole)) return;
+    read->holes = grown(read->holes, read->hole_count, sizeof(Span));
+    read->holes[read->hole_count++] = hole;
+    read->copied_bytes += from.length + to.length;
+}
+
+static inline bool is_full(const MapRead *read) {
+    return read->count >= read->count_max || read->copied_bytes >= CACHE_READ_BYTES_MAX ||
+           read->hole_count >= BATCH_KEYS_MAX || Max(read->missed_count, read->idle_count) >= 2 * PAGE_ROWS_MAX;
+}
+
+/* Where a read enters a part. */
+static Bytes edge_of(Map *map, const MapRead *read, Part part) {
+    return start_of(map, read->is_backward ? next_part(map, part) : part);
+}
+
+/* A hole ends only at a known gap, since the store reads a further row for less than a further span. */
+void map_read(Map *map, MapRead *read, Span *span) {
+    if (is_full(read) || span_is_empty(*span)) return;
+    Part ends[] = {part_of(map, span->first), part_before(map, span->end)};
+    Part part = ends[read->is_backward];
+    Part last = ends[!read->is_backward];
+    Bytes *near = read->is_backward ? &span->end : &span->first;
+    Bytes reached = read->is_backward ? span->first : span->end;
+    Bytes hole = is_known(pages_entry(&map->pages, part.place), part.is_gap, read->moment) ? NO_BYTES : *near;
+    for (int used_page = -1;;) {
+        MapEntry *entry = pages_entry(&map->pages, part.place);
+        if (!is_known(entry, part.is_gap, read->moment) || (hole.data && !part.is_gap)) {
+            if (!hole.data) hole = edge_of(map, read, part);
+            read->missed_count++;
+        } else {
+            if (hole.data) add_hole(read, hole, edge_of(map, read, part));
+            hole = NO_BYTES;
+            if (used_page != part.place.page) note_use(map, used_page = part.place.page);
+            if (!part.is_gap && entry->value_length > 0) copy_row(read, entry);
+            else if (!part.is_gap) read->idle_count += is_idle(entry, read->moment);
+        }
+        if (part.is_gap == last.is_gap && places_equal(part.place, last.place)) break;
+        part = read->is_backward ? previous_part(map, part) : next_part(map, part);
+        if (is_full(read)) {
+            reached = edge_of(map, read, part);
+            break;
+        }
+    }
+    if (hole.data) add_hole(read, hole, reached);
+    *near = reached;
+}
+
+/* The key's entry, or NULL. */
+static MapEntry *ensure_entry(Map *map, Bytes key) {
+    Part part = part_of(map, key);
+    return part.is_gap ? pages_ensure(&map->pages, key, 0) : pages_entry(&map->pages, part.place);
+}
+
+static bool takes_fill(const MapEntry *entry, bool is_gap, uint64 moment) {
+    return is_gap ? !entry->knows_gap && entry->gap_time <= moment : !entry->knows_key && entry->key_time <= moment;
+}
+
+void map_fill_key(Map *map, uint64 moment, Pair pair) {
+    Part part = part_of(map, pair.key);
+    if (!takes_fill(pages_entry(&map->pages, part.place), part.is_gap, moment)) return;
+    MapEntry *entry = pages_ensure(&map->pages, pair.key, pair.value.length);
+    if (!entry) return;
+    if (pair.value.data) memcpy(entry->bytes + entry->key_length, pair.value.data, pair.value.length);
+    entry->knows_key = true;
+}
+
+/* Marks what lies between the pairs as empty. */
+static void fill_between(Map *map, uint64 moment, Span span, const Pair *pairs, int count, IsChanging is_changing) {
+    Bytes floor = without_zero(span.first);
+    MapPlace place = pages_find(&map->pages, floor);
+    for (int at = 0; place.page < map->pages.count;) {
+        MapEntry *entry = pages_entry(&map->pages, place);
+        Bytes key = entry_key(entry);
+        if (bytes_compare(key, span.end) >= 0) return;
+        while (at < count && bytes_compare(pairs[at].key, key) <= 0) at++;
+        if (takes_fill(entry, false, moment) && bytes_compare(key, span.first) >= 0 &&
+            !(at > 0 && bytes_equal(pairs[at - 1].key, key)) && !(is_changing && is_changing(key, key))) {
+            pages_shorten(&map->pages, place, 0);
+            entry->knows_key = true;
+        }
+        place = pages_next(&map->pages, place);
+        if (place.page == map->pages.count || !takes_fill(entry, true, moment) || bytes_compare(key, floor) < 0)
+            continue;
+        Bytes next = entry_key(pages_entry(&map->pages, place));
+        if (bytes_compare(next, at < count ? pairs[at].key : span.end) <= 0)
+            entry->knows_gap = !(is_changing && is_changing(key, next));
+    }
+}
+
+void map_fill_span(Map *map, uint64 moment, Span span, const Pair *ascending, int count, IsChanging is_changing) {
+    Assert(!span_is_empty(span));
+    if (is_changing && !is_changing(span.first, span.end)) is_changing = NULL;
+    ensure_entry(map, without_zero(span.first));
+    for (int i = 0; i < count; i++) {
+        if (!is_changing || !is_changing(ascending[i].key, ascending[i].key)) map_fill_key(map, moment, ascending[i]);
+    }
+    ensure_entry(map, without_zero(span.end));
+    fill_between(map, moment, span, ascending, count, is_changing);
+}
+
+bool map_forget_key(Map *map, Bytes key, uint64 time) {
+    map->latest = Max(map->latest, time);
+    MapEntry *entry = ensure_entry(map, key);
+    bool is_gap = !entry;
+    if (is_gap) entry = pages_entry(&map->pages, pages_find(&map->pages, key));
+    *(is_gap ? &entry->knows_gap : &entry->knows_key) = false;
+    uint64 *own = is_gap ? &entry->gap_time : &entry->key_time;
+    if (*own >= time) return false;
+    *own = time;
+    return true;
+}
+
+/* The latest of all times spares it a look at each entry. */
+void map_forget_span(Map *map, Span span, uint64 time) {
+    Assert(!span_is_empty(span));
+    map->latest = Max(map->latest, time);
+    ensure_entry(map, span.first);
+    ensure_entry(map, span.end);
+    MapPlace first = pages_find(&map->pages, span.first);
+    pages_remove(&map->pages, first, part_before(map, span.end).place);
+    MapEntry *entry = pages_entry(&map->pages, first);
+    entry->knows_key = entry->knows_gap = false;
+    entry->key_time = entry->gap_time = map->latest;
+}
+
+void map_tidy(Map *map, Span span, uint64 moment) {
+    MapPages *pages = &map->pages;
+    for (MapPlace kept = pages_find(pages, span.first), next; (next = pages_next(pages, kept)).page < pages->count;) {
+        MapEntry *before = pages_entry(pages, kept);
+        MapEntry *entry = pages_entry(pages, next);
+        if (bytes_compare(entry_key(entry), span.end) >= 0) return;
+        if (before->knows_gap && is_idle(entry, moment)) {
+            before->gap_time = Max(before->gap_time, Max(entry->key_time, entry->gap_time));
+            pages_remove(pages, kept, next);
+        } else {
+            kept = next;
+        }
+    }
+}

@@ -1,0 +1,51 @@
+/* An ordered map of what the store has, in a fixed amount of memory. The caller locks it (cache.c).
+ *
+ * The map divides all keys into *parts*: single keys, and the gaps between them. A part is known, or else a *hole*. Each
+ * has a time after which no ended commit has changed it. So a known part is right for all moments from that time on.
+ */
+
+#pragma once
+
+#include "bytes.h"
+
+typedef struct Map Map;
+
+/* Whether a commit in flight may change a key from `low` up to and including `high`. */
+typedef bool (*IsChanging)(Bytes low, Bytes high);
+
+/* A read of spans, one after the other. Its results lie in the current memory context, in the order of the read. */
+typedef struct {
+    uint64 moment;
+    bool is_backward;
+    int count_max;
+
+    Pair *pairs; /* The rows outside the holes. */
+    int count;
+    Span *holes;
+    int hole_count;
+    int idle_count; /* Of the absent keys that it has passed, and that map_tidy would remove. */
+
+    int missed_count; /* Of the parts in the holes. */
+    Size copied_bytes;
+    char *chunk;
+    int chunk_room;
+} MapRead;
+
+/* The map is one hole with the time 0. It touches its memory only as it fills. */
+Map *map_create(void *memory, Size bytes);
+
+/* False: the key is unknown at that moment. Else the pair gets a copy of the value, or none. */
+bool map_get(Map *map, uint64 moment, Pair *pair);
+/* Shrinks the span by what it has read. Something is left of it if the read is full. */
+void map_read(Map *map, MapRead *read, Span *span);
+
+/* These two take what the store had at a moment, for the holes that are no later. The pairs are all in the span. */
+void map_fill_key(Map *map, uint64 moment, Pair pair);
+void map_fill_span(Map *map, uint64 moment, Span span, const Pair *ascending, int count, IsChanging is_changing);
+
+/* These two make holes, of this time at least. The first returns whether the key's time was earlier. */
+bool map_forget_key(Map *map, Bytes key, uint64 time);
+void map_forget_span(Map *map, Span span, uint64 time);
+
+/* Joins the known gaps around the keys that were deleted well before a moment. */
+void map_tidy(Map *map, Span span, uint64 moment);

@@ -1,0 +1,192 @@
+/* Keeps the entries of the cache's map in pages of one size, and a sorted array of the pages.
+ *
+ * A full page splits. If none is spare, a clock evicts one that nobody has read lately, and its keys become one hole.
+ */
+
+#include "cache_pages.h"
+
+enum { PAGES_MIN = 4 };
+
+StaticAssertDecl(CACHE_PAGE_BYTES <= PG_UINT16_MAX, "an offset has 16 bits");
+
+static int size_of_entry(int length) { return MAXALIGN(offsetof(MapEntry, bytes) + length); }
+
+static int entry_bytes(const MapEntry *entry) { return size_of_entry(entry->key_length + entry->value_length); }
+
+static int head_bytes(int count) { return offsetof(MapPage, offsets) + count * sizeof(uint16); }
+
+static void compact(MapPage *page) {
+    static uint64 memory[CACHE_PAGE_BYTES / sizeof(uint64)];
+    MapPage *before = memcpy(memory, page, CACHE_PAGE_BYTES);
+    page->lowest_offset = CACHE_PAGE_BYTES;
+    for (int slot = 0; slot < page->count; slot++) {
+        MapEntry *entry = page_entry(before, slot);
+        page->offsets[slot] = page->lowest_offset -= entry_bytes(entry);
+        memcpy(page_entry(page, slot), entry, entry_bytes(entry));
+    }
+    Assert(page->lowest_offset + page->used_bytes == CACHE_PAGE_BYTES);
+}
+
+static MapEntry *open_slot(MapPage *page, int slot, int bytes) {
+    if (page->lowest_offset - bytes < head_bytes(page->count + 1)) compact(page);
+    Assert(page->lowest_offset - bytes >= head_bytes(page->count + 1));
+    memmove(page->offsets + slot + 1, page->offsets + slot, (page->count++ - slot) * sizeof(uint16));
+    page->offsets[slot] = page->lowest_offset -= bytes;
+    page->used_bytes += bytes;
+    page->last_added = slot;
+    return page_entry(page, slot);
+}
+
+static void close_slots(MapPage *page, int first, int end) {
+    for (int slot = first; slot < end; slot++) page->used_bytes -= entry_bytes(page_entry(page, slot));
+    memmove(page->offsets + first, page->offsets + end, (page->count - end) * sizeof(uint16));
+    page->count -= end - first;
+    page->last_added = -1;
+}
+
+static MapPage *open_page(MapPages *pages, int position) {
+    Assert(pages->count < pages->room);
+    memmove(pages->numbers + position + 1, pages->numbers + position, (pages->count - position) * sizeof(uint32));
+    pages->numbers[position] = pages->spares[pages->count++];
+    MapPage *page = pages_at(pages, position);
+    *page = (MapPage){.lowest_offset = CACHE_PAGE_BYTES};
+    return page;
+}
+
+static void close_pages(MapPages *pages, int first, int end) {
+    if (first == end) return;
+    pages->count -= end - first;
+    memcpy(pages->spares + pages->count, pages->numbers + first, (end - first) * sizeof(uint32));
+    memmove(pages->numbers + first, pages->numbers + end, (pages->count - first) * sizeof(uint32));
+}
+
+void pages_init(MapPages *pages, char *memory, Size bytes) {
+    int room = bytes / (CACHE_PAGE_BYTES + 2 * sizeof(uint32));
+    Assert(room >= PAGES_MIN);
+    uint32 *numbers = (uint32 *)(memory + (Size)room * CACHE_PAGE_BYTES);
+    *pages = (MapPages){.room = room, .numbers = numbers, .spares = numbers + room, .memory = memory};
+    for (int number = 0; number < room; number++) pages->spares[number] = number;
+    *open_slot(open_page(pages, 0), 0, size_of_entry(0)) = (MapEntry){0};
+}
+
+static bool begins_after(const MapPages *pages, int position, Bytes key) {
+    return position == pages->count || bytes_compare(entry_key(page_entry(pages_at(pages, position), 0)), key) > 0;
+}
+
+/* A backend's keys often follow each other, so it tries its last page first. */
+static int find_page(const MapPages *pages, Bytes key) {
+    static int low;
+    if (low < pages->count && !begins_after(pages, low, key) && begins_after(pages, low + 1, key)) return low;
+    low = 0;
+    for (int high = pages->count; high - low > 1;) {
+        int middle = (low + high) / 2;
+        if (begins_after(pages, middle, key)) high = middle;
+        else low = middle;
+    }
+    return low;
+}
+
+MapPlace pages_find(const MapPages *pages, Bytes key) {
+    MapPlace place = {find_page(pages, key), 0};
+    MapPage *page = pages_at(pages, place.page);
+    for (int high = page->count; high - place.slot > 1;) {
+        int middle = (place.slot + high) / 2;
+        if (bytes_compare(entry_key(page_entry(page, middle)), key) > 0) high = middle;
+        else place.slot = middle;
+    }
+    return place;
+}
+
+void pages_shorten(MapPages *pages, MapPlace place, int value_length) {
+    MapEntry *entry = pages_entry(pages, place);
+    pages_at(pages, place.page)->used_bytes -= entry_bytes(entry) - size_of_entry(entry->key_length + value_length);
+    entry->value_length = value_length;
+    entry->knows_key = false;
+}
+
+void pages_remove(MapPages *pages, MapPlace kept, MapPlace last) {
+    MapPage *first = pages_at(pages, kept.page);
+    close_slots(first, kept.slot + 1, kept.page == last.page ? last.slot + 1 : first->count);
+    if (kept.page == last.page) return;
+    close_slots(pages_at(pages, last.page), 0, last.slot + 1);
+    close_pages(pages, kept.page + 1, last.page + (pages_at(pages, last.page)->count == 0));
+}
+
+/* The hand passes over page 0, which has the first entry. */
+static void evict(MapPages *pages) {
+    Assert(pages->count == pages->room);
+    MapPage *page;
+    do {
+        pages->hand = pages->hand % (pages->room - 1) + 1;
+        page = (MapPage *)(pages->memory + (Size)pages->hand * CACHE_PAGE_BYTES);
+    } while (page->usage-- > 0);
+    int position = find_page(pages, entry_key(page_entry(page, 0)));
+    MapEntry *before = pages_entry(pages, pages_previous(pages, (MapPlace){position, 0}));
+    before->knows_gap = false;
+    for (int slot = 0; slot < page->count; slot++) {
+        MapEntry *entry = page_entry(page, slot);
+        before->gap_time = Max(before->gap_time, Max(entry->key_time, entry->gap_time));
+    }
+    close_pages(pages, position, position + 1);
+}
+
+/* Moves the entries from a slot on to a new page, and returns that. */
+static MapPage *split(MapPages *pages, int position, int first) {
+    Assert(first > 0);
+    MapPage *left = pages_at(pages, position);
+    MapPage *right = open_page(pages, position + 1);
+    for (int slot = first; slot < left->count; slot++) {
+        MapEntry *entry = page_entry(left, slot);
+        memcpy(open_slot(right, right->count, entry_bytes(entry)), entry, entry_bytes(entry));
+        right->usage = left->usage;
+    }
+    close_slots(left, first, left->count);
+    return right;
+}
+
+static MapEntry *add_entry(MapPage *page, int slot, const MapEntry *head, Bytes key) {
+    MapEntry *entry = open_slot(page, slot, entry_bytes(head));
+    *entry = *head;
+    memcpy(entry->bytes, key.data, key.length);
+    return entry;
+}
+
+/* A nearly full page would need a compaction for each further entry. */
+static bool has_room(const MapPage *page, int bytes, int growth) {
+    int head = head_bytes(page->count + 1);
+    return head + bytes <= page->lowest_offset || head + page->used_bytes + growth <= CACHE_PAGE_BYTES * 7 / 8;
+}
+
+MapEntry *pages_ensure(MapPages *pages, Bytes key, int value_length) {
+    int bytes = size_of_entry(key.length + value_length);
+    while (bytes <= ENTRY_BYTES_MAX) {
+        MapPlace place = pages_find(pages, key);
+        MapPage *page = pages_at(pages, place.page);
+        MapEntry *found = page_entry(page, place.slot);
+        bool is_new = !bytes_equal(entry_key(found), key);
+        if (!is_new && found->value_length == value_length) return found;
+        if (!is_new && bytes <= entry_bytes(found)) {
+            pages_shorten(pages, place, value_length);
+            return found;
+        }
+        MapEntry head = *found;
+        head.key_length = key.length;
+        head.value_length = value_length;
+        head.key_time = is_new ? found->gap_time : found->key_time;
+        head.knows_key = is_new && found->knows_gap && value_length == 0;
+        int growth = is_new ? bytes : bytes - entry_bytes(found);
+        if (has_room(page, bytes, growth)) {
+            if (!is_new) close_slots(page, place.slot, place.slot + 1);
+            return add_entry(page, place.slot + is_new, &head, key);
+        }
+        if (pages->count == pages->room) {
+            evict(pages);
+            continue;
+        }
+        /* Ascending keys leave full pages behind. */
+        bool ascends = is_new && (page->last_added == place.slot || page->count == 1);
+        MapPage *right = split(pages, place.page, ascends ? place.slot + 1 : page->count / 2);
+        if (right->count == 0) return add_entry(right, 0, &head, key);
+    }
+    return NULL;
+}

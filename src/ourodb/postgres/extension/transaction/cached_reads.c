@@ -1,0 +1,140 @@
+/* Joins the cache's rows with the gateway's answer for its holes, and fills these.
+ *
+ * A hit counts only under a moment that was closed before the look: a commit that begins afterwards is then later. A read
+ * that finds nothing lets its request close the moment.
+ */
+
+#include "cached_reads.h"
+
+#include "../base/cache.h"
+
+#include "access/xact.h"
+#include "utils/guc.h"
+
+enum { SHARES = 4 };
+
+CacheCounts cache_counts;
+
+static bool uses_cache;
+static TimestampTz filling_statement;
+static Size filled_bytes;
+
+void cached_reads_init(void) {
+    DefineCustomBoolVariable("ourodb.use_cache", "Lets reads use and fill the cache of rows.", NULL, &uses_cache, true,
+                             PGC_USERSET, 0, NULL, NULL, NULL);
+}
+
+bool cached_reads_serve(Moment moment, Bytes key) { return uses_cache && moment != MOMENT_NEWEST && cache_covers(key); }
+
+void cached_reads_renew_share(void) { filled_bytes = 0; }
+
+/* A client's statement fills only a share of the cache, so that one large scan leaves the others their rows. */
+static bool may_fill(const Pair *pairs, int count) {
+    if (filling_statement != GetCurrentStatementStartTimestamp()) filled_bytes = 0;
+    filling_statement = GetCurrentStatementStartTimestamp();
+    if (filled_bytes >= cache_bytes() / SHARES) return false;
+    for (int i = 0; i < count; i++) filled_bytes += sizeof(Pair) + pairs[i].key.length + pairs[i].value.length;
+    return true;
+}
+
+static int fetch_keys(Moment *moment, Pair *pairs, int count) {
+    count = gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
+    cache_counts.misses += count;
+    if (may_fill(pairs, count)) cache_fill_keys(*moment, pairs, count);
+    return count;
+}
+
+int cached_get_some(Moment *moment, Pair *pairs, int count) {
+    if (!cached_reads_serve(*moment, pairs->key)) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
+    int missed[BATCH_KEYS_MAX];
+    int missed_count;
+    if (moment_is_open(*moment)) {
+        cache_get(moment_time(*moment), pairs, 1, missed, &missed_count);
+        if (missed_count > 0) return fetch_keys(moment, pairs, count);
+        gateway_fix_moment(moment);
+    }
+    count = cache_get(*moment, pairs, Min(count, BATCH_KEYS_MAX), missed, &missed_count);
+    int filled = 0;
+    if (missed_count > 0) {
+        Pair *asked = palloc_array(Pair, missed_count);
+        for (int i = 0; i < missed_count; i++) asked[i] = pairs[missed[i]];
+        filled = fetch_keys(moment, asked, missed_count);
+        for (int i = 0; i < filled; i++) pairs[missed[i]] = asked[i];
+        if (filled < missed_count) count = missed[filled];
+    }
+    cache_counts.hits += count - filled;
+    return count;
+}
+
+/* Copies the first pairs, as far as the read meets them before a bound, and drops them from their list. */
+static int take_before(Scanned *from, Bytes bound, bool is_backward, Pair *into) {
+    int count = 0;
+    for (; from->count > 0 && (bytes_compare(from->pairs->key, bound) >= 0) == is_backward; from->count--)
+        into[count++] = *from->pairs++;
+    return count;
+}
+
+static void fill_hole(Moment moment, Span hole, const Pair *pairs, int count, bool is_backward) {
+    cache_counts.misses++;
+    if (span_is_empty(hole) || !may_fill(pairs, count)) return;
+    if (is_backward) {
+        Pair *ascending = palloc_array(Pair, count);
+        for (int i = 0; i < count; i++) ascending[i] = pairs[count - 1 - i];
+        pairs = ascending;
+    }
+    cache_fill_span(moment, hole, pairs, count);
+}
+
+/* The result ends in the first hole that the gateway hasn't finished. */
+static Scanned fetch_holes(Moment *moment, const MapRead *read, Scanned known) {
+    bool is_backward = read->is_backward;
+    Scanned stored =
+        gateway_scan_spans(CONNECTION_MAIN, moment, read->holes, read->hole_count, is_backward, read->count_max);
+    Scanned all = {palloc_array(Pair, known.count + stored.count), 0, known.reached};
+    for (int i = 0; i < read->hole_count; i++) {
+        Bytes near = is_backward ? read->holes[i].end : read->holes[i].first;
+        Bytes far = is_backward ? read->holes[i].first : read->holes[i].end;
+        int sign = is_backward ? -1 : 1;
+        bool is_finished = sign * bytes_compare(far, stored.reached) <= 0;
+        if (!is_finished) all.reached = far = sign * bytes_compare(near, stored.reached) < 0 ? stored.reached : near;
+        all.count += take_before(&known, near, is_backward, all.pairs + all.count);
+        /* Rows between the holes are left out. */
+        take_before(&stored, near, is_backward, all.pairs + all.count);
+        int count = take_before(&stored, far, is_backward, all.pairs + all.count);
+        fill_hole(*moment, is_backward ? (Span){far, near} : (Span){near, far}, all.pairs + all.count, count,
+                  is_backward);
+        all.count += count;
+        if (!is_finished) break;
+    }
+    all.count += take_before(&known, all.reached, is_backward, all.pairs + all.count);
+    return all;
+}
+
+static bool is_one_hole(const MapRead *read, Span span) {
+    return read->hole_count == 1 && bytes_equal(read->holes->first, span.first) &&
+           bytes_equal(read->holes->end, span.end);
+}
+
+Scanned cached_scan_spans(Moment *moment, const Span *spans, int count, bool is_backward, int count_max) {
+    Assert(cached_reads_serve(*moment, spans->first));
+    MapRead read = {.moment = moment_time(*moment), .is_backward = is_backward, .count_max = count_max};
+    if (moment_is_open(*moment)) {
+        MapRead look = read;
+        look.count_max = 1;
+        Bytes reached = cache_read(&look, spans, 1);
+        look.count_max = count_max;
+        if (count == 1 && is_one_hole(&look, *spans)) return fetch_holes(moment, &look, (Scanned){.reached = reached});
+        gateway_fix_moment(moment);
+        read.moment = *moment;
+    }
+    Bytes reached = cache_read(&read, spans, count);
+    Scanned known = {read.pairs, read.count, reached};
+    cache_counts.hits += Max(read.count, read.hole_count == 0);
+    return read.hole_count > 0 ? fetch_holes(moment, &read, known) : known;
+}
+
+int cached_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    if (!cached_reads_serve(*moment, span->first))
+        return gateway_scan(CONNECTION_MAIN, moment, span, is_backward, count_max, pairs);
+    return scanned_take(cached_scan_spans(moment, span, 1, is_backward, count_max), span, is_backward, pairs);
+}
