@@ -11,13 +11,16 @@
 #include "../base/relations.h"
 #include "../base/release.h"
 #include "../catalog/collations.h"
+#include "../format/keys.h"
 #include "../scan/entry_checks.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/entries.h"
 #include "bitmap_scan.h"
+#include "look_ahead.h"
 #include "methods.h"
 #include "scan_plan.h"
+#include "upserts.h"
 
 #include "access/amapi.h"
 #include "access/relation.h"
@@ -102,7 +105,7 @@ static IndexBulkDeleteResult *clean_up(IndexVacuumInfo *info, IndexBulkDeleteRes
 
 static int tree_height(Relation index) { return index_is_stored(index) ? 0 : original(index)->amgettreeheight(index); }
 
-/* This also keeps the planner from reading the ends of the index. */
+/* planner.c says it for a stored index. */
 static bool can_return(Relation index, int column) {
     return !index_is_stored(index) && original(index)->amcanreturn(index, column);
 }
@@ -134,6 +137,7 @@ static void start_search_for_conflicts(IndexScanDesc scan) {
         wanted.values[i] = scan->keyData[i].sk_argument;
         wanted.nulls[i] = scan->keyData[i].sk_flags & SK_ISNULL;
     }
+    upserts_lock_ahead(scan->heapRelation, scan->indexRelation);
     entries_find_conflicts(scan->opaque, scan->indexRelation, wanted.values, wanted.nulls);
     /* The lock has waited for other writers, so the executor need not. */
     scan->xs_snapshot->xmin = InvalidTransactionId;
@@ -156,16 +160,42 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
     } else {
         Search search = search_for(layout, scan->keyData, scan->numberOfKeys);
         cursor_start(cursor, view_of(scan->xs_snapshot), search, layout->has_entries);
+        cursor->skips_rows = scan->xs_want_itup;
+        look_ahead_for_search(cursor);
         if (ScanDirectionIsForward(direction)) scan_plan_read_by_lock(cursor);
     }
     MemoryContextSwitchTo(caller);
     count_search(scan);
 }
 
+static bool next_values(IndexScanDesc scan, ScanDirection direction) {
+    Cursor *cursor = scan->opaque;
+    IndexFetch *fetch = (IndexFetch *)scan->xs_heapfetch;
+    if (!fetch->layout) {
+        fetch->layout = layout_of_index(scan->indexRelation);
+        fetch->values_memory = AllocSetContextCreate(cursor->memory, "OuroDB values", ALLOCSET_SMALL_SIZES);
+        scan->xs_hitupdesc = RelationGetDescr(scan->indexRelation);
+    }
+    fetch->found = cursor_step(cursor, direction);
+    if (!fetch->found) return false;
+    MemoryContextReset(fetch->values_memory);
+    MemoryContext caller = MemoryContextSwitchTo(fetch->values_memory);
+    IndexValues found;
+    key_decode(fetch->layout, fetch->found->value, found.values, found.nulls, scan->xs_hitupdesc->natts);
+    scan->xs_hitup = heap_form_tuple(scan->xs_hitupdesc, found.values, found.nulls);
+    MemoryContextSwitchTo(caller);
+    ItemPointerSet(&scan->xs_heaptid, 0, FirstOffsetNumber);
+    scan->xs_recheck = !cursor->search.is_exact;
+    return true;
+}
+
 static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     if (!reads_store(scan)) return original(scan->indexRelation)->amgettuple(scan, direction);
+    /* The planner asks so for the ends of an index, and does without them. */
+    if (scan->xs_snapshot->snapshot_type == SNAPSHOT_NON_VACUUMABLE) return false;
     Cursor *cursor = scan->opaque;
     if (!cursor->view.moment) start_search(scan, direction);
+    if (cursor->skips_rows) return next_values(scan, direction);
     /* The search for a duplicate has judged its one entry. */
     bool is_judged = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->indexRelation->rd_index->indisunique;
     do {

@@ -18,5 +18,34 @@ typedef struct {
 
 typedef struct {
     IndexFetchTableData base;
-    const Row *found; /* By the index scan, if the fetch belongs to one. */
+    const Row *found;    /* By the index scan, if the fetch belongs to one. */
+    IndexLayout *layout; /* Of an index-only scan, as is the memory of its current values. */
+    MemoryContext values_memory;
 } IndexFetch;
+
+/* What the nodes of index scans and of index-only scans both have, under different names. */
+typedef struct {
+    Relation index;
+    IndexScanDesc *scan;
+    IndexScanInstrumentation *counts;
+    ScanKey keys;
+    int key_count;
+    IndexRuntimeKeyInfo *computed;
+    int computed_count;
+} IndexNode;
+
+static inline bool is_index_node(const void *node) {
+    return IsA(node, IndexScanState) || IsA(node, IndexOnlyScanState);
+}
+
+static inline IndexNode index_node_of(ScanState *node) {
+    if (IsA(node, IndexOnlyScanState)) {
+        IndexOnlyScanState *only = (IndexOnlyScanState *)node;
+        return (IndexNode){only->ioss_RelationDesc,  &only->ioss_ScanDesc,   &only->ioss_Instrument,
+                           only->ioss_ScanKeys,      only->ioss_NumScanKeys, only->ioss_RuntimeKeys,
+                           only->ioss_NumRuntimeKeys};
+    }
+    IndexScanState *scan = castNode(IndexScanState, node);
+    return (IndexNode){scan->iss_RelationDesc, &scan->iss_ScanDesc,   &scan->iss_Instrument,   scan->iss_ScanKeys,
+                       scan->iss_NumScanKeys,  scan->iss_RuntimeKeys, scan->iss_NumRuntimeKeys};
+}

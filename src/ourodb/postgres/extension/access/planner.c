@@ -1,7 +1,7 @@
 /* Gives the planner the costs and abilities of stored tables and indexes.
  *
  * A scan pays for its requests and for the rows that cross the socket. The unit is seq_page_cost, and a table's pages
- * are the cost of reading all of it. There are no parallel or index-only scans.
+ * are the cost of reading all of it. There are no parallel scans.
  */
 
 #include "planner.h"
@@ -9,6 +9,8 @@
 #include <math.h>
 
 #include "../base/relations.h"
+#include "../format/index_drift.h"
+#include "../format/keys.h"
 #include "../scan/search.h"
 #include "../transaction/buffer.h"
 #include "../transaction/rewrites.h"
@@ -28,6 +30,7 @@
 #include "utils/snapmgr.h"
 
 static const double REQUEST_COST = 6;
+static const double SPAN_COST = 1;
 static const double SCANNED_ROW_COST = 0.1;
 static const double FETCHED_ROW_COST = 0.25;
 
@@ -58,6 +61,9 @@ static IndexLayout *layout_of_path(const IndexPath *path) {
     index_close(index, NoLock);
     return layout;
 }
+
+/* The primary key's keys come with their rows, and an entry that may drift needs its row as a judge. */
+static bool stands_alone(const IndexLayout *layout) { return layout->has_entries && !layout->may_drift; }
 
 static List *conditions_on(const IndexPath *path, int position) {
     List *conditions = NIL;
@@ -124,9 +130,9 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     double rows =
         clamp_row_est(table->tuples * clauselist_selectivity(root, conditions, table->relid, JOIN_INNER, NULL));
     if (reach.is_of_points) rows = Min(rows, reach.spans);
-    double requests = (reach.is_of_points ? 1 : Max(reach.spans, 1)) * (layout->has_entries ? 2 : 1);
-    double cost =
-        (requests - 1) * REQUEST_COST + rows * (SCANNED_ROW_COST + (layout->has_entries ? FETCHED_ROW_COST : 0));
+    double cost = rows * SCANNED_ROW_COST + (reach.is_of_points ? 0 : Max(reach.spans - 1, 0) * SPAN_COST);
+    if (layout->has_entries && !(path->path.pathtype == T_IndexOnlyScan && stands_alone(layout)))
+        cost += REQUEST_COST + rows * FETCHED_ROW_COST;
     if (conditions == NIL) cost = (cost + WHOLE_TABLE_COST) * WHOLE_INDEX_FACTOR;
     *startup = index_other_operands_eval_cost(root, get_quals_from_indexclauses(path->indexclauses));
     *total = *startup + cost * seq_page_cost + rows * (cpu_tuple_cost + table->baserestrictcost.per_tuple);
@@ -144,6 +150,13 @@ static bool is_ahead_of_moment(Relation table, Relation index) {
            !(index->rd_index->indisprimary && layout_of_index(index)->holds_rows);
 }
 
+/* The layout of an expression runs its owner's functions, which a query that can't use the index should not. */
+static void offer_columns(IndexOptInfo *info, Relation index) {
+    if (info->indexprs || (info->indpred && index_may_drift(index))) return;
+    IndexLayout *layout = layout_of_index(index);
+    for (int i = 0; stands_alone(layout) && key_has_values(layout, i); i++) info->canreturn[i] = true;
+}
+
 static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relation) {
     foreach_node(IndexOptInfo, info, relation->indexlist) {
         Relation index = index_open(info->indexoid, NoLock);
@@ -151,6 +164,7 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
         root->glob->transientPlan |= is_ahead;
         if (is_ahead || !index_is_searchable(index) || build_is_due(table, index))
             relation->indexlist = foreach_delete_current(relation->indexlist, info);
+        else offer_columns(info, index);
         index_close(index, NoLock);
         info->amcanparallel = false;
         info->amcanmarkpos = false;
@@ -188,7 +202,7 @@ static void adapt_path(Path *path) {
     if (IsA(path, BitmapHeapPath)) check_bitmap(((BitmapHeapPath *)path)->bitmapqual);
     if (!IsA(path, IndexPath)) return;
     /* The planner makes an index-only scan of any index for a query that needs no column. */
-    path->pathtype = T_IndexScan;
+    if (!stands_alone(layout_of_path((IndexPath *)path))) path->pathtype = T_IndexScan;
     if (path->pathkeys && !is_ordered((IndexPath *)path)) path->pathkeys = NIL;
 }
 

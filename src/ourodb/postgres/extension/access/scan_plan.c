@@ -23,6 +23,7 @@ enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttribu
 
 /* What a node hands down to its children. */
 typedef struct {
+    PlanState *root;
     ScanPlan plan;
     bool locks;
     bool reads_all;
@@ -111,12 +112,11 @@ static Cursor *open_scan(ScanState *node) {
     if (IsA(node, SampleScanState))
         node->ss_currentScanDesc = table_beginscan_sampling(table, snapshot, 0, NULL, false, false, false);
     if (node->ss_currentScanDesc) return ((TableScan *)node->ss_currentScanDesc)->cursor;
-    IndexScanState *scan = (IndexScanState *)node;
-    scan->iss_ScanDesc =
-        index_beginscan(table, scan->iss_RelationDesc, snapshot, &scan->iss_Instrument, scan->iss_NumScanKeys, 0);
-    if (scan->iss_NumRuntimeKeys == 0)
-        index_rescan(scan->iss_ScanDesc, scan->iss_ScanKeys, scan->iss_NumScanKeys, NULL, 0);
-    return scan->iss_ScanDesc->opaque;
+    IndexNode index = index_node_of(node);
+    IndexScanDesc scan = *index.scan = index_beginscan(table, index.index, snapshot, index.counts, index.key_count, 0);
+    scan->xs_want_itup = IsA(node, IndexOnlyScanState);
+    if (index.computed_count == 0) index_rescan(scan, index.keys, index.key_count, NULL, 0);
+    return scan->opaque;
 }
 
 static void visit_scan(ScanState *node, Descent descent) {
@@ -131,6 +131,8 @@ static void visit_scan(ScanState *node, Descent descent) {
     if (descent.reads_all) plan.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual || IsA(node, SampleScanState)) plan.limit = NULL;
     plan.lock_ahead = lock_ahead;
+    plan.root = descent.root;
+    plan.node = node;
     Cursor *cursor = open_scan(node);
     cursor->plan = plan;
     cursor->borrowed->table = RelationGetRelid(node->ss_currentRelation);
@@ -198,12 +200,20 @@ static bool visit_child(PlanState *child, Walk *walk) {
 }
 
 static void visit(PlanState *node, Descent descent) {
-    if (IsA(node, SeqScanState) || IsA(node, IndexScanState) || IsA(node, BitmapHeapScanState) ||
+    if (IsA(node, SeqScanState) || is_index_node(node) || IsA(node, BitmapHeapScanState) ||
         IsA(node, SampleScanState)) {
         if (table_is_stored(((ScanState *)node)->ss_currentRelation)) visit_scan((ScanState *)node, descent);
         return;
     }
     Walk walk = {node->state->es_subplanstates, descend(node, descent)};
+    if (IsA(node, NestLoopState)) {
+        /* A join by a foreign key gives one row for each outer one. */
+        Descent outer = walk.descent;
+        outer.plan.limit = descent.plan.limit;
+        visit(outerPlanState(node), outer);
+        visit(innerPlanState(node), walk.descent);
+        return;
+    }
     planstate_tree_walker(node, visit_child, &walk);
 }
 
@@ -216,7 +226,7 @@ static bool calls_users_functions(const PlannedStmt *statement) {
 }
 
 void scan_plan_apply(QueryDesc *query, bool owns_moment) {
-    Descent descent = {.plan.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
+    Descent descent = {query->planstate, .plan.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
     MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
     foreach_ptr(PlanState, subplan, query->estate->es_subplanstates) {
         if (subplan) visit(subplan, descent);

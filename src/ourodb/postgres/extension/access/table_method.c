@@ -158,7 +158,8 @@ static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot s
     const Row *found = ((IndexFetch *)fetch)->found;
     *has_more = false;
     if (!found) return fetch_version(fetch->rel, ctid, snapshot, slot);
-    row_show(RelationGetRelid(fetch->rel), found->value, ctid, slot);
+    /* An index-only scan only asks whether the row is visible. */
+    if (!((IndexFetch *)fetch)->layout) row_show(RelationGetRelid(fetch->rel), found->value, ctid, slot);
     return true;
 }
 

@@ -27,6 +27,8 @@ enum {
     PAGE_ROWS_MAX = BOUND(SCAN_KEYS_MAX, 7),
     COMBINATIONS_MAX = BOUND(100 * 1000, 4), /* Of the values that a search lists for several columns. */
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),
+    BATCH_PARENTS_MAX = BOUND(128, 3), /* Of a delete. Their children should fit one page. */
+    PREFETCH_BYTES_MAX = BOUND(8 << 20, 64 << 10),
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
 };
 

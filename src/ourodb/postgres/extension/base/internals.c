@@ -39,6 +39,8 @@
  *   catalog_changes.c      a catalog's changed page has a new LSN, and isn't all-visible
  *   unique_checks.c        a backend can ask the gateway between an error and its abort
  *   commits.c, gateway.c   ExitOnAnyError ends a backend whose commit stands
+ *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
+ *   look_ahead.c           the nodes of VALUES, functions and aggregates show their next rows
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */
@@ -117,6 +119,12 @@ static const struct {
     BUILTIN(F_TIDLE, tidle),
     BUILTIN(F_TIDGT, tidgt),
     BUILTIN(F_TIDGE, tidge),
+    /* foreign_keys.c: one request serves many rows. */
+    BUILTIN(F_RI_FKEY_CHECK_INS, RI_FKey_check_ins),
+    BUILTIN(F_RI_FKEY_CASCADE_DEL, RI_FKey_cascade_del),
+    BUILTIN(F_RI_FKEY_SETNULL_DEL, RI_FKey_setnull_del),
+    BUILTIN(F_RI_FKEY_NOACTION_DEL, RI_FKey_noaction_del),
+    BUILTIN(F_RI_FKEY_RESTRICT_DEL, RI_FKey_restrict_del),
     /* large_objects.c: large objects follow the moment. */
     BUILTIN(F_LO_OPEN, be_lo_open),
     BUILTIN(F_LO_GET_OID, be_lo_get),

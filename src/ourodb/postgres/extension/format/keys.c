@@ -192,3 +192,67 @@ Bytes key_hidden(Relation table) {
     pq_sendbytes(&key, &backend, BACKEND_BYTES);
     return finished(key);
 }
+
+/* Equal values of the other types can differ, as 1.0 and 1.00 do. */
+static bool is_reversible(const KeyColumn *column) {
+    switch (column->type) {
+    case BPCHAROID:
+    case FLOAT4OID:
+    case FLOAT8OID:
+    case INTERVALOID:
+    case NAMEOID:
+    case NUMERICOID: return false;
+    default: return column->form >= FORM_EXACT;
+    }
+}
+
+bool key_has_values(const IndexLayout *layout, int position) {
+    return position < layout->column_count && is_reversible(&layout->columns[position]) &&
+           (position == 0 || key_has_values(layout, position - 1));
+}
+
+typedef struct {
+    const uint8 *at;
+    const uint8 *end;
+    uint8 inversion;
+} KeyReader;
+
+static inline uint8 take_byte(KeyReader *key) {
+    if (key->at == key->end) elog(ERROR, "a stored key ends inside a value");
+    return *key->at++ ^ key->inversion;
+}
+
+/* A Datum of a narrower type has the same bits. */
+static Datum take_integer(KeyReader *key) {
+    int head = take_byte(key);
+    uint64 number = head < 0x80 ? PG_UINT64_MAX : 0;
+    for (int left = head < 0x80 ? 0x7f - head : head - 0x80; left > 0; left--) number = number << 8 | take_byte(key);
+    return Int64GetDatum(number);
+}
+
+static Datum take_string(KeyReader *key) {
+    text *value = palloc(VARHDRSZ + (key->end - key->at));
+    int length = 0;
+    for (uint8 byte; (byte = take_byte(key)) != 0 || take_byte(key) == 0xff;) VARDATA(value)[length++] = byte;
+    SET_VARSIZE(value, VARHDRSZ + length);
+    return PointerGetDatum(value);
+}
+
+static Datum take_value(KeyReader *key, Oid type) {
+    if (type == TEXTOID || type == BYTEAOID) return take_string(key);
+    if (type != UUIDOID) return take_integer(key);
+    pg_uuid_t *uuid = palloc_object(pg_uuid_t);
+    for (int i = 0; i < UUID_LEN; i++) uuid->data[i] = take_byte(key);
+    return UUIDPGetDatum(uuid);
+}
+
+void key_decode(const IndexLayout *layout, Bytes key, Datum *values, bool *nulls, int count) {
+    KeyReader reader = {(const uint8 *)key.data + SPACE_BYTES, (const uint8 *)key.data + key.length, 0};
+    memset(nulls, true, count);
+    for (int i = 0; i < layout->column_count && is_reversible(&layout->columns[i]); i++) {
+        reader.inversion = 0;
+        nulls[i] = take_byte(&reader) != NOT_NULL;
+        reader.inversion = layout->columns[i].is_descending ? 0xff : 0;
+        if (!nulls[i]) values[i] = take_value(&reader, layout->columns[i].type);
+    }
+}

@@ -18,3 +18,8 @@ Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls)
 Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls, Bytes row_key);
 
 Bytes key_hidden(Relation table);
+
+/* Whether the keys of an index give the values of a column back, and those of all columns before it. */
+bool key_has_values(const IndexLayout *layout, int position);
+/* The values of those columns in a key. All others are null. */
+void key_decode(const IndexLayout *layout, Bytes key, Datum *values, bool *nulls, int count);

@@ -36,6 +36,11 @@ static inline bool row_is_version(Row row, Bytes value) {
     return value.length > 0 && row_head(value).version == row_head(row.value).version;
 }
 
+/* Whether an insert wrote the version. */
+static inline bool row_is_first(Bytes value) {
+    return (row_head(value).birth ^ (uint32)row_head(value).version << 1) <= BIRTH_AFTER_MOVE;
+}
+
 /* Whether a value is some version of the row. */
 static inline bool row_lives_in(Row row, Bytes value) {
     return value.length > 0 && (row_head(value).birth ^ row_head(row.value).birth) <= BIRTH_AFTER_MOVE;

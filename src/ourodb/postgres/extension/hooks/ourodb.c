@@ -33,6 +33,7 @@
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "../transaction/xids.h"
+#include "../write/foreign_keys.h"
 #include "../write/unique_checks.h"
 #include "ctid_ranges.h"
 #include "executor_hooks.h"
@@ -96,6 +97,7 @@ void _PG_init(void) {
     utility_init();
     /* Its hooks call those of extensions.c. */
     claims_init();
+    foreign_keys_init();
     index_method_init();
     sizes_init();
     ctid_ranges_init();

@@ -8,6 +8,7 @@
 #include "cursor.h"
 
 #include "../transaction/buffer.h"
+#include "../transaction/cached_reads.h"
 
 #include "miscadmin.h"
 #include "utils/memutils.h"
@@ -29,7 +30,7 @@ Cursor *cursor_open(Relation table) {
 void cursor_close(Cursor *cursor) { MemoryContextDelete(cursor->memory); }
 
 static void drop_page(Cursor *cursor) {
-    cursor->count = cursor->fetched = cursor->position = 0;
+    cursor->count = cursor->kept_from = cursor->fetched = cursor->position = 0;
     MemoryContextReset(cursor->page_memory);
 }
 
@@ -108,16 +109,30 @@ static void take_points(Cursor *cursor) {
     if (cursor->row_space.data) transaction_get(cursor->view, cursor->page, cursor->count);
 }
 
-static Span copy_span(MemoryContext memory, Span span) {
-    return (Span){bytes_copy(memory, span.first), bytes_copy(memory, span.end)};
+Batch cursor_batch(const Cursor *cursor) {
+    return (Batch){.row_space = cursor->row_space, .skips_rows = cursor->skips_rows};
+}
+
+/* For a list of values in an index that isn't unique. */
+static void prefetch_spans(Cursor *cursor) {
+    bool is_backward = ScanDirectionIsBackward(cursor->direction);
+    int left = is_backward ? cursor->span + 1 : cursor->search.count - cursor->span;
+    int count = left > 1 && left < cursor->search.count ? pace_next(&cursor->pace) : 0;
+    if (count == 0) return;
+    count = Min(count, left);
+    scratch_begin();
+    Batch batch = cursor_batch(cursor);
+    batch_add(&batch, (Search){cursor->search.spans + cursor->span - (is_backward ? count - 1 : 0), .count = count});
+    batch_fetch(batch, cursor->view.moment, &cursor->pace);
+    scratch_end();
 }
 
 static void scan_rest(Cursor *cursor) {
     /* The rest may point into the page that goes. */
     MemoryContextReset(cursor->rows_memory);
-    Span rest = copy_span(cursor->rows_memory, cursor->rest);
+    Span rest = span_copy(cursor->rows_memory, cursor->rest);
     drop_page(cursor);
-    cursor->rest = copy_span(cursor->page_memory, rest);
+    cursor->rest = span_copy(cursor->page_memory, rest);
     bool is_backward = ScanDirectionIsBackward(cursor->direction);
     if (!span_is_empty(cursor->rest))
         cursor->count = transaction_scan(cursor->view, &cursor->rest, is_backward, cursor->page_rows, &cursor->page);
@@ -129,7 +144,7 @@ static void name_rows(Cursor *cursor) {
     int count = 0;
     for (int i = 0; i < cursor->count; i++) {
         if (!cursor->page[i].value.data) continue;
-        cursor->rows[count].key = bytes_join(cursor->row_space, cursor->page[i].value);
+        cursor->rows[count] = row_of_entry(cursor->row_space, cursor->page[i]);
         cursor->page[count++] = cursor->page[i];
     }
     cursor->count = count;
@@ -137,8 +152,13 @@ static void name_rows(Cursor *cursor) {
 
 static void read_page(Cursor *cursor) {
     CHECK_FOR_INTERRUPTS();
+    bool begins_span = cursor->rest.first.data == cursor->search.spans[cursor->span].first.data;
+    if (!cursor->search.is_of_points && begins_span) prefetch_spans(cursor);
+    uint64 misses = cache_counts.misses;
     if (cursor->search.is_of_points) take_points(cursor);
     else scan_rest(cursor);
+    cursor->pace.has_missed |= cache_counts.misses != misses;
+    pace_note(&cursor->pace, cursor->count);
     cursor->page_rows = Min(PAGE_GROWTH * cursor->page_rows, PAGE_ROWS_MAX);
     cursor->rows = cursor->page;
     if (cursor->row_space.data) name_rows(cursor);
@@ -150,7 +170,11 @@ static void fetch_rows(Cursor *cursor) {
     MemoryContextSwitchTo(cursor->rows_memory);
     Row *rows = cursor->rows + cursor->fetched;
     int count = Min(cursor->count - cursor->fetched, BATCH_KEYS_MAX);
-    if (cursor->row_space.data || cursor->search.is_of_points) count = transaction_get_some(cursor->view, rows, count);
+    uint64 misses = cache_counts.misses;
+    if (cursor->row_space.data ? !cursor->skips_rows : cursor->search.is_of_points)
+        count = transaction_get_some(cursor->view, rows, count);
+    cursor->pace.has_missed |= cache_counts.misses != misses;
+    cursor->kept_from = cursor->fetched;
     cursor->fetched += count;
     if (cursor->plan.lock_ahead) cursor->plan.lock_ahead(cursor, rows, count);
     MemoryContextSwitchTo(cursor->page_memory);
@@ -180,6 +204,11 @@ const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
     }
     MemoryContextSwitchTo(caller);
     return cursor->current;
+}
+
+Rows cursor_rows_ahead(const Cursor *cursor) {
+    int first = cursor->current ? cursor->position - 1 : cursor->kept_from;
+    return first < cursor->fetched ? (Rows){cursor->rows + first, cursor->fetched - first} : (Rows){0};
 }
 
 ItemPointerData cursor_ctid(Cursor *cursor) {

@@ -4,7 +4,7 @@
 
 #include "../transaction/ctids.h"
 #include "../transaction/transaction.h"
-#include "search.h"
+#include "prefetch.h"
 
 #include "access/sdir.h"
 
@@ -13,6 +13,8 @@ typedef struct Cursor Cursor;
 /* What the plan tells a scan (scan_plan.c). */
 typedef struct {
     Keeping keeping;
+    PlanState *root;
+    ScanState *node;
     double expected_rows;
     LimitState *limit;  /* The LIMIT that will end the scan, or NULL. */
     ScanState *locker;  /* The scan's node, if the plan locks each row that the node returns. */
@@ -34,6 +36,8 @@ struct Cursor {
     ReadView view;
     Search search;
     Bytes row_space; /* If the search finds entries, and not rows. */
+    bool skips_rows; /* An index-only scan: in place of its value, each row has its entry's key. */
+    Pace pace;
     ScanDirection direction;
     int span; /* Where the next page begins: in `rest`, which is a part of this span. */
     Span rest;
@@ -41,8 +45,9 @@ struct Cursor {
     Pair *page; /* What the search found. */
     Row *rows;  /* The row for each of these. */
     int count;
-    int fetched;  /* How many of the rows have been read. */
-    int position; /* Of the next row. */
+    int fetched;   /* How many of the rows have been read. */
+    int kept_from; /* The values of earlier rows are freed. */
+    int position;  /* Of the next row. */
     const Row *current;
 };
 
@@ -64,6 +69,10 @@ void cursor_answer(Cursor *cursor, Row row);
 /* The row lasts until the next step. NULL: the cursor has passed the last. */
 const Row *cursor_step(Cursor *cursor, ScanDirection direction);
 
+/* The current row and those that it has read beyond; after its end, its last ones. Some may have no value. */
+Rows cursor_rows_ahead(const Cursor *cursor);
+/* An empty batch for searches like its last. */
+Batch cursor_batch(const Cursor *cursor);
 /* Of the current row. */
 ItemPointerData cursor_ctid(Cursor *cursor);
 

@@ -60,6 +60,11 @@ static inline bool space_may_store(const Space *space, Bytes key) {
     return !space_is_private(space) || (space->last_loaded.data && bytes_compare(key, space->last_loaded) <= 0);
 }
 
+/* Whether the transaction has locked a key at least so strongly, and not written it. The item may be NULL. */
+static inline bool item_is_held(const BufferItem *item, LockTupleMode mode) {
+    return item && !item->write && item->grant && item->grant->mode >= mode;
+}
+
 /* The space of a key, or NULL if the transaction has nothing there. */
 Space *buffer_space(Bytes key);
 

@@ -240,6 +240,20 @@ Row ctid_row(Relation table, ItemPointer ctid) {
     return row_of_record(table, place == IN_FILE ? read_record(number) : list_nth(kept.records, number));
 }
 
+bool ctid_advance(ItemPointer ctid) {
+    if (!is_kept(ctid)) return false;
+    uint64 number = (bits_of(ctid) - kept.start) & NUMBER_MASK;
+    if ((bits_of(ctid) >> NUMBER_BITS & ~OWN) == IN_FILE) {
+        Record *record = read_record(number);
+        *ctid = ctid_of(IN_FILE, kept.start + number + sizeof(Record) + record->key_length + record->value_length);
+        pfree(record);
+    } else {
+        *ctid = ctid_of(IN_MEMORY, kept.start + number + 1);
+        if (!is_kept(ctid)) *ctid = ctid_of(IN_FILE, kept.start);
+    }
+    return is_kept(ctid);
+}
+
 void ctid_check_bound(ItemPointer bound) {
     BlockNumber block = bound ? ItemPointerGetBlockNumberNoCheck(bound) : 1;
     if (block != InvalidBlockNumber && (block > 0 || bound->ip_posid > 0))

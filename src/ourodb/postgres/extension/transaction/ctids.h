@@ -51,6 +51,8 @@ void ctid_check_bound(ItemPointer bound);
 
 /* The row has no value if it is another table's. An unknown ctid raises an error. */
 Row ctid_row(Relation table, ItemPointer ctid);
+/* Moves on to the row that was kept next, of any table. False: there is none. */
+bool ctid_advance(ItemPointer ctid);
 
 void ctids_close_file(void);
 

@@ -8,13 +8,14 @@
 
 typedef struct Statement {
     struct Statement *outer;
-    Node *utility;         /* NULL for a plan. */
-    NodeTag kind;          /* Of the utility statement. */
-    MemoryContext memory;  /* Lasts at least as long as the statement. */
-    Keeping keeping;       /* For scans without a ScanPlan. */
-    uint64 sought_version; /* Of the row that the plan has found by one value of its primary key. */
-    uint64 spared_version; /* Of the row that a delete has just found outdated. */
-    Snapshot of_rules;     /* Which it, or a statement around it, shares with the later actions of a rule. */
+    Node *utility;          /* NULL for a plan. */
+    struct PlanState *plan; /* Or NULL. */
+    NodeTag kind;           /* Of the utility statement. */
+    MemoryContext memory;   /* Lasts at least as long as the statement. */
+    Keeping keeping;        /* For scans without a ScanPlan. */
+    uint64 sought_version;  /* Of the row that the plan has found by one value of its primary key. */
+    uint64 spared_version;  /* Of the row that a delete has just found outdated. */
+    Snapshot of_rules;      /* Which it, or a statement around it, shares with the later actions of a rule. */
     bool defers_claims;
     struct Claim *claims;
     int claim_count;
@@ -26,6 +27,10 @@ typedef struct Statement {
     MemoryContext batch_memory; /* Of the rows in COPY's current batch. */
     List *rekeyed;              /* The OIDs of the tables whose rows got new keys. */
     List *copied;               /* Those of the tables that COPY has filled. */
+
+    int batch_rows_left; /* Of an upsert's batch (upserts.c). */
+    bool is_batch_locked;
+    bool is_locked_ahead; /* The current search for a conflict belongs to a locked batch. */
 
     uint32 earlier_requests; /* The backend's counts at its start, for EXPLAIN. */
     uint64 earlier_hits;

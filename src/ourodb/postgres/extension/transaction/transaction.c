@@ -162,7 +162,6 @@ int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max,
 }
 
 bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags) {
-    transaction.lock_calls++;
     Pair *asked = palloc_array(Pair, count);
     int *positions = palloc_array(int, count);
     int asked_count = 0;
@@ -176,6 +175,7 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
         asked[asked_count++] = pairs[i];
     }
     if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
+    transaction.lock_calls++;
     for (int i = 0; i < asked_count; i++) {
         if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0)
             ddl_barrier_wait(asked[i].key);

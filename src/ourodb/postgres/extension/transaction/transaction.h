@@ -39,7 +39,7 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
 /* The same for rows that the transaction has read. It keeps no lock on a key that now has another row, or none. */
 bool transaction_lock_rows(Pair *rows, int count, LockTupleMode mode, int flags);
 
-/* Undoes what the last transaction_lock_stored took of these keys. It overwrites `pairs`. */
+/* Undoes what the last successful transaction_lock_stored took of these keys. It overwrites `pairs`. */
 void transaction_give_back(Pair *pairs, int count);
 
 /* Copies a write into the buffer; NO_BYTES deletes. The commit locks the key if the transaction has not. */

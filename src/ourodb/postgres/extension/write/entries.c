@@ -53,17 +53,33 @@ static Pair lock_entry(Bytes key) {
     return (Pair){key, transaction_lock(key, LockTupleExclusive, 0)};
 }
 
+/* The store's value of a key. A claim locks only a free one, so a key that the batch found taken needs no second. */
+static Bytes claim(Bytes key) {
+    if (current_statement->is_locked_ahead) {
+        BufferItem *item = buffer_find(key);
+        Bytes value =
+            item_is_held(item, LockTupleShare) ? item->grant->stored : transaction_get_one(view_of(SnapshotSelf), key);
+        if (value.length > 0) return value;
+    }
+    return transaction_lock(key, LockTupleExclusive, FLAG_IF_ABSENT);
+}
+
 /* Returns the row that has a key of a strict index, or else holds the key. */
 static Row claim_or_find(Relation table, IndexLayout *layout, Bytes key) {
     Assert(layout->is_strict);
     if (layout->is_invalid) return entry_owner(table, layout, lock_entry(key));
     for (;;) {
         Write *write = item_write_seen(buffer_find(key), InvalidCommandId);
-        Bytes value = write ? write->value : transaction_lock(key, LockTupleExclusive, FLAG_IF_ABSENT);
+        Bytes value = write ? write->value : claim(key);
         if (layout->holds_rows || value.length == 0) return (Row){key, value};
         ReadView view = view_of(SnapshotSelf);
         Row row = {.key = bytes_join(relation_space(table), value)};
-        if (buffer_find(row.key) && claims_settle()) continue;
+        BufferItem *item = buffer_find(row.key);
+        /* The lock will answer with this version, even if its leader has lost it. With another the executor tries for ever. */
+        if (item_is_held(item, LockTupleShare) &&
+            entry_is_of_row(table, layout, key, (Row){row.key, item->grant->stored}))
+            return (Row){row.key, item->grant->stored};
+        if (item && claims_settle()) continue;
         row.value = transaction_get_one(view, row.key);
         if (entry_is_of_row(table, layout, key, row)) return row;
         /* A commit between the two reads has changed the entry too. */

@@ -281,8 +281,8 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
     if (current_statement->spared_version) undo_lock_of_delete(ctid_row(table, ctid), mode);
-    claims_settle();
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
+    if (!current_statement->is_locked_ahead || !item_is_held(buffer_find(attempt.row.key), mode)) claims_settle();
     TM_Result result = take(&attempt, ctid, failure);
     if (result == TM_WouldBlock && policy == LockWaitError)
         ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE),

@@ -132,7 +132,10 @@ class Transaction:
             or max(self._key_bytes, pending.size) > limits.OPEN_LOCKED_BYTES_MAX
         ):
             self._undo(pending.first_request)
-            answer_too_large(pending.answer, self._leaders.server.keys_max)
+            if pending.flags & protocol.NO_WAIT and len(pending.keys) > 1:
+                pending.answer(protocol.BUSY, 0, [])
+            else:
+                answer_too_large(pending.answer, self._leaders.server.keys_max)
 
     def _note_lock(self, pending: PendingLock, key: bytes, grant: bytes) -> None:
         before = self._modes.get(key, -1)

@@ -81,7 +81,7 @@ CONFLICTS: Final = (0b1000, 0b1100, 0b1110, 0b1111)
 
 BACKWARD: Final = 1
 NO_WAIT: Final = 2
-"""Answer ``BUSY`` if an open transaction holds one of the keys, and then lock none."""
+"""Answer ``BUSY`` if an open transaction holds one of the keys, or if several are too large; lock none then."""
 IF_PRESENT: Final = 4
 """Wait for no holder of a key without a value, and keep no lock on such a key."""
 IF_ABSENT: Final = 8

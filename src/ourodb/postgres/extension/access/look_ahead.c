@@ -1,0 +1,230 @@
+/* Peeks at the rows that a node will return, so that a join or a subquery asks once for many of them.
+ *
+ * It advances no node, and runs only what can neither fail nor be noticed. So the plan does all its work in PostgreSQL's
+ * order, and a wrong guess costs only time. The coming rows of an inner scan are those of its coming searches.
+ */
+
+#include "look_ahead.h"
+
+#include "../base/relations.h"
+#include "../format/keys.h"
+#include "methods.h"
+#include "origins.h"
+
+#include "executor/executor.h"
+#include "executor/nodeAgg.h"
+#include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
+#include "utils/array.h"
+#include "utils/datum.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+
+/* The columns of one source that a look collects. */
+typedef struct {
+    Coming coming;
+    AttrNumber *numbers; /* For each expression; invalid if the source doesn't give it. */
+    int width;
+    int count_max;
+} Look;
+
+static Rows fetch_coming(Cursor *cursor, int count, Pace *pace);
+
+static void take_slot(Look *look, TupleTableSlot *slot) {
+    for (int i = 0; i < look->width; i++) {
+        if (look->numbers[i] == InvalidAttrNumber) continue;
+        CompactAttribute *type = TupleDescCompactAttr(slot->tts_tupleDescriptor, look->numbers[i] - 1);
+        NullableDatum *place = &look->coming.columns[i][look->coming.count];
+        place->value = slot_getattr(slot, look->numbers[i], &place->isnull);
+        if (!place->isnull) place->value = datumCopy(place->value, type->attbyval, type->attlen);
+    }
+    look->coming.count++;
+}
+
+static void look_at_values(Look *look, ValuesScanState *node) {
+    for (int row = Max(node->curr_idx, 0); row < node->array_len && look->coming.count < look->count_max; row++) {
+        for (int i = 0; i < look->width; i++) {
+            if (look->numbers[i] == InvalidAttrNumber) continue;
+            Expr *value = list_nth(node->exprlists[row], look->numbers[i] - 1);
+            if (!constant_value(&node->ss.ps, value, &look->coming.columns[i][look->coming.count])) return;
+        }
+        look->coming.count++;
+    }
+}
+
+/* The array whose elements are a column, or NULL. */
+static ArrayType *unnested(FunctionScanState *node, AttrNumber column) {
+    foreach_node(RangeTblFunction, function, ((FunctionScan *)node->ss.ps.plan)->functions) {
+        if (function->funccolcount != 1) return NULL;
+        if (foreach_current_index(function) + 1 < column) continue;
+        FuncExpr *call = (FuncExpr *)function->funcexpr;
+        NullableDatum array;
+        if (!IsA(call, FuncExpr) || call->funcid != F_UNNEST_ANYARRAY || type_is_rowtype(call->funcresulttype))
+            return NULL;
+        return constant_value(&node->ss.ps, linitial(call->args), &array) && !array.isnull
+                   ? DatumGetArrayTypeP(array.value)
+                   : NULL;
+    }
+    return NULL;
+}
+
+static void look_at_arrays(Look *look, FunctionScanState *node) {
+    int count_max = look->count_max;
+    for (int i = 0; i < look->width; i++) {
+        if (look->numbers[i] == InvalidAttrNumber) continue;
+        ArrayType *array = unnested(node, look->numbers[i]);
+        if (!array) return;
+        ArrayIterator elements = array_create_iterator(array, 0, NULL);
+        NullableDatum element;
+        int count = 0;
+        for (int row = 1; count < count_max && array_iterate(elements, &element.value, &element.isnull); row++) {
+            if (row >= node->ordinal) look->coming.columns[i][count++] = element;
+        }
+        count_max = count;
+    }
+    look->coming.count = count_max;
+}
+
+/* For IN with a subquery. */
+static void look_at_groups(Look *look, AggState *node) {
+    if (!node->table_filled || node->agg_done || node->num_hashes != 1 || node->hash_ever_spilled) return;
+    AggStatePerHash groups = node->perhash;
+    for (int i = 0; i < look->width; i++) {
+        if (look->numbers[i] == InvalidAttrNumber) continue;
+        int at = 0;
+        while (at < groups->numhashGrpCols && groups->hashGrpColIdxInput[at] != look->numbers[i]) at++;
+        if (at == groups->numhashGrpCols) return;
+        look->numbers[i] = at + 1;
+    }
+    TupleTableSlot *slot = MakeSingleTupleTableSlot(groups->hashslot->tts_tupleDescriptor, &TTSOpsMinimalTuple);
+    TupleHashIterator rest = groups->hashiter;
+    for (TupleHashEntry group;
+         look->coming.count < look->count_max && (group = ScanTupleHashTable(groups->hashtable, &rest));)
+        take_slot(look, ExecStoreMinimalTuple(TupleHashEntryGetTuple(group), slot, false));
+    ExecDropSingleTupleTableSlot(slot);
+}
+
+static bool may_fail(Oid function, void *context) {
+    return function >= FirstGenbkiObjectId || !get_func_leakproof(function);
+}
+
+static bool is_noticeable(Node *node, PlanState *scan) {
+    if (!node) return false;
+    switch (nodeTag(node)) {
+    case T_Var: return ((Var *)node)->varattno <= InvalidAttrNumber;
+    case T_Param: return !constant_value(scan, (Expr *)node, &(NullableDatum){0});
+    case T_BoolExpr:
+    case T_BooleanTest:
+    case T_Const:
+    case T_List:
+    case T_NullTest:
+    case T_OpExpr:
+    case T_RelabelType:
+    case T_ScalarArrayOpExpr:
+        return check_functions_in_node(node, may_fail, NULL) || expression_tree_walker(node, is_noticeable, scan);
+    default: return true;
+    }
+}
+
+static ExprState *harmless_filter(ScanState *node) {
+    List *conditions = NIL;
+    foreach_ptr(Node, condition, node->ps.plan->qual) {
+        if (!is_noticeable(condition, &node->ps)) conditions = lappend(conditions, condition);
+    }
+    return ExecInitQual(conditions, NULL);
+}
+
+static void take_rows(Look *look, Cursor *cursor, Rows rows) {
+    ScanState *node = look->coming.source;
+    TupleDesc columns = node->ss_ScanTupleSlot->tts_tupleDescriptor;
+    TupleTableSlot *slot = MakeSingleTupleTableSlot(columns, cursor->skips_rows ? &TTSOpsVirtual : &TTSOpsHeapTuple);
+    ExprState *filter = harmless_filter(node);
+    ExprContext *context = CreateStandaloneExprContext();
+    context->ecxt_scantuple = slot;
+    context->ecxt_param_list_info = node->ps.state->es_param_list_info;
+    for (int i = 0; i < rows.count && look->coming.count < look->count_max; i++) {
+        if (rows.rows[i].value.length == 0) continue;
+        if (cursor->skips_rows) {
+            ExecClearTuple(slot);
+            key_decode(layout_of_index(index_node_of(node).index), rows.rows[i].value, slot->tts_values,
+                       slot->tts_isnull, columns->natts);
+            ExecStoreVirtualTuple(slot);
+        } else {
+            row_show(RelationGetRelid(cursor->table), rows.rows[i].value, NULL, slot);
+        }
+        if (ExecQualAndReset(filter, context)) take_slot(look, slot);
+    }
+    ExecDropSingleTupleTableSlot(slot);
+}
+
+/* A scan below a Sort has ended, and any of its last rows may come next. */
+static void look_at_table(Look *look, ScanState *node) {
+    if (!table_is_stored(node->ss_currentRelation)) return;
+    Cursor *cursor =
+        is_index_node(node) ? (*index_node_of(node).scan)->opaque : ((TableScan *)node->ss_currentScanDesc)->cursor;
+    if (!cursor->view.moment) return;
+    if (!cursor->current) look->count_max = BATCH_KEYS_MAX;
+    take_rows(look, cursor, cursor_rows_ahead(cursor));
+    if (!is_index_node(node) || look->coming.count == look->count_max) return;
+    /* These come in the order of their keys, so the first are no better than the rest. */
+    Rows later = fetch_coming(cursor, look->count_max / Max(1, cursor->count), NULL);
+    look->count_max = BATCH_KEYS_MAX;
+    take_rows(look, cursor, later);
+}
+
+Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count_max) {
+    Assert(count_max <= BATCH_KEYS_MAX);
+    check_stack_depth();
+    int width = list_length(expressions);
+    Look look = {
+        {.columns = palloc0_array(NullableDatum *, width)}, palloc0_array(AttrNumber, width), width, count_max};
+    for (int i = 0; i < width; i++) {
+        Origin origin = origin_of(root, node, list_nth(expressions, i));
+        if (!origin.node || (look.coming.source && look.coming.source != origin.node)) continue;
+        look.coming.source = origin.node;
+        look.coming.columns[i] = palloc_array(NullableDatum, BATCH_KEYS_MAX);
+        look.numbers[i] = origin.column;
+    }
+    ScanState *source = look.coming.source;
+    if (!source) return look.coming;
+    if (IsA(source, ValuesScanState)) look_at_values(&look, (ValuesScanState *)source);
+    else if (IsA(source, FunctionScanState)) look_at_arrays(&look, (FunctionScanState *)source);
+    else if (IsA(source, AggState)) look_at_groups(&look, (AggState *)source);
+    else look_at_table(&look, source);
+    return look.coming;
+}
+
+/* A condition whose coming values are unknown keeps its present one. Only the scan that is about to search is sure to have that. */
+static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
+    IndexNode node = index_node_of(cursor->plan.node);
+    List *expressions = NIL;
+    for (int i = 0; i < node.computed_count; i++) {
+        if (node.computed[i].scan_key->sk_flags & SK_ROW_MEMBER) return (Rows){0};
+        expressions = lappend(expressions, node.computed[i].key_expr->expr);
+    }
+    if (!expressions || count == 0) return (Rows){0};
+    Coming coming = look_ahead(cursor->plan.root, &cursor->plan.node->ps, expressions, count);
+    ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
+    Batch batch = cursor_batch(cursor);
+    for (int row = 0; row < coming.count && batch.count < BATCH_KEYS_MAX; row++) {
+        for (int i = 0; i < node.computed_count; i++) {
+            NullableDatum value;
+            if (coming.columns[i]) value = coming.columns[i][row];
+            else if (pace) continue;
+            else if (!constant_value(&cursor->plan.node->ps, list_nth(expressions, i), &value)) return (Rows){0};
+            ScanKey key = &keys[node.computed[i].scan_key - node.keys];
+            key->sk_argument = value.value;
+            key->sk_flags = (key->sk_flags & ~SK_ISNULL) | (value.isnull ? SK_ISNULL : 0);
+        }
+        batch_add(&batch, search_for(layout_of_index(node.index), keys, node.key_count));
+    }
+    return batch_fetch(batch, cursor->view.moment, pace);
+}
+
+void look_ahead_for_search(Cursor *cursor) {
+    int count = cursor->plan.node ? pace_next(&cursor->pace) : 0;
+    if (count == 0) return;
+    scratch_begin();
+    fetch_coming(cursor, count, &cursor->pace);
+    scratch_end();
+}

@@ -1,0 +1,16 @@
+/* Guesses what a plan will search for next, from the rows that its nodes have at hand. */
+
+#pragma once
+
+#include "../scan/cursor.h"
+
+/* The values of some expressions for the coming rows of one node, from its current row on. */
+typedef struct {
+    ScanState *source;
+    int count;
+    NullableDatum **columns; /* For each expression; NULL if its values are unknown. */
+} Coming;
+
+Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count_max);
+/* Before the search of a join's inner scan or of a subquery: fetches the rows of its next searches too, if it misses. */
+void look_ahead_for_search(Cursor *cursor);

@@ -1,0 +1,114 @@
+/* Reads and locks rows before a statement asks for them.
+ *
+ * A batch is a guess: a LIMIT or a join's condition may drop its rows, or the cache may not keep them. So a scan fetches
+ * one only after a miss, and only once hits or further misses have paid for the last one.
+ */
+
+#include "prefetch.h"
+
+#include "../transaction/cached_reads.h"
+#include "../transaction/rewrites.h"
+
+#include "lib/qunique.h"
+#include "utils/memutils.h"
+
+/* A request costs about as much as so many keys in one. */
+enum { REQUEST_KEYS = 16 };
+
+int pace_next(Pace *pace) {
+    bool has_missed = pace->has_missed;
+    pace->has_missed = false;
+    pace_note(pace, has_missed ? REQUEST_KEYS : 1);
+    if (!has_missed || pace->debt > 0) return 0;
+    return pace->searches = Min(Max(FIRST_PAGE_ROWS, PAGE_GROWTH * pace->searches), BATCH_KEYS_MAX);
+}
+
+void batch_add(Batch *batch, Search search) {
+    if (!batch->spans) batch->spans = palloc_array(Span, BATCH_KEYS_MAX);
+    for (int i = 0; i < search.count && batch->count < BATCH_KEYS_MAX; i++) {
+        if (span_is_empty(search.spans[i])) continue;
+        batch->spans[batch->count++] = span_copy(GetMemoryChunkContext(batch->spans), search.spans[i]);
+        batch->has_wide_spans |= !search.is_of_points;
+    }
+}
+
+void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key) {
+    Search search = search_under(prefix);
+    search.is_of_points = is_whole_key;
+    batch_add(batch, search);
+}
+
+/* For spans and for pairs. */
+static int compare_first_keys(const void *left, const void *right) {
+    return bytes_compare(*(Bytes *)left, *(Bytes *)right);
+}
+
+static void join_overlaps(Batch *batch) {
+    qsort(batch->spans, batch->count, sizeof(Span), compare_first_keys);
+    Span *last = batch->spans;
+    for (int i = 1; i < batch->count; i++) {
+        if (bytes_compare(last->end, batch->spans[i].first) <= 0) *++last = batch->spans[i];
+        else if (bytes_compare(last->end, batch->spans[i].end) < 0) last->end = batch->spans[i].end;
+    }
+    batch->count = last + 1 - batch->spans;
+}
+
+static bool is_cached(Moment moment, Bytes key) {
+    return cached_reads_serve(moment, key) && !space_is_private(buffer_space(key)) && !rewrites_is_later(key, moment);
+}
+
+static bool has_room(void) { return MemoryContextMemAllocated(CurrentMemoryContext, false) < PREFETCH_BYTES_MAX; }
+
+/* Leaves out the keys without a value. */
+static Rows get_values(Moment *moment, Rows keys) {
+    int filled = 0;
+    while (filled < keys.count && has_room())
+        filled += cached_get_some(moment, keys.rows + filled, keys.count - filled);
+    Rows found = {keys.rows, 0};
+    for (int i = 0; i < filled; i++) {
+        if (keys.rows[i].value.length > 0) found.rows[found.count++] = keys.rows[i];
+    }
+    return found;
+}
+
+static Rows read_spans(Batch batch, Moment *moment) {
+    if (batch.has_wide_spans) {
+        int count_max = Min(batch.count * FIRST_PAGE_ROWS, PAGE_ROWS_MAX);
+        Scanned scanned = cached_scan_spans(moment, batch.spans, batch.count, false, count_max);
+        return (Rows){scanned.pairs, scanned.count};
+    }
+    return get_values(moment, batch_keys(batch));
+}
+
+Rows batch_fetch(Batch batch, Moment *moment, Pace *pace) {
+    if (pace) pace->debt = batch.count;
+    if (batch.count == 0 || !is_cached(*moment, batch.spans->first)) return (Rows){0};
+    if (batch.row_space.data && !is_cached(*moment, batch.row_space)) return (Rows){0};
+    cached_reads_renew_share();
+    join_overlaps(&batch);
+    Rows found = read_spans(batch, moment);
+    if (pace) pace->debt = Max(batch.count, found.count);
+    if (!batch.row_space.data) return found;
+    for (int i = 0; i < found.count; i++) found.rows[i] = row_of_entry(batch.row_space, found.rows[i]);
+    return batch.skips_rows ? found : get_values(moment, found);
+}
+
+bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags) {
+    Row *wanted = palloc_array(Row, rows.count);
+    int count = 0;
+    for (int i = 0; i < rows.count; i++) {
+        Bytes key = rows.rows[i].key;
+        if (!space_is_private(buffer_space(key)) && !item_write_seen(buffer_find(key), InvalidCommandId))
+            wanted[count++].key = key;
+    }
+    qsort(wanted, count, sizeof(Row), compare_first_keys);
+    return transaction_lock_stored(wanted, qunique(wanted, count, sizeof(Row), compare_first_keys), mode,
+                                   flags | FLAG_NO_WAIT);
+}
+
+Rows batch_keys(Batch batch) {
+    Assert(!batch.has_wide_spans);
+    Rows keys = {palloc0_array(Row, batch.count), batch.count};
+    for (int i = 0; i < batch.count; i++) keys.rows[i].key = batch.spans[i].first;
+    return keys;
+}

@@ -1,0 +1,47 @@
+/* Brings the rows of many searches into the cache with two requests. Each search still reads for itself afterwards. */
+
+#pragma once
+
+#include "../transaction/transaction.h"
+#include "search.h"
+
+/* Searches in one space, in any order and perhaps equal. */
+typedef struct {
+    Span *spans;
+    int count;
+    bool has_wide_spans; /* Else each holds only its first key. */
+    Bytes row_space;     /* If they find entries. */
+    bool skips_rows;     /* As a cursor's. */
+} Batch;
+
+typedef struct {
+    Row *rows;
+    int count;
+} Rows;
+
+/* Tells a scan when a batch is worth its cost. */
+typedef struct {
+    bool has_missed; /* Since it last asked. */
+    int debt;        /* What the last batch has read, and the scan hasn't used. */
+    int searches;    /* Of that batch. */
+} Pace;
+
+/* The row that an entry names. Until it is read, its value is the entry's key. */
+static inline Row row_of_entry(Bytes row_space, Pair entry) {
+    return (Row){bytes_join(row_space, entry.value), entry.key};
+}
+
+/* Copies as many of the spans as there is room for. */
+void batch_add(Batch *batch, Search search);
+void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key);
+/* Of a batch without wide spans. They have no values. */
+Rows batch_keys(Batch batch);
+/* Returns the first of the store's rows, without the transaction's own writes; perhaps none. `pace` may be NULL. */
+Rows batch_fetch(Batch batch, Moment *moment, Pace *pace);
+/* Locks the keys of the rows, but for those that the transaction has written. False: one is held, and it locks none. */
+bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags);
+
+/* Before a search: how many searches to fetch now, or 0. */
+int pace_next(Pace *pace);
+/* The scan has used so many keys. */
+static inline void pace_note(Pace *pace, int count) { pace->debt = Max(0, pace->debt - count); }
