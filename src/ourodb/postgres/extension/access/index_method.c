@@ -25,7 +25,9 @@
 #include "access/amapi.h"
 #include "access/relation.h"
 #include "commands/defrem.h"
+#include "nodes/nodeFuncs.h"
 #include "pgstat.h"
+#include "tcop/pquery.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
@@ -150,6 +152,19 @@ static void count_search(IndexScanDesc scan) {
     if (scan->instrument) scan->instrument->nsearches++;
 }
 
+static bool stands_on(PlanState *node, void *scan) {
+    bool passes_rows =
+        IsA(node, AppendState) || IsA(node, LimitState) || IsA(node, ResultState) || IsA(node, SubqueryScanState);
+    return node == scan || (passes_rows && planstate_tree_walker(node, stands_on, scan));
+}
+
+/* WHERE CURRENT OF takes a ctid even from an index-only scan, and a ctid needs its row. */
+static bool may_be_current(const Cursor *cursor) {
+    return ActivePortal && ActivePortal->name[0] != '\0' && ActivePortal->queryDesc &&
+           ActivePortal->queryDesc->planstate == cursor->plan.root && cursor->plan.root &&
+           stands_on(cursor->plan.root, cursor->plan.node);
+}
+
 static void start_search(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     IndexLayout *layout = layout_of_index(scan->indexRelation);
@@ -160,7 +175,7 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
     } else {
         Search search = search_for(layout, scan->keyData, scan->numberOfKeys);
         cursor_start(cursor, view_of(scan->xs_snapshot), search, layout->has_entries);
-        cursor->skips_rows = scan->xs_want_itup;
+        cursor->skips_rows = scan->xs_want_itup && !may_be_current(cursor);
         look_ahead_for_search(cursor);
         if (ScanDirectionIsForward(direction)) scan_plan_read_by_lock(cursor);
     }
@@ -181,10 +196,12 @@ static bool next_values(IndexScanDesc scan, ScanDirection direction) {
     MemoryContextReset(fetch->values_memory);
     MemoryContext caller = MemoryContextSwitchTo(fetch->values_memory);
     IndexValues found;
-    key_decode(fetch->layout, fetch->found->value, found.values, found.nulls, scan->xs_hitupdesc->natts);
+    key_decode(fetch->layout, cursor->page[cursor->position - 1].key, found.values, found.nulls,
+               scan->xs_hitupdesc->natts);
     scan->xs_hitup = heap_form_tuple(scan->xs_hitupdesc, found.values, found.nulls);
     MemoryContextSwitchTo(caller);
-    ItemPointerSet(&scan->xs_heaptid, 0, FirstOffsetNumber);
+    if (cursor->skips_rows) ItemPointerSet(&scan->xs_heaptid, 0, FirstOffsetNumber);
+    else scan->xs_heaptid = cursor_ctid(cursor);
     scan->xs_recheck = !cursor->search.is_exact;
     return true;
 }
@@ -195,7 +212,7 @@ static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     if (scan->xs_snapshot->snapshot_type == SNAPSHOT_NON_VACUUMABLE) return false;
     Cursor *cursor = scan->opaque;
     if (!cursor->view.moment) start_search(scan, direction);
-    if (cursor->skips_rows) return next_values(scan, direction);
+    if (scan->xs_want_itup) return next_values(scan, direction);
     /* The search for a duplicate has judged its one entry. */
     bool is_judged = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->indexRelation->rd_index->indisunique;
     do {

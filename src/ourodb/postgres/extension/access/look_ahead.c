@@ -15,10 +15,9 @@
 #include "executor/nodeAgg.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
-#include "utils/array.h"
 #include "utils/datum.h"
-#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 
 /* The columns of one source that a look collects. */
 typedef struct {
@@ -28,15 +27,29 @@ typedef struct {
     int count_max;
 } Look;
 
+/* As in PostgreSQL's nodeFunctionscan.c. Nothing public tells how far the scan of a single function has come. */
+typedef struct FunctionScanPerFuncState {
+    SetExprState *setexpr;
+    TupleDesc tupdesc;
+    int colcount;
+    Tuplestorestate *tstore;
+    int64 rowcount;
+    TupleTableSlot *func_slot;
+} FunctionResult;
+
 static Rows fetch_coming(Cursor *cursor, int count, Pace *pace);
+
+static NullableDatum copy_column(TupleTableSlot *slot, AttrNumber number) {
+    CompactAttribute *type = TupleDescCompactAttr(slot->tts_tupleDescriptor, number - 1);
+    bool is_null;
+    Datum value = slot_getattr(slot, number, &is_null);
+    return (NullableDatum){is_null ? 0 : datumCopy(value, type->attbyval, type->attlen), is_null};
+}
 
 static void take_slot(Look *look, TupleTableSlot *slot) {
     for (int i = 0; i < look->width; i++) {
-        if (look->numbers[i] == InvalidAttrNumber) continue;
-        CompactAttribute *type = TupleDescCompactAttr(slot->tts_tupleDescriptor, look->numbers[i] - 1);
-        NullableDatum *place = &look->coming.columns[i][look->coming.count];
-        place->value = slot_getattr(slot, look->numbers[i], &place->isnull);
-        if (!place->isnull) place->value = datumCopy(place->value, type->attbyval, type->attlen);
+        if (look->numbers[i] != InvalidAttrNumber)
+            look->coming.columns[i][look->coming.count] = copy_column(slot, look->numbers[i]);
     }
     look->coming.count++;
 }
@@ -52,42 +65,40 @@ static void look_at_values(Look *look, ValuesScanState *node) {
     }
 }
 
-/* The array whose elements are a column, or NULL. */
-static ArrayType *unnested(FunctionScanState *node, AttrNumber column) {
-    foreach_node(RangeTblFunction, function, ((FunctionScan *)node->ss.ps.plan)->functions) {
-        if (function->funccolcount != 1) return NULL;
-        if (foreach_current_index(function) + 1 < column) continue;
-        FuncExpr *call = (FuncExpr *)function->funcexpr;
-        NullableDatum array;
-        if (!IsA(call, FuncExpr) || call->funcid != F_UNNEST_ANYARRAY || type_is_rowtype(call->funcresulttype))
-            return NULL;
-        return constant_value(&node->ss.ps, linitial(call->args), &array) && !array.isnull
-                   ? DatumGetArrayTypeP(array.value)
-                   : NULL;
-    }
-    return NULL;
+/* Copies a column of the rows after the current one, and returns their count. The node reads by pointer 0. */
+static int peek_at_result(FunctionResult *result, AttrNumber number, NullableDatum *values, int count_max) {
+    int pointer = tuplestore_alloc_read_pointer(result->tstore, EXEC_FLAG_REWIND);
+    tuplestore_copy_read_pointer(result->tstore, 0, pointer);
+    tuplestore_select_read_pointer(result->tstore, pointer);
+    TupleTableSlot *slot = MakeSingleTupleTableSlot(result->tupdesc, &TTSOpsMinimalTuple);
+    int count = 0;
+    while (count < count_max && MemoryContextMemAllocated(CurrentMemoryContext, false) < PREFETCH_BYTES_MAX &&
+           tuplestore_gettupleslot(result->tstore, true, false, slot))
+        values[count++] = copy_column(slot, number);
+    ExecDropSingleTupleTableSlot(slot);
+    tuplestore_select_read_pointer(result->tstore, 0);
+    return count;
 }
 
-static void look_at_arrays(Look *look, FunctionScanState *node) {
-    int count_max = look->count_max;
+/* The node has run its functions to their ends before its first row. */
+static void look_at_functions(Look *look, FunctionScanState *node) {
+    if (TTS_EMPTY(node->ss.ss_ScanTupleSlot)) return;
+    int later = look->count_max - 1;
     for (int i = 0; i < look->width; i++) {
-        if (look->numbers[i] == InvalidAttrNumber) continue;
-        ArrayType *array = unnested(node, look->numbers[i]);
-        if (!array) return;
-        ArrayIterator elements = array_create_iterator(array, 0, NULL);
-        NullableDatum element;
-        int count = 0;
-        for (int row = 1; count < count_max && array_iterate(elements, &element.value, &element.isnull); row++) {
-            if (row >= node->ordinal) look->coming.columns[i][count++] = element;
-        }
-        count_max = count;
+        AttrNumber number = look->numbers[i];
+        if (number == InvalidAttrNumber) continue;
+        int at = 0;
+        while (at < node->nfuncs && number > node->funcstates[at].colcount) number -= node->funcstates[at++].colcount;
+        if (at == node->nfuncs) return;
+        later = peek_at_result(&node->funcstates[at], number, look->coming.columns[i] + 1, later);
     }
-    look->coming.count = count_max;
+    take_slot(look, node->ss.ss_ScanTupleSlot);
+    look->coming.count += later;
 }
 
 /* For IN with a subquery. */
 static void look_at_groups(Look *look, AggState *node) {
-    if (!node->table_filled || node->agg_done || node->num_hashes != 1 || node->hash_ever_spilled) return;
+    if (node->agg_done || node->num_hashes != 1 || node->hash_ever_spilled) return;
     AggStatePerHash groups = node->perhash;
     for (int i = 0; i < look->width; i++) {
         if (look->numbers[i] == InvalidAttrNumber) continue;
@@ -162,7 +173,7 @@ static void look_at_table(Look *look, ScanState *node) {
     if (!table_is_stored(node->ss_currentRelation)) return;
     Cursor *cursor =
         is_index_node(node) ? (*index_node_of(node).scan)->opaque : ((TableScan *)node->ss_currentScanDesc)->cursor;
-    if (!cursor->view.moment) return;
+    if (!cursor->view.moment || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return;
     if (!cursor->current) look->count_max = BATCH_KEYS_MAX;
     take_rows(look, cursor, cursor_rows_ahead(cursor));
     if (!is_index_node(node) || look->coming.count == look->count_max) return;
@@ -188,7 +199,7 @@ Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count
     ScanState *source = look.coming.source;
     if (!source) return look.coming;
     if (IsA(source, ValuesScanState)) look_at_values(&look, (ValuesScanState *)source);
-    else if (IsA(source, FunctionScanState)) look_at_arrays(&look, (FunctionScanState *)source);
+    else if (IsA(source, FunctionScanState)) look_at_functions(&look, (FunctionScanState *)source);
     else if (IsA(source, AggState)) look_at_groups(&look, (AggState *)source);
     else look_at_table(&look, source);
     return look.coming;

@@ -16,9 +16,13 @@ typedef struct {
 /* These casts keep a value's bits, unless it is too long. */
 static Expr *without_casts(Expr *expression) {
     if (IsA(expression, RelabelType)) return without_casts(((RelabelType *)expression)->arg);
-    Oid function = IsA(expression, FuncExpr) ? ((FuncExpr *)expression)->funcid : InvalidOid;
-    if (function != F_INT8_INT4 && function != F_VARCHAR_VARCHAR_INT4_BOOL) return expression;
-    return without_casts(linitial(((FuncExpr *)expression)->args));
+    switch (IsA(expression, FuncExpr) ? ((FuncExpr *)expression)->funcid : InvalidOid) {
+    case F_INT4_INT2:
+    case F_INT8_INT2:
+    case F_INT8_INT4:
+    case F_VARCHAR_VARCHAR_INT4_BOOL: return without_casts(linitial(((FuncExpr *)expression)->args));
+    default: return expression;
+    }
 }
 
 static bool find_setter(PlanState *node, Setter *setter) {
@@ -41,10 +45,17 @@ static Origin origin_in_child(PlanState *root, PlanState *child, const Var *colu
     return exprType((Node *)output) == column->vartype ? origin_of(root, child, output) : (Origin){0};
 }
 
+static PlanState *running_child(AppendState *node) {
+    return node->as_whichplan >= 0 && node->as_whichplan < node->as_nplans ? node->appendplans[node->as_whichplan]
+                                                                           : NULL;
+}
+
 static Origin origin_of_column(PlanState *root, PlanState *node, const Var *column) {
     if (column->varattno <= InvalidAttrNumber) return (Origin){0};
     Origin here = {(ScanState *)node, column->varattno};
-    if (IsA(node, AggState) && ((AggState *)node)->aggstrategy == AGG_HASHED) return here;
+    if (IsA(node, AggState) && ((AggState *)node)->aggstrategy == AGG_HASHED && ((AggState *)node)->table_filled)
+        return here;
+    if (IsA(node, AppendState)) return origin_in_child(root, running_child((AppendState *)node), column);
     if (column->varno == OUTER_VAR) return origin_in_child(root, outerPlanState(node), column);
     if (column->varno == INNER_VAR) return origin_in_child(root, innerPlanState(node), column);
     switch (nodeTag(node)) {

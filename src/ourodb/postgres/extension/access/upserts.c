@@ -6,11 +6,14 @@
 
 #include "upserts.h"
 
+#include "../base/relations.h"
 #include "../format/keys.h"
 #include "../transaction/statement.h"
 #include "look_ahead.h"
+#include "methods.h"
 #include "origins.h"
 
+#include "access/xact.h"
 #include "executor/executor.h"
 #include "utils/snapmgr.h"
 
@@ -23,52 +26,78 @@ static bool is_only_arbiter(const ResultRelInfo *result, Relation index) {
     return count == 1;
 }
 
+/* Whether the node returns each row that look_ahead shows. */
+static bool drops_no_row(PlanState *node) {
+    if (node->qual) return false;
+    if (!is_index_node(node))
+        return IsA(node, ValuesScanState) || IsA(node, FunctionScanState) || IsA(node, SeqScanState);
+    ScanState *scan = (ScanState *)node;
+    return table_is_stored(scan->ss_currentRelation) &&
+           ((Cursor *)(*index_node_of(scan).scan)->opaque)->search.is_exact;
+}
+
 /* Whether each row of the plan's source comes to this index, with the values that it has there. */
 static bool is_foreseeable(ModifyTableState *insert, Relation table, Relation index) {
     if (((ModifyTable *)insert->ps.plan)->onConflictAction == ONCONFLICT_NONE) return false;
     IndexLayout *layout = layout_of_index(index);
-    return insert->resultRelInfo->ri_RelationDesc == table && !outerPlanState(insert)->qual &&
+    return insert->resultRelInfo->ri_RelationDesc == table && drops_no_row(outerPlanState(insert)) &&
            !(table->trigdesc && table->trigdesc->trig_insert_before_row) && layout->is_strict && !layout->is_invalid &&
            !layout->info->ii_Expressions && !layout->info->ii_Predicate &&
            is_only_arbiter(insert->resultRelInfo, index);
 }
 
-/* Ends before a row with a null, which may search for no conflict. */
+/* NO_BYTES: one of its values is null or unknown. */
+static Bytes coming_key(Coming coming, int row, List *expressions, IndexLayout *layout) {
+    Bytes key = layout->space;
+    for (int i = 0; i < layout->column_count; i++) {
+        NullableDatum value;
+        if (coming.columns[i]) value = coming.columns[i][row];
+        else if (!constant_value(&coming.source->ps, list_nth(expressions, i), &value)) return NO_BYTES;
+        if (value.isnull) return NO_BYTES;
+        key = key_with_value(key, &layout->columns[i], layout->columns[i].type, value.value);
+    }
+    return key;
+}
+
+/* One key for each of the coming searches. A row with a null makes none, unless nulls conflict. */
 static Batch coming_keys(ModifyTableState *insert, IndexLayout *layout) {
     PlanState *source = outerPlanState(insert);
     List *expressions = NIL;
     for (int i = 0; i < layout->column_count; i++) {
         int position = layout->info->ii_IndexAttrNumbers[i] - 1;
         expressions = lappend(expressions, list_nth_node(TargetEntry, source->plan->targetlist, position)->expr);
-        ScanState *origin = origin_of(&insert->ps, source, llast(expressions)).node;
-        if (origin && (&origin->ps != source || IsA(source, AggState))) return (Batch){0};
     }
     Coming coming = look_ahead(&insert->ps, source, expressions, BATCH_KEYS_MAX);
     Batch batch = {0};
     for (int row = 0; row < coming.count; row++) {
-        Bytes key = layout->space;
-        for (int i = 0; i < layout->column_count; i++) {
-            NullableDatum value = coming.columns[i] ? coming.columns[i][row] : (NullableDatum){0};
-            if ((!coming.columns[i] && !constant_value(source, list_nth(expressions, i), &value)) || value.isnull)
-                return batch;
-            key = key_with_value(key, &layout->columns[i], layout->columns[i].type, value.value);
-        }
-        if (key.length > KEY_BYTES_MAX / 2) break;
-        batch_add_prefix(&batch, key, true);
+        Bytes key = coming_key(coming, row, expressions, layout);
+        if (key.length > KEY_BYTES_MAX / 2 || (!key.data && layout->info->ii_NullsNotDistinct)) break;
+        if (key.data) batch_add_prefix(&batch, key, true);
     }
     return batch;
 }
 
-/* The rows are read first, so that little time passes between the two locks. */
+/* The claims tell which keys are taken. An earlier read could miss a row, whose wait would then be out of order. */
 static bool lock_batch(ModifyTableState *insert, Batch batch) {
     Rows keys = batch_keys(batch);
-    Rows present = batch_fetch(batch, view_of(SnapshotSelf).moment, NULL);
     if (!rows_lock_if_free(keys, LockTupleExclusive, FLAG_IF_ABSENT)) return false;
-    if (((ModifyTable *)insert->ps.plan)->onConflictAction == ONCONFLICT_NOTHING) return true;
-    if (rows_lock_if_free(present, ExecUpdateLockMode(insert->ps.state, insert->resultRelInfo), FLAG_IF_PRESENT))
-        return true;
-    transaction_give_back(keys.rows, keys.count);
-    return false;
+    Batch taken = {.row_space = batch.row_space};
+    Rows rows = {palloc_array(Row, keys.count), 0};
+    for (int i = 0; i < keys.count; i++) {
+        if (keys.rows[i].value.length == 0) continue;
+        batch_add_prefix(&taken, keys.rows[i].key, true);
+        rows.rows[rows.count++] = batch.row_space.data ? row_of_entry(batch.row_space, keys.rows[i]) : keys.rows[i];
+    }
+    bool updates = ((ModifyTable *)insert->ps.plan)->onConflictAction == ONCONFLICT_UPDATE;
+    if (updates &&
+        !rows_lock_if_free(rows, ExecUpdateLockMode(insert->ps.state, insert->resultRelInfo), FLAG_IF_PRESENT)) {
+        transaction_give_back(keys.rows, keys.count);
+        return false;
+    }
+    /* A lock brings its row, but not that of the transaction's moment. */
+    taken.skips_rows = updates && !IsolationUsesXactSnapshot();
+    if (taken.row_space.data || !taken.skips_rows) batch_fetch(taken, view_of(SnapshotSelf).moment, NULL);
+    return true;
 }
 
 void upserts_lock_ahead(Relation table, Relation index) {
@@ -81,7 +110,7 @@ void upserts_lock_ahead(Relation table, Relation index) {
         IndexLayout *layout = layout_of_index(index);
         Batch batch = coming_keys(insert, layout);
         if (layout->has_entries) batch.row_space = relation_space(table);
-        statement->batch_rows_left = Max(batch.count, LOCK_AHEAD_ROWS_MIN);
+        statement->batch_rows_left = batch.count > 0 ? batch.count : FIRST_PAGE_ROWS;
         statement->is_batch_locked = batch.count >= LOCK_AHEAD_ROWS_MIN && lock_batch(insert, batch);
         scratch_end();
     }

@@ -40,7 +40,7 @@
  *   unique_checks.c        a backend can ask the gateway between an error and its abort
  *   commits.c, gateway.c   ExitOnAnyError ends a backend whose commit stands
  *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
- *   look_ahead.c           the nodes of VALUES, functions and aggregates show their next rows
+ *   look_ahead.c           nodes of VALUES and aggregates show their next rows; FunctionScanPerFuncState
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */

@@ -181,11 +181,12 @@ static void fetch_rows(Cursor *cursor) {
 }
 
 /* The actions of a rule share a moment, but each changes a row's newest version. So an entry of that moment can name a
- * row whose own version has other values.
+ * row whose own version has other values, or is deleted.
  */
 static bool is_outdated(const Cursor *cursor) {
     if (!cursor->row_space.data || cursor->page == cursor->rows) return false;
     Write *row = item_write_seen(buffer_find(cursor->rows[cursor->position].key), cursor->view.command);
+    if (row && row->value.length == 0) return true;
     Bytes entry = cursor->page[cursor->position].key;
     return row && row->has_own_entries && !space_is_private(buffer_space(entry)) &&
            !item_write_seen(buffer_find(entry), cursor->view.command);

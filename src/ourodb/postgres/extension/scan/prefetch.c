@@ -81,7 +81,7 @@ static Rows read_spans(Batch batch, Moment *moment) {
 }
 
 Rows batch_fetch(Batch batch, Moment *moment, Pace *pace) {
-    if (pace) pace->debt = batch.count;
+    if (pace) pace->debt = batch.count > 0 ? batch.count : pace->searches;
     if (batch.count == 0 || !is_cached(*moment, batch.spans->first)) return (Rows){0};
     if (batch.row_space.data && !is_cached(*moment, batch.row_space)) return (Rows){0};
     cached_reads_renew_share();
@@ -102,8 +102,13 @@ bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags) {
             wanted[count++].key = key;
     }
     qsort(wanted, count, sizeof(Row), compare_first_keys);
-    return transaction_lock_stored(wanted, qunique(wanted, count, sizeof(Row), compare_first_keys), mode,
-                                   flags | FLAG_NO_WAIT);
+    count = qunique(wanted, count, sizeof(Row), compare_first_keys);
+    if (!transaction_lock_stored(wanted, count, mode, flags | FLAG_NO_WAIT)) return false;
+    for (int i = 0; i < rows.count; i++) {
+        Row *locked = bsearch(&rows.rows[i], wanted, count, sizeof(Row), compare_first_keys);
+        rows.rows[i].value = locked ? locked->value : NO_BYTES;
+    }
+    return true;
 }
 
 Rows batch_keys(Batch batch) {

@@ -38,7 +38,7 @@ void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key);
 Rows batch_keys(Batch batch);
 /* Returns the first of the store's rows, without the transaction's own writes; perhaps none. `pace` may be NULL. */
 Rows batch_fetch(Batch batch, Moment *moment, Pace *pace);
-/* Locks the keys of the rows, but for those that the transaction has written. False: one is held, and it locks none. */
+/* Locks the keys that the transaction hasn't written, and gives only these values. False: one is held; it locks none. */
 bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags);
 
 /* Before a search: how many searches to fetch now, or 0. */

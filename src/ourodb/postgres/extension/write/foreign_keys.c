@@ -47,8 +47,8 @@ static bool awaits_trigger(const TriggerData *event, Row row, Row first) {
     Write *write = item ? item->write : NULL;
     if (TRIGGER_FIRED_BY_DELETE(event->tg_event))
         return write && write->value.length == 0 && !write->moved_to && !write->older && item->grant &&
-               row_is_version(row, item->grant->stored);
-    bool is_due = event->tg_trigger->tginitdeferred ||
+               row_is_version(row, item->grant->stored) && write->seen_from >= buffer_find(first.key)->write->seen_from;
+    bool is_due = event->tg_trigger->tgdeferrable ||
                   row_fields(row.value).t_field3.t_cid == row_fields(first.value).t_field3.t_cid;
     return is_due && row_is_own(row.value) && row_is_first(row.value) && (!write || row_is_version(row, write->value));
 }
@@ -112,7 +112,7 @@ static void find_index(Link *link, Relation own, Relation other) {
         if (link->layout || !ConditionalLockRelationOid(oid, AccessShareLock)) return;
         Relation index = index_open(oid, NoLock);
         if (fits_index(link, own, index)) link->layout = layout_of_index(index);
-        index_close(index, NoLock);
+        index_close(index, AccessShareLock);
     }
 }
 
@@ -148,9 +148,10 @@ static int prepare(const TriggerData *event, Oid function) {
     Relation other = try_table_open(oid, NoLock);
     if (!other) return count;
     if (table_is_stored(other)) find_index(&link, event->tg_relation, other);
+    Batch batch = {0};
     if (link.layout) {
-        Batch batch = {palloc_array(Span, BATCH_KEYS_MAX),
-                       .row_space = link.layout->has_entries ? relation_space(other) : NO_BYTES};
+        batch = (Batch){palloc_array(Span, BATCH_KEYS_MAX),
+                        .row_space = link.layout->has_entries ? relation_space(other) : NO_BYTES};
         for (int i = 0; i < count; i++) {
             scratch_begin();
             add_key(&batch, &link, row_slot(event->tg_relation, ctid_row(event->tg_relation, &ctids[i]).value));
@@ -158,7 +159,8 @@ static int prepare(const TriggerData *event, Oid function) {
         }
         ask_for(batch, function);
     }
-    table_close(other, NoLock);
+    /* For keys with nulls PostgreSQL leaves the other table alone. */
+    table_close(other, batch.count > 0 ? NoLock : AccessShareLock);
     return count;
 }
 
