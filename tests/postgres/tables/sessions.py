@@ -42,3 +42,9 @@ def wait_until_blocked(waiter: Any, future: Future[Any], holder: Any) -> None:
     question = f"SELECT 1 WHERE pg_backend_pid() = ANY(pg_blocking_pids({waiter.get_backend_pid()}))"
     until(lambda: future.done() or run(holder, question), lambda: "the statement doesn't wait", PATIENCE_S)
     assert not future.done(), future.result()
+
+
+def requests_of(connection: Any, statement: str) -> int:
+    """A statement's requests to the store, less the one that each 100 ms may add."""
+    [([report],)] = run(connection, f"EXPLAIN (ANALYZE, FORMAT JSON) {statement}")
+    return report["Store Requests"] - int(report["Execution Time"] / 100)
