@@ -7,7 +7,7 @@ from tests.postgres.tables.sessions import run
 PLANS = {
     "WHERE id = 1": "Index Scan using t_pkey",
     "WHERE id = 1 OR mail = 'a'": "BitmapOr",
-    "WHERE state = 'new' ORDER BY id LIMIT 3": "Index Scan using t_state_id_idx",
+    "WHERE state = 'new' ORDER BY id LIMIT 3": "Index Only Scan using t_state_id_idx",
     "WHERE mail > ''": "Seq Scan",
     "WHERE place <@ box '(0,0),(1,1)'": "Seq Scan",
 }
