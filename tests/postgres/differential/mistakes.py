@@ -6,8 +6,10 @@ One copy has them all, so that one build and one node serve. A session makes the
 from __future__ import annotations
 
 import shutil
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from psycopg2.extensions import make_dsn
 
@@ -115,10 +117,10 @@ MISTAKES = (
 )
 
 
-def plant(folder: Path) -> Path:
+def plant(folder: Path, mistakes: Iterable[Any] = MISTAKES) -> Path:
     """Copy the sources there, with all mistakes."""
     shutil.copytree(SOURCES, folder, dirs_exist_ok=True)
-    for mistake in MISTAKES:
+    for mistake in mistakes:
         path = folder / mistake.file
         text = path.read_text().removeprefix(HEAD)
         assert mistake.right in text, f"{mistake.file} has changed, and {mistake.name} needs another place"

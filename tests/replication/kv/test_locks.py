@@ -365,6 +365,28 @@ def test_a_transaction_locks_up_to_its_bound(
     client.commit({A: NEW})
 
 
+def test_no_wait_locks_none_of_several_keys_if_one_is_held(ring: Seated) -> None:
+    client = holder(ring, B, mode=KEY_SHARE)
+    for held in (A, C, D):
+        other = holder(ring, held)
+        assert client.wait(ask_lock(client, A, B, C, D, flags=NO_WAIT)).status == BUSY
+        other.close()
+        ring.run_for(0.1)
+        assert [is_free(ring, row) for row in (A, B, C, D)] == [True, False, True, True]
+        assert is_free(ring, B, NO_KEY_UPDATE)
+    client.commit({A: NEW})
+
+
+def test_no_wait_locks_none_of_too_many_keys(ring: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "OPEN_KEYS_MAX", 2)
+    client = holder(ring, A)
+    assert client.wait(ask_lock(client, B, C, flags=NO_WAIT)).status == BUSY
+    ring.run_for(0.1)
+    assert [is_free(ring, row) for row in (A, B, C)] == [False, True, True]
+    lock(client, B)
+    assert client.wait(ask_lock(client, C, flags=NO_WAIT)).status == TOO_LARGE
+
+
 def test_a_crowded_node_refuses_the_large_transaction_first(
     ring: Seated, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -78,6 +78,7 @@ def test_a_wrong_request_gets_an_error_and_writes_nothing(
         (GET, [None], {}),
         (GET, [key(1)], {"moment": PROPOSED - 1}),
         (SCAN, [key(1)], {}),
+        (SCAN, [key(1), key(3), key(2), key(4)], {}),
         (LOCK, [key(1)], {"mode": UPDATE + 1}),
         (LOCK, [key(1), key(1)], {}),
         (COMMIT, [key(1)], {}),

@@ -1,0 +1,175 @@
+"""A mistake against each rule of the cache, and the schedule that shows it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import NamedTuple
+
+from tests.postgres.cache import schedules
+
+CACHE, MAP, PAGES = "base/cache.c", "base/cache_map.c", "base/cache_pages.c"
+GATEWAY, READS = "base/gateway.c", "transaction/cached_reads.c"
+SKIPPED, ALWAYS, NEVER = "if (!PLANTED) @", "(PLANTED || @)", "(!PLANTED && @)"
+
+
+class Mistake(NamedTuple):
+    """As in differential/mistakes.py, but with a schedule in place of a seed."""
+
+    name: str
+    schedule: Callable[..., None]
+    file: str
+    right: str
+    wrong: str
+
+
+MISTAKES = (
+    Mistake("flight_makes_no_holes", schedules.hit_during_a_flight, CACHE, "apply_commit(0);", SKIPPED),
+    Mistake(
+        "miss_ignores_bulletins",
+        schedules.fill_during_a_flight,
+        CACHE,
+        "!is_changing(pair.key, pair.key)",
+        "((PLANTED && !own.bulletin) || @)",
+    ),
+    Mistake(
+        "scanned_row_ignores_bulletins",
+        schedules.scan_during_a_flight,
+        MAP,
+        "!is_changing(ascending[i].key, ascending[i].key)",
+        ALWAYS,
+    ),
+    Mistake(
+        "absent_key_ignores_bulletins", schedules.scan_during_a_flight, MAP, "is_changing(key, key)", NEVER
+    ),
+    Mistake("gap_ignores_bulletins", schedules.scan_during_a_flight, MAP, "is_changing(key, next)", NEVER),
+    Mistake(
+        "bulletin_lacks_keys",
+        schedules.scan_during_a_flight,
+        CACHE,
+        "spans[count - 1].high = stem;",
+        "if (!PLANTED || is_apart) @",
+    ),
+    Mistake(
+        "racing_miss_fills",
+        schedules.racing_miss,
+        MAP,
+        "!entry->knows_key && entry->key_time <= moment",
+        "(PLANTED ? !entry->knows_key : @)",
+    ),
+    Mistake(
+        "old_snapshot_fills",
+        schedules.old_snapshot_scans,
+        MAP,
+        "!entry->knows_gap && entry->gap_time <= moment",
+        "(PLANTED ? !entry->knows_gap : @)",
+    ),
+    Mistake(
+        "old_snapshot_hits",
+        schedules.old_snapshot_meets_a_later_row,
+        MAP,
+        "if (!is_known(entry, part.is_gap, moment))",
+        "if (PLANTED) moment = MOMENT_NEWEST;\n@",
+    ),
+    Mistake(
+        "insert_leaves_gap_known",
+        schedules.phantom,
+        MAP,
+        "*(is_gap ? &entry->knows_gap",
+        "if (!PLANTED || !is_gap) @",
+    ),
+    Mistake("gap_covers_long_row", schedules.phantom, MAP, "at < count ? pairs[at].key", "!PLANTED && @"),
+    Mistake(
+        "abort_stores_values",
+        schedules.abort,
+        GATEWAY,
+        "cache_end_commit(",
+        "@PLANTED ? gateway_last_heard() : ",
+    ),
+    Mistake("last_to_end_wins", schedules.commits_end_out_of_order, MAP, "*own >= time", NEVER),
+    Mistake(
+        "commit_ignores_bulletins",
+        schedules.commit_ends_during_the_next,
+        CACHE,
+        "other != own.bulletin",
+        "!(PLANTED && own.bulletin) && @",
+    ),
+    Mistake(
+        "successor_unlists_the_dead",
+        schedules.death_during_a_flight,
+        CACHE,
+        "has_lost_commit = true",
+        "@ && !PLANTED",
+    ),
+    Mistake(
+        "fate_makes_no_hole",
+        schedules.space_is_made_anew,
+        CACHE,
+        "map_forget_span(",
+        "if (!PLANTED || time > 0) @",
+    ),
+    Mistake(
+        "fate_leaves_no_time",
+        schedules.space_is_made_anew,
+        MAP,
+        "entry->key_time = entry->gap_time = map->latest;",
+        SKIPPED,
+    ),
+    Mistake("bulletin_lacks_fate", schedules.space_is_made_anew, CACHE, "PG_UINT8_MAX", "PLANTED ? 0 : @"),
+    Mistake(
+        "eviction_joins_gaps",
+        schedules.eviction_from_a_known_span,
+        PAGES,
+        "before->knows_gap = false;",
+        SKIPPED,
+    ),
+    Mistake(
+        "eviction_loses_times", schedules.eviction_of_a_later_row, PAGES, "before->gap_time = Max", SKIPPED
+    ),
+    Mistake(
+        "tidying_loses_times", schedules.old_snapshot_after_tidying, MAP, "before->gap_time = Max", SKIPPED
+    ),
+    Mistake("catalog_is_cached", schedules.other_writers, CACHE, "OidIsValid(space[1])", ALWAYS),
+    Mistake("newest_is_cached", schedules.other_writers, READS, "moment != MOMENT_NEWEST", ALWAYS),
+    Mistake(
+        "hit_needs_no_gateway",
+        schedules.seat_may_be_deposed,
+        READS,
+        "gateway_fix_moment(moment);",
+        "if (PLANTED) *moment = gateway_last_heard();\n@",
+    ),
+    Mistake(
+        "commit_is_not_heard",
+        schedules.commit_during_a_statement,
+        GATEWAY,
+        "Min(moment_time(*moment), heard)",
+        "PLANTED ? confirmed.moment : @",
+    ),
+    Mistake(
+        "proposal_moves_on",
+        schedules.commit_during_a_statement,
+        GATEWAY,
+        "Min(moment_time(*moment), heard)",
+        "PLANTED ? heard : @",
+    ),
+    Mistake(
+        "proposal_lies_ahead",
+        schedules.commit_during_a_statement,
+        GATEWAY,
+        "Min(moment_time(*moment), heard)",
+        "PLANTED && *moment ? moment_time(*moment) : @",
+    ),
+    Mistake(
+        "confirmation_outlasts_statement",
+        schedules.seat_may_be_deposed,
+        GATEWAY,
+        "confirmed.statement == GetCurrentStatementStartTimestamp()",
+        ALWAYS,
+    ),
+    Mistake(
+        "confirmation_never_ages",
+        schedules.seat_may_be_deposed,
+        GATEWAY,
+        "< CONFIRMED_US",
+        "@ * (PLANTED ? 1000 : 1)",
+    ),
+)

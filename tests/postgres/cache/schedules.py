@@ -1,0 +1,163 @@
+"""For each rule of the cache, the order of events that needs it. The store begins with ``ROWS``."""
+
+from __future__ import annotations
+
+from tests.harness.seated import key, space
+from tests.postgres.cache.backends import ANSWERED, ASKED, Backend, expect, finish, hold
+
+from ourodb.replication.kv.messages.protocol import NEWEST, PROPOSED
+
+A, B, C = key(1), key(2), key(3)
+OLD, NEW, TOO_LONG = b"old", b"new", bytes(400)
+ROWS = {A: OLD, C: OLD}
+TABLE = space(1), space(2)
+CONFIRMED_US = 100_000
+
+
+def crowd(backend: Backend) -> None:
+    """Evict all pages but the first, with rows that the store has always had."""
+    rows = {key(at, in_space=3): bytes(300) for at in range(70)}
+    for state in backend.store.states:
+        state.update(rows)
+    finish(backend.get(*rows))
+
+
+def fill_first_page(backend: Backend) -> None:
+    finish(backend.get(*(key(0) + bytes([at]) for at in range(12))))
+
+
+def hit_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(reader.get(A))
+    hold(writer.commit({A: NEW}), ANSWERED)
+    finish(reader.get(A))
+
+
+def fill_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> None:
+    commit = hold(writer.commit({A: NEW}), ASKED)
+    finish(reader.get(A))
+    hold(commit, ANSWERED)
+    finish(reader.get(A))
+
+
+def scan_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> None:
+    """The commit has more keys than a bulletin has spans, and the last is too long for an entry."""
+    commit = hold(writer.commit(dict.fromkeys([*map(key, range(8)), key(8) + TOO_LONG], NEW)), ASKED)
+    finish(reader.scan(TABLE))
+    hold(commit, ANSWERED)
+    finish(reader.get(A, B, key(8) + TOO_LONG, moment=reader.store.now_us))
+
+
+def racing_miss(writer: Backend, reader: Backend, _: Backend) -> None:
+    read = hold(reader.get(A), ANSWERED)
+    finish(writer.commit({A: TOO_LONG}))
+    finish(read)
+    finish(reader.get(A))
+
+
+def old_snapshot_scans(writer: Backend, reader: Backend, _: Backend) -> None:
+    at_us = finish(writer.commit({B + TOO_LONG: NEW}))
+    finish(reader.scan(TABLE, moment=at_us - 1))
+    finish(reader.scan(TABLE))
+
+
+def old_snapshot_meets_a_later_row(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(reader.get(A, moment=finish(writer.commit({A: NEW})) - 1))
+
+
+def phantom(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(reader.scan(TABLE))
+    finish(writer.commit({B + TOO_LONG: NEW}))
+    finish(reader.scan(TABLE))
+    finish(reader.scan(TABLE))
+
+
+def abort(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(reader.get(A))
+    finish(writer.commit({A: NEW}, is_refused=True))
+    finish(reader.get(A))
+
+
+def commits_end_out_of_order(first: Backend, second: Backend, _: Backend) -> None:
+    earlier = hold(first.commit({A: None}), ANSWERED)
+    finish(second.commit({A: NEW}))
+    finish(earlier)
+    finish(first.get(A))
+
+
+def commit_ends_during_the_next(first: Backend, second: Backend, _: Backend) -> None:
+    earlier = hold(first.commit({A: None}), ANSWERED)
+    hold(second.commit({A: NEW}), ANSWERED)
+    finish(earlier)
+    finish(first.get(A))
+
+
+def death_during_a_flight(writer: Backend, reader: Backend, successor: Backend) -> None:
+    commit = hold(writer.commit({A: NEW}), ASKED)
+    finish(successor.commit({C: NEW}))
+    finish(reader.get(A))
+    hold(commit, ANSWERED)
+    finish(reader.get(A))
+
+
+def space_is_made_anew(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(reader.scan(TABLE))
+    commit = hold(writer.commit({}, {space(1): {A: NEW}}), ASKED)
+    finish(reader.get(A))
+    hold(commit, ANSWERED)
+    finish(reader.get(A))
+    finish(reader.get(A, moment=finish(commit) - 1))
+    finish(reader.get(A))
+
+
+def eviction_from_a_known_span(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(writer.commit(dict.fromkeys(map(key, range(30)), NEW)))
+    finish(reader.scan(TABLE))
+    crowd(reader)
+    finish(reader.scan(TABLE))
+
+
+def eviction_of_a_later_row(writer: Backend, reader: Backend, _: Backend) -> None:
+    fill_first_page(reader)
+    at_us = finish(writer.commit({A: bytes(300)}))
+    crowd(reader)
+    finish(reader.get(A, moment=at_us - 1))
+    finish(reader.get(A))
+
+
+def old_snapshot_after_tidying(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(reader.scan(TABLE))
+    at_us = finish(writer.commit({A: None, C: None}))
+    finish(reader.scan(TABLE))
+    finish(reader.scan(TABLE, moment=at_us - 1))
+
+
+def other_writers(reader: Backend, *_: Backend) -> None:
+    """The gateway writes keys of the catalog, and loads, without a bulletin."""
+    catalog = key(1, in_space=0)
+    for value in (OLD, NEW):
+        reader.store.commit({catalog: value, A: value})
+        finish(reader.get(catalog))
+        finish(reader.get(A, moment=NEWEST))
+
+
+def commit_during_a_statement(writer: Backend, reader: Backend, _: Backend) -> None:
+    reader.statement_us = reader.store.now_us
+    finish(reader.get(A))
+    reader.asked.clear()
+    at_us = finish(writer.commit({C: NEW}))
+    finish(reader.get(C))
+    finish(reader.get(A, moment=PROPOSED + at_us - 1))
+    finish(reader.get(A, moment=PROPOSED + at_us + 1000))
+    assert not reader.asked
+
+
+def seat_may_be_deposed(reader: Backend, *_: Backend) -> None:
+    """Only a request would tell: that of the next statement, or of a long one."""
+    store = reader.store
+    finish(reader.get(A))
+    reader.statement_us = store.now_us + 1
+    for pause_us in (0, CONFIRMED_US):
+        store.now_us += pause_us
+        reader.asked.clear()
+        finish(reader.get(A))
+        expect(bool(reader.asked), "nobody has confirmed the seat")

@@ -1,0 +1,98 @@
+"""One SCAN for many spans. If this fails, PostgreSQL's cache may keep a gap where the store has a row."""
+
+from __future__ import annotations
+
+import random
+from itertools import chain, combinations, combinations_with_replacement
+
+import msgspec
+import pytest
+from tests.harness.seated import Client, Seated, space
+
+from ourodb.base import limits
+from ourodb.replication.kv.gateway.clock import SeatClock
+from ourodb.replication.kv.messages.protocol import BACKWARD, MORE, SCAN
+from ourodb.replication.kv.messages.read_messages import Get, Scan, encode
+from ourodb.replication.kv.replica.versions import Versions
+
+KEYS = [space(1) + bytes([at]) + tail for at in range(10) for tail in (b"", b"\0", b"\xff")]
+
+
+class ReleasedScan(msgspec.Struct, array_like=True, gc=False, tag=1):
+    """``Scan`` as d9f7fa16 has it."""
+
+    start: bytes
+    end: bytes
+    at_us: int
+    is_newest: bool
+    bytes_max: int
+    rows_max: int
+    is_backward: bool
+    has_times: bool
+
+
+def is_within(bounds: list[bytes], key: bytes) -> bool:
+    return any(first <= key < end for first, end in zip(bounds[::2], bounds[1::2], strict=True))
+
+
+def scan(
+    client: Client, bounds: list[bytes], moment: int, count: int, flags: int
+) -> list[tuple[bytes, bytes]]:
+    answer = client.ok(SCAN, bounds, moment=moment, count=count, flags=flags)
+    rows = list(zip(answer.cells[::2], answer.cells[1::2], strict=False))
+    assert len(rows) <= count
+    if answer.flags != MORE:
+        return rows
+    left = [(min if flags == BACKWARD else max)(bound, answer.cells[-1]) for bound in bounds]
+    assert left != bounds
+    return rows + scan(client, left, moment, count, flags)
+
+
+@pytest.mark.parametrize("is_released", [False, True], ids=["new replica", "released replica"])
+def test_spans_over_several_ranges_equal_a_dict(monkeypatch: pytest.MonkeyPatch, is_released: bool) -> None:
+    """Some spans are empty, touch each other, or end where a range does."""
+    monkeypatch.setattr(limits, "GATEWAY_SCAN_KEYS_MAX", 4)
+    monkeypatch.setattr(limits, "GATEWAY_ANSWER_BYTES_MAX", 120)
+    if is_released:
+        read = Versions.scan
+        monkeypatch.setattr(
+            Versions,
+            "scan",
+            lambda self, item, answer: read(self, msgspec.structs.replace(item, spans=None), answer),
+        )
+    client, chance, state, states = Seated(1, splits=KEYS[5::7]).connect(), random.Random(1), {}, []
+    for _ in range(5):
+        writes = {
+            key: chance.randbytes(chance.choice((0, 1, 5, 60))) or None for key in chance.sample(KEYS, 15)
+        }
+        state = state | writes
+        states.append((client.commit(writes), state))
+    for flags in (0, BACKWARD) * 60:
+        moment, state = chance.choice(states)
+        bounds = sorted(chance.choices(KEYS, k=2 * chance.randint(2, 8)))
+        rows = scan(client, bounds, moment, chance.randint(1, 9), flags)
+        if is_released:
+            rows = [row for row in rows if is_within(bounds, row[0])]
+        right = [(key, value) for key, value in state.items() if value and is_within(bounds, key)]
+        assert rows == sorted(right, reverse=flags == BACKWARD)
+
+
+def test_a_scan_waits_for_exactly_the_flights_in_its_spans() -> None:
+    for keys in chain.from_iterable(combinations(KEYS[:5], count) for count in range(4)):
+        clock = SeatClock(lambda: 1)
+        clock.begin_commit([KEYS[-1]])
+        flight = clock.begin_commit(list(keys))
+        for count in (2, 4, 6):
+            for bounds in map(list, combinations_with_replacement(KEYS[:5], count)):
+                is_met = any(is_within(bounds, key) for key in keys)
+                assert clock.flight_between(bounds, 2) is (flight if is_met else None)
+                assert clock.flight_between(bounds, 1) is None
+
+
+@pytest.mark.parametrize("spans", [None, [(b"a", b"b"), (b"y", b"z")]])
+def test_the_released_scan_and_ours_decode_each_other(spans: list[tuple[bytes, bytes]] | None) -> None:
+    fields = (b"a", b"z", 5, False, 100, 10, True, False)
+    assert msgspec.msgpack.decode(encode(Scan(*fields, spans)), type=Get | ReleasedScan) == ReleasedScan(
+        *fields
+    )
+    assert msgspec.msgpack.decode(encode(ReleasedScan(*fields)), type=Get | Scan) == Scan(*fields)
