@@ -6,6 +6,7 @@
 
 #include "look_ahead.h"
 
+#include "../base/internals.h"
 #include "../base/relations.h"
 #include "../format/keys.h"
 #include "methods.h"
@@ -26,16 +27,6 @@ typedef struct {
     int width;
     int count_max;
 } Look;
-
-/* As in PostgreSQL's nodeFunctionscan.c. Nothing public tells how far the scan of a single function has come. */
-typedef struct FunctionScanPerFuncState {
-    SetExprState *setexpr;
-    TupleDesc tupdesc;
-    int colcount;
-    Tuplestorestate *tstore;
-    int64 rowcount;
-    TupleTableSlot *func_slot;
-} FunctionResult;
 
 static Rows fetch_coming(Cursor *cursor, int count, Pace *pace);
 

@@ -15,6 +15,7 @@
 
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "optimizer/optimizer.h"
 #include "utils/snapmgr.h"
 
 static bool is_only_arbiter(const ResultRelInfo *result, Relation index) {
@@ -44,6 +45,31 @@ static bool is_foreseeable(ModifyTableState *insert, Relation table, Relation in
            !(table->trigdesc && table->trigdesc->trig_insert_before_row) && layout->is_strict && !layout->is_invalid &&
            !layout->info->ii_Expressions && !layout->info->ii_Predicate &&
            is_only_arbiter(insert->resultRelInfo, index);
+}
+
+/* Whether a column of the index gets a number from a sequence, a random value, or a null. */
+static bool gets_fresh_keys(PlanState *source, const IndexInfo *index) {
+    for (int i = 0; i < index->ii_NumIndexKeyAttrs; i++) {
+        if (index->ii_IndexAttrNumbers[i] == InvalidAttrNumber) continue;
+        Node *value =
+            (Node *)list_nth_node(TargetEntry, source->plan->targetlist, index->ii_IndexAttrNumbers[i] - 1)->expr;
+        if (contain_volatile_functions(value) ||
+            (IsA(value, Const) && ((Const *)value)->constisnull && !index->ii_NullsNotDistinct))
+            return true;
+    }
+    return false;
+}
+
+/* A new row that waits at another unique index must not hold the later rows, or their writer would deadlock with it. */
+static bool may_wait_elsewhere(ModifyTableState *insert, Relation arbiter) {
+    if (((ModifyTable *)insert->ps.plan)->onConflictAction == ONCONFLICT_NOTHING) return false;
+    ResultRelInfo *result = insert->resultRelInfo;
+    for (int i = 0; i < result->ri_NumIndices; i++) {
+        IndexInfo *other = result->ri_IndexRelationInfo[i];
+        if (result->ri_IndexRelationDescs[i] == arbiter || !(other->ii_Unique || other->ii_ExclusionOps)) continue;
+        if (!gets_fresh_keys(outerPlanState(insert), other)) return true;
+    }
+    return false;
 }
 
 /* NO_BYTES: one of its values is null or unknown. */
@@ -108,7 +134,7 @@ void upserts_lock_ahead(Relation table, Relation index) {
     if (statement->batch_rows_left == 0) {
         scratch_begin();
         IndexLayout *layout = layout_of_index(index);
-        Batch batch = coming_keys(insert, layout);
+        Batch batch = may_wait_elsewhere(insert, index) ? (Batch){0} : coming_keys(insert, layout);
         if (layout->has_entries) batch.row_space = relation_space(table);
         statement->batch_rows_left = batch.count > 0 ? batch.count : FIRST_PAGE_ROWS;
         statement->is_batch_locked = batch.count >= LOCK_AHEAD_ROWS_MIN && lock_batch(insert, batch);

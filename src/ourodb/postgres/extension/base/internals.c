@@ -20,6 +20,7 @@
  *   snapshots.c     changes which transactions a snapshot hides                  check_hidden_transactions
  *   oids.c          moves the counter of OIDs                                    check_oid_counter
  *   scan_plan.c     opens scans in the executor's nodes                          check_scan_nodes
+ *   look_ahead.c    reads the results in the node of a function                  check_function_nodes
  *   activity.c      wraps the function that sends messages to the client         check_messages
  *   logins.c        calls the parsers of pg_hba.conf and pg_ident.conf           check_login_parsers
  *   sequences.c     keeps a reservation in the middle of a sequence's page       itself, at each use of the page
@@ -40,7 +41,7 @@
  *   unique_checks.c        a backend can ask the gateway between an error and its abort
  *   commits.c, gateway.c   ExitOnAnyError ends a backend whose commit stands
  *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
- *   look_ahead.c           nodes of VALUES and aggregates show their next rows; FunctionScanPerFuncState
+ *   look_ahead.c           nodes of VALUES and aggregates show their next rows
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */
@@ -285,24 +286,44 @@ static void check_oid_counter(void) {
     *TransamVariables = before;
 }
 
-/* A node opens its scan only for its first row, and takes one that is open already. */
-static void check_scan_nodes(void) {
-    const char *text = "SELECT amhandler FROM pg_catalog.pg_am";
+static QueryDesc *start_query(const char *text) {
     PushActiveSnapshot(GetTransactionSnapshot());
     List *queries = pg_analyze_and_rewrite_fixedparams(linitial(pg_parse_query(text)), text, NULL, 0, NULL);
     PlannedStmt *plan = standard_planner(linitial(queries), text, 0, NULL);
     QueryDesc *query = CreateQueryDesc(plan, text, GetActiveSnapshot(), InvalidSnapshot, None_Receiver, NULL, NULL, 0);
     standard_ExecutorStart(query, 0);
+    return query;
+}
+
+static void end_query(QueryDesc *query) {
+    standard_ExecutorFinish(query);
+    standard_ExecutorEnd(query);
+    FreeQueryDesc(query);
+    PopActiveSnapshot();
+}
+
+/* A node opens its scan only for its first row, and takes one that is open already. */
+static void check_scan_nodes(void) {
+    QueryDesc *query = start_query("SELECT amhandler FROM pg_catalog.pg_am");
     ScanState *node = (ScanState *)query->planstate;
     expect(IsA(node, SeqScanState) && !node->ss_currentScanDesc, "structure", "ScanState");
     TableScanDesc scan = table_beginscan(node->ss_currentRelation, query->snapshot, 0, NULL);
     node->ss_currentScanDesc = scan;
     standard_ExecutorRun(query, ForwardScanDirection, 1);
     expect(node->ss_currentScanDesc == scan, "structure", "ScanState");
-    standard_ExecutorFinish(query);
-    standard_ExecutorEnd(query);
-    FreeQueryDesc(query);
-    PopActiveSnapshot();
+    end_query(query);
+}
+
+/* The second function's state lies where its size says. */
+static void check_function_nodes(void) {
+    QueryDesc *query =
+        start_query("SELECT * FROM ROWS FROM (pg_catalog.generate_series(1, 2), pg_catalog.generate_series(1, 3))");
+    standard_ExecutorRun(query, ForwardScanDirection, 1);
+    FunctionResult *second = &castNode(FunctionScanState, query->planstate)->funcstates[1];
+    expect(second->colcount == 1 && second->rowcount == -1 && second->tupdesc->natts == 1 &&
+               tuplestore_tuple_count(second->tstore) == 3,
+           "structure", "FunctionScanPerFuncState");
+    end_query(query);
 }
 
 static char sent_type;
@@ -390,6 +411,7 @@ void internals_check_in_transaction(void) {
     check_short_file();
     check_oid_counter();
     check_scan_nodes();
+    check_function_nodes();
     check_messages();
     check_login_parsers();
     check_table_uses();

@@ -58,6 +58,7 @@ class PendingLock:
     """A LOCK without an answer.
 
     Attributes:
+        is_batch: the client can do without these locks, and ask for one after the other.
         first_request: the number of its first request.
         told_xid: the last holder that the client has heard.
     """
@@ -66,6 +67,7 @@ class PendingLock:
         self.keys = keys
         self.mode = mode
         self.flags = flags
+        self.is_batch = len(keys) > 1 and bool(flags & protocol.NO_WAIT)
         self.savepoint = savepoint
         self.answer = answer
         self.values: dict[bytes, bytes | None] = {}
@@ -132,7 +134,7 @@ class Transaction:
             or max(self._key_bytes, pending.size) > limits.OPEN_LOCKED_BYTES_MAX
         ):
             self._undo(pending.first_request)
-            if pending.flags & protocol.NO_WAIT and len(pending.keys) > 1:
+            if pending.is_batch:
                 pending.answer(protocol.BUSY, 0, [])
             else:
                 answer_too_large(pending.answer, self._leaders.server.keys_max)
@@ -172,7 +174,10 @@ class Transaction:
         if reply.status <= steps.DEPOSED:
             self._failure = reply
         self._undo(pending.first_request)
-        answer_failure(pending.answer, reply)
+        if reply.status == steps.CROWDED and pending.is_batch:
+            pending.answer(protocol.BUSY, 0, [])
+        else:
+            answer_failure(pending.answer, reply)
 
     def _stop_locking(self) -> list[bytes]:
         """Give up the LOCK under way, and return its keys."""
