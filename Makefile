@@ -29,7 +29,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-of-sources tests-apart tests-demo \
   tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format accept figures compiled lock clean \
-  quick-instructions instructions wheels wheel-tried soak-suites analyse tests-uncompiled
+  quick-instructions instructions wheels wheel-tried soak-suites analyse tests-uncompiled tests-planted
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
@@ -98,6 +98,8 @@ tests: $(VENV)/.stamp-bytecode
 APART := tests/hostile
 # These need no wheel, so they run while it is built: they start few nodes, need a real disk, or expect uncompiled nodes.
 UNCOMPILED := $(addprefix tests/,sim storage durability cli/test_up.py cli/test_cores.py deploy/test_wheels.py)
+# These know only virtual time, so they can wait for a processor that real nodes leave idle.
+PLANTED := tests/sim/planted
 # What Cassandra answered, and whatever else compiled code might do otherwise than the sources.
 BOTH_WAYS := tests/goldens/test_goldens.py tests/query/session/test_no_garbage.py
 # It takes the usual ports, where commands look first, so it has a network of its own.
@@ -108,12 +110,13 @@ THE_REST = $(PYTEST) --tier test-all --no-skips
 UNSHARE := unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' -
 OWN_NETWORK := $(if $(shell $(UNSHARE) echo works 2>/dev/null),$(UNSHARE))
 
-# The compiler takes what the tests leave of the processors.
+# What the tests leave of the processors goes to the compiler, and then to the simulator.
 test-all:
 	@$(ALL_OF) --jobs 4 setup
 	@failed=; \
-	$(ALL_OF) --jobs 2 tests-of-sources wheel-tried analyse || failed=yes; \
-	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled || failed=yes; \
+	$(ALL_OF) --jobs 2 tests-of-sources compiled || failed=yes; \
+	$(ALL_OF) --jobs 2 wheel-tried analyse || failed=yes; \
+	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled tests-planted || failed=yes; \
 	[ -z "$$failed" ] && echo "make test-all: all tests passed" || { echo "make test-all: something failed; see above"; exit 1; }
 
 thorough: test-all
@@ -127,7 +130,10 @@ tests-of-sources:
 	@$(ALL_OF) --jobs 1 tests-apart tests-demo tests-uncompiled
 
 tests-uncompiled: $(VENV)/.stamp-dev
-	$(THE_REST) --numprocesses 2 --dist worksteal $(UNCOMPILED)
+	$(THE_REST) --numprocesses 2 --dist worksteal --ignore=$(PLANTED) $(UNCOMPILED)
+
+tests-planted: $(VENV)/.stamp-dev
+	nice $(THE_REST) --numprocesses 2 --dist worksteal --timeout 1200 $(PLANTED)
 
 tests-apart: $(VENV)/.stamp-dev
 	$(THE_REST) $(APART)
@@ -220,7 +226,9 @@ THE_WHEEL := --no-index --find-links dist ourodb
 wheels: $(ZIG)/.stamp
 	nice $(ZIG)/bin/python deploy/wheels.py $(WHEELS)
 
-compiled: build/compiled/.stamp
+# A second make waits for the first, and finds the work done.
+compiled: $(VENV)/.stamp-uv
+	@flock deploy/wheels.py $(MAKE) --no-print-directory build/compiled/.stamp
 
 # PYTHONPATH=build/compiled runs it.
 build/compiled/.stamp: $(ZIG)/.stamp deploy/wheels.py $(SOURCES)
