@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import pytest
-from tests.clients import BUILD_S, ROOT, cluster_of, new_keyspace, output_of
+from tests.clients import BUILD_S, GO_FLAGS, GO_VARIABLES, ROOT, cluster_of, new_keyspace, output_of
 from tests.clients.changing_schema import run
 from tests.harness.kafka import CACHE, FRUGAL
 from tests.harness.nodes import NodeProcess
@@ -38,7 +38,12 @@ Build = Callable[[Path], Sequence[str | Path]]
 
 def go(name: str) -> Build:
     def build(folder: Path) -> Sequence[str | Path]:
-        output_of(["go", "build", "-o", folder / "client", "."], HERE / name, GOFLAGS="-mod=readonly")
+        output_of(
+            ["go", "build", *GO_FLAGS, "-o", folder / "client", "."],
+            HERE / name,
+            GOFLAGS="-mod=readonly",
+            **GO_VARIABLES,
+        )
         return [folder / "client"]
 
     return build

@@ -12,7 +12,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
-from tests.clients import output_of
+from tests.clients import GO_FLAGS, GO_VARIABLES, output_of
 from tests.harness.ring import Ring
 
 pytestmark = [
@@ -58,7 +58,8 @@ USUAL = {("go1", 4, "integration"), ("go2", 5, "cassandra")}
 def test_the_suite_of_gocql(driver: str, version: int, tag: str, tmp_path: Path) -> None:
     module = output_of(["go", "mod", "download", "-json", MODULES[driver]], HERE / driver)
     sources, suite = Path(json.loads(module)["Dir"]), tmp_path / "suite"
-    output_of(["go", "test", "-c", "-vet=off", "-tags", f"{tag} gocql_debug", "-o", suite, "."], sources)
+    build = ["go", "test", "-c", *GO_FLAGS, "-vet=off", "-tags", f"{tag} gocql_debug", "-o", suite, "."]
+    output_of(build, sources, **GO_VARIABLES)
     with Ring(tmp_path / "ring") as ring:
         hosts = ",".join(node.host for node in ring.start().nodes)
         options = (
