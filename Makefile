@@ -29,7 +29,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-of-sources tests-apart tests-demo \
   tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format accept figures compiled lock clean \
-  quick-instructions instructions wheels wheel-tried soak-suites analyse tests-uncompiled tests-planted
+  quick-instructions instructions wheels wheel-tried soak-suites analyse tests-uncompiled tests-planted figures-sql
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
@@ -46,6 +46,7 @@ help:
 	@echo "make format  let ruff and clang-format put the code in form"
 	@echo "make accept  measure speed against its targets, and write a report"
 	@echo "make figures measure YCSB and other loads beside Apache Cassandra, and write docs/internals/figures.md"
+	@echo "make figures-sql its last part: applications' SQL beside a plain PostgreSQL, in docs/internals/sql-costs.md"
 	@echo "make wheels  compiled wheels for x86-64 and arm64 in dist; only one with WHEELS=here or WHEELS=cp312-aarch64"
 	@echo "make compiled the wheel for this Python, unpacked in build/compiled"
 	@echo "make instructions keep the instructions that a request takes today, which make quick compares"
@@ -216,6 +217,11 @@ accept: $(VENV)/.stamp-dev build/compiled/.stamp
 
 figures: $(VENV)/.stamp-dev build/compiled/.stamp
 	$(BIN)/python benchmarks/figures.py $(FIGURES_ARGS)
+	@$(MAKE) --no-print-directory figures-sql
+
+figures-sql: $(VENV)/.stamp-dev build/compiled/.stamp
+	PYTHONPATH=build/compiled $(BIN)/python benchmarks/sql_costs.py --write $(SQL_ARGS)
+	PYTHONPATH=build/compiled $(BIN)/python benchmarks/sql_costs.py --write --beyond-memory $(SQL_ARGS)
 
 # --- compiled code ----------------------------------------------------------------------------------------------
 

@@ -7,7 +7,7 @@ import re
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
@@ -42,7 +42,9 @@ def is_here() -> bool:
 
 
 @contextmanager
-def replicated(programs: Path) -> Iterator[tuple[str, list[Path]]]:
+def replicated(
+    programs: Path, more_settings: Sequence[str] = (), initdb_options: Sequence[str] = ()
+) -> Iterator[tuple[str, list[Path]]]:
     """Run three servers; yield the primary's URL, and their folders."""
     with tempfile.TemporaryDirectory(prefix="ouro-postgres-") as temporary:
         folder = Path(temporary)
@@ -56,9 +58,9 @@ def replicated(programs: Path) -> Iterator[tuple[str, list[Path]]]:
             run(programs / "pg_ctl", "-D", data, "-l", data / "log", "-o", f"-p {port}", "-w", "start")
             started.append(data)
 
-        run(programs / "initdb", "-D", primary, "-U", "postgres", "--auth", "trust")
+        run(programs / "initdb", "-D", primary, "-U", "postgres", "--auth", "trust", *initdb_options)
         with (primary / "postgresql.conf").open("a") as settings:
-            settings.write(SETTINGS)
+            settings.write("\n".join([SETTINGS, *more_settings, ""]))
         try:
             start(primary, ports[0])
             for name, port in zip(STANDBYS, ports[1:], strict=True):
@@ -69,6 +71,11 @@ def replicated(programs: Path) -> Iterator[tuple[str, list[Path]]]:
         finally:
             for server in reversed(started):
                 run(programs / "pg_ctl", "-D", server, "-m", "immediate", "stop")
+
+
+def postmasters(folders: Sequence[Path]) -> list[int]:
+    """The process ids of the servers that run in these folders."""
+    return [int((folder / "postmaster.pid").read_text().split()[0]) for folder in folders]
 
 
 @contextmanager

@@ -24,7 +24,7 @@ from statistics import median
 from typing import Final, NamedTuple
 
 from loads import FOR_TESTS, processor_s, settle
-from postgres_cluster import replicated
+from postgres_cluster import postmasters, replicated
 
 from ourodb.config import SMALL_VARIABLE
 from ourodb.postgres.programs import find_programs
@@ -50,13 +50,19 @@ class Turn(NamedTuple):
 
 
 @contextmanager
-def ourodb(*options: str) -> Iterator[Side]:
+def production_ring(*options: str) -> Iterator[Ring]:
     """Three nodes with the settings of production."""
     os.environ[SMALL_VARIABLE] = ""
     with closing(Ring(3, postgres=True, options=["--durability=group"])) as ring:
         kept = [option for option in ring.plan.options if not option.startswith(FOR_TESTS)]
         ring.plan = replace(ring.plan, options=(*kept, *options))
         ring.start()
+        yield ring
+
+
+@contextmanager
+def ourodb(*options: str) -> Iterator[Side]:
+    with production_ring(*options) as ring:
         yield Side(ring.postgres_url(), [node.pid for node in ring.nodes])
 
 
@@ -112,7 +118,7 @@ def costs(programs: Path, scale: int, seconds: int, pairs: int) -> bool:
     """Print the table; return whether each load meets its target."""
     holds = True
     with replicated(programs) as (url, folders), ourodb(f"--range-mb={4 * scale}") as ours:
-        plain = Side(url, [int((folder / "postmaster.pid").read_text().split()[0]) for folder in folders])
+        plain = Side(url, postmasters(folders))
         for side in (plain, ours):
             subprocess.run([programs / "pgbench", "-iq", f"-s{scale}", side.url], check=True)
         settle(ours.pids)

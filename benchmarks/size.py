@@ -59,10 +59,12 @@ SUMS: Final = ("wall_s", "processor_s", "probe_failures", "failures")
 """The figures that add up over the parts of an interrupted load. The others are peaks."""
 
 
-def evict(folder: Path, pattern: str = "*") -> None:
+def evict(folder: Path, pattern: str = "*", bytes_min: int = 0) -> None:
     """Take files out of the page cache."""
     for file in folder.rglob(pattern):
         with suppress(OSError), file.open("rb") as opened:
+            if file.stat().st_size < bytes_min:
+                continue
             if pattern == "*":
                 os.fsync(opened.fileno())
             os.posix_fadvise(opened.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
