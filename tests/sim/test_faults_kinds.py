@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from tests.harness.ending import assert_all_was_right
+from tests.harness.variants import sampled
 from tests.sim.talkers import Talker, send, talkers
 from tests.sim.toy import toy_world
 
@@ -466,8 +467,11 @@ def test_copies_change_in_one_data_centre_alone_where_clients_keep_to_theirs() -
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("kind", ["slow", "loss", "clog", "dc", "clients", "restart", "new-disk", "stranger"])
+@pytest.mark.parametrize(
+    "kind", sampled(["slow", "loss", "clog", "dc", "clients", "restart", "new-disk", "stranger"], gate=["dc"])
+)
 def test_production_nodes_under_one_kind(kind: str) -> None:
+    """The seeds of the Makefile meet each kind too (``test_gate.py``)."""
     plan = Plan(
         11,
         "register",

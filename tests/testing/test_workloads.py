@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import pytest
+from tests.harness.variants import sampled
 from tests.replication.ring.test_faults import CREWS
 
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL
@@ -31,18 +32,7 @@ def ring() -> Iterator[Ring]:
         yield ring
 
 
-@pytest.mark.parametrize(
-    "workload",
-    [
-        pytest.param(
-            name,
-            marks=pytest.mark.thorough
-            if name in {*UNDER_FAULTS, "pairs", "pairs-at-one", "snapshot", "namesakes"}
-            else (),
-        )
-        for name in sorted(WORKLOADS)
-    ],
-)
+@pytest.mark.parametrize("workload", sampled(sorted(WORKLOADS), gate=WORKLOADS.keys() - UNDER_FAULTS))
 def test_a_workload_finds_nothing_wrong(ring: Ring, workload: str) -> None:
     consistency = GLOBAL if workload in ONLY_LED else EVENTUAL
     session = ring.connect()
