@@ -100,3 +100,20 @@ def test_an_index_only_scan_reads_no_rows(url, connect):
     run(one, "CREATE TABLE t AS SELECT i a, i b FROM generate_series(1, 100) i; CREATE INDEX ON t (a)")
     run(one, f"{BY_INDEX}; SET ourodb.use_cache = off")
     assert requests_of(one, "SELECT (SELECT a FROM t WHERE a = k) FROM generate_series(1, 50) k") < 60
+
+
+def test_a_count_gets_the_values_that_it_needs(url, plain_url):
+    script = """
+        CREATE TABLE t AS SELECT i / 5 a, nullif(i % 4, 1) b FROM generate_series(1, 30) i
+        CREATE INDEX ON t (a, b); SET enable_seqscan = off; SET enable_bitmapscan = off
+        SELECT count(*) FROM t WHERE a > 1
+        SELECT count(*) FROM t WHERE a > 1 AND b = 2
+        SELECT count(*) FROM t WHERE a > 1 AND b + 1 = 3
+        SELECT count(b) FROM t WHERE a > 1
+        SELECT count(*) FILTER (WHERE b = 2) FROM t WHERE a > 1
+        SELECT count((SELECT b)) FROM t WHERE a > 1
+        SELECT count(*) FROM t WHERE a > 1 HAVING max(b) = 3
+        SELECT count(*) FROM t WHERE a > 1 GROUP BY a
+        SELECT count(*) FROM t WHERE a > 1 GROUP BY CUBE (a, b)
+    """
+    assert_same(url, plain_url, script)

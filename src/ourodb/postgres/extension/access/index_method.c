@@ -183,6 +183,16 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
     count_search(scan);
 }
 
+static void show_values(IndexScanDesc scan, Bytes key) {
+    IndexFetch *fetch = (IndexFetch *)scan->xs_heapfetch;
+    MemoryContextReset(fetch->values_memory);
+    MemoryContext caller = MemoryContextSwitchTo(fetch->values_memory);
+    IndexValues found;
+    key_decode(fetch->layout, key, found.values, found.nulls, scan->xs_hitupdesc->natts);
+    scan->xs_hitup = heap_form_tuple(scan->xs_hitupdesc, found.values, found.nulls);
+    MemoryContextSwitchTo(caller);
+}
+
 static bool next_values(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     IndexFetch *fetch = (IndexFetch *)scan->xs_heapfetch;
@@ -193,13 +203,8 @@ static bool next_values(IndexScanDesc scan, ScanDirection direction) {
     }
     fetch->found = cursor_step(cursor, direction);
     if (!fetch->found) return false;
-    MemoryContextReset(fetch->values_memory);
-    MemoryContext caller = MemoryContextSwitchTo(fetch->values_memory);
-    IndexValues found;
-    key_decode(fetch->layout, cursor->page[cursor->position - 1].key, found.values, found.nulls,
-               scan->xs_hitupdesc->natts);
-    scan->xs_hitup = heap_form_tuple(scan->xs_hitupdesc, found.values, found.nulls);
-    MemoryContextSwitchTo(caller);
+    if (!scan->xs_hitup || !cursor->plan.is_only_counted || !cursor->search.is_exact)
+        show_values(scan, cursor->page[cursor->position - 1].key);
     if (cursor->skips_rows) ItemPointerSet(&scan->xs_heaptid, 0, FirstOffsetNumber);
     else scan->xs_heaptid = cursor_ctid(cursor);
     scan->xs_recheck = !cursor->search.is_exact;

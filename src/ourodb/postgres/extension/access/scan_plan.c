@@ -161,6 +161,13 @@ static bool may_set_keys(ModifyTableState *update) {
     return false;
 }
 
+static bool only_counts(PlanState *node) {
+    if (!IsA(node, AggState) || ((Agg *)node->plan)->numCols > 0 || ((Agg *)node->plan)->groupingSets) return false;
+    PlanState *input = outerPlanState(node);
+    return IsA(input, IndexOnlyScanState) && !input->qual && !input->ps_ProjInfo &&
+           !contain_var_clause((Node *)node->plan->targetlist) && !contain_var_clause((Node *)node->plan->qual);
+}
+
 static Descent descend(PlanState *node, Descent descent) {
     if (IsA(node, LimitState)) {
         descent.plan.limit = (LimitState *)node;
@@ -180,7 +187,7 @@ static Descent descend(PlanState *node, Descent descent) {
     } else if (IsA(node, AppendState)) {
         descent.plan.is_only_read = false;
     } else {
-        descent.plan = (ScanPlan){.keeping = descent.plan.keeping};
+        descent.plan = (ScanPlan){.keeping = descent.plan.keeping, .is_only_counted = only_counts(node)};
         descent.locks = false;
         descent.reads_all = IsA(node, SortState) || IsA(node, HashState) || IsA(node, AggState);
     }
