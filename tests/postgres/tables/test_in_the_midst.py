@@ -156,6 +156,13 @@ COMMIT""",
     "a trigger keeps the row with the higher ctid": f"""
 {trigger("AFTER INSERT", "DELETE FROM stock a USING stock b WHERE a.count = b.count AND a.ctid < b.ctid")}
 INSERT INTO stock VALUES (0, 'x', 3)""",
+    "a duplicate comes before a later row's wait": """
+B> BEGIN; DELETE FROM stock WHERE id = 5
+INSERT INTO stock VALUES (7, 'c6'), (8, 'c5')
+INSERT INTO stock VALUES (7, 'c6'), (5, 'x') ON CONFLICT (id) DO NOTHING
+UPDATE stock SET code = 'c6' WHERE id IN (4, 5)
+INSERT INTO stock VALUES (9, 'x'), (8, 'c5'), (7, 'y')
+B> INSERT INTO stock VALUES (7, 'z'); ROLLBACK""",
     "an upsert waits for its rows in their order": """
 B> BEGIN; INSERT INTO stock VALUES (9, 'x')
 INSERT INTO stock VALUES (8, 'x'), (2, 'y') ON CONFLICT (id) DO UPDATE SET count = 0

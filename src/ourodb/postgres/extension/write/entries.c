@@ -61,7 +61,10 @@ static Bytes claim(Bytes key) {
             item_is_held(item, LockTupleShare) ? item->grant->stored : transaction_get_one(view_of(SnapshotSelf), key);
         if (value.length > 0) return value;
     }
-    return transaction_lock(key, LockTupleExclusive, FLAG_IF_ABSENT);
+    if (space_is_private(buffer_space(key))) return transaction_get_one(view_newest(), key);
+    Pair pair = {.key = key};
+    lock_after_claims(transaction_lock_stored, &pair, LockTupleExclusive, FLAG_IF_ABSENT);
+    return pair.value.length > 0 ? pair.value : NO_BYTES;
 }
 
 /* Returns the row that has a key of a strict index, or else holds the key. */

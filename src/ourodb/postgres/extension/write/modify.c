@@ -67,7 +67,8 @@ static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_Fai
     Assert(!space_is_private(buffer_space(attempt->row.key)));
     Row row = attempt->row;
     Row now = row;
-    if (!transaction_lock_rows(&now, 1, attempt->mode, attempt->waits ? 0 : FLAG_NO_WAIT)) return TM_WouldBlock;
+    if (!lock_after_claims(transaction_lock_rows, &now, attempt->mode, attempt->waits ? 0 : FLAG_NO_WAIT))
+        return TM_WouldBlock;
     if (!row_lives_in(row, now.value)) return judge_absence(attempt->table, row, now.value);
     if (row_is_version(row, now.value)) return TM_Ok;
     bool has_same_keys = row_head(now.value).keyed == row_head(row.value).keyed;

@@ -119,7 +119,8 @@ static void check_free_at_moment(Pair *pairs, List *claims) {
     }
 }
 
-static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
+/* False: another transaction holds one of several keys. */
+static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
     Assert(count <= BATCH_KEYS_MAX);
     Pair *pairs = palloc_array(Pair, count);
     List *asked = NIL;
@@ -128,9 +129,9 @@ static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
         pairs[list_length(asked)].key = claims[i].item->key;
         asked = lappend(asked, &claims[i]);
     }
+    int flags = (way == BY_CLAIMING ? FLAG_IF_ABSENT : 0) | (count > 1 ? FLAG_NO_WAIT : 0);
     if (way == BY_READING) gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, list_length(asked));
-    else
-        transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, way == BY_CLAIMING ? FLAG_IF_ABSENT : 0);
+    else if (!transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, flags)) return false;
     foreach_ptr(Claim, claim, asked) {
         Pair *pair = &pairs[foreach_current_index(claim)];
         /* A claim keeps no lock on a key with a value, and this one may be left over. */
@@ -139,16 +140,20 @@ static void settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
         if (claim->row) judge(claim, pair->value);
     }
     if (way == BY_CLAIMING && IsolationUsesXactSnapshot()) check_free_at_moment(pairs, asked);
+    return true;
 }
 
+/* Only a single claim waits, after all before it: PostgreSQL reports an earlier row's duplicate without that wait. */
 static void settle(Claim *claims, int count, Oid locked_table) {
-    for (int first = 0; first < count; first += BATCH_KEYS_MAX) {
-        CHECK_FOR_INTERRUPTS();
-        scratch_begin();
-        for (int way = BY_LOCKING; way >= BY_READING; way--)
-            settle_batch(claims + first, Min(count - first, BATCH_KEYS_MAX), way, locked_table);
-        scratch_end();
-    }
+    CHECK_FOR_INTERRUPTS();
+    scratch_begin();
+    bool is_settled = count <= BATCH_KEYS_MAX;
+    for (int way = BY_LOCKING; way >= BY_READING && is_settled; way--)
+        is_settled = settle_batch(claims, count, way, locked_table);
+    scratch_end();
+    if (is_settled) return;
+    settle(claims, count / 2, locked_table);
+    settle(claims + count / 2, count - count / 2, locked_table);
 }
 
 bool claims_settle(void) {
@@ -162,6 +167,12 @@ bool claims_settle(void) {
     statement->claim_count = 0;
     settle(statement->claims, count, InvalidOid);
     return true;
+}
+
+bool lock_after_claims(Locker lock, Pair *pair, LockTupleMode mode, int flags) {
+    if (current_statement->claim_count > 0 && lock(pair, 1, mode, flags | FLAG_NO_WAIT)) return true;
+    claims_settle();
+    return lock(pair, 1, mode, flags);
 }
 
 static bool is_about_a_row(int code) {

@@ -19,6 +19,10 @@ void claim_deleted(BufferItem *item);
 /* Returns whether the current statement had any. */
 bool claims_settle(void);
 
+/* transaction_lock_stored or transaction_lock_rows. */
+typedef bool (*Locker)(Pair *pairs, int count, LockTupleMode mode, int flags);
+/* Locks one key. If that has to wait, it first settles the claims of the statement's earlier rows. */
+bool lock_after_claims(Locker lock, Pair *pair, LockTupleMode mode, int flags);
 /* In PG_CATCH: raises the error again, or else that of an earlier row's duplicate, which PostgreSQL had met first. */
 pg_noreturn void claims_rethrow(void);
 
