@@ -13,9 +13,9 @@ from ourodb.postgres.key_client import Answer
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.messages import protocol
 from ourodb.replication.kv.messages.protocol import MORE, NEW, OK
-from ourodb.replication.kv.messages.rows import key_of, position_of
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.pieces import key_of, position_of
 
 PATIENCE_S = 60
 

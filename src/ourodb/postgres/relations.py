@@ -23,7 +23,7 @@ from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.gateway.sizes import Scales, parts_of, scan_newest
 from ourodb.replication.kv.gateway.weighing import Page, Scanner, Size, total
-from ourodb.replication.kv.messages.rows import position_of
+from ourodb.storage.records.pieces import position_of
 
 UNFINISHED: Final = "the node is still measuring them"
 TAKEN_OVER: Final = "PostgreSQL has just started anew"

@@ -11,10 +11,10 @@ from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
-from ourodb.replication.kv.messages.rows import value_of
 from ourodb.sim.workloads.stage import Script, Stage
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.indexes.verifier import Drift
+from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.records.record import RANGE_FORMAT, decode_range, greatest_timestamp
 

@@ -298,6 +298,9 @@ class Rows:
         """The tables that are gone, and whose rows are kept."""
         return [rows.table for rows in self._kept.values()]
 
+    def present_or_kept(self, incarnation: int) -> TableRows | None:
+        return self._kept.get(incarnation) or self._tables.get(incarnation)
+
     def apply_keeping_past(self, mutations: Sequence[Mutation], now_s: int) -> Wait | None:
         """As ``apply_many``, and record the old values. Tables that are neither there nor kept are skipped."""
         mutations = [one for one in mutations if one.incarnation in self._kept or self.has(one.incarnation)]

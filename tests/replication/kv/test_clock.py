@@ -24,7 +24,7 @@ from ourodb.replication.kv.gateway.leaders import TransactionHandle
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import GET, IF_ABSENT, MADE, MOMENT
 from ourodb.replication.kv.messages.read_messages import ELSEWHERE, Get, Question
-from ourodb.replication.kv.messages.rows import position_of
+from ourodb.storage.records.pieces import position_of
 
 pytestmark = pytest.mark.slow
 

@@ -15,8 +15,8 @@ from ourodb.backup.plan.selection import choose
 from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.cql.schema.describe import schema_text
 from ourodb.cql.schema.names import CLOSED, POSTGRES_KEYSPACE
-from ourodb.replication.kv.messages.rows import position_of
 from ourodb.server.admin.ranges import space_text
+from ourodb.storage.records.pieces import position_of
 from ourodb.testing import cluster
 
 NAME = f'"{POSTGRES_KEYSPACE}"'

@@ -46,9 +46,9 @@ from ourodb.replication.kv.messages.protocol import (
     UNLOCK,
     UPDATE,
 )
-from ourodb.replication.kv.messages.rows import position_of
 from ourodb.replication.ranges.placement.slow_nodes import DISK, SlowNodes
 from ourodb.sim.disk import SIM_WARM_KEYS_MAX, Conditions
+from ourodb.storage.records.pieces import position_of
 
 pytestmark = pytest.mark.slow
 

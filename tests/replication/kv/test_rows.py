@@ -5,8 +5,9 @@ from __future__ import annotations
 from tests.harness.seated import Seated
 
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
-from ourodb.replication.kv.messages.rows import key_of, mutation_of, position_of
+from ourodb.storage.records.key_values import mutation_of
 from ourodb.storage.records.keys import TableKeys
+from ourodb.storage.records.pieces import key_of, position_of
 from ourodb.storage.records.record import decode_row
 
 

@@ -23,7 +23,7 @@ from ourodb.storage.records.keys import Slice, TableKeys
 from ourodb.storage.records.merge import merge
 from ourodb.storage.records.mutation import KeyedRecord
 from ourodb.storage.records.range_tombstones import Fragment, add
-from ourodb.storage.records.record import RANGE_FORMAT, decode_range, encode_range
+from ourodb.storage.records.record import RANGE_FORMAT, decode_range, encode_range, greatest_timestamp
 from ourodb.storage.write.past import Past, PastStore
 
 Chunk = list[KeyedRecord]
@@ -50,6 +50,11 @@ def chunks_of(store: Scanned, run: Slice, past: int | None = None, at_us: int = 
         chunk: Chunk = []
         pair, _ = take(pair, pairs, run[0][:4], limits.LOAD_BATCH_RECORDS, limits.LOAD_BATCH_BYTES, chunk)
         yield chunk
+
+
+def without_later(chunks: Iterator[Chunk], at_us: int) -> Iterator[Chunk]:
+    """Leave out the keys that pieces have added after a moment: they have no old value (``storage.write.pieces``)."""
+    return filter(None, ([one for one in chunk if greatest_timestamp(one[1]) <= at_us] for chunk in chunks))
 
 
 def _as_of(store: Scanned, run: Slice, past: int, at_us: int) -> Pairs:

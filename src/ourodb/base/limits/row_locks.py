@@ -19,7 +19,7 @@ OPEN_KEY_BYTES: Final = 256
 RESERVE_CATALOG_BYTES_MAX: Final = KIB
 """A larger value of the catalog may use only the first half of a disk's reserve."""
 
-UNSAVED_INTENTS_MAX: int = 4_096
+UNSAVED_INTENTS_MAX: int = 8_192
 """A replica saves its intents once so many have changed. All of a large commit at once would cost it the lead."""
 
 MANY_LOCKS_MIN: int = 4_096
@@ -38,6 +38,13 @@ OPEN_PIECE_KEYS_MAX: int = 512
 OPEN_PIECE_BYTES_MAX: int = 512 * KIB
 """One request to a leader, as its log entry has it, and one answer. A larger row travels alone."""
 
+LOADED_PIECES_MAX: Final = 8
+"""From ``RELEASE_5`` on a load sends so many pieces as one, up to ``OPEN_PIECE_BYTES_MAX`` of keys and values."""
+UNREAD_PIECE_KEYS_MIN: int = 64
+"""For so many keys it pays to ask whether any lies between them, instead of reading each."""
+MULTI_GET_KEYS_MIN: Final = 16
+ANY_BYTES: Final = 1 << 60
+"""A ``get_all`` of so many keys, with this bound, asks the engine once."""
 OPEN_PIECES_AT_ONCE_MAX: Final = 4
 """Pieces in flight of a commit or a load with more keys than one piece takes."""
 

@@ -221,6 +221,8 @@ class RocksStore:
         return self._uncached(key) if value is LATER else value
 
     def get_all(self, family: int, keys: list[bytes], bytes_max: int) -> list[bytes | None | Later]:
+        if len(keys) >= limits.MULTI_GET_KEYS_MIN and bytes_max == limits.ANY_BYTES and not self._may_be_cold:
+            return self._get_many(family, keys)
         values: list[bytes | None | Later] = []
         for key in keys:
             value = self.get(family, key)
@@ -229,6 +231,19 @@ class RocksStore:
                 bytes_max -= len(value)
                 if bytes_max < 0:
                     break
+        return values
+
+    def _get_many(self, family: int, keys: list[bytes]) -> list[bytes | None | Later]:
+        """Ask the engine once for all keys that neither overlay nor cache has. Neighbours then share their blocks."""
+        pending, cached = self._pending[family], self._cache.records if family == DATA else {}
+        values: list[bytes | None | Later] = [pending.get(key, cached.get(key, LATER)) for key in keys]
+        places = [at for at, value in enumerate(values) if value is LATER]
+        try:
+            found: list[bytes | None] = self._gets[family]([keys[at] for at in places])
+        except Exception as error:
+            raise self._told(error) from error
+        for at, place in enumerate(places):
+            values[place] = found[at]
         return values
 
     def _stored(self, family: int, key: bytes) -> bytes | None:
@@ -416,6 +431,16 @@ class RocksStore:
             batch.put(key, value, self._handles[family])
         self.write_batch(batch, {})
         self.puts += len(keys) + len(others)
+
+    def try_to_load(self, keys: list[bytes], records: list[bytes]) -> bool:
+        """``load`` new keys of a table whose slices nobody reads; False if they have to go through ``apply``."""
+        if not self._cache.records.keys().isdisjoint(keys) or not self._fetching.keys().isdisjoint(keys):
+            return False
+        try:
+            self.load(keys, records, [])
+        except (Overloaded, StoreReadOnly):
+            return False
+        return True
 
     def ingest(self, path: Path) -> bool:
         """Move a data file into DATA, whole and durably. Nothing may have read its table yet, so no cache has it.

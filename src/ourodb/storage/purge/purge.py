@@ -40,7 +40,7 @@ from typing import Final
 import structlog
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Store, Write, value_of
+from ourodb.base.ports import MICROS, Later, Store, Write, value_of
 from ourodb.cql.schema.tombstone_gc import DISABLED, REPAIR
 from ourodb.errors import StoreError
 from ourodb.storage.engine.families import DATA, EXPIRY
@@ -60,6 +60,7 @@ from ourodb.storage.records.keys import (
     STATIC_ELEMENT_BYTE,
 )
 from ourodb.storage.records.merge import complex_deletions_of, counted_after
+from ourodb.storage.records.pieces import decode_cells
 from ourodb.storage.records.range_tombstones import RangeCursor, overlapping
 from ourodb.storage.records.record import (
     COMPLEX_DELETION,
@@ -123,12 +124,14 @@ def purge(
     visited: dict[bytes, None] = {}
     end = hour_key(max(now_s, due_by_s))
     left = keys_per_slice
-    for due in _entries(store, end):
+    for due, listed in _entries(store, end):
         is_early = due >= hour_key(now_s)
         if is_early and not may_go_ahead():
             break
         try:
-            if due[4:] in visited:
+            if listed:
+                left -= _purge_piece(rows, due, listed, now_s)
+            elif due[4:] in visited:
                 # An early entry may be the one that the visit has left.
                 if not is_early:
                     store.apply(((EXPIRY, due, None),))
@@ -152,6 +155,26 @@ def purge(
             left = keys_per_slice
 
 
+def _purge_piece(rows: Rows, due: bytes, listed: bytes, now_s: int) -> int:
+    """Remove the tombstones of a piece (``storage.write.pieces``) once its history is gone; return how many it had."""
+    store, use = rows.store, rows.known(_INCARNATION.unpack_from(due, 4)[0]).use
+    at_us = int.from_bytes(due[8:16], "big")
+    if use.past is None or use.past.purged_up_to(now_s) < at_us // MICROS:
+        again = entry(now_s, now_s, use.incarnation, due[8:])
+        if again > due:
+            apply_with_reserve(store, [(EXPIRY, due, None), (EXPIRY, again, listed)])
+        return 0
+    keys = [key for key in decode_cells(listed) if key]
+    writes: list[Write] = [(EXPIRY, due, None)]
+    for key, found in zip(keys, store.get_all(DATA, keys, limits.ANY_BYTES), strict=True):
+        record = value_of(store, DATA, key) if isinstance(found, Later) else found
+        if record is not None and greatest_timestamp(record) == at_us:
+            writes.append((DATA, key, None))
+            use.dead_bytes += len(key) + len(record)
+    store.apply(writes)
+    return len(keys)
+
+
 def report_garbage(rows: Rows) -> None:
     """Tell the store what has died in each table. Its indexes and views are assumed to have lost as much."""
     for table, use in rows.registered():
@@ -162,15 +185,15 @@ def report_garbage(rows: Rows) -> None:
             use.dead_bytes = 0
 
 
-def _entries(store: Store, end: bytes) -> Iterator[bytes]:
+def _entries(store: Store, end: bytes) -> Iterator[tuple[bytes, bytes]]:
     """Yield each index entry before ``end`` once, even if it is removed meanwhile.
 
     Each scan resumes where the previous one ended, so it doesn't step over the removed entries again.
     """
     start = b""
-    while entries := [key for key, _ in islice(store.scan(EXPIRY, start, end), limits.PURGE_ENTRIES_AT_ONCE)]:
+    while entries := list(islice(store.scan(EXPIRY, start, end), limits.PURGE_ENTRIES_AT_ONCE)):
         yield from entries
-        start = entries[-1] + b"\x00"
+        start = entries[-1][0] + b"\x00"
 
 
 class _Visit:

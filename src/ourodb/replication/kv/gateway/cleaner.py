@@ -21,7 +21,7 @@ from ourodb.replication.kv.gateway.spaces import ABANDONED, DEAD, Spaces, end_of
 from ourodb.replication.kv.gateway.transaction import Transactions
 from ourodb.replication.kv.messages.protocol import OK
 from ourodb.replication.kv.messages.read_messages import DONE, Advance, Answer
-from ourodb.replication.kv.messages.rows import position_of
+from ourodb.storage.records.pieces import position_of
 
 
 class Cleaner:

@@ -29,10 +29,10 @@ from ourodb.replication.kv.gateway.step_sender import (
     is_stuck,
 )
 from ourodb.replication.kv.messages import protocol, steps
-from ourodb.replication.kv.messages.rows import position_of
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
 from ourodb.replication.ranges.replica.transaction_records import LARGE
+from ourodb.storage.records.pieces import position_of
 
 
 class Commits:

@@ -9,13 +9,13 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
+from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.read_indexes import ReadIndexes
-from ourodb.replication.kv.messages.rows import position_of
 from ourodb.replication.kv.messages.steps import Reply, decode_reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.peers import RequestClass
@@ -24,6 +24,7 @@ from ourodb.replication.ranges.replica.row_locks import FIRST_TERM
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.ranges.transactions.notices import SeatHeartbeat
 from ourodb.replication.ranges.write_messages import Outcome, RowRequest
+from ourodb.storage.records.pieces import position_of
 
 OnReply = Callable[[Reply], None]
 
@@ -72,6 +73,15 @@ class TransactionHandle:
                 return max(at, start + 1)
         return end
 
+    def load_end(self, keys: list[bytes], start: int, end: int) -> int:
+        """The same for a load, whose keys get neither locks nor intents."""
+        end, size = min(end, start + limits.LOADED_PIECES_MAX * limits.OPEN_PIECE_KEYS_MAX), 0
+        for at in range(start, end):
+            size += len(keys[at]) + len(self.writes[keys[at]] or b"")
+            if size > limits.OPEN_PIECE_BYTES_MAX:
+                return max(at, start + 1)
+        return end
+
 
 class Leaders:
     """The leaders of the keyspace, as one seat's gateway sees them. Once closed, it sends and delivers nothing."""
@@ -93,6 +103,10 @@ class Leaders:
         self._last = 0
         self._listed: dict[bytes, TransactionHandle] = {}
         self._alarm = Alarm(self._client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._beat)
+
+    @property
+    def has_release_5(self) -> bool:
+        return self._client.range_store.view.feature_level >= RELEASE_5
 
     def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
         self._client.scheduler.after(delay_ms, partial(self._unless_closed, callback))

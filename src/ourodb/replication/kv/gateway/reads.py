@@ -25,7 +25,8 @@ from ourodb.replication.kv.messages.read_messages import (
     Get,
     Scan,
 )
-from ourodb.replication.kv.messages.rows import position_of, value_of
+from ourodb.storage.records.key_values import value_of
+from ourodb.storage.records.pieces import position_of
 
 OnRead = Callable[[int, bytes, int], None]
 """Called with the status, the encoded cells and the flags of the answer, perhaps at once."""

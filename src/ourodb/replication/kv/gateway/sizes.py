@@ -29,7 +29,7 @@ from ourodb.replication.kv.messages.protocol import (
     decode_cells,
     is_catalog_key,
 )
-from ourodb.replication.kv.messages.rows import position_of
+from ourodb.storage.records.pieces import position_of
 
 
 def scan_newest(

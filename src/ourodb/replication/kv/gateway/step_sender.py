@@ -101,7 +101,12 @@ class StepSender:
             if end < last:
                 self._spans.append((end, last))
             self._in_flight += 1
-            self._send(self.keys[start : self._handle.piece_end(self.keys, start, end)], start, end)
+            self._send(self.keys[start : self._piece_end(start, end)], start, end)
+
+    def _piece_end(self, start: int, end: int) -> int:
+        if self._step == steps.LOAD and self._leaders.has_release_5:
+            return self._handle.load_end(self.keys, start, end)
+        return self._handle.piece_end(self.keys, start, end)
 
     def stop(self) -> None:
         """Send and report nothing more."""

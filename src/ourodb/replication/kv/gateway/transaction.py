@@ -21,10 +21,10 @@ from ourodb.replication.kv.gateway.step_sender import (
 )
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.read_indexes import ReadIndexes
-from ourodb.replication.kv.messages.rows import value_of
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
+from ourodb.storage.records.key_values import value_of
 
 
 class Transactions:

@@ -17,10 +17,12 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
+from ourodb.storage.records.key_values import MOVED as MOVED
+from ourodb.storage.records.pieces import decode_cells as decode_cells
+from ourodb.storage.records.pieces import encode_cells as encode_cells
+
 REQUEST: Final = struct.Struct(">IIBBHIQ")
 ANSWER: Final = struct.Struct(">IIBxHQ")
-LENGTH: Final = struct.Struct(">i")
-NULL: Final = LENGTH.pack(-1)
 
 # Verbs
 
@@ -109,10 +111,8 @@ FAILED: Final = 7
 STOPPING: Final = 8
 """The seat is about to end, and begins no more commits."""
 
-# Values and spaces
+# Spaces
 
-MOVED: Final = b""
-"""A deletion which tells later locks, as long as history lasts, that the row has another key. Reads see no value."""
 SPACE_BYTES: Final = 8
 """A *space* is the keys with one prefix of this length. Dropping a shorter prefix drops all spaces under it. Other
 clients may read or drop a new space only once its maker has the answer to its commit.
@@ -124,31 +124,6 @@ DROPPED: Final = b"d"
 def is_catalog_key(key: bytes) -> bool:
     """Whether a half of its space's prefix is zero. Such keys describe the other spaces, and a full disk takes them."""
     return key[:4] == b"\0\0\0\0" or key[4:SPACE_BYTES] == b"\0\0\0\0"
-
-
-def encode_cells(cells: Iterable[bytes | None]) -> bytes:
-    return b"".join([NULL if cell is None else LENGTH.pack(len(cell)) + cell for cell in cells])
-
-
-def decode_cells(data: bytes, at: int = 0) -> list[bytes | None]:
-    """The cells from an offset to the end.
-
-    Raises:
-        ValueError: the last one is cut off.
-    """
-    cells: list[bytes | None] = []
-    end = len(data)
-    while at + 4 <= end:
-        length: int = LENGTH.unpack_from(data, at)[0]
-        at += 4
-        if length < 0:
-            cells.append(None)
-        else:
-            cells.append(data[at : at + length])
-            at += length
-    if at != end:
-        raise ValueError("a cell is cut off")
-    return cells
 
 
 def encode_request(

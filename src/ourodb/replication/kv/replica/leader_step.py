@@ -7,7 +7,6 @@ from functools import partial
 
 from ourodb.errors import StoreReadOnly
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.rows import position_of
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.messages import NotLeading
 from ourodb.replication.ranges.replica.replica import RangeReplica
@@ -15,6 +14,7 @@ from ourodb.replication.ranges.replica.row_intents import RowIntents
 from ourodb.replication.ranges.store import RangeStore
 from ourodb.replication.ranges.transactions.participant import OnAnswer
 from ourodb.replication.ranges.write_messages import RowRequest
+from ourodb.storage.records.pieces import position_of
 
 
 def ledger_of(replica: RangeReplica) -> RowIntents:
@@ -27,7 +27,7 @@ class LeaderStep:
     """One request at a replica.
 
     Attributes:
-        positions: of its keys; without keys, its anchor.
+        positions: of its keys; without keys, its anchor. Of a load, only the first and the last.
     """
 
     def __init__(
@@ -37,7 +37,8 @@ class LeaderStep:
         self.request = request
         self.kind: int = request.step
         self.transaction: bytes = request.transaction
-        self.positions: list[bytes] = [position_of(key) for key in request.keys] or [request.anchor]
+        keys = (request.keys[0], request.keys[-1]) if self.kind == steps.LOAD else request.keys
+        self.positions: list[bytes] = list(map(position_of, keys)) or [request.anchor]
         self.store = store
         self._seat = steps.seat_of(self.transaction)
         self._term = replica.term

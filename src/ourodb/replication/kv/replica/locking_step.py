@@ -11,6 +11,7 @@ from functools import partial
 
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom, Later, Store
+from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cql.schema.names import POSTGRES_TABLE
 from ourodb.errors import OuroError
 from ourodb.replication.kv.messages import steps
@@ -23,17 +24,18 @@ from ourodb.replication.kv.messages.protocol import (
     UPDATE,
     is_catalog_key,
 )
-from ourodb.replication.kv.messages.rows import mutation_of, value_of
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.leader_step import LeaderStep, ledger_of
 from ourodb.replication.kv.replica.resolution import resolve
 from ourodb.replication.messages import NotLeading
-from ourodb.replication.ranges.replica.intents import noted
+from ourodb.replication.ranges.replica.intents import ledger_row, noted
 from ourodb.replication.ranges.replica.locks import Holder, Intent
+from ourodb.replication.ranges.replica.pieces import expanded, ledger_piece, rows_piece
 from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.row_locks import Blocker, RowGrant, RowLocks
 from ourodb.replication.ranges.replica.transaction_records import WRITES, Record, RowPromise
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.write.apply import wait_for
@@ -149,6 +151,8 @@ class LockingStep:
                 step.succeed()
         elif kind == steps.CONFIRM:
             step.confirm(step.succeed)
+        elif kind == steps.LOAD and getattr(self._store, "is_behind", False) and not self._store.read_only:
+            step.refuse()
         elif kind == steps.ASK:
             step.confirm(self._tell_outcome)
         else:
@@ -161,13 +165,16 @@ class LockingStep:
         positions, request = self._step.positions, self._step.request
         mode: int = request.mode
         flags: int = request.flags
+        number: int = request.request_number
+        holder_xid: int = request.holder_xid
+        prefix = self._incarnation.to_bytes(4, "big")
         # These flags wait for the other holders only if the value calls for a lock.
         first = 1 << UPDATE if flags & IF_ABSENT else 0 if flags & IF_PRESENT else CONFLICTS[mode]
         while self._at < len(positions) and self._record_bytes < limits.OPEN_PIECE_BYTES_MAX:
             position = positions[self._at]
             if self._must_wait(position, first):
                 return False
-            record = self._store.get(DATA, self._stored_key(position))
+            record = self._store.get(DATA, prefix + position + ROW_BYTE)
             if isinstance(record, Later):
                 self._fetch()
                 return False
@@ -176,7 +183,7 @@ class LockingStep:
             elif first != CONFLICTS[mode] and self._must_wait(position, CONFLICTS[mode]):
                 return False
             else:
-                self._table.take(self._grant, position, mode, request.request_number, request.holder_xid)
+                self._table.take(self._grant, position, mode, number, holder_xid)
             self._records.append(record or b"")
             self._record_bytes += len(record or b"")
             self._at += 1
@@ -185,15 +192,17 @@ class LockingStep:
     def _lock_for_writes(self) -> bool:
         """The same for the written keys that the transaction doesn't hold strongly enough."""
         positions, request = self._step.positions, self._step.request
+        values = list(request.values)
+        number: int = request.request_number
         while self._at < len(positions):
             position = positions[self._at]
             held = self._grant.modes.get(position, -1)
-            is_written = not request.values or not isinstance(request.values[self._at], int)
+            is_written = not values or not isinstance(values[self._at], int)
             if held < NO_KEY_UPDATE and is_written and not self._has_intent(position):
                 mode = UPDATE if held < 0 else NO_KEY_UPDATE
                 if self._must_wait(position, CONFLICTS[mode]):
                     return False
-                self._table.take(self._grant, position, mode, request.request_number, 0)
+                self._table.take(self._grant, position, mode, number, 0)
             self._at += 1
         return True
 
@@ -306,29 +315,35 @@ class LockingStep:
         step = self._step
         if not self._may_go_on() or self._has_lost():
             raise NotLeading(0)
-        if step.kind == steps.PREPARE:
-            return self._intents()
-        made = [
-            mutation_of(self._incarnation, step.positions[at], value)
-            for at, value in enumerate(step.request.values)
-            if not isinstance(value, int)
-        ]
+        made = self._intents() if step.kind == steps.PREPARE else self._rows()
         if step.kind == steps.COMMIT:
             made.append(noted(self._ledger.incarnation, step.request.anchor, step.transaction, Record([])))
-        return made
+        return made if step.store.view.feature_level >= RELEASE_5 else expanded(made)
+
+    def _rows(self) -> list[Mutation]:
+        keys = list(self._step.request.keys)
+        given = list(self._step.request.values)
+        values = [value for value in given if not isinstance(value, int)]
+        if len(values) < len(keys):
+            keys = [key for at, key in enumerate(keys) if not isinstance(given[at], int)]
+        return [rows_piece(self._incarnation, keys, values)] if keys else []
 
     def _intents(self) -> list[Mutation]:
-        """An intent that is there stays as it is: a late copy would give it a time after the commit's."""
-        step, made = self._step, []
-        first = step.replica.range.keyspace, step.request.anchor
-        for at, value in enumerate(step.request.values):
-            position = step.positions[at]
-            if position in self._grant.modes and not self._has_intent(position):
-                intent = RowPromise(first, b"", False, self._grant.modes[position] | step.request.mode)
-                if not isinstance(value, int):
-                    intent.changes = mutation_of(self._incarnation, position, value).encode()
-                    intent.mode |= WRITES
-                made.append(noted(self._ledger.incarnation, position, step.transaction, intent))
+        """A piece for each mode. An intent that is there stays: a late copy would give it a time after the commit's."""
+        step, request = self._step, self._step.request
+        keys, made = list(request.keys), []
+        by_mode: dict[int, tuple[list[bytes], list[bytes | None]]] = {}
+        for at, value in enumerate(request.values):
+            mode = self._grant.modes.get(step.positions[at], -1)
+            if mode >= 0 and not self._has_intent(step.positions[at]):
+                mode |= 0 if isinstance(value, int) else WRITES
+                piece = by_mode.get(mode) or by_mode.setdefault(mode, ([], []))
+                piece[0].append(keys[at])
+                piece[1].append(None if isinstance(value, int) else value)
+        first, ledger = (step.replica.range.keyspace, request.anchor), self._ledger.incarnation
+        for mode, (keys, values) in by_mode.items():
+            row = ledger_row(RowPromise(first, b"", False, mode | request.mode))
+            made.append(ledger_piece(self._incarnation, ledger, step.transaction, keys, values, row))
         return made
 
     def _written(self, change: Change, error: Exception | None) -> None:

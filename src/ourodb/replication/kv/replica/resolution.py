@@ -14,10 +14,12 @@ from ourodb.errors import RequestError
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.replica.leader_step import LeaderStep, ledger_of
 from ourodb.replication.messages import NotLeading
-from ourodb.replication.ranges.replica.intents import struck
+from ourodb.replication.ranges.replica.intents import deletion_row, struck
 from ourodb.replication.ranges.replica.locks import Holder, Intent
+from ourodb.replication.ranges.replica.pieces import LedgerPiece, ledger_piece, rows_piece
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_intents import writes
 from ourodb.replication.ranges.transactions.recovery import LEFT_MS, Recovery, resolved_changes
 from ourodb.replication.ranges.write_messages import Outcome, Resolve
 from ourodb.storage.records.mutation import Mutation
@@ -59,7 +61,25 @@ def _resolve(replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
 def _resolution(replica: RangeReplica, item: Resolve) -> list[Mutation]:
     if not replica.range.has(item.positions[-1]):
         raise NotLeading(0)
-    return resolved_changes(replica, item)
+    ledger, transaction = ledger_of(replica), item.transaction
+    single: list[bytes] = []
+    by_piece: dict[LedgerPiece, tuple[list[bytes], list[bytes | None]]] = {}
+    for position in item.positions:
+        intent = ledger.find(position, transaction)
+        if isinstance(intent, LedgerPiece):
+            keys, values = by_piece.get(intent) or by_piece.setdefault(intent, ([], []))
+            key, value = intent.pair_at(position)
+            keys.append(key)
+            values.append(value)
+        else:
+            single.append(position)
+    made = resolved_changes(replica, Resolve(transaction, single, item.at_us)) if single else []
+    for piece, (keys, values) in by_piece.items():
+        if item.at_us and writes(piece):
+            made.append(rows_piece(piece.table, keys, values, item.at_us))
+        row = deletion_row(replica.last_us)
+        made.append(ledger_piece(piece.table, piece.ledger, transaction, keys, [None] * len(keys), row))
+    return made
 
 
 def _resolved(replica: RangeReplica, item: Resolve, done: OnCommitted, error: Exception | None) -> None:
@@ -92,11 +112,11 @@ def _resolve_left(replica: RangeReplica, transaction: bytes, at_us: int, error: 
         return
     ledger.transactions[transaction].asked_ms = replica.locks.now_ms()
     positions: list[bytes] = []
-    for intent in ledger.between(transaction, replica.range.start, replica.range.end):
-        size += len(intent.position) + len(intent.row)
+    for position, intent in ledger.between(transaction, replica.range.start, replica.range.end):
+        size += len(position) + len(intent.row_at(position))
         if positions and (size > limits.OPEN_PIECE_BYTES_MAX or len(positions) == limits.OPEN_PIECE_KEYS_MAX):
             break
-        positions.append(intent.position)
+        positions.append(position)
     if positions:
         go_on = partial(_resolve_left, replica, transaction, at_us)
         _resolve(replica, Resolve(transaction, positions, at_us), go_on)

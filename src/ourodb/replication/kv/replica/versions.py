@@ -14,19 +14,19 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, Later
-from ourodb.replication.kv.messages.protocol import LENGTH
 from ourodb.replication.kv.messages.read_messages import Answer, Get, Scan
-from ourodb.replication.kv.messages.rows import key_of, value_of
 from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.row import Wait
+from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE
+from ourodb.storage.records.pieces import copy_rows, encode_cells, key_of
 from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.rows import TableRows
 from ourodb.storage.write.apply import wait_for
 
-_length: Final = LENGTH.pack
+_EVER_US: Final = 1 << 61
 
 
 class Versions:
@@ -77,7 +77,15 @@ class Versions:
         rows, keys_left = 0, limits.GATEWAY_SCAN_KEYS_MAX
         cells: list[bytes] = []
         spans = item.spans or [(item.start, item.end)]
-        for stored_key, record in chain.from_iterable(map(partial(self._records, item.is_backward), spans)):
+        pairs = chain.from_iterable(map(partial(self._records, item.is_backward), spans))
+        copied_up_to_us = 0 if has_times else self._at_us if self._may_be_newer else _EVER_US
+        while True:
+            piece, copied, passed, pair = copy_rows(pairs, copied_up_to_us, rows_max - rows, keys_left, room)
+            cells.append(piece)
+            rows, keys_left, room = rows + copied, keys_left - passed, room - len(piece) + 8 * copied
+            if pair is None:
+                break
+            stored_key, record = pair
             keys_left -= 1
             if self._is_newer(record):
                 keys_left -= limits.GATEWAY_OLD_VALUE_KEYS
@@ -87,10 +95,7 @@ class Versions:
                 key = key_of(stored_key)
                 if has_times:
                     value += greatest_timestamp(record).to_bytes(8, "big")
-                cells.append(_length(len(key)))
-                cells.append(key)
-                cells.append(_length(len(value)))
-                cells.append(value)
+                cells.append(encode_cells([key, value]))
                 room -= len(key) + len(value)
                 rows += 1
             if rows == rows_max or room <= 0 or keys_left <= 0:
@@ -110,7 +115,5 @@ class Versions:
         if past is None or self._at_us < self._replica.past_since_us:
             raise NotKept
         record = past.at(self._at_us).get(DATA, stored_key)
-        # Without an old value the store gives the present one.
-        if isinstance(record, Later) or (record is not None and self._is_newer(record)):
-            raise NotKept
-        return record
+        # Without an old value the store gives the present one. A key's first record has none.
+        return None if not isinstance(record, bytes) or self._is_newer(record) else record

@@ -75,11 +75,18 @@ def ledger_table(keyspace: str, first: int) -> Table:
     )
 
 
+def ledger_row(entry: Promise | Record, at_us: int = 1) -> bytes:
+    payload = encode(entry)
+    return _SHAPE.record(at_us, len(payload).to_bytes(_LENGTH_BYTES, "big") + payload)
+
+
+def ledger_change(incarnation: int, position: bytes, transaction: bytes, row: bytes) -> Mutation:
+    return Mutation(incarnation, position, [(_suffix(transaction), row)])
+
+
 def noted(incarnation: int, position: bytes, transaction: bytes, entry: Promise | Record) -> Mutation:
     """Return the change that puts an intent or a record into the ledger."""
-    payload = encode(entry)
-    record = _SHAPE.record(1, len(payload).to_bytes(_LENGTH_BYTES, "big") + payload)
-    return Mutation(incarnation, position, [(_suffix(transaction), record)])
+    return ledger_change(incarnation, position, transaction, ledger_row(entry))
 
 
 def struck(incarnation: int, position: bytes, transaction: bytes, at_us: int = 1) -> Mutation:
@@ -88,11 +95,11 @@ def struck(incarnation: int, position: bytes, transaction: bytes, at_us: int = 1
     Args:
         at_us: if the change keeps its time: not before the row's, since a replica that fetches rows merges both.
     """
-    return Mutation(incarnation, position, [(_suffix(transaction), _deletion(at_us))])
+    return ledger_change(incarnation, position, transaction, deletion_row(at_us))
 
 
 @lru_cache(maxsize=1)
-def _deletion(at_us: int) -> bytes:
+def deletion_row(at_us: int) -> bytes:
     """All deletions in one entry have the same time."""
     return encode_row(Row(deletion=(at_us, 0)))
 
@@ -110,6 +117,10 @@ class Noted:
         self.position = position
         self.row = row
         self._promise: Promise | None = None
+
+    def row_at(self, position: bytes) -> bytes:
+        """The row as the store has it at one of the intent's positions."""
+        return self.row
 
     @property
     def at_us(self) -> int:

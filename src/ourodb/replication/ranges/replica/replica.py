@@ -58,6 +58,7 @@ from ourodb.replication.ranges.replica.known_moments import KnownMoments
 from ourodb.replication.ranges.replica.lifecycle import ReplicaState, moved
 from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.log_retention import LogRetention
+from ourodb.replication.ranges.replica.pieces import expanded, write_pieces
 from ourodb.replication.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
 from ourodb.replication.ranges.replica.read_gate import ReadGate
 from ourodb.replication.ranges.replica.row_intents import RowIntents
@@ -850,13 +851,16 @@ class RangeReplica:
             clear(self._rows, clearings_of(entry))
         mutations = self._changes.made(entry.index, entry.term) or changes_of(entry)
         if head.epoch < self.range.since:
-            mutations = [each for each in mutations if self._may_write(each.position)]
+            mutations = [each for each in expanded(mutations) if self._may_write(each.position)]
         merged = self.intents.others(mutations)
         if merged and len(merged) < len(mutations):
             self.intents.mark_commits(mutations, merged, self._now_ms)
         wait = self._rows.apply_keeping_past(merged, head.stamp // MICROS)
+        has_pieces = isinstance(self.intents, RowIntents)
+        if wait is None and has_pieces:
+            wait = write_pieces(self._rows, merged, head.stamp // MICROS)
         if wait is not None:
-            self.is_midway = len(split_at_range_tombstones(merged)) > 1
+            self.is_midway = has_pieces or len(split_at_range_tombstones(merged)) > 1
             self._ports.store.fetch(DATA, wait.key, self._driver.pause())
             return False
         self.is_midway = False

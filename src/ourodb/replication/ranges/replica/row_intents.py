@@ -2,11 +2,14 @@
 
 It has the intents by transaction as well, and remembers which rows have changed since it was saved. So neither a read,
 nor recovery, nor the compaction of the log goes through all of them.
+
+The keys of a piece (``pieces``) share one intent in memory, and one dict of ``promises``; so no such dict ever changes.
+The store has a row for each key, since a split may come between any two.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
+from bisect import bisect_left
 from collections.abc import Callable, Iterator
 
 from ourodb.base import limits
@@ -14,9 +17,11 @@ from ourodb.base.ports import Store, Write
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
 from ourodb.replication.ranges.replica.intents import Intents, Noted
+from ourodb.replication.ranges.replica.pieces import LEDGER, LedgerPiece
 from ourodb.replication.ranges.replica.transaction_records import LARGE, WRITES
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.reserve import apply_with_reserve
+from ourodb.storage.records.mutation import Mutation
 
 
 def mode_of(intent: Noted) -> int:
@@ -59,21 +64,24 @@ class RowIntents(Intents):
         self._last_id = b""
         self._changed: dict[tuple[bytes, bytes], None] = {}
         """The position and transaction of the rows that the store lacks, or should lack."""
+        self._unsaved: dict[LedgerPiece, int] = {}
+        """The pieces that have come since, and how many intents are left of each."""
+        self._unsaved_count = 0
 
     def find(self, position: bytes, transaction: bytes) -> Noted | None:
         """The transaction's intent at a position."""
         there = self.promises.get(position)
         return None if there is None else there.get(transaction)
 
-    def between(self, transaction: bytes, start: bytes, end: bytes | None) -> Iterator[Noted]:
-        """Yield a transaction's intents in [start, end)."""
+    def between(self, transaction: bytes, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, Noted]]:
+        """Yield a transaction's intents in [start, end), with their positions."""
         promised = self.transactions[transaction]
         positions = promised.positions
         last = len(positions) if end is None else bisect_left(positions, end, promised.first)
         for at in range(bisect_left(positions, start, promised.first), last):
             intent = self.find(positions[at], transaction)
             if intent is not None:
-                yield intent
+                yield positions[at], intent
 
     def hides(self, start: bytes, end: bytes | None, at_us: int) -> bool:
         return bool(self.hidden(0, start, end, at_us))
@@ -85,18 +93,23 @@ class RowIntents(Intents):
             if promised.is_large and transaction.startswith(seat.to_bytes(8, "big")):
                 continue
             if not at_us or promised.at_us < at_us:
-                for intent in self.between(transaction, start, end):
+                for position, intent in self.between(transaction, start, end):
                     if writes(intent):
-                        found.append(intent.position)
+                        found.append(position)
                         break
         return found
 
     def load(self, store: Store, range_: Range) -> None:
         self.transactions.clear()
         self._changed.clear()
+        self._unsaved, self._unsaved_count = {}, 0
         super().load(store, range_)
 
     def save(self, store: Store, is_ours: Callable[[bytes], bool]) -> None:
+        for piece in self._unsaved:
+            for position in piece.positions:
+                self._changed[position, piece.transaction] = None
+        self._unsaved, self._unsaved_count = {}, 0
         rows = {place: self._row_at(place[0], place[1]) for place in self._changed}
         changes: list[Write] = [
             (DATA, self._key(place), row)
@@ -114,7 +127,7 @@ class RowIntents(Intents):
 
     @property
     def should_save(self) -> bool:
-        return len(self._changed) > limits.UNSAVED_INTENTS_MAX
+        return len(self._changed) + self._unsaved_count > limits.UNSAVED_INTENTS_MAX
 
     def keep(self, range_: Range) -> None:
         super().keep(range_)
@@ -125,17 +138,75 @@ class RowIntents(Intents):
         if self._has_record(position, transaction):
             return self.records[transaction].row
         intent = self.find(position, transaction)
-        return None if intent is None else intent.row
+        return None if intent is None else intent.row_at(position)
+
+    def others(self, mutations: list[Mutation]) -> list[Mutation]:
+        return [each for each in mutations if each.incarnation not in (self.incarnation, LEDGER)]
+
+    def mark_commits(self, mutations: list[Mutation], changes: list[Mutation], now_ms: int) -> None:
+        """Only reads of CQL need the mark."""
+
+    def follow(self, mutations: list[Mutation]) -> bool:
+        is_gone = False
+        for mutation in mutations:
+            if mutation.incarnation == self.incarnation:
+                is_gone |= super().follow([mutation])
+            elif mutation.incarnation == LEDGER:
+                piece = LedgerPiece(mutation)
+                if piece.is_deletion:
+                    self._strike(piece)
+                    is_gone = True
+                else:
+                    self._promise(piece)
+        return is_gone
+
+    def _promise(self, piece: LedgerPiece) -> None:
+        alone: dict[bytes, Noted] = {piece.transaction: piece}
+        for position in piece.positions:
+            there = self.promises.setdefault(position, alone)
+            if there is not alone:
+                self.promises[position] = {**there, **alone}
+        self._unsaved[piece] = len(piece.positions)
+        self._unsaved_count += len(piece.positions)
+        self._add(piece.transaction, piece, piece.positions)
+
+    def _strike(self, piece: LedgerPiece) -> None:
+        transaction = piece.transaction
+        for position in piece.positions:
+            there = self.promises.get(position)
+            intent = None if there is None else there.get(transaction)
+            if there is None or not isinstance(intent, LedgerPiece):
+                self._follow(position, transaction, piece.row)
+                continue
+            if len(there) == 1:
+                del self.promises[position]
+            else:
+                self.promises[position] = {id: each for id, each in there.items() if each is not intent}
+            if (position, transaction) in self._saved:
+                self._changed[position, transaction] = None
+            self._count_down(intent)
+        if transaction in self.transactions:
+            self._pass_resolved(transaction)
+
+    def _count_down(self, piece: LedgerPiece) -> None:
+        left = self._unsaved.get(piece, 0)
+        if left > 1:
+            self._unsaved[piece] = left - 1
+        elif left:
+            del self._unsaved[piece]
+        self._unsaved_count -= min(left, 1)
 
     def _follow(self, position: bytes, transaction: bytes, row: bytes) -> bool:
         # The intents of a piece share one object as their id.
         if transaction != self._last_id:
             self._last_id = transaction
         transaction = self._last_id
+        if position in self.promises:
+            self.promises[position] = self.promises[position].copy()
         has_ended = super()._follow(position, transaction, row)
         intent, place = self.find(position, transaction), (position, transaction)
         if intent is not None:
-            self._add(transaction, intent)
+            self._add(transaction, intent, [position])
         elif has_ended:
             self._pass_resolved(transaction)
         if intent is not None or place in self._saved or self._has_record(position, transaction):
@@ -144,12 +215,14 @@ class RowIntents(Intents):
             self._changed.pop(place, None)
         return has_ended
 
-    def _add(self, transaction: bytes, intent: Noted) -> None:
+    def _add(self, transaction: bytes, intent: Noted, positions: list[bytes]) -> None:
         promised, at_us = self.transactions.get(transaction), intent.at_us
         if promised is None:
             promised = self.transactions[transaction] = Promised(at_us, bool(intent.row[-1] & LARGE))
         promised.at_us = min(promised.at_us, at_us)
-        insort(promised.positions, intent.position, promised.first)
+        start = bisect_left(promised.positions, positions[0], promised.first)
+        end = bisect_left(promised.positions, positions[-1], start)
+        promised.positions[start:end] = sorted(promised.positions[start:end] + positions)
 
     def _pass_resolved(self, transaction: bytes) -> None:
         promised = self.transactions[transaction]

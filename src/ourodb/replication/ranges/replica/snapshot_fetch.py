@@ -43,6 +43,7 @@ from ourodb.replication.ranges.replica.census import NOT_WHOLE
 from ourodb.replication.ranges.replica.clearing import clear, clearings_of
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.entries import State, changes_of, head_of
+from ourodb.replication.ranges.replica.pieces import expanded
 from ourodb.replication.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, decode_given
 from ourodb.replication.single_request import Heard
 from ourodb.storage.changes.entries import ALL_COPIED
@@ -332,7 +333,7 @@ class SnapshotFetch:
             for entry in entries:
                 if not entry.kind:
                     # A range that was split off since isn't fetched, and may have its own replica here.
-                    here = [each for each in changes_of(entry) if self._range.has(each.position)]
+                    here = [each for each in expanded(changes_of(entry)) if self._range.has(each.position)]
                     here = [each for each in here if rows.has(each.incarnation)]
                     left.append((here, head_of(entry).stamp // MICROS, None))
                     clearings += clearings_of(entry)

@@ -11,13 +11,13 @@ from ourodb.cluster.metadata.commands import LeadRange, SplitRange, TakeSeat
 from ourodb.cluster.raft.messages import TimeoutNow
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
-from ourodb.replication.kv.messages.rows import position_of
 from ourodb.server.admin import bodies, ranges
 from ourodb.sim.faults.paths import between
 from ourodb.sim.machine import Machine
 from ourodb.sim.tasks import Script
 from ourodb.sim.workloads.open_transactions.servers import Servers
 from ourodb.sim.world import World
+from ourodb.storage.records.pieces import position_of
 
 ACTS: Final = ("split", "merge", "lead", "depose", "skew", "resign", "usurp", "isolate")
 """The methods that a seed draws from."""

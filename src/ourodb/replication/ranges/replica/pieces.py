@@ -1,0 +1,112 @@
+"""Pieces of PostgreSQL's keys in a range's log: one mutation for all keys of a step.
+
+A piece travels as a mutation of no table, at the position of its first key. It means the same as its *expansion*, a
+mutation for each key. A replica goes by that where a split has cut the piece, and while it fetches its rows. Below
+``RELEASE_5`` a leader logs the expansion itself.
+
+===========  ======================================================  =================================================
+incarnation  suffix                                                  record
+===========  ======================================================  =================================================
+``ROWS``     ``u32 table | piece``                                   has the time; a tombstone if no key gets a value
+``LEDGER``   ``u32 table | u32 ledger | transaction (16) | piece``   the intent of each key without its changes, or
+                                                                     the deletion of these intents
+===========  ======================================================  =================================================
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from typing import Final
+
+from ourodb.replication.ranges.replica.intents import Noted, ledger_change, ledger_row
+from ourodb.replication.ranges.replica.transaction_records import WRITES, RowPromise
+from ourodb.storage.read.row import Wait
+from ourodb.storage.records.key_values import MOVED, mutation_of, record_of
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.pieces import decode_cells, encode_piece, position_of, positions_in
+from ourodb.storage.records.record import DELETION, greatest_timestamp
+from ourodb.storage.rows import Rows
+from ourodb.storage.write.pieces import write_piece
+
+ROWS: Final = 0xFFFF_FFFD
+LEDGER: Final = 0xFFFF_FFFC
+_HEAD: Final = struct.Struct(">II16s")
+_HEAD_BYTES: Final[int] = _HEAD.size
+
+
+def rows_piece(table: int, keys: Sequence[bytes], values: Sequence[bytes | None], at_us: int = 1) -> Mutation:
+    """Return the write of ascending keys."""
+    suffix = table.to_bytes(4, "big") + encode_piece(keys, values)
+    return Mutation(ROWS, position_of(keys[0]), [(suffix, record_of(b"." if any(values) else MOVED, at_us))])
+
+
+def ledger_piece(
+    table: int, ledger: int, transaction: bytes, keys: list[bytes], values: list[bytes | None], row: bytes
+) -> Mutation:
+    """Return the change that gives ascending keys an intent, or deletes theirs."""
+    suffix = _HEAD.pack(table, ledger, transaction) + encode_piece(keys, values)
+    return Mutation(LEDGER, position_of(keys[0]), [(suffix, row)])
+
+
+class LedgerPiece(Noted):
+    """Such a change, decoded. In memory it stands for the intents of all its keys."""
+
+    def __init__(self, mutation: Mutation) -> None:
+        suffix, row = mutation.writes[0]
+        super().__init__(mutation.position, row)
+        table, ledger, transaction = _HEAD.unpack_from(suffix)
+        self.table: int = table
+        self.ledger: int = ledger
+        self.transaction: bytes = transaction
+        self.is_deletion = bool(row[1] & DELETION)
+        self._piece = suffix[_HEAD_BYTES:]
+        self.positions = positions_in(self._piece, b"", b"")
+        self._cells: list[bytes | None] = []
+        self._places: dict[bytes, int] = {}
+
+    def pair_at(self, position: bytes) -> tuple[bytes, bytes | None]:
+        """The key and its value. A follower seldom asks."""
+        if not self._cells:
+            self._cells, self._piece = decode_cells(self._piece), b""
+            self._places = {each: 2 * at for at, each in enumerate(self.positions)}
+        at = self._places[position]
+        return self._cells[at] or b"", self._cells[at + 1]
+
+    def row_at(self, position: bytes) -> bytes:
+        if self.is_deletion or not self.row[-1] & WRITES:
+            return self.row
+        changes = mutation_of(self.table, position, self.pair_at(position)[1]).encode()
+        return ledger_row(RowPromise(self.promise.first, changes, False, self.row[-1]), self.at_us)
+
+
+def expanded(mutations: list[Mutation]) -> list[Mutation]:
+    """Return the mutations with the expansion of each piece in its place."""
+    plain: list[Mutation] = []
+    for mutation in mutations:
+        if mutation.incarnation == ROWS:
+            suffix, record = mutation.writes[0]
+            table, at_us = int.from_bytes(suffix[:4], "big"), greatest_timestamp(record)
+            values = decode_cells(suffix, 4)[1::2]
+            for at, position in enumerate(positions_in(suffix[4:], b"", b"")):
+                plain.append(mutation_of(table, position, values[at], at_us))
+        elif mutation.incarnation == LEDGER:
+            piece = LedgerPiece(mutation)
+            for position in piece.positions:
+                plain.append(ledger_change(piece.ledger, position, piece.transaction, piece.row_at(position)))
+        else:
+            plain.append(mutation)
+    return plain
+
+
+def write_pieces(rows: Rows, mutations: list[Mutation], now_s: int) -> Wait | None:
+    """Write the pieces of rows among committed mutations, one after the other; as ``Rows.apply_keeping_past``."""
+    for mutation in mutations:
+        if mutation.incarnation == ROWS:
+            suffix, record = mutation.writes[0]
+            table = rows.present_or_kept(int.from_bytes(suffix[:4], "big"))
+            if table is not None:
+                wait = write_piece(rows.store, table.use, suffix[4:], greatest_timestamp(record), now_s)
+                if wait is not None:
+                    return wait
+    return None

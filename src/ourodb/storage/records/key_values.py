@@ -1,0 +1,58 @@
+"""How PostgreSQL's keys and values are stored: each as a row of the table ``(key blob PRIMARY KEY, value blob)``.
+
+A value is a live cell, and a deletion that cell's tombstone, which the next value replaces without a trace. ``MOVED``
+is the deletion of the whole row. The purge removes both kinds once history no longer needs them.
+"""
+
+from __future__ import annotations
+
+import struct
+from typing import Final
+
+from ourodb.storage.records.keys import ROW_BYTE
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import LIVE, TOMBSTONE, UNIFORM, Row, UniformShape, decode_row, encode_row
+
+MOVED: Final = b""
+"""A deletion which tells later locks, as long as history lasts, that the row has another key. Reads see no value."""
+
+_VALUE_ID: Final = 1
+_SHAPE: Final = UniformShape([_VALUE_ID], marker=False)
+_pack_length: Final = struct.Struct(">I").pack
+
+
+def record_head(at_us: int) -> bytes:
+    """What the record of a value has before the value's length."""
+    return _SHAPE.record(at_us, b"")
+
+
+def record_of(value: bytes | None, at_us: int, now_s: int = 0) -> bytes:
+    """The record of a value, a deletion or ``MOVED``. A tombstone ages from ``now_s``."""
+    if value:
+        return _SHAPE.record(at_us, _pack_length(len(value)) + value)
+    if value is None:
+        return encode_row(Row(cells={_VALUE_ID: (at_us, TOMBSTONE, now_s, b"", 0)}))
+    return encode_row(Row(deletion=(at_us, now_s)))
+
+
+_VALUE_AT: Final[int] = len(record_head(1)) + 4
+_DELETED: Final[bytes] = record_of(None, 1)
+
+
+def value_of(record: bytes | None) -> bytes | None:
+    """The value in a stored record, or ``MOVED``; None if the key is deleted or has no record."""
+    if not record:
+        return None
+    if record[1] == UNIFORM:
+        return record[_VALUE_AT:]
+    if len(record) == len(_DELETED) and record[1] == _DELETED[1]:
+        return None
+    cell = decode_row(record).cells.get(_VALUE_ID)
+    if cell is None:
+        return MOVED
+    return cell[3] if cell[1] == LIVE else None
+
+
+def mutation_of(incarnation: int, position: bytes, value: bytes | None, at_us: int = 1) -> Mutation:
+    """The write of a value, a deletion or ``MOVED``."""
+    return Mutation(incarnation, position, [(ROW_BYTE, record_of(value, at_us))])

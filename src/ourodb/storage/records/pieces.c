@@ -1,0 +1,202 @@
+/* The loops over all keys of a piece. pieces.py documents them. */
+
+#include "native.h"
+
+/* storage/records/record.py and storage/records/key_values.py */
+enum { UNIFORM = 1, TIMESTAMP_AT = 10, VALUE_AT = 26, TOMBSTONE_BYTES = 47 };
+
+/* Some bytes; the size -1 is null. */
+typedef struct {
+    const uint8_t *data;
+    Py_ssize_t size;
+} Cell;
+
+static const Cell EMPTY = {(const uint8_t *)"", 0};
+
+static Cell cell_of(PyObject *bytes) { return (Cell){bytes_of(bytes), PyBytes_GET_SIZE(bytes)}; }
+
+static PyObject *object_of(Cell cell) {
+    return cell.size < 0 ? Py_NewRef(Py_None) : PyBytes_FromStringAndSize((const char *)cell.data, cell.size);
+}
+
+static uint8_t *put_cell(uint8_t *to, Cell cell) { return put_bytes(put32(to, (uint32_t)cell.size), cell.data, cell.size); }
+
+/* Encoding */
+
+/* The first cell of each of some lists or tuples, then the second of each, and so on. */
+static PyObject *interleaved(PyObject **columns, int count) {
+    Py_ssize_t rows = PySequence_Fast_GET_SIZE(columns[0]), size = 4 * rows * count;
+    for (int column = 0; column < count; column++) {
+        if (PySequence_Fast_GET_SIZE(columns[column]) != rows) return PyErr_Format(PyExc_ValueError, "each key has one value");
+        for (Py_ssize_t row = 0; row < rows; row++) {
+            PyObject *cell = PySequence_Fast_GET_ITEM(columns[column], row);
+            if (PyBytes_Check(cell)) size += PyBytes_GET_SIZE(cell);
+            else if (cell != Py_None) return PyErr_Format(PyExc_TypeError, "a cell is bytes or None");
+        }
+    }
+    PyObject *encoded = PyBytes_FromStringAndSize(NULL, size);
+    if (!encoded) return NULL;
+    uint8_t *to = bytes_of(encoded);
+    for (Py_ssize_t row = 0; row < rows; row++) {
+        for (int column = 0; column < count; column++) {
+            PyObject *cell = PySequence_Fast_GET_ITEM(columns[column], row);
+            to = cell == Py_None ? put32(to, UINT32_MAX) : put_cell(to, cell_of(cell));
+        }
+    }
+    return encoded;
+}
+
+static PyObject *encode_cells(PyObject *module, PyObject *cells) {
+    PyObject *column = PySequence_Fast(cells, "the cells are an iterable");
+    PyObject *encoded = column ? interleaved(&column, 1) : NULL;
+    Py_XDECREF(column);
+    return encoded;
+}
+
+static PyObject *encode_piece(PyObject *module, PyObject *arguments) {
+    PyObject *keys, *values, *columns[2];
+    if (!PyArg_ParseTuple(arguments, "OO", &keys, &values)) return NULL;
+    columns[0] = PySequence_Fast(keys, "the keys are a sequence");
+    columns[1] = columns[0] ? PySequence_Fast(values, "the values are a sequence") : NULL;
+    PyObject *encoded = columns[1] ? interleaved(columns, 2) : NULL;
+    Py_XDECREF(columns[0]);
+    Py_XDECREF(columns[1]);
+    return encoded;
+}
+
+/* Positions */
+
+static PyObject *position_between(Cell key, Cell prefix, Cell suffix) {
+    if (key.size < 0) key = EMPTY;
+    if (key.size > UINT16_MAX) return PyErr_Format(PyExc_OverflowError, "the key is too long");
+    Py_ssize_t zeros = 0;
+    for (Py_ssize_t at = 0; at < key.size; at++) zeros += !key.data[at];
+    PyObject *position = PyBytes_FromStringAndSize(NULL, prefix.size + 6 + 2 * key.size + zeros + suffix.size);
+    if (!position) return NULL;
+    uint8_t *to = put_bytes(bytes_of(position), prefix.data, prefix.size);
+    *to++ = 0x20;
+    for (Py_ssize_t at = 0; at < key.size; at++) {
+        if (!(*to++ = key.data[at])) *to++ = 0xFF;
+    }
+    to = put16(put_bytes(to, (const uint8_t *)"\0\1\0", 3), (uint16_t)key.size);
+    put_bytes(put_bytes(to, key.data, key.size), suffix.data, suffix.size);
+    return position;
+}
+
+static PyObject *position_of(PyObject *module, PyObject *key) {
+    if (!PyBytes_Check(key)) return PyErr_Format(PyExc_TypeError, "a key is bytes");
+    return position_between(cell_of(key), EMPTY, EMPTY);
+}
+
+/* Returns 0 with an exception set if it is no stored key. */
+static int find_key(PyObject *stored_key, Cell *key) {
+    Cell stored = cell_of(stored_key);
+    for (Py_ssize_t at = 5; at + 6 <= stored.size; at++) {
+        if (get16(stored.data + at) == 1) return *key = (Cell){stored.data + at + 5, stored.size - at - 6}, 1;
+    }
+    return PyErr_SetString(PyExc_ValueError, "the stored key has no position"), 0;
+}
+
+static PyObject *key_of(PyObject *module, PyObject *stored_key) {
+    Cell key;
+    if (!PyBytes_Check(stored_key)) return PyErr_Format(PyExc_TypeError, "a key is bytes");
+    return find_key(stored_key, &key) ? object_of(key) : NULL;
+}
+
+/* Decoding */
+
+typedef PyObject *(*Convert)(Cell cell, Cell prefix, Cell suffix);
+
+/* A list of what the first function makes of the cells at even places, and the second of the others. NULL skips them. */
+static inline PyObject *converted(Cell data, Py_ssize_t at, Convert even, Convert odd, Cell prefix, Cell suffix) {
+    PyObject *list = PyList_New(0);
+    for (int is_odd = 0; list && at != data.size; is_odd = !is_odd) {
+        Py_ssize_t left = at < 0 ? -1 : data.size - at - 4, size = left < 0 ? 0 : (int32_t)get32(data.data + at);
+        if (size > left) return Py_DECREF(list), PyErr_Format(PyExc_ValueError, "a cell is cut off");
+        Convert convert = is_odd ? odd : even;
+        if (convert) {
+            PyObject *item = convert((Cell){data.data + at + 4, size}, prefix, suffix);
+            if (!item || PyList_Append(list, item) < 0) Py_CLEAR(list);
+            Py_XDECREF(item);
+        }
+        at += 4 + Py_MAX(size, 0);
+    }
+    return list;
+}
+
+static PyObject *unchanged(Cell cell, Cell prefix, Cell suffix) { return object_of(cell); }
+
+static PyObject *record_behind(Cell value, Cell head, Cell suffix) {
+    if (value.size <= 0) return object_of(value);
+    PyObject *record = PyBytes_FromStringAndSize(NULL, head.size + 4 + value.size);
+    if (record) put_cell(put_bytes(bytes_of(record), head.data, head.size), value);
+    return record;
+}
+
+static PyObject *decode_cells(PyObject *module, PyObject *arguments) {
+    PyObject *data;
+    Py_ssize_t at = 0;
+    if (!PyArg_ParseTuple(arguments, "S|n", &data, &at)) return NULL;
+    return converted(cell_of(data), at, unchanged, unchanged, EMPTY, EMPTY);
+}
+
+static PyObject *positions_in(PyObject *module, PyObject *arguments) {
+    PyObject *piece, *prefix, *suffix;
+    if (!PyArg_ParseTuple(arguments, "SSS", &piece, &prefix, &suffix)) return NULL;
+    return converted(cell_of(piece), 0, position_between, NULL, cell_of(prefix), cell_of(suffix));
+}
+
+static PyObject *records_in(PyObject *module, PyObject *arguments) {
+    PyObject *piece, *head;
+    if (!PyArg_ParseTuple(arguments, "SS", &piece, &head)) return NULL;
+    return converted(cell_of(piece), 0, NULL, record_behind, cell_of(head), EMPTY);
+}
+
+/* Scans */
+
+/* Adds a row behind the `used` bytes of a piece. If it can't grow, the piece becomes NULL, with an exception. */
+static void append_row(PyObject **piece, Py_ssize_t *used, Cell key, Cell value) {
+    Py_ssize_t end = *used + 8 + key.size + value.size;
+    if (end > PyBytes_GET_SIZE(*piece) && _PyBytes_Resize(piece, 2 * end) < 0) return;
+    put_cell(put_cell(bytes_of(*piece) + *used, key), value);
+    *used = end;
+}
+
+static PyObject *copy_rows(PyObject *module, PyObject *arguments) {
+    PyObject *pairs, *pair = NULL;
+    long long at_us;
+    Py_ssize_t rows_max, keys_max, bytes_max, rows = 0, passed = 0, used = 0;
+    if (!PyArg_ParseTuple(arguments, "OLnnn", &pairs, &at_us, &rows_max, &keys_max, &bytes_max)) return NULL;
+    if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
+    PyObject *piece = PyBytes_FromStringAndSize(NULL, 400);
+    while (piece && (pair = PyIter_Next(pairs)) && is_pair(pair)) {
+        Cell key = EMPTY, record = cell_of(PyTuple_GET_ITEM(pair, 1));
+        int is_value = record.size > VALUE_AT && record.data[1] == UNIFORM;
+        int is_usual = is_value || (record.size == TOMBSTONE_BYTES && !record.data[1]);
+        if (is_value && !find_key(PyTuple_GET_ITEM(pair, 0), &key)) break;
+        if (is_value) bytes_max -= key.size + record.size - VALUE_AT;
+        int has_room = rows + is_value < rows_max && passed + 1 < keys_max && bytes_max > 0;
+        if (!is_usual || !has_room || (int64_t)get64(record.data + TIMESTAMP_AT) > at_us) break;
+        if (is_value) append_row(&piece, &used, key, (Cell){record.data + VALUE_AT, record.size - VALUE_AT});
+        rows += is_value;
+        passed++;
+        Py_CLEAR(pair);
+    }
+    if (PyErr_Occurred() || _PyBytes_Resize(&piece, used) < 0) return Py_XDECREF(piece), Py_XDECREF(pair), NULL;
+    return Py_BuildValue("NnnN", piece, rows, passed, pair ? pair : Py_NewRef(Py_None));
+}
+
+static PyMethodDef functions[] = {
+    {"encode_cells", encode_cells, METH_O},
+    {"decode_cells", decode_cells, METH_VARARGS},
+    {"encode_piece", encode_piece, METH_VARARGS},
+    {"position_of", position_of, METH_O},
+    {"key_of", key_of, METH_O},
+    {"positions_in", positions_in, METH_VARARGS},
+    {"records_in", records_in, METH_VARARGS},
+    {"copy_rows", copy_rows, METH_VARARGS},
+    {NULL},
+};
+static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "ourodb.storage.records.pieces", NULL, -1, functions};
+
+PyMODINIT_FUNC PyInit_pieces(void) { return PyModule_Create(&definition); }

@@ -1,0 +1,84 @@
+"""The loops over all keys of a *piece*. ``pieces.c`` does the same without a call for each.
+
+A piece is some ascending keys of PostgreSQL's table with their values, as one run of cells: ``i32 length | bytes``,
+where the length -1 is null. ``key_values`` says how they are stored.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Sequence
+from itertools import chain
+from typing import Final
+
+from ourodb.base.ports import Pairs
+from ourodb.storage.records.record import UNIFORM, greatest_timestamp
+
+VALUE_AT: Final = 26
+"""Where a plain record has its value, behind the length."""
+TOMBSTONE_BYTES: Final = 47
+
+_LENGTH: Final = struct.Struct(">i")
+_NULL: Final = _LENGTH.pack(-1)
+
+
+def encode_cells(cells: Iterable[bytes | None], /) -> bytes:
+    return b"".join([_NULL if cell is None else _LENGTH.pack(len(cell)) + cell for cell in cells])
+
+
+def decode_cells(data: bytes, at: int = 0, /) -> list[bytes | None]:
+    """The cells from an offset to the end. Raises ``ValueError`` if the last one is cut off."""
+    cells: list[bytes | None] = []
+    while at + 4 <= len(data):
+        (length,) = _LENGTH.unpack_from(data, at)
+        cells.append(None if length < 0 else data[at + 4 : at + 4 + length])
+        at += 4 + max(length, 0)
+    if at != len(data):
+        raise ValueError("a cell is cut off")
+    return cells
+
+
+def encode_piece(keys: Sequence[bytes], values: Sequence[bytes | None], /) -> bytes:
+    return encode_cells(chain.from_iterable(zip(keys, values, strict=True)))
+
+
+def position_of(key: bytes, /) -> bytes:
+    """``TableKeys.position`` of a key that isn't empty. Positions sort as their keys do, so they serve as bounds."""
+    return b"\x20%b\x00\x01\x00%b%b" % (key.replace(b"\x00", b"\x00\xff"), len(key).to_bytes(2, "big"), key)
+
+
+def key_of(stored_key: bytes, /) -> bytes:
+    """The key in a key of the store: incarnation, position, ``ROW_BYTE``."""
+    return stored_key[stored_key.index(b"\x00\x01", 5) + 5 : -1]
+
+
+def positions_in(piece: bytes, prefix: bytes, suffix: bytes, /) -> list[bytes]:
+    """The position of each key, between a prefix and a suffix."""
+    return [prefix + position_of(key or b"") + suffix for key in decode_cells(piece)[::2]]
+
+
+def records_in(piece: bytes, head: bytes, /) -> list[bytes | None]:
+    """The cell of each value behind a record's head. Null and the empty value stay as they are."""
+    return [value and head + encode_cells([value]) for value in decode_cells(piece)[1::2]]
+
+
+def copy_rows(
+    pairs: Pairs, at_us: int, rows_max: int, keys_max: int, bytes_max: int, /
+) -> tuple[bytes, int, int, tuple[bytes, bytes] | None]:
+    """Make a piece of a scan's rows, up to the first record that is later than a time, is rare, or reaches a bound.
+
+    Returns the piece, its rows, the stored keys that it has passed, and the pair with that record; None at the end.
+    """
+    cells: list[bytes] = []
+    passed = 0
+    for stored_key, record in pairs:
+        is_value = len(record) > VALUE_AT and record[1] == UNIFORM
+        is_usual = is_value or (len(record) == TOMBSTONE_BYTES and not record[1])
+        row = [key_of(stored_key), record[VALUE_AT:]] if is_value else []
+        bytes_max -= sum(map(len, row))
+        has_room = len(cells) + len(row) < 2 * rows_max and passed + 1 < keys_max and bytes_max > 0
+        if not (is_usual and has_room and greatest_timestamp(record) <= at_us):
+            return encode_cells(cells), len(cells) // 2, passed, (stored_key, record)
+        cells += row
+        passed += 1
+    return encode_cells(cells), len(cells) // 2, passed, None
