@@ -15,7 +15,8 @@ from xxhash import xxh3_128_hexdigest
 
 from ourodb.errors import StoreDamaged, StoreError
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""Only a backup with ``Cut.has_pieces`` needs it. The others keep format 1, which older releases read."""
 
 FORCED: Final = (
     "a range of keyspace {} went on without its majority before backup {}, which may lack some of its writes"
@@ -80,6 +81,7 @@ class Cut(msgspec.Struct, frozen=True, omit_defaults=True):
         moment_us: keyspaces with leaders are as of then; those of the ring have what was acknowledged before.
         view: schema, its history, roles and members (``cluster.metadata.snapshot``).
         without: the keyspaces that the operator left out.
+        has_pieces: PostgreSQL's keys may lack an old value from before their first record (``storage.write.pieces``).
         forced: keyspaces with a range that went on without its majority since the last backup; they may lack writes.
         admins: HOST:PORT of the admin ports of all nodes that answered.
     """
@@ -91,6 +93,7 @@ class Cut(msgspec.Struct, frozen=True, omit_defaults=True):
     without: tuple[str, ...] = ()
     forced: tuple[str, ...] = ()
     admins: tuple[str, ...] = ()
+    has_pieces: bool = False
 
 
 class Backup(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -129,8 +132,8 @@ class _Envelope(msgspec.Struct, frozen=True):
 
 def encode_backup(backup: Backup) -> bytes:
     """The content of a backup's manifest."""
-    body = msgspec.json.encode(backup)
-    return msgspec.json.encode(_Envelope(FORMAT, xxh3_128_hexdigest(body, FORMAT), msgspec.Raw(body)))
+    body, format_ = msgspec.json.encode(backup), FORMAT if backup.cut.has_pieces else 1
+    return msgspec.json.encode(_Envelope(format_, xxh3_128_hexdigest(body, format_), msgspec.Raw(body)))
 
 
 def decode_backup(content: bytes, where: str) -> Backup:

@@ -151,7 +151,7 @@ class Backend:
         at_us = 0 if is_refused else store.commit({**loaded, **writes}, tuple(fates))
         yield ANSWERED
         status = protocol.ABORTED if is_refused else OK
-        self._line.sendall(protocol.encode_answer(number, status, at_us, protocol.NULL))
+        self._line.sendall(protocol.encode_answer(number, status, at_us, protocol.encode_cells([None])))
         yield from self._receive()
         store.acknowledged_us = max(store.acknowledged_us, at_us)
         return at_us

@@ -419,6 +419,7 @@ def test_locks_read_cold_rows(ring: Seated) -> None:
     client = ring.connect()
     client.commit(rows)
     client.commit(dict.fromkeys(map(key, range(1_000, 1_000 + SIM_WARM_KEYS_MAX)), OLD))
+    ring.until(lambda: is_clean(ring))
     ring.machines[1].disk.conditions = Conditions(sync_stall_one_in=0, later_one_in=1)
     assert lock(client, *rows) == list(rows.values())
     assert ring.node(1).ports.store.laters

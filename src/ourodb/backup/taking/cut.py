@@ -33,12 +33,13 @@ from ourodb.backup.taking.copies import COPY, PREPARE, RELEASE, Answer, Attempt,
 from ourodb.backup.taking.replica_selection import Uncovered, choose, is_switched, read_placement
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.metadata.history import known_since_us
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.placement import Placement
 from ourodb.cql.schema.model import Keyspace
-from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, is_system_keyspace
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest, OuroError, RequestError
 from ourodb.node.member import Member
@@ -281,7 +282,17 @@ class _Taking:
 
         def tell() -> None:
             admins = tuple(offer.admin for offer in self._offers.values())
-            cut = Cut(view.cluster_id, self._moment_us, encoded[0], tuple(copies), without, forced, admins)
+            has_pieces = node.view.feature_level >= RELEASE_5 and POSTGRES_KEYSPACE in view.schema.keyspaces
+            cut = Cut(
+                view.cluster_id,
+                self._moment_us,
+                encoded[0],
+                tuple(copies),
+                without,
+                forced,
+                admins,
+                has_pieces,
+            )
             self._done(cut, ())
 
         node.ports.in_thread(encode, tell)

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import os
 import resource
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -27,7 +28,7 @@ from rocksdict import (
 from ourodb.base import limits
 from ourodb.errors import StoreDamaged, StoreError, StoreInUse
 from ourodb.storage.engine import wal
-from ourodb.storage.engine.families import DATA, LOG, NAMES, PAST
+from ourodb.storage.engine.families import DATA, GAP_KEY, LOG, METADATA, NAMES, PAST
 
 SYNCED: Final = "SYNCED"
 """File beside RocksDB's own: the last sequence number that is known to be on disk (u64, big-endian)."""
@@ -55,7 +56,7 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
     Raises:
         StoreInUse, StoreDamaged, StoreError: it can't be opened; the message says what to do.
     """
-    _check_logs(path)
+    has_gap = _check_logs(path)
     try:
         path.mkdir(parents=True, exist_ok=True)
     except OSError as error:
@@ -88,6 +89,8 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
                 f"the store in {path} can't be opened: its disk is full. Make room, and start the node again"
             ) from error
         raise StoreError(f"the store in {path} can't be opened: {text}") from error
+    if has_gap:
+        engine.get_column_family(NAMES[METADATA]).put(GAP_KEY, time.time_ns().to_bytes(8, "big"))
     _step_back()
     return engine
 
@@ -198,26 +201,30 @@ def _open_files_max() -> int:
     return max(min(allowed // 4, limits.NODE_OPEN_DATA_FILES_MAX), limits.OPEN_DATA_FILES_MAX)
 
 
-def _check_logs(path: Path) -> None:
+def _check_logs(path: Path) -> bool:
     """Check the logs for damage that RocksDB would miss, or not survive, in its replay: see ``storage.engine.wal``.
 
+    Returns:
+        ``wal.has_gap``.
     Raises:
         StoreDamaged: the logs can't be trusted.
     """
     if not path.is_dir():
-        return
+        return False
+    walks = [wal.inspect(log_file) for log_file in wal.logs_of(path)]
     mark = path / SYNCED
     synced = _sequence(mark.read_bytes()[:8]) if mark.exists() else 0
     # An interrupted restore has logs or data files, an interrupted first start has none.
     if not (path / "CURRENT").exists() and (synced or wal.logs_of(path) or any(path.glob("*.sst"))):
         reason = f"{path / 'CURRENT'} is missing"
     else:
-        reason = wal.check([wal.inspect(log_file) for log_file in wal.logs_of(path)], synced)
+        reason = wal.check(walks, synced)
     if reason:
         raise StoreDamaged(
             f"the store in {path} is damaged and won't be served: {reason}."
             " Restore it from a snapshot with 'ouro restore'"
         )
+    return wal.has_gap(walks)
 
 
 def _sequence(known: bytes) -> int:

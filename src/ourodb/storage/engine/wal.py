@@ -22,6 +22,7 @@ from __future__ import annotations
 import mmap
 import os
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 from struct import Struct
 from typing import Final
@@ -155,3 +156,8 @@ def check(walks: list[Walk], synced: int) -> str:
             f" {synced} was synced: acknowledged writes are lost"
         )
     return ""
+
+
+def has_gap(walks: list[Walk]) -> bool:
+    """Whether a replay skips writes that were never synced, and applies later ones."""
+    return any(one.next != later.first for one, later in pairwise(walk for walk in walks if walk.first))

@@ -5,7 +5,7 @@ the Unix epoch, the partition has something to purge: expired data, a tombstone 
 shadows. One entry per partition and hour is enough, and a mutation needs one only for its earliest due time, since the
 purge adds a new entry for what remains.
 
-The entry of a piece (``storage.write.pieces``) is ``hour | incarnation | time (u64) | first key``, and lists its keys.
+The entry of a piece (``storage.write.pieces``) is ``hour | incarnation | time (u64) | checksum``, and lists its keys.
 
 An entry is always for a later hour than the one in which it is written. So only an early purge
 (``storage.purge.upkeep``) meets entries that are still being added, and a cache of the latest ones avoids rewriting

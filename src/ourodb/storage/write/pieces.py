@@ -9,6 +9,7 @@ The records are the same as those of a merge, so a piece may come twice, or late
 from __future__ import annotations
 
 from ourodb.base import limits
+from ourodb.base.checksum import crc32
 from ourodb.base.ports import MICROS, Later, Store, Write
 from ourodb.storage.engine.families import DATA, EXPIRY
 from ourodb.storage.engine.reserve import apply_with_reserve
@@ -52,9 +53,11 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
                 record = merge(old, record)
         writes.append((DATA, key, record))
     if deleted:
-        name = at_us.to_bytes(8, "big") + deleted[0]
+        # A piece that comes again may write only some of its tombstones.
+        listed = encode_cells(deleted)
+        name = at_us.to_bytes(8, "big") + crc32(listed).to_bytes(4, "big")
         due = entry(at_us // MICROS + past.kept_s, now_s, use.incarnation, name)
-        writes.append((EXPIRY, due, encode_cells(deleted)))
+        writes.append((EXPIRY, due, listed))
     apply_with_reserve(store, writes)
     return None
 

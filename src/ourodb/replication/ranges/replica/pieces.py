@@ -92,8 +92,10 @@ def expanded(mutations: list[Mutation]) -> list[Mutation]:
                 plain.append(mutation_of(table, position, values[at], at_us))
         elif mutation.incarnation == LEDGER:
             piece = LedgerPiece(mutation)
-            for position in piece.positions:
-                plain.append(ledger_change(piece.ledger, position, piece.transaction, piece.row_at(position)))
+            plain += [
+                ledger_change(piece.ledger, position, piece.transaction, piece.row_at(position))
+                for position in piece.positions
+            ]
         else:
             plain.append(mutation)
     return plain

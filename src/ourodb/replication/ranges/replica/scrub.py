@@ -377,7 +377,10 @@ class Scrub:
                 self._cant_read(asked.range, found)
             done(found)
 
-        replica.at_index.when(asked.index, asked.term, replica.position, reached)
+        if replica.is_midway and asked.index == replica.applied:
+            reached(False)
+        else:
+            replica.at_index.when(asked.index, asked.term, replica.position, reached)
 
     # Repairing a wrong replica
 
