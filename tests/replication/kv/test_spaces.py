@@ -177,7 +177,8 @@ def test_a_replica_that_is_fetching_its_rows_clears_too(monkeypatch: pytest.Monk
 @pytest.mark.parametrize("stage", [DiskRoom.LOW, DiskRoom.CRITICAL])
 def test_full_disks_take_a_drop_and_clear_it_with_its_history(stage: DiskRoom) -> None:
     ring = Seated(splits=[space(0), key(6)])
-    ring.connect().commit(rows(13) | rows(2, 2))
+    for _ in range(2):
+        ring.connect().commit(rows(13) | rows(2, 2))
     for machine in ring.machines:
         machine.disk.conditions = Conditions(space=stage)
     ring.run_for(3)

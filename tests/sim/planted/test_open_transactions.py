@@ -16,6 +16,7 @@ import pytest
 from tests.replication.kv import (
     test_clock,
     test_commit,
+    test_leases,
     test_locks,
     test_lost_range,
     test_reads,
@@ -52,6 +53,8 @@ from ourodb.replication.kv.replica.read_server import SeatReadServer
 from ourodb.replication.kv.replica.versions import Versions
 from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica import row_locks
+from ourodb.replication.ranges.replica.lock_lease import LockLease
+from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.sim import ouro, run
 from ourodb.sim.workloads.open_transactions import servers, workload
@@ -432,6 +435,17 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "only written keys get intents": (
         around(LockingStep, "_intents", intents_only_for_writes),
         test_commit.test_a_key_that_is_only_locked_stays_held_in_its_mode_under_the_next_leader,
+    ),
+    **{
+        f"a lease is ignored: {lose.__name__}": (
+            always(RangeReplica, "raise_stamp") if lose is test_leases.silence else always(LockLease, "note"),
+            partial(test_leases.test_no_child_commits_after_its_parent_has_gone, lose=lose),
+        )
+        for lose in test_leases.LOSSES
+    },
+    "a commit passes the end of its lease": (
+        lambda patch: patch.setattr(Change, "is_too_late", False),
+        test_leases.test_a_late_commit_can_not_pass_the_end_of_its_lease,
     ),
     "a deposed leader's lock is believed": (
         always(Leaders, "_is_stale", False),

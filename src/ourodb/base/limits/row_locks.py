@@ -34,7 +34,7 @@ ROW_LOCKS_BYTES_MAX: int = 512 * MIB
 ROW_LOCK_BYTES: Final = 256
 """The row locks of one node's leaders, if it allows ``OPEN_KEYS_MAX``, and what each counts beside its position."""
 
-OPEN_PIECE_KEYS_MAX: int = 512
+OPEN_PIECE_KEYS_MAX: int = 1_024
 OPEN_PIECE_BYTES_MAX: int = 512 * KIB
 """One request to a leader, as its log entry has it, and one answer. A larger row travels alone."""
 
@@ -64,8 +64,10 @@ ROW_LOCKS_FREED_PER_TICK_MAX: int = 4_096
 COMMIT_WAIT_MS_MAX: Final = 2_000
 """How long a commit waits for an older open transaction to free a key; twice as long for a younger one."""
 
-RESOLUTION_DELAY_MS_MAX: Final = 4
-"""How long the intents of a hot row's commit stay unresolved, to share entries with the next holder's."""
+LOCK_LEASE_US: Final = 500_000
+"""How far beyond its entry a lease of row locks reaches. All nodes have to agree on it."""
+RESOLUTION_DELAY_MS_MAX: Final = 50
+"""How long a resolution for which nobody waits may wait for its range's next entry."""
 
 ROW_LOCK_DRAIN_MS: Final = 1_000
 """How long a leader admits no new transactions and waits for the others, before it hands over or its range merges."""

@@ -203,10 +203,16 @@ class Leadership:
 
     # --- reads
 
-    def ask(self, commit: int) -> int:
-        """Begin a round and send it to every voter."""
+    def ask(self, commit: int, is_thrifty: bool = False) -> int:
+        """Begin a round and send it to every voter.
+
+        Args:
+            is_thrifty: mostly ask only those that have confirmed the last round. If one has failed since, this round
+                waits for the next heartbeat.
+        """
+        asked = self._rounds.quickest if is_thrifty and not self._rounds.open else []
         self._rounds.asked += 1
-        for to in self._log.voters:
+        for to in asked or self._log.voters:
             peer = self.peers.get(to)
             if peer is not None:
                 self._send_heartbeat(to, peer, commit)
@@ -245,6 +251,7 @@ class Leadership:
         they answer.
         """
         self.is_resting = False
+        self._rounds.quickest = []
         self.heartbeat_at_ms = now_ms + self._timing.heartbeat_ms
         for peer in self.peers.values():
             if self._rested_ms - peer.heard_ms < self._election_ms:
@@ -257,6 +264,7 @@ class Leadership:
         if self.transfer_to is not None and now_ms >= self._transfer_until_ms:
             self._give_up_transfer()
         self.heartbeat_at_ms = now_ms + self._timing.heartbeat_ms
+        self._rounds.quickest = []
         for to, peer in self.peers.items():
             self._send_heartbeat(to, peer, commit)
             if peer.in_flight and peer.needs_check(now_ms, self._timing.round_trip_ms(to)):

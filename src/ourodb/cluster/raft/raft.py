@@ -353,9 +353,11 @@ class Raft:
         self._advance(leadership)
         return first, self._output(now_ms)
 
-    def confirm(self, now_ms: int) -> tuple[int | None, Output]:
+    def confirm(self, now_ms: int, is_thrifty: bool = False) -> tuple[int | None, Output]:
         """Begin to confirm that this machine still leads; a linearizable read calls this after it has arrived.
 
+        Args:
+            is_thrifty: see ``Leadership.ask``.
         Returns:
             A round. Once ``Confirmed`` has it or a later one, the applied state includes every write acknowledged
             before this call. No ``Confirmed`` comes if the leadership ends first. None: the machine isn't the leader,
@@ -365,7 +367,7 @@ class Raft:
         leadership = self._rouse(now_ms)
         if leadership is None or leadership.is_handed_over or self._log.term_at(self.commit) != self.term:
             return None, Output([])
-        number = leadership.ask(self.commit)
+        number = leadership.ask(self.commit, is_thrifty)
         return number, self._output(now_ms)
 
     def change_voters(self, now_ms: int, voters: tuple[NodeId, ...]) -> tuple[int | None, Output]:

@@ -24,13 +24,15 @@ class Rounds:
     Attributes:
         asked: the last round begun.
         confirmed: the last round reported to the driver.
+        quickest: the followers that have confirmed it, until the next heartbeat.
     """
 
-    __slots__ = ("_answered", "_counted_from", "asked", "confirmed")
+    __slots__ = ("_answered", "_counted_from", "asked", "confirmed", "quickest")
 
     def __init__(self) -> None:
         self.asked = 0
         self.confirmed = 0
+        self.quickest: list[NodeId] = []
         self._counted_from = 0
         self._answered: dict[NodeId, int] = {}
 
@@ -48,6 +50,7 @@ class Rounds:
         """Ignore all replies to the rounds begun so far."""
         self._counted_from = self.asked + 1
         self._answered.clear()
+        self.quickest = []
 
     def ask_again(self) -> None:
         """Count replies again, with a new round in place of those that were left open."""
@@ -68,4 +71,5 @@ class Rounds:
         if number <= self.confirmed:
             return None
         self.confirmed = number
+        self.quickest = [voter for voter, answered in self._answered.items() if answered >= number]
         return number

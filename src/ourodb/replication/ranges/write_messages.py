@@ -169,7 +169,7 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
         grants: for each key, the name of the grant under which the transaction holds it; empty: it doesn't.
         anchor: the position of the transaction's record.
         at_us: the earliest time of the entry.
-        xid_or_number: the place that ``holder_xid`` and ``undo_from`` share in the message.
+        xid_or_number: the place that ``holder_xid``, ``undo_from`` and ``before_us`` share in the message.
         since, term: of a lock: the ``Range.since`` and the term of the only leader that may give it.
     """
 
@@ -190,6 +190,11 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     @property
     def holder_xid(self) -> int:
         """Of a lock: the client's id of the transaction, which waiters hear."""
+        return self.xid_or_number
+
+    @property
+    def before_us(self) -> int:
+        """Of a commit: the end of the lease of its locks without intents; 0: it has none."""
         return self.xid_or_number
 
     @property

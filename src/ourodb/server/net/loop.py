@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-import secrets
+import random
 import time
 from collections.abc import Callable
 
@@ -24,15 +24,18 @@ class SystemClock:
 
 
 class SystemRandom:
-    """The operating system's generator."""
+    """The operating system's generator. It only seeds the numbers, which are no secrets, and which each append draws."""
 
-    __slots__ = ()
+    __slots__ = ("_numbers",)
+
+    def __init__(self) -> None:
+        self._numbers = random.Random()
 
     def bytes(self, count: int) -> bytes:
         return os.urandom(count)
 
     def below(self, bound: int) -> int:
-        return secrets.randbelow(bound)
+        return self._numbers.randrange(bound)
 
 
 class LoopScheduler:

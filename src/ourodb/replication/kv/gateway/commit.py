@@ -1,10 +1,11 @@
 """The commit of an open transaction, at its gateway.
 
-One locked key is the *anchor*. All keys outside its piece first get intents, also those that are only locked. Then one
-entry has the writes of that piece and, at the anchor, the record. That entry needs the anchor's lock, so a leader that
-has neither lock nor record knows that the transaction never commits. Unless it hears of the entry, the gateway asks for
-the record, which also voids the copies that are under way. Only then it tries again, or aborts. It asks for as
-long as the anchor's range lacks a majority, and only the commit's own keys wait with it.
+One locked key is the *anchor*. All keys outside its piece first get intents, but for those of ranges in which it only
+holds locks under a lease (``ranges.replica.lock_lease``). Then one entry has the writes of that piece and, at the
+anchor, the record. That entry needs the anchor's lock, so a leader that has neither lock nor record knows that the
+transaction never commits. Unless it hears of the entry, the gateway asks for the record, which also voids the copies
+that are under way. Only then it tries again, or aborts. It asks for as long as the anchor's range lacks a majority, and
+only the commit's own keys wait with it.
 
 A *large* commit has more keys than one piece takes, and may last longer than a read waits at a replica. So reads pass
 its intents, and it counts as in flight (``clock``) until they are all resolved.
@@ -26,6 +27,7 @@ from ourodb.replication.kv.gateway.step_sender import (
     StepSender,
     answer_failure,
     answer_too_large,
+    ignore,
     is_stuck,
 )
 from ourodb.replication.kv.messages import protocol, steps
@@ -48,24 +50,6 @@ class Commits:
         self.records = Records(leaders)
         self.end_seat = end_seat
         self.large_keys = 0
-        self._put_off: list[Callable[[], None]] = []
-
-    def put_off(self, resolve: Callable[[], None]) -> None:
-        """Resolve intents along with the next commit's. A hot row's commits come singly, and share no entry else."""
-        if not self._put_off:
-            self.leaders.after(limits.RESOLUTION_DELAY_MS_MAX, partial(_call_all, self._put_off))
-        self._put_off.append(resolve)
-
-    def catch_up(self) -> None:
-        """Send the resolutions that were put off."""
-        if self._put_off:
-            _call_all(self._put_off)
-            self._put_off = []
-
-
-def _call_all(callbacks: list[Callable[[], None]]) -> None:
-    while callbacks:
-        callbacks.pop()()
 
 
 class Attempts:
@@ -117,6 +101,9 @@ class Commit:
         self._keys = keys
         """The written and the locked keys that are to have no intents, ascending."""
         self._promised: list[bytes] = []
+        self._leased: list[bytes] = []
+        self._lease_us = 0
+        """The keys that need no intents if the commit is earlier than this."""
         self._is_large = False
         self._large_keys = 0
         """Its share of ``Commits.large_keys``."""
@@ -142,11 +129,15 @@ class Commit:
                 yield 1
         if only_locked:
             self._keys = sorted(self._written + only_locked)
+        if self._anchor not in handle.writes:
+            self._anchor = next(filter(handle.grants.__contains__, self._written), self._anchor)
         handle.anchor = position_of(self._anchor)
         if len(self._keys) > self._leaders.server.keys_max:
             self._leaders.end(handle)
             answer_too_large(self._answer, self._leaders.server.keys_max)
         elif self._written:
+            if 0 < len(only_locked) <= limits.MANY_LOCKS_MIN:
+                self._use_leases()
             self._admit()
         else:
             self._run(steps.CONFIRM, self._keys, self._confirmed)
@@ -165,6 +156,28 @@ class Commit:
             self._answer(protocol.OK, self._leaders.clock.now_us(), [])
         else:
             self._abort(reply)
+
+    # Leases
+
+    def _use_leases(self) -> None:
+        """Set the keys of those ranges apart that then need no entry."""
+        handle, keys, now_us = self._handle, self._keys, self._leaders.clock.now_us()
+        self._keys, start = [], 0
+        while start < len(keys):
+            part = keys[start : self._leaders.range_end(keys, start, len(keys))]
+            lease_us = 0
+            if handle.writes.keys().isdisjoint(part) and self._anchor not in part:
+                lease_us = min([handle.leases[handle.grants[key]] for key in part])
+            if lease_us > now_us:
+                self._leased += part
+                self._lease_us = min(self._lease_us or lease_us, lease_us)
+            else:
+                self._keys += part
+            start += len(part)
+
+    def _prepare_without_leases(self) -> None:
+        self._keys, self._leased, self._lease_us = sorted(self._keys + self._leased), [], 0
+        self._prepare()
 
     # Intents
 
@@ -215,7 +228,6 @@ class Commit:
             return
         others, self._keys = keys[:start] + keys[end:], keys[start:end]
         self._promised = sorted(self._promised + others) if self._promised else others
-        self._commits.catch_up()
         self._run(steps.PREPARE, others, self._prepared)
 
     def _prepared(self, reply: Reply) -> None:
@@ -232,15 +244,18 @@ class Commit:
         if self._attempts.is_given_up:
             self._abort(Reply(steps.AGAIN))
             return
+        if self._leased and self._lease_us <= self._leaders.clock.now_us():
+            self._prepare_without_leases()
+            return
         assert self._anchor in self._handle.grants, "the deciding entry needs the anchor's lock"
         flight = self._attempts.flight = self._leaders.clock.begin_commit(self._written)
         request = self._handle.request(steps.COMMIT, self._keys)
-        request.at_us = flight.after_us + 1
+        request.at_us, request.xid_or_number = flight.after_us + 1, self._lease_us
         self._leaders.send(request, partial(self._decided, flight))
 
     def _decided(self, flight: Flight, reply: Reply) -> None:
         if reply.status == steps.DONE:
-            self._committed(flight, reply.at_us, is_hot=reply.waiter_count > 0)
+            self._committed(flight, reply.at_us)
         elif reply.is_final:
             self._run(steps.ASK, [self._anchor], partial(self._told, flight, reply))
 
@@ -263,17 +278,16 @@ class Commit:
         if is_stuck(self._leaders, self._handle, refusal, waited_ms):
             self._abort(Reply(steps.STUCK))
         elif refusal.status <= steps.AGAIN and waited_ms < limits.OPEN_PATIENCE_MS:
-            self._leaders.after(RETRY_MS, self._prepare)
+            self._leaders.after(RETRY_MS, self._prepare_without_leases)
         else:
             self._abort(refusal)
 
-    def _committed(self, flight: Flight, at_us: int, *, is_hot: bool = False) -> None:
+    def _committed(self, flight: Flight, at_us: int) -> None:
         assert not self._handle.is_decided, "a transaction has one outcome"
         self._handle.is_decided = True
-        if is_hot and self._promised:
-            self._commits.put_off(partial(self._resolve, at_us))
-        else:
-            self._resolve(at_us)
+        if self._leased:
+            self._run(steps.UNLOCK, self._leased, ignore, at_us)
+        self._resolve(at_us)
         if self._is_large:
             self._flight = flight
         else:
@@ -304,7 +318,7 @@ class Commit:
     def _undo(self) -> None:
         assert not self._handle.is_decided, "a transaction has one outcome"
         self._handle.is_decided = True
-        self._run(steps.RELEASE, sorted(self._promised + self._keys), self._end)
+        self._run(steps.RELEASE, sorted(self._promised + self._keys + self._leased), self._end)
 
     def _resolve(self, at_us: int) -> None:
         if self._promised:

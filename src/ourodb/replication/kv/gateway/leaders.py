@@ -38,6 +38,7 @@ class TransactionHandle:
 
     Attributes:
         grants: the name of the grant of each key that it holds.
+        leases: by the name of a grant, the time before which all its locks count, even if they are lost.
         writes, anchor: of a commit or a load: the values by key, and the position of the record.
         is_decided: its client has the outcome, and only its cleanup is left.
         unlocking: how many of its rollbacks to savepoints the leaders have yet to answer.
@@ -47,6 +48,7 @@ class TransactionHandle:
         self.id = id
         self.request_number = 0
         self.grants: dict[bytes, bytes] = {}
+        self.leases: dict[bytes, int] = {}
         self.writes: dict[bytes, bytes | None] = {}
         self.anchor = b""
         self.is_decided = False

@@ -53,6 +53,10 @@ def answer_too_large(answer: Answer, keys_max: int) -> None:
     answer(protocol.TOO_LARGE, 0, [text.encode()])
 
 
+def ignore(reply: Reply) -> None:
+    """What a leader hasn't unlocked goes with the next heartbeat."""
+
+
 def is_stuck(leaders: Leaders, handle: TransactionHandle, reply: Reply, waited_ms: int) -> bool:
     """Whether a commit gives up its wait. No deadlock detector sees it, so of two the younger one yields."""
     most_ms = limits.COMMIT_WAIT_MS_MAX * (1 if reply.detail < handle.id else 2)

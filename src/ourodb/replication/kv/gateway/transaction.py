@@ -18,6 +18,7 @@ from ourodb.replication.kv.gateway.step_sender import (
     StepSender,
     answer_failure,
     answer_too_large,
+    ignore,
 )
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.read_indexes import ReadIndexes
@@ -124,6 +125,8 @@ class Transaction:
         if reply.status == steps.WAITING:
             self._waits(pending, reply)
             return
+        leases = self._opened().leases
+        leases[reply.detail] = min(leases.get(reply.detail, reply.lease_us), reply.lease_us)
         for at, record in enumerate(reply.records):
             value = pending.values[keys[at]] = value_of(record)
             pending.size += len(value or b"")
@@ -245,7 +248,7 @@ class Transaction:
         self._has_ended = handle.is_decided = True
         keys = [*self._stop_locking(), *self._modes]
         if 0 < len(keys) <= limits.OPEN_PIECE_KEYS_MAX:
-            StepSender(self._leaders, handle, steps.UNLOCK, sorted(keys), _ignore).go_on()
+            StepSender(self._leaders, handle, steps.UNLOCK, sorted(keys), ignore).go_on()
         self._leaders.end(handle)
 
     # Writing
@@ -288,7 +291,3 @@ class Transaction:
             answer(protocol.OK, reply.at_us, [])
         else:
             answer_failure(answer, reply)
-
-
-def _ignore(reply: Reply) -> None:
-    """What a leader hasn't unlocked goes with the next heartbeat."""

@@ -18,13 +18,16 @@ LOCK: Final = 1
 HOLD: Final = 2
 """Lock keys for a write. The reply has the grant's name."""
 UNLOCK: Final = 3
-"""End a wait, and undo what the requests from ``undo_from`` on have taken of the keys."""
+"""End a wait, and undo what the requests from ``undo_from`` on have taken of the keys.
+
+``at_us`` is the time of the commit, if these locks had a lease in place of intents.
+"""
 CONFIRM: Final = 4
 """Check that the locks have lasted, and that the leader still leads."""
 PREPARE: Final = 5
 """Lock the keys that name no grant, and replace all these locks with intents. ``mode`` is ``LARGE`` or 0."""
 COMMIT: Final = 6
-"""Lock likewise, and write values and record. The reply has the commit's time, and ``waiter_count``."""
+"""Lock likewise, and write values and record. The reply has the commit's time."""
 ASK: Final = 7
 """The reply has the time of the record at the only key; 0: no earlier ``COMMIT`` has taken place, or will."""
 LOAD: Final = 8
@@ -83,7 +86,7 @@ class Reply:
         at_us: the time of the range's last change, unless the step says otherwise.
         range, index, term: the last entry that the leader has applied.
         holder_xid: with ``WAITING``, the client's id of the holder.
-        waiter_count: after a write, how many transactions wait for the anchor. It shares its bytes with ``holder_xid``.
+        lease_us: after a lock, the end of the range's lease. It shares its bytes with ``holder_xid``.
         records: as stored; empty for a key without one.
     """
 
@@ -91,13 +94,13 @@ class Reply:
         self.status = status
         self.detail = detail
         self.at_us = at_us
-        self.range = self.index = self.term = self.holder_xid = self.waiter_count = 0
+        self.range = self.index = self.term = self.holder_xid = self.lease_us = 0
         self.records: Sequence[bytes] = ()
         self.is_final = True
 
     def encode(self) -> Outcome:
         assert self.is_final or self.status == WAITING, "only a wait has a further reply"
-        last = self.holder_xid if self.status == WAITING else self.waiter_count
+        last = self.holder_xid if self.status == WAITING else self.lease_us
         head = _HEAD.pack(self.status, self.range, self.index, self.term, last)
         return Outcome([head, self.detail, *self.records], is_final=self.is_final, at_us=self.at_us)
 
@@ -108,6 +111,6 @@ def decode_reply(outcome: Outcome) -> Reply:
     if reply.status == WAITING:
         reply.holder_xid = last
     else:
-        reply.waiter_count = last
+        reply.lease_us = last
     reply.records, reply.is_final = outcome.rows[2:], outcome.is_final
     return reply

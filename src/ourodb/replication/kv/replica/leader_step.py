@@ -50,12 +50,12 @@ class LeaderStep:
 
     def may_go_on(self) -> bool:
         """Whether the seat stands, and the replica has led all the positions since the request came."""
-        replica = self.replica
+        replica, end = self.replica, self.replica.range.end
         return (
             replica.may_grant
             and replica.term == self._term
-            and replica.range.has(self.positions[0])
-            and replica.range.has(self.positions[-1])
+            and replica.range.start <= self.positions[0]
+            and (end is None or self.positions[-1] < end)
             and not self.is_deposed()
         )
 
@@ -69,9 +69,9 @@ class LeaderStep:
         else:
             self.refuse()
 
-    def succeed(self, detail: bytes = b"", records: Sequence[bytes] = ()) -> None:
+    def succeed(self, detail: bytes = b"", records: Sequence[bytes] = (), lease_us: int = 0) -> None:
         reply = Reply(steps.DONE, detail, self.replica.last_us)
-        reply.records = records
+        reply.records, reply.lease_us = records, lease_us
         self.reply(reply)
 
     def refuse(self, error: Exception | None = None) -> None:

@@ -67,9 +67,9 @@ class LockServer:
             self._size += table.size - before
             self._alarm.arm()
 
-    def is_alive(self, transaction: bytes) -> bool:
+    def is_alive(self, transaction: bytes, now_ms: int = 0) -> bool:
         return (
-            self._lease_ms > self._peers.now_ms()
+            self._lease_ms > (now_ms or self._peers.now_ms())
             and not self._has_ended(transaction)
             and steps.seat_of(transaction) == self._store.view.seat.number
         )
@@ -88,7 +88,7 @@ class LockServer:
     def _table_of(self, replica: RangeReplica) -> RowLocks:
         table = replica.locks.rows
         if table is None or table.term != replica.term:
-            table = replica.locks.rows = RowLocks(replica.range.id, replica.term, replica.intents)
+            table = replica.begin_row_locks()
         return table
 
     def _on_heartbeat(self, sender: NodeId, heartbeat: SeatHeartbeat) -> None:
@@ -105,7 +105,10 @@ class LockServer:
             if replica.term > table.term or not replica.can_give:
                 replica.locks.rows = None
                 continue
-            table.expire(self.is_alive)
+            if table.grants and self._lease_ms <= now_ms:
+                # The gateway may still commit the transactions that lose their locks here.
+                replica.raise_stamp(replica.lease.promised_us)
+            table.expire(lambda transaction: self.is_alive(transaction, now_ms))
             if table.grants:
                 self._alarm.arm()
             size += table.size

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom, Later, Store
@@ -39,6 +40,8 @@ from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.write.apply import wait_for
+
+_LOCKING: Final = (steps.LOCK, steps.HOLD, steps.PREPARE, steps.COMMIT)
 
 
 def keeps_lock(flags: int, value: bytes | None) -> bool:
@@ -116,7 +119,9 @@ class LockingStep:
         return self._step.may_go_on() and not self._grant.is_void
 
     def _is_shut_out(self) -> bool:
-        """Whether the range drains, and the step would add a holder."""
+        """Whether the range drains, and the step would add a holder; or whether lost locks may still count."""
+        if self._step.kind in _LOCKING and not self._step.replica.outlast_lost_locks():
+            return True
         return (
             self._step.kind <= steps.HOLD
             and not self._grant.modes
@@ -149,6 +154,7 @@ class LockingStep:
                 resolve(step)
             else:
                 step.succeed()
+                self._renew_lease()
         elif kind == steps.CONFIRM:
             step.confirm(step.succeed)
         elif kind == steps.LOAD and getattr(self._store, "is_behind", False) and not self._store.read_only:
@@ -210,10 +216,11 @@ class LockingStep:
         step, grant = self._step, self._grant
         if grant.named_ms < 0:
             grant.named_ms = step.replica.locks.now_ms()
+        lease_us = step.replica.lease.until_us
         if self._needs_confirmation():
-            step.confirm(partial(step.succeed, grant.name, self._records))
+            step.confirm(partial(step.succeed, grant.name, self._records, lease_us))
         else:
-            step.succeed(grant.name, self._records)
+            step.succeed(grant.name, self._records, lease_us)
 
     def _needs_confirmation(self) -> bool:
         """The commit finds out if a deposed leader gave a lock, but not if it gave a value without one."""
@@ -222,6 +229,14 @@ class LockingStep:
     def _release(self, undo_from: int) -> None:
         for position in self._step.positions:
             self._table.release(self._grant, position, undo_from)
+
+    def _renew_lease(self) -> None:
+        """After a commit that has used it."""
+        replica, at_us = self._step.replica, self._step.request.at_us
+        if at_us and replica.lease.is_due(at_us):
+            change = Change((), replica.lease.end_renewal, least_us=at_us)
+            change.leases = replica.lease.is_renewing = True
+            replica.lead(change, 0)
 
     def _stored_key(self, position: bytes) -> bytes:
         return self._incarnation.to_bytes(4, "big") + position + ROW_BYTE
@@ -232,6 +247,8 @@ class LockingStep:
         blocker = self._table.blocker(self._grant, position, conflicts)
         if blocker is None:
             return False
+        if position in self._ledger.promises:
+            self._step.replica.hurry()
         if self._is_busy(blocker):
             self._end(_waiting_for(blocker, is_final=True))
         else:
@@ -294,7 +311,9 @@ class LockingStep:
         assert not self._grant.is_writing, "a grant has one entry under way"
         self._grant.is_writing = True
         change = Change((), step.refuse, False, Holder(b"", Intent.GRANTED), step.request.at_us, self._make)
-        change.space = self._space_needed()
+        change.space, change.before_us = self._space_needed(), step.request.before_us
+        if step.kind == steps.PREPARE and step.store.view.feature_level >= RELEASE_5:
+            change.leases = all(isinstance(value, int) for value in step.request.values)
         change.done = step.store.loads.timed(partial(self._written, change))
         step.store.lead(step.replica, change, step.positions[0])
 
@@ -348,10 +367,8 @@ class LockingStep:
 
     def _written(self, change: Change, error: Exception | None) -> None:
         self._grant.is_writing = False
-        if error is None:
-            reply = Reply(steps.DONE, b"", change.at_us)
-            reply.waiter_count = self._table.waiters(self._step.request.anchor)
-            self._step.reply(reply)
+        if error is None and not change.is_too_late:
+            self._step.reply(Reply(steps.DONE, b"", change.at_us))
             self._release(0)
         else:
             self._step.refuse(error)

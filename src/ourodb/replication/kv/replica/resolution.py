@@ -20,6 +20,7 @@ from ourodb.replication.ranges.replica.pieces import LedgerPiece, ledger_piece, 
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_intents import writes
+from ourodb.replication.ranges.replica.transaction_records import LARGE
 from ourodb.replication.ranges.transactions.recovery import LEFT_MS, Recovery, resolved_changes
 from ourodb.replication.ranges.write_messages import Outcome, Resolve
 from ourodb.storage.records.mutation import Mutation
@@ -49,13 +50,19 @@ def _settled(step: LeaderStep, error: Exception | None) -> None:
 def resolve(step: LeaderStep) -> None:
     """Apply the intents on a step's keys as of its time; without one, remove them."""
     item = Resolve(step.transaction, step.positions, step.request.at_us)
-    _resolve(step.replica, item, partial(_settled, step))
+    replica, table = step.replica, step.replica.locks.rows
+    change = _resolving(replica, item, partial(_settled, step))
+    is_awaited = replica.read_gate.has_readers or (table is not None and table.has_waiters(step.positions))
+    if is_awaited or step.request.mode & LARGE:
+        replica.lead(change, 0)
+    else:
+        replica.put_off(change)
 
 
-def _resolve(replica: RangeReplica, item: Resolve, done: OnCommitted) -> None:
+def _resolving(replica: RangeReplica, item: Resolve, done: OnCommitted) -> Change:
     # The holder names no positions, so the resolutions of a row's shared locks don't wait for each other.
     end, make = partial(_resolved, replica, item, done), partial(_resolution, replica, item)
-    replica.lead(Change((), end, True, Holder(b"", Intent.SETTLE), item.at_us, make), 0)
+    return Change((), end, True, Holder(b"", Intent.SETTLE), item.at_us, make)
 
 
 def _resolution(replica: RangeReplica, item: Resolve) -> list[Mutation]:
@@ -84,7 +91,7 @@ def _resolution(replica: RangeReplica, item: Resolve) -> list[Mutation]:
 
 def _resolved(replica: RangeReplica, item: Resolve, done: OnCommitted, error: Exception | None) -> None:
     table = replica.locks.rows
-    if table is not None:
+    if table is not None and table.has_waiters(item.positions):
         for position in item.positions:
             table.wake(position)
     done(error)
@@ -119,7 +126,7 @@ def _resolve_left(replica: RangeReplica, transaction: bytes, at_us: int, error: 
         positions.append(position)
     if positions:
         go_on = partial(_resolve_left, replica, transaction, at_us)
-        _resolve(replica, Resolve(transaction, positions, at_us), go_on)
+        replica.lead(_resolving(replica, Resolve(transaction, positions, at_us), go_on), 0)
 
 
 # Records

@@ -20,6 +20,8 @@ BACKDATED: Final = 2
 """The same format, with restored rows in it that keep their timestamps. Earlier releases don't look at this byte."""
 CLEARING: Final = 3
 """The same format, with clearings among its mutations (``clearing``); from ``RELEASE_4`` on."""
+LEASING: Final = 4
+"""The same format; the entry gives a lease (``lock_lease``). From ``RELEASE_5`` on."""
 _HEAD: Final = struct.Struct(">BQQI")
 _STAMP: Final = struct.Struct(">Q")
 _EPOCH: Final = struct.Struct(">I")

@@ -18,6 +18,10 @@ class ReadGate:
         self._intents = intents
         self._waiting: list[tuple[bytes, bytes | None, int, OnReadable]] = []
 
+    @property
+    def has_readers(self) -> bool:
+        return bool(self._waiting)
+
     def when(self, start: bytes, end: bytes | None, at_us: int, done: OnReadable) -> None:
         """Call ``done`` once no intent hides the partitions in [start, end); mostly at once.
 

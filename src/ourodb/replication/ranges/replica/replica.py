@@ -50,12 +50,21 @@ from ourodb.replication.ranges.replica.clearing import clear, clearings_of
 from ourodb.replication.ranges.replica.commit_marks import CommitMark, joined
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.drain import Drain
-from ourodb.replication.ranges.replica.entries import BACKDATED, CLEARING, Head, State, changes_of, head_of
+from ourodb.replication.ranges.replica.entries import (
+    BACKDATED,
+    CLEARING,
+    LEASING,
+    Head,
+    State,
+    changes_of,
+    head_of,
+)
 from ourodb.replication.ranges.replica.epoch_wait import EpochWait
 from ourodb.replication.ranges.replica.group import Group
 from ourodb.replication.ranges.replica.intents import Intents
 from ourodb.replication.ranges.replica.known_moments import KnownMoments
 from ourodb.replication.ranges.replica.lifecycle import ReplicaState, moved
+from ourodb.replication.ranges.replica.lock_lease import LockLease
 from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.log_retention import LogRetention
 from ourodb.replication.ranges.replica.pieces import expanded, write_pieces
@@ -134,7 +143,10 @@ class RangeReplica:
         self.read_gate = ReadGate(intents)
         self._past = past
         self.locks = Locks(intents, lambda: self._now_ms, partial(context.contention.note, range_.keyspace))
+        self.lease = LockLease()
         self._changes = Changes(self.locks)
+        self._put_off: list[Change] = []
+        self._is_hurry_due = False
         self._recheck: Callable[[], None] = lambda: arm(self)
         self._reads: list[OnCommitted] = []
         self._confirming: deque[tuple[int, int, list[OnCommitted]]] = deque()
@@ -273,6 +285,7 @@ class RangeReplica:
         if rest.leads and self._raft is not None:
             if (row_locks := rest.row_locks) is not None:
                 self.locks.rows = row_locks.split_off(self.range.id, self.range.start, self.intents)
+                self.lease.inherit(rest.lease)
             self._driver.feed(self._raft.step(self._now_ms, self._me, TimeoutNow(1)))
 
     @property
@@ -310,6 +323,7 @@ class RangeReplica:
         self._position = (-1, 0)
         state = State.decode(snapshot.data)
         self._stamp, self.epoch_applied, self.epoch_fetched, self.forced = state[:4]
+        self.lease.note(state.stamp)
         if state.commit_us:
             self.intents.mark = CommitMark(state.commit_us, self._now_ms, state.spans_keyspaces)
         self._epoch_noted = self.epoch_applied
@@ -370,7 +384,7 @@ class RangeReplica:
         row_locks = self.row_locks
         if row_locks is None and self.leads and isinstance(self.intents, RowIntents):
             # The term's first transaction must not get a lock now either.
-            row_locks = self.locks.rows = RowLocks(self.range.id, self.term, self.intents)
+            row_locks = self.begin_row_locks()
         if row_locks is None or self.hangs:
             then()
         else:
@@ -404,6 +418,7 @@ class RangeReplica:
             return
         # Such locks are from before a split, and the other range has ignored them.
         self.locks.drop_from(border)
+        self.lease.lose_locks(self._now_ms)
         if self.range.has(border):
             self.intents.adopt(self._ports.store, border, self.range.end)
 
@@ -417,6 +432,7 @@ class RangeReplica:
         if sealed is None:
             return False
         self._moments.merge(merge_known_since(store, self.range.id, merge.range, sealed.stamp))
+        self.lease.note(sealed.stamp)
         if sealed.commit_us:
             mark = CommitMark(sealed.commit_us, self._now_ms, sealed.spans_keyspaces)
             self.intents.mark = joined(self.intents.mark, mark)
@@ -574,8 +590,30 @@ class RangeReplica:
             count: the requests that it adds to the range's load.
         """
         self.requests += count
+        self.hurry()
         self._changes.add(change)
         self._arm(self)
+
+    def put_off(self, change: Change) -> None:
+        """Queue a change together with the next one, or after ``limits.RESOLUTION_DELAY_MS_MAX``."""
+        self._put_off.append(change)
+        if self._changes:
+            self.hurry()
+        elif not self._is_hurry_due:
+            self._is_hurry_due = True
+            self._ports.scheduler.after(limits.RESOLUTION_DELAY_MS_MAX, self._hurry_on_time)
+
+    def _hurry_on_time(self) -> None:
+        self._is_hurry_due = False
+        self.hurry()
+
+    def hurry(self) -> None:
+        """Queue the changes that were put off."""
+        if self._put_off:
+            for change in self._put_off:
+                self._changes.add(change)
+            self._put_off = []
+            self._arm(self)
 
     def release(self, transaction: bytes) -> None:
         """Release the locks of a transaction that has no entry in flight here."""
@@ -617,7 +655,7 @@ class RangeReplica:
         if raft is None or self.range.sealed or self.epoch_applied > self._epoch():
             self._turn_away(reads)
             return
-        number, output = raft.confirm(self._now_ms)
+        number, output = raft.confirm(self._now_ms, isinstance(self.intents, RowIntents))
         if number is None:
             self._turn_away(reads)
         else:
@@ -688,9 +726,24 @@ class RangeReplica:
         table = self.locks.rows
         return table if table is not None and self.leads and table.term == self.term else None
 
+    def begin_row_locks(self) -> RowLocks:
+        """Give this leader an empty table of them."""
+        table = self.locks.rows = RowLocks(self.range.id, self.term, self.intents)
+        self.lease.lose_locks(self._now_ms)
+        return table
+
+    def outlast_lost_locks(self) -> bool:
+        """Raise the stamp to the end of their lease, unless it is too early for that."""
+        if self.lease.is_behind(self._stamp):
+            self.raise_stamp(self.lease.next_stamp(self._ports.clock.wall_us(), self._now_ms))
+        return not self.lease.is_behind(self._stamp)
+
+    def raise_stamp(self, at_us: int) -> None:
+        self._stamp = max(self._stamp, at_us)
+
     @property
     def last_us(self) -> int:
-        """The timestamp of the last change in the log."""
+        """The timestamp of the last change in the log, or a later one; the next change follows it."""
         return self._stamp
 
     @property
@@ -823,6 +876,8 @@ class RangeReplica:
             self._stamp = max(self._stamp, head.stamp)
             self._epoch_noted = max(self._epoch_noted, head.epoch)
             self._retention.floor = max(self._retention.floor, head.floor)
+            if entry.payload[0] == LEASING:
+                self.lease.note(head.stamp)
 
     # Rows
 
@@ -849,6 +904,8 @@ class RangeReplica:
             self._past.spoil(head.stamp)
         elif entry.payload[0] == CLEARING:
             clear(self._rows, clearings_of(entry))
+        elif entry.payload[0] == LEASING:
+            self.lease.begin(head.stamp)
         mutations = self._changes.made(entry.index, entry.term) or changes_of(entry)
         if head.epoch < self.range.since:
             mutations = [each for each in expanded(mutations) if self._may_write(each.position)]

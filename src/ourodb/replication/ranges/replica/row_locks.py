@@ -8,7 +8,7 @@ modes conflict with its own, never for other waiters, so an upgrade can't wait f
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -157,8 +157,8 @@ class RowLocks:
             self._queues.setdefault(position, {})[grant] = None
         grant.awaited, grant.conflicts, grant.wake = position, conflicts, wake
 
-    def waiters(self, position: bytes) -> int:
-        return len(self._queues.get(position, ()))
+    def has_waiters(self, positions: Sequence[bytes]) -> bool:
+        return bool(self._queues) and not self._queues.keys().isdisjoint(positions)
 
     def leave(self, grant: RowGrant) -> None:
         """End the grant's wait, if it has one."""

@@ -1,0 +1,115 @@
+"""Pieces beside their twins in Python, and beside single merges. If this fails, replicas store or read other rows."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from pathlib import Path
+from random import Random
+
+import pytest
+from tests.harness.native import twins
+
+from ourodb.backup.contents.merging import chunks_of, without_later
+from ourodb.base import limits
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.records.key_values import MOVED, mutation_of, record_of, value_of
+from ourodb.storage.records.keys import ROW_BYTE
+from ourodb.storage.records.merge import merge
+from ourodb.storage.records.pieces import encode_piece, key_of, position_of
+from ourodb.storage.write.apply import TableUse, apply_all
+from ourodb.storage.write.past import Past
+from ourodb.storage.write.pieces import write_piece
+
+TABLE = b"\0\0\0\7"
+WHOLE = (TABLE, b"\0\0\0\x08")
+
+
+def outcome(function, *arguments):
+    try:
+        return function(*arguments)
+    except ValueError:
+        return ValueError
+
+
+def some_value(random: Random) -> bytes | None:
+    return random.choice([None, MOVED, random.randbytes(random.choice([1, 4, 8, 21, 900]))])
+
+
+def test_both_twins_give_the_same() -> None:
+    python, native = twins("ourodb.storage.records.pieces")
+    random = Random(1)
+    for _ in range(2_000):
+        keys = [
+            bytes(random.choices(b"\0\1\xff", k=random.randint(1, 9))) for _ in range(random.randrange(9))
+        ]
+        values = [some_value(random) for _ in keys]
+        piece = python.encode_piece(keys, values)
+        cut = piece[: random.choice([len(piece), random.randint(0, len(piece))])]
+        stored = python.positions_in(piece, TABLE, ROW_BYTE)
+        for name, *arguments in [
+            ("encode_piece", keys, values[random.randrange(2) :]),
+            ("encode_cells", values),
+            ("decode_cells", cut, random.choice([0, 0, 1, 5_000])),
+            ("positions_in", cut, TABLE, ROW_BYTE),
+            ("records_in", cut, b"head"),
+            *[("position_of", key) for key in keys],
+            *[("key_of", key) for key in stored],
+        ]:
+            assert outcome(getattr(native, name), *arguments) == outcome(getattr(python, name), *arguments)
+        records = [
+            merge(record_of(some_value(random), 1), record_of(one, random.randint(2, 9))) for one in values
+        ]
+        bounds = (
+            random.randint(7, 12),
+            random.randint(1, 5),
+            random.randint(1, 9),
+            random.choice([9, 30, 9_000]),
+        )
+        copied = [twin.copy_rows(zip(stored, records, strict=True), *bounds) for twin in (python, native)]
+        assert copied[0] == copied[1]
+
+
+def test_a_scan_passes_values_and_tombstones_without_stopping() -> None:
+    stored = TABLE + position_of(b"key") + ROW_BYTE
+    pairs = [(stored, record_of(value, 5)) for value in (None, b"value")]
+    for twin in twins("ourodb.storage.records.pieces"):
+        assert twin.copy_rows(iter(pairs), 5, 9, 9, 99) == (encode_piece([b"key"], [b"value"]), 1, 2, None)
+
+
+def some_piece(random: Random) -> dict[bytes, bytes | None]:
+    sizes = [
+        most - less
+        for most in (2, limits.MULTI_GET_KEYS_MIN, limits.UNREAD_PIECE_KEYS_MIN)
+        for less in (0, 1)
+    ]
+    first, is_load = 70 * random.randrange(12), random.random() < 0.5
+    numbers = sorted(random.sample(range(first, first + 70), random.choice([*sizes, 70, 70])))
+    return {one.to_bytes(2, "big"): random.randbytes(3) if is_load else some_value(random) for one in numbers}
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_pieces_and_their_repeats_leave_the_rows_of_merges_and_every_past(seed: int, tmp_path: Path) -> None:
+    random, merged = Random(seed), MemoryStore()
+    use, plain = (TableUse(TABLE, 0, has_headers=False) for _ in range(2))
+    log = {at_us: some_piece(random) for at_us in range(1, 41)}
+    with closing(RocksStore(tmp_path, None, row_cache_bytes=random.choice([1_000, 1 << 24]))) as store:
+        use.past = Past(store, 1, 3_600)
+        for at_us, piece in log.items():
+            stored = TABLE + position_of(min(piece)) + ROW_BYTE
+            if random.random() < 0.3:
+                store.get(DATA, stored)
+            for each in (at_us, random.randint(1, at_us)):
+                write_piece(store, use, encode_piece([*log[each]], [*log[each].values()]), each, 5)
+            apply_all(
+                merged, [(plain, mutation_of(7, position_of(key), piece[key], at_us)) for key in piece], 5
+            )
+            assert store.get(DATA, stored) == merged.get(DATA, stored)
+        assert list(store.scan(DATA, *WHOLE)) == list(merged.scan(DATA, *WHOLE))
+        model = {}
+        for at_us, piece in log.items():
+            model |= piece
+            chunks = without_later(chunks_of(store, WHOLE, 1, at_us), at_us)
+            found = {key_of(TABLE + key): value_of(record) for chunk in chunks for key, record in chunk}
+            assert found == model
