@@ -32,6 +32,8 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "CLEARED_SINGLY_KEYS_MAX": FEW,
     "OPEN_PIECE_KEYS_MAX": (1, 2),
     "ROW_LOCKS_FREED_PER_TICK_MAX": FEW,
+    "COMPRESSED_PIECE_BYTES_MIN": (1, 64),
+    "APPLIED_PIECES_BYTES_MAX": (1, 256),
     "UNREAD_PIECE_KEYS_MIN": (1, 2),
     "UNSAVED_INTENTS_MAX": (0, 3),
 }

@@ -111,6 +111,7 @@ def test_the_fence_outlasts_a_compaction_and_a_restart_with_an_older_view() -> N
     ring.run_for(3)
     ring.soon(2, lambda: ring.replica(2, A).compact(ring.replica(2, A).applied))
     ring.soon(2, lambda: log.mark_applied(applied))
+    ring.soon(2, ring.node(2).ports.store.sync_now)
     ring.run_for(0.1)
     ring.lagging.add(2)
     ring.kill(2)

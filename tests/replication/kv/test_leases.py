@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from tests.harness.seated import Client, Seated
-from tests.harness.virtual_ring import HOLD, everything_passes
+from tests.harness.virtual_ring import HOLD
 from tests.replication.kv.locking import (
     NEW,
     A,
@@ -14,6 +14,7 @@ from tests.replication.kv.locking import (
     C,
     D,
     ask_commit,
+    ask_lock,
     holder,
     is_clean,
     lock,
@@ -24,7 +25,7 @@ from tests.replication.kv.locking import (
 
 from ourodb.base import limits
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import ABORTED, KEY_SHARE, OK
+from ourodb.replication.kv.messages.protocol import ABORTED, IF_PRESENT, KEY_SHARE, OK
 
 pytestmark = pytest.mark.slow
 
@@ -123,16 +124,30 @@ def test_no_child_commits_after_its_parent_has_gone(ring: Seated, lose: Callable
     assert client.wait(ask_commit(client, {B: NEW})).status == ABORTED
 
 
-def test_a_late_commit_can_not_pass_the_end_of_its_lease(ring: Seated) -> None:
-    client = leased(ring)
+def with_a_lost_lock(ring: Seated) -> tuple[Client, int, Client, int]:
+    """A commit that is held on its way, and another client's request for the lock that it has lost."""
+    client, other = leased(ring), ring.connect()
     once(ring, steps.COMMIT, HOLD)
-    number = ask_commit(client, {B: NEW})
+    committing = ask_commit(client, {B: NEW})
     ring.until(lambda: ring.held)
     ring.replica(2, C).locks.rows = None
-    holder(ring, A, C).commit({A: None, C: None})
-    ring.fate = everything_passes
+    return client, committing, other, ask_lock(other, C)
+
+
+def test_the_next_holder_waits_for_a_commit_that_has_lost_the_lock(ring: Seated) -> None:
+    client, committing, other, locking = with_a_lost_lock(ring)
+    assert waits(ring, other, locking, 1.5 * LEASE_S)
     ring.let_in()
-    assert client.wait(number).status == ABORTED
+    assert other.wait(locking).moment > client.wait(committing).moment > 0
+    assert lock(other, B, flags=IF_PRESENT) == [NEW]
+
+
+def test_a_late_commit_can_not_pass_the_end_of_its_lease(ring: Seated) -> None:
+    client, committing, _, _ = with_a_lost_lock(ring)
+    ring.run_for(1.5 * LEASE_S)
+    ring.connect().commit({A: None})
+    ring.let_in()
+    assert client.wait(committing).status == ABORTED
 
 
 def test_a_new_leader_does_not_stamp_ahead_of_the_clocks(ring: Seated) -> None:

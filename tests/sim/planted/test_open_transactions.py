@@ -443,6 +443,10 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         )
         for lose in test_leases.LOSSES
     },
+    "a lock passes a commit that has lost it": (
+        always(SeatClock, "flight_holding"),
+        test_leases.test_the_next_holder_waits_for_a_commit_that_has_lost_the_lock,
+    ),
     "a commit passes the end of its lease": (
         lambda patch: patch.setattr(Change, "is_too_late", False),
         test_leases.test_a_late_commit_can_not_pass_the_end_of_its_lease,

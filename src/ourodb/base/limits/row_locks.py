@@ -39,7 +39,11 @@ OPEN_PIECE_BYTES_MAX: int = 512 * KIB
 """One request to a leader, as its log entry has it, and one answer. A larger row travels alone."""
 
 LOADED_PIECES_MAX: Final = 8
-"""From ``RELEASE_5`` on a load sends so many pieces as one, up to ``OPEN_PIECE_BYTES_MAX`` of keys and values."""
+LOADED_BYTES_MAX: Final = MIB
+"""From ``RELEASE_5`` on a load sends so many pieces as one, up to this size of keys and values."""
+COMPRESSED_PIECE_BYTES_MIN: int = 2 * KIB
+APPLIED_PIECES_BYTES_MAX: int = 64 * KIB
+"""A replica that catches up lets other work go on after entries of this size, which may have ten thousand keys."""
 UNREAD_PIECE_KEYS_MIN: int = 64
 """For so many keys it pays to ask whether any lies between them, instead of reading each."""
 MULTI_GET_KEYS_MIN: Final = 16
@@ -66,6 +70,8 @@ COMMIT_WAIT_MS_MAX: Final = 2_000
 
 LOCK_LEASE_US: Final = 500_000
 """How far beyond its entry a lease of row locks reaches. All nodes have to agree on it."""
+LEASED_KEYS_MAX: Final = 4_096
+"""A commit with more keys that are only locked would outlast the lease."""
 RESOLUTION_DELAY_MS_MAX: Final = 50
 """How long a resolution for which nobody waits may wait for its range's next entry."""
 

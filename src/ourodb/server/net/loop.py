@@ -24,7 +24,7 @@ class SystemClock:
 
 
 class SystemRandom:
-    """The operating system's generator. It only seeds the numbers, which are no secrets, and which each append draws."""
+    """The operating system's generator. It only seeds the numbers: they are no secrets, and drawn often."""
 
     __slots__ = ("_numbers",)
 

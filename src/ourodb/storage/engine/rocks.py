@@ -41,7 +41,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
-from itertools import chain
+from itertools import chain, repeat
+from operator import setitem
 from pathlib import Path
 from typing import Any, Final, Protocol
 from weakref import WeakSet, ref
@@ -426,7 +427,7 @@ class RocksStore:
         """Write at once records of a table that nothing has read yet, so that no cache has them, with other writes."""
         batch = WriteBatch(raw_mode=True)
         batch.set_default_column_family(self._handles[DATA])
-        deque(map(batch.__setitem__, keys, records), maxlen=0)
+        deque(map(setitem, repeat(batch), keys, records), maxlen=0)
         for family, key, value in others:
             batch.put(key, value, self._handles[family])
         self.write_batch(batch, {})
@@ -434,7 +435,9 @@ class RocksStore:
 
     def try_to_load(self, keys: list[bytes], records: list[bytes]) -> bool:
         """``load`` new keys of a table whose slices nobody reads; False if they have to go through ``apply``."""
-        if not self._cache.records.keys().isdisjoint(keys) or not self._fetching.keys().isdisjoint(keys):
+        if any(
+            known and not known.keys().isdisjoint(keys) for known in (self._cache.records, self._fetching)
+        ):
             return False
         try:
             self.load(keys, records, [])

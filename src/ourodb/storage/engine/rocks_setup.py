@@ -91,6 +91,7 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
         raise StoreError(f"the store in {path} can't be opened: {text}") from error
     if has_gap:
         engine.get_column_family(NAMES[METADATA]).put(GAP_KEY, time.time_ns().to_bytes(8, "big"))
+        engine.flush_wal(True)
     _step_back()
     return engine
 

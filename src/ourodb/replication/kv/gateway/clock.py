@@ -20,17 +20,20 @@ class Flight:
     Attributes:
         keys: those that it writes, ascending.
         after_us: its time will be later.
+        leased, lease_us: the modes of its locks without intents, by key, and the end of their lease.
         is_given_up: its client has left, and may look for its rows. If it takes place, the waiting readers fail: it may
             be later than their moments.
         readers: called with True when it ends, or with False when a range has held it up for too long.
     """
 
-    __slots__ = ("after_us", "is_given_up", "key_set", "keys", "readers")
+    __slots__ = ("after_us", "is_given_up", "key_set", "keys", "lease_us", "leased", "readers")
 
     def __init__(self, keys: list[bytes], after_us: int) -> None:
         self.keys = keys
         self.key_set = set(keys) if len(keys) <= limits.OPEN_PIECE_KEYS_MAX else None
         self.after_us = after_us
+        self.leased: dict[bytes, int] = {}
+        self.lease_us = 0
         self.is_given_up = False
         self.readers: list[Callable[[bool], None]] = []
 
@@ -86,6 +89,14 @@ class SeatClock:
                 break
             for key in keys:
                 if flight.has(key):
+                    return flight
+        return None
+
+    def flight_holding(self, keys: list[bytes], conflicts: int) -> Flight | None:
+        """Return a commit in flight that may have lost its lock on one of the keys, in one of these modes."""
+        for flight in self._flights:
+            if flight.leased and flight.lease_us <= self._now_us:
+                if any(key in flight.leased and conflicts >> flight.leased[key] & 1 for key in keys):
                     return flight
         return None
 

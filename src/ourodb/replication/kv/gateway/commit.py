@@ -136,7 +136,7 @@ class Commit:
             self._leaders.end(handle)
             answer_too_large(self._answer, self._leaders.server.keys_max)
         elif self._written:
-            if 0 < len(only_locked) <= limits.MANY_LOCKS_MIN:
+            if 0 < len(only_locked) <= limits.LEASED_KEYS_MAX:
                 self._use_leases()
             self._admit()
         else:
@@ -176,6 +176,9 @@ class Commit:
             start += len(part)
 
     def _prepare_without_leases(self) -> None:
+        if self._leaders.is_away(self._leased):
+            self._abort(Reply(steps.AGAIN))
+            return
         self._keys, self._leased, self._lease_us = sorted(self._keys + self._leased), [], 0
         self._prepare()
 
@@ -249,6 +252,10 @@ class Commit:
             return
         assert self._anchor in self._handle.grants, "the deciding entry needs the anchor's lock"
         flight = self._attempts.flight = self._leaders.clock.begin_commit(self._written)
+        flight.leased, flight.lease_us = (
+            {key: self._handle.modes[key] for key in self._leased},
+            self._lease_us,
+        )
         request = self._handle.request(steps.COMMIT, self._keys)
         request.at_us, request.xid_or_number = flight.after_us + 1, self._lease_us
         self._leaders.send(request, partial(self._decided, flight))
@@ -278,7 +285,7 @@ class Commit:
         if is_stuck(self._leaders, self._handle, refusal, waited_ms):
             self._abort(Reply(steps.STUCK))
         elif refusal.status <= steps.AGAIN and waited_ms < limits.OPEN_PATIENCE_MS:
-            self._leaders.after(RETRY_MS, self._prepare_without_leases)
+            self._leaders.after(0 if self._leased else RETRY_MS, self._prepare_without_leases)
         else:
             self._abort(refusal)
 

@@ -37,9 +37,10 @@ class TransactionHandle:
     """A transaction as its leaders know it.
 
     Attributes:
-        grants: the name of the grant of each key that it holds.
+        grants, modes: the name of the grant, and the mode, of each key that it holds.
         leases: by the name of a grant, the time before which all its locks count, even if they are lost.
-        writes, anchor: of a commit or a load: the values by key, and the position of the record.
+        writes, anchor: of a commit: the values by key, and the position of the record.
+        loaded: of a load: the values, in the order of the keys.
         is_decided: its client has the outcome, and only its cleanup is left.
         unlocking: how many of its rollbacks to savepoints the leaders have yet to answer.
     """
@@ -48,8 +49,10 @@ class TransactionHandle:
         self.id = id
         self.request_number = 0
         self.grants: dict[bytes, bytes] = {}
+        self.modes: dict[bytes, int] = {}
         self.leases: dict[bytes, int] = {}
         self.writes: dict[bytes, bytes | None] = {}
+        self.loaded: list[bytes | None] = []
         self.anchor = b""
         self.is_decided = False
         self.unlocking = 0
@@ -60,7 +63,7 @@ class TransactionHandle:
         request = RowRequest(step, self.id, self.request_number, keys)
         if step in (steps.LOCK, steps.CONFIRM, steps.PREPARE, steps.COMMIT):
             request.grants = [self.grants.get(key, b"") for key in keys]
-        if step in (steps.PREPARE, steps.COMMIT, steps.LOAD):
+        if step in (steps.PREPARE, steps.COMMIT):
             request.values = [self.writes.get(key, steps.LOCKED) for key in keys]
             request.anchor = self.anchor
         return request
@@ -69,7 +72,7 @@ class TransactionHandle:
         """Where the piece ends that begins at ``start``."""
         end, size = min(end, start + limits.OPEN_PIECE_KEYS_MAX), 0
         for at in range(start, end):
-            value = self.writes.get(keys[at]) or b""
+            value = (self.loaded[at] if self.loaded else self.writes.get(keys[at])) or b""
             size += _KEY_COPIES * len(keys[at]) + len(value) + len(self.anchor) + _INTENT_BYTES
             if size > limits.OPEN_PIECE_BYTES_MAX:
                 return max(at, start + 1)
@@ -79,8 +82,8 @@ class TransactionHandle:
         """The same for a load, whose keys get neither locks nor intents."""
         end, size = min(end, start + limits.LOADED_PIECES_MAX * limits.OPEN_PIECE_KEYS_MAX), 0
         for at in range(start, end):
-            size += len(keys[at]) + len(self.writes[keys[at]] or b"")
-            if size > limits.OPEN_PIECE_BYTES_MAX:
+            size += len(keys[at]) + len(self.loaded[at] or b"")
+            if size > limits.LOADED_BYTES_MAX:
                 return max(at, start + 1)
         return end
 
@@ -196,6 +199,8 @@ class Leaders:
         size = 0
         for value in item.values:
             size += _INTENT_BYTES + (len(value) if isinstance(value, bytes) else 0)
+            if size > MESSAGE_BYTES:
+                break
         kind = RequestClass.COUNTER if size > MESSAGE_BYTES else RequestClass.PAXOS
         route, heard = self._route(position), partial(self._heard, item.step, done)
         if item.step == steps.LOCK and route.range is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator
+from operator import lt
 from typing import Final
 
 from ourodb.base import limits
@@ -60,7 +61,7 @@ class Requests:
         while at < end:
             size = HEADER_BYTES
             if end - at >= HEADER_BYTES:
-                size = data[at] << 24 | data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3]
+                size = _number_at(data, at)
             if size < HEADER_BYTES:
                 return False
             kept = HEADER_BYTES if size > limits.GATEWAY_REQUEST_BYTES_MAX else size
@@ -77,6 +78,10 @@ class Requests:
         request = self.waiting.popleft()
         self.size -= len(request)
         return request
+
+
+def _number_at(data: bytes, at: int) -> int:
+    return data[at] << 24 | data[at + 1] << 16 | data[at + 2] << 8 | data[at + 3]
 
 
 def cells_of(request: bytes, size: int) -> list[bytes | None]:
@@ -96,7 +101,8 @@ def slices_of(request: bytes, count: int) -> Iterator[list[bytes | None]]:
     while is_first or start < end:
         at, cells, full = start, 0, start + limits.GATEWAY_DECODED_BYTES_MAX
         while at < end and (cells < 2 * count if is_first else cells % 2 == 1 or at < full):
-            at += 4 + max(int.from_bytes(request[at : at + 4], "big", signed=True), 0)
+            has_bytes = at + 4 <= end and request[at] < 0x80
+            at += 4 + (_number_at(request, at) if has_bytes else 0)
             cells += 1
         yield cells_of(request[start - HEADER_BYTES : at], 0)
         start, is_first = at, False
@@ -131,7 +137,7 @@ def locked_of(cells: list[bytes | None]) -> list[bytes]:
     for key in keys:
         if len(key) < SPACE_BYTES or key.startswith(OWN_SPACE):
             raise Refused(f"the key {key[:32].hex()} lies in no space of a client")
-    if len(keys) > 1 and len(set(keys)) < len(keys):
+    if len(keys) > 1 and not _ascend(keys) and len(set(keys)) < len(keys):
         raise Refused("a key is named twice")
     return keys
 
@@ -145,11 +151,15 @@ def writes_of(cells: list[bytes | None]) -> tuple[list[bytes], list[bytes | None
         if value is not None and len(value) > limits.GATEWAY_VALUE_BYTES_MAX:
             text = f"a row has {len(value)} bytes, and may have {limits.GATEWAY_VALUE_BYTES_MAX}; store it in parts"
             raise Refused(text, TOO_LARGE)
-    ascending = sorted(keys)
-    if ascending != keys:
+    if not _ascend(keys):
         by_key = dict(zip(keys, values, strict=True))
-        values = [by_key[key] for key in ascending]
-    return ascending, values
+        keys.sort()
+        values = [by_key[key] for key in keys]
+    return keys, values
+
+
+def _ascend(keys: list[bytes]) -> bool:
+    return all(map(lt, keys, keys[1:]))
 
 
 def fates_of(cells: list[bytes | None], count: int) -> dict[bytes, bytes]:

@@ -15,6 +15,7 @@ from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionH
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
+from ourodb.replication.ranges.replica.transaction_records import LARGE
 
 Answer = Callable[[int, int, list[bytes | None]], None]
 """Takes the status, the moment and the cells of an answer to the client."""
@@ -120,17 +121,23 @@ class StepSender:
         assert piece == sorted(piece), "the keys of a step ascend"
         heard = partial(self._heard, piece, start, end)
         if self._step == steps.LOAD:
-            self._leaders.send(self._handle.request(steps.HOLD, piece[:1]), partial(self._load, piece, heard))
+            self._leaders.send(
+                self._handle.request(steps.HOLD, piece[:1]), partial(self._load, piece, start, heard)
+            )
         else:
             request = self._handle.request(self._step, piece)
             request.mode, request.flags, request.at_us = self.mode, self.flags, self.at_us
+            if self._step == steps.RESOLVE and start + len(piece) < end:
+                # The leader must not put it off, since the next piece waits for it.
+                request.mode = LARGE
             request.xid_or_number = self.holder_xid if self._step == steps.LOCK else self.undo_from
             self._leaders.send(request, heard)
 
-    def _load(self, piece: list[bytes], heard: OnReply, held: Reply) -> None:
+    def _load(self, piece: list[bytes], start: int, heard: OnReply, held: Reply) -> None:
         """Write a piece under the grant that it has just got, so that a late copy finds none."""
         if held.status == steps.DONE and self._done is not None:
             request = self._handle.request(steps.LOAD, piece)
+            request.values = self._handle.loaded[start : start + len(piece)]
             request.grants, request.at_us = [held.detail], self._leaders.clock.now_us() + 1
             self._leaders.send(request, heard)
         else:

@@ -96,6 +96,7 @@ class Transaction:
     def _opened(self) -> TransactionHandle:
         if self._handle is None:
             self._handle = self._leaders.open()
+            self._handle.modes = self._modes
         return self._handle
 
     # Locking
@@ -169,6 +170,11 @@ class Transaction:
 
     def _locked(self, pending: PendingLock, reply: Reply) -> None:
         if reply.status == steps.DONE:
+            flight = self._leaders.clock.flight_holding(pending.keys, protocol.CONFLICTS[pending.mode])
+            if flight is not None:
+                # That commit is the earlier holder, and this client's next lock would read past its writes.
+                flight.readers.append(partial(self._outlasted, pending))
+                return
             self._locking = None
             pending.answer(
                 protocol.OK, self._leaders.clock.now_us(), [pending.values[key] for key in pending.keys]
@@ -181,6 +187,10 @@ class Transaction:
             pending.answer(protocol.BUSY, 0, [])
         else:
             answer_failure(pending.answer, reply)
+
+    def _outlasted(self, pending: PendingLock, has_ended: bool) -> None:
+        if self._locking is not None and self._locking[0] is pending:
+            self._locked(pending, Reply(steps.DONE if has_ended else steps.AGAIN))
 
     def _stop_locking(self) -> list[bytes]:
         """Give up the LOCK under way, and return its keys."""
@@ -282,7 +292,7 @@ class Transaction:
             answer(protocol.OK, 0, [])
             return
         handle = self._leaders.open()
-        handle.writes = dict(zip(keys, values, strict=True))
+        handle.loaded = values
         StepSender(self._leaders, handle, steps.LOAD, keys, partial(self._loaded, handle, answer)).go_on()
 
     def _loaded(self, handle: TransactionHandle, answer: Answer, reply: Reply) -> None:

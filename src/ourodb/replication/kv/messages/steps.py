@@ -38,7 +38,7 @@ RELEASE: Final = 9
 # Steps without one
 
 RESOLVE: Final = 10
-"""Apply the intents as of ``at_us``."""
+"""Apply the intents as of ``at_us``: with the range's next entry, or at once if ``mode`` is ``LARGE``."""
 FORGET: Final = 11
 """Delete the records of the transactions in ``grants``, which lie between the two keys."""
 SURVEY: Final = 12

@@ -11,6 +11,9 @@ incarnation  suffix                                                  record
 ``LEDGER``   ``u32 table | u32 ledger | transaction (16) | piece``   the intent of each key without its changes, or
                                                                      the deletion of these intents
 ===========  ======================================================  =================================================
+
+The piece begins with a byte that says whether its cells are compressed: 1 for their size (u32, little-endian) and a
+block of LZ4.
 """
 
 from __future__ import annotations
@@ -19,6 +22,9 @@ import struct
 from collections.abc import Sequence
 from typing import Final
 
+import lz4.block
+
+from ourodb.base import limits
 from ourodb.replication.ranges.replica.intents import Noted, ledger_change, ledger_row
 from ourodb.replication.ranges.replica.transaction_records import WRITES, RowPromise
 from ourodb.storage.read.row import Wait
@@ -35,9 +41,23 @@ _HEAD: Final = struct.Struct(">II16s")
 _HEAD_BYTES: Final[int] = _HEAD.size
 
 
+def _packed(keys: Sequence[bytes], values: Sequence[bytes | None]) -> bytes:
+    """The leader compresses once what each link and each log would carry."""
+    piece = encode_piece(keys, values)
+    if len(piece) < limits.COMPRESSED_PIECE_BYTES_MIN:
+        return b"\0" + piece
+    block: bytes = lz4.block.compress(piece)
+    return b"\1" + block
+
+
+def _unpacked(suffix: bytes, at: int) -> bytes:
+    piece: bytes = lz4.block.decompress(suffix[at + 1 :]) if suffix[at] else suffix[at + 1 :]
+    return piece
+
+
 def rows_piece(table: int, keys: Sequence[bytes], values: Sequence[bytes | None], at_us: int = 1) -> Mutation:
     """Return the write of ascending keys."""
-    suffix = table.to_bytes(4, "big") + encode_piece(keys, values)
+    suffix = table.to_bytes(4, "big") + _packed(keys, values)
     return Mutation(ROWS, position_of(keys[0]), [(suffix, record_of(b"." if any(values) else MOVED, at_us))])
 
 
@@ -45,7 +65,7 @@ def ledger_piece(
     table: int, ledger: int, transaction: bytes, keys: list[bytes], values: list[bytes | None], row: bytes
 ) -> Mutation:
     """Return the change that gives ascending keys an intent, or deletes theirs."""
-    suffix = _HEAD.pack(table, ledger, transaction) + encode_piece(keys, values)
+    suffix = _HEAD.pack(table, ledger, transaction) + _packed(keys, values)
     return Mutation(LEDGER, position_of(keys[0]), [(suffix, row)])
 
 
@@ -60,7 +80,7 @@ class LedgerPiece(Noted):
         self.ledger: int = ledger
         self.transaction: bytes = transaction
         self.is_deletion = bool(row[1] & DELETION)
-        self._piece = suffix[_HEAD_BYTES:]
+        self._piece = _unpacked(suffix, _HEAD_BYTES)
         self.positions = positions_in(self._piece, b"", b"")
         self._cells: list[bytes | None] = []
         self._places: dict[bytes, int] = {}
@@ -87,8 +107,9 @@ def expanded(mutations: list[Mutation]) -> list[Mutation]:
         if mutation.incarnation == ROWS:
             suffix, record = mutation.writes[0]
             table, at_us = int.from_bytes(suffix[:4], "big"), greatest_timestamp(record)
-            values = decode_cells(suffix, 4)[1::2]
-            for at, position in enumerate(positions_in(suffix[4:], b"", b"")):
+            cells = _unpacked(suffix, 4)
+            values = decode_cells(cells)[1::2]
+            for at, position in enumerate(positions_in(cells, b"", b"")):
                 plain.append(mutation_of(table, position, values[at], at_us))
         elif mutation.incarnation == LEDGER:
             piece = LedgerPiece(mutation)
@@ -108,7 +129,9 @@ def write_pieces(rows: Rows, mutations: list[Mutation], now_s: int) -> Wait | No
             suffix, record = mutation.writes[0]
             table = rows.present_or_kept(int.from_bytes(suffix[:4], "big"))
             if table is not None:
-                wait = write_piece(rows.store, table.use, suffix[4:], greatest_timestamp(record), now_s)
+                wait = write_piece(
+                    rows.store, table.use, _unpacked(suffix, 4), greatest_timestamp(record), now_s
+                )
                 if wait is not None:
                     return wait
     return None

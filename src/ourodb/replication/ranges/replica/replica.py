@@ -286,6 +286,9 @@ class RangeReplica:
             if (row_locks := rest.row_locks) is not None:
                 self.locks.rows = row_locks.split_off(self.range.id, self.range.start, self.intents)
                 self.lease.inherit(rest.lease)
+                if self.range.start != rest.range.end:
+                    # A range that was split off later may have taken these locks.
+                    self.lease.lose_locks(self._now_ms)
             self._driver.feed(self._raft.step(self._now_ms, self._me, TimeoutNow(1)))
 
     @property
@@ -883,8 +886,16 @@ class RangeReplica:
 
     def _apply(self, entries: deque[Entry]) -> None:
         """Apply committed entries to the rows; if one has to wait, so do those after it."""
+        size = 0
         while entries:
             entry = entries[0]
+            if isinstance(self.intents, RowIntents):
+                if size > limits.APPLIED_PIECES_BYTES_MAX:
+                    self._ports.scheduler.soon(partial(self._driver.pause(), None))
+                    self._ports.arm()
+                    self._driver.put_back(Apply(tuple(entries)))
+                    return
+                size += len(entry.payload)
             if entry.kind is EntryKind.COMMAND and not self._apply_one(entry):
                 self._driver.put_back(Apply(tuple(entries)))
                 return
