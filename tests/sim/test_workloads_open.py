@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 from tests.harness.variants import sampled
 
@@ -49,7 +51,9 @@ def test_only_compatible_locks_may_overlap(modes: tuple[int, int], conflict: boo
 
 @pytest.mark.slow
 def test_without_faults_nothing_is_aborted_and_a_run_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
-    setting = workload.Setting(tuple(APPLICATIONS), skews=3, acts=("split",))
+    setting = workload.Setting(
+        tuple(APPLICATIONS), skews=3, acts=("split",), cache_parts_max=32, nests_one_in=3
+    )
     monkeypatch.setattr(workload, "draw_setting", lambda chance: setting)
     plan = Plan(1, "open", consistency="global", seconds=1, quiet_seconds=0)
     verdict = judged(plan)
@@ -67,6 +71,12 @@ def test_seeds(seed: int) -> None:
 
 
 @pytest.mark.thorough
-def test_a_replica_that_fetches_its_rows_keeps_no_old_ones_when_its_store_stalls() -> None:
+def test_a_replica_that_fetches_its_rows_keeps_no_old_ones_when_its_store_stalls(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """In this run the store loses the batch that deletes them."""
+    draw = workload.draw_setting
+    monkeypatch.setattr(
+        workload, "draw_setting", lambda chance: replace(draw(chance), cache_parts_max=0, nests_one_in=0)
+    )
     assert main(["--seed", "835435182211", "--workload", "open", "--consistency", "global"]) == 0

@@ -2,6 +2,7 @@
 
 ``servers``       stands for the seat on every node, and connects clients to gateways, deposed ones too
 ``backend``       a transaction's requests, and its transcript for ``checkers.transcripts``
+``cache``         a twin of the rows that a server's backends share
 ``applications``  a bank, lists, unique names, foreign keys and rebuilt tables, each with its own check
 ``operator``      changes seats, ranges and clocks
 ``workload``      the clients, and the last checks

@@ -110,7 +110,7 @@ class Bank:
             yield from backend.lock(KEY_SHARE, key)
         yield from _lock_and_undo(backend, [key])
         yield backend.think()
-        other = Backend(backend.connection.another(), number, backend.random)
+        other = Backend(backend.connection.another(), backend.cache, number, backend.random)
         with suppress(Failed):
             yield from other.lock(NO_KEY_UPDATE, key)
         other.connection.close()
@@ -151,7 +151,8 @@ class Lists:
             yield backend.think()
 
     def problems(self, history: History) -> list[str]:
-        own = [replace(one, kind=KIND) for one in history if one.kind in ("append", "audit_lists")]
+        begun = [one for one in history if one.argument is not None]
+        own = [replace(one, kind=KIND) for one in begun if one.kind in ("append", "audit_lists")]
         return check_transactions(own) + check_whole(own, own[-1].result)
 
 

@@ -12,12 +12,16 @@ from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.constraints import Table
 from ourodb.sim.checkers.transcripts import Hold, Look, Rows, Transcript
 from ourodb.sim.history import Outcome
-from ourodb.sim.tasks import Promise, Script
+from ourodb.sim.tasks import MS, Promise, Script
+from ourodb.sim.workloads.open_transactions.cache import Cache, Span, span_of
 from ourodb.sim.workloads.open_transactions.servers import CLOSED, TIMED_OUT, Answer, Connection
 
 DATABASE: Final = 5
 LOADED: Final = 100
 """The spaces from this number on are loaded, and their rows stay out of the transcript."""
+CONFIRMED_NS: Final = 100 * MS
+"""So long one confirmation serves the queries inside a statement."""
+LAGS_ONE_IN: Final = 3
 
 FAILURES: Final = {
     CLOSED: "closed",
@@ -49,8 +53,9 @@ def columns_of(value: bytes | None) -> Columns | None:
 class Backend:
     """One transaction on a connection. Its scripts raise ``Failed``."""
 
-    def __init__(self, connection: Connection, number: int, random: Chance) -> None:
+    def __init__(self, connection: Connection, cache: Cache, number: int, random: Chance) -> None:
         self.connection = connection
+        self.cache = cache
         self.random = random
         self.transcript = Transcript(number, connection.seat)
         self.stalls = False
@@ -61,11 +66,18 @@ class Backend:
         self._savepoint = 1
         self._moment = protocol.NEW
         self._moment_ns = 0
+        self._confirmed_until_ns = 0
+        self._loaded: set[bytes] = set()
 
     def think(self) -> Promise[None]:
         """Pause between two statements."""
         most_ms = 2_000 if self.stalls and self.random.one_in(2) else self.random.choice((1, 1, 5, 20))
         return self.connection.world.sleep(self.random.below(most_ms) / 1000)
+
+    def _lag(self) -> Script[None]:
+        """A backend may lose its processor between the gateway and the cache."""
+        if self.cache.parts_max and self.random.one_in(LAGS_ONE_IN):
+            yield self.think()
 
     def _ask(self, verb: int, cells: Sequence[bytes | None] = (), **fields: int) -> Script[Answer]:
         answer: Answer = yield self.connection.ask(verb, cells, **fields)
@@ -84,26 +96,55 @@ class Backend:
         self._moment = (yield from self._ask(protocol.MOMENT)).moment
         self._note({})
 
+    def nest(self) -> Script[None]:
+        """Begin a statement. What follows runs inside it, with a moment of its own."""
+        yield from self.take_moment()
+        self._moment, self._confirmed_until_ns = protocol.NEW, self._loop.now_ns + CONFIRMED_NS
+        yield self.think()
+
+    def _heard_us(self) -> int:
+        return self.connection.heard_us.get(self.connection.seat, 0)
+
+    def _fix_moment(self) -> Script[None]:
+        if self._loop.now_ns < self._confirmed_until_ns:
+            self._moment = self._heard_us()
+        else:
+            yield from self._read(protocol.MOMENT, ())
+
+    def _look(self, spans: list[Span]) -> Script[tuple[Rows, list[Span]]]:
+        """The cache's rows and holes. A hit counts only under a moment that was confirmed before the look."""
+        if self._moment == protocol.NEW:
+            if self.cache.read(spans[:1], self._heard_us())[1] == spans[:1]:
+                return {}, spans
+            yield from self._fix_moment()
+            yield from self._lag()
+        return self.cache.read(spans, self._moment)
+
     def _read(self, verb: int, cells: Sequence[bytes], **fields: int) -> Script[Answer]:
-        moment, connection = self._moment, self.connection
+        moment = self._moment
         if moment == protocol.NEW:
             self._moment_ns = self._loop.now_ns
             if self.transcript.number % 2:
                 # The earliest that the rule allows, without the wall clock's help.
-                moment = protocol.PROPOSED + connection.heard_us.get(connection.seat, 0)
+                moment = protocol.PROPOSED + self._heard_us()
         answer = yield from self._ask(verb, cells, moment=moment, **fields)
         self._moment = self._moment or answer.moment
         return answer
 
-    def _note(self, rows: Rows, span: tuple[bytes, bytes] | None = None) -> None:
+    def _note(self, rows: Rows, span: Span | None = None) -> None:
         self.transcript.looks.append(Look(rows, self._moment_ns, self._loop.now_ns, self._moment, span))
 
     def get(self, *keys: bytes) -> Script[list[Columns | None]]:
-        values: list[bytes | None] = []
-        while len(values) < len(keys):
-            values += (yield from self._read(protocol.GET, keys[len(values) :])).cells
-        self._note(dict(zip(keys, values, strict=True)))
-        return list(map(columns_of, values))
+        rows, holes = yield from self._look(list(map(span_of, keys)))
+        while holes:
+            answer = yield from self._read(protocol.GET, [key for key, _ in holes])
+            yield from self._lag()
+            for value in answer.cells:
+                hole = holes.pop(0)
+                rows[hole[0]] = value
+                self.cache.fill(hole, {hole[0]: value}, self._moment)
+        self._note({key: rows.get(key) for key in keys})
+        return [columns_of(rows.get(key)) for key in keys]
 
     def get_newest(self, key: bytes) -> Script[Columns | None]:
         asked_ns = self._loop.now_ns
@@ -114,7 +155,8 @@ class Backend:
     def scan(self, *prefix: int) -> Script[Table]:
         """The rows whose keys begin with a space and some columns."""
         span = key_of(*prefix), key_of(*prefix[:-1], prefix[-1] + 1)
-        rows = yield from self.scan_between(*span)
+        is_private = key_of(prefix[0]) in self._loaded
+        rows = yield from (self.scan_store([span]) if is_private else self._scan_cache(span))
         if prefix[0] < LOADED:
             self._note(rows, span)
         return {
@@ -122,13 +164,27 @@ class Backend:
             for key, value in rows.items()
         }
 
-    def scan_between(self, start: bytes, end: bytes) -> Script[Rows]:
-        """In pages of a random size, and in a random direction."""
+    def _scan_cache(self, span: Span) -> Script[Rows]:
+        rows, holes = yield from self._look([span])
+        if holes:
+            stored = yield from self.scan_store(holes)
+            yield from self._lag()
+            for first, end in holes:
+                inside = {key: value for key, value in stored.items() if first <= key < end}
+                self.cache.fill((first, end), inside, self._moment)
+                rows |= inside
+        return rows
+
+    def scan_store(self, spans: list[Span]) -> Script[Rows]:
+        """In pages of a random size, and in a random direction. Rows from between the spans may come along."""
+        start, end = spans[0][0], spans[-1][1]
         bounds, is_backward, count = [start, end], self.random.one_in(2), self.random.choice((2, 100, 100))
         cells: list[bytes] = []
         while True:
             flags = protocol.BACKWARD if is_backward else 0
-            answer = yield from self._read(protocol.SCAN, bounds, flags=flags, count=count)
+            clipped = [(max(span[0], bounds[0]), min(span[1], bounds[1])) for span in spans]
+            rest = [bound for span in clipped if span[0] < span[1] for bound in span]
+            answer = yield from self._read(protocol.SCAN, rest or bounds, flags=flags, count=count)
             assert all(answer.cells), f"a scan shows a deletion: {answer}"
             assert len(answer.cells) // 2 <= count, f"a page is too long: {answer}"
             cells += filter(None, answer.cells)
@@ -180,6 +236,7 @@ class Backend:
         self.transcript.writes[key] = protocol.MOVED if self.random.one_in(3) else None
 
     def load(self, rows: Mapping[bytes, Columns | None]) -> Script[None]:
+        self._loaded.update(key[: protocol.SPACE_BYTES] for key in rows)
         yield from self._ask(
             protocol.LOAD, [cell for key in rows for cell in (key, self._encoded(rows[key]))]
         )
@@ -188,6 +245,8 @@ class Backend:
         transcript = self.transcript
         cells = list(chain[bytes | None](*fates, *sorted(transcript.writes.items())))
         patience_ms = 1 if self.leaves else 0
+        bulletin = self.cache.begin_commit(transcript.writes, [space for space, _ in fates])
+        yield from self._lag()
         transcript.committing_ns = self._loop.now_ns
         try:
             answer = yield from self._ask(protocol.COMMIT, cells, count=len(fates), patience_ms=patience_ms)
@@ -195,7 +254,11 @@ class Backend:
             if failure.args[0] in ("closed", "cancelled"):
                 transcript.outcome = Outcome.UNKNOWN
                 self.connection.close()
+            else:
+                self.cache.end_commit(bulletin, 0)
             raise
         finally:
             transcript.ended_ns = self._loop.now_ns
         transcript.outcome, transcript.at_us = Outcome.DONE, answer.moment if transcript.writes else 0
+        yield from self._lag()
+        self.cache.end_commit(bulletin, answer.moment)

@@ -17,6 +17,7 @@ from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.tasks import Task, gather
 from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS, CATALOG, Transaction
 from ourodb.sim.workloads.open_transactions.backend import LOADED, Backend, Failed, key_of
+from ourodb.sim.workloads.open_transactions.cache import Cache
 from ourodb.sim.workloads.open_transactions.operator import ACTS, Operator
 from ourodb.sim.workloads.open_transactions.servers import Connection, Servers
 from ourodb.sim.workloads.stage import TRIES_MAX, NeverDone, Script, Stage
@@ -42,6 +43,8 @@ class Setting:
         leaves_one_in: so rarely a client closes its connection while its commit is in flight; 0: never.
         stalls_one_in: so rarely a transaction makes long pauses.
         pause_ms_max, gap_ms_max: between a client's bursts, and between the operator's acts.
+        cache_parts_max: the room of each server's cache; 0: none.
+        nests_one_in: so rarely a transaction runs inside a statement that has had its seat confirmed.
     """
 
     applications: tuple[str, ...]
@@ -54,6 +57,8 @@ class Setting:
     races_clocks: bool = False
     pause_ms_max: int = 100
     gap_ms_max: int = 200
+    cache_parts_max: int = 0
+    nests_one_in: int = 0
 
 
 def draw_setting(chance: Chance) -> Setting:
@@ -67,6 +72,8 @@ def draw_setting(chance: Chance) -> Setting:
         stalls_one_in=chance.choice((0, 50)),
         races_clocks=chance.one_in(2),
         gap_ms_max=chance.choice((200, 800)),
+        cache_parts_max=chance.choice((0, 8, 16, 32)),
+        nests_one_in=chance.choice((0, 3)),
     )
 
 
@@ -83,6 +90,7 @@ class OpenWorkload:
         self._borders = [key for each in self._applications for key in each.borders]
         self._servers = Servers(world)
         self._operator = Operator(world, self._servers, self._borders)
+        self._caches: dict[int, Cache] = {}
         self._transcripts: list[Transcript] = []
         self._problems: list[str] = []
 
@@ -138,13 +146,17 @@ class OpenWorkload:
     def _run(self, number: int, connection: Connection, transaction: Transaction) -> Script[str]:
         """Return the error, if any."""
         stage = self._stage
-        backend = Backend(connection, len(self._transcripts) + 1, stage.random)
+        backend = Backend(
+            connection, self._cache_of(connection.seat), len(self._transcripts) + 1, stage.random
+        )
         backend.leaves = not stage.is_over and stage.random.one_in(self._setting.leaves_one_in)
         backend.stalls = not stage.is_over and stage.random.one_in(self._setting.stalls_one_in)
         transcript = backend.transcript
         self._transcripts.append(transcript)
         operation = stage.history.invoke(number, transaction.__name__, transcript.number)
         try:
+            if stage.random.one_in(self._setting.nests_one_in):
+                yield from backend.nest()
             yield from transaction(backend, operation)
             transcript.outcome, error = Outcome.DONE, ""
         except Failed as failure:
@@ -153,6 +165,13 @@ class OpenWorkload:
             backend.roll_back()
         stage.history.complete(operation, transcript.outcome, operation.result, error)
         return error
+
+    def _cache_of(self, seat: int) -> Cache:
+        if seat not in self._caches:
+            self._caches[seat] = Cache(
+                self._setting.cache_parts_max, self._world.chance.child(f"cache {seat}")
+            )
+        return self._caches[seat]
 
     def _insist(self, transaction: Transaction) -> Script[None]:
         error = "no node has the seat"
@@ -192,7 +211,7 @@ class OpenWorkload:
 
     def find_garbage(self, backend: Backend, operation: Operation) -> Script[None]:
         (live,) = yield from backend.get(key_of(CATALOG, 0))
-        rows = yield from backend.scan_between(key_of(LOADED), key_of(1 << 31))
+        rows = yield from backend.scan_store([(key_of(LOADED), key_of(1 << 31))])
         if any(live is None or key[:SPACE_BYTES] != key_of(*live) for key in rows):
             raise Failed("a space isn't cleared")
 
