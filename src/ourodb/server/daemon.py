@@ -713,7 +713,7 @@ async def _serve(config: Config) -> int:
             daemon.scheduler,
             lambda: len(daemon.member.slicer) > 0,
             lambda: compiler.planned,
-            lambda: sum(replica.lock_count for replica in daemon.member.range_store.replicas.values()),
+            lambda: sum(replica.locks.row_count for replica in daemon.member.range_store.replicas.values()),
         )
         garbage.start()
         daemon.passes.add_flusher(garbage.end_pass)

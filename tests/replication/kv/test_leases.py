@@ -85,7 +85,7 @@ def compact_and_restart(ring: Seated) -> None:
     for index in range(3):
         replica = ring.replica(index, C)
         ring.soon(index, lambda one=replica: (one.compact(one.applied), one.lost(OSError("a lost batch"))))
-        replica.lease.promised_us = 0
+        ring.soon(index, lambda one=replica: setattr(one.lease, "promised_us", 0))
     ring.run_for(0.1)
 
 

@@ -21,6 +21,7 @@ from ourodb.cql.schema.model import GLOBAL
 from ourodb.node.node import Node
 from ourodb.replication.ranges.client.staleness import Staleness
 from ourodb.replication.ranges.client.writes import Message as WriteMessage
+from ourodb.replication.ranges.replica import confirmations
 from ourodb.replication.ranges.replica.queue import Changes
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.sim.faults.paths import between
@@ -31,12 +32,12 @@ def reads_without_asking_whether_it_leads(patch: pytest.MonkeyPatch) -> None:
     """Whoever was paused, or is cut off, takes himself for the leader still."""
 
     def confirm(self: RangeReplica) -> None:
-        reads, self._reads = self._reads, []
+        reads, self._reads.arrived = self._reads.arrived, []
         if self.leads:
             for done in reads:
                 done(None)
         else:
-            self._turn_away(reads)
+            confirmations._turn_away(reads, self.leader)
 
     patch.setattr(RangeReplica, "_confirm", confirm)
 

@@ -37,9 +37,8 @@ RELEASE_4_FORMAT: Final = 2
 FORMAT: Final = 3
 """All formats have the same keys and rows. A finished upgrade raises the number, to keep older releases out."""
 
-GAP_KEY: Final = b"store/gap"
-"""METADATA: when (u64, nanoseconds) the store last opened with ``storage.engine.wal.has_gap``. The ranges' logs bring
-the lost rows back, but not their old values."""
+PAST_SINCE: Final = b"past-since/"
+"""METADATA: prefix + range -> since when its old values are known. Without it, that is the end of the range's log."""
 
 TABLE_USE: Final = b"table-use/"
 """METADATA: prefix + incarnation -> the table's mark: u8 flags | u64 ``marked_us`` | ``parts``

@@ -36,13 +36,11 @@ import os
 import queue
 import threading
 import time
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
-from itertools import chain, repeat
-from operator import setitem
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Protocol
 from weakref import WeakSet, ref
@@ -427,7 +425,8 @@ class RocksStore:
         """Write at once records of a table that nothing has read yet, so that no cache has them, with other writes."""
         batch = WriteBatch(raw_mode=True)
         batch.set_default_column_family(self._handles[DATA])
-        deque(map(setitem, repeat(batch), keys, records), maxlen=0)
+        for at, key in enumerate(keys):
+            batch[key] = records[at]
         for family, key, value in others:
             batch.put(key, value, self._handles[family])
         self.write_batch(batch, {})

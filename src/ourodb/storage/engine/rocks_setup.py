@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import os
 import resource
-import time
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
@@ -28,7 +27,7 @@ from rocksdict import (
 from ourodb.base import limits
 from ourodb.errors import StoreDamaged, StoreError, StoreInUse
 from ourodb.storage.engine import wal
-from ourodb.storage.engine.families import DATA, GAP_KEY, LOG, METADATA, NAMES, PAST
+from ourodb.storage.engine.families import DATA, LOG, METADATA, NAMES, PAST, PAST_SINCE
 
 SYNCED: Final = "SYNCED"
 """File beside RocksDB's own: the last sequence number that is known to be on disk (u64, big-endian)."""
@@ -90,7 +89,8 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
             ) from error
         raise StoreError(f"the store in {path} can't be opened: {text}") from error
     if has_gap:
-        engine.get_column_family(NAMES[METADATA]).put(GAP_KEY, time.time_ns().to_bytes(8, "big"))
+        # The ranges' logs bring the lost rows back, but not their old values.
+        engine.get_column_family(NAMES[METADATA]).delete_range(PAST_SINCE, PAST_SINCE + b"\xff" * 5)
         engine.flush_wal(True)
     _step_back()
     return engine

@@ -23,7 +23,7 @@ from typing import Final
 
 from ourodb.base.ports import MICROS, Later, Store, Write, value_of
 from ourodb.errors import StoreError
-from ourodb.storage.engine.families import DATA, GAP_KEY, METADATA, PAST
+from ourodb.storage.engine.families import DATA, METADATA, PAST, PAST_SINCE
 from ourodb.storage.records.keys import RANGE_TOMBSTONE
 from ourodb.storage.records.mutation import Mutation
 
@@ -54,7 +54,7 @@ Entry = tuple[bytes, int, bytes]
 
 def past_key(number: int) -> bytes:
     """Return the METADATA key for the time since which a range's old values are known."""
-    return b"past-since/" + number.to_bytes(4, "big")
+    return PAST_SINCE + number.to_bytes(4, "big")
 
 
 def known_since(store: Store, number: int, since_us: int) -> int:
@@ -128,8 +128,6 @@ class Past:
         self.forgotten_us = int.from_bytes(value_of(store, METADATA, self._forgotten_key) or b"", "big")
         self._spoiled_key = b"past-spoiled/" + _prefix(keyspace)
         self.spoiled_us = int.from_bytes(value_of(store, METADATA, self._spoiled_key) or b"", "big")
-        gap_ns = int.from_bytes(value_of(store, METADATA, GAP_KEY) or b"", "big")
-        self.spoiled_us = max(self.spoiled_us, gap_ns // 1000)
         self.schema_us = 0
         self.emptied_us = 0
 

@@ -120,13 +120,22 @@ class LockingStep:
 
     def _is_shut_out(self) -> bool:
         """Whether the range drains, and the step would add a holder; or whether lost locks may still count."""
-        if self._step.kind in _LOCKING and not self._step.replica.outlast_lost_locks():
+        if self._step.kind in _LOCKING and not self._outlast_lost_locks():
             return True
         return (
             self._step.kind <= steps.HOLD
             and not self._grant.modes
             and self._table.closed_until_ms > self._step.replica.locks.now_ms()
         )
+
+    def _outlast_lost_locks(self) -> bool:
+        """Raise the range's stamp to the end of their lease, unless it is too early for that."""
+        replica, lease = self._step.replica, self._step.replica.lease
+        if replica.last_us < lease.lost_us:
+            if lease.is_too_early():
+                return False
+            replica.raise_stamp(lease.lost_us)
+        return True
 
     def _go_on(self) -> None:
         step, kind = self._step, self._step.kind
@@ -248,7 +257,7 @@ class LockingStep:
         if blocker is None:
             return False
         if position in self._ledger.promises:
-            self._step.replica.hurry()
+            self._step.replica.put_off.hurry()
         if self._is_busy(blocker):
             self._end(_waiting_for(blocker, is_final=True))
         else:

@@ -173,7 +173,7 @@ class SeatReadServer:
         hidden = self._hidden_span(replica, item) if replica.intents.promises else None
         if hidden is not None:
             if replica.leads:
-                replica.hurry()
+                replica.put_off.hurry()
                 replica.read_gate.when(
                     hidden[0], hidden[1], item.at_us, partial(self._waited, question, done)
                 )

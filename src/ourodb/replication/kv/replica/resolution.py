@@ -56,7 +56,7 @@ def resolve(step: LeaderStep) -> None:
     if is_awaited or step.request.mode & LARGE:
         replica.lead(change, 0)
     else:
-        replica.put_off(change)
+        replica.put_off.add(change)
 
 
 def _resolving(replica: RangeReplica, item: Resolve, done: OnCommitted) -> Change:

@@ -87,7 +87,7 @@ class AutoSplit:
 
     def _is_put_off(self, number: int, size: int) -> bool:
         """A split waits for large transactions, unless the range is far too large."""
-        return self._replicas[number].has_many_locks and size < self.bytes_max + limits.RANGE_BYTES_MAX
+        return self._replicas[number].locks.are_many and size < self.bytes_max + limits.RANGE_BYTES_MAX
 
     def _measured(self, sizes: Mapping[int, tuple[int, int]]) -> None:
         large = [

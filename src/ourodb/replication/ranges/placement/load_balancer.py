@@ -148,7 +148,7 @@ class LoadBalancer:
         return {
             number: self._loads.per_second(number)
             for number, replica in self._replicas.items()
-            if replica.may_split and not replica.has_many_locks
+            if replica.may_split and not replica.locks.are_many
         }
 
     def _heirs(self, number: int) -> list[NodeId]:

@@ -77,7 +77,7 @@ class PreferredLeader:
         me, transfers = self._peers.me, 0
         is_slow = me in self._peers.slow
         for each in self._replicas.values():
-            may_yield = is_slow and transfers < limits.SLOW_TRANSFERS_PER_S and not each.has_many_locks
+            may_yield = is_slow and transfers < limits.SLOW_TRANSFERS_PER_S and not each.locks.are_many
             if each.leads and (each.hangs or may_yield):
                 transfers += self._let_go(each)
         before, self._turns = self._turns, {}

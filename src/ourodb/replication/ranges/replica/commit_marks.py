@@ -11,6 +11,8 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
+from ourodb.replication.ranges.replica.entries import State
+
 DRIFT_ONE_IN: Final = 1_000
 """The rates of two nodes' monotonic clocks differ by no more."""
 
@@ -49,3 +51,14 @@ def received(mark: SentMark, now_ms: int) -> CommitMark:
     at_us, age_ms, spans_keyspaces = mark
     # An age is the difference of two rounded times, and may be a millisecond too great.
     return CommitMark(at_us, now_ms - max(age_ms - 1 - age_ms // DRIFT_ONE_IN, 0), spans_keyspaces)
+
+
+def mark_of(state: State, now_ms: int) -> CommitMark | None:
+    """The mark in a snapshot."""
+    return CommitMark(state.commit_us, now_ms, state.spans_keyspaces) if state.commit_us else None
+
+
+def with_mark(state: State, mark: CommitMark | None) -> State:
+    return (
+        state if mark is None else state._replace(commit_us=mark.at_us, spans_keyspaces=mark.spans_keyspaces)
+    )

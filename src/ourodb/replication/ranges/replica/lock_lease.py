@@ -8,6 +8,7 @@ That holds whatever the clocks say. The leader first waits for its clock only to
 from __future__ import annotations
 
 from ourodb.base import limits
+from ourodb.base.ports import Clock
 
 
 class LockLease:
@@ -16,19 +17,21 @@ class LockLease:
     Attributes:
         until_us: the end of the last one that it has applied.
         promised_us: none ends later.
+        lost_us: the end of the last one whose locks this leader lacks.
         is_renewing: this leader has queued the entry of the next.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
         self.until_us = 0
         self.promised_us = 0
         self.is_renewing = False
-        self._lost_us = 0
-        self._waits_until_ms = 0
+        self.lost_us = 0
+        self._waits_until_ns = 0
 
-    def note(self, stamp: int) -> None:
-        """Note that a lease may have begun at this time, or before."""
-        self.promised_us = max(self.promised_us, stamp + limits.LOCK_LEASE_US)
+    def note(self, until_us: int) -> None:
+        """Note the end of a lease that may have been given."""
+        self.promised_us = max(self.promised_us, until_us)
 
     def begin(self, stamp: int) -> None:
         self.until_us = stamp + limits.LOCK_LEASE_US
@@ -40,19 +43,17 @@ class LockLease:
         """Whether it is time to renew it."""
         return not self.is_renewing and self.until_us - now_us < limits.LOCK_LEASE_US // 2
 
-    def lose_locks(self, now_ms: int) -> None:
+    def lose_locks(self) -> None:
         """Note that this leader lacks some locks which the leases so far cover."""
-        self._lost_us, self._waits_until_ms = self.promised_us, now_ms + limits.LOCK_LEASE_US // 1000
+        self.lost_us = self.promised_us
+        self._waits_until_ns = self._clock.monotonic_ns() + 1000 * limits.LOCK_LEASE_US
         self.is_renewing = False
 
-    def inherit(self, parent: LockLease) -> None:
-        """Take over what the leader of a split range still has to wait for."""
-        self._lost_us, self._waits_until_ms = parent._lost_us, parent._waits_until_ms
+    def inherit(self, parent: LockLease, *, is_neighbour: bool) -> None:
+        """Take over what the leader of a split range still waits for. A range between may have taken the locks."""
+        self.lost_us = parent.lost_us if is_neighbour else self.promised_us
+        self._waits_until_ns = parent._waits_until_ns
 
-    def is_behind(self, stamp: int) -> bool:
-        """Whether a leader with this stamp may not give locks."""
-        return stamp < self._lost_us
-
-    def next_stamp(self, wall_us: int, now_ms: int) -> int:
-        """The stamp with which it may; 0 while it should wait."""
-        return self._lost_us if wall_us >= self._lost_us or now_ms >= self._waits_until_ms else 0
+    def is_too_early(self) -> bool:
+        """Whether the leader should wait before it raises its stamp to ``lost_us``."""
+        return self._clock.wall_us() < self.lost_us and self._clock.monotonic_ns() < self._waits_until_ns

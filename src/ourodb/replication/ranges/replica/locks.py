@@ -115,6 +115,16 @@ class Locks:
     def __bool__(self) -> bool:
         return bool(self._holders or self._intents.promises)
 
+    @property
+    def row_count(self) -> int:
+        """Of the row locks and intents."""
+        return len(self._intents.promises) + (0 if self.rows is None else self.rows.count)
+
+    @property
+    def are_many(self) -> bool:
+        """Whether large open transactions are under way here."""
+        return self.row_count >= limits.MANY_LOCKS_MIN
+
     def follow(self, term: int) -> None:
         """Drop the locks of other terms, since this node leads in this one."""
         if term != self._term:

@@ -18,10 +18,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+import msgspec
+
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.entries import EntryLog
-from ourodb.cluster.raft.messages import Entry
+from ourodb.cluster.raft.messages import Append, Entry
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.raft.window import Window
 
@@ -93,6 +95,13 @@ class LogRetention:
     def is_crowded(self, applied: int) -> bool:
         """Whether the node's logs are too large together, and this one has entries that aren't applied yet."""
         return self._logs.is_full and self._log.last_index > applied
+
+    def trim(self, append: Append, applied: int) -> Append:
+        """Drop the new entries of a crowded log. The leader resends them, and its commit index lets the log shrink."""
+        if not self.is_crowded(applied):
+            return append
+        known = tuple(entry for entry in append.entries if entry.index <= self._log.last_index)
+        return msgspec.structs.replace(append, entries=known)
 
     def give(
         self, to: NodeId, index: int, bytes_max: int, raft: Raft, applied: int, now_ms: int

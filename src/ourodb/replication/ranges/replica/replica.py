@@ -17,10 +17,9 @@ leaves the group and fetches the rows themselves. ``lifecycle`` has the states i
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from functools import partial
 
-import msgspec
 import structlog
 
 from ourodb.base import limits
@@ -43,11 +42,12 @@ from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
-from ourodb.replication.messages import NotKept, NotLeading
+from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica.amnesia import Amnesia
 from ourodb.replication.ranges.replica.census import UNBORN
 from ourodb.replication.ranges.replica.clearing import clear, clearings_of
-from ourodb.replication.ranges.replica.commit_marks import CommitMark, joined
+from ourodb.replication.ranges.replica.commit_marks import joined, mark_of, with_mark
+from ourodb.replication.ranges.replica.confirmations import Confirmations
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.drain import Drain
 from ourodb.replication.ranges.replica.entries import (
@@ -68,9 +68,9 @@ from ourodb.replication.ranges.replica.lock_lease import LockLease
 from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.log_retention import LogRetention
 from ourodb.replication.ranges.replica.pieces import expanded, write_pieces
+from ourodb.replication.ranges.replica.put_off import PutOff
 from ourodb.replication.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
 from ourodb.replication.ranges.replica.read_gate import ReadGate
-from ourodb.replication.ranges.replica.row_intents import RowIntents
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.ranges.replica.scrub_slices import AtIndex
 from ourodb.replication.ranges.replica.snapshot_fetch import SnapshotFetch, end_of_log, finish
@@ -140,17 +140,15 @@ class RangeReplica:
         self._trouble = ""
         """The reason of the last restart, which is logged only once."""
         self.intents = intents
+        self._has_pieces = range_.keyspace == POSTGRES_KEYSPACE
         self.read_gate = ReadGate(intents)
         self._past = past
         self.locks = Locks(intents, lambda: self._now_ms, partial(context.contention.note, range_.keyspace))
-        self.lease = LockLease()
+        self.lease = LockLease(ports.clock)
         self._changes = Changes(self.locks)
-        self._put_off: list[Change] = []
-        self._is_hurry_due = False
         self._recheck: Callable[[], None] = lambda: arm(self)
-        self._reads: list[OnCommitted] = []
-        self._confirming: deque[tuple[int, int, list[OnCommitted]]] = deque()
-        """(term, round, reads) that wait for a majority to confirm the leadership."""
+        self.put_off = PutOff(self._changes, ports.scheduler, self._recheck)
+        self._reads = Confirmations()
         self._stamp = 0
         """The timestamp of the last change in the log."""
         self._epoch_noted = 0
@@ -281,14 +279,12 @@ class RangeReplica:
             return
         known_since(self._ports.store, self.range.id, rest._moments.since_us)
         self.intents.mark = rest.intents.mark
+        self.lease.note(rest.lease.promised_us)
         self._take_part(rest._stamp)
         if rest.leads and self._raft is not None:
             if (row_locks := rest.row_locks) is not None:
                 self.locks.rows = row_locks.split_off(self.range.id, self.range.start, self.intents)
-                self.lease.inherit(rest.lease)
-                if self.range.start != rest.range.end:
-                    # A range that was split off later may have taken these locks.
-                    self.lease.lose_locks(self._now_ms)
+                self.lease.inherit(rest.lease, is_neighbour=self.range.start == rest.range.end)
             self._driver.feed(self._raft.step(self._now_ms, self._me, TimeoutNow(1)))
 
     @property
@@ -316,19 +312,16 @@ class RangeReplica:
             return
         if is_new:
             # Every replica starts from the same log.
-            first = Snapshot(
-                1, 1, self.range.nodes, self._encoded(State(stamp or 0, forced=self.range.forced))
-            )
-            self._log.replace(Stored(1, None, first, ()))
+            data = self._encoded(State(stamp or 0, forced=self.range.forced))
+            self._log.replace(Stored(1, None, Snapshot(1, 1, self.range.nodes, data), ()))
         snapshot = self._log.snapshot
         assert snapshot is not None
         self.applied = snapshot.index
         self._position = (-1, 0)
         state = State.decode(snapshot.data)
         self._stamp, self.epoch_applied, self.epoch_fetched, self.forced = state[:4]
-        self.lease.note(state.stamp)
-        if state.commit_us:
-            self.intents.mark = CommitMark(state.commit_us, self._now_ms, state.spans_keyspaces)
+        self.lease.note(state.lease_us)
+        self.intents.mark = mark_of(state, self._now_ms) or self.intents.mark
         self._epoch_noted = self.epoch_applied
         self.intents.load(self._ports.store, self.range)
         self.applied_us = 0
@@ -385,7 +378,7 @@ class RangeReplica:
     def drain(self, then: Callable[[], None], *, insists: bool = True) -> None:
         """Call ``then`` once no open transaction holds locks here (``Drain``); mostly at once."""
         row_locks = self.row_locks
-        if row_locks is None and self.leads and isinstance(self.intents, RowIntents):
+        if row_locks is None and self.leads and self._has_pieces:
             # The term's first transaction must not get a lock now either.
             row_locks = self.begin_row_locks()
         if row_locks is None or self.hangs:
@@ -421,7 +414,7 @@ class RangeReplica:
             return
         # Such locks are from before a split, and the other range has ignored them.
         self.locks.drop_from(border)
-        self.lease.lose_locks(self._now_ms)
+        self.lease.lose_locks()
         if self.range.has(border):
             self.intents.adopt(self._ports.store, border, self.range.end)
 
@@ -435,9 +428,8 @@ class RangeReplica:
         if sealed is None:
             return False
         self._moments.merge(merge_known_since(store, self.range.id, merge.range, sealed.stamp))
-        self.lease.note(sealed.stamp)
-        if sealed.commit_us:
-            mark = CommitMark(sealed.commit_us, self._now_ms, sealed.spans_keyspaces)
+        self.lease.note(sealed.lease_us)
+        if (mark := mark_of(sealed, self._now_ms)) is not None:
             self.intents.mark = joined(self.intents.mark, mark)
         return True
 
@@ -550,13 +542,11 @@ class RangeReplica:
 
     def _keeps_epochs(self) -> bool:
         """Whether a split, or the fence of a seat, has to outlast its entry."""
-        return bool(self.range.since) or self.range.keyspace == POSTGRES_KEYSPACE
+        return bool(self.range.since) or self._has_pieces
 
     def _encoded(self, state: State) -> bytes:
-        mark = self.intents.mark
-        if mark is not None and self._peers.has_release_4:
-            state = state._replace(commit_us=mark.at_us, spans_keyspaces=mark.spans_keyspaces)
-        return state.encode()
+        mark = self.intents.mark if self._peers.has_release_4 else None
+        return with_mark(state._replace(lease_us=self.lease.promised_us), mark).encode()
 
     def applied_after(self, index: int, bytes_max: int, to: NodeId) -> tuple[Entry, ...] | None:
         """Return applied entries after ``index`` for a replica that fetches rows; None: they are compacted."""
@@ -578,11 +568,8 @@ class RangeReplica:
         if isinstance(message, InstallSnapshot) and raft.lacks(message):
             self._fetch_rows(message.snapshot.index, sender)
             return
-        if isinstance(message, Append) and message.entries and self._retention.is_crowded(self.applied):
-            # The leader resends the new entries; its commit index is what lets this log be compacted.
-            known = tuple(entry for entry in message.entries if entry.index <= self._log.last_index)
-            message = msgspec.structs.replace(message, entries=known)
         if isinstance(message, Append) and message.entries:
+            message = self._retention.trim(message, self.applied)
             message = self.full_disks.trim(message, raft.voters, self._log.last_index)
         self._driver.feed(raft.step(self._now_ms, sender, message))
 
@@ -593,30 +580,9 @@ class RangeReplica:
             count: the requests that it adds to the range's load.
         """
         self.requests += count
-        self.hurry()
+        self.put_off.hurry()
         self._changes.add(change)
         self._arm(self)
-
-    def put_off(self, change: Change) -> None:
-        """Queue a change together with the next one, or after ``limits.RESOLUTION_DELAY_MS_MAX``."""
-        self._put_off.append(change)
-        if self._changes:
-            self.hurry()
-        elif not self._is_hurry_due:
-            self._is_hurry_due = True
-            self._ports.scheduler.after(limits.RESOLUTION_DELAY_MS_MAX, self._hurry_on_time)
-
-    def _hurry_on_time(self) -> None:
-        self._is_hurry_due = False
-        self.hurry()
-
-    def hurry(self) -> None:
-        """Queue the changes that were put off."""
-        if self._put_off:
-            for change in self._put_off:
-                self._changes.add(change)
-            self._put_off = []
-            self._arm(self)
 
     def release(self, transaction: bytes) -> None:
         """Release the locks of a transaction that has no entry in flight here."""
@@ -630,12 +596,12 @@ class RangeReplica:
             count: the requests that it adds to the range's load.
         """
         self.requests += count
-        self._reads.append(done)
+        self._reads.arrived.append(done)
         self._arm(self)
 
     def settle(self) -> None:
         """Confirm the reads and propose the changes that this loop pass brought."""
-        if self._reads:
+        if self._reads.arrived:
             self._confirm()
         self._propose()
 
@@ -652,17 +618,13 @@ class RangeReplica:
     # Leading
 
     def _confirm(self) -> None:
-        reads, self._reads = self._reads, []
         raft = self._raft
         # A node may restart with a view from before a seal that its log has.
         if raft is None or self.range.sealed or self.epoch_applied > self._epoch():
-            self._turn_away(reads)
+            self._reads.wait_for(0, None, self.leader)
             return
-        number, output = raft.confirm(self._now_ms, isinstance(self.intents, RowIntents))
-        if number is None:
-            self._turn_away(reads)
-        else:
-            self._confirming.append((raft.term, number, reads))
+        number, output = raft.confirm(self._now_ms, is_thrifty=self._has_pieces)
+        self._reads.wait_for(raft.term, number, self.leader)
         self._driver.feed(output)
 
     def _propose(self) -> None:
@@ -732,14 +694,8 @@ class RangeReplica:
     def begin_row_locks(self) -> RowLocks:
         """Give this leader an empty table of them."""
         table = self.locks.rows = RowLocks(self.range.id, self.term, self.intents)
-        self.lease.lose_locks(self._now_ms)
+        self.lease.lose_locks()
         return table
-
-    def outlast_lost_locks(self) -> bool:
-        """Raise the stamp to the end of their lease, unless it is too early for that."""
-        if self.lease.is_behind(self._stamp):
-            self.raise_stamp(self.lease.next_stamp(self._ports.clock.wall_us(), self._now_ms))
-        return not self.lease.is_behind(self._stamp)
 
     def raise_stamp(self, at_us: int) -> None:
         self._stamp = max(self._stamp, at_us)
@@ -798,28 +754,10 @@ class RangeReplica:
         """Whether this replica leads, and no move, split or merge of the range is in progress."""
         return self.leads and not (self.range.target_replicas or self.range.sealed or self.lacks_split)
 
-    @property
-    def lock_count(self) -> int:
-        """Of the row locks and intents."""
-        return len(self.intents.promises) + (0 if self.locks.rows is None else self.locks.rows.count)
-
-    @property
-    def has_many_locks(self) -> bool:
-        """Whether large open transactions are under way here."""
-        return self.lock_count >= limits.MANY_LOCKS_MIN
-
     def _refuse(self, concerns: Callable[[Change], bool] = lambda change: True) -> None:
         """Fail all waiting reads, and the matching changes that aren't proposed yet, with ``NotLeading``."""
         self._changes.refuse(self.leader, concerns)
-        reads, self._reads = self._reads, []
-        for _, _, waiting in self._confirming:
-            reads += waiting
-        self._confirming.clear()
-        self._turn_away(reads)
-
-    def _turn_away(self, reads: Sequence[OnCommitted]) -> None:
-        for done in reads:
-            done(NotLeading(self.leader))
+        self._reads.refuse(self.leader)
 
     # What the driver calls
 
@@ -851,9 +789,7 @@ class RangeReplica:
             if isinstance(effect, Apply):
                 self._apply(deque(effect.entries))
             elif isinstance(effect, Confirmed):
-                while self._confirming and self._confirming[0][1] <= effect.round:
-                    for done in self._confirming.popleft()[2]:
-                        done(None)
+                self._reads.confirmed(effect.round)
         except OuroError as error:
             self._begin_again(error)
 
@@ -862,10 +798,10 @@ class RangeReplica:
         raft = self._raft
         if raft is None:
             return
-        if (self._confirming or self._changes) and not self.leads:
+        if (self._reads.asked or self._changes) and not self.leads:
             self._refuse()
-        elif self._confirming and self._confirming[0][0] != raft.term:
-            self._turn_away(self._confirming.popleft()[2])
+        elif self._reads.asked and self._reads.asked[0][0] != raft.term:
+            self._reads.refuse_oldest(self.leader)
         elif self._changes and self._driver.is_idle:
             self._arm(self)
         if self.can_give:
@@ -880,7 +816,7 @@ class RangeReplica:
             self._epoch_noted = max(self._epoch_noted, head.epoch)
             self._retention.floor = max(self._retention.floor, head.floor)
             if entry.payload[0] == LEASING:
-                self.lease.note(head.stamp)
+                self.lease.note(head.stamp + limits.LOCK_LEASE_US)
 
     # Rows
 
@@ -889,17 +825,13 @@ class RangeReplica:
         size = 0
         while entries:
             entry = entries[0]
-            if isinstance(self.intents, RowIntents):
-                if size > limits.APPLIED_PIECES_BYTES_MAX:
-                    self._ports.scheduler.soon(partial(self._driver.pause(), None))
-                    self._ports.arm()
-                    self._driver.put_back(Apply(tuple(entries)))
-                    return
-                size += len(entry.payload)
-            if entry.kind is EntryKind.COMMAND and not self._apply_one(entry):
+            is_long = self._has_pieces and size > limits.APPLIED_PIECES_BYTES_MAX
+            if is_long:
+                self._ports.scheduler.soon(partial(self._driver.pause(), None))
+            if is_long or (entry.kind is EntryKind.COMMAND and not self._apply_one(entry)):
                 self._driver.put_back(Apply(tuple(entries)))
                 return
-            entries.popleft()
+            size += len(entries.popleft().payload)
             self.applied = max(self.applied, entry.index)
             self._changes.end(entry.index, entry.term, self.leader)
             if entry.index == self.at_index.awaited:
@@ -924,11 +856,10 @@ class RangeReplica:
         if merged and len(merged) < len(mutations):
             self.intents.mark_commits(mutations, merged, self._now_ms)
         wait = self._rows.apply_keeping_past(merged, head.stamp // MICROS)
-        has_pieces = isinstance(self.intents, RowIntents)
-        if wait is None and has_pieces:
+        if wait is None and self._has_pieces:
             wait = write_pieces(self._rows, merged, head.stamp // MICROS)
         if wait is not None:
-            self.is_midway = has_pieces or len(split_at_range_tombstones(merged)) > 1
+            self.is_midway = self._has_pieces or len(split_at_range_tombstones(merged)) > 1
             self._ports.store.fetch(DATA, wait.key, self._driver.pause())
             return False
         self.is_midway = False

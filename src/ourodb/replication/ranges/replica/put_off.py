@@ -1,0 +1,35 @@
+"""Changes for which nobody waits. They ride on their range's next entry, or go alone after a while."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import Scheduler
+from ourodb.replication.ranges.replica.queue import Change, Changes
+
+
+class PutOff:
+    """Those of one leader."""
+
+    def __init__(self, queue: Changes, scheduler: Scheduler, arm: Callable[[], None]) -> None:
+        self._queue = queue
+        self._arm = arm
+        self._changes: list[Change] = []
+        self._alarm = Alarm(scheduler, limits.RESOLUTION_DELAY_MS_MAX, self.hurry)
+
+    def add(self, change: Change) -> None:
+        self._changes.append(change)
+        if self._queue:
+            self.hurry()
+        else:
+            self._alarm.arm()
+
+    def hurry(self) -> None:
+        """Queue them all."""
+        if self._changes:
+            for change in self._changes:
+                self._queue.add(change)
+            self._changes = []
+            self._arm()
