@@ -354,8 +354,9 @@ def test_a_late_piece_of_a_load_is_refused(ring: Seated) -> None:
     once(ring, steps.LOAD, HOLD)
     client.load(dict.fromkeys(rows, OLD))
     client.commit({rows[1]: NEW}, {space(2): MADE})
-    ring.let_in()
     ring.run_for(0.1)
+    ring.let_in()
+    ring.run_for(0.5)
     assert client.get(*rows) == [OLD, NEW] + [OLD] * (len(rows) - 2)
 
 

@@ -184,6 +184,7 @@ def test_a_cancelled_lock_holds_nothing_in_a_merged_range() -> None:
     ring.lead(A, 1)
     for at in (B, BORDER):
         ring.split(at)
+    ring.run_for(0.5)
     assert is_free(ring, C)
     client = holder(ring, B)
     once(ring, steps.LOCK, HOLD)
