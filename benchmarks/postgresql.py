@@ -2,10 +2,12 @@
 
     PYTHONPATH=build/compiled python benchmarks/postgresql.py costs
     PYTHONPATH=build/compiled python benchmarks/postgresql.py size --rows 10000000
+    PYTHONPATH=build/compiled python benchmarks/postgresql.py queue --rows 1000000
 
-``costs`` gives the processor time of all servers for one of pgbench's transactions, from 80 clients with prepared
+``costs`` gives the processor time of all servers for one of pgbench's transactions, from 64 clients with prepared
 statements. Both sides sync each commit on two copies, and take turns. OuroDB's accounts lie in several ranges.
 ``size`` loads a table, indexes it and scans it, and gives the most memory that the backend has had.
+``queue`` compares the poll of an empty queue that has had so many jobs with that of one that has had none.
 """
 
 from __future__ import annotations
@@ -30,11 +32,14 @@ from ourodb.config import SMALL_VARIABLE
 from ourodb.postgres.programs import find_programs
 from ourodb.testing.ring import Ring
 
-CLIENTS: Final = 80
-LOADS: Final = {"select-only": 2.5, "simple-update": 3.0, "tpcb-like": 5.0}
+CLIENTS: Final = 64
+LOADS: Final = {"select-only": 1.5, "simple-update": 3.0, "tpcb-like": 5.0}
 """pgbench's scripts, and the most that each may cost beside PostgreSQL."""
 WARM_UP_S: Final = 2
 BACKEND_MIB_MAX: Final = 256
+JOBS_AT_ONCE: Final = 2_500
+POLLS: Final = 3_000
+POLL_RATIO_MAX: Final = 1.2
 PROGRESS: Final = re.compile(r"progress: ([0-9.]+) s, ([0-9.]+) tps, .* (\d+) failed")
 
 
@@ -167,16 +172,45 @@ def size(programs: Path, rows: int) -> bool:
     return holds
 
 
+def queue(programs: Path, jobs: int, pairs: int) -> bool:
+    """Print a lone worker's waits; return whether the finished jobs cost it nothing."""
+    with ourodb() as ours:
+
+        def timed_s(script: str) -> float:
+            began, command = (
+                time.monotonic(),
+                [str(programs / "psql"), "-XqAt", "-vON_ERROR_STOP=1", ours.url],
+            )
+            if answer := subprocess.check_output(command, input=script, text=True):
+                sys.exit(f"an empty queue has answered {answer}")
+            return time.monotonic() - began
+
+        poll = "SELECT id FROM {} WHERE due <= now() ORDER BY due, id LIMIT 1 FOR UPDATE SKIP LOCKED;\n"
+        for table in ("fresh", "used"):
+            timed_s(f"CREATE TABLE {table} (id bigserial PRIMARY KEY, due timestamptz);")
+            timed_s(f"CREATE INDEX ON {table} (due, id);")
+        work = f"INSERT INTO used (due) SELECT now() FROM generate_series(1, {JOBS_AT_ONCE});\nDELETE FROM used;\n"
+        timed_s(work * (jobs // JOBS_AT_ONCE))
+        settle(ours.pids)
+        print(f"the first poll after {jobs:,} jobs: {timed_s(poll.format('used')):.2f} s")
+        turns = [[timed_s(poll.format(table) * POLLS) for table in ("fresh", "used")] for _ in range(pairs)]
+        fresh_us, used_us = (median(each) / POLLS * 1e6 for each in zip(*turns, strict=True))
+        print(f"a later one: {used_us:.0f} us, and {fresh_us:.0f} us after no job")
+    return used_us <= POLL_RATIO_MAX * fresh_us
+
+
 def main() -> int:
     parser = argparse.ArgumentParser(
         description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("what", choices=("costs", "size"))
+    parser.add_argument("what", choices=("costs", "size", "queue"))
     parser.add_argument("--scale", type=int, default=10, help="branches, each with 100,000 accounts")
     parser.add_argument("--seconds", type=int, default=8, help="of a turn")
     parser.add_argument("--pairs", type=int, default=3, help="turns of each side")
     parser.add_argument("--rows", type=int, default=10_000_000)
     arguments = parser.parse_args()
+    if arguments.what == "queue":
+        return int(not queue(find_programs(), arguments.rows, arguments.pairs))
     if arguments.what == "size":
         return int(not size(find_programs(), arguments.rows))
     return int(not costs(find_programs(), arguments.scale, arguments.seconds, arguments.pairs))

@@ -3,9 +3,9 @@
 ``gateway`` runs beside the client, ``replica`` beside the ranges' replicas, and ``messages`` lies below both.
 
 The metadata log gives one node the *seat* (``seat``) of PostgreSQL's keyspace, whose one table maps keys to values
-(``rows``). That node runs the ``gateway``, and each client has a ``session`` there (``protocol``, ``requests``). Every
-message to a replica names the seat, and a replica that knows a later one refuses it. A client keeps its writes until
-its commit.
+(``storage.records.key_values``). That node runs the ``gateway``, and each client has a ``session`` there (``protocol``,
+``requests``). Every message to a replica names the seat, and a replica that knows a later one refuses it. A client
+keeps its writes until its commit.
 
 **Reads.** The seat is the only writer, so its gateway gives the moments (``clock``), and knows which replicas have
 applied enough to answer (``read_indexes``, ``reads``). A read takes no lock. It waits for the commits in flight and the

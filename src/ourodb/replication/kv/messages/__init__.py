@@ -1,1 +1,1 @@
-"""What clients, the gateway and the replicas say to each other, and how keys and values lie in rows."""
+"""What clients, the gateway and the replicas say to each other."""
