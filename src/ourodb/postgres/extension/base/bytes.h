@@ -7,6 +7,7 @@
 #include "bounds.h"
 #include "protocol.h"
 
+#include "common/int.h"
 #include "port/pg_bswap.h"
 
 typedef struct {
@@ -27,8 +28,23 @@ typedef struct {
 
 #define NO_BYTES ((Bytes){NULL, 0})
 
+static inline uint64 bytes_word(Bytes bytes, int offset) {
+    uint64 word;
+    memcpy(&word, bytes.data + offset, sizeof word);
+    return pg_ntoh64(word);
+}
+
+/* Most keys have a few words, which take less than a call of memcmp. The last word may overlap the one before. */
 static inline int bytes_compare(Bytes left, Bytes right) {
-    int order = memcmp(left.data, right.data, Min(left.length, right.length));
+    int last = Min(left.length, right.length) - (int)sizeof(uint64);
+    if (last < 0) {
+        int order = memcmp(left.data, right.data, Min(left.length, right.length));
+        return order ? order : left.length - right.length;
+    }
+    int at = 0;
+    while (at < last && bytes_word(left, at) == bytes_word(right, at)) at += sizeof(uint64);
+    at = Min(at, last);
+    int order = pg_cmp_u64(bytes_word(left, at), bytes_word(right, at));
     return order ? order : left.length - right.length;
 }
 

@@ -8,7 +8,7 @@
 
 #include "cache_pages.h"
 
-enum { COPY_BYTES_MAX = 8192 };
+enum { COPY_BYTES_MAX = 8192, AHEAD_ENTRIES = 12 };
 
 struct Map {
     MapPages pages;
@@ -27,7 +27,7 @@ Map *map_create(void *memory, Size bytes) {
     return map;
 }
 
-static Part part_of(Map *map, Bytes key) {
+static inline Part part_of(Map *map, Bytes key) {
     MapPlace place = pages_find(&map->pages, key);
     return (Part){place, !bytes_equal(entry_key(pages_entry(&map->pages, place)), key)};
 }
@@ -118,6 +118,24 @@ static Bytes edge_of(Map *map, const MapRead *read, Part part) {
     return start_of(map, read->is_backward ? next_part(map, part) : part);
 }
 
+/* The short way through a page: from a known gap, takes the rows that lead to further known gaps. Returns the last gap. */
+static MapPlace copy_run(Map *map, MapRead *read, MapPlace gap, Part last) {
+    MapPage *page = pages_at(&map->pages, gap.page);
+    int step = read->is_backward ? -1 : 1;
+    int end = read->is_backward ? 0 : page->count - 1;
+    if (last.place.page == gap.page) end = last.place.slot - (!read->is_backward && !last.is_gap);
+    for (; gap.slot != end && read->count + 1 < read->count_max && read->copied_bytes < CACHE_READ_BYTES_MAX;
+         gap.slot += step) {
+        MapEntry *next = page_entry(page, gap.slot + step);
+        MapEntry *row = read->is_backward ? page_entry(page, gap.slot) : next;
+        if (row->value_length == 0 || !is_known(row, false, read->moment) || !is_known(next, true, read->moment)) break;
+        if ((end - gap.slot) * step > AHEAD_ENTRIES)
+            __builtin_prefetch(page_entry(page, gap.slot + AHEAD_ENTRIES * step));
+        copy_row(read, row);
+    }
+    return gap;
+}
+
 /* A hole ends only at a known gap, since the store reads a further row for less than a further span. */
 void map_read(Map *map, MapRead *read, Span *span) {
     if (is_full(read) || span_is_empty(*span)) return;
@@ -136,8 +154,9 @@ void map_read(Map *map, MapRead *read, Span *span) {
             if (hole.data) add_hole(read, hole, edge_of(map, read, part));
             hole = NO_BYTES;
             if (used_page != part.place.page) note_use(map, used_page = part.place.page);
-            if (!part.is_gap && entry->value_length > 0) copy_row(read, entry);
-            else if (!part.is_gap) read->idle_count += is_idle(entry, read->moment);
+            if (part.is_gap) part.place = copy_run(map, read, part.place, last);
+            else if (entry->value_length > 0) copy_row(read, entry);
+            else read->idle_count += is_idle(entry, read->moment);
         }
         if (part.is_gap == last.is_gap && places_equal(part.place, last.place)) break;
         part = read->is_backward ? previous_part(map, part) : next_part(map, part);

@@ -5,7 +5,7 @@
 
 #include "cache_pages.h"
 
-enum { PAGES_MIN = 4 };
+enum { PAGES_MIN = 4, WALK_STEPS_MAX = 5 };
 
 StaticAssertDecl(CACHE_PAGE_BYTES <= PG_UINT16_MAX, "an offset has 16 bits");
 
@@ -69,32 +69,54 @@ void pages_init(MapPages *pages, char *memory, Size bytes) {
     *open_slot(open_page(pages, 0), 0, size_of_entry(0)) = (MapEntry){0};
 }
 
-static bool begins_after(const MapPages *pages, int position, Bytes key) {
-    return position == pages->count || bytes_compare(entry_key(page_entry(pages_at(pages, position), 0)), key) > 0;
+static inline bool is_after(MapPage *page, int slot, Bytes key) {
+    return bytes_compare(entry_key(page_entry(page, slot)), key) > 0;
 }
 
-/* A backend's keys often follow each other, so it tries its last page first. */
 static int find_page(const MapPages *pages, Bytes key) {
-    static int low;
-    if (low < pages->count && !begins_after(pages, low, key) && begins_after(pages, low + 1, key)) return low;
-    low = 0;
+    int low = 0;
     for (int high = pages->count; high - low > 1;) {
         int middle = (low + high) / 2;
-        if (begins_after(pages, middle, key)) high = middle;
+        if (is_after(pages_at(pages, middle), 0, key)) high = middle;
         else low = middle;
     }
     return low;
 }
 
-MapPlace pages_find(const MapPages *pages, Bytes key) {
-    MapPlace place = {find_page(pages, key), 0};
-    MapPage *page = pages_at(pages, place.page);
-    for (int high = page->count; high - place.slot > 1;) {
-        int middle = (place.slot + high) / 2;
-        if (bytes_compare(entry_key(page_entry(page, middle)), key) > 0) high = middle;
-        else place.slot = middle;
+/* Each step would wait for memory, so it asks early for the entries of the next two. */
+static int find_slot(MapPage *page, Bytes key) {
+    int low = 0;
+    for (int high = page->count; high - low > 1;) {
+        for (int eighth = 1; eighth < 8; eighth++)
+            __builtin_prefetch(page_entry(page, low + (high - low) * eighth / 8)->bytes);
+        int middle = (low + high) / 2;
+        if (is_after(page, middle, key)) high = middle;
+        else low = middle;
     }
-    return place;
+    return low;
+}
+
+/* Moves a place, which may be outdated, to a key's entry if that is one of the next few. */
+static bool walk_to(const MapPages *pages, MapPlace *place, Bytes key) {
+    if (place->page >= pages->count || place->slot >= pages_at(pages, place->page)->count) return false;
+    if (is_after(pages_at(pages, place->page), place->slot, key)) return false;
+    for (int step = 0; step < WALK_STEPS_MAX; step++) {
+        MapPlace next = pages_next(pages, *place);
+        if (next.page == pages->count || is_after(pages_at(pages, next.page), next.slot, key)) return true;
+        *place = next;
+    }
+    return false;
+}
+
+/* A backend's keys often follow each other, so it begins at its last place. */
+MapPlace pages_find(const MapPages *pages, Bytes key) {
+    static MapPlace last;
+    MapPlace place = last;
+    if (!walk_to(pages, &place, key)) {
+        place.page = find_page(pages, key);
+        place.slot = find_slot(pages_at(pages, place.page), key);
+    }
+    return last = place;
 }
 
 void pages_shorten(MapPages *pages, MapPlace place, int value_length) {

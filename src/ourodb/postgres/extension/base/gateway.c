@@ -153,7 +153,9 @@ static void add_request_of_keys(Line *line, Request request, const Pair *pairs, 
 }
 
 static Bytes take_cell(Answer *answer) {
-    int length = (int32)pq_getmsgint(&answer->cells, 4);
+    int32 length;
+    memcpy(&length, pq_getmsgbytes(&answer->cells, sizeof length), sizeof length);
+    length = pg_ntoh32(length);
     return length < 0 ? NO_BYTES : (Bytes){pq_getmsgbytes(&answer->cells, length), length};
 }
 
