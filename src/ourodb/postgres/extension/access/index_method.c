@@ -206,7 +206,7 @@ static bool next_values(IndexScanDesc scan, ScanDirection direction) {
     if (!scan->xs_hitup || !cursor->plan.is_only_counted || !cursor->search.is_exact)
         show_values(scan, cursor->page[cursor->position - 1].key);
     if (cursor->skips_rows) ItemPointerSet(&scan->xs_heaptid, 0, FirstOffsetNumber);
-    else scan->xs_heaptid = cursor_ctid(cursor);
+    else cursor_ctid(cursor, &scan->xs_heaptid);
     scan->xs_recheck = !cursor->search.is_exact;
     return true;
 }
@@ -224,7 +224,7 @@ static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
         if (!cursor_step(cursor, direction)) return false;
     } while (cursor->row_space.data && !is_judged && entry_is_skipped(cursor, layout_of_index(scan->indexRelation)));
     ((IndexFetch *)scan->xs_heapfetch)->found = cursor->current;
-    scan->xs_heaptid = cursor_ctid(cursor);
+    cursor_ctid(cursor, &scan->xs_heaptid);
     scan->xs_recheck = !cursor->search.is_exact;
     if (cursor->plan.locker && cursor_seeks_one_row(cursor))
         current_statement->sought_version = row_head(cursor->current->value).version;

@@ -59,7 +59,8 @@ static void end_scan(TableScanDesc scan) {
 }
 
 static void show_current(Cursor *cursor, TupleTableSlot *slot) {
-    ItemPointerData ctid = cursor_ctid(cursor);
+    ItemPointerData ctid;
+    cursor_ctid(cursor, &ctid);
     row_show(RelationGetRelid(cursor->table), cursor->current->value, &ctid, slot);
 }
 

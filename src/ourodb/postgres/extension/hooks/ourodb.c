@@ -24,6 +24,7 @@
 #include "../catalog/locales.h"
 #include "../catalog/sequences.h"
 #include "../format/layouts.h"
+#include "../scan/cursor.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/commits.h"
 #include "../transaction/ctids.h"
@@ -79,6 +80,7 @@ void _PG_init(void) {
     commits_init();
     rewrites_init();
     ctids_init();
+    cursor_init();
     layouts_init(descriptor_of, claims_settle);
     executor_hooks_init();
     explain_init();

@@ -13,6 +13,16 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
+enum { PAGE_MEMORY_BYTES = 2 << 20 };
+
+/* glibc would give each page's memory back to the system, and take it anew for the next. Once it has freed a large
+ * block, it keeps up to twice that size. mallopt would stop it from adapting to still larger ones.
+ */
+void cursor_init(void) {
+    void *volatile block = malloc(PAGE_MEMORY_BYTES);
+    free(block);
+}
+
 Cursor *cursor_open(Relation table) {
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB cursor", ALLOCSET_SMALL_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
@@ -141,10 +151,13 @@ static void scan_rest(Cursor *cursor) {
 
 static void name_rows(Cursor *cursor) {
     cursor->rows = palloc_array(Row, cursor->count);
+    cursor->has_own_rows = buffer_space(cursor->row_space);
+    bool needs_keys = !cursor->skips_rows || cursor->has_own_rows;
     int count = 0;
     for (int i = 0; i < cursor->count; i++) {
         if (!cursor->page[i].value.data) continue;
-        cursor->rows[count] = row_of_entry(cursor->row_space, cursor->page[i]);
+        cursor->rows[count] =
+            needs_keys ? row_of_entry(cursor->row_space, cursor->page[i]) : (Row){.value = cursor->page[i].key};
         cursor->page[count++] = cursor->page[i];
     }
     cursor->count = count;
@@ -184,7 +197,7 @@ static void fetch_rows(Cursor *cursor) {
  * row whose own version has other values, or is deleted.
  */
 static bool is_outdated(const Cursor *cursor) {
-    if (!cursor->row_space.data || cursor->page == cursor->rows) return false;
+    if (!cursor->has_own_rows || cursor->page == cursor->rows) return false;
     Write *row = item_write_seen(buffer_find(cursor->rows[cursor->position].key), cursor->view.command);
     if (row && row->value.length == 0) return true;
     Bytes entry = cursor->page[cursor->position].key;
@@ -192,8 +205,7 @@ static bool is_outdated(const Cursor *cursor) {
            !item_write_seen(buffer_find(entry), cursor->view.command);
 }
 
-const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
-    Assert(cursor->view.moment && !ScanDirectionIsNoMovement(direction));
+static pg_noinline const Row *find_next(Cursor *cursor, ScanDirection direction) {
     MemoryContext caller = MemoryContextSwitchTo(cursor->page_memory);
     if (direction != cursor->direction) turn(cursor, direction);
     leave_row(cursor);
@@ -207,14 +219,22 @@ const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
     return cursor->current;
 }
 
+const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
+    Assert(cursor->view.moment && !ScanDirectionIsNoMovement(direction));
+    bool is_at_hand = direction == cursor->direction && cursor->position < cursor->fetched && !cursor->has_own_rows &&
+                      cursor->rows[cursor->position].value.length > 0;
+    if (!is_at_hand) return find_next(cursor, direction);
+    leave_row(cursor);
+    return cursor->current = &cursor->rows[cursor->position++];
+}
+
 Rows cursor_rows_ahead(const Cursor *cursor) {
     int first = cursor->current ? cursor->position - 1 : cursor->kept_from;
     return first < cursor->fetched ? (Rows){cursor->rows + first, cursor->fetched - first} : (Rows){0};
 }
 
-ItemPointerData cursor_ctid(Cursor *cursor) {
+void cursor_ctid(Cursor *cursor, ItemPointer ctid) {
     Assert(cursor->current);
-    if (cursor->plan.keeping != KEEP_NONE) return ctid_keep(cursor->table, *cursor->current, cursor->plan.keeping);
-    borrowed_rows_set(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, 1);
-    return borrowed_rows_ctid(cursor->borrowed, 0);
+    if (cursor->plan.keeping != KEEP_NONE) *ctid = ctid_keep(cursor->table, *cursor->current, cursor->plan.keeping);
+    else borrowed_rows_set_one(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, ctid);
 }

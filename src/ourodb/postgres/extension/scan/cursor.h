@@ -36,8 +36,9 @@ struct Cursor {
     BorrowedRows *borrowed;
     ReadView view;
     Search search;
-    Bytes row_space; /* If the search finds entries, and not rows. */
-    bool skips_rows; /* An index-only scan: in place of its value, each row has its entry's key. */
+    Bytes row_space;   /* If the search finds entries, and not rows. */
+    bool skips_rows;   /* An index-only scan: in place of its value, each row has its entry's key. */
+    bool has_own_rows; /* The buffer may have rows that the page's entries name. If not, skipped rows get no keys. */
     Pace pace;
     ScanDirection direction;
     int span; /* Where the next page begins: in `rest`, which is a part of this span. */
@@ -51,6 +52,8 @@ struct Cursor {
     int position;  /* Of the next row. */
     const Row *current;
 };
+
+void cursor_init(void);
 
 Cursor *cursor_open(Relation table);
 
@@ -75,7 +78,7 @@ Rows cursor_rows_ahead(const Cursor *cursor);
 /* An empty batch for searches like its last. */
 Batch cursor_batch(const Cursor *cursor);
 /* Of the current row. */
-ItemPointerData cursor_ctid(Cursor *cursor);
+void cursor_ctid(Cursor *cursor, ItemPointer ctid);
 
 void cursor_close(Cursor *cursor);
 

@@ -96,6 +96,11 @@ ItemPointerData borrowed_rows_ctid(const BorrowedRows *borrowed, int position) {
     return ctid_of(BORROWED, borrowed->first_number + position);
 }
 
+void borrowed_rows_set_one(BorrowedRows *borrowed, Oid table, const Row *row, ItemPointer ctid) {
+    borrowed_rows_set(borrowed, table, row, 1);
+    *ctid = ctid_of(BORROWED, borrowed->first_number);
+}
+
 bool borrowed_rows_exist_for(Oid table) {
     dlist_iter each;
     dlist_foreach(each, &all_borrowed) {

@@ -37,6 +37,9 @@ void borrowed_rows_set(BorrowedRows *borrowed, Oid table, const Row *rows, int c
 
 ItemPointerData borrowed_rows_ctid(const BorrowedRows *borrowed, int position);
 
+/* Both in one, for a scan's row. A returned ctid would stall the processor, as its six bytes pass through the stack. */
+void borrowed_rows_set_one(BorrowedRows *borrowed, Oid table, const Row *row, ItemPointer ctid);
+
 /* Each scan of an open plan borrows rows of its table, also before its first row. */
 bool borrowed_rows_exist_for(Oid table);
 
