@@ -62,6 +62,8 @@ class Store:
         acknowledged_us: the latest commit of which a client knows.
         rows_max: of one answer.
         reads_between: a scan also gives the rows between its spans, as a replica of 0.3.0 does.
+        neighbours_status: of the answers to scans with ``NO_WAIT``.
+        neighbours_asked: the count of these scans.
     """
 
     def __init__(self) -> None:
@@ -70,6 +72,8 @@ class Store:
         self.states: list[dict[bytes, bytes]] = [{}]
         self.rows_max = 100
         self.reads_between = False
+        self.neighbours_status = protocol.BUSY
+        self.neighbours_asked = 0
 
     def at(self, moment: int) -> dict[bytes, bytes]:
         return self.states[bisect_right(self.times, moment) - 1]
@@ -165,8 +169,13 @@ class Backend:
             self.asked.append(request[1])
             yield ASKED
             answer = store.read(*request[1:])
+            status = OK
+            if request[2] & protocol.NO_WAIT:
+                store.neighbours_asked += 1
+                if (status := store.neighbours_status) != OK:
+                    answer = 0, b"" if status == protocol.BUSY else protocol.encode_cells([b"refused"]), 0
             yield ANSWERED
-            self._line.sendall(protocol.encode_answer(request[0], OK, *answer))
+            self._line.sendall(protocol.encode_answer(request[0], status, *answer))
         *_, closed, cells = request
         if moment == NEW or PROPOSED <= moment < NEWEST:
             latest = min(moment & ~PROPOSED or store.now_us, store.now_us)

@@ -11,6 +11,7 @@
 #include "base/cache_pages.c"
 #include "base/gateway.c"
 #include "transaction/cached_reads.c"
+#include "transaction/neighbours.c"
 
 /* They need the headers of the files above. */
 #include "stubs.c"
@@ -96,7 +97,8 @@ static Line line_on(int socket) {
 int main(int count, char **arguments) {
     MaxBackends = count - 2;
     uses_cache = true;
-    last_heard = ShmemInitStruct("", sizeof *last_heard, NULL);
+    last_heard = shared_memory(sizeof *last_heard);
+    neighbours_init();
     on_startup();
     for (int i = 1; i < count; i++) {
         int socket = atoi(arguments[i]);

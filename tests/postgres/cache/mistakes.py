@@ -8,7 +8,7 @@ from typing import NamedTuple
 from tests.postgres.cache import schedules
 
 CACHE, MAP, PAGES = "base/cache.c", "base/cache_map.c", "base/cache_pages.c"
-GATEWAY, READS = "base/gateway.c", "transaction/cached_reads.c"
+GATEWAY, READS, NEIGHBOURS = "base/gateway.c", "transaction/cached_reads.c", "transaction/neighbours.c"
 SKIPPED, ALWAYS, NEVER = "if (!PLANTED) @", "(PLANTED || @)", "(!PLANTED && @)"
 
 
@@ -127,6 +127,36 @@ MISTAKES = (
     ),
     Mistake(
         "tidying_loses_times", schedules.old_snapshot_after_tidying, MAP, "before->gap_time = Max", SKIPPED
+    ),
+    Mistake(
+        "run_takes_any_row",
+        schedules.old_snapshot_passes_a_later_row,
+        MAP,
+        "!is_known(row, false, read->moment)",
+        NEVER,
+    ),
+    Mistake("run_passes_holes", schedules.phantom, MAP, "!is_known(next, true, read->moment)", NEVER),
+    Mistake(
+        "neighbours_ignore_bulletins",
+        schedules.neighbours_during_a_flight,
+        CACHE,
+        "is_changing);\n    closed",
+        "PLANTED ? NULL : @",
+    ),
+    Mistake(
+        "old_neighbours_fill",
+        schedules.neighbours_of_an_old_snapshot,
+        NEIGHBOURS,
+        "cache_close_holes(",
+        "@PLANTED ? gateway_last_heard() : ",
+    ),
+    Mistake("busy_means_empty", schedules.neighbours_are_busy, GATEWAY, "answer.status != ANSWER_OK", NEVER),
+    Mistake(
+        "neighbours_cover_their_span",
+        schedules.neighbours_stop_early,
+        NEIGHBOURS,
+        "span.end = found.reached;",
+        SKIPPED,
     ),
     Mistake("catalog_is_cached", schedules.other_writers, CACHE, "OidIsValid(space[1])", ALWAYS),
     Mistake("newest_is_cached", schedules.other_writers, READS, "moment != MOMENT_NEWEST", ALWAYS),

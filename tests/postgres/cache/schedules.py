@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.harness.seated import key, space
 from tests.postgres.cache.backends import ANSWERED, ASKED, Backend, expect, finish, hold
 
-from ourodb.replication.kv.messages.protocol import NEWEST, PROPOSED
+from ourodb.replication.kv.messages.protocol import NEWEST, OK, PROPOSED
 
 A, B, C = key(1), key(2), key(3)
 OLD, NEW, TOO_LONG = b"old", b"new", bytes(400)
@@ -24,6 +24,40 @@ def crowd(backend: Backend) -> None:
 
 def fill_first_page(backend: Backend) -> None:
     finish(backend.get(*(key(0) + bytes([at]) for at in range(12))))
+
+
+def ask_for_neighbours(backend: Backend, moment: int) -> None:
+    """Miss keys before the rows, until a request has asked for what follows them."""
+    for at in range(20):
+        finish(backend.get(key(0) + bytes([at]), moment=moment))
+        if backend.store.neighbours_asked:
+            return
+    raise AssertionError("no miss has brought neighbours")
+
+
+def neighbours_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> None:
+    reader.store.neighbours_status = OK
+    commit = hold(writer.commit({A: NEW}), ASKED)
+    ask_for_neighbours(reader, reader.store.now_us)
+    hold(commit, ANSWERED)
+    finish(reader.get(A))
+
+
+def neighbours_of_an_old_snapshot(writer: Backend, reader: Backend, _: Backend) -> None:
+    reader.store.neighbours_status = OK
+    ask_for_neighbours(reader, finish(writer.commit({A: TOO_LONG})) - 1)
+    finish(reader.get(A))
+
+
+def neighbours_are_busy(reader: Backend, *_: Backend) -> None:
+    ask_for_neighbours(reader, reader.store.now_us)
+    finish(reader.get(A))
+
+
+def neighbours_stop_early(reader: Backend, *_: Backend) -> None:
+    reader.store.neighbours_status, reader.store.rows_max = OK, 1
+    ask_for_neighbours(reader, reader.store.now_us)
+    finish(reader.get(C))
 
 
 def hit_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> None:
@@ -62,6 +96,11 @@ def old_snapshot_scans(writer: Backend, reader: Backend, _: Backend) -> None:
 
 def old_snapshot_meets_a_later_row(writer: Backend, reader: Backend, _: Backend) -> None:
     finish(reader.get(A, moment=finish(writer.commit({A: NEW})) - 1))
+
+
+def old_snapshot_passes_a_later_row(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(reader.scan(TABLE))
+    finish(reader.scan(TABLE, moment=finish(writer.commit({A: NEW})) - 1))
 
 
 def phantom(writer: Backend, reader: Backend, _: Backend) -> None:

@@ -22,9 +22,11 @@ void *MemoryContextAlloc(MemoryContext context, Size bytes) { return malloc(byte
 void *repalloc(void *memory, Size bytes) { return realloc(memory, bytes); }
 void pfree(void *memory) { free(memory); }
 
-void *ShmemInitStruct(const char *name, Size bytes, bool *is_found) {
+void *shared_memory(Size bytes) {
     return mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
 }
+
+void *ShmemInitStruct(const char *name, Size bytes, bool *is_found) { return shared_memory(bytes); }
 
 LWLockPadded *GetNamedLWLockTranche(const char *name) {
     static LWLockPadded only;

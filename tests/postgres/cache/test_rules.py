@@ -12,7 +12,7 @@ from tests.postgres.cache.backends import Backend, Operation, Rows, Span, WrongR
 from tests.postgres.cache.mistakes import MISTAKES, Mistake
 from tests.postgres.cache.schedules import ROWS, TABLE, crowd
 
-from ourodb.replication.kv.messages.protocol import MOVED, NEW, PROPOSED
+from ourodb.replication.kv.messages.protocol import BUSY, HISTORY_GONE, MOVED, NEW, OK, PROPOSED
 
 pytestmark = pytest.mark.slow
 
@@ -65,6 +65,7 @@ class Load:
     def operation(self, backend: Backend) -> Operation:
         chance, store = self.chance, backend.store
         store.rows_max, store.reads_between = chance.choice((1, 3, 100)), chance.random() < 0.2
+        store.neighbours_status = chance.choice((OK, OK, OK, BUSY, HISTORY_GONE))
         backend.statement_us = chance.choice((backend.statement_us, store.now_us))
         earlier = max(1, chance.choice(store.times[-10:]) - chance.randrange(2))
         moment = chance.choice((NEW, PROPOSED + store.now_us, store.now_us, earlier))
@@ -112,6 +113,20 @@ def test_a_full_cache_keeps_a_queue_without_its_deleted_rows(cache_driver: Path)
             moment = finish(writer.commit({key(at - 1): None, key(at): b"job"}))
             assert finish(reader.scan(TABLE, moment=moment, is_backward=at > 100)) == 1
         assert not reader.asked
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_misses_bring_neighbours_only_while_the_cache_has_room(cache_driver: Path, is_full: bool) -> None:
+    keys = [key(at * 17 % 40) for at in range(40)]
+    with started(cache_driver, 2) as (other, reader, _):
+        store = reader.store
+        store.states[0].update(dict.fromkeys(keys, b"row"))
+        if is_full:
+            crowd(other)
+        store.neighbours_status = OK
+        for each in keys:
+            finish(reader.get(each, moment=store.now_us))
+        assert len(reader.asked) == len(keys) if is_full else len(reader.asked) < len(keys)
 
 
 def play(driver: Path, schedule, mistake: str = "") -> None:

@@ -14,6 +14,7 @@ from ourodb.cluster.metadata.commands import PlaceRanges
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
+    BUSY,
     COMMIT,
     GET,
     HISTORY_GONE,
@@ -22,6 +23,7 @@ from ourodb.replication.kv.messages.protocol import (
     MOVED,
     NEW,
     NEWEST,
+    NO_WAIT,
     OK,
     SCAN,
 )
@@ -153,6 +155,7 @@ def test_a_read_waits_only_for_commits_in_flight_on_its_keys() -> None:
     ]
     assert other.get(key(1), moment=earlier) == [b"old"]
     assert other.get(key(3)) == [None]
+    assert other.ask(SCAN, [key(0), key(2)], flags=NO_WAIT).status == BUSY
     assert other.scan(key(0), key(1)) == []
     assert [len(reader.answers) for reader in readers] == [1, 1, 1]
     ring.fate = everything_passes
@@ -178,6 +181,23 @@ def test_a_read_on_its_way_follows_a_split(verb: int) -> None:
     ring.fate = everything_passes
     ring.let_in()
     assert [cell for cell in client.wait(number).cells if cell.isalpha()] == [b"left", b"right"]
+
+
+@pytest.mark.slow
+def test_a_scan_with_no_wait_gives_up_on_a_silent_range_and_drops_its_late_answer() -> None:
+    ring = Seated(4)
+    ring.move(key(1), 1, 2, 3)
+    client = ring.connect()
+    moment = client.commit({key(1): b"value"})
+    assert client.get(key(1)) == [b"value"]
+    assert client.ok(SCAN, [key(0), key(9)], moment=moment, flags=NO_WAIT).cells == [key(1), b"value"]
+    ring.fate = lambda message: HOLD if message.verb == Verb.SEAT_READ else PASS
+    assert client.ask(SCAN, [key(0), key(9)], moment=moment, flags=NO_WAIT).status == BUSY
+    number = client.send(GET, [key(2)], moment=moment)
+    ring.run_for(0.1)
+    ring.fate = everything_passes
+    ring.let_in()
+    assert client.wait(number).cells == [None]
 
 
 def test_a_range_whose_time_a_backup_has_lifted_hides_no_commit() -> None:

@@ -34,6 +34,9 @@ GATEWAY_ANSWER_BYTES_MAX: int = 256 * KIB
 GATEWAY_READ_MS_MAX: Final = 30_000
 """How long a read, or the confirmation of the seat, looks for a replica that answers."""
 
+GATEWAY_OPTIONAL_READ_MS_MAX: Final = 20
+"""How long a client waits for rows that it can do without."""
+
 GATEWAY_PATIENCE_MS: Final = 1_000
 """After so long without an answer, a request turns to a new leader, and a confirmation to another range."""
 

@@ -95,6 +95,10 @@ static inline Span span_under(Bytes prefix) {
 
 static inline bool span_is_empty(Span span) { return bytes_compare(span.first, span.end) >= 0; }
 
+static inline bool span_has(Span span, Bytes key) {
+    return bytes_compare(span.first, key) <= 0 && bytes_compare(key, span.end) < 0;
+}
+
 static inline Span span_copy(MemoryContext context, Span span) {
     return (Span){bytes_copy(context, span.first), bytes_copy(context, span.end)};
 }

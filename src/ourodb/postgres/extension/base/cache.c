@@ -161,6 +161,22 @@ void cache_fill_span(uint64 moment, Span span, const Pair *ascending, int count)
     LWLockRelease(lock);
 }
 
+Span cache_holes_near(uint64 moment, Bytes key) {
+    LWLockAcquire(lock, LW_SHARED);
+    Span holes = map_holes_near(map, moment, key);
+    LWLockRelease(lock);
+    return holes;
+}
+
+int cache_close_holes(uint64 moment, Span span, const Pair *ascending, int count) {
+    LWLockAcquire(lock, LW_EXCLUSIVE);
+    int closed = map_count_holes(map, span);
+    map_fill_span(map, moment, span, ascending, count, is_changing);
+    closed -= map_count_holes(map, span);
+    LWLockRelease(lock);
+    return Max(closed, 0);
+}
+
 /* Ascending spans around the commit's spaces and keys. Many keys of one space share a span. Returns their count. */
 static int list_spans(Stems *spans) {
     int count = 0;

@@ -18,6 +18,10 @@ Bytes cache_read(MapRead *read, const Span *spans, int count);
 void cache_fill_keys(uint64 moment, const Pair *pairs, int count);
 void cache_fill_span(uint64 moment, Span span, const Pair *ascending, int count);
 
+/* For neighbours: map_holes_near, and a cache_fill_span that returns by how many the span's holes have fallen. */
+Span cache_holes_near(uint64 moment, Bytes key);
+int cache_close_holes(uint64 moment, Span span, const Pair *ascending, int count);
+
 /* Before a commit leaves. Its keys and spaces stay holes until it ends. */
 void cache_begin_commit(const Pair *fates, int fate_count, const Pair *writes, int write_count);
 /* With the commit's time, or 0 if it has written nothing. */

@@ -222,6 +222,34 @@ void map_fill_span(Map *map, uint64 moment, Span span, const Pair *ascending, in
     fill_between(map, moment, span, ascending, count, is_changing);
 }
 
+Span map_holes_near(Map *map, uint64 moment, Bytes key) {
+    MapPages *pages = &map->pages;
+    if (pages->count >= pages->room * 3 / 4) return (Span){0};
+    Span space = span_under((Bytes){key.data, SPACE_BYTES});
+    Span holes = {0};
+    int page = pages_find(pages, key).page;
+    for (MapPlace place = {page, 0}; place.page == page;) {
+        MapEntry *entry = pages_entry(pages, place);
+        place = pages_next(pages, place);
+        if (!takes_fill(entry, true, moment) || !span_has(space, entry_key(entry))) continue;
+        if (!holes.first.data) holes.first = entry_key(entry);
+        holes.end = place.page < pages->count ? entry_key(pages_entry(pages, place)) : space.end;
+        if (!span_has(space, holes.end)) holes.end = space.end;
+    }
+    return span_copy(CurrentMemoryContext, holes);
+}
+
+int map_count_holes(Map *map, Span span) {
+    MapPages *pages = &map->pages;
+    int count = 0;
+    for (MapPlace place = pages_find(pages, span.first); place.page < pages->count; place = pages_next(pages, place)) {
+        MapEntry *entry = pages_entry(pages, place);
+        if (bytes_compare(entry_key(entry), span.end) >= 0) break;
+        count += !entry->knows_gap;
+    }
+    return count;
+}
+
 bool map_forget_key(Map *map, Bytes key, uint64 time) {
     map->latest = Max(map->latest, time);
     MapEntry *entry = ensure_entry(map, key);

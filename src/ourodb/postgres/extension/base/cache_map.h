@@ -43,6 +43,11 @@ void map_read(Map *map, MapRead *read, Span *span);
 void map_fill_key(Map *map, uint64 moment, Pair pair);
 void map_fill_span(Map *map, uint64 moment, Span span, const Pair *ascending, int count, IsChanging is_changing);
 
+/* A span around the unknown gaps of a key's space in its page; or one without bounds, also if the map is nearly full. */
+Span map_holes_near(Map *map, uint64 moment, Bytes key);
+/* Of the unknown gaps that reach into a span. */
+int map_count_holes(Map *map, Span span);
+
 /* These two make holes, of this time at least. The first returns whether the key's time was earlier. */
 bool map_forget_key(Map *map, Bytes key, uint64 time);
 void map_forget_span(Map *map, Span span, uint64 time);

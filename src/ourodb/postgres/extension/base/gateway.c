@@ -342,6 +342,19 @@ void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count) 
         filled += gateway_get_some(connection, moment, pairs + filled, count - filled);
 }
 
+static Scanned take_scanned(Answer answer, bool is_backward, Bytes end) {
+    int cell_count = 0;
+    for (Answer counted = answer; has_cells(&counted); take_cell(&counted)) cell_count++;
+    Assert(cell_count % 2 == ((answer.flags & FLAG_MORE) != 0));
+    Pair *pairs = palloc_array(Pair, cell_count / 2);
+    for (int i = 0; i < cell_count / 2; i++) {
+        pairs[i].key = take_cell(&answer);
+        pairs[i].value = take_cell(&answer);
+        Assert(i == 0 || (bytes_compare(pairs[i - 1].key, pairs[i].key) > 0) == is_backward);
+    }
+    return (Scanned){pairs, cell_count / 2, answer.flags & FLAG_MORE ? take_cell(&answer) : end};
+}
+
 Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
                            int count_max) {
     Assert(count > 0 && count_max > 0);
@@ -357,17 +370,15 @@ Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *sp
     }
     Answer answer = accepted(await_answer(line));
     close_moment(moment, answer.moment);
-    int cell_count = 0;
-    for (Answer counted = answer; has_cells(&counted); take_cell(&counted)) cell_count++;
-    Assert(cell_count % 2 == ((answer.flags & FLAG_MORE) != 0));
-    Pair *pairs = palloc_array(Pair, cell_count / 2);
-    for (int i = 0; i < cell_count / 2; i++) {
-        pairs[i].key = take_cell(&answer);
-        pairs[i].value = take_cell(&answer);
-        Assert(i == 0 || (bytes_compare(pairs[i - 1].key, pairs[i].key) > 0) == is_backward);
-    }
-    Bytes end = is_backward ? spans[count - 1].first : spans[count - 1].end;
-    return (Scanned){pairs, cell_count / 2, answer.flags & FLAG_MORE ? take_cell(&answer) : end};
+    return take_scanned(answer, is_backward, is_backward ? spans[count - 1].first : spans[count - 1].end);
+}
+
+Scanned gateway_try_scan(Moment moment, Span span, int count_max) {
+    Line *line = line_of(CONNECTION_MAIN);
+    Request request = {.verb = VERB_SCAN, .flags = FLAG_NO_WAIT, .count = count_max, .moment = moment};
+    add_request_of_keys(line, request, (Pair[]){{.key = span.first}, {.key = span.end}}, 2);
+    Answer answer = await_answer(line);
+    return answer.status != ANSWER_OK ? (Scanned){0} : take_scanned(answer, false, span.end);
 }
 
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {

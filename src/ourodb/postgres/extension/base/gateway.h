@@ -79,6 +79,8 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
 /* The same for spans of one space, in the order of the read. There may also be pairs from between them. */
 Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
                            int count_max);
+/* For rows that no statement needs. In place of a long wait or a refusal, the result has no bound. */
+Scanned gateway_try_scan(Moment moment, Span span, int count_max);
 /* How many requests this backend has sent for PostgreSQL's transactions. It wraps. */
 uint32 gateway_request_count(void);
 

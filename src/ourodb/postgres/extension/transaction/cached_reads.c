@@ -7,6 +7,7 @@
 #include "cached_reads.h"
 
 #include "../base/cache.h"
+#include "neighbours.h"
 
 #include "access/xact.h"
 #include "utils/guc.h"
@@ -22,6 +23,7 @@ static Size filled_bytes;
 void cached_reads_init(void) {
     DefineCustomBoolVariable("ourodb.use_cache", "Lets reads use and fill the cache of rows.", NULL, &uses_cache, true,
                              PGC_USERSET, 0, NULL, NULL, NULL);
+    neighbours_init();
 }
 
 bool cached_reads_serve(Moment moment, Bytes key) { return uses_cache && moment != MOMENT_NEWEST && cache_covers(key); }
@@ -37,10 +39,19 @@ static bool may_fill(const Pair *pairs, int count) {
     return true;
 }
 
+/* One of a request's holes. They ascend, so the first would favour the beginning of the space. */
+static int any_of(int count) { return gateway_request_count() % count; }
+
+static void fetch_neighbours(Moment moment, Bytes key, int hole_count) {
+    if (may_fill(NULL, 0) && cache_covers(key) && key.length >= SPACE_BYTES)
+        filled_bytes += neighbours_fetch(moment, key, hole_count);
+}
+
 static int fetch_keys(Moment *moment, Pair *pairs, int count) {
     count = gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
     cache_counts.misses += count;
     if (may_fill(pairs, count)) cache_fill_keys(*moment, pairs, count);
+    fetch_neighbours(*moment, pairs[any_of(count)].key, count);
     return count;
 }
 
@@ -91,6 +102,7 @@ static Scanned fetch_holes(Moment *moment, const MapRead *read, Scanned known) {
     Scanned stored =
         gateway_scan_spans(CONNECTION_MAIN, moment, read->holes, read->hole_count, is_backward, read->count_max);
     Scanned all = {palloc_array(Pair, known.count + stored.count), 0, known.reached};
+    uint64 earlier_misses = cache_counts.misses;
     for (int i = 0; i < read->hole_count; i++) {
         Bytes near = is_backward ? read->holes[i].end : read->holes[i].first;
         Bytes far = is_backward ? read->holes[i].first : read->holes[i].end;
@@ -107,6 +119,8 @@ static Scanned fetch_holes(Moment *moment, const MapRead *read, Scanned known) {
         if (!is_finished) break;
     }
     all.count += take_before(&known, all.reached, is_backward, all.pairs + all.count);
+    int hole_count = cache_counts.misses - earlier_misses;
+    fetch_neighbours(*moment, read->holes[any_of(hole_count)].first, hole_count);
     return all;
 }
 

@@ -11,6 +11,7 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
+    BUSY,
     FAILED,
     HISTORY_GONE,
     MORE,
@@ -218,3 +219,30 @@ class SpanRead:
             read.ranges.client.scheduler.soon(self._ask)
         else:
             read.done(OK, self._cells, 0)
+
+
+class OptionalRead:
+    """A SCAN with ``NO_WAIT``. Once it has answered ``BUSY``, its ranges' answers go nowhere."""
+
+    def __init__(self, read: Read) -> None:
+        self._read = read
+        self._is_answered = False
+
+    def start(self, bounds: list[bytes], rows_max: int, is_backward: bool) -> None:
+        ranges, at_us = self._read.ranges, self._read.at_us
+        if ranges.clock.flight_between(bounds, at_us) is not None:
+            self._give_up()
+            return
+        SpanRead(
+            Read(ranges, at_us, self._read.is_newest, self._answer), bounds, rows_max, is_backward
+        ).start()
+        if not self._is_answered:
+            ranges.client.scheduler.after(limits.GATEWAY_OPTIONAL_READ_MS_MAX, self._give_up)
+
+    def _give_up(self) -> None:
+        self._answer(BUSY, b"", 0)
+
+    def _answer(self, status: int, cells: bytes, flags: int) -> None:
+        if not self._is_answered:
+            self._is_answered = True
+            self._read.done(status, cells, flags)

@@ -18,6 +18,7 @@ from ourodb.replication.kv.gateway.loading import Loader
 from ourodb.replication.kv.gateway.reads import (
     NO_MAJORITY,
     KeysRead,
+    OptionalRead,
     Read,
     SpanRead,
     read_at_once,
@@ -49,6 +50,7 @@ from ourodb.replication.kv.messages.protocol import (
     MOMENT,
     NEW,
     NEWEST,
+    NO_WAIT,
     OK,
     PROPOSED,
     REQUEST,
@@ -296,7 +298,11 @@ class Session:
         read = Read(self._ranges, at_us, is_own or self._moment == NEWEST, self._finish)
         if self._verb == SCAN:
             most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
-            SpanRead(read, self._keys, most, bool(self._flags & BACKWARD)).start()
+            is_backward = bool(self._flags & BACKWARD)
+            if self._flags & NO_WAIT:
+                OptionalRead(read).start(self._keys, most, is_backward)
+            else:
+                SpanRead(read, self._keys, most, is_backward).start()
         else:
             KeysRead(read, keys, len(self._keys)).start()
 

@@ -81,7 +81,9 @@ CONFLICTS: Final = (0b1000, 0b1100, 0b1110, 0b1111)
 
 BACKWARD: Final = 1
 NO_WAIT: Final = 2
-"""Answer ``BUSY`` if an open transaction holds one of the keys, or if several are too large; lock none then."""
+"""Answer ``BUSY`` if an open transaction holds one of the keys, or if several are too large; lock none then.
+A ``SCAN`` answers so if a commit of its keys is in flight, or if its ranges don't answer soon.
+"""
 IF_PRESENT: Final = 4
 """Wait for no holder of a key without a value, and keep no lock on such a key."""
 IF_ABSENT: Final = 8
