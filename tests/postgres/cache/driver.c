@@ -26,6 +26,8 @@ static void check_pages(void) {
     Bytes before = NO_BYTES;
     for (int position = 0; position < map->pages.count; position++) {
         MapPage *page = pages_at(&map->pages, position);
+        Stem stem = stem_of(entry_key(page_entry(page, 0)), 0);
+        Assert(compare_stems(&stem, &map->pages.stems[map->pages.numbers[position]]) == 0);
         int bytes = 0;
         for (int slot = 0; slot < page->count; slot++) {
             MapEntry *entry = page_entry(page, slot);

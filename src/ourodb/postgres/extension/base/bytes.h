@@ -102,3 +102,20 @@ static inline bool span_has(Span span, Bytes key) {
 static inline Span span_copy(MemoryContext context, Span span) {
     return (Span){bytes_copy(context, span.first), bytes_copy(context, span.end)};
 }
+
+enum { STEM_BYTES = 32 };
+
+/* The first bytes of a key, filled up with zeros. Stems sort as their keys do. */
+typedef struct {
+    char bytes[STEM_BYTES];
+} Stem;
+
+static inline Stem stem_of(Bytes key, int filler) {
+    Stem stem;
+    memcpy(memset(stem.bytes, filler, STEM_BYTES), key.data, Min(key.length, STEM_BYTES));
+    return stem;
+}
+
+static inline int compare_stems(const void *left, const void *right) {
+    return bytes_compare((Bytes){left, STEM_BYTES}, (Bytes){right, STEM_BYTES});
+}

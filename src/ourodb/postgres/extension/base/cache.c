@@ -14,13 +14,6 @@
 
 #define LOCK_NAME "OuroDBCache"
 
-enum { STEM_BYTES = 32 };
-
-/* The first bytes of a key, filled up with zeros. Stems sort as their keys do. */
-typedef struct {
-    char bytes[STEM_BYTES];
-} Stem;
-
 /* With both ends. */
 typedef struct {
     Stem low;
@@ -87,14 +80,6 @@ bool cache_covers(Bytes key) {
     memcpy(space, key.data, Min(key.length, SPACE_BYTES));
     return OidIsValid(space[0]) && OidIsValid(space[1]);
 }
-
-static Stem stem_of(Bytes key, int filler) {
-    Stem stem;
-    memcpy(memset(stem.bytes, filler, STEM_BYTES), key.data, Min(key.length, STEM_BYTES));
-    return stem;
-}
-
-static int compare_stems(const void *left, const void *right) { return memcmp(left, right, STEM_BYTES); }
 
 /* 0 if they overlap. */
 static int compare_spans(const void *left, const void *right) {

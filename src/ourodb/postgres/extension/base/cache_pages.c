@@ -60,13 +60,20 @@ static void close_pages(MapPages *pages, int first, int end) {
     memmove(pages->numbers + first, pages->numbers + end, (pages->count - first) * sizeof(uint32));
 }
 
+static void note_first_key(MapPages *pages, int position) {
+    MapPage *page = pages_at(pages, position);
+    if (page->count > 0) pages->stems[pages->numbers[position]] = stem_of(entry_key(page_entry(page, 0)), 0);
+}
+
 void pages_init(MapPages *pages, char *memory, Size bytes) {
-    int room = bytes / (CACHE_PAGE_BYTES + 2 * sizeof(uint32));
+    int room = bytes / (CACHE_PAGE_BYTES + sizeof(Stem) + 2 * sizeof(uint32));
     Assert(room >= PAGES_MIN);
-    uint32 *numbers = (uint32 *)(memory + (Size)room * CACHE_PAGE_BYTES);
-    *pages = (MapPages){.room = room, .numbers = numbers, .spares = numbers + room, .memory = memory};
+    Stem *stems = (Stem *)(memory + (Size)room * CACHE_PAGE_BYTES);
+    uint32 *numbers = (uint32 *)(stems + room);
+    *pages = (MapPages){.room = room, .numbers = numbers, .spares = numbers + room, .stems = stems, .memory = memory};
     for (int number = 0; number < room; number++) pages->spares[number] = number;
     *open_slot(open_page(pages, 0), 0, size_of_entry(0)) = (MapEntry){0};
+    note_first_key(pages, 0);
 }
 
 static inline bool is_after(MapPage *page, int slot, Bytes key) {
@@ -74,10 +81,12 @@ static inline bool is_after(MapPage *page, int slot, Bytes key) {
 }
 
 static int find_page(const MapPages *pages, Bytes key) {
+    Stem stem = stem_of(key, 0);
     int low = 0;
     for (int high = pages->count; high - low > 1;) {
         int middle = (low + high) / 2;
-        if (is_after(pages_at(pages, middle), 0, key)) high = middle;
+        int order = compare_stems(&pages->stems[pages->numbers[middle]], &stem);
+        if (order == 0 ? is_after(pages_at(pages, middle), 0, key) : order > 0) high = middle;
         else low = middle;
     }
     return low;
@@ -131,6 +140,7 @@ void pages_remove(MapPages *pages, MapPlace kept, MapPlace last) {
     close_slots(first, kept.slot + 1, kept.page == last.page ? last.slot + 1 : first->count);
     if (kept.page == last.page) return;
     close_slots(pages_at(pages, last.page), 0, last.slot + 1);
+    note_first_key(pages, last.page);
     close_pages(pages, kept.page + 1, last.page + (pages_at(pages, last.page)->count == 0));
 }
 
@@ -208,7 +218,9 @@ MapEntry *pages_ensure(MapPages *pages, Bytes key, int value_length) {
         /* Ascending keys leave full pages behind. */
         bool ascends = is_new && (page->last_added == place.slot || page->count == 1);
         MapPage *right = split(pages, place.page, ascends ? place.slot + 1 : page->count / 2);
-        if (right->count == 0) return add_entry(right, 0, &head, key);
+        MapEntry *added = right->count == 0 ? add_entry(right, 0, &head, key) : NULL;
+        note_first_key(pages, place.page + 1);
+        if (added) return added;
     }
     return NULL;
 }

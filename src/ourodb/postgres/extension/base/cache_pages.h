@@ -31,6 +31,7 @@ typedef struct {
     int hand;        /* Of the clock that chooses a page to evict. */
     uint32 *numbers; /* Of the pages in use, in the order of their keys. */
     uint32 *spares;  /* Of the others, as a stack. */
+    Stem *stems;     /* Of their first keys, by their numbers. A search is slow if it touches each page on its way. */
     char *memory;
 } MapPages;
 
