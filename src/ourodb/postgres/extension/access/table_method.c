@@ -59,6 +59,8 @@ static void end_scan(TableScanDesc scan) {
 }
 
 static void show_current(Cursor *cursor, TupleTableSlot *slot) {
+    /* Other callers may keep a row beyond the next. */
+    if ((cursor->plan.node || statement_is(T_CopyStmt)) && cursor_lend(cursor, slot)) return;
     ItemPointerData ctid;
     cursor_ctid(cursor, &ctid);
     row_show(RelationGetRelid(cursor->table), cursor->current->value, &ctid, slot);

@@ -8,7 +8,7 @@
 
 #include "cache_pages.h"
 
-enum { COPY_BYTES_MAX = 8192, AHEAD_ENTRIES = 12 };
+enum { COPY_BYTES_MAX = 8192 };
 
 struct Map {
     MapPages pages;
@@ -86,13 +86,15 @@ static inline void *grown(void *items, int count, Size item_bytes) {
     return count > 0 ? repalloc(items, 2 * count * item_bytes) : palloc(item_bytes);
 }
 
+/* The value is aligned, so that a plan can read its tuple in place. */
 static inline void copy_row(MapRead *read, const MapEntry *entry) {
-    int bytes = entry->key_length + entry->value_length;
+    int bytes = MAXALIGN(entry->key_length) + MAXALIGN(entry->value_length);
     if (read->chunk_room < bytes) {
         read->chunk_room = Max(bytes, (int)Min(2 * read->copied_bytes, COPY_BYTES_MAX));
         read->chunk = palloc(read->chunk_room);
     }
-    char *copy = memcpy(read->chunk, entry->bytes, bytes);
+    char *copy = read->chunk + MAXALIGN(entry->key_length) - entry->key_length;
+    memcpy(copy, entry->bytes, entry->key_length + entry->value_length);
     read->chunk += bytes;
     read->chunk_room -= bytes;
     read->copied_bytes += bytes;
@@ -129,8 +131,6 @@ static MapPlace copy_run(Map *map, MapRead *read, MapPlace gap, Part last) {
         MapEntry *next = page_entry(page, gap.slot + step);
         MapEntry *row = read->is_backward ? page_entry(page, gap.slot) : next;
         if (row->value_length == 0 || !is_known(row, false, read->moment) || !is_known(next, true, read->moment)) break;
-        if ((end - gap.slot) * step > AHEAD_ENTRIES)
-            __builtin_prefetch(page_entry(page, gap.slot + AHEAD_ENTRIES * step));
         copy_row(read, row);
     }
     return gap;

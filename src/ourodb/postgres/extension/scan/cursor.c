@@ -10,6 +10,7 @@
 #include "../transaction/buffer.h"
 #include "../transaction/cached_reads.h"
 
+#include "access/htup_details.h"
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
@@ -237,4 +238,20 @@ void cursor_ctid(Cursor *cursor, ItemPointer ctid) {
     Assert(cursor->current);
     if (cursor->plan.keeping != KEEP_NONE) *ctid = ctid_keep(cursor->table, *cursor->current, cursor->plan.keeping);
     else borrowed_rows_set_one(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, ctid);
+}
+
+bool cursor_lend(Cursor *cursor, TupleTableSlot *slot) {
+    Bytes value = cursor->current->value;
+    if (cursor->plan.keeping != KEEP_NONE || !TTS_IS_HEAPTUPLE(slot)) return false;
+    if (!PointerIsAligned(value.data, uint64) || value.length < (int)(sizeof(RowHead) + SizeofHeapTupleHeader))
+        return false;
+    HeapTupleHeader header = (HeapTupleHeader)(value.data + sizeof(RowHead));
+    if (header->t_infomask & HEAP_HASEXTERNAL) return false;
+    HeapTuple tuple = &((HeapTupleTableSlot *)slot)->tupdata;
+    cursor_ctid(cursor, &tuple->t_self);
+    tuple->t_len = value.length - sizeof(RowHead);
+    tuple->t_tableOid = RelationGetRelid(cursor->table);
+    tuple->t_data = header;
+    ExecStoreHeapTuple(tuple, slot, false);
+    return true;
 }

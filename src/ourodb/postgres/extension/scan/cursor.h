@@ -80,6 +80,9 @@ Batch cursor_batch(const Cursor *cursor);
 /* Of the current row. */
 void cursor_ctid(Cursor *cursor, ItemPointer ctid);
 
+/* Lets a slot point to the current row, until the next step. False: the slot needs a copy. */
+bool cursor_lend(Cursor *cursor, TupleTableSlot *slot);
+
 void cursor_close(Cursor *cursor);
 
 /* A started cursor over the newest pairs of a space. They are of one moment only if a lock keeps writers out. */
