@@ -11,6 +11,7 @@
 #include "base/cache_pages.c"
 #include "base/gateway.c"
 #include "transaction/cached_reads.c"
+#include "transaction/neighbours.c"
 
 /* They need the headers of the files above. */
 #include "stubs.c"
@@ -25,6 +26,8 @@ static void check_pages(void) {
     Bytes before = NO_BYTES;
     for (int position = 0; position < map->pages.count; position++) {
         MapPage *page = pages_at(&map->pages, position);
+        Stem stem = stem_of(entry_key(page_entry(page, 0)), 0);
+        Assert(compare_stems(&stem, &map->pages.stems[map->pages.numbers[position]]) == 0);
         int bytes = 0;
         for (int slot = 0; slot < page->count; slot++) {
             MapEntry *entry = page_entry(page, slot);
@@ -96,7 +99,8 @@ static Line line_on(int socket) {
 int main(int count, char **arguments) {
     MaxBackends = count - 2;
     uses_cache = true;
-    last_heard = ShmemInitStruct("", sizeof *last_heard, NULL);
+    last_heard = shared_memory(sizeof *last_heard);
+    neighbours_init();
     on_startup();
     for (int i = 1; i < count; i++) {
         int socket = atoi(arguments[i]);

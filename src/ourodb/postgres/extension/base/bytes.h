@@ -7,6 +7,7 @@
 #include "bounds.h"
 #include "protocol.h"
 
+#include "common/int.h"
 #include "port/pg_bswap.h"
 
 typedef struct {
@@ -27,8 +28,23 @@ typedef struct {
 
 #define NO_BYTES ((Bytes){NULL, 0})
 
+static inline uint64 bytes_word(Bytes bytes, int offset) {
+    uint64 word;
+    memcpy(&word, bytes.data + offset, sizeof word);
+    return pg_ntoh64(word);
+}
+
+/* Most keys have a few words, which take less than a call of memcmp. The last word may overlap the one before. */
 static inline int bytes_compare(Bytes left, Bytes right) {
-    int order = memcmp(left.data, right.data, Min(left.length, right.length));
+    int last = Min(left.length, right.length) - (int)sizeof(uint64);
+    if (last < 0) {
+        int order = memcmp(left.data, right.data, Min(left.length, right.length));
+        return order ? order : left.length - right.length;
+    }
+    int at = 0;
+    while (at < last && bytes_word(left, at) == bytes_word(right, at)) at += sizeof(uint64);
+    at = Min(at, last);
+    int order = pg_cmp_u64(bytes_word(left, at), bytes_word(right, at));
     return order ? order : left.length - right.length;
 }
 
@@ -79,6 +95,27 @@ static inline Span span_under(Bytes prefix) {
 
 static inline bool span_is_empty(Span span) { return bytes_compare(span.first, span.end) >= 0; }
 
+static inline bool span_has(Span span, Bytes key) {
+    return bytes_compare(span.first, key) <= 0 && bytes_compare(key, span.end) < 0;
+}
+
 static inline Span span_copy(MemoryContext context, Span span) {
     return (Span){bytes_copy(context, span.first), bytes_copy(context, span.end)};
+}
+
+enum { STEM_BYTES = 32 };
+
+/* The first bytes of a key, filled up with zeros. Stems sort as their keys do. */
+typedef struct {
+    char bytes[STEM_BYTES];
+} Stem;
+
+static inline Stem stem_of(Bytes key, int filler) {
+    Stem stem;
+    memcpy(memset(stem.bytes, filler, STEM_BYTES), key.data, Min(key.length, STEM_BYTES));
+    return stem;
+}
+
+static inline int compare_stems(const void *left, const void *right) {
+    return bytes_compare((Bytes){left, STEM_BYTES}, (Bytes){right, STEM_BYTES});
 }

@@ -14,13 +14,6 @@
 
 #define LOCK_NAME "OuroDBCache"
 
-enum { STEM_BYTES = 32 };
-
-/* The first bytes of a key, filled up with zeros. Stems sort as their keys do. */
-typedef struct {
-    char bytes[STEM_BYTES];
-} Stem;
-
 /* With both ends. */
 typedef struct {
     Stem low;
@@ -88,14 +81,6 @@ bool cache_covers(Bytes key) {
     return OidIsValid(space[0]) && OidIsValid(space[1]);
 }
 
-static Stem stem_of(Bytes key, int filler) {
-    Stem stem;
-    memcpy(memset(stem.bytes, filler, STEM_BYTES), key.data, Min(key.length, STEM_BYTES));
-    return stem;
-}
-
-static int compare_stems(const void *left, const void *right) { return memcmp(left, right, STEM_BYTES); }
-
 /* 0 if they overlap. */
 static int compare_spans(const void *left, const void *right) {
     if (compare_stems(&((Stems *)left)->high, &((Stems *)right)->low) < 0) return -1;
@@ -159,6 +144,22 @@ void cache_fill_span(uint64 moment, Span span, const Pair *ascending, int count)
     LWLockAcquire(lock, LW_EXCLUSIVE);
     map_fill_span(map, moment, span, ascending, count, is_changing);
     LWLockRelease(lock);
+}
+
+Span cache_holes_near(uint64 moment, Bytes key) {
+    LWLockAcquire(lock, LW_SHARED);
+    Span holes = map_holes_near(map, moment, key);
+    LWLockRelease(lock);
+    return holes;
+}
+
+int cache_close_holes(uint64 moment, Span span, const Pair *ascending, int count) {
+    LWLockAcquire(lock, LW_EXCLUSIVE);
+    int closed = map_count_holes(map, span);
+    map_fill_span(map, moment, span, ascending, count, is_changing);
+    closed -= map_count_holes(map, span);
+    LWLockRelease(lock);
+    return Max(closed, 0);
 }
 
 /* Ascending spans around the commit's spaces and keys. Many keys of one space share a span. Returns their count. */

@@ -27,7 +27,7 @@ Map *map_create(void *memory, Size bytes) {
     return map;
 }
 
-static Part part_of(Map *map, Bytes key) {
+static inline Part part_of(Map *map, Bytes key) {
     MapPlace place = pages_find(&map->pages, key);
     return (Part){place, !bytes_equal(entry_key(pages_entry(&map->pages, place)), key)};
 }
@@ -86,13 +86,15 @@ static inline void *grown(void *items, int count, Size item_bytes) {
     return count > 0 ? repalloc(items, 2 * count * item_bytes) : palloc(item_bytes);
 }
 
+/* The value is aligned, so that a plan can read its tuple in place. */
 static inline void copy_row(MapRead *read, const MapEntry *entry) {
-    int bytes = entry->key_length + entry->value_length;
+    int bytes = MAXALIGN(entry->key_length) + MAXALIGN(entry->value_length);
     if (read->chunk_room < bytes) {
         read->chunk_room = Max(bytes, (int)Min(2 * read->copied_bytes, COPY_BYTES_MAX));
         read->chunk = palloc(read->chunk_room);
     }
-    char *copy = memcpy(read->chunk, entry->bytes, bytes);
+    char *copy = read->chunk + MAXALIGN(entry->key_length) - entry->key_length;
+    memcpy(copy, entry->bytes, entry->key_length + entry->value_length);
     read->chunk += bytes;
     read->chunk_room -= bytes;
     read->copied_bytes += bytes;
@@ -118,6 +120,22 @@ static Bytes edge_of(Map *map, const MapRead *read, Part part) {
     return start_of(map, read->is_backward ? next_part(map, part) : part);
 }
 
+/* The short way through a page: from a known gap, takes the rows that lead to further known gaps. Returns the last gap. */
+static MapPlace copy_run(Map *map, MapRead *read, MapPlace gap, Part last) {
+    MapPage *page = pages_at(&map->pages, gap.page);
+    int step = read->is_backward ? -1 : 1;
+    int end = read->is_backward ? 0 : page->count - 1;
+    if (last.place.page == gap.page) end = last.place.slot - (!read->is_backward && !last.is_gap);
+    for (; gap.slot != end && read->count + 1 < read->count_max && read->copied_bytes < CACHE_READ_BYTES_MAX;
+         gap.slot += step) {
+        MapEntry *next = page_entry(page, gap.slot + step);
+        MapEntry *row = read->is_backward ? page_entry(page, gap.slot) : next;
+        if (row->value_length == 0 || !is_known(row, false, read->moment) || !is_known(next, true, read->moment)) break;
+        copy_row(read, row);
+    }
+    return gap;
+}
+
 /* A hole ends only at a known gap, since the store reads a further row for less than a further span. */
 void map_read(Map *map, MapRead *read, Span *span) {
     if (is_full(read) || span_is_empty(*span)) return;
@@ -136,8 +154,9 @@ void map_read(Map *map, MapRead *read, Span *span) {
             if (hole.data) add_hole(read, hole, edge_of(map, read, part));
             hole = NO_BYTES;
             if (used_page != part.place.page) note_use(map, used_page = part.place.page);
-            if (!part.is_gap && entry->value_length > 0) copy_row(read, entry);
-            else if (!part.is_gap) read->idle_count += is_idle(entry, read->moment);
+            if (part.is_gap) part.place = copy_run(map, read, part.place, last);
+            else if (entry->value_length > 0) copy_row(read, entry);
+            else read->idle_count += is_idle(entry, read->moment);
         }
         if (part.is_gap == last.is_gap && places_equal(part.place, last.place)) break;
         part = read->is_backward ? previous_part(map, part) : next_part(map, part);
@@ -201,6 +220,34 @@ void map_fill_span(Map *map, uint64 moment, Span span, const Pair *ascending, in
     }
     ensure_entry(map, without_zero(span.end));
     fill_between(map, moment, span, ascending, count, is_changing);
+}
+
+Span map_holes_near(Map *map, uint64 moment, Bytes key) {
+    MapPages *pages = &map->pages;
+    if (pages->count >= pages->room * 3 / 4) return (Span){0};
+    Span space = span_under((Bytes){key.data, SPACE_BYTES});
+    Span holes = {0};
+    int page = pages_find(pages, key).page;
+    for (MapPlace place = {page, 0}; place.page == page;) {
+        MapEntry *entry = pages_entry(pages, place);
+        place = pages_next(pages, place);
+        if (!takes_fill(entry, true, moment) || !span_has(space, entry_key(entry))) continue;
+        if (!holes.first.data) holes.first = entry_key(entry);
+        holes.end = place.page < pages->count ? entry_key(pages_entry(pages, place)) : space.end;
+        if (!span_has(space, holes.end)) holes.end = space.end;
+    }
+    return span_copy(CurrentMemoryContext, holes);
+}
+
+int map_count_holes(Map *map, Span span) {
+    MapPages *pages = &map->pages;
+    int count = 0;
+    for (MapPlace place = pages_find(pages, span.first); place.page < pages->count; place = pages_next(pages, place)) {
+        MapEntry *entry = pages_entry(pages, place);
+        if (bytes_compare(entry_key(entry), span.end) >= 0) break;
+        count += !entry->knows_gap;
+    }
+    return count;
 }
 
 bool map_forget_key(Map *map, Bytes key, uint64 time) {

@@ -5,7 +5,7 @@
 
 #include "cache_pages.h"
 
-enum { PAGES_MIN = 4 };
+enum { PAGES_MIN = 4, WALK_STEPS_MAX = 5 };
 
 StaticAssertDecl(CACHE_PAGE_BYTES <= PG_UINT16_MAX, "an offset has 16 bits");
 
@@ -60,41 +60,72 @@ static void close_pages(MapPages *pages, int first, int end) {
     memmove(pages->numbers + first, pages->numbers + end, (pages->count - first) * sizeof(uint32));
 }
 
+static void note_first_key(MapPages *pages, int position) {
+    MapPage *page = pages_at(pages, position);
+    if (page->count > 0) pages->stems[pages->numbers[position]] = stem_of(entry_key(page_entry(page, 0)), 0);
+}
+
 void pages_init(MapPages *pages, char *memory, Size bytes) {
-    int room = bytes / (CACHE_PAGE_BYTES + 2 * sizeof(uint32));
+    int room = bytes / (CACHE_PAGE_BYTES + sizeof(Stem) + 2 * sizeof(uint32));
     Assert(room >= PAGES_MIN);
-    uint32 *numbers = (uint32 *)(memory + (Size)room * CACHE_PAGE_BYTES);
-    *pages = (MapPages){.room = room, .numbers = numbers, .spares = numbers + room, .memory = memory};
+    Stem *stems = (Stem *)(memory + (Size)room * CACHE_PAGE_BYTES);
+    uint32 *numbers = (uint32 *)(stems + room);
+    *pages = (MapPages){.room = room, .numbers = numbers, .spares = numbers + room, .stems = stems, .memory = memory};
     for (int number = 0; number < room; number++) pages->spares[number] = number;
     *open_slot(open_page(pages, 0), 0, size_of_entry(0)) = (MapEntry){0};
+    note_first_key(pages, 0);
 }
 
-static bool begins_after(const MapPages *pages, int position, Bytes key) {
-    return position == pages->count || bytes_compare(entry_key(page_entry(pages_at(pages, position), 0)), key) > 0;
+static inline bool is_after(MapPage *page, int slot, Bytes key) {
+    return bytes_compare(entry_key(page_entry(page, slot)), key) > 0;
 }
 
-/* A backend's keys often follow each other, so it tries its last page first. */
 static int find_page(const MapPages *pages, Bytes key) {
-    static int low;
-    if (low < pages->count && !begins_after(pages, low, key) && begins_after(pages, low + 1, key)) return low;
-    low = 0;
+    Stem stem = stem_of(key, 0);
+    int low = 0;
     for (int high = pages->count; high - low > 1;) {
         int middle = (low + high) / 2;
-        if (begins_after(pages, middle, key)) high = middle;
+        int order = compare_stems(&pages->stems[pages->numbers[middle]], &stem);
+        if (order == 0 ? is_after(pages_at(pages, middle), 0, key) : order > 0) high = middle;
         else low = middle;
     }
     return low;
 }
 
-MapPlace pages_find(const MapPages *pages, Bytes key) {
-    MapPlace place = {find_page(pages, key), 0};
-    MapPage *page = pages_at(pages, place.page);
-    for (int high = page->count; high - place.slot > 1;) {
-        int middle = (place.slot + high) / 2;
-        if (bytes_compare(entry_key(page_entry(page, middle)), key) > 0) high = middle;
-        else place.slot = middle;
+/* Each step would wait for memory, so it asks early for the entries of the next two. */
+static int find_slot(MapPage *page, Bytes key) {
+    int low = 0;
+    for (int high = page->count; high - low > 1;) {
+        for (int eighth = 1; eighth < 8; eighth++)
+            __builtin_prefetch(page_entry(page, low + (high - low) * eighth / 8)->bytes);
+        int middle = (low + high) / 2;
+        if (is_after(page, middle, key)) high = middle;
+        else low = middle;
     }
-    return place;
+    return low;
+}
+
+/* Moves a place, which may be outdated, to a key's entry if that is one of the next few. */
+static bool walk_to(const MapPages *pages, MapPlace *place, Bytes key) {
+    if (place->page >= pages->count || place->slot >= pages_at(pages, place->page)->count) return false;
+    if (is_after(pages_at(pages, place->page), place->slot, key)) return false;
+    for (int step = 0; step < WALK_STEPS_MAX; step++) {
+        MapPlace next = pages_next(pages, *place);
+        if (next.page == pages->count || is_after(pages_at(pages, next.page), next.slot, key)) return true;
+        *place = next;
+    }
+    return false;
+}
+
+/* A backend's keys often follow each other, so it begins at its last place. */
+MapPlace pages_find(const MapPages *pages, Bytes key) {
+    static MapPlace last;
+    MapPlace place = last;
+    if (!walk_to(pages, &place, key)) {
+        place.page = find_page(pages, key);
+        place.slot = find_slot(pages_at(pages, place.page), key);
+    }
+    return last = place;
 }
 
 void pages_shorten(MapPages *pages, MapPlace place, int value_length) {
@@ -109,6 +140,7 @@ void pages_remove(MapPages *pages, MapPlace kept, MapPlace last) {
     close_slots(first, kept.slot + 1, kept.page == last.page ? last.slot + 1 : first->count);
     if (kept.page == last.page) return;
     close_slots(pages_at(pages, last.page), 0, last.slot + 1);
+    note_first_key(pages, last.page);
     close_pages(pages, kept.page + 1, last.page + (pages_at(pages, last.page)->count == 0));
 }
 
@@ -186,7 +218,9 @@ MapEntry *pages_ensure(MapPages *pages, Bytes key, int value_length) {
         /* Ascending keys leave full pages behind. */
         bool ascends = is_new && (page->last_added == place.slot || page->count == 1);
         MapPage *right = split(pages, place.page, ascends ? place.slot + 1 : page->count / 2);
-        if (right->count == 0) return add_entry(right, 0, &head, key);
+        MapEntry *added = right->count == 0 ? add_entry(right, 0, &head, key) : NULL;
+        note_first_key(pages, place.page + 1);
+        if (added) return added;
     }
     return NULL;
 }
