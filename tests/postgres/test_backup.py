@@ -5,6 +5,7 @@ from __future__ import annotations
 import shutil
 import time
 from datetime import UTC, datetime
+from pathlib import Path
 
 import psycopg2
 import pytest
@@ -37,6 +38,7 @@ def accident(ring, tmp_path_factory):
     time.sleep(0.05)
     before = datetime.now(UTC).isoformat()
     time.sleep(0.05)
+    ring.psql("INSERT INTO notes (body) SELECT 'late' FROM generate_series(1, 100)")
     ring.psql("DELETE FROM notes WHERE id = 1", "DROP TABLE notes; DROP ROLE clerk; CREATE TABLE later ()")
     target = str(tmp_path_factory.mktemp("backups"))
     answer(ouro_here("backup", target, *home(ring), "--json"))
@@ -52,6 +54,10 @@ def check_restores(ring, target, before):
     ring.psql("CREATE TABLE fresh AS SELECT 1", "INSERT INTO notes (body) VALUES ('three')")
     assert ring.psql(NOTES) == "one two three"
     assert ring.psql("SET enable_seqscan = off", "SELECT id FROM notes WHERE body = 'one'") == "1"
+
+
+def test_the_backup_has_a_format_that_older_releases_refuse(accident):
+    assert any(each.read_bytes().startswith(b'{"format":2,') for each in Path(accident[0]).rglob("*.json"))
 
 
 def test_a_restore_ends_the_server_and_brings_back_a_moment(ring, accident, connect):

@@ -24,6 +24,7 @@ from ourodb.storage.records.merge import merge
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.records.record import EXPIRING, LIVE, TOMBSTONE, Cell, Row, encode_row
 from ourodb.storage.rows import Rows
+from ourodb.storage.write.past import known_since
 
 NOW = 1_000
 START_US = NOW * 1_000_000
@@ -137,6 +138,7 @@ def test_a_row_behind_a_gap_in_the_logs_is_merged_with(tmp_path: Path, row: Row,
     store = open_store(tmp_path / "before")
     rows = started(store)
     rows.apply(write_of(1, inserted(START_US)), NOW)
+    known_since(store, 1, 5)
     sync(store)
     log = logs(store.path)[-1]
     gap_start = log.stat().st_size
@@ -156,6 +158,7 @@ def test_a_row_behind_a_gap_in_the_logs_is_merged_with(tmp_path: Path, row: Row,
     store, hinted = open_store(crashed), inserted(2 * START_US)
     started(store).apply(write_of(0, hinted), NOW)
     found = store.get(DATA, PREFIX + bytes(12) + b"\x40")
+    assert known_since(store, 1, 9) == 9, "the gap may have had old values"
     store.close()
     assert found == merge(encode_row(row), encode_row(hinted))
 

@@ -15,8 +15,9 @@ from xxhash import xxh3_128_hexdigest
 
 from ourodb.errors import StoreDamaged, StoreError
 
-FORMAT: Final = 2
-"""Only a backup with ``Cut.has_pieces`` needs it. The others keep format 1, which older releases read."""
+FORMAT: Final = 1
+PIECES_FORMAT: Final = 2
+"""Of a backup with ``Cut.has_pieces``, which older releases would restore wrongly."""
 
 FORCED: Final = (
     "a range of keyspace {} went on without its majority before backup {}, which may lack some of its writes"
@@ -132,7 +133,7 @@ class _Envelope(msgspec.Struct, frozen=True):
 
 def encode_backup(backup: Backup) -> bytes:
     """The content of a backup's manifest."""
-    body, format_ = msgspec.json.encode(backup), FORMAT if backup.cut.has_pieces else 1
+    body, format_ = msgspec.json.encode(backup), PIECES_FORMAT if backup.cut.has_pieces else FORMAT
     return msgspec.json.encode(_Envelope(format_, xxh3_128_hexdigest(body, format_), msgspec.Raw(body)))
 
 
@@ -149,9 +150,9 @@ def decode_backup(content: bytes, where: str) -> Backup:
         envelope = msgspec.json.decode(content, type=_Envelope)
         if xxh3_128_hexdigest(bytes(envelope.backup), envelope.format % 2**64) != envelope.checksum:
             raise StoreDamaged(f"{where} is damaged: it doesn't match its checksum")
-        if envelope.format > FORMAT:
+        if envelope.format > PIECES_FORMAT:
             raise StoreError(
-                f"{where} has format {envelope.format}; this version of OuroDB reads up to {FORMAT}"
+                f"{where} has format {envelope.format}; this version of OuroDB reads up to {PIECES_FORMAT}"
             )
         return msgspec.json.decode(envelope.backup, type=Backup)
     except (msgspec.MsgspecError, UnicodeDecodeError) as error:

@@ -206,7 +206,11 @@ class Families:
     def add_child(self, backend: Backend, operation: Operation) -> Script[None]:
         for parent in backend.random.choice(SOME_PARENTS):
             if (yield from backend.lock(KEY_SHARE, key_of(PARENTS, parent), flags=IF_PRESENT)) != [None]:
-                backend.write(key_of(CHILDREN, parent, backend.transcript.number))
+                child = key_of(CHILDREN, parent, backend.transcript.number)
+                if backend.transcript.number % 3:
+                    # With this claim as its anchor, the commit needs no entry at the parent.
+                    yield from backend.lock(UPDATE, child, flags=IF_ABSENT)
+                backend.write(child)
         yield backend.think()
         yield from backend.commit()
 
