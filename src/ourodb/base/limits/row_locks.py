@@ -39,7 +39,7 @@ OPEN_PIECE_BYTES_MAX: int = 512 * KIB
 """One request to a leader, as its log entry has it, and one answer. A larger row travels alone."""
 
 LOADED_PIECES_MAX: Final = 8
-LOADED_BYTES_MAX: Final = MIB
+LOADED_BYTES_MAX: Final = 3 * MIB // 2
 """From ``RELEASE_5`` on a load sends so many pieces as one, up to this size of keys and values."""
 COMPRESSED_PIECE_BYTES_MIN: int = 2 * KIB
 APPLIED_PIECES_BYTES_MAX: int = 64 * KIB

@@ -56,7 +56,7 @@ enum {
     LOAD_BYTES = BOUND(1 << 20, 256), /* A space that has this much in the buffer is loaded. */
     CROWDED_BYTES = BOUND(8 << 20, 1 << 10),
     CROWDED_LOAD_BYTES = BOUND(32 << 10, 64), /* The same, once all spaces together exceed CROWDED_BYTES. */
-    PIECE_BYTES = BOUND(1 << 20, 200),
+    PIECE_BYTES = BOUND(5 << 18, 200),
     PIECE_KEYS_MAX = BOUND(8192, 5),
     EMPTY_TABLE_BYTES = BOUND(2 << 20, 300),  /* A lone COPY of this much moves an empty table to new spaces. */
     FULL_BYTES_MAX = BOUND(1 << 30, 2 << 10), /* Any COPY moves any table then, or sooner by --postgres-keys. */

@@ -58,11 +58,13 @@ Bytes build_new_space(Relation relation) {
 void build_put(Bytes key, Bytes value) {
     if (!space_is_private(buffer_space(key))) elog(ERROR, "cannot build in storage that other transactions use");
     transaction_put(key, value);
-    buffer_relieve(key);
+    /* Other spaces may crowd the buffer, but only this one grows. */
+    if (buffer_space(key)->written_bytes >= LOAD_BYTES) buffer_relieve(key);
 }
 
 void build_finish(Bytes space) {
     Assert(space_is_private(buffer_space(space)));
+    buffer_relieve(space);
     buffer_space(space)->first_reader = GetCurrentCommandId(false);
 }
 

@@ -119,6 +119,23 @@ static void check_free_at_moment(Pair *pairs, List *claims) {
     }
 }
 
+/* A load's keys mostly lie where the store has none, which one short scan shows. */
+static void read_newest(Pair *pairs, int count) {
+    Span span = {0};
+    for (int i = 0; i < count; i++) {
+        if (i == 0 || bytes_compare(pairs[i].key, span.first) < 0) span.first = pairs[i].key;
+        if (i == 0 || bytes_compare(pairs[i].key, span.end) > 0) span.end = pairs[i].key;
+        pairs[i].value = NO_BYTES;
+    }
+    if (count >= BATCH_KEYS_MAX / 3 && memcmp(span.first.data, span.end.data, SPACE_BYTES) == 0) {
+        span.end = span_under(span.end).end;
+        Pair *found;
+        if (!gateway_scan(CONNECTION_MAIN, view_newest().moment, &span, false, 1, &found) && span_is_empty(span))
+            return;
+    }
+    gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, count);
+}
+
 /* False: another transaction holds one of several keys. */
 static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
     Assert(count <= BATCH_KEYS_MAX);
@@ -130,7 +147,7 @@ static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
         asked = lappend(asked, &claims[i]);
     }
     int flags = (way == BY_CLAIMING ? FLAG_IF_ABSENT : 0) | (count > 1 ? FLAG_NO_WAIT : 0);
-    if (way == BY_READING) gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, list_length(asked));
+    if (way == BY_READING) read_newest(pairs, list_length(asked));
     else if (!transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, flags)) return false;
     foreach_ptr(Claim, claim, asked) {
         Pair *pair = &pairs[foreach_current_index(claim)];
