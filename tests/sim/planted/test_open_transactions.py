@@ -351,7 +351,12 @@ CASES = {
     ),
     # Commits
     "a record goes before it is heard": Case(
-        around(Commit, "_decide", forgotten_at_once), "refused", late(LISTS, 20), with_lost_messages, 8
+        around(Commit, "_decide", forgotten_at_once),
+        "refused",
+        late(LISTS, 20),
+        with_lost_messages,
+        8,
+        first=2,
     ),
     "silence counts as an abort": Case(
         around(Commit, "_decided", told_without_asking),
