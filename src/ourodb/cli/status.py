@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Annotated, Any, Final
 
@@ -14,6 +15,8 @@ from ourodb.cli.admin import client_of, names
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, known, news, print_report, room_for, sentence, size
 from ourodb.cli.output import INDENT, nodes_are
+from ourodb.cli.relations import full_name, quoted
+from ourodb.client.admin import AdminError
 
 MOVEMENTS: Final = {
     "join": "joining",
@@ -42,6 +45,7 @@ SHARED: Final = {
 """Columns that a narrow terminal replaces with one sentence, if all nodes have the same value."""
 
 LOCATIONS_SHOWN: Final = 5
+OLD_TABLES_SHOWN: Final = 10
 FEEDS_SHOWN: Final = 5
 """Followers of changes that get a line each."""
 
@@ -54,7 +58,12 @@ def status(
 ) -> int:
     """Show the nodes of the ring, and what needs attention."""
     asked = None if keyspace is None else {"keyspace": keyspace}
-    report = client_of(admin, data).ask("/status", asked)
+    client = client_of(admin, data)
+    report = client.ask("/status", asked)
+    if "postgres" in report:
+        # A node of 0.3.0 refuses.
+        with suppress(AdminError):
+            report["postgres"]["old_format"] = client.ask("/old-tables")
     return print_report(report, partial(rendered, names=names(admin, data)), as_json=as_json)
 
 
@@ -88,6 +97,7 @@ def rendered(
         head,
         _tables(report, columns, names or {}),
         _postgres(report),
+        [sentence(text) for text in told_of_old_tables(report)],
         [sentence(text) for text in going_on if text],
         [sentence(text) for text in told_of_locations(report)],
         [sentence(text) for text in told_of_feeds(report)],
@@ -120,6 +130,23 @@ def _postgres(report: Mapping[str, Any]) -> list[RenderableType]:
     if (postgres := report.get("postgres")) is None:
         return []
     return [sentence(postgres["text"]), Text(postgres["url"], "bold", no_wrap=True, overflow="ignore")]
+
+
+def told_of_old_tables(report: Mapping[str, Any]) -> list[str]:
+    """Name PostgreSQL's tables in the old format, and the statement that rewrites one."""
+    old = report.get("postgres", {}).get("old_format")
+    if not old or not old["tables"]:
+        return []
+    tables = old["tables"]
+    listed = ", ".join(map(full_name, tables[:OLD_TABLES_SHOWN]))
+    if len(tables) > OLD_TABLES_SHOWN:
+        listed += f", and {len(tables) - OLD_TABLES_SHOWN} more (--json lists all)"
+    database, schema, name = (quoted(tables[0][part]) for part in ("database", "schema", "name"))
+    when = "Once the upgrade is finished, in" if old["awaits_upgrade"] else "In"
+    return [
+        f"Tables in the old format, which is slower for values over 2 kB: {listed}",
+        f"{when} database {database}, `{old['statement']} {schema}.{name}` rewrites one, and locks it meanwhile",
+    ]
 
 
 def told_of_compiling(members: Sequence[Mapping[str, Any]]) -> list[str]:

@@ -52,9 +52,10 @@ class Relations:
         databases: the relations of each, by its name.
     """
 
-    def __init__(self, node: Member) -> None:
+    def __init__(self, node: Member, *, weighs: bool = True) -> None:
         self.databases: dict[str, list[Measured]] = {}
         self._node = node
+        self._weighs = weighs
         self._scales = Scales(node.peers.now_ms)
         self._problem: str | None = None
         self._survey_ended: asyncio.Event | None = None
@@ -113,7 +114,8 @@ class Relations:
         def surveying() -> SlicedWork[None]:
             scan = partial(self._scan, ranges)
             yield from self._list(ranges, scan)
-            yield from self._weigh(ranges, scan)
+            if self._weighs:
+                yield from self._weigh(ranges, scan)
             end()
 
         clock, seat = SeatClock(context.clock.wall_us), node.view.seat.number

@@ -7,12 +7,15 @@ of no single moment, so it leaves out a relation whose schema or table it hasn't
 from __future__ import annotations
 
 import struct
-from typing import Any, Final, NamedTuple
+from collections.abc import Callable
+from typing import Any, Final, NamedTuple, TypeVar
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.replication.kv.gateway.spaces import end_of
 from ourodb.replication.kv.gateway.weighing import Scanner
+
+T = TypeVar("T")
 
 DATABASES_PREFIX: Final = (2).to_bytes(8) + b"r" + (1262).to_bytes(4)
 """Of the rows of pg_database."""
@@ -32,6 +35,9 @@ CLASS: Final = struct.Struct("=4x64sI16xI27xc")
 INDEX: Final = struct.Struct("=4xI6x?")
 """indrelid and indisprimary."""
 
+FORMAT_APART: Final = 3
+"""The first byte of a table's descriptor (``descriptors.h``), if long values lie apart from its rows."""
+
 INITIAL_SCHEMAS: Final = {2200: b"public"}
 KINDS: Final = {b"r": "table", b"m": "materialized view", b"i": "index"}
 
@@ -45,6 +51,7 @@ class Relation(NamedTuple):
     kind: str
     table: str
     space: bytes
+    has_old_format: bool
 
 
 def read_databases(scan: Scanner) -> SlicedWork[dict[int, str]]:
@@ -58,13 +65,16 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
     classes = yield from _rows(scan, prefix + PG_CLASS.to_bytes(4), CLASS, {})
     indexes = yield from _rows(scan, prefix + PG_INDEX.to_bytes(4), INDEX, {})
     schemas = yield from _names(scan, prefix + PG_NAMESPACE.to_bytes(4), INITIAL_SCHEMAS)
+    formats = yield from _values(scan, prefix[:-1] + b"b", lambda descriptor: descriptor[0], {})
     found = []
     for oid, (name, schema, storage, kind) in classes.items():
         table, is_primary = indexes.get(oid, (oid, False))
         if oid >= FIRST_USER_OID and kind in KINDS and schema in schemas and table in classes:
             names = database_name, schemas[schema], _text(name)
             called = "primary key" if is_primary else KINDS[kind]
-            found.append(Relation(*names, called, _text(classes[table][0]), prefix[:4] + storage.to_bytes(4)))
+            is_old = kind != b"i" and formats.get(storage, 0) < FORMAT_APART
+            space = prefix[:4] + storage.to_bytes(4)
+            found.append(Relation(*names, called, _text(classes[table][0]), space, is_old))
         yield 1
     return found
 
@@ -77,6 +87,12 @@ def _names(scan: Scanner, prefix: bytes, of_image: dict[int, bytes]) -> SlicedWo
 def _rows(
     scan: Scanner, prefix: bytes, columns: struct.Struct, of_image: dict[int, tuple[Any, ...]]
 ) -> SlicedWork[dict[int, tuple[Any, ...]]]:
+    return _values(scan, prefix, lambda row: columns.unpack_from(row, row[HEADER_LENGTH_AT]), of_image)
+
+
+def _values(
+    scan: Scanner, prefix: bytes, decode: Callable[[bytes], T], of_image: dict[int, T]
+) -> SlicedWork[dict[int, T]]:
     rows = dict(of_image)
     first: bytes | None = prefix
     while first is not None:
@@ -86,7 +102,7 @@ def _rows(
             if row == ROW_DELETED:
                 rows.pop(oid, None)
             else:
-                rows[oid] = columns.unpack_from(row, row[HEADER_LENGTH_AT])
+                rows[oid] = decode(row)
     return rows
 
 

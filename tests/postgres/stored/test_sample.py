@@ -11,6 +11,8 @@ from tests.backup.commands import answer, home, ouro_here
 from tests.harness.released import extract
 from tests.postgres.stored.sample import ARCHIVE, KEYS, table_of
 
+from ourodb.cli.status import told_of_old_tables
+from ourodb.testing.process import until
 from ourodb.testing.ring import Ring, RingError
 
 
@@ -33,12 +35,17 @@ def restored(sample, target):
 
 
 @pytest.fixture(scope="module")
-def psql(postgres_programs, tmp_path_factory):
-    """Runs statements in the sample's database."""
+def ring(postgres_programs, tmp_path_factory):
     with restored(ARCHIVE, tmp_path_factory.mktemp("sample")) as ring:
-        yield lambda *statements: ring.psql(
-            "SET enable_seqscan = off", *statements, url=ring.postgres_url("shop")
-        )
+        yield ring
+
+
+@pytest.fixture(scope="module")
+def psql(ring):
+    """Runs statements in the sample's database."""
+    return lambda *statements: ring.psql(
+        "SET enable_seqscan = off", *statements, url=ring.postgres_url("shop")
+    )
 
 
 @pytest.mark.parametrize("type_", KEYS)
@@ -83,3 +90,28 @@ def test_the_role_keeps_its_password_and_its_rights(psql):
     assert psql("SET ROLE clerk", "TABLE revenue") == "570"
     with pytest.raises(RingError, match="permission denied"):
         psql("SET ROLE clerk", "TABLE orders")
+
+
+def test_status_lists_old_tables_until_their_rewrite(ring, psql):
+    def old_tables():
+        def is_current():
+            report.update(answer(ouro_here("status", *home(ring), "--json")))
+            return not report["postgres"]["old_format"]["problem"]
+
+        until(is_current)
+        return {one["name"] for one in report["postgres"]["old_format"]["tables"]}
+
+    report = {}
+    read = "SELECT pg_column_toast_chunk_id(story) IS NULL, story = repeat('long ', 90000) FROM customers WHERE id = 2"
+    assert (
+        psql(
+            "CREATE TABLE young ()", "UPDATE customers SET story = repeat('long ', 90000) WHERE id = 2", read
+        )
+        == "t|t"
+    )
+    before = old_tables()
+    assert before & {"customers", "orders", "young", "customers_pkey"} == {"customers", "orders"}
+    listed, advice = told_of_old_tables(report)
+    assert 'shop.public."by bigint", ' in listed
+    assert psql(advice.split("`")[1], "VACUUM FULL customers", read) == "f|t"
+    assert old_tables() == before - {"by bigint", "customers"}

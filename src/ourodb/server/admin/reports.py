@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from ourodb.backup.calls import Calls
 from ourodb.base import limits
+from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
@@ -39,6 +40,7 @@ class Reports:
         self._tables = tables
         self._activity = activity
         self._relations = Relations(node)
+        self._names = Relations(node, weighs=False)
         calls.serve(ACTIVITY, type(None), self._own_activity)
 
     def slow(self) -> Report:
@@ -68,6 +70,19 @@ class Reports:
         ):
             report = await answered(self._tables.report, asked)
         return report | {"relations": relations, "relations_problem": problem}
+
+    async def old_tables(self) -> Report:
+        """PostgreSQL's tables that keep long values inside their rows. ``/status`` itself waits for no range."""
+        problem = None
+        if POSTGRES_KEYSPACE in self._node.view.schema.keyspaces:
+            problem = await self._names.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
+        old = [one for one in self._names.report() if one["has_old_format"]]
+        return {
+            "tables": [{part: one[part] for part in ("database", "schema", "name")} for one in old],
+            "statement": "VACUUM FULL",
+            "awaits_upgrade": self._node.view.feature_level < RELEASE_5,
+            "problem": problem,
+        }
 
     async def ranges(self, asked: bodies.Ranges) -> Report:
         report: Report = await answered(ranges_report, self._node, asked)

@@ -220,7 +220,7 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
         }
         batch_add(&batch, search_for(layout_of_index(node.index), keys, node.key_count));
     }
-    return batch_fetch(batch, cursor->view.moment, pace);
+    return cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, pace));
 }
 
 void look_ahead_for_search(Cursor *cursor) {

@@ -264,7 +264,9 @@ void scan_plan_read_by_lock(Cursor *cursor) {
     if (item && item->grant && plan->mode == LockTupleKeyShare && !checks_foreign_key) return;
     uint64 wait_count = gateway_wait_count();
     transaction_lock_stored(&row, 1, plan->mode, FLAG_IF_PRESENT);
-    if (gateway_wait_count() == wait_count) {
+    /* KEY SHARE lets others delete long values, so only a moment keeps them. */
+    bool needs_moment = plan->mode == LockTupleKeyShare && !checks_foreign_key && row_long_count(row.value) > 0;
+    if (gateway_wait_count() == wait_count && !needs_moment) {
         *moment = gateway_propose_moment();
     } else {
         Row locked = row;

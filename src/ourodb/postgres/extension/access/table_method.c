@@ -9,6 +9,7 @@
 #include "../base/relations.h"
 #include "../transaction/buffer.h"
 #include "../transaction/descriptors.h"
+#include "../transaction/long_reads.h"
 #include "../transaction/oids.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
@@ -226,9 +227,23 @@ static bool next_sample_block(TableScanDesc scan, ReadStream *blocks) {
     return ((TableScan *)scan)->row_weight > 0;
 }
 
+/* ANALYZE reads the newest rows, but only a moment keeps long values. From the first of them on, each page has one. */
+static bool step_for_sample(Cursor *cursor) {
+    bool has_moment = *cursor->view.moment != MOMENT_NEWEST;
+    if (has_moment && cursor->position == cursor->count) *cursor->view.moment = MOMENT_NEW;
+    if (!cursor_step(cursor, ForwardScanDirection)) return false;
+    if (has_moment || row_long_count(cursor->current->value) == 0) return true;
+    cursor->view.moment = MemoryContextAllocZero(cursor->search_memory, sizeof(Moment));
+    cursor_step(cursor, BackwardScanDirection);
+    return cursor_step(cursor, ForwardScanDirection);
+}
+
 static bool next_sample_row(TableScanDesc scan, TransactionId oldest, double *live, double *dead,
                             TupleTableSlot *slot) {
-    if (!next_row(scan, ForwardScanDirection, slot)) return false;
+    Cursor *cursor = ((TableScan *)scan)->cursor;
+    if (!cursor->view.moment) start_scan(scan);
+    if (!step_for_sample(cursor)) return false;
+    show_current(cursor, slot);
     *live += ((TableScan *)scan)->row_weight;
     return true;
 }
@@ -279,6 +294,7 @@ static const TableAmRoutine routine = {
     .index_validate_scan = build_validate,
     .relation_size = size_of_fork,
     .relation_needs_toast_table = needs_toast_table,
+    .relation_fetch_toast_slice = long_read_slice,
     .relation_estimate_size = planner_estimate_size,
 };
 

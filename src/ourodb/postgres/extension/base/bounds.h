@@ -32,6 +32,14 @@ enum {
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
 };
 
+/* Long values. */
+enum {
+    INLINE_BYTES_MAX = BOUND(2000, 4), /* A value that is longer after compression lies apart from its row. */
+    RECENT_HANDLES_MAX = BOUND(1 << 16, 16),
+    LONG_BATCH_BYTES = BOUND(1 << 20, 8 << 10),
+    FETCHED_BYTES_MAX = BOUND(16 << 20, 24 << 10),
+};
+
 /* The cache. */
 enum {
     CACHE_PAGE_BYTES = BOUND(32 << 10, 512),

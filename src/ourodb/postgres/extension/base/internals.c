@@ -8,7 +8,7 @@
  *   utils/guc_hooks.h              the check of the isolation level              check_settings
  *   utils/pgstat_internal.h        the counts of changed catalog rows            check_statistics
  *   commands/copyfrom_internal.h   the table and line of COPY (statement.c)      check_copy
- *   access/toast_internals.h       a function that compresses (rows.c)           the linker, which names what it lacks
+ *   access/toast_internals.h       a function that compresses (long_values.c)    the linker, which names what it lacks
  *
  *   borrowed field of a snapshot   holds (transaction.c)
  *   snapXactCompletionCount        the moment of a copied snapshot               check_snapshots
@@ -41,6 +41,7 @@
  *   unique_checks.c        a backend can ask the gateway between an error and its abort
  *   commits.c, gateway.c   ExitOnAnyError ends a backend whose commit stands
  *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
+ *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation

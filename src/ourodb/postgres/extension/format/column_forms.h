@@ -23,6 +23,7 @@ typedef struct {
 typedef enum {
     FORMAT_EMPTY = 1, /* An index without entries, which no query uses and no writer maintains. */
     FORMAT_PLAIN = 2, /* The rows of rows.h, and the keys and entries of keys.c. */
+    FORMAT_APART = 3, /* The same for a table, whose rows may have long values. */
 } Format;
 
 typedef struct {

@@ -1,7 +1,8 @@
 /* Keys whose bytes sort as their values do. This is a stored format. All numbers are big-endian.
  *
  *   row              table's space | columns of the primary key
- *   row, hidden key  table's space | 04 | u64 microseconds | 6 random bytes of the backend
+ *   row, hidden key  table's space | 04 | id: u64 microseconds, and 6 random bytes of the backend
+ *   long value       table's space | 00 | id
  *   entry            index's space | columns | row's key without its space   ->   row's key without its space
  *
  * The entry of a strict index ends after the columns, unless a null frees it from the constraint. Rows keep their keys
@@ -33,7 +34,7 @@
 #include "utils/timestamp.h"
 #include "utils/uuid.h"
 
-enum { NULL_FIRST = 1, NOT_NULL, NULL_LAST, HIDDEN };
+enum { LONG_VALUE, NULL_FIRST, NOT_NULL, NULL_LAST, HIDDEN };
 enum { MINUS_INFINITY = 1, NEGATIVE, ZERO, POSITIVE, PLUS_INFINITY, NOT_A_NUMBER };
 enum { USUAL_VALUE_BYTES = 32, BACKEND_BYTES = 6 };
 
@@ -181,17 +182,33 @@ Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls
     return bytes_join(of_values, bytes_from(row_key, SPACE_BYTES));
 }
 
-Bytes key_hidden(Relation table) {
+LongId key_new_id(void) {
     static TimestampTz last;
     static uint64 backend;
     if (last == 0) backend = pg_prng_uint64(&pg_global_prng_state);
     TimestampTz now = GetCurrentTimestamp();
     last = Max(last + 1, now);
-    StringInfoData key = continued(relation_space(table), HIDDEN);
-    pq_sendint64(&key, last);
-    pq_sendbytes(&key, &backend, BACKEND_BYTES);
+    LongId id;
+    memcpy(id.bytes, &(uint64){pg_hton64(last)}, sizeof last);
+    memcpy(id.bytes + sizeof last, &backend, BACKEND_BYTES);
+    return id;
+}
+
+static Bytes with_id(Bytes space, int mark, LongId id) {
+    StringInfoData key = continued(space, mark);
+    pq_sendbytes(&key, id.bytes, sizeof id);
     return finished(key);
 }
+
+Bytes key_hidden(Relation table) { return with_id(relation_space(table), HIDDEN, key_new_id()); }
+
+Bytes key_of_long_value(Bytes space, LongId id) { return with_id(space, LONG_VALUE, id); }
+
+bool key_is_of_long_value(Bytes key) { return key.length > SPACE_BYTES && key.data[SPACE_BYTES] == LONG_VALUE; }
+
+Bytes key_of_long_values(Bytes space) { return finished(continued(space, LONG_VALUE)); }
+
+Bytes key_after_long_values(Bytes space) { return finished(continued(space, LONG_VALUE + 1)); }
 
 /* Equal values of the other types can differ, as 1.0 and 1.00 do. */
 static bool is_reversible(const KeyColumn *column) {

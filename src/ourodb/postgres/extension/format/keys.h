@@ -19,6 +19,14 @@ Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls
 
 Bytes key_hidden(Relation table);
 
+/* No other backend makes the same, on any server. */
+LongId key_new_id(void);
+Bytes key_of_long_value(Bytes space, LongId id);
+bool key_is_of_long_value(Bytes key);
+/* What those keys begin with, and where the rows or entries of a space begin. */
+Bytes key_of_long_values(Bytes space);
+Bytes key_after_long_values(Bytes space);
+
 /* Whether the keys of an index give the values of a column back, and those of all columns before it. */
 bool key_has_values(const IndexLayout *layout, int position);
 /* The values of those columns in a key. All others are null. */

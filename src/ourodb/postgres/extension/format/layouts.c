@@ -121,7 +121,7 @@ static void *describe_index(Relation index) {
 
 static void *describe_table(Relation table) {
     TableLayout *layout = palloc0_object(TableLayout);
-    read_descriptor(table); /* Refuses an unknown format. */
+    layout->has_values_apart = read_descriptor(table).format == FORMAT_APART;
     foreach_oid(oid, RelationGetIndexList(table)) {
         Relation index = index_open(oid, RowExclusiveLock);
         IndexLayout *of_index = layout_of_index(index);

@@ -42,6 +42,7 @@ typedef struct {
     IndexLayout *primary; /* The index that holds the rows, or NULL. */
     List *indexes;        /* The layouts with entries that writers maintain. */
     bool has_exclusion;
+    bool has_values_apart;
 } TableLayout;
 
 typedef struct {

@@ -1,14 +1,17 @@
-/* Turns PostgreSQL's tuples into stored values, and back. A stored table has no TOAST table, so values lie inline. */
+/* Turns PostgreSQL's tuples into stored values, and back. */
 
 #include "rows.h"
 
 #include "../base/gateway.h"
 
-#include "access/heaptoast.h"
-#include "access/toast_internals.h"
+#include "access/detoast.h"
 #include "access/xact.h"
 #include "common/pg_prng.h"
 #include "utils/memutils.h"
+
+static uint32 (*number_of)(Oid, LongValue);
+
+void rows_init(uint32 (*number)(Oid table, LongValue)) { number_of = number; }
 
 RowHead row_new_head(void) {
     static uint64 last;
@@ -17,31 +20,47 @@ RowHead row_new_head(void) {
     return (RowHead){last, (uint32)last << 1, (uint32)last};
 }
 
-static HeapTuple compress_long_values(HeapTuple tuple, TupleDesc columns) {
-    Datum *values = palloc_array(Datum, columns->natts);
-    bool *nulls = palloc_array(bool, columns->natts);
-    heap_deform_tuple(tuple, columns, values, nulls);
-    for (int i = 0; i < columns->natts; i++) {
-        Form_pg_attribute column = TupleDescAttr(columns, i);
-        bool may_compress = column->attstorage == TYPSTORAGE_EXTENDED || column->attstorage == TYPSTORAGE_MAIN;
-        if (nulls[i] || column->attlen != -1 || !may_compress) continue;
-        Pointer value = DatumGetPointer(values[i]);
-        if (VARATT_IS_COMPRESSED(value) || VARSIZE_ANY(value) <= TOAST_TUPLE_THRESHOLD) continue;
-        Datum shorter = toast_compress_datum(values[i], column->attcompression);
-        if (DatumGetPointer(shorter)) values[i] = shorter;
-    }
-    return heap_form_tuple(columns, values, nulls);
+Bytes row_tuple(Bytes value) {
+    int count = row_long_count(value);
+    int tail = count > 0 ? count * sizeof(LongValue) + sizeof(uint16) : 0;
+    bytes_require(value, sizeof(RowHead) + SizeofHeapTupleHeader + tail, "row");
+    return (Bytes){value.data + sizeof(RowHead), value.length - sizeof(RowHead) - tail};
 }
 
-Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command) {
-    if (HeapTupleHasExternal(tuple)) tuple = toast_flatten_tuple(tuple, columns);
-    if (tuple->t_len > TOAST_TUPLE_THRESHOLD) tuple = compress_long_values(tuple, columns);
-    if (sizeof head + tuple->t_len > VALUE_BYTES_MAX)
+LongValue row_long_value(Bytes value, int position) {
+    Assert(0 <= position && position < row_long_count(value));
+    Bytes tuple = row_tuple(value);
+    LongValue apart;
+    memcpy(&apart, tuple.data + tuple.length + position * sizeof apart, sizeof apart);
+    bytes_require(tuple, Min(apart.offset, VALUE_BYTES_MAX) + TOAST_POINTER_SIZE, "row");
+    return apart;
+}
+
+static void set_pointer(HeapTuple tuple, LongValue apart, Oid table, uint32 number) {
+    char *pointer = (char *)tuple->t_data + apart.offset + VARHDRSZ_EXTERNAL;
+    memcpy(pointer + offsetof(varatt_external, va_valueid), &number, sizeof number);
+    memcpy(pointer + offsetof(varatt_external, va_toastrelid), &table, sizeof table);
+}
+
+Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command, LongValue *apart, int count) {
+    Assert(HeapTupleHasExternal(tuple) == (count > 0));
+    Size bytes = tuple->t_len;
+    for (int i = 0; i < count; i++) {
+        Pointer pointer = DatumGetPointer(heap_getattr(tuple, apart[i].column + 1, columns, &(bool){false}));
+        apart[i].offset = pointer - (char *)tuple->t_data;
+        set_pointer(tuple, apart[i], InvalidOid, 0);
+        /* No more than it would take inside, so that each row fits when its table changes the format. */
+        bytes = bytes + apart[i].bytes - TOAST_POINTER_SIZE;
+    }
+    if (sizeof head + bytes > VALUE_BYTES_MAX)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("a row of %u bytes is over OuroDB's limit of %d MiB", tuple->t_len, VALUE_BYTES_MAX >> 20),
+                errmsg("a row of %zu bytes is over OuroDB's limit of %d MiB", bytes, VALUE_BYTES_MAX >> 20),
                 errhint("Split the value over several rows."));
-    Assert(!HeapTupleHasExternal(tuple));
     Bytes value = bytes_join((Bytes){(char *)&head, sizeof head}, (Bytes){(char *)tuple->t_data, tuple->t_len});
+    if (count > 0) {
+        Bytes list = {(char *)apart, count * sizeof *apart};
+        value = bytes_join(value, bytes_join(list, (Bytes){(char *)&(uint16){count}, sizeof(uint16)}));
+    }
     HeapTupleHeader header = (HeapTupleHeader)(value.data + sizeof head);
     header->t_choice.t_heap = (HeapTupleFields){GetCurrentTransactionId(), InvalidTransactionId, {command}};
     header->t_infomask = (header->t_infomask & ~HEAP_XACT_MASK) | HEAP_XMAX_INVALID;
@@ -50,10 +69,9 @@ Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId comm
     return value;
 }
 
-Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns) {
-    Bytes copy = row_value(row_head(value), tuple, columns, FirstCommandId);
-    memcpy((char *)copy.data + sizeof(RowHead), value.data + sizeof(RowHead), sizeof(HeapTupleFields));
-    return copy;
+void row_finish_copy(Bytes copy, Bytes original, bool is_new_version) {
+    memcpy((char *)copy.data + sizeof(RowHead), original.data + sizeof(RowHead), sizeof(HeapTupleFields));
+    if (is_new_version) ((RowHead *)copy.data)->version = row_new_head().version;
 }
 
 HeapTupleFields row_fields(Bytes value) {
@@ -71,12 +89,15 @@ void row_mark_after_move(Bytes value) {
 }
 
 void row_show(Oid table, Bytes value, ItemPointer ctid, TupleTableSlot *slot) {
-    bytes_require(value, sizeof(RowHead) + SizeofHeapTupleHeader, "row");
-    Bytes stored = bytes_from(value, sizeof(RowHead));
+    Bytes stored = row_tuple(value);
     ItemPointerData place = ctid ? *ctid : (ItemPointerData){0};
     HeapTuple tuple = MemoryContextAlloc(slot->tts_mcxt, HEAPTUPLESIZE + stored.length);
     *tuple =
         (HeapTupleData){stored.length, place, table, memcpy((char *)tuple + HEAPTUPLESIZE, stored.data, stored.length)};
+    for (int i = 0; i < row_long_count(value); i++) {
+        LongValue apart = row_long_value(value, i);
+        set_pointer(tuple, apart, table, number_of(table, apart));
+    }
     ExecForceStoreHeapTuple(tuple, slot, true);
     slot->tts_tid = place;
     slot->tts_tableOid = table;

@@ -1,14 +1,17 @@
 /* A row as the store has it. This is a stored format.
  *
  * The key is the table's space, then the primary key or a hidden key (keys.c). The value is a RowHead, then
- * PostgreSQL's heap tuple, which points to nothing outside itself and may have compressed values.
- * Both are in the byte order of the machine.
+ * PostgreSQL's heap tuple, which may have compressed values. All is in the byte order of the machine.
+ *
+ * In FORMAT_APART a *long value* lies under a key of its own, without its header. The tuple then has HEAP_HASEXTERNAL,
+ * and a TOAST pointer with only the sizes. After the tuple come a LongValue for each pointer, and their count as a u16.
  */
 
 #pragma once
 
 #include "../base/bytes.h"
 
+#include "access/htup_details.h"
 #include "executor/tuptable.h"
 #include "utils/rel.h"
 
@@ -21,6 +24,18 @@ typedef struct {
     uint32 keyed; /* Lasts through the updates that KEY SHARE allows. */
 } RowHead;
 StaticAssertDecl(sizeof(RowHead) == 16, "this is a stored format");
+
+typedef struct {
+    char bytes[14];
+} LongId;
+
+typedef struct {
+    LongId id;
+    uint16 column; /* From 0. */
+    uint32 offset; /* Of its pointer in the tuple. */
+    uint32 bytes;
+} LongValue;
+StaticAssertDecl(sizeof(LongValue) == 24, "this is a stored format");
 
 /* The row replaced VALUE_MOVED, and tells the same to those who lock the row that was there before. */
 enum { BIRTH_AFTER_MOVE = 1 };
@@ -46,8 +61,28 @@ static inline bool row_lives_in(Row row, Bytes value) {
     return value.length > 0 && (row_head(value).birth ^ row_head(row.value).birth) <= BIRTH_AFTER_MOVE;
 }
 
+/* The value may be absent. */
+static inline int row_long_count(Bytes value) {
+    if (value.length < (int)(sizeof(RowHead) + SizeofHeapTupleHeader)) return 0;
+    uint16 word;
+    memcpy(&word, value.data + sizeof(RowHead) + offsetof(HeapTupleHeaderData, t_infomask), sizeof word);
+    if (!(word & HEAP_HASEXTERNAL)) return 0;
+    memcpy(&word, value.data + value.length - sizeof word, sizeof word);
+    return word;
+}
+
+LongValue row_long_value(Bytes value, int position);
+
+/* As it is stored: only row_show completes its pointers. */
+Bytes row_tuple(Bytes value);
+
 static inline Bytes relation_space(Relation relation) {
     return space_of(relation->rd_locator.dbOid, relation->rd_locator.relNumber);
+}
+
+/* For a key of the relation's database. */
+static inline bool relation_has_key(Relation relation, Bytes key) {
+    return memcmp(key.data + sizeof(Oid), &(Oid){pg_hton32(relation->rd_locator.relNumber)}, sizeof(Oid)) == 0;
 }
 
 static inline bool relation_has_new_storage(Relation relation) {
@@ -55,12 +90,16 @@ static inline bool relation_has_new_storage(Relation relation) {
            relation->rd_firstRelfilelocatorSubid != InvalidSubTransactionId;
 }
 
+/* Takes the function that gives a long value its number for PostgreSQL (long_handles.h). */
+void rows_init(uint32 (*number)(Oid table, LongValue));
+
 RowHead row_new_head(void);
 
-Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command);
+/* `apart` has an element for each of the tuple's pointers, and gets their offsets. */
+Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command, LongValue *apart, int count);
 
-/* The same version of a row, with the same xmin, in another tuple. */
-Bytes row_copy(Bytes value, HeapTuple tuple, TupleDesc columns);
+/* Gives an aligned copy of a row the xmin of the original. */
+void row_finish_copy(Bytes copy, Bytes original, bool is_new_version);
 
 /* The transaction and the command that wrote the version. */
 HeapTupleFields row_fields(Bytes value);

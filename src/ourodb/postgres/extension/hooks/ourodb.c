@@ -29,11 +29,14 @@
 #include "../transaction/ctids.h"
 #include "../transaction/ddl_barrier.h"
 #include "../transaction/descriptors.h"
+#include "../transaction/long_handles.h"
+#include "../transaction/long_reads.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "../transaction/xids.h"
 #include "../write/foreign_keys.h"
+#include "../write/long_values.h"
 #include "../write/unique_checks.h"
 #include "ctid_ranges.h"
 #include "executor_hooks.h"
@@ -52,17 +55,24 @@ static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_PRE_COMMIT) {
         catalog_publish();
         ctids_close_file();
+        handles_close_file();
+        long_values_before_commit();
         transaction_commit();
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
         transaction_end(event == XACT_EVENT_COMMIT);
         ctids_end();
+        handles_end();
+        long_reads_end();
+        long_values_end();
         bitmap_scan_end();
         layouts_end();
     }
 }
 
 static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTransactionId parent, void *argument) {
-    if (event == SUBXACT_EVENT_ABORT_SUB) transaction_roll_back(own);
+    if (event != SUBXACT_EVENT_ABORT_SUB) return;
+    transaction_roll_back(own);
+    long_values_roll_back(own);
 }
 
 void _PG_init(void) {
@@ -79,6 +89,8 @@ void _PG_init(void) {
     commits_init();
     rewrites_init();
     ctids_init();
+    handles_init();
+    long_reads_init();
     layouts_init(descriptor_of, claims_settle);
     executor_hooks_init();
     explain_init();

@@ -9,6 +9,7 @@
 
 #include "../transaction/buffer.h"
 #include "../transaction/cached_reads.h"
+#include "../transaction/long_handles.h"
 
 #include "miscadmin.h"
 #include "utils/memutils.h"
@@ -113,6 +114,13 @@ Batch cursor_batch(const Cursor *cursor) {
     return (Batch){.row_space = cursor->row_space, .skips_rows = cursor->skips_rows};
 }
 
+/* Builds also read other spaces, whose values are no rows. */
+Rows cursor_expect(const Cursor *cursor, Rows rows) {
+    if (rows.count > 0 && !cursor->skips_rows && relation_has_key(cursor->table, rows.rows->key))
+        handles_expect(cursor->table, rows.rows, rows.count, *cursor->view.moment);
+    return rows;
+}
+
 /* For a list of values in an index that isn't unique. */
 static void prefetch_spans(Cursor *cursor) {
     bool is_backward = ScanDirectionIsBackward(cursor->direction);
@@ -123,7 +131,7 @@ static void prefetch_spans(Cursor *cursor) {
     scratch_begin();
     Batch batch = cursor_batch(cursor);
     batch_add(&batch, (Search){cursor->search.spans + cursor->span - (is_backward ? count - 1 : 0), .count = count});
-    batch_fetch(batch, cursor->view.moment, &cursor->pace);
+    cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, &cursor->pace));
     scratch_end();
 }
 
@@ -176,6 +184,7 @@ static void fetch_rows(Cursor *cursor) {
     cursor->pace.has_missed |= cache_counts.misses != misses;
     cursor->kept_from = cursor->fetched;
     cursor->fetched += count;
+    cursor_expect(cursor, (Rows){rows, count});
     if (cursor->plan.lock_ahead) cursor->plan.lock_ahead(cursor, rows, count);
     MemoryContextSwitchTo(cursor->page_memory);
 }

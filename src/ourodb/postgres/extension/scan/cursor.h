@@ -74,6 +74,8 @@ const Row *cursor_step(Cursor *cursor, ScanDirection direction);
 Rows cursor_rows_ahead(const Cursor *cursor);
 /* An empty batch for searches like its last. */
 Batch cursor_batch(const Cursor *cursor);
+/* Tells of rows that it will soon return, so that their long values come in batches. Returns the same rows. */
+Rows cursor_expect(const Cursor *cursor, Rows rows);
 /* Of the current row. */
 ItemPointerData cursor_ctid(Cursor *cursor);
 

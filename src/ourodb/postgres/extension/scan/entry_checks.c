@@ -11,6 +11,7 @@
 #include "../format/keys.h"
 
 #include "utils/lsyscache.h"
+#include "utils/snapmgr.h"
 
 /* The key of the entry that a row calls for, if it calls for one. */
 static Bytes wanted_key(Relation table, IndexLayout *layout, Row row) {
@@ -46,6 +47,8 @@ Row entry_owner(Relation table, IndexLayout *layout, Pair entry) {
     if (!entry.value.data) return (Row){0};
     Row row = {.key = bytes_join(relation_space(table), entry.value)};
     row.value = transaction_get_one(view_newest(), row.key);
+    /* Only a moment keeps long values. */
+    if (row_long_count(row.value) > 0) row.value = transaction_get_one(view_of(SnapshotSelf), row.key);
     return entry_is_of_row(table, layout, entry.key, row) ? row : (Row){0};
 }
 

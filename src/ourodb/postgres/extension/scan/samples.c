@@ -64,7 +64,7 @@ static void begin_page(Sample *sample, SampleScanState *node) {
 
 bool sample_includes(Sample *sample, SampleScanState *node, Row row) {
     if (is_of_extension(node)) return bms_is_member(sample->page_count++, sample->chosen_rows);
-    int bytes = MAXALIGN(row.value.length - sizeof(RowHead)) + sizeof(ItemIdData);
+    int bytes = MAXALIGN(row_tuple(row.value).length) + sizeof(ItemIdData);
     if (bytes > sample->free_bytes) begin_page(sample, node);
     sample->free_bytes -= bytes;
     Assert(sample->row_count < MaxHeapTuplesPerPage);

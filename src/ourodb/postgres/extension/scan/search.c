@@ -20,11 +20,19 @@ enum { ZONE_DAYS_MAX = 8 };
 
 #define EMPTY_KEY ((Bytes){"", 0})
 
-Search search_under(Bytes prefix) {
+static Search search_of_prefix(Bytes prefix) {
     Search search = {.spans = palloc_object(Span), .count = 1};
     search.spans[0] = span_under(prefix);
     return search;
 }
+
+static Search without_long_values(Search search) {
+    if (search.count == 1 && search.spans->first.length == SPACE_BYTES)
+        search.spans->first = key_after_long_values(search.spans->first);
+    return search;
+}
+
+Search search_under(Bytes prefix) { return without_long_values(search_of_prefix(prefix)); }
 
 static int compare_with_span(const void *key, const void *span) {
     if (bytes_compare(*(Bytes *)key, ((Span *)span)->first) < 0) return -1;
@@ -195,7 +203,7 @@ Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     for (int i = 0; i < count; i++) {
         if ((conditions[i].sk_flags & (SK_ISNULL | SK_SEARCHNULL | SK_SEARCHNOTNULL)) == SK_ISNULL) return (Search){0};
     }
-    Search search = search_under(layout->space);
+    Search search = search_of_prefix(layout->space);
     bool nulls[INDEX_MAX_KEYS];
     int met = 0;
     int position = 0;
@@ -209,5 +217,5 @@ Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     else search.is_of_points = layout->is_strict && layout_constrains(layout, nulls);
     Assert(met <= count);
     search.is_exact = met == count;
-    return search;
+    return without_long_values(search);
 }

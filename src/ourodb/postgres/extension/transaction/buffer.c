@@ -173,6 +173,19 @@ BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from) {
     return item;
 }
 
+void buffer_forget(BufferItem *item) {
+    Assert(!IsSubTransaction());
+    set_write(buffer_space(item->key), item, NULL);
+}
+
+Bytes buffer_undone_value(Bytes key) {
+    BufferItem *item = buffer_find(key);
+    for (Undo *undone = item ? buffer_space(key)->undone : NULL; undone; undone = undone->older) {
+        if (undone->item == item && undone->write) return undone->write->value;
+    }
+    return NO_BYTES;
+}
+
 void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored) {
     Space *space = ensure_space(key);
     BufferItem *item = item_to_change(space, key, stored);
@@ -191,7 +204,7 @@ void buffer_clear(Space *space) {
     Assert(written_bytes >= space->written_bytes);
     written_bytes -= space->written_bytes;
     space->written_bytes = 0;
-    space->undo = NULL;
+    space->undo = space->undone = NULL;
     memset(space->head, 0, size_of_item(LEVELS));
     MemoryContextReset(space->memory);
 }
@@ -237,6 +250,17 @@ void buffer_relieve(Bytes key) {
     if (buffer_should_load(space)) buffer_load(space);
 }
 
+static void undo_last(Space *space) {
+    Undo *undo = space->undo;
+    Write *write = undo->item->write;
+    set_write(space, undo->item, undo->write);
+    undo->item->grant = undo->grant;
+    space->undo = undo->older;
+    undo->write = write;
+    undo->older = space->undone;
+    space->undone = undo;
+}
+
 void buffer_roll_back(SubTransactionId first) {
     Assert(first > TopSubTransactionId);
     foreach_ptr(Space, space, spaces) {
@@ -246,10 +270,7 @@ void buffer_roll_back(SubTransactionId first) {
             MemoryContextDelete(space->memory);
             spaces = foreach_delete_current(spaces, space);
         }
-        for (; space->undo && space->undo->subtransaction >= first; space->undo = space->undo->older) {
-            set_write(space, space->undo->item, space->undo->write);
-            space->undo->item->grant = space->undo->grant;
-        }
+        while (space->undo && space->undo->subtransaction >= first) undo_last(space);
     }
 }
 

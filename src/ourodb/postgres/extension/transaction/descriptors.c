@@ -57,7 +57,8 @@ static SpaceDescriptor decode(Relation relation, Bytes stored) {
     StringInfoData value;
     initReadOnlyStringInfo(&value, (char *)stored.data, stored.length);
     SpaceDescriptor descriptor = {.format = pq_getmsgbyte(&value)};
-    bool is_known = descriptor.format == FORMAT_PLAIN || (descriptor.format == FORMAT_EMPTY && relation->rd_index);
+    bool is_known =
+        descriptor.format == FORMAT_PLAIN || descriptor.format == (relation->rd_index ? FORMAT_EMPTY : FORMAT_APART);
     if (!is_known) refuse_unknown(relation, "format", descriptor.format);
     int count = count_columns(relation, descriptor.format);
     if (stored.length != 1 + count * COLUMN_BYTES) refuse_unknown(relation, "a variant of format", descriptor.format);
@@ -125,7 +126,9 @@ static void give(RelFileLocator locator, Bytes value) {
     layouts_outdate();
 }
 
-void descriptor_give_to_table(RelFileLocator locator) { give(locator, (Bytes){&(char){FORMAT_PLAIN}, 1}); }
+void descriptor_give_to_table(RelFileLocator locator) {
+    give(locator, (Bytes){&(char){has_release_5() ? FORMAT_APART : FORMAT_PLAIN}, 1});
+}
 
 void descriptor_give_to_index(Relation index) { give(index->rd_locator, by_catalog(index)); }
 

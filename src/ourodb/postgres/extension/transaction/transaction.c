@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "../base/errors.h"
-#include "../format/rows.h"
+#include "../format/keys.h"
 #include "buffer.h"
 #include "commits.h"
 #include "ddl_barrier.h"
@@ -32,6 +32,7 @@ typedef struct {
 
 static struct {
     Moment moment;
+    Moment last_read;
     List *drops;
     bool changes_catalog;
     uint32 lock_calls;
@@ -73,6 +74,12 @@ static void check_reader(ReadView view, const Space *space) {
            "Declare the cursor afterwards, or make the function that reads the table VOLATILE.");
 }
 
+static void note_read(ReadView view, Bytes key) {
+    if (*view.moment != MOMENT_NEWEST && !key_is_of_long_value(key)) transaction.last_read = *view.moment;
+}
+
+Moment transaction_last_read(void) { return transaction.last_read; }
+
 static Bytes readable(Bytes value) { return value.length > 0 ? value : NO_BYTES; }
 
 int transaction_get_some(ReadView view, Pair *pairs, int count) {
@@ -93,6 +100,7 @@ int transaction_get_some(ReadView view, Pair *pairs, int count) {
     if (asked_count == 0) return count;
     int filled = rewrites_get_some(moment_for(view, buffer_space(asked->key)), asked, asked_count);
     ddl_barrier_wait(asked->key);
+    note_read(view, asked->key);
     for (int i = 0; i < filled; i++) pairs[positions[i]].value = asked[i].value;
     return filled < asked_count ? positions[filled] : count;
 }
@@ -148,6 +156,7 @@ int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max,
     else if (is_backward) span->end = span->first;
     else span->first = span->end;
     ddl_barrier_wait(covered.first);
+    note_read(view, covered.first);
     if (!space || space->written_bytes == 0) return count;
     if (is_backward) covered.first = span->end;
     else covered.end = span->first;
@@ -176,6 +185,7 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
     }
     if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
     transaction.lock_calls++;
+    transaction.last_read = gateway_last_heard();
     for (int i = 0; i < asked_count; i++) {
         if (i == 0 || memcmp(asked[i].key.data, asked[i - 1].key.data, SPACE_BYTES) != 0)
             ddl_barrier_wait(asked[i].key);

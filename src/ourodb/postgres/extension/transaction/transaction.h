@@ -30,6 +30,9 @@ Bytes transaction_get_one(ReadView view, Bytes key);
 void transaction_get(ReadView view, Pair *pairs, int count);
 int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs);
 
+/* The moment of the last read of rows or entries, or one just after a later lock. */
+Moment transaction_last_read(void);
+
 /* Locks a key, and returns its value in the newest view. */
 Bytes transaction_lock(Bytes key, LockTupleMode mode, int flags);
 

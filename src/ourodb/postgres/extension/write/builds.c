@@ -17,6 +17,7 @@
 #include "../transaction/statement.h"
 #include "entries.h"
 #include "index_validation.h"
+#include "long_values.h"
 #include "unique_checks.h"
 
 #include "access/table.h"
@@ -53,6 +54,15 @@ Bytes build_new_space(Relation relation) {
     RelationSetNewRelfilenumber(relation, relation->rd_rel->relpersistence);
     buffer_make_space(relation_space(relation));
     return relation_space(relation);
+}
+
+Bytes build_successor(Relation relation) {
+    Bytes former = relation_space(relation);
+    SpaceDescriptor descriptor = descriptor_of(relation);
+    Bytes space = build_new_space(relation);
+    descriptor_give_to_copy(relation, &descriptor);
+    if (descriptor.format == FORMAT_APART) long_values_move(relation, former);
+    return space;
 }
 
 void build_put(Bytes key, Bytes value) {
@@ -185,7 +195,7 @@ static void rekey(Build *build) {
     LockRelation(table, AccessExclusiveLock);
     sort_rows(build);
     Space *former = buffer_space(relation_space(table));
-    load_sorted(build, build_new_space(table));
+    load_sorted(build, build_successor(table));
     /* PostgreSQL rewrites nothing here, so earlier snapshots would still find their rows. */
     if (!former || former->past != PAST_NONE) buffer_space(relation_space(table))->past = PAST_UNKNOWN;
     foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
@@ -278,8 +288,7 @@ void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot sn
 }
 
 double build_copy(Relation from, Relation to) {
-    SpaceDescriptor descriptor = descriptor_of(from);
-    descriptor_give_to_copy(to, &descriptor);
+    descriptor_check(from);
     TupleDesc columns = RelationGetDescr(from);
     Cursor *cursor = cursor_over(from, relation_space(from));
     double count = 0;
@@ -290,7 +299,7 @@ double build_copy(Relation from, Relation to) {
         for (int i = 0; i < columns->natts; i++) slot->tts_isnull[i] |= TupleDescCompactAttr(columns, i)->attisdropped;
         HeapTuple tuple = heap_form_tuple(columns, slot->tts_values, slot->tts_isnull);
         Bytes key = bytes_join(relation_space(to), bytes_from(row->key, SPACE_BYTES));
-        build_put(key, row_copy(row->value, tuple, columns));
+        build_put(key, long_values_rewrite(from, to, tuple, row->value));
         scratch_end();
     }
     cursor_close(cursor);

@@ -10,6 +10,9 @@
 /* Gives a table or an index a new, empty space, and returns it. The commit drops the old one. */
 Bytes build_new_space(Relation relation);
 
+/* The same for rows or entries that stay as they are: the space has the old one's descriptor and long values. */
+Bytes build_successor(Relation relation);
+
 /* Writes to a space that the current statement made. */
 void build_put(Bytes key, Bytes value);
 
@@ -22,7 +25,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info);
 /* Like index_validate_scan: gives an index that was built CONCURRENTLY the changes that its build has missed. */
 void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot snapshot, ValidateIndexState *state);
 
-/* Copies the rows under their keys and without dropped columns, and returns their count. */
+/* Copies the rows under their keys, in the newest format and without dropped columns, and returns their count. */
 double build_copy(Relation from, Relation to);
 
 /* Whether an ALTER TABLE that still runs has outdated an index, so that its checks must not search there. */

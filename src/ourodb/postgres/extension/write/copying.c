@@ -11,7 +11,6 @@
 #include "copying.h"
 
 #include "../scan/cursor.h"
-#include "../transaction/descriptors.h"
 #include "../transaction/statement.h"
 #include "builds.h"
 #include "unique_checks.h"
@@ -38,9 +37,7 @@ static bool is_empty_in_store(Relation table) {
 
 static void move_to_new_space(Relation relation) {
     Bytes old = relation_space(relation);
-    SpaceDescriptor descriptor = descriptor_of(relation);
-    Bytes new = build_new_space(relation);
-    descriptor_give_to_copy(relation, &descriptor);
+    Bytes new = build_successor(relation);
     Cursor *cursor = cursor_over(relation, old);
     for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection));) {
         scratch_begin();

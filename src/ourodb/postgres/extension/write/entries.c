@@ -27,6 +27,12 @@ static struct {
     List *indexes;
 } unchanged;
 
+/* Equal pointers need no fetch. */
+static bool is_same_value(Datum left, Datum right, const CompactAttribute *column) {
+    return datumIsEqual(left, right, column->attbyval, column->attlen) ||
+           datum_image_eq(left, right, column->attbyval, column->attlen);
+}
+
 bool columns_differ(const Bitmapset *columns, TupleTableSlot *before, TupleTableSlot *after) {
     for (int member = bms_next_member(columns, -1); member >= 0; member = bms_next_member(columns, member)) {
         AttrNumber number = member + FirstLowInvalidHeapAttributeNumber;
@@ -36,8 +42,7 @@ bool columns_differ(const Bitmapset *columns, TupleTableSlot *before, TupleTable
         bool is_null;
         Datum old = slot_getattr(before, number, &was_null);
         Datum new = slot_getattr(after, number, &is_null);
-        if (was_null != is_null || (!is_null && !datum_image_eq(old, new, column->attbyval, column->attlen)))
-            return true;
+        if (was_null != is_null || (!is_null && !is_same_value(old, new, column))) return true;
     }
     return false;
 }

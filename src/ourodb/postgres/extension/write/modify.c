@@ -11,6 +11,7 @@
 #include "../transaction/statement.h"
 #include "copying.h"
 #include "entries.h"
+#include "long_values.h"
 #include "row_movement.h"
 #include "unique_checks.h"
 
@@ -73,6 +74,11 @@ static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_Fai
     if (row_is_version(row, now.value)) return TM_Ok;
     bool has_same_keys = row_head(now.value).keyed == row_head(row.value).keyed;
     if (attempt->mode == LockTupleKeyShare && has_same_keys && !is_overwritten) return TM_Ok;
+    /* KEY SHARE lets others delete long values, so only a moment keeps them. */
+    if (attempt->mode == LockTupleKeyShare && !is_overwritten && row_long_count(now.value) > 0) {
+        Bytes newest = transaction_get_one(view_of(SnapshotSelf), row.key);
+        if (row_lives_in(now, newest) && row_head(newest).keyed == row_head(now.value).keyed) now.value = newest;
+    }
     failure->ctid = ctid_keep(attempt->table, now, KEEP_IDENTITY);
     return TM_Updated;
 }
@@ -122,9 +128,10 @@ static Bytes primary_key_of(IndexLayout *primary, TupleTableSlot *slot) {
 }
 
 /* Only later commands see the row, as in a heap. Else an UPDATE would meet its own new versions. */
-static BufferItem *put_row(Relation table, Bytes key, RowHead head, TupleTableSlot *slot, CommandId command) {
+static BufferItem *put_row(Relation table, Bytes key, RowHead head, TupleTableSlot *slot, CommandId command,
+                           Bytes former) {
     HeapTuple tuple = ExecFetchSlotHeapTuple(slot, false, NULL);
-    BufferItem *item = buffer_put(key, row_value(head, tuple, RelationGetDescr(table), command), command + 1);
+    BufferItem *item = buffer_put(key, long_values_store(table, head, tuple, command, former), command + 1);
     item->write->has_own_entries = current_statement->of_rules != NULL;
     return item;
 }
@@ -149,14 +156,14 @@ static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
     IndexLayout *primary = layout_of_table(table)->primary;
     Bytes key = primary ? primary_key_of(primary, slot) : key_hidden(table);
     pgstat_count_heap_insert(table, 1);
-    return row_in(put_row(table, key, row_new_head(), slot, command));
+    return row_in(put_row(table, key, row_new_head(), slot, command, NO_BYTES));
 }
 
 /* It joins the buffer with its first entry. Before, it could hide a stored row from the checks of earlier rows. */
 static Row pending_row(Relation table, TupleTableSlot *slot, CommandId command) {
     pgstat_count_heap_insert(table, 1);
     Bytes value =
-        row_value(row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), RelationGetDescr(table), command);
+        long_values_store(table, row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), command, NO_BYTES);
     return (Row){primary_key_of(layout_of_table(table)->primary, slot), value};
 }
 
@@ -218,6 +225,7 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
         move_away(table, as_marked(row), changes_partition ? ROW_CHANGED_PARTITION : ROW_WAS_DELETED, (Row){0},
                   command);
         entries_delete(table, row, command);
+        long_values_give_up(table, row.value);
         last_to_end_a_row = MyProc->vxid.lxid;
         pgstat_count_heap_delete(table);
     }
@@ -241,7 +249,7 @@ static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId 
     RowHead head = row_new_head();
     head.birth = row_head(as_marked(old).value).birth & ~(has_moved ? BIRTH_AFTER_MOVE : 0);
     if (!changes_keys) head.keyed = row_head(old.value).keyed;
-    BufferItem *item = put_row(table, key, head, slot, command);
+    BufferItem *item = put_row(table, key, head, slot, command, old.value);
     if (has_moved) move_away(table, as_marked(old), ROW_CHANGED_KEY, row_in(item), command);
     else if (!renews_entries) item->write->has_own_entries &= item->write->older && item->write->older->has_own_entries;
     last_to_end_a_row = MyProc->vxid.lxid;

@@ -10,13 +10,17 @@ Source: Knuth 1975, "Estimating the efficiency of backtrack programs".
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 from zlib import crc32
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
+from ourodb.replication.kv.messages.protocol import SPACE_BYTES
 
 T = TypeVar("T")
+
+LONG_KEY_BYTES: Final = SPACE_BYTES + 15
+"""Of a long value (``format/keys.c``). It is part of a row, so only its bytes count."""
 
 
 class Page(NamedTuple):
@@ -86,7 +90,8 @@ def spread(items: list[T], count: int, seed: bytes) -> list[T]:
 
 
 def _size_of(page: Page) -> Size:
-    return Size(len(page.cells) // 2, sum(map(len, page.cells)))
+    apart = sum(len(key) == LONG_KEY_BYTES and key[SPACE_BYTES] == 0 for key in page.cells[::2])
+    return Size(len(page.cells) // 2 - apart, sum(map(len, page.cells)))
 
 
 def _between(low: bytes, high: bytes) -> bytes:

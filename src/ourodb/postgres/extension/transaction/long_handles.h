@@ -1,0 +1,30 @@
+/* PostgreSQL comes back to a long value by 32 bits of its TOAST pointer, which are too few for an id. So they are the
+ * number of a *handle*, which the transaction keeps.
+ */
+
+#pragma once
+
+#include "../base/gateway.h"
+#include "../format/rows.h"
+
+typedef struct {
+    RelFileNumber space;
+    LongId id;
+    uint16 column;
+    int bytes;
+    Moment moments[2]; /* If another transaction has deleted the value, one of these still has it. */
+} Handle;
+
+void handles_init(void);
+
+/* Numbers the long values of rows that were just read, so that the use of one tells which may come next. */
+void handles_expect(Relation table, const Row *rows, int count, Moment moment);
+
+bool handle_exists(uint32 number);
+
+/* An unknown number raises an error. */
+Handle handle_at(uint32 number);
+
+void handles_close_file(void);
+
+void handles_end(void);

@@ -1,0 +1,144 @@
+/* Fetches long values, in batches.
+ *
+ * A value never changes, so any moment and any copy of its space give the right bytes, or none. The present comes
+ * first: the history always has it, and the cache most often.
+ *
+ * A batch is a guess: the values of the next handles, in the columns that the statement has used. Used values earn the
+ * *credit* that guesses spend, so wrong guesses cost a small multiple of what the statement needs.
+ */
+
+#include "long_reads.h"
+
+#include "../format/keys.h"
+#include "buffer.h"
+#include "long_handles.h"
+#include "transaction.h"
+
+#include "access/xact.h"
+#include "common/hashfn.h"
+#include "miscadmin.h"
+#include "utils/hsearch.h"
+#include "utils/memutils.h"
+
+enum {
+    REQUEST_BYTES = 32 << 10, /* A request costs about as much as so many bytes in one. */
+    CREDIT_GROWTH = 4,
+    LOOKED_HANDLES_MAX = 4 * BATCH_KEYS_MAX,
+    COLUMN_SLOTS = 512,
+};
+
+typedef struct {
+    uint32 number;
+    bool is_used;
+    Bytes value;
+} Fetched;
+
+typedef struct {
+    uint32 number;
+    LongId id;
+} Wanted;
+
+typedef struct {
+    bool is_used;
+    uint32 last_missed;
+} Column;
+
+static MemoryContext memory;
+static HTAB *fetched;
+
+static struct {
+    TimestampTz statement;
+    int credit_bytes;
+    Column columns[COLUMN_SLOTS];
+} guesses;
+
+static Fetched *find(uint32 number) { return fetched ? hash_search(fetched, &number, HASH_FIND, NULL) : NULL; }
+
+static void keep(uint32 number, Bytes value) {
+    if (!value.data) return;
+    if (!fetched) {
+        HASHCTL options = {.keysize = sizeof number, .entrysize = sizeof(Fetched), .hcxt = memory};
+        fetched = hash_create("OuroDB long values", 64, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+    }
+    Fetched copy = {number, false, bytes_copy(memory, value)};
+    *(Fetched *)hash_search(fetched, &number, HASH_ENTER, NULL) = copy;
+}
+
+static Column *column_of(Handle handle) {
+    return &guesses.columns[(murmurhash32(handle.space) + handle.column) % COLUMN_SLOTS];
+}
+
+static void earn(int bytes) {
+    guesses.credit_bytes = Min(guesses.credit_bytes + bytes, CREDIT_GROWTH * LONG_BATCH_BYTES);
+}
+
+static int choose_batch(uint32 number, Handle first, Wanted *batch) {
+    if (guesses.statement != GetCurrentStatementStartTimestamp()) memset(&guesses, 0, sizeof guesses);
+    guesses.statement = GetCurrentStatementStartTimestamp();
+    Column *column = column_of(first);
+    batch[0] = (Wanted){number, first.id};
+    int count = 1;
+    int bytes = 0;
+    /* A sort may have turned the rows round. */
+    int step = number < column->last_missed ? -1 : 1;
+    *column = (Column){true, number};
+    for (int i = step; abs(i) < LOOKED_HANDLES_MAX && count < BATCH_KEYS_MAX && handle_exists(number + i); i += step) {
+        Handle next = handle_at(number + i);
+        if (next.space != first.space || !column_of(next)->is_used || find(number + i)) continue;
+        if (bytes + next.bytes > Min(guesses.credit_bytes, LONG_BATCH_BYTES)) break;
+        bytes += next.bytes;
+        batch[count++] = (Wanted){number + i, next.id};
+    }
+    earn(REQUEST_BYTES - bytes);
+    return count;
+}
+
+/* Leaves in the batch what it hasn't found, and returns that count. */
+static int read_batch(Bytes space, Moment moment, Wanted *batch, int count) {
+    Pair *pairs = palloc_array(Pair, count);
+    for (int i = 0; i < count; i++) pairs[i].key = key_of_long_value(space, batch[i].id);
+    transaction_get((ReadView){&moment, InvalidCommandId}, pairs, count);
+    int left = 0;
+    for (int i = 0; i < count; i++) {
+        if (pairs[i].value.data) keep(batch[i].number, pairs[i].value);
+        else batch[left++] = batch[i];
+    }
+    return left;
+}
+
+static Fetched *fetch(Relation table, uint32 number) {
+    if (MemoryContextMemAllocated(memory, true) > FETCHED_BYTES_MAX) long_reads_end();
+    scratch_begin();
+    Handle handle = handle_at(number);
+    Wanted *batch = palloc_array(Wanted, BATCH_KEYS_MAX);
+    int left = read_batch(relation_space(table), gateway_propose_moment(), batch, choose_batch(number, handle, batch));
+    Bytes space = space_of(MyDatabaseId, handle.space);
+    /* A function's variable outlasts a rollback. */
+    if (!find(number)) keep(number, buffer_undone_value(key_of_long_value(space, handle.id)));
+    for (Size i = 0; i < lengthof(handle.moments) && !find(number); i++)
+        left = read_batch(space, handle.moments[i], batch, left);
+    scratch_end();
+    return find(number);
+}
+
+void long_read_slice(Relation table, Oid number, int32 bytes, int32 offset, int32 length, struct varlena *result) {
+    Assert(offset >= 0 && length >= 0);
+    Fetched *found = find(number);
+    if (!found) found = fetch(table, number);
+    else if (!found->is_used) earn(CREDIT_GROWTH * bytes);
+    if (!found || found->value.length != bytes)
+        ereport(ERROR, errcode(ERRCODE_DATA_CORRUPTED),
+                errmsg("a long value of table \"%s\" is missing", RelationGetRelationName(table)));
+    found->is_used = true;
+    memcpy(VARDATA(result), found->value.data + offset, Min(length, bytes - offset));
+}
+
+void long_reads_init(void) {
+    memory =
+        AllocSetContextCreate(TopMemoryContext, "OuroDB long values", 0, ALLOCSET_DEFAULT_INITSIZE, BLOCK_BYTES_MAX);
+}
+
+void long_reads_end(void) {
+    MemoryContextReset(memory);
+    fetched = NULL;
+}
