@@ -44,6 +44,7 @@ ROUTES: Mapping[str, list[str]] = {
     "POST /ranges": LOOKS,
     "GET /tables": LOOKS,
     "POST /tables": LOOKS,
+    "GET /old-tables": LOOKS,
     "GET /overview": LOOKS,
     "POST /overview": LOOKS,
     "GET /gossip": LOOKS,

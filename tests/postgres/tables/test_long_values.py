@@ -22,7 +22,8 @@ def table(count: int) -> str:
 READ = "SELECT id, md5(t::text) FROM t"
 LOG = """CREATE TABLE log (a text, b text); CREATE FUNCTION log() RETURNS trigger LANGUAGE plpgsql
         AS 'BEGIN INSERT INTO log VALUES (OLD.a, NEW.a); RETURN coalesce(NEW, OLD); END'"""
-DEFERRED = "CREATE CONSTRAINT TRIGGER d AFTER UPDATE OR DELETE ON t INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION log()"
+DEFERRED = """CREATE CONSTRAINT TRIGGER d AFTER UPDATE OR DELETE ON t INITIALLY DEFERRED
+        FOR EACH ROW EXECUTE FUNCTION log()"""
 COPY = "COPY t (id, a) FROM STDIN (FORMAT csv)"
 COPIED = "".join(
     f"{row},{''.join(md5(b'%d.%d' % (row, part)).hexdigest() for part in range(70))}\n"

@@ -29,6 +29,8 @@ typedef struct {
     char bytes[14];
 } LongId;
 
+static inline bool is_same_id(LongId left, LongId right) { return memcmp(&left, &right, sizeof left) == 0; }
+
 typedef struct {
     LongId id;
     uint16 column; /* From 0. */

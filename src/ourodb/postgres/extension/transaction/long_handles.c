@@ -8,22 +8,13 @@
 #include "transaction.h"
 
 #include "access/xact.h"
+#include "common/hashfn.h"
 #include "storage/buffile.h"
-#include "utils/hsearch.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
 #include "utils/snapmgr.h"
 
-enum { NAME_BYTES = offsetof(Handle, column) };
-
-/* The newest handle of a value, if that is in memory. */
-typedef struct {
-    char name[NAME_BYTES];
-    uint32 position;
-} Known;
-
 static struct {
-    HTAB *known;
     Handle *recent; /* They follow those in the file. */
     uint32 room;
     uint32 count;
@@ -33,6 +24,8 @@ static struct {
     uint32 first_of_statement;
 } kept;
 
+/* The last position for each hash. It is never cleared, since `find` tests what it meets. */
+static uint32 buckets[RECENT_HANDLES_MAX / 2];
 static uint32 first_number;
 static MemoryContext memory;
 
@@ -41,8 +34,20 @@ static Handle *recent_at(uint32 position) {
     return &kept.recent[position - kept.filed_count];
 }
 
-static Known *find(const Handle *handle) {
-    return kept.known ? hash_search(kept.known, handle, HASH_FIND, NULL) : NULL;
+static uint32 *bucket_of(LongId id) {
+    uint64 time;
+    memcpy(&time, id.bytes, sizeof time);
+    return &buckets[murmurhash64(time) % lengthof(buckets)];
+}
+
+/* The position of a value's newest handle, if that is in memory; or else the count of all. */
+static uint32 find(LongId id) {
+    for (uint32 end = kept.count, at = *bucket_of(id); kept.filed_count <= at && at < end;) {
+        if (is_same_id(recent_at(at)->id, id)) return at;
+        end = at;
+        at = recent_at(at)->earlier;
+    }
+    return kept.count;
 }
 
 static void seek_file(uint32 position) {
@@ -60,10 +65,6 @@ static void file_older_half(void) {
     uint32 half = kept.room / 2;
     seek_file(kept.filed_count);
     BufFileWrite(kept.file, kept.recent, half * sizeof(Handle));
-    for (uint32 i = 0; i < half; i++) {
-        Known *known = find(&kept.recent[i]);
-        if (known && known->position == kept.filed_count + i) hash_search(kept.known, known, HASH_REMOVE, NULL);
-    }
     memcpy(kept.recent, kept.recent + half, half * sizeof(Handle));
     kept.filed_count += half;
 }
@@ -71,8 +72,6 @@ static void file_older_half(void) {
 static void make_room(void) {
     MemoryContext caller = MemoryContextSwitchTo(memory);
     if (kept.room == 0) {
-        HASHCTL options = {.keysize = NAME_BYTES, .entrysize = sizeof(Known), .hcxt = memory};
-        kept.known = hash_create("OuroDB handles", 64, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
         kept.recent = palloc_object(Handle);
         kept.room = 1;
     } else if (kept.room < RECENT_HANDLES_MAX) {
@@ -84,46 +83,45 @@ static void make_room(void) {
     MemoryContextSwitchTo(caller);
 }
 
-/* A row that comes back by its ctid was read long ago, but by the running plan. */
-static uint32 add(Handle handle, Moment moment) {
+static Moment moment_of_plan(void) { return ActiveSnapshotSet() ? *view_of(GetActiveSnapshot()).moment : MOMENT_NEW; }
+
+static void add(Relation table, LongValue value, Moment moment, Moment other) {
     if (kept.count == PG_UINT32_MAX)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("the transaction meets more than OuroDB's limit of %u long values", PG_UINT32_MAX),
                 errhint("Use several transactions."));
     if (kept.count - kept.filed_count == kept.room) make_room();
-    handle.moments[0] = moment;
-    handle.moments[1] = ActiveSnapshotSet() ? *view_of(GetActiveSnapshot()).moment : moment;
-    *recent_at(kept.count) = handle;
-    Known *known = hash_search(kept.known, &handle, HASH_ENTER, NULL);
-    return known->position = kept.count++;
-}
-
-static Handle handle_of(Relation table, LongValue value) {
-    return (Handle){table->rd_locator.relNumber, value.id, value.column, .bytes = value.bytes};
+    uint32 *bucket = bucket_of(value.id);
+    *recent_at(kept.count) =
+        (Handle){table->rd_locator.relNumber, value.id, value.column, value.bytes, *bucket, {moment, other}};
+    *bucket = kept.count++;
 }
 
 /* A client's next statement may read in another order, so it gets new handles. */
-static void expect(Handle handle, Moment moment) {
+static void expect(Relation table, LongValue value, Moment moment) {
     if (kept.statement != GetCurrentStatementStartTimestamp()) kept.first_of_statement = kept.count;
     kept.statement = GetCurrentStatementStartTimestamp();
-    Known *known = find(&handle);
-    if (!known || known->position < kept.first_of_statement) add(handle, moment);
-    else if (moment != MOMENT_NEWEST) recent_at(known->position)->moments[0] = moment;
+    uint32 at = find(value.id);
+    if (at == kept.count || at < kept.first_of_statement || recent_at(at)->space != table->rd_locator.relNumber)
+        add(table, value, moment, at == kept.count ? moment : recent_at(at)->moments[0]);
+    else if (moment != MOMENT_NEWEST) recent_at(at)->moments[0] = moment;
 }
 
 void handles_expect(Relation table, const Row *rows, int count, Moment moment) {
     for (const Row *row = rows; row < rows + count; row++) {
-        for (int i = 0; i < row_long_count(row->value); i++)
-            expect(handle_of(table, row_long_value(row->value, i)), moment);
+        for (int i = 0; i < row_long_count(row->value); i++) expect(table, row_long_value(row->value, i), moment);
     }
 }
 
+/* A row without handles was just read or locked. Or it comes back by its ctid, and the running plan has read it. */
 static uint32 number_of(Oid oid, LongValue value) {
-    Relation table = RelationIdGetRelation(oid);
-    Handle handle = handle_of(table, value);
-    RelationClose(table);
-    Known *known = find(&handle);
-    return first_number + (known ? known->position : add(handle, transaction_last_read()));
+    uint32 at = find(value.id);
+    if (at == kept.count) {
+        Relation table = RelationIdGetRelation(oid);
+        add(table, value, transaction_last_read(), moment_of_plan());
+        RelationClose(table);
+    }
+    return first_number + at;
 }
 
 bool handle_exists(uint32 number) { return number - first_number < kept.count; }
@@ -143,8 +141,8 @@ void handles_init(void) {
     rows_init(number_of);
 }
 
-/* After an abort PostgreSQL closes it. */
-void handles_close_file(void) {
+/* After an abort PostgreSQL closes the file. */
+void handles_before_commit(void) {
     if (kept.file) BufFileClose(kept.file);
     handles_end();
 }

@@ -12,6 +12,7 @@ typedef struct {
     LongId id;
     uint16 column;
     int bytes;
+    uint32 earlier;    /* The position of the last handle before it whose id has the same hash. */
     Moment moments[2]; /* If another transaction has deleted the value, one of these still has it. */
 } Handle;
 
@@ -25,6 +26,6 @@ bool handle_exists(uint32 number);
 /* An unknown number raises an error. */
 Handle handle_at(uint32 number);
 
-void handles_close_file(void);
+void handles_before_commit(void);
 
 void handles_end(void);

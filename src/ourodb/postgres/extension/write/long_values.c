@@ -48,8 +48,6 @@ static void give_up(Bytes space, LongId id) {
     MemoryContextSwitchTo(caller);
 }
 
-static bool is_same_id(LongId left, LongId right) { return memcmp(&left, &right, sizeof left) == 0; }
-
 static void put(Relation table, LongId id, const struct varlena *value) {
     transaction_put(key_of_long_value(relation_space(table), id),
                     (Bytes){VARDATA_ANY(value), VARSIZE_ANY_EXHDR(value)});

@@ -8,6 +8,7 @@
 
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
+#include "../transaction/long_handles.h"
 #include "../transaction/statement.h"
 #include "copying.h"
 #include "entries.h"
@@ -63,6 +64,17 @@ void modify_refuse_if_moved(Relation table, Row row) {
     judge_absence(table, row, now.value);
 }
 
+/* KEY SHARE lets others delete a row's long values, so only a moment keeps them. */
+static Row with_moment(Relation table, Row locked) {
+    if (row_long_count(locked.value) == 0) return locked;
+    ReadView view = view_of(SnapshotSelf);
+    Row row = {locked.key, transaction_get_one(view, locked.key)};
+    /* Only after a lost lock, with which the transaction can't commit. */
+    if (!row_lives_in(locked, row.value) || row_head(row.value).keyed != row_head(locked.value).keyed) return locked;
+    handles_expect(table, &row, 1, *view.moment);
+    return row;
+}
+
 /* Locks a version that another transaction wrote. */
 static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_FailureData *failure) {
     Assert(!space_is_private(buffer_space(attempt->row.key)));
@@ -74,11 +86,7 @@ static TM_Result take_stored(const Attempt *attempt, bool is_overwritten, TM_Fai
     if (row_is_version(row, now.value)) return TM_Ok;
     bool has_same_keys = row_head(now.value).keyed == row_head(row.value).keyed;
     if (attempt->mode == LockTupleKeyShare && has_same_keys && !is_overwritten) return TM_Ok;
-    /* KEY SHARE lets others delete long values, so only a moment keeps them. */
-    if (attempt->mode == LockTupleKeyShare && !is_overwritten && row_long_count(now.value) > 0) {
-        Bytes newest = transaction_get_one(view_of(SnapshotSelf), row.key);
-        if (row_lives_in(now, newest) && row_head(newest).keyed == row_head(now.value).keyed) now.value = newest;
-    }
+    if (attempt->mode == LockTupleKeyShare && !is_overwritten) now = with_moment(attempt->table, now);
     failure->ctid = ctid_keep(attempt->table, now, KEEP_IDENTITY);
     return TM_Updated;
 }
