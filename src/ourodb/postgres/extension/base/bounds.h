@@ -34,7 +34,7 @@ enum {
 
 /* Long values. */
 enum {
-    INLINE_BYTES_MAX = BOUND(2000, 4), /* A value that is longer after compression lies apart from its row. */
+    INLINE_BYTES_MAX = BOUND(2000, 1), /* A value that is longer after compression lies apart from its row. */
     RECENT_HANDLES_MAX = BOUND(1 << 16, 16),
     LONG_BATCH_BYTES = BOUND(1 << 20, 8 << 10),
     FETCHED_BYTES_MAX = BOUND(16 << 20, 24 << 10),
