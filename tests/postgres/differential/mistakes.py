@@ -97,8 +97,8 @@ MISTAKES = (
         "savepoint_keeps_a_write",
         0,
         "transaction/buffer.c",
-        "set_write(space, space->undo->item, space->undo->write);",
-        "if (!PLANTED || !space->undo->write) @",
+        "set_write(space, undo->item, undo->write);",
+        "if (!PLANTED || !undo->write) @",
     ),
     Mistake(
         "full_page_ends_scan",
