@@ -1,0 +1,154 @@
+/* Keeps the handles of long values: the newest in memory, the others in a temporary file.
+ *
+ * The numbers go on from one transaction to the next, so that a pointer which has outlasted its own is refused.
+ */
+
+#include "long_handles.h"
+
+#include "transaction.h"
+
+#include "access/xact.h"
+#include "common/hashfn.h"
+#include "storage/buffile.h"
+#include "utils/memutils.h"
+#include "utils/resowner.h"
+#include "utils/snapmgr.h"
+
+static struct {
+    Handle *recent; /* They follow those in the file. */
+    uint32 room;
+    uint32 count;
+    uint32 filed_count;
+    BufFile *file;
+    TimestampTz statement;
+    uint32 first_of_statement;
+} kept;
+
+/* The last position for each hash. It is never cleared, since `find` tests what it meets. */
+static uint32 buckets[RECENT_HANDLES_MAX / 2];
+static uint32 first_number;
+static MemoryContext memory;
+
+static Handle *recent_at(uint32 position) {
+    Assert(position - kept.filed_count < kept.room);
+    return &kept.recent[position - kept.filed_count];
+}
+
+static uint32 *bucket_of(LongId id) {
+    uint64 time;
+    memcpy(&time, id.bytes, sizeof time);
+    return &buckets[murmurhash64(time) % lengthof(buckets)];
+}
+
+/* The position of a value's newest handle, if that is in memory; or else the count of all. */
+static uint32 find(LongId id) {
+    for (uint32 end = kept.count, at = *bucket_of(id); kept.filed_count <= at && at < end;) {
+        if (is_same_id(recent_at(at)->id, id)) return at;
+        end = at;
+        at = recent_at(at)->earlier;
+    }
+    return kept.count;
+}
+
+static void seek_file(uint32 position) {
+    if (BufFileSeek(kept.file, 0, (off_t)position * sizeof(Handle), SEEK_SET) != 0)
+        ereport(ERROR, errcode_for_file_access(), errmsg("could not seek in the temporary file of long values"));
+}
+
+static void file_older_half(void) {
+    if (!kept.file) {
+        ResourceOwner owner = CurrentResourceOwner;
+        CurrentResourceOwner = TopTransactionResourceOwner;
+        kept.file = BufFileCreateTemp(false);
+        CurrentResourceOwner = owner;
+    }
+    uint32 half = kept.room / 2;
+    seek_file(kept.filed_count);
+    BufFileWrite(kept.file, kept.recent, half * sizeof(Handle));
+    memcpy(kept.recent, kept.recent + half, half * sizeof(Handle));
+    kept.filed_count += half;
+}
+
+static void make_room(void) {
+    MemoryContext caller = MemoryContextSwitchTo(memory);
+    if (kept.room == 0) {
+        kept.recent = palloc_object(Handle);
+        kept.room = 1;
+    } else if (kept.room < RECENT_HANDLES_MAX) {
+        kept.recent = repalloc_array(kept.recent, Handle, 2 * kept.room);
+        kept.room *= 2;
+    } else {
+        file_older_half();
+    }
+    MemoryContextSwitchTo(caller);
+}
+
+static Moment moment_of_plan(void) { return ActiveSnapshotSet() ? *view_of(GetActiveSnapshot()).moment : MOMENT_NEW; }
+
+static void add(Relation table, LongValue value, Moment moment, Moment other) {
+    if (kept.count == PG_UINT32_MAX)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("the transaction meets more than OuroDB's limit of %u long values", PG_UINT32_MAX),
+                errhint("Use several transactions."));
+    if (kept.count - kept.filed_count == kept.room) make_room();
+    uint32 *bucket = bucket_of(value.id);
+    *recent_at(kept.count) =
+        (Handle){table->rd_locator.relNumber, value.id, value.column, value.bytes, *bucket, {moment, other}};
+    *bucket = kept.count++;
+}
+
+/* A client's next statement may read in another order, so it gets new handles. */
+static void expect(Relation table, LongValue value, Moment moment) {
+    if (kept.statement != GetCurrentStatementStartTimestamp()) kept.first_of_statement = kept.count;
+    kept.statement = GetCurrentStatementStartTimestamp();
+    uint32 at = find(value.id);
+    if (at == kept.count || at < kept.first_of_statement || recent_at(at)->space != table->rd_locator.relNumber)
+        add(table, value, moment, at == kept.count ? moment : recent_at(at)->moments[0]);
+    else if (moment != MOMENT_NEWEST) recent_at(at)->moments[0] = moment;
+}
+
+void handles_expect(Relation table, const Row *rows, int count, Moment moment) {
+    for (const Row *row = rows; row < rows + count; row++) {
+        for (int i = 0; i < row_long_count(row->value); i++) expect(table, row_long_value(row->value, i), moment);
+    }
+}
+
+/* A row without handles was just read or locked. Or it comes back by its ctid, and the running plan has read it. */
+static uint32 number_of(Oid oid, LongValue value) {
+    uint32 at = find(value.id);
+    if (at == kept.count) {
+        Relation table = RelationIdGetRelation(oid);
+        add(table, value, transaction_last_read(), moment_of_plan());
+        RelationClose(table);
+    }
+    return first_number + at;
+}
+
+bool handle_exists(uint32 number) { return number - first_number < kept.count; }
+
+Handle handle_at(uint32 number) {
+    if (!handle_exists(number)) elog(ERROR, "cannot fetch a long value that another transaction has read");
+    uint32 position = number - first_number;
+    if (position >= kept.filed_count) return *recent_at(position);
+    Handle handle;
+    seek_file(position);
+    BufFileReadExact(kept.file, &handle, sizeof handle);
+    return handle;
+}
+
+void handles_init(void) {
+    memory = AllocSetContextCreate(TopMemoryContext, "OuroDB handles", ALLOCSET_DEFAULT_SIZES);
+    rows_init(number_of);
+}
+
+/* After an abort PostgreSQL closes the file. */
+void handles_before_commit(void) {
+    if (kept.file) BufFileClose(kept.file);
+    handles_end();
+}
+
+void handles_end(void) {
+    first_number += kept.count;
+    MemoryContextReset(memory);
+    memset(&kept, 0, sizeof kept);
+}
