@@ -7,7 +7,7 @@ from typing import Any
 
 import psycopg2
 import pytest
-from tests.postgres.tables.sessions import PATIENCE_S, blocked, outcome, run
+from tests.postgres.tables.sessions import PATIENCE_S, blocked, outcome, requests_of, run
 
 
 @pytest.fixture
@@ -65,6 +65,21 @@ def test_a_foreign_key_leaves_no_orphan_at_either_level(pair):
         insert, delete = f"INSERT INTO child VALUES ({key})", f"DELETE FROM t WHERE id = {key}"
         assert after(pair, insert, delete) == "23503"
         assert after(pair, f"DELETE FROM child; {delete}", insert) == ("23503" if key == 1 else "40001")
+
+
+def test_workers_skip_each_others_rows_without_requests_and_only_while_they_are_held(pair):
+    one, two = pair
+    take = "SELECT id FROM t ORDER BY id LIMIT {} FOR UPDATE SKIP LOCKED".format
+    run(one, "INSERT INTO t SELECT generate_series(3, 50)")
+    run(one, f"BEGIN; {take(20)}; SAVEPOINT s; {take(40)}")
+    assert (run(two, take(1)), run(one, take(1))) == ([(41,)], [(1,)])
+    assert requests_of(two, take(1)) < 10
+    run(one, "ROLLBACK TO s")
+    assert run(two, take(1)) == [(21,)]
+    run(one, "COMMIT; BEGIN; SELECT FROM t WHERE id = 1 FOR KEY SHARE")
+    assert run(two, f"BEGIN; {take(1)}") == [(2,)]
+    run(one, "COMMIT")
+    assert run(one, take(2)) == [(1,), (3,)]
 
 
 def test_a_wait_can_be_avoided_or_ended_and_a_rollback_unlocks(pair):

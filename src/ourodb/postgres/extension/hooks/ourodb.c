@@ -38,6 +38,7 @@
 #include "../transaction/xids.h"
 #include "../write/foreign_keys.h"
 #include "../write/long_values.h"
+#include "../write/taken_rows.h"
 #include "../write/unique_checks.h"
 #include "ctid_ranges.h"
 #include "executor_hooks.h"
@@ -91,6 +92,7 @@ void _PG_init(void) {
     rewrites_init();
     ctids_init();
     cursor_init();
+    taken_rows_init();
     handles_init();
     long_reads_init();
     layouts_init(descriptor_of, claims_settle);

@@ -14,6 +14,7 @@
 #include "entries.h"
 #include "long_values.h"
 #include "row_movement.h"
+#include "taken_rows.h"
 #include "unique_checks.h"
 
 #include "pgstat.h"
@@ -300,7 +301,10 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
     if (current_statement->spared_version) undo_lock_of_delete(ctid_row(table, ctid), mode);
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
     if (!current_statement->is_locked_ahead || !item_is_held(buffer_find(attempt.row.key), mode)) claims_settle();
-    TM_Result result = take(&attempt, ctid, failure);
+    Row asked = attempt.row;
+    bool is_taken = policy == LockWaitSkip && !taken_rows_add(table, asked, mode);
+    TM_Result result = is_taken ? TM_WouldBlock : take(&attempt, ctid, failure);
+    if (result != TM_Ok && policy == LockWaitSkip) taken_rows_remove(asked);
     if (result == TM_WouldBlock && policy == LockWaitError)
         ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE),
                 errmsg("could not obtain lock on row in relation \"%s\"", RelationGetRelationName(table)));
