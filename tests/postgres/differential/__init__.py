@@ -3,4 +3,8 @@
 ``scripts`` has their form, and ``player`` runs them. ``comparison.assert_same`` takes a test's own script.
 ``generator`` makes a script of a seed, from ``schemas`` and ``statements``. ``verdicts`` judges it, with the manual's
 ``rules`` and a check of all ``indexes``. ``mistakes`` shows that this finds faults.
+
+The scripts have triggers that read and write their own table, functions that catch errors, rules, cursors, COPY,
+upserts, MERGE, foreign keys, savepoints and partitions. Odd seeds have several sessions, with waits and concurrent
+index builds.
 """

@@ -5,6 +5,11 @@ it, and asks for two things more: that it was found for the right reason, and th
 A mistake that only raises, because the code that it patches has changed, is no mistake of the kind that was meant.
 Where a run needs circumstances of its own (small chunks, a short patience), these are patched in both.
 
+It tries 20 seeds, and any change to the nodes gives each another run. So one seed in three should find the mistake. If
+fewer do, add circumstances that provoke it, or script its schedule as ``test_splits`` does. Give the seed that finds it
+as ``first``; a warning says when that has changed. ``side_effects`` names other problems that the mistake causes. The
+hunt passes over such a seed only if it runs clean without the patch.
+
 A run costs by its operations. So a hunt under faults gives its clients ``leisure``, and one for a race is ``BRIEF``.
 """
 
