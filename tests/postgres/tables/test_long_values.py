@@ -167,6 +167,26 @@ def test_answers_are_postgresqls_and_no_key_is_left(request, plain_url, connect,
         assert run(session, f"SELECT pg_relation_size('{each}')") == [(0,)]
 
 
+TAKE = "SELECT a INTO v FROM t WHERE id = 1"
+UNDO = "RAISE no_data_found; EXCEPTION WHEN no_data_found THEN NULL"
+ENDS_OF_STORAGE = [
+    f"{TAKE}; TRUNCATE t",
+    f"TRUNCATE t; INSERT INTO t VALUES (1, 1, noise(1)); {TAKE}; {UNDO}",
+    f"ALTER TABLE t ALTER n TYPE int8; {TAKE}; {UNDO}",
+]
+
+
+def test_a_variable_outlasts_the_storage_of_its_value(either_url, connect):
+    """A heap fails here, but a table that has its long values inside its rows doesn't."""
+    session = connect(either_url)
+    run(session, table(3))
+    for steps in ENDS_OF_STORAGE:
+        run(
+            session,
+            f"BEGIN; DO 'DECLARE v text; BEGIN BEGIN {steps}; END; ASSERT v = noise(1); END'; ROLLBACK",
+        )
+
+
 @pytest.mark.parametrize("statement", ["ANALYZE t", "REINDEX INDEX CONCURRENTLY slow"])
 def test_a_reader_without_a_plan_keeps_values_that_others_replace(either_url, connect, statement):
     reader, writer = connect(either_url), connect(either_url)

@@ -8,6 +8,7 @@
 
 #include "buffer.h"
 
+#include "../format/keys.h"
 #include "oids.h"
 
 #include "access/xact.h"
@@ -31,6 +32,7 @@ typedef struct Undo {
 } Undo;
 
 static List *spaces;
+static Space *undone_spaces; /* Variables may point to their long values. They stay until memory runs short. */
 static Size written_bytes;
 static Size unchecked_bytes;
 
@@ -40,11 +42,15 @@ Size buffer_written_bytes(void) { return written_bytes; }
 
 bool buffer_is_full(void) { return written_bytes >= Min((Size)gateway_keys_max() * WRITE_BYTES_MIN, FULL_BYTES_MAX); }
 
+static bool is_over_limit(void) { return MemoryContextMemAllocated(TopTransactionContext, true) > MEMORY_BYTES_MAX; }
+
 void buffer_charge(Size bytes) {
     unchecked_bytes += bytes;
     if (unchecked_bytes < MEMORY_CHECK_BYTES) return;
     unchecked_bytes = 0;
-    if (MemoryContextMemAllocated(TopTransactionContext, true) > MEMORY_BYTES_MAX)
+    if (!is_over_limit()) return;
+    for (; undone_spaces; undone_spaces = undone_spaces->older) MemoryContextDelete(undone_spaces->memory);
+    if (is_over_limit())
         ereport(
             ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
             errmsg("the transaction's rows need more than OuroDB's limit of %d MiB of memory", MEMORY_BYTES_MAX >> 20),
@@ -179,8 +185,13 @@ void buffer_forget(BufferItem *item) {
 }
 
 Bytes buffer_undone_value(Bytes key) {
-    BufferItem *item = buffer_find(key);
-    for (Undo *undone = item ? buffer_space(key)->undone : NULL; undone; undone = undone->older) {
+    Space *space = buffer_space(key);
+    for (Space *undone = undone_spaces; undone && !space; undone = undone->older) {
+        if (memcmp(undone->prefix, key.data, SPACE_BYTES) == 0) space = undone;
+    }
+    BufferItem *item = space ? buffer_before(space, key)->next[0] : NULL;
+    if (!item || !bytes_equal(item->key, key)) return NO_BYTES;
+    for (Undo *undone = space->undone; undone; undone = undone->older) {
         if (undone->item == item && undone->write) return undone->write->value;
     }
     return NO_BYTES;
@@ -261,21 +272,30 @@ static void undo_last(Space *space) {
     space->undone = undo;
 }
 
+/* The commit won't name the space, so the gateway drops what was loaded. */
+static void undo_space(Space *space) {
+    Assert(space->written_bytes == 0);
+    if (space->head->next[0] && key_is_of_long_value(space->head->next[0]->key)) {
+        space->older = undone_spaces;
+        undone_spaces = space;
+    } else {
+        MemoryContextDelete(space->memory);
+    }
+}
+
 void buffer_roll_back(SubTransactionId first) {
     Assert(first > TopSubTransactionId);
     foreach_ptr(Space, space, spaces) {
-        if (space->made_in >= first) {
-            /* The commit won't name the space, so the gateway drops what was loaded. */
-            buffer_clear(space);
-            MemoryContextDelete(space->memory);
-            spaces = foreach_delete_current(spaces, space);
-        }
         while (space->undo && space->undo->subtransaction >= first) undo_last(space);
+        if (space->made_in < first) continue;
+        undo_space(space);
+        spaces = foreach_delete_current(spaces, space);
     }
 }
 
 void buffer_end(void) {
     spaces = NIL;
+    undone_spaces = NULL;
     written_bytes = 0;
     unchecked_bytes = 0;
 }

@@ -37,7 +37,7 @@ typedef enum {
     PAST_COPIED, /* Its keys and values were those of another space. */
 } Past;
 
-typedef struct {
+typedef struct Space {
     char prefix[SPACE_BYTES];
     SubTransactionId made_in; /* If this transaction made the space: then it is private, and needs no locks. */
     uint64 serial;            /* Rises in the order in which spaces were made. */
@@ -50,6 +50,7 @@ typedef struct {
     BufferItem *head;
     struct Undo *undo;
     struct Undo *undone; /* These have the writes that rollbacks took away. */
+    struct Space *older; /* Among the spaces that rollbacks took away. */
 } Space;
 
 static inline Bytes space_prefix(const Space *space) { return (Bytes){space->prefix, SPACE_BYTES}; }
