@@ -173,12 +173,16 @@ ENDS_OF_STORAGE = [
     f"{TAKE}; TRUNCATE t",
     f"TRUNCATE t; INSERT INTO t VALUES (1, 1, noise(1)); {TAKE}; {UNDO}",
     f"ALTER TABLE t ALTER n TYPE int8; {TAKE}; {UNDO}",
+    f"{TAKE}; DROP TABLE t",
+    f"UPDATE t SET a = noise(1); {TAKE}; DROP TABLE t",
+    f"DROP TABLE t; CREATE TABLE t AS SELECT 1 id, noise(1) a; {TAKE}; {UNDO}",
 ]
 
 
-def test_a_variable_outlasts_the_storage_of_its_value(either_url, connect):
+@pytest.mark.parametrize("ours", ["url", "tiny_url"])
+def test_a_variable_outlasts_the_storage_of_its_value(request, connect, ours):
     """A heap fails here, but a table that has its long values inside its rows doesn't."""
-    session = connect(either_url)
+    session = connect(request.getfixturevalue(ours))
     run(session, table(3))
     for steps in ENDS_OF_STORAGE:
         run(

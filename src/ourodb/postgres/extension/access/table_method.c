@@ -9,7 +9,6 @@
 #include "../base/relations.h"
 #include "../transaction/buffer.h"
 #include "../transaction/descriptors.h"
-#include "../transaction/long_reads.h"
 #include "../transaction/oids.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
@@ -297,7 +296,6 @@ static const TableAmRoutine routine = {
     .index_validate_scan = build_validate,
     .relation_size = size_of_fork,
     .relation_needs_toast_table = needs_toast_table,
-    .relation_fetch_toast_slice = long_read_slice,
     .relation_estimate_size = planner_estimate_size,
 };
 

@@ -12,6 +12,8 @@
 #include "errors.h"
 #include "internals.h"
 
+#include "access/heaptoast.h"
+#include "access/tableam.h"
 #include "miscadmin.h"
 #include "utils/fmgrtab.h"
 
@@ -27,5 +29,14 @@ void builtin_replace(Oid function, PGFunction replacement) {
     void *entry = (void *)&fmgr_builtins[fmgr_builtin_oid_index[function]].func;
     protect(entry, PROT_READ | PROT_WRITE);
     *(volatile PGFunction *)entry = replacement;
+    protect(entry, PROT_READ);
+}
+
+void builtin_replace_slice_reader(SliceReader replacement) {
+    Assert(process_shared_preload_libraries_in_progress);
+    void *entry = (void *)&GetHeapamTableAmRoutine()->relation_fetch_toast_slice;
+    if (*(SliceReader *)entry != heap_fetch_toast_slice) refuse_server("its heap reads long values in an unknown way");
+    protect(entry, PROT_READ | PROT_WRITE);
+    *(volatile SliceReader *)entry = replacement;
     protect(entry, PROT_READ);
 }

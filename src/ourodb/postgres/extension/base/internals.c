@@ -23,6 +23,7 @@
  *   look_ahead.c    reads the results in the node of a function                  check_function_nodes
  *   activity.c      wraps the function that sends messages to the client         check_messages
  *   logins.c        calls the parsers of pg_hba.conf and pg_ident.conf           check_login_parsers
+ *   builtins.c      replaces the heap's function that reads TOAST                itself
  *   sequences.c     keeps a reservation in the middle of a sequence's page       itself, at each use of the page
  *
  *   public name                   what we take it for                            checked by

@@ -96,7 +96,7 @@ void row_show(Oid table, Bytes value, ItemPointer ctid, TupleTableSlot *slot) {
         (HeapTupleData){stored.length, place, table, memcpy((char *)tuple + HEAPTUPLESIZE, stored.data, stored.length)};
     for (int i = 0; i < row_long_count(value); i++) {
         LongValue apart = row_long_value(value, i);
-        set_pointer(tuple, apart, table, number_of(table, apart));
+        set_pointer(tuple, apart, TABLE_OF_POINTERS, number_of(table, apart));
     }
     ExecForceStoreHeapTuple(tuple, slot, true);
     slot->tts_tid = place;

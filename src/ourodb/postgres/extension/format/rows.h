@@ -12,6 +12,7 @@
 #include "../base/bytes.h"
 
 #include "access/htup_details.h"
+#include "catalog/pg_class.h"
 #include "executor/tuptable.h"
 #include "utils/rel.h"
 
@@ -38,6 +39,9 @@ typedef struct {
     uint32 bytes;
 } LongValue;
 StaticAssertDecl(sizeof(LongValue) == 24, "this is a stored format");
+
+/* PostgreSQL opens the table that a pointer names. A variable can outlast the value's own table, but not this one. */
+enum { TABLE_OF_POINTERS = RelationRelationId };
 
 /* The row replaced VALUE_MOVED, and tells the same to those who lock the row that was there before. */
 enum { BIRTH_AFTER_MOVE = 1 };

@@ -92,8 +92,8 @@ static void add(Relation table, LongValue value, Moment moment, Moment other) {
                 errhint("Use several transactions."));
     if (kept.count - kept.filed_count == kept.room) make_room();
     uint32 *bucket = bucket_of(value.id);
-    *recent_at(kept.count) =
-        (Handle){table->rd_locator.relNumber, value.id, value.column, value.bytes, *bucket, {moment, other}};
+    *recent_at(kept.count) = (Handle){
+        table->rd_id, table->rd_locator.relNumber, value.id, value.column, value.bytes, *bucket, {moment, other}};
     *bucket = kept.count++;
 }
 

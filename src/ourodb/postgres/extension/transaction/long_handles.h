@@ -8,6 +8,7 @@
 #include "../format/rows.h"
 
 typedef struct {
+    Oid table;
     RelFileNumber space;
     LongId id;
     uint16 column;

@@ -9,11 +9,14 @@
 
 #include "long_reads.h"
 
+#include "../base/builtins.h"
 #include "../format/keys.h"
 #include "buffer.h"
 #include "long_handles.h"
 #include "transaction.h"
 
+#include "access/heaptoast.h"
+#include "access/table.h"
 #include "access/xact.h"
 #include "common/hashfn.h"
 #include "miscadmin.h"
@@ -106,12 +109,20 @@ static int read_batch(Bytes space, Moment moment, Wanted *batch, int count) {
     return left;
 }
 
-static Fetched *fetch(Relation table, uint32 number) {
+static int read_present(Oid oid, Wanted *batch, int count) {
+    Relation table = try_table_open(oid, AccessShareLock);
+    if (!table) return count;
+    int left = read_batch(relation_space(table), gateway_propose_moment(), batch, count);
+    table_close(table, AccessShareLock);
+    return left;
+}
+
+static Fetched *fetch(uint32 number) {
     if (MemoryContextMemAllocated(memory, true) > FETCHED_BYTES_MAX) long_reads_end();
     scratch_begin();
     Handle handle = handle_at(number);
     Wanted *batch = palloc_array(Wanted, BATCH_KEYS_MAX);
-    int left = read_batch(relation_space(table), gateway_propose_moment(), batch, choose_batch(number, handle, batch));
+    int left = read_present(handle.table, batch, choose_batch(number, handle, batch));
     Bytes space = space_of(MyDatabaseId, handle.space);
     /* A function's variable outlasts a rollback. */
     if (!find(number)) keep(number, buffer_undone_value(key_of_long_value(space, handle.id)));
@@ -121,19 +132,24 @@ static Fetched *fetch(Relation table, uint32 number) {
     return find(number);
 }
 
-void long_read_slice(Relation table, Oid number, int32 bytes, int32 offset, int32 length, struct varlena *result) {
+static void read_slice(Relation table, Oid number, int32 bytes, int32 offset, int32 length, struct varlena *result) {
+    if (RelationGetRelid(table) != TABLE_OF_POINTERS) {
+        heap_fetch_toast_slice(table, number, bytes, offset, length, result);
+        return;
+    }
     Assert(offset >= 0 && length >= 0);
     Fetched *found = find(number);
-    if (!found) found = fetch(table, number);
+    if (!found) found = fetch(number);
     else if (!found->is_used) earn(CREDIT_GROWTH * bytes);
     if (!found || found->value.length != bytes)
         ereport(ERROR, errcode(ERRCODE_DATA_CORRUPTED),
-                errmsg("a long value of table \"%s\" is missing", RelationGetRelationName(table)));
+                errmsg("a long value of the table with OID %u is missing", handle_at(number).table));
     found->is_used = true;
     memcpy(VARDATA(result), found->value.data + offset, Min(length, bytes - offset));
 }
 
 void long_reads_init(void) {
+    builtin_replace_slice_reader(read_slice);
     memory =
         AllocSetContextCreate(TopMemoryContext, "OuroDB long values", 0, ALLOCSET_DEFAULT_INITSIZE, BLOCK_BYTES_MAX);
 }

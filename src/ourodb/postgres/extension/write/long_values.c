@@ -58,7 +58,7 @@ static bool inherit(Version *version, int column, struct varlena *value) {
     if (!VARATT_IS_EXTERNAL_ONDISK(value)) return false;
     varatt_external pointer;
     VARATT_EXTERNAL_GET_POINTER(pointer, value);
-    if (pointer.va_toastrelid != RelationGetRelid(version->source)) return false;
+    if (pointer.va_toastrelid != TABLE_OF_POINTERS) return false;
     for (int i = 0; i < row_long_count(version->former); i++) {
         LongValue own = row_long_value(version->former, i);
         if (own.column != column || !is_same_id(own.id, handle_at(pointer.va_valueid).id)) continue;
