@@ -72,6 +72,12 @@ def test_little_memory_bounds_a_transaction_but_no_copy(little_url, connect):
     assert run(one, "SELECT count(*) FROM t") == [(33_001,)]
 
 
+def test_long_values_count_as_no_rows_of_a_transaction(little_url, connect):
+    one = connect(little_url)
+    run(one, "CREATE TABLE t (a text STORAGE EXTERNAL)")
+    run(one, "INSERT INTO t SELECT repeat('a', 2100 * (i <= 200)::int) FROM generate_series(1, 63900) i")
+
+
 def test_a_rollback_undoes_a_copy_into_a_table_of_the_same_transaction(url, connect):
     one = connect(url)
     run(one, f"BEGIN; CREATE TABLE t {COLUMNS}; SAVEPOINT s")

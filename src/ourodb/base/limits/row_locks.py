@@ -13,6 +13,9 @@ OPEN_KEYS_PER_MB: Final = 250
 OPEN_KEYS_MIN: Final = 50_000
 """A node with little memory lowers that bound to so many keys for each MiB, but no further than this."""
 
+OPEN_LONG_KEYS_MAX: Final = 100_000
+"""So many long values of a commit count as no keys. Inside their rows, no more would fit a backend's memory."""
+
 OPEN_KEY_BYTES: Final = 256
 """When commits take turns, so many bytes of their writes count as one more key."""
 

@@ -30,6 +30,7 @@ from ourodb.replication.kv.gateway.step_sender import (
     ignore,
     is_stuck,
 )
+from ourodb.replication.kv.gateway.weighing import is_of_long_value
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
@@ -116,10 +117,11 @@ class Commit:
         self._leaders.slicer.begin(self._gathering(), self._broken)
 
     def _gathering(self) -> SlicedWork[None]:
-        handle, only_locked = self._handle, []
+        handle, only_locked, long_count = self._handle, [], 0
         for at, key in enumerate(self._written):
             handle.writes[key] = self._values[at]
             self._bytes += len(key) + len(self._values[at] or b"")
+            long_count += is_of_long_value(key)
             if not (at + 1) % limits.STEP_UNITS:
                 yield 1
         for at, key in enumerate(handle.grants):
@@ -132,7 +134,7 @@ class Commit:
         if self._anchor not in handle.writes:
             self._anchor = next(filter(handle.grants.__contains__, self._written), self._anchor)
         handle.anchor = position_of(self._anchor)
-        if len(self._keys) > self._leaders.server.keys_max:
+        if len(self._keys) - min(long_count, limits.OPEN_LONG_KEYS_MAX) > self._leaders.server.keys_max:
             self._leaders.end(handle)
             answer_too_large(self._answer, self._leaders.server.keys_max)
         elif self._written:

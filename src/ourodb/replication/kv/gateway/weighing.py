@@ -89,8 +89,12 @@ def spread(items: list[T], count: int, seed: bytes) -> list[T]:
     return [items[(part * len(items) + draw) // count] for part, draw in enumerate(draws)]
 
 
+def is_of_long_value(key: bytes) -> bool:
+    return len(key) == LONG_KEY_BYTES and key[SPACE_BYTES] == 0
+
+
 def _size_of(page: Page) -> Size:
-    apart = sum(len(key) == LONG_KEY_BYTES and key[SPACE_BYTES] == 0 for key in page.cells[::2])
+    apart = sum(is_of_long_value(key) for key in page.cells[::2])
     return Size(len(page.cells) // 2 - apart, sum(map(len, page.cells)))
 
 
