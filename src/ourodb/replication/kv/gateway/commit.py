@@ -30,8 +30,8 @@ from ourodb.replication.kv.gateway.step_sender import (
     ignore,
     is_stuck,
 )
-from ourodb.replication.kv.gateway.weighing import is_of_long_value
 from ourodb.replication.kv.messages import protocol, steps
+from ourodb.replication.kv.messages.protocol import is_of_long_value
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
 from ourodb.replication.ranges.replica.transaction_records import LARGE

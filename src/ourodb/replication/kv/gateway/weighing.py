@@ -10,17 +10,14 @@ Source: Knuth 1975, "Estimating the efficiency of backtrack programs".
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, NamedTuple, TypeVar
+from typing import NamedTuple, TypeVar
 from zlib import crc32
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
-from ourodb.replication.kv.messages.protocol import SPACE_BYTES
+from ourodb.replication.kv.messages.protocol import is_of_long_value
 
 T = TypeVar("T")
-
-LONG_KEY_BYTES: Final = SPACE_BYTES + 15
-"""Of a long value (``format/keys.c``). It is part of a row, so only its bytes count."""
 
 
 class Page(NamedTuple):
@@ -87,10 +84,6 @@ def spread(items: list[T], count: int, seed: bytes) -> list[T]:
         return items
     draws = [crc32(b"%b%d" % (seed, part**3)) % len(items) for part in range(count)]
     return [items[(part * len(items) + draw) // count] for part, draw in enumerate(draws)]
-
-
-def is_of_long_value(key: bytes) -> bool:
-    return len(key) == LONG_KEY_BYTES and key[SPACE_BYTES] == 0
 
 
 def _size_of(page: Page) -> Size:

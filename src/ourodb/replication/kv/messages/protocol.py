@@ -128,6 +128,11 @@ def is_catalog_key(key: bytes) -> bool:
     return key[:4] == b"\0\0\0\0" or key[4:SPACE_BYTES] == b"\0\0\0\0"
 
 
+def is_of_long_value(key: bytes) -> bool:
+    """Whether its value is a part of a row (``format/keys.c``), so that only its bytes count."""
+    return len(key) == SPACE_BYTES + 15 and key[SPACE_BYTES] == 0
+
+
 def encode_request(
     number: int,
     verb: int,
