@@ -17,6 +17,7 @@ import argparse
 import gc
 import os
 import shutil
+import subprocess
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
@@ -26,11 +27,13 @@ from typing import Final, NamedTuple
 from unittest.mock import patch
 
 import switches
-from loads import Server, create, fill, ouro, replication, take_turn
+from loads import Server, create, fill, ouro, processor_s, replication, take_turn
+from postgresql import ourodb
 from processor import KV
 
 from ourodb.cli.bench.options import Options
 from ourodb.cli.bench.workloads import statements_of
+from ourodb.postgres.programs import find_programs
 
 BUILD: Final = switches.ROOT / "build" / "switched"
 
@@ -43,6 +46,7 @@ class Load(NamedTuple):
         statement: replaces the workload's own, and gets its values.
         keyspace: replaces the replication of the keyspace, which else has each row on all nodes.
         without: a switch that is off on all sides, since its path would take the requests first.
+        sql: runs on PostgreSQL in place of the workload; its rows count as requests.
     """
 
     paths: str
@@ -52,6 +56,7 @@ class Load(NamedTuple):
     statement: str = ""
     keyspace: str = ""
     without: str = ""
+    sql: str = ""
 
 
 READS: Final = replace(KV, keys=20_000, reads=1.0)
@@ -108,22 +113,38 @@ LOADS: Final = {
     "leaders: transfers": Load(
         "point_transactions", replace(ACCOUNTS, workload="transfer"), 400, 3, keyspace=LEADERS
     ),
+    "SQL: a load and its scan": Load(
+        "pieces.c",
+        READS,
+        50_000,
+        sql="CREATE TABLE t AS SELECT generate_series(1, 50000) n; SELECT sum(n) FROM t; DROP TABLE t",
+    ),
 }
+
+
+@contextmanager
+def build_without(path: str) -> Iterator[Path]:
+    """The switched build, without this module in C if the path is one. A compiled module may have the same name."""
+    if not path.endswith(".c"):
+        yield BUILD
+        return
+    with tempfile.TemporaryDirectory(dir=BUILD.parent) as folder:
+        build = shutil.copytree(BUILD, Path(folder, "build"), copy_function=os.link)
+        for source in (switches.ROOT / "src").rglob(path):
+            for library in build.glob(str(source.relative_to(switches.ROOT / "src").with_suffix(".*.so"))):
+                library.unlink()
+        yield build
 
 
 @contextmanager
 def nodes_without(path: str, load: Load) -> Iterator[Server]:
     """Run nodes of the switched build, with this path off."""
-    with tempfile.TemporaryDirectory(dir=BUILD.parent) as folder:
-        build = BUILD
-        if path.endswith(".c"):
-            build, library = Path(folder, "build"), shutil.ignore_patterns(f"{Path(path).stem}.*.so")
-            shutil.copytree(BUILD, build, ignore=library, copy_function=os.link)
-        with (
-            patch.dict(os.environ, {switches.VARIABLE: f"{path} {load.without}"}),
-            ouro(load.nodes, "periodic", build) as server,
-        ):
-            yield server
+    with (
+        build_without(path) as build,
+        patch.dict(os.environ, {switches.VARIABLE: f"{path} {load.without}"}),
+        ouro(load.nodes, "periodic", build) as server,
+    ):
+        yield server
 
 
 def prepare(server: Server, load: Load) -> Options:
@@ -138,8 +159,25 @@ def prepare(server: Server, load: Load) -> Options:
     return options
 
 
+def measure_sql(load: Load, paths: Sequence[str], turns: int) -> dict[str, float]:
+    """As ``measure``, on three nodes."""
+    seconds, rings = dict.fromkeys(["", *paths], 0.0), {}
+    with ExitStack() as stack:
+        for side in seconds:
+            with patch.dict(os.environ, {"PYTHONPATH": str(stack.enter_context(build_without(side)))}):
+                rings[side] = stack.enter_context(ourodb())
+        for turn in range(turns + 1):
+            for side, ring in rings.items():
+                before = processor_s(ring.pids)
+                subprocess.check_output([find_programs() / "psql", "-Xc", load.sql, ring.url])
+                seconds[side] += processor_s(ring.pids) - before if turn else 0.0
+    return {side: each / (turns * load.requests) * 1e6 for side, each in seconds.items()}
+
+
 def measure(load: Load, paths: Sequence[str], turns: int) -> dict[str, float]:
     """Return the microseconds for a request without each path, and under "" with all. Turn 0 only warms up."""
+    if load.sql:
+        return measure_sql(load, paths, turns)
     sides = ["", *paths]
     seconds = dict.fromkeys(sides, 0.0)
     with ExitStack() as stack:

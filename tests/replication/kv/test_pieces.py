@@ -10,6 +10,7 @@ from tests.replication.kv.locking import NEW, OLD, A, C, always, holder, is_clea
 from ourodb.base import limits
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import MOVED
+from ourodb.sim.disk import SIM_WARM_KEYS_MAX, Conditions
 from ourodb.storage.engine.families import EXPIRY
 from ourodb.storage.purge.purge import purge
 
@@ -73,3 +74,17 @@ def test_the_tombstones_of_a_piece_go_together_after_the_history() -> None:
     assert purged_after(600) == KEYS[1:3]
     assert purged_after(3_600) == KEYS[1:2]
     assert not list(node.ports.store.scan(EXPIRY, b"", b"\xff"))
+
+
+def test_a_load_slows_down_while_the_engine_is_behind_and_overwrites_cold_rows() -> None:
+    ring = Seated(1)
+    client, node = ring.connect(), ring.node(0)
+    rows = [key(number, 2) for number in range(2 * limits.MULTI_GET_KEYS_MAX + 1)]
+    client.load(dict.fromkeys(rows, OLD))
+    client.load({key(number, 3): OLD for number in range(SIM_WARM_KEYS_MAX)})
+    ring.machines[0].disk.conditions = Conditions(sync_stall_one_in=0, later_one_in=1)
+    node.ports.store.is_behind, began_ms = True, node.peers.now_ms()
+    client.load(dict.fromkeys(rows, NEW))
+    assert node.peers.now_ms() - began_ms >= limits.LOAD_DELAY_MS
+    assert node.ports.store.laters >= len(rows)
+    assert client.get(*rows) == [NEW] * len(rows)

@@ -44,12 +44,17 @@ OPEN_PIECE_BYTES_MAX: int = 512 * KIB
 LOADED_PIECES_MAX: Final = 8
 LOADED_BYTES_MAX: Final = 3 * MIB // 2
 """From ``RELEASE_5`` on a load sends so many pieces as one, up to this size of keys and values."""
+LOAD_DELAY_MS: Final = 200
+"""Each piece of a load waits so long while its leader's flushes or compactions are behind."""
 COMPRESSED_PIECE_BYTES_MIN: int = 2 * KIB
 APPLIED_PIECES_BYTES_MAX: int = 64 * KIB
 """A replica that catches up lets other work go on after entries of this size, which may have ten thousand keys."""
+REFILL_PIECES_BYTES_MAX: Final = 256 * KIB
+"""The entries that come with one chunk to a replica that fetches its rows."""
 UNREAD_PIECE_KEYS_MIN: int = 64
 """For so many keys it pays to ask whether any lies between them, instead of reading each."""
 MULTI_GET_KEYS_MIN: Final = 16
+MULTI_GET_KEYS_MAX: Final = 128
 ANY_BYTES: Final = 1 << 60
 """A ``get_all`` of so many keys, with this bound, asks the engine once."""
 OPEN_PIECES_AT_ONCE_MAX: Final = 4

@@ -76,9 +76,13 @@ def stored_records(store: Store, keys: list[bytes]) -> list[bytes | None] | Wait
     """The record of each key, unless some have to be fetched first."""
     records: list[bytes | None] = []
     cold: dict[bytes, None] = {}
-    for at, record in enumerate(store.get_all(DATA, keys, limits.ANY_BYTES)):
-        if not isinstance(record, Later):
-            records.append(record)
-        elif len(cold) < limits.FETCHES_AT_ONCE_MAX:
-            cold[keys[at]] = None
+    for start in range(0, len(keys), limits.MULTI_GET_KEYS_MAX):
+        some = keys[start : start + limits.MULTI_GET_KEYS_MAX]
+        for at, record in enumerate(store.get_all(DATA, some, limits.ANY_BYTES)):
+            if not isinstance(record, Later):
+                records.append(record)
+                continue
+            cold[some[at]] = None
+            if len(cold) == limits.FETCHES_AT_ONCE_MAX:
+                return wait_for(store, cold)
     return wait_for(store, cold) if cold else records

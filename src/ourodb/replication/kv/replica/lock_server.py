@@ -49,6 +49,13 @@ class LockServer:
         return self._keys_max or limits.OPEN_KEYS_MAX
 
     def serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None:
+        if request.step == steps.LOAD and getattr(self.shared.rows.store, "is_behind", False):
+            later = partial(self._serve, replica, request, answer)
+            self.shared.client.scheduler.after(limits.LOAD_DELAY_MS, later)
+        else:
+            self._serve(replica, request, answer)
+
+    def _serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None:
         step = LeaderStep(self._store, replica, request, answer)
         if not step.may_go_on():
             step.refuse()

@@ -166,8 +166,6 @@ class LockingStep:
                 self._renew_lease()
         elif kind == steps.CONFIRM:
             step.confirm(step.succeed)
-        elif kind == steps.LOAD and getattr(self._store, "is_behind", False) and not self._store.read_only:
-            step.refuse()
         elif kind == steps.ASK:
             step.confirm(self._tell_outcome)
         else:

@@ -15,6 +15,7 @@ from msgspec import structs
 from ourodb.base import limits
 from ourodb.base.ports import BULK, Link, NodeId
 from ourodb.cluster.peer.messages import Verb
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.pipeline import Cursors
@@ -82,7 +83,10 @@ class SnapshotSource:
         if replica is None or not replica.can_give or replica.applied < wanted.least:
             raise NoSnapshot("the source has no complete replica of the range, or is behind")
         after = replica.applied if wanted.after is None else wanted.after
-        entries = replica.applied_after(after, limits.REFILL_ENTRIES_BYTES_MAX, node)
+        # The requester expands all their pieces at once.
+        has_pieces = replica.range.keyspace == POSTGRES_KEYSPACE
+        most = limits.REFILL_PIECES_BYTES_MAX if has_pieces else limits.REFILL_ENTRIES_BYTES_MAX
+        entries = replica.applied_after(after, most, node)
         if written is not None and written < after:
             # The log is kept from the index that was asked for last.
             replica.applied_after(written, 0, node)
