@@ -76,12 +76,14 @@ def test_long_values_count_as_no_rows_of_a_transaction(little_url, connect):
     one = connect(little_url)
     run(one, "CREATE TABLE t (a text STORAGE EXTERNAL)")
     run(one, "INSERT INTO t SELECT repeat('a', 2100 * (i <= 200)::int) FROM generate_series(1, 63900) i")
+    assert run(one, "SELECT count(*), sum(length(a)) FROM t") == [(63_900, 200 * 2100)]
 
 
 def test_the_long_values_of_undone_storage_make_room(url, connect):
     one = connect(url)
     run(one, "CREATE TABLE t (a text STORAGE EXTERNAL); BEGIN; SAVEPOINT s")
     run(one, "TRUNCATE t; INSERT INTO t VALUES (repeat('a', 2000000)); ROLLBACK TO s;" * 100)
+    assert run(one, "COMMIT; SELECT count(*) FROM t") == [(0,)]
 
 
 def test_a_rollback_undoes_a_copy_into_a_table_of_the_same_transaction(url, connect):
