@@ -173,6 +173,7 @@ class Peers:
         self.gathers_ms = 0
         self.has_release_3 = False
         self.has_release_4 = False
+        self.has_release_5 = False
         self._clock = ports.clock
         self._scheduler = ports.scheduler
         self._tables: tuple[dict[int, Operation], ...] = tuple({} for _ in range(STEP))

@@ -37,13 +37,12 @@ from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.loading import Loader
 from ourodb.replication.kv.gateway.read_requests import SeatRequest
 from ourodb.replication.kv.gateway.records import Records
-from ourodb.replication.kv.gateway.requests import OWN_SPACE
 from ourodb.replication.kv.gateway.seat import Candidate
 from ourodb.replication.kv.gateway.session import Session
 from ourodb.replication.kv.gateway.spaces import Spaces
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import IF_ABSENT, IF_PRESENT
+from ourodb.replication.kv.messages.protocol import IF_ABSENT, IF_PRESENT, OWN_SPACE
 from ourodb.replication.kv.messages.read_indexes import ReadIndexes
 from ourodb.replication.kv.replica import locking_step
 from ourodb.replication.kv.replica.leader_step import LeaderStep

@@ -262,7 +262,7 @@ class Copies:
         Every call does that: after a split or a restart a quiet range has reached no moment.
         """
         for replica in self._replicas(attempt):
-            if replica.leads and replica.applied_us < attempt.moment_us:
+            if replica.leads and replica.reached_us < attempt.moment_us:
                 # Not ``reach``: a leader that lacks the past has to advance the log for its followers.
                 replica.advance(attempt.moment_us, lambda error: None)
 

@@ -76,10 +76,9 @@ ROW_LOCKS_FREED_PER_TICK_MAX: int = 4_096
 COMMIT_WAIT_MS_MAX: Final = 2_000
 """How long a commit waits for an older open transaction to free a key; twice as long for a younger one."""
 
-LOCK_LEASE_US: Final = 500_000
-"""How far beyond its entry a lease of row locks reaches. All nodes have to agree on it."""
-LEASED_KEYS_MAX: Final = 4_096
-"""A commit with more keys that are only locked would outlast the lease."""
+KEEPER_CEILING_US: Final = 500_000
+"""How far ahead the keeper stores its ceiling. Its successor waits so long at most."""
+
 RESOLUTION_DELAY_MS_MAX: Final = 50
 """How long a resolution for which nobody waits may wait for its range's next entry."""
 

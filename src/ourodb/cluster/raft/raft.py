@@ -370,6 +370,18 @@ class Raft:
         number = leadership.ask(self.commit, is_thrifty)
         return number, self._output(now_ms)
 
+    def is_confirmed_by(self, voter: NodeId, term: int) -> bool:
+        """Whether a request needs no round: its sender was in this term, and makes a majority with this leader."""
+        leadership, voters = self._leadership, self.voters
+        if (
+            leadership is None
+            or leadership.is_handed_over
+            or term != self.term
+            or not self.has_settled_voters
+        ):
+            return False
+        return int(self._me in voters) + int(voter != self._me and voter in voters) >= majority(voters)
+
     def change_voters(self, now_ms: int, voters: tuple[NodeId, ...]) -> tuple[int | None, Output]:
         """Append a change of the voters: one more, or one less, of whom the leader itself may be one.
 

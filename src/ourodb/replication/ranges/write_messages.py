@@ -169,8 +169,9 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
         grants: for each key, the name of the grant under which the transaction holds it; empty: it doesn't.
         anchor: the position of the transaction's record.
         at_us: the earliest time of the entry.
-        xid_or_number: the place that ``holder_xid``, ``undo_from`` and ``before_us`` share in the message.
+        xid_or_number: the place that ``holder_xid`` and ``undo_from`` share in the message.
         since, term: of a lock: the ``Range.since`` and the term of the only leader that may give it.
+        era: in which a majority has to confirm that leader; 0: in none.
     """
 
     step: int
@@ -186,15 +187,11 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     xid_or_number: int = 0
     since: int = 0
     term: int = 0
+    era: int = 0
 
     @property
     def holder_xid(self) -> int:
         """Of a lock: the client's id of the transaction, which waiters hear."""
-        return self.xid_or_number
-
-    @property
-    def before_us(self) -> int:
-        """Of a commit: the end of the lease of its locks without intents; 0: it has none."""
         return self.xid_or_number
 
     @property

@@ -1,14 +1,17 @@
 """The commit of an open transaction, at its gateway.
 
-One locked key is the *anchor*. All keys outside its piece first get intents, but for those of ranges in which it only
-holds locks under a lease (``ranges.replica.lock_lease``). Then one entry has the writes of that piece and, at the
-anchor, the record. That entry needs the anchor's lock, so a leader that has neither lock nor record knows that the
-transaction never commits. Unless it hears of the entry, the gateway asks for the record, which also voids the copies
-that are under way. Only then it tries again, or aborts. It asks for as long as the anchor's range lacks a majority, and
-only the commit's own keys wait with it.
+1. All written keys get intents. One of them is the *anchor*, and the intents of its piece stay unlogged.
+2. A tick gives the commit its time.
+3. Keys that are only locked need no intents. Their leaders confirm the locks if an era has begun since the first.
+4. One entry has the writes of the anchor's piece and, at the anchor, the record.
 
-A *large* commit has more keys than one piece takes, and may last longer than a read waits at a replica. So reads pass
-its intents, and it counts as in flight (``clock``) until they are all resolved.
+That entry needs the anchor's lock, so a leader that has neither lock nor record knows that the transaction never
+commits. Unless it hears of the entry, the gateway asks for the record, which also voids the copies that are under way.
+Only then it begins again at 1, or aborts. It asks for as long as the anchor's range lacks a majority, and only the
+commit's own keys wait with it.
+
+Below ``RELEASE_5`` no keeper gives a time, and no leader takes unlogged intents. So the anchor is a made-up key,
+all others get logged intents, and the anchor's leader picks a time after the gateway's clock.
 """
 
 from __future__ import annotations
@@ -19,7 +22,7 @@ from functools import partial
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
-from ourodb.replication.kv.gateway.clock import Flight
+from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionHandle
 from ourodb.replication.kv.gateway.records import Records
 from ourodb.replication.kv.gateway.step_sender import (
@@ -28,13 +31,11 @@ from ourodb.replication.kv.gateway.step_sender import (
     answer_failure,
     answer_too_large,
     ignore,
-    is_stuck,
 )
-from ourodb.replication.kv.messages import protocol, steps
+from ourodb.replication.kv.messages import protocol, read_messages, steps
 from ourodb.replication.kv.messages.protocol import is_of_long_value
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
-from ourodb.replication.ranges.replica.transaction_records import LARGE
 from ourodb.storage.records.pieces import position_of
 
 
@@ -54,21 +55,18 @@ class Commits:
 
 
 class Attempts:
-    """What the tries of one client's commit share.
+    """What the tries of one client's commit share."""
 
-    Attributes:
-        flight: of the last deciding entry.
-    """
-
-    def __init__(self) -> None:
+    def __init__(self, clock: SeatClock) -> None:
+        self._clock = clock
         self.is_given_up = False
-        self.flight: Flight | None = None
+        self.began_us = self.at_us = 0
+        """The wall clock at the first, and the time of the last deciding entry."""
 
     def give_up(self) -> None:
         """Send no further deciding entry. A client that then misses the commit's rows knows that they never come."""
         self.is_given_up = True
-        if self.flight is not None:
-            self.flight.is_given_up = True
+        self._clock.skip(self.began_us, self.at_us)
 
 
 class Commit:
@@ -100,17 +98,17 @@ class Commit:
         self._answer = answer
         self._attempts = attempts
         self._keys = keys
-        """The written and the locked keys that are to have no intents, ascending."""
+        """The written and the locked keys that are left for the deciding entry, ascending."""
         self._promised: list[bytes] = []
-        self._leased: list[bytes] = []
-        self._lease_us = 0
-        """The keys that need no intents if the commit is earlier than this."""
-        self._is_large = False
+        self._only_locked: list[bytes] = []
+        """The keys with logged intents, and those that no entry names."""
+        self._preparing: list[StepSender] = []
+        self._unprepared = 0
+        self._has_keeper = self._leaders.has_release_5
         self._large_keys = 0
         """Its share of ``Commits.large_keys``."""
-        self._flight: Flight | None = None
-        """Of a large commit that has taken place."""
-        self._began_ms = self._prepared_ms = self._leaders.peers.now_ms()
+        self._began_ms = self._leaders.peers.now_ms()
+        self._prepared_ms = 0
 
     def begin(self) -> None:
         assert len(self._written) == len(self._values)
@@ -131,15 +129,13 @@ class Commit:
                 yield 1
         if only_locked:
             self._keys = sorted(self._written + only_locked)
-        if self._anchor not in handle.writes:
-            self._anchor = next(filter(handle.grants.__contains__, self._written), self._anchor)
-        handle.anchor = position_of(self._anchor)
         if len(self._keys) - min(long_count, limits.OPEN_LONG_KEYS_MAX) > self._leaders.server.keys_max:
             self._leaders.end(handle)
             answer_too_large(self._answer, self._leaders.server.keys_max)
         elif self._written:
-            if 0 < len(only_locked) <= limits.LEASED_KEYS_MAX:
-                self._use_leases()
+            self._choose_anchor()
+            if only_locked and self._has_keeper:
+                self._set_locks_apart()
             self._admit()
         else:
             self._run(steps.CONFIRM, self._keys, self._confirmed)
@@ -149,7 +145,7 @@ class Commit:
 
     def _run(self, step: int, keys: list[bytes], done: OnReply, at_us: int = 0) -> None:
         sender = StepSender(self._leaders, self._handle, step, keys, done)
-        sender.at_us, sender.mode = at_us, LARGE if self._is_large else 0
+        sender.at_us = at_us
         sender.go_on()
 
     def _confirmed(self, reply: Reply) -> None:
@@ -159,36 +155,31 @@ class Commit:
         else:
             self._abort(reply)
 
-    # Leases
+    def _choose_anchor(self) -> None:
+        handle = self._handle
+        if not self._has_keeper:
+            self._anchor += handle.id
+            self._keys = sorted([*self._keys, self._anchor])
+        elif self._anchor not in handle.writes:
+            self._anchor = next(filter(handle.grants.__contains__, self._written), self._written[0])
+        handle.anchor = position_of(self._anchor)
 
-    def _use_leases(self) -> None:
-        """Set the keys of those ranges apart that then need no entry."""
-        handle, keys, now_us = self._handle, self._keys, self._leaders.clock.now_us()
+    def _set_locks_apart(self) -> None:
+        """A few locks may ride in their range's entry, which spares them a step."""
+        writes, keys = self._handle.writes, self._keys
         self._keys, start = [], 0
         while start < len(keys):
             part = keys[start : self._leaders.range_end(keys, start, len(keys))]
-            lease_us = 0
-            if handle.writes.keys().isdisjoint(part) and self._anchor not in part:
-                lease_us = min([handle.leases[handle.grants[key]] for key in part])
-            if lease_us > now_us:
-                self._leased += part
-                self._lease_us = min(self._lease_us or lease_us, lease_us)
-            else:
-                self._keys += part
+            may_ride = len(part) <= limits.OPEN_PIECE_KEYS_MAX and not writes.keys().isdisjoint(part)
+            for key in part:
+                (self._keys if may_ride or key in writes else self._only_locked).append(key)
             start += len(part)
-
-    def _prepare_without_leases(self) -> None:
-        if self._leaders.is_away(self._leased):
-            self._abort(Reply(steps.AGAIN))
-            return
-        self._keys, self._leased, self._lease_us = sorted(self._keys + self._leased), [], 0
-        self._prepare()
 
     # Intents
 
     def _admit(self) -> None:
         """Begin, once the replicas' memory has room for the intents."""
-        if self._leaders.is_away(self._keys):
+        if self._is_away(0):
             self._wait_for_ranges()
             return
         if len(self._keys) > limits.OPEN_PIECE_KEYS_MAX:
@@ -197,110 +188,126 @@ class Commit:
             if self._commits.large_keys + weight > most:
                 self._leaders.after(RETRY_MS, self._admit)
                 return
-            self._is_large, self._large_keys = True, weight
+            self._large_keys = weight
             self._commits.large_keys += self._large_keys
-        if self._is_blind:
-            self._run(steps.HOLD, [self._anchor], self._anchored)
-        else:
-            self._prepare()
+        self._prepare()
 
     def _wait_for_ranges(self) -> None:
         """Send nothing meanwhile: intents would hold up other ranges' rows, and a deciding entry is final."""
         leaders, most_ms = self._leaders, limits.OPEN_PATIENCE_MS
-        is_late = leaders.peers.now_ms() - self._began_ms >= most_ms or leaders.is_away(self._keys, most_ms)
+        is_late = leaders.peers.now_ms() - self._began_ms >= most_ms or self._is_away(most_ms)
         if is_late or self._attempts.is_given_up:
             self._abort(Reply(steps.AGAIN))
         else:
             leaders.after(RETRY_MS, self._admit)
 
-    def _anchored(self, reply: Reply) -> None:
-        if reply.status == steps.DONE:
-            self._handle.grants[self._anchor] = reply.detail
-            self._prepare()
-        else:
-            self._abort(reply)
+    def _is_away(self, for_ms: int) -> bool:
+        return self._leaders.is_away(self._keys, for_ms) or self._leaders.is_away(
+            [protocol.OWN_SPACE], for_ms
+        )
 
     def _prepare(self) -> None:
-        """Write the intents of the keys that the anchor's entry can't have, by the ranges as they are now."""
-        keys, leaders = self._keys, self._leaders
+        """Make the intents, by the ranges as they are now."""
+        keys, leaders, handle = self._keys, self._leaders, self._handle
         at = bisect_left(keys, self._anchor)
-        assert keys[at] == self._anchor, "the anchor never gets an intent"
+        assert keys[at] == self._anchor, "the anchor never gets a logged intent"
         start, end = leaders.range_start(keys, at), leaders.range_end(keys, at, len(keys))
-        if self._handle.piece_end(keys, start, end) < end:
-            start, end = at, self._handle.piece_end(keys, at, end)
-        if end - start == len(keys):
-            self._decide()
-            return
+        is_whole = self._has_keeper and handle.piece_end(keys, start, end) == end
+        if not is_whole:
+            start, end = at, handle.piece_end(keys, at, end) if self._has_keeper else at + 1
         others, self._keys = keys[:start] + keys[end:], keys[start:end]
         self._promised = sorted(self._promised + others) if self._promised else others
-        self._run(steps.PREPARE, others, self._prepared)
+        held = [key for key in self._keys if key in handle.writes or key == self._anchor]
+        first = StepSender(
+            leaders, handle, steps.INTEND if self._has_keeper else steps.HOLD, held, self._prepared
+        )
+        first.at_us, first.on_piece = leaders.clock.now_us(), self._note_anchor
+        self._preparing = [first]
+        if others:
+            self._preparing.append(StepSender(leaders, handle, steps.PREPARE, others, self._prepared))
+        self._unprepared = len(self._preparing)
+        first.go_on()
+        # A transaction has one step at a time in a range.
+        if is_whole and self._holds_anchor():
+            self._preparing[-1].go_on()
+
+    def _holds_anchor(self) -> bool:
+        """Until then, a leader that asks for the record would hear that it never comes."""
+        return self._anchor in self._handle.grants
+
+    def _note_anchor(self, piece: list[bytes], reply: Reply) -> None:
+        if reply.status == steps.DONE and self._anchor in piece:
+            self._handle.grants.setdefault(self._anchor, reply.detail)
 
     def _prepared(self, reply: Reply) -> None:
-        if reply.status == steps.DONE:
-            self._prepared_ms = self._leaders.peers.now_ms()
-            self._decide()
-        else:
+        self._unprepared -= 1
+        if reply.status != steps.DONE:
+            for sender in self._preparing:
+                sender.stop()
             self._abort(reply)
+        elif self._unprepared:
+            self._preparing[-1].go_on()
+        elif self._has_keeper:
+            self._leaders.ticks.ask(read_messages.NEW_TIME, self._ticked)
+        else:
+            self._decide(self._leaders.clock.now_us() + 1, reply)
 
     # The decision
 
-    def _decide(self) -> None:
-        """The clock has heard the times of all intents, so the commit is later."""
-        if self._attempts.is_given_up:
+    def _ticked(self, tick: read_messages.Answer) -> None:
+        if tick.outcome != read_messages.DONE:
             self._abort(Reply(steps.AGAIN))
-            return
-        if self._leased and self._lease_us <= self._leaders.clock.now_us():
-            self._prepare_without_leases()
-            return
-        assert self._anchor in self._handle.grants, "the deciding entry needs the anchor's lock"
-        flight = self._attempts.flight = self._leaders.clock.begin_commit(self._written)
-        flight.leased, flight.lease_us = (
-            {key: self._handle.modes[key] for key in self._leased},
-            self._lease_us,
-        )
-        request = self._handle.request(steps.COMMIT, self._keys)
-        request.at_us, request.xid_or_number = flight.after_us + 1, self._lease_us
-        self._leaders.send(request, partial(self._decided, flight))
+        elif tick.reason:
+            self._abort(Reply(steps.FULL, tick.reason.encode()))
+        elif not self._may_have_lost_locks(tick.era):
+            self._decide(tick.last_us, Reply(steps.DONE))
+        elif self._leaders.is_away(self._only_locked):
+            self._abort(Reply(steps.AGAIN))
+        else:
+            self._run(steps.CONFIRM, self._only_locked, partial(self._decide, tick.last_us))
 
-    def _decided(self, flight: Flight, reply: Reply) -> None:
+    def _may_have_lost_locks(self, era: int) -> bool:
+        return bool(self._only_locked) and era != self._handle.era
+
+    def _decide(self, at_us: int, locks: Reply) -> None:
+        if locks.status != steps.DONE:
+            self._abort(locks)
+        elif self._attempts.is_given_up:
+            self._abort(Reply(steps.AGAIN))
+        else:
+            request = self._handle.request(
+                steps.COMMIT if self._has_keeper else steps.COMMIT_FROM, self._keys
+            )
+            request.at_us = self._attempts.at_us = at_us
+            self._prepared_ms = self._prepared_ms or self._leaders.peers.now_ms()
+            self._leaders.send(request, self._decided)
+
+    def _decided(self, reply: Reply) -> None:
         if reply.status == steps.DONE:
-            self._committed(flight, reply.at_us)
+            self._committed(reply.at_us)
         elif reply.is_final:
-            self._run(steps.ASK, [self._anchor], partial(self._told, flight, reply))
+            self._run(steps.ASK, [self._anchor], partial(self._told, reply))
 
-    def _told(self, flight: Flight, refusal: Reply, outcome: Reply) -> None:
+    def _told(self, refusal: Reply, outcome: Reply) -> None:
+        has_time = self._leaders.peers.now_ms() - self._prepared_ms < limits.OPEN_PATIENCE_MS
         if outcome.status == steps.AGAIN:
             self._admit_others()
-            flight.wake(False)
-            self._leaders.after(RETRY_MS, partial(self._decided, flight, refusal))
-            return
-        if outcome.status != steps.DONE:
+            self._leaders.after(RETRY_MS, partial(self._decided, refusal))
+        elif outcome.status != steps.DONE:
             self._commits.end_seat("no leader has told the outcome of a commit")
-            return
-        if outcome.at_us:
-            self._committed(flight, outcome.at_us)
-            return
-        self._leaders.clock.end_commit(flight, 0)
-        if self._leaders.is_ending(refusal):
-            self._prepared_ms = self._leaders.peers.now_ms()
-        waited_ms = self._leaders.peers.now_ms() - self._prepared_ms
-        if is_stuck(self._leaders, self._handle, refusal, waited_ms):
-            self._abort(Reply(steps.STUCK))
-        elif refusal.status <= steps.AGAIN and waited_ms < limits.OPEN_PATIENCE_MS:
-            self._leaders.after(0 if self._leased else RETRY_MS, self._prepare_without_leases)
+        elif outcome.at_us:
+            self._committed(outcome.at_us)
+        elif refusal.status <= steps.AGAIN and has_time:
+            self._leaders.after(RETRY_MS, self._prepare)
         else:
             self._abort(refusal)
 
-    def _committed(self, flight: Flight, at_us: int) -> None:
+    def _committed(self, at_us: int) -> None:
         assert not self._handle.is_decided, "a transaction has one outcome"
         self._handle.is_decided = True
-        if self._leased:
-            self._run(steps.UNLOCK, self._leased, ignore, at_us)
+        if self._only_locked:
+            self._run(steps.UNLOCK, self._only_locked, ignore)
         self._resolve(at_us)
-        if self._is_large:
-            self._flight = flight
-        else:
-            self._leaders.clock.end_commit(flight, at_us)
         self._answer(protocol.OK, at_us, [])
 
     def _abort(self, reply: Reply) -> None:
@@ -327,7 +334,7 @@ class Commit:
     def _undo(self) -> None:
         assert not self._handle.is_decided, "a transaction has one outcome"
         self._handle.is_decided = True
-        self._run(steps.RELEASE, sorted(self._promised + self._keys + self._leased), self._end)
+        self._run(steps.RELEASE, sorted(self._promised + self._keys + self._only_locked), self._end)
 
     def _resolve(self, at_us: int) -> None:
         if self._promised:
@@ -341,13 +348,8 @@ class Commit:
         self._end()
         if reply.status == steps.DONE:
             self._commits.records.forget(self._anchor, self._handle.id)
-            if self._flight is not None:
-                self._leaders.read_indexes.forget()
-                self._leaders.clock.end_commit(self._flight, at_us)
         elif reply.status != steps.DEPOSED:
             self._leaders.after(RETRY_MS, partial(self._resolve, at_us))
-            if self._flight is not None:
-                self._flight.wake(False)
 
     def _end(self, released: Reply | None = None) -> None:
         self._leaders.end(self._handle)

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from ourodb.base.ports import Clock
-from ourodb.replication.kv.gateway.confirmation import SeatConfirmation
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.sizes import Sizes
 from ourodb.replication.kv.gateway.spaces import Spaces
+from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.gateway.transaction import Transactions
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.read_server import SeatReadServer
@@ -39,7 +39,7 @@ class SessionContext:
     """``SeatGateway`` builds it."""
 
     ranges: SeatRanges
-    confirmation: SeatConfirmation
+    ticks: Ticks
     transactions: Transactions
     spaces: Spaces
     counters: Counters

@@ -1,7 +1,7 @@
 """The gateway of a seat, through which its clients read, lock and commit.
 
 It opens in two steps. The *fence* is an entry in every range that names the seat's epoch: from there on the range takes
-nothing of an earlier seat, and the answers set the clock and the read indexes. Then it reads the states of the spaces.
+nothing of an earlier seat, and the answers set the clock. Then it reads the states of the spaces.
 """
 
 from __future__ import annotations
@@ -10,20 +10,19 @@ from collections.abc import Callable
 from functools import partial
 
 from ourodb.base import limits
-from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.cleaner import Cleaner
 from ourodb.replication.kv.gateway.clock import SeatClock
-from ourodb.replication.kv.gateway.confirmation import SeatConfirmation
 from ourodb.replication.kv.gateway.context import Counters, SeatContext, SessionContext
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Read, SpanRead
-from ourodb.replication.kv.gateway.requests import OWN_SPACE
 from ourodb.replication.kv.gateway.session import Session
 from ourodb.replication.kv.gateway.sizes import Sizes
-from ourodb.replication.kv.gateway.spaces import end_of
+from ourodb.replication.kv.gateway.spaces import end_of, state_key
+from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.gateway.transaction import Transactions
-from ourodb.replication.kv.messages.protocol import MORE, OK, SPACE_BYTES, decode_cells
-from ourodb.replication.kv.messages.read_messages import Advance, Answer
+from ourodb.replication.kv.messages.protocol import MORE, OK, OWN_SPACE, SPACE_BYTES, decode_cells
+from ourodb.replication.kv.messages.read_messages import DONE, Advance, Answer
 
 
 class SeatGateway:
@@ -43,29 +42,33 @@ class SeatGateway:
         self.sessions: dict[Session, Callable[[], None]] = {}
         self._on_ended = on_ended
         self._unfenced = 0
+        self._fenced_since: dict[int, int] = {}
         clock = SeatClock(node.clock.wall_us)
         self._ranges = ranges = SeatRanges(node.client, node.read_server, seat, clock, self._end)
-        transactions = Transactions(
-            node.lock_server, POSTGRES_KEYSPACE, seat, clock, ranges.read_indexes, self._end
-        )
+        ticks = Ticks(ranges)
+        transactions = Transactions(node.lock_server, ranges, ticks)
         self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
         spaces = self.cleaner.spaces
         self._context = SessionContext(
-            ranges, SeatConfirmation(ranges), transactions, spaces, self.counters, Sizes(ranges, spaces)
+            ranges, ticks, transactions, spaces, self.counters, Sizes(ranges, spaces)
         )
 
     def open(self, done: Callable[[], None]) -> None:
         """Call ``done`` once clients may connect. The gateway tries until then, or until it is closed."""
         ranges = self._ranges
-        # A range that was split or merged meanwhile has no read index.
-        unfenced = [range_ for range_ in ranges.all() if ranges.read_indexes.of(range_) is None]
+        # A range that was split or merged meanwhile needs its fence again.
+        unfenced = [range_ for range_ in ranges.all() if self._fenced_since.get(range_.id) != range_.since]
         self._unfenced = len(unfenced)
         for range_ in unfenced:
-            ranges.ask(range_, Advance(0, []), limits.GATEWAY_READ_MS_MAX, partial(self._fenced, done))
+            ranges.ask(
+                range_, Advance(0, []), limits.GATEWAY_READ_MS_MAX, partial(self._fenced, range_, done)
+            )
         if not unfenced:
-            self._read_states(OWN_SPACE, done)
+            self._read_states(state_key(b"\0"), done)
 
-    def _fenced(self, done: Callable[[], None], answer: Answer) -> None:
+    def _fenced(self, range_: Range, done: Callable[[], None], answer: Answer) -> None:
+        if answer.outcome == DONE:
+            self._fenced_since[range_.id] = range_.since
         self._unfenced -= 1
         if not self._unfenced:
             self._ranges.client.scheduler.soon(partial(self.open, done))
@@ -126,7 +129,6 @@ class SeatGateway:
         """Close all sessions, and give no further answer."""
         if not self._ranges.is_closed:
             self._ranges.is_closed = True
-            self._context.transactions.close()
             for session in list(self.sessions):
                 session.close()
 

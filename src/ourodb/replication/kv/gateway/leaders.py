@@ -9,13 +9,13 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
-from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
-from ourodb.replication.kv.gateway.clock import SeatClock
-from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.read_indexes import ReadIndexes
+from ourodb.replication.kv.gateway.read_requests import Heard, SeatRanges
+from ourodb.replication.kv.gateway.ticks import Ticks
+from ourodb.replication.kv.messages import read_messages, steps
 from ourodb.replication.kv.messages.steps import Reply, decode_reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.peers import RequestClass
@@ -28,6 +28,8 @@ from ourodb.storage.records.pieces import position_of
 
 OnReply = Callable[[Reply], None]
 
+_WRITING: Final = (steps.PREPARE, steps.COMMIT, steps.COMMIT_FROM)
+_LOCKING: Final = (steps.LOCK, steps.HOLD, steps.INTEND, steps.PREPARE, steps.LOAD)
 _KEY_COPIES: Final = 6
 _INTENT_BYTES: Final = 160
 """An intent has two positions, each up to three times as long as the key, and so much beside anchor and value."""
@@ -37,20 +39,19 @@ class TransactionHandle:
     """A transaction as its leaders know it.
 
     Attributes:
-        grants, modes: the name of the grant, and the mode, of each key that it holds.
-        leases: by the name of a grant, the time before which all its locks count, even if they are lost.
+        era: in which it began. Its locks are good for that era.
+        grants: the name of the grant of each key that it holds.
         writes, anchor: of a commit: the values by key, and the position of the record.
         loaded: of a load: the values, in the order of the keys.
         is_decided: its client has the outcome, and only its cleanup is left.
         unlocking: how many of its rollbacks to savepoints the leaders have yet to answer.
     """
 
-    def __init__(self, id: bytes) -> None:
+    def __init__(self, id: bytes, era: int = 0) -> None:
         self.id = id
+        self.era = era
         self.request_number = 0
         self.grants: dict[bytes, bytes] = {}
-        self.modes: dict[bytes, int] = {}
-        self.leases: dict[bytes, int] = {}
         self.writes: dict[bytes, bytes | None] = {}
         self.loaded: list[bytes | None] = []
         self.anchor = b""
@@ -61,9 +62,9 @@ class TransactionHandle:
         """Its next request, with the grants and values that the step needs."""
         self.request_number += 1
         request = RowRequest(step, self.id, self.request_number, keys)
-        if step in (steps.LOCK, steps.CONFIRM, steps.PREPARE, steps.COMMIT):
+        if step in _WRITING or step in (steps.LOCK, steps.CONFIRM, steps.INTEND):
             request.grants = [self.grants.get(key, b"") for key in keys]
-        if step in (steps.PREPARE, steps.COMMIT):
+        if step in _WRITING:
             request.values = [self.writes.get(key, steps.LOCKED) for key in keys]
             request.anchor = self.anchor
         return request
@@ -91,33 +92,30 @@ class TransactionHandle:
 class Leaders:
     """The leaders of the keyspace, as one seat's gateway sees them. Once closed, it sends and delivers nothing."""
 
-    def __init__(
-        self, server: LockServer, keyspace: str, seat: int, clock: SeatClock, read_indexes: ReadIndexes
-    ) -> None:
-        self.clock = clock
+    def __init__(self, server: LockServer, ranges: SeatRanges, ticks: Ticks) -> None:
+        self.clock = ranges.clock
         self.peers = server.shared.client.peers
         self.slicer = server.shared.slicer
         self.server = server
-        self.seat = seat
-        self.is_closed = False
+        self.seat = ranges.seat
+        self.ticks = ticks
+        self._ranges = ranges
         self._client = server.shared.client
         self._writes = server.shared.writes
         self._notices = server.notices
-        self._keyspace = keyspace
-        self.read_indexes = read_indexes
         self._last = 0
         self._listed: dict[bytes, TransactionHandle] = {}
         self._alarm = Alarm(self._client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._beat)
 
     @property
     def has_release_5(self) -> bool:
-        return self._client.range_store.view.feature_level >= RELEASE_5
+        return self._ranges.has_release_5
 
     def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
         self._client.scheduler.after(delay_ms, partial(self._unless_closed, callback))
 
     def _unless_closed(self, callback: Callable[[], None]) -> None:
-        if not self.is_closed:
+        if not self._ranges.is_closed:
             callback()
 
     # Heartbeats
@@ -125,7 +123,7 @@ class Leaders:
     def open(self) -> TransactionHandle:
         """Begin a transaction, which heartbeats list until ``end``."""
         self._last += 1
-        handle = TransactionHandle(steps.id_of(self.seat, self._last))
+        handle = TransactionHandle(steps.id_of(self.seat, self._last), self.clock.era)
         self._listed[handle.id] = handle
         self._alarm.arm()
         return handle
@@ -148,21 +146,21 @@ class Leaders:
         return holder is not None and holder.is_decided
 
     def _beat(self) -> None:
-        if self.is_closed:
+        if self._ranges.is_closed:
             return
         if self._listed:
             self._alarm.arm()
         heartbeat = SeatHeartbeat(steps.id_of(self.seat, self._last), list(self._listed))
         ranges = self._client.range_store.view.ranges.values()
         for node in sorted(
-            {node for each in ranges if each.keyspace == self._keyspace for node in each.holders}
+            {node for each in ranges if each.keyspace == POSTGRES_KEYSPACE for node in each.holders}
         ):
             self._notices.send(node, heartbeat)
 
     # Ranges
 
     def _route(self, position: bytes) -> RangeRoute:
-        route = self._client.fetches.routing.find(self._keyspace, position)
+        route = self._client.fetches.routing.find(POSTGRES_KEYSPACE, position)
         assert isinstance(route, RangeRoute)
         return route
 
@@ -193,7 +191,7 @@ class Leaders:
 
     def send(self, item: RowRequest, done: OnReply) -> None:
         """Send a step, with the others of this loop pass, to the leader of its first key; ``done`` is called later."""
-        if self.is_closed:
+        if self._ranges.is_closed:
             return
         position = position_of(item.keys[0]) if item.keys else item.anchor
         size = 0
@@ -203,25 +201,46 @@ class Leaders:
                 break
         kind = RequestClass.COUNTER if size > MESSAGE_BYTES else RequestClass.PAXOS
         route, heard = self._route(position), partial(self._heard, item.step, done)
-        if item.step == steps.LOCK and route.range is not None:
+        if item.step in (steps.LOCK, steps.INTEND) and route.range is not None:
             item.since, item.term = (
                 route.range.since,
-                max(self.read_indexes.term_of(route.range.id), FIRST_TERM),
+                max(self._ranges.heard_of(route.range.id).term, FIRST_TERM),
             )
+            item.era = self.clock.era if item.step == steps.LOCK else 0
         self._writes.add(route, Request(route, item, (position,), Consistency.QUORUM, kind, heard))
 
     def _heard(self, step: int, done: OnReply, outcome: Outcome | RequestError) -> None:
-        if self.is_closed:
+        if self._ranges.is_closed:
             return
         reply = decode_reply(outcome) if isinstance(outcome, Outcome) else Reply(steps.AGAIN)
-        has_written = reply.status == steps.DONE and steps.PREPARE <= step <= steps.LOAD
-        if has_written or reply.term > self.read_indexes.term_of(reply.range):
-            self.read_indexes.note(reply.range, reply.index, reply.term)
-        elif reply.is_final and self._is_stale(reply):
-            reply = Reply(steps.AGAIN)
+        heard = self._ranges.heard_of(reply.range)
+        heard.term = max(heard.term, reply.term)
         self.clock.hear(reply.at_us)
+        if reply.status == steps.DONE and step in _LOCKING and self._needs_era(heard, reply):
+            self.ticks.ask(read_messages.NEW_ERA, partial(self._era_begun, step, done, heard, reply))
+        else:
+            self._deliver(step, done, heard, reply)
+
+    def _needs_era(self, heard: Heard, reply: Reply) -> bool:
+        """Whether another leader may still answer reads in the present era, or its locks may still count."""
+        return (reply.term, reply.tenure) != heard.tenure and self.has_release_5
+
+    def _era_begun(
+        self, step: int, done: OnReply, heard: Heard, reply: Reply, tick: read_messages.Answer
+    ) -> None:
+        if tick.outcome == read_messages.DONE:
+            heard.tenure = reply.term, reply.tenure
+            self._deliver(step, done, heard, reply)
+        else:
+            done(Reply(steps.AGAIN))
+
+    def _deliver(self, step: int, done: OnReply, heard: Heard, reply: Reply) -> None:
+        if reply.status == steps.DONE and (step in _WRITING or step == steps.LOAD):
+            heard.index = max(heard.index, reply.index)
+        elif reply.is_final and self._is_stale(heard, reply):
+            reply = Reply(steps.AGAIN)
         done(reply)
 
-    def _is_stale(self, reply: Reply) -> bool:
+    def _is_stale(self, heard: Heard, reply: Reply) -> bool:
         """Whether a later leader has answered this seat."""
-        return reply.term < self.read_indexes.term_of(reply.range)
+        return reply.term < heard.term

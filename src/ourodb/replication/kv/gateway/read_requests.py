@@ -1,7 +1,7 @@
 """Takes a question of the gateway to a replica of its range, through elections and moves.
 
-A read goes to this node's replica first, and then to the leader. If a replica lacks the history or is damaged, the
-request tries the others. To ask twice does no harm. If the range's bounds change, the caller divides its work anew.
+A question goes to the leader. If that lacks the history of a read, or is damaged, it names its position, and the
+others are asked. To ask twice does no harm. If the range's bounds change, the caller divides its work anew.
 """
 
 from __future__ import annotations
@@ -12,27 +12,43 @@ from functools import partial
 
 from ourodb.base import limits
 from ourodb.base.ports import DATA, NodeId
+from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.peer.messages import FAILED, Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.clock import SeatClock
-from ourodb.replication.kv.messages.read_indexes import ReadIndexes
 from ourodb.replication.kv.messages.read_messages import (
     DEPOSED,
     DONE,
     ELSEWHERE,
+    HIDDEN,
     Advance,
     Answer,
-    Confirm,
     Get,
+    Item,
+    OnAnswer,
     Question,
     Scan,
     decode_answer,
     encode,
 )
-from ourodb.replication.kv.replica.read_server import OnAnswer, SeatReadServer
+from ourodb.replication.kv.replica.read_server import SeatReadServer
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.requests import RETRY_MS, RangeClient
+
+
+class Heard:
+    """What a gateway has heard of one range's leaders.
+
+    Attributes:
+        term: the latest.
+        index: of the last entry that a write was acknowledged with.
+        tenure: the term and ``Reply.tenure`` for which it has last begun an era.
+    """
+
+    def __init__(self) -> None:
+        self.term = self.index = 0
+        self.tenure = (0, 0)
 
 
 class SeatRanges:
@@ -56,7 +72,7 @@ class SeatRanges:
         self.server = server
         self.seat = seat
         self.clock = clock
-        self.read_indexes = ReadIndexes()
+        self._heard: dict[int, Heard] = {}
         self.end_seat = end_seat
         self.is_draining = False
         self.is_closed = False
@@ -64,12 +80,20 @@ class SeatRanges:
         self._ranges: list[Range] = []
         self._starts: list[bytes] = []
 
+    @property
+    def has_release_5(self) -> bool:
+        return self.client.range_store.view.feature_level >= RELEASE_5
+
+    def heard_of(self, number: int) -> Heard:
+        """Of the range with this id."""
+        return self._heard.get(number) or self._heard.setdefault(number, Heard())
+
     def all(self) -> list[Range]:
         """Return them in order. If the keyspace is gone, they stay as they were until the seat ends."""
         of_cluster = self.client.range_store.view.ranges
         if of_cluster is not self._followed:
             self._followed = of_cluster
-            self.read_indexes.keep(of_cluster)
+            self._heard = {number: each for number, each in self._heard.items() if number in of_cluster}
             by_start = {
                 each.start: each for each in of_cluster.values() if each.keyspace == POSTGRES_KEYSPACE
             }
@@ -85,9 +109,7 @@ class SeatRanges:
         """Return the range with the last positions before a bound."""
         return self.all()[bisect_left(self._starts, end) - 1]
 
-    def ask(
-        self, range_: Range, item: Get | Scan | Confirm | Advance, within_ms: int, done: OnAnswer
-    ) -> None:
+    def ask(self, range_: Range, item: Item, within_ms: int, done: OnAnswer) -> None:
         """Call ``done`` with a replica's answer, perhaps at once.
 
         ``ELSEWHERE`` never comes at once. It says that the time is up, or that the range has other bounds.
@@ -108,7 +130,7 @@ class SeatRequest:
         self,
         ranges: SeatRanges,
         range_: Range,
-        item: Get | Scan | Confirm | Advance,
+        item: Item,
         within_ms: int,
         done: OnAnswer,
     ) -> None:
@@ -125,16 +147,14 @@ class SeatRequest:
         """Counts those that have ended."""
         self._asked = NodeId(0)
         self._request = 0
-        self._read_index = 0
-        self._generation = -1
-        """Of the read indexes, if this try is for the confirmed leader."""
+        self._acknowledged = ranges.heard_of(range_.id).index
+        self._position = (0, 0)
+        """Of a leader that has no intent in the read's way, but can't answer it."""
         self._unable: list[NodeId] = []
         """The nodes that lack the history, or are damaged."""
 
     def start(self) -> None:
-        client = self._client
-        is_here = self._is_read and self._range.id in client.range_store.replicas
-        self._ask(client.peers.me if is_here else client.choose_node(self._range, NodeId(0)))
+        self._ask(self._client.choose_node(self._range, NodeId(0)))
 
     def on_reply(self, node: NodeId, flags: int, body: bytes) -> bool:
         self._answered(self._tries, Answer(ELSEWHERE) if flags & FAILED else decode_answer(body))
@@ -143,10 +163,16 @@ class SeatRequest:
     def on_lost(self, node: NodeId) -> bool:
         is_lost = node == self._asked
         if is_lost:
-            self.on_expired()
+            self._give_up_try()
         return is_lost
 
     def on_expired(self) -> None:
+        """A leader that stays silent waits for an intent. That ends while all ranges run, however large its commit."""
+        if self._is_read and not any(map(self._client.is_away, self._ranges.all())):
+            self._until_ms = self._client.peers.now_ms() + self._within_ms
+        self._give_up_try()
+
+    def _give_up_try(self) -> None:
         if self._request:
             self._answered(self._tries, Answer(ELSEWHERE))
 
@@ -154,16 +180,15 @@ class SeatRequest:
         if waited_ms > limits.GATEWAY_PATIENCE_MS and not self._unable:
             leader = self._client.range_store.leader_of(self._range.id)
             if leader and leader != self._asked:
-                self.on_expired()
+                self._give_up_try()
         return True
 
     def _ask(self, node: NodeId) -> None:
         ranges, peers, tries = self._ranges, self._client.peers, self._tries
-        read_index = ranges.read_indexes.of(self._range) if self._is_read else None
-        index, term = (0, 0) if read_index is None else (read_index.index, read_index.term)
-        self._read_index = index
-        question = Question(ranges.seat, self._range.id, self._range.since, index, term, self._item)
-        self._asked, self._generation = node, ranges.read_indexes.generation if read_index is None else -1
+        index, term = self._position
+        era = ranges.clock.era if self._is_read else 0
+        question = Question(ranges.seat, self._range.id, self._range.since, index, term, self._item, era)
+        self._asked = node
         if node == peers.me:
             ranges.server.serve(question, partial(self._answered, tries))
         if tries == self._tries:
@@ -171,7 +196,7 @@ class SeatRequest:
             if node != peers.me and not peers.send(
                 node, DATA, Verb.SEAT_READ, encode(question), self._request
             ):
-                self.on_expired()
+                self._give_up_try()
 
     def _answered(self, tries: int, answer: Answer) -> None:
         if tries != self._tries:
@@ -182,11 +207,10 @@ class SeatRequest:
             self._request = 0
         if self._ranges.is_closed:
             return
-        if answer.index:
-            self._note(answer)
+        self._note(answer)
         if self._has_gone_back(answer):
             self._ranges.end_seat(f"all replicas of range {self._range.id} have lost committed entries")
-        elif answer.outcome == DONE:
+        elif answer.outcome in (DONE, HIDDEN):
             self._done(answer)
         elif answer.outcome == DEPOSED:
             self._ranges.end_seat("another node has taken over")
@@ -194,23 +218,23 @@ class SeatRequest:
             self._redirect(NodeId(answer.leader))
         else:
             self._unable.append(self._asked)
+            if answer.index and not self._position[0]:
+                self._position = answer.index, answer.term
             if self._able():
                 self._client.scheduler.soon(self._retry)
             else:
                 self._done(answer)
 
     def _has_gone_back(self, answer: Answer) -> bool:
-        """Whether a confirmed leader is below the read index, as after a restore of its nodes from snapshots."""
-        return 0 < answer.index < self._read_index
+        """Whether a confirmed leader is below an acknowledged entry, as after a restore of its nodes from snapshots."""
+        return 0 < answer.index < self._acknowledged
 
     def _note(self, answer: Answer) -> None:
         self._ranges.clock.hear(answer.last_us)
-        if self._generation >= 0 and not isinstance(self._item, Confirm):
-            self._ranges.read_indexes.establish(self._range, answer.index, answer.term, self._generation)
-        if self._asked != self._client.peers.me:
-            own = self._client.range_store.replicas.get(self._range.id)
-            if own is not None:
-                own.learn_committed(answer.index, answer.term)
+        heard = self._ranges.heard_of(self._range.id)
+        heard.term = max(heard.term, answer.term)
+        if isinstance(self._item, Advance) and not self._ranges.clock.era:
+            heard.index = max(heard.index, answer.index)
 
     def _redirect(self, leader: NodeId) -> None:
         client = self._client
@@ -225,6 +249,8 @@ class SeatRequest:
         client.scheduler.after(RETRY_MS, self._retry)
 
     def _able(self) -> list[NodeId]:
+        if not self._is_read or not self._position[0]:
+            return []
         return [
             node for node in self._range.holders if node not in self._unable and self._client.reaches(node)
         ]
@@ -241,8 +267,7 @@ class SeatRequest:
             self._done(Answer(ELSEWHERE))
             return
         self._range = range_
-        # Without a read index only the leader answers, and gives one.
-        able = self._able() if self._is_read and self._ranges.read_indexes.of(range_) is not None else []
+        able = self._able()
         node = client.choose_node(range_, self._asked)
         if able and (node in self._unable or node != client.leader_of(range_)):
             node = able[self._tries % len(able)]

@@ -1,4 +1,4 @@
-"""Carries out GET and SCAN at the gateway: waits for the commits in flight on their keys, then asks their ranges."""
+"""Carries out GET and SCAN at the gateway: divides their keys among the ranges, and joins the answers."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from ourodb.replication.kv.messages.protocol import (
 from ourodb.replication.kv.messages.read_messages import (
     DONE,
     ELSEWHERE,
+    HIDDEN,
     NOT_KEPT,
     Answer,
     Get,
     Scan,
 )
-from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.pieces import position_of
 
 OnRead = Callable[[int, bytes, int], None]
@@ -37,17 +37,6 @@ NO_HISTORY: Final = (
     "no replica keeps these rows as they were when the snapshot was taken: it is older than the history, or the rows"
     " have changed and moved to other nodes since; run the transaction again"
 )
-
-
-def read_at_once(ranges: SeatRanges, key: bytes, at_us: int) -> bytes | None:
-    """Return the encoded cell of a key, if this node has it without a wait and without history."""
-    position = position_of(key)
-    range_ = ranges.at(position)
-    read_index = ranges.read_indexes.of(range_)
-    if read_index is None or ranges.clock.flight_on([key], at_us) is not None:
-        return None
-    record = ranges.server.record_at_hand(ranges.seat, range_, read_index, position, at_us)
-    return None if record is None else encode_cells([value_of(record) or None])
 
 
 class Read:
@@ -62,16 +51,13 @@ class Read:
         self.at_us = at_us
         self.is_newest = is_newest
         self.done = done
-
-    def waited(self, start: Callable[[], None], has_ended: bool) -> None:
-        """Start again after a commit in flight, or fail."""
-        if has_ended:
-            start()
-        else:
-            self.done(ABORTED, encode_cells([NO_MAJORITY.encode()]), 0)
+        self.is_optional = False
 
     def may_retry(self, range_: Range, answer: Answer) -> bool:
         """Whether a range gave no rows only because its bounds have changed; if not, the read fails."""
+        if answer.outcome == HIDDEN:
+            self.done(BUSY, b"", 0)
+            return False
         if answer.outcome == ELSEWHERE:
             present = self.ranges.at(range_.start)
             if present.id != range_.id or present.since != range_.since:
@@ -104,10 +90,6 @@ class KeysRead:
 
     def start(self) -> None:
         read, keys = self._read, self._keys
-        flight = read.ranges.clock.flight_on(keys, read.at_us)
-        if flight is not None:
-            flight.readers.append(partial(read.waited, self.start))
-            return
         parts: dict[int, tuple[Range, list[int], list[bytes]]] = {}
         for place, key in enumerate(keys):
             position = position_of(key)
@@ -160,7 +142,6 @@ class SpanRead:
             bounds: the first key and the end of each span, ascending.
         """
         self._read = read
-        self._bounds = bounds
         self._spans = [
             (position_of(bounds[at]), position_of(bounds[at + 1]))
             for at in range(0, len(bounds), 2)
@@ -175,10 +156,7 @@ class SpanRead:
         self._cells = b""
 
     def start(self) -> None:
-        flight = self._read.ranges.clock.flight_between(self._bounds, self._read.at_us)
-        if flight is not None:
-            flight.readers.append(partial(self._read.waited, self.start))
-        elif self._spans:
+        if self._spans:
             self._ask()
         else:
             self._read.done(OK, b"", 0)
@@ -197,6 +175,7 @@ class SpanRead:
         item = Scan(
             start, end, read.at_us, read.is_newest, room, self._rows_left, self._is_backward, self._has_times
         )
+        item.is_optional = read.is_optional
         if len(spans) > 1:
             item.spans = spans
         read.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._answered, range_, item))
@@ -230,13 +209,10 @@ class OptionalRead:
         self._is_answered = False
 
     def start(self, bounds: list[bytes], rows_max: int, is_backward: bool) -> None:
-        ranges, at_us = self._read.ranges, self._read.at_us
-        if ranges.clock.flight_between(bounds, at_us) is not None:
-            self._give_up()
-            return
-        SpanRead(
-            Read(ranges, at_us, self._read.is_newest, self._answer), bounds, rows_max, is_backward
-        ).start()
+        ranges = self._read.ranges
+        read = Read(ranges, self._read.at_us, self._read.is_newest, self._answer)
+        read.is_optional = True
+        SpanRead(read, bounds, rows_max, is_backward).start()
         if not self._is_answered:
             ranges.client.scheduler.after(limits.GATEWAY_OPTIONAL_READ_MS_MAX, self._give_up)
 

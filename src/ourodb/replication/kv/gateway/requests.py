@@ -12,6 +12,7 @@ from ourodb.replication.kv.messages.protocol import (
     DROPPED,
     FAILED,
     MADE,
+    OWN_SPACE,
     REQUEST,
     SPACE_BYTES,
     TOO_LARGE,
@@ -20,8 +21,6 @@ from ourodb.replication.kv.messages.protocol import (
 
 HEADER_BYTES: Final[int] = REQUEST.size
 VERB_AT: Final = 8
-OWN_SPACE: Final = bytes(SPACE_BYTES)
-"""The gateway's space, which no client writes."""
 
 
 class Refused(Exception):

@@ -21,7 +21,6 @@ from ourodb.replication.kv.gateway.reads import (
     OptionalRead,
     Read,
     SpanRead,
-    read_at_once,
 )
 from ourodb.replication.kv.gateway.requests import (
     VERB_AT,
@@ -64,6 +63,7 @@ from ourodb.replication.kv.messages.protocol import (
     encode_answer,
     encode_cells,
 )
+from ourodb.replication.kv.messages.read_messages import DONE, Answer
 
 IDLE: Final = -1
 AFTER_ALL_SAVEPOINTS: Final = 1 << 32
@@ -256,20 +256,20 @@ class Session:
         if self._verb == MOMENT:
             self._keys = []
         if self._moment == NEW or self._moment >= PROPOSED:
-            self._context.confirmation.confirm(self._confirmed)
+            self._context.ticks.ask(0, self._ticked)
         elif self._moment > self._ranges.clock.now_us():
             raise Refused("the snapshot is none that this server has taken")
         else:
             self._read_as_of(self._moment)
 
-    def _confirmed(self, is_confirmed: bool) -> None:
-        if not is_confirmed:
+    def _ticked(self, answer: Answer) -> None:
+        if answer.outcome != DONE:
             self._refuse(Refused(NO_MAJORITY, ABORTED))
         elif not self._is_closed:
             at_us = self._ranges.clock.now_us()
             if self._moment != NEWEST:
                 if self._moment != NEW:
-                    at_us = min(max(self._moment - PROPOSED, self._ranges.clock.opened_us), at_us)
+                    at_us = self._ranges.clock.moment_for(self._moment - PROPOSED)
                 self._moment = at_us
             try:
                 self._read_as_of(at_us)
@@ -281,12 +281,6 @@ class Session:
         if not self._keys:
             self._finish(OK, b"", 0)
             return
-        if len(self._keys) == 1:
-            self._context.spaces.check_moment(self._keys[0], at_us)
-            cell = read_at_once(self._ranges, self._keys[0], at_us)
-            if cell is not None:
-                self._finish(OK, cell, 0)
-                return
         keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
         is_own, room = self._is_own(keys[0]), limits.GATEWAY_ANSWER_BYTES_MAX
         for place, key in enumerate(keys):

@@ -19,8 +19,8 @@ from heapq import heappop, heappush
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.replication.kv.gateway.requests import OWN_SPACE, Refused
-from ourodb.replication.kv.messages.protocol import ABORTED, HISTORY_GONE, SPACE_BYTES
+from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.messages.protocol import ABORTED, HISTORY_GONE, OWN_SPACE, SPACE_BYTES
 
 BUILDING: Final = b"b"
 ABANDONED: Final = b"a"

@@ -15,7 +15,6 @@ from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionH
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
-from ourodb.replication.ranges.replica.transaction_records import LARGE
 
 Answer = Callable[[int, int, list[bytes | None]], None]
 """Takes the status, the moment and the cells of an answer to the client."""
@@ -92,15 +91,12 @@ class StepSender:
         self._progress_ms = leaders.peers.now_ms()
 
     def go_on(self) -> None:
-        """Send the pieces that there is room for. Locks are taken in the order of their keys."""
+        """Send the pieces that there is room for. Locks that may wait are taken in the order of their keys."""
+        is_ordered = self._step == steps.LOCK and not self.flags & protocol.NO_WAIT
         most = (
             len(self.keys) if len(self.keys) <= limits.OPEN_PIECE_KEYS_MAX else limits.OPEN_PIECES_AT_ONCE_MAX
         )
-        while (
-            self._done is not None
-            and self._spans
-            and self._in_flight < (1 if self._step == steps.LOCK else most)
-        ):
+        while self._done is not None and self._spans and self._in_flight < (1 if is_ordered else most):
             start, last = self._spans.pop()
             end = self._leaders.range_end(self.keys, start, last)
             if end < last:
@@ -129,7 +125,7 @@ class StepSender:
             request.mode, request.flags, request.at_us = self.mode, self.flags, self.at_us
             if self._step == steps.RESOLVE and start + len(piece) < end:
                 # The leader must not put it off, since the next piece waits for it.
-                request.mode = LARGE
+                request.mode = steps.AT_ONCE
             request.xid_or_number = self.holder_xid if self._step == steps.LOCK else self.undo_from
             self._leaders.send(request, heard)
 
@@ -171,7 +167,8 @@ class StepSender:
 
     def _is_in_vain(self, piece: list[bytes]) -> bool:
         """Clients that each waited anew for a lost range would take all connections. A cleanup has no client."""
-        return self._step < steps.RELEASE and self._leaders.is_away(piece[:1], limits.OPEN_PATIENCE_MS)
+        is_cleanup = self._step in (steps.RELEASE, steps.RESOLVE)
+        return not is_cleanup and self._leaders.is_away(piece[:1], limits.OPEN_PATIENCE_MS)
 
     def _resume(self, start: int, end: int) -> None:
         assert self._in_flight > 0, "a piece ends once"

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from functools import partial
 
 from ourodb.base import limits
-from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.commit import Attempts, Commit, Commits
 from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.step_sender import (
     Answer,
     StepSender,
@@ -20,8 +20,8 @@ from ourodb.replication.kv.gateway.step_sender import (
     answer_too_large,
     ignore,
 )
+from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.messages import protocol, steps
-from ourodb.replication.kv.messages.read_indexes import ReadIndexes
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
@@ -31,28 +31,12 @@ from ourodb.storage.records.key_values import value_of
 class Transactions:
     """The open transactions of one seat."""
 
-    def __init__(
-        self,
-        server: LockServer,
-        keyspace: str,
-        seat: int,
-        clock: SeatClock,
-        read_indexes: ReadIndexes,
-        end_seat: Callable[[str], None],
-    ) -> None:
-        """
-        Args:
-            end_seat: called with the reason if this seat can never learn an outcome. That commit gets no answer.
-        """
-        self._commits = Commits(Leaders(server, keyspace, seat, clock, read_indexes), end_seat)
+    def __init__(self, server: LockServer, ranges: SeatRanges, ticks: Ticks) -> None:
+        self._commits = Commits(Leaders(server, ranges, ticks), ranges.end_seat)
 
     def begin(self) -> Transaction:
         """A transaction, which costs nothing until it locks or writes."""
         return Transaction(self._commits)
-
-    def close(self) -> None:
-        """Send and answer nothing more."""
-        self._commits.leaders.is_closed = True
 
 
 class PendingLock:
@@ -81,7 +65,7 @@ class Transaction:
     def __init__(self, commits: Commits) -> None:
         self._commits = commits
         self._leaders = commits.leaders
-        self.attempts = Attempts()
+        self.attempts = Attempts(self._leaders.clock)
         self._handle: TransactionHandle | None = None
         self._modes: dict[bytes, int] = {}
         self._key_bytes = 0
@@ -96,7 +80,6 @@ class Transaction:
     def _opened(self) -> TransactionHandle:
         if self._handle is None:
             self._handle = self._leaders.open()
-            self._handle.modes = self._modes
         return self._handle
 
     # Locking
@@ -126,8 +109,6 @@ class Transaction:
         if reply.status == steps.WAITING:
             self._waits(pending, reply)
             return
-        leases = self._opened().leases
-        leases[reply.detail] = min(leases.get(reply.detail, reply.lease_us), reply.lease_us)
         for at, record in enumerate(reply.records):
             value = pending.values[keys[at]] = value_of(record)
             pending.size += len(value or b"")
@@ -170,11 +151,6 @@ class Transaction:
 
     def _locked(self, pending: PendingLock, reply: Reply) -> None:
         if reply.status == steps.DONE:
-            flight = self._leaders.clock.flight_holding(pending.keys, protocol.CONFLICTS[pending.mode])
-            if flight is not None:
-                # That commit is the earlier holder, and this client's next lock would read past its writes.
-                flight.readers.append(partial(self._outlasted, pending))
-                return
             self._locking = None
             pending.answer(
                 protocol.OK, self._leaders.clock.now_us(), [pending.values[key] for key in pending.keys]
@@ -187,10 +163,6 @@ class Transaction:
             pending.answer(protocol.BUSY, 0, [])
         else:
             answer_failure(pending.answer, reply)
-
-    def _outlasted(self, pending: PendingLock, has_ended: bool) -> None:
-        if self._locking is not None and self._locking[0] is pending:
-            self._locked(pending, Reply(steps.DONE if has_ended else steps.AGAIN))
 
     def _stop_locking(self) -> list[bytes]:
         """Give up the LOCK under way, and return its keys."""
@@ -267,6 +239,7 @@ class Transaction:
         """Write the values of ascending keys, all or none, and end the transaction. The answer is final."""
         assert self._locking is None, "a commit follows the answer to the last lock"
         self._has_ended = True
+        self.attempts.began_us = self._leaders.clock.wall_us()
         if self._failure is not None:
             self._roll_back(self._opened())
             answer_failure(answer, self._failure)

@@ -84,7 +84,7 @@ CONFLICTS: Final = (0b1000, 0b1100, 0b1110, 0b1111)
 BACKWARD: Final = 1
 NO_WAIT: Final = 2
 """Answer ``BUSY`` if an open transaction holds one of the keys, or if several are too large; lock none then.
-A ``SCAN`` answers so if a commit of its keys is in flight, or if its ranges don't answer soon.
+A ``SCAN`` answers so if one of its keys has an intent, or if its ranges don't answer soon.
 """
 IF_PRESENT: Final = 4
 """Wait for no holder of a key without a value, and keep no lock on such a key."""
@@ -119,6 +119,8 @@ SPACE_BYTES: Final = 8
 """A *space* is the keys with one prefix of this length. Dropping a shorter prefix drops all spaces under it. Other
 clients may read or drop a new space only once its maker has the answer to its commit.
 """
+OWN_SPACE: Final = bytes(SPACE_BYTES)
+"""No client writes it. Its first key has the keeper's ceiling, and the others the states of spaces."""
 MADE: Final = b"m"
 DROPPED: Final = b"d"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -28,6 +29,7 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
     Attributes:
         has_times: each value is followed by the time of its commit (u64).
         spans: the only parts that are needed, in the order of the read. A replica of 0.3.0 reads all.
+        is_optional: the answer is ``HIDDEN`` in place of a wait for an intent.
     """
 
     start: bytes
@@ -39,6 +41,27 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
     is_backward: bool
     has_times: bool
     spans: list[tuple[bytes, bytes]] | None = None
+    is_optional: bool = False
+
+
+NEW_TIME: Final = 1
+"""For commits that have all their intents. If the disks are too full for one, the answer has a ``reason``."""
+NEW_ERA: Final = 2
+
+
+class Tick(msgspec.Struct, array_like=True, gc=False, tag=4):
+    """Asks the keeper for its time and its era. Only from ``RELEASE_5`` on.
+
+    Attributes:
+        heard_us: the gateway's clock.
+        wishes: some of the two above.
+        voter, term: the sender, and the term of its own replica of the range, which counts towards the majority.
+    """
+
+    heard_us: int
+    wishes: int
+    voter: int
+    term: int
 
 
 class Confirm(msgspec.Struct, array_like=True, gc=False, tag=2):
@@ -61,7 +84,8 @@ class Question(msgspec.Struct, array_like=True, gc=False):
 
     Attributes:
         range, since: its id and its ``Range.since``.
-        index, term: the range's read index; 0: only the confirmed leader may answer.
+        index, term: any replica that has applied this entry may answer; 0: only the leader.
+        era: a leader that was confirmed in it answers a read at once; 0: none does.
     """
 
     seat: int
@@ -69,7 +93,8 @@ class Question(msgspec.Struct, array_like=True, gc=False):
     since: int
     index: int
     term: int
-    item: Get | Scan | Confirm | Advance
+    item: Get | Scan | Confirm | Advance | Tick
+    era: int = 0
 
 
 DONE: Final = 0
@@ -81,6 +106,7 @@ BROKEN: Final = 3
 """Its store has failed."""
 DEPOSED: Final = 4
 """It knows a later seat."""
+HIDDEN: Final = 5
 
 
 class Answer(msgspec.Struct, array_like=True, gc=False):
@@ -88,7 +114,7 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
 
     Attributes:
         outcome: one of the constants above.
-        index, term, last_us: the replica's last applied entry, and the last time in its log.
+        index, term, last_us: the replica's last applied entry, and the last time in its log or of the keeper.
         values: of the first positions of a ``Get``.
         cells, rows: the keys and values of a ``Scan`` as ``protocol`` encodes them, and the number of these pairs.
         last_key: where the scan has stopped; None: at the end of its span.
@@ -106,7 +132,11 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
     last_key: bytes | None = None
     leader: int = 0
     reason: str = ""
+    era: int = 0
 
+
+Item = Get | Scan | Confirm | Advance | Tick
+OnAnswer = Callable[[Answer], None]
 
 encode = msgspec.msgpack.Encoder().encode
 decode_question = msgspec.msgpack.Decoder(Question).decode

@@ -18,16 +18,17 @@ LOCK: Final = 1
 HOLD: Final = 2
 """Lock keys for a write. The reply has the grant's name."""
 UNLOCK: Final = 3
-"""End a wait, and undo what the requests from ``undo_from`` on have taken of the keys.
-
-``at_us`` is the time of the commit, if these locks had a lease in place of intents.
-"""
+"""End a wait, and undo what the requests from ``undo_from`` on have taken of the keys."""
 CONFIRM: Final = 4
 """Check that the locks have lasted, and that the leader still leads."""
 PREPARE: Final = 5
-"""Lock the keys that name no grant, and replace all these locks with intents. ``mode`` is ``LARGE`` or 0."""
-COMMIT: Final = 6
-"""Lock likewise, and write values and record. The reply has the commit's time."""
+"""Lock the keys that name no grant, and replace all these locks with intents."""
+INTEND: Final = 14
+"""As ``HOLD``, and give the keys unlogged intents, with the stamp ``at_us``. From ``RELEASE_5`` on."""
+COMMIT: Final = 15
+"""Write the values of keys with unlogged intents, and the record, at exactly ``at_us``. From ``RELEASE_5`` on."""
+COMMIT_FROM: Final = 6
+"""Below that level: lock as ``PREPARE``, and write at some time from ``at_us`` on. The reply has it."""
 ASK: Final = 7
 """The reply has the time of the record at the only key; 0: no earlier ``COMMIT`` has taken place, or will."""
 LOAD: Final = 8
@@ -38,13 +39,15 @@ RELEASE: Final = 9
 # Steps without one
 
 RESOLVE: Final = 10
-"""Apply the intents as of ``at_us``: with the range's next entry, or at once if ``mode`` is ``LARGE``."""
+"""Apply the intents as of ``at_us``: with the range's next entry, or at once if ``mode`` is ``AT_ONCE``."""
 FORGET: Final = 11
 """Delete the records of the transactions in ``grants``, which lie between the two keys."""
 SURVEY: Final = 12
 """``AGAIN`` while the range at ``anchor`` has intents of earlier seats. The reply has the range's end."""
 SWEEP: Final = 13
 """Delete the records of earlier seats in the range at ``anchor``. The reply has its end, too."""
+
+AT_ONCE: Final = 8
 
 LOCKED: Final = 0
 """In place of a value: the key is only locked."""
@@ -86,7 +89,7 @@ class Reply:
         at_us: the time of the range's last change, unless the step says otherwise.
         range, index, term: the last entry that the leader has applied.
         holder_xid: with ``WAITING``, the client's id of the holder.
-        lease_us: after a lock, the end of the range's lease. It shares its bytes with ``holder_xid``.
+        tenure: otherwise a number that changes if the leader loses locks within its term.
         records: as stored; empty for a key without one.
     """
 
@@ -94,13 +97,13 @@ class Reply:
         self.status = status
         self.detail = detail
         self.at_us = at_us
-        self.range = self.index = self.term = self.holder_xid = self.lease_us = 0
+        self.range = self.index = self.term = self.holder_xid = self.tenure = 0
         self.records: Sequence[bytes] = ()
         self.is_final = True
 
     def encode(self) -> Outcome:
         assert self.is_final or self.status == WAITING, "only a wait has a further reply"
-        last = self.holder_xid if self.status == WAITING else self.lease_us
+        last = self.holder_xid if self.status == WAITING else self.tenure
         head = _HEAD.pack(self.status, self.range, self.index, self.term, last)
         return Outcome([head, self.detail, *self.records], is_final=self.is_final, at_us=self.at_us)
 
@@ -111,6 +114,6 @@ def decode_reply(outcome: Outcome) -> Reply:
     if reply.status == WAITING:
         reply.holder_xid = last
     else:
-        reply.lease_us = last
+        reply.tenure = last
     reply.records, reply.is_final = outcome.rows[2:], outcome.is_final
     return reply

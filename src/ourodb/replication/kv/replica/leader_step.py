@@ -69,9 +69,9 @@ class LeaderStep:
         else:
             self.refuse()
 
-    def succeed(self, detail: bytes = b"", records: Sequence[bytes] = (), lease_us: int = 0) -> None:
+    def succeed(self, detail: bytes = b"", records: Sequence[bytes] = ()) -> None:
         reply = Reply(steps.DONE, detail, self.replica.last_us)
-        reply.records, reply.lease_us = records, lease_us
+        reply.records = records
         self.reply(reply)
 
     def refuse(self, error: Exception | None = None) -> None:
@@ -93,6 +93,8 @@ class LeaderStep:
         if answer is not None:
             if reply.is_final:
                 self._answer = None
+            table = self.replica.locks.rows
+            reply.tenure = self.replica.range.since << 32 | (0 if table is None else table.losses)
             reply.range = self.replica.range.id
             reply.index, reply.term = self.replica.position
             answer(reply.encode())

@@ -17,7 +17,7 @@ from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.resolution import recover, settle
 from ourodb.replication.ranges.replica.replica import RangeReplica
-from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
+from ourodb.replication.ranges.replica.row_locks import RowGrant
 from ourodb.replication.ranges.transactions.notices import Notices, SeatHeartbeat
 from ourodb.replication.ranges.transactions.participant import OnAnswer, Participants
 from ourodb.replication.ranges.write_messages import RowRequest
@@ -61,14 +61,14 @@ class LockServer:
             step.refuse()
             return
         self._lease_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
-        if step.kind >= steps.RESOLVE:
+        if steps.RESOLVE <= step.kind <= steps.SWEEP:
             settle(step)
         elif self._has_ended(step.transaction):
             step.reply(Reply(steps.LOST))
         elif step.kind == steps.LOCK and self._is_crowded(replica, step.transaction):
             step.reply(Reply(steps.CROWDED))
         else:
-            table = self._table_of(replica)
+            table = replica.begin_row_locks()
             before = table.size
             LockingStep(step, table, self.shared.rows.store, self._waiting).begin()
             self._size += table.size - before
@@ -89,14 +89,8 @@ class LockServer:
         most = limits.ROW_LOCKS_BYTES_MAX * self.keys_max // limits.OPEN_KEYS_MAX
         if self._size < most - most // 8:
             return False
-        grant = self._table_of(replica).grants.get(transaction)
+        grant = replica.begin_row_locks().grants.get(transaction)
         return self._size >= most or (grant is not None and len(grant.modes) >= limits.OPEN_PIECE_KEYS_MAX)
-
-    def _table_of(self, replica: RangeReplica) -> RowLocks:
-        table = replica.locks.rows
-        if table is None or table.term != replica.term:
-            table = replica.begin_row_locks()
-        return table
 
     def _on_heartbeat(self, sender: NodeId, heartbeat: SeatHeartbeat) -> None:
         if heartbeat.last >= self._last:
@@ -109,14 +103,15 @@ class LockServer:
             table = replica.locks.rows
             if table is None:
                 continue
+            table.wake_readers()
             if replica.term > table.term or not replica.can_give:
                 replica.locks.rows = None
                 continue
             if table.grants and self._lease_ms <= now_ms:
                 # The gateway may still commit the transactions that lose their locks here.
-                replica.raise_stamp(replica.lease.promised_us)
+                table.losses += 1
             table.expire(lambda transaction: self.is_alive(transaction, now_ms))
-            if table.grants:
+            if table.grants or table.readers:
                 self._alarm.arm()
             size += table.size
         self._size = size

@@ -29,7 +29,7 @@ from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.leader_step import LeaderStep, ledger_of
 from ourodb.replication.kv.replica.resolution import resolve
 from ourodb.replication.messages import NotLeading
-from ourodb.replication.ranges.replica.intents import ledger_row, noted
+from ourodb.replication.ranges.replica.intents import ledger_change, ledger_row
 from ourodb.replication.ranges.replica.locks import Holder, Intent
 from ourodb.replication.ranges.replica.pieces import expanded, ledger_piece, rows_piece
 from ourodb.replication.ranges.replica.queue import Change
@@ -41,7 +41,8 @@ from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.write.apply import wait_for
 
-_LOCKING: Final = (steps.LOCK, steps.HOLD, steps.PREPARE, steps.COMMIT)
+_NAMING_GRANTS: Final = (steps.LOCK, steps.HOLD, steps.INTEND)
+_LOCKING_WRITES: Final = (steps.HOLD, steps.INTEND, steps.PREPARE, steps.COMMIT_FROM)
 
 
 def keeps_lock(flags: int, value: bytes | None) -> bool:
@@ -93,9 +94,9 @@ class LockingStep:
         return self._step.request.request_number < self._grant.request_number
 
     def _is_astray(self) -> bool:
-        """Whether a LOCK was meant for another table, which alone knows if an UNLOCK has overtaken it."""
+        """Whether the step was meant for another table, which alone knows what has overtaken it."""
         request, replica = self._step.request, self._step.replica
-        return self._step.kind == steps.LOCK and (
+        return self._step.kind in (steps.LOCK, steps.INTEND) and (
             request.term != replica.term or request.since != replica.range.since
         )
 
@@ -119,23 +120,12 @@ class LockingStep:
         return self._step.may_go_on() and not self._grant.is_void
 
     def _is_shut_out(self) -> bool:
-        """Whether the range drains, and the step would add a holder; or whether lost locks may still count."""
-        if self._step.kind in _LOCKING and not self._outlast_lost_locks():
-            return True
+        """Whether the range drains, and the step would add a holder."""
         return (
-            self._step.kind <= steps.HOLD
+            self._step.kind in _NAMING_GRANTS
             and not self._grant.modes
             and self._table.closed_until_ms > self._step.replica.locks.now_ms()
         )
-
-    def _outlast_lost_locks(self) -> bool:
-        """Raise the range's stamp to the end of their lease, unless it is too early for that."""
-        replica, lease = self._step.replica, self._step.replica.lease
-        if replica.last_us < lease.lost_us:
-            if lease.is_too_early():
-                return False
-            replica.raise_stamp(lease.lost_us)
-        return True
 
     def _go_on(self) -> None:
         step, kind = self._step, self._step.kind
@@ -149,13 +139,15 @@ class LockingStep:
         except OuroError as error:
             self._end(Reply(steps.BROKEN, str(error).encode()))
             return
-        if kind not in (steps.HOLD, steps.PREPARE, steps.COMMIT) or self._lock_for_writes():
+        if kind not in _LOCKING_WRITES or self._lock_for_writes():
             self._stop_waiting()
             self._carry_out()
 
     def _carry_out(self) -> None:
         step, kind = self._step, self._step.kind
-        if kind <= steps.HOLD:
+        if kind == steps.INTEND:
+            self._table.intend(self._grant, step.positions, step.request.at_us)
+        if kind in _NAMING_GRANTS:
             self._name_grant()
         elif kind in (steps.UNLOCK, steps.RELEASE):
             self._release(step.request.undo_from)
@@ -163,7 +155,6 @@ class LockingStep:
                 resolve(step)
             else:
                 step.succeed()
-                self._renew_lease()
         elif kind == steps.CONFIRM:
             step.confirm(step.succeed)
         elif kind == steps.ASK:
@@ -223,27 +214,28 @@ class LockingStep:
         step, grant = self._step, self._grant
         if grant.named_ms < 0:
             grant.named_ms = step.replica.locks.now_ms()
-        lease_us = step.replica.lease.until_us
-        if self._needs_confirmation():
-            step.confirm(partial(step.succeed, grant.name, self._records, lease_us))
+        if self._needs_confirmation() or self._lacks_era():
+            step.confirm(self._confirmed)
         else:
-            step.succeed(grant.name, self._records, lease_us)
+            step.succeed(grant.name, self._records)
 
     def _needs_confirmation(self) -> bool:
         """The commit finds out if a deposed leader gave a lock, but not if it gave a value without one."""
         return not self._keeps_all
 
+    def _lacks_era(self) -> bool:
+        era: int = self._step.request.era
+        return era not in (0, self._table.era)
+
+    def _confirmed(self) -> None:
+        self._table.era = self._step.request.era
+        self._step.succeed(self._grant.name, self._records)
+
     def _release(self, undo_from: int) -> None:
         for position in self._step.positions:
             self._table.release(self._grant, position, undo_from)
-
-    def _renew_lease(self) -> None:
-        """After a commit that has used it."""
-        replica, at_us = self._step.replica, self._step.request.at_us
-        if at_us and replica.lease.is_due(at_us):
-            change = Change((), replica.lease.end_renewal, least_us=at_us)
-            change.leases = replica.lease.is_renewing = True
-            replica.lead(change, 0)
+        if self._grant.intended:
+            self._table.wake_readers()
 
     def _stored_key(self, position: bytes) -> bytes:
         return self._incarnation.to_bytes(4, "big") + position + ROW_BYTE
@@ -318,9 +310,7 @@ class LockingStep:
         assert not self._grant.is_writing, "a grant has one entry under way"
         self._grant.is_writing = True
         change = Change((), step.refuse, False, Holder(b"", Intent.GRANTED), step.request.at_us, self._make)
-        change.space, change.before_us = self._space_needed(), step.request.before_us
-        if step.kind == steps.PREPARE and step.store.view.feature_level >= RELEASE_5:
-            change.leases = all(isinstance(value, int) for value in step.request.values)
+        change.space, change.keeps_times = self._space_needed(), step.kind == steps.COMMIT
         change.done = step.store.loads.timed(partial(self._written, change))
         step.store.lead(step.replica, change, step.positions[0])
 
@@ -341,18 +331,37 @@ class LockingStep:
         step = self._step
         if not self._may_go_on() or self._has_lost():
             raise NotLeading(0)
-        made = self._intents() if step.kind == steps.PREPARE else self._rows()
-        if step.kind == steps.COMMIT:
-            made.append(noted(self._ledger.incarnation, step.request.anchor, step.transaction, Record([])))
+        is_exact = step.kind == steps.COMMIT
+        if is_exact and (self._is_closed() or not self._has_intended()):
+            raise NotLeading(0)
+        at_us: int = step.request.at_us if is_exact else 1
+        made = self._intents() if step.kind == steps.PREPARE else self._rows(at_us)
+        if is_exact or step.kind == steps.COMMIT_FROM:
+            record = ledger_row(Record([]), at_us)
+            made.append(
+                ledger_change(self._ledger.incarnation, step.request.anchor, step.transaction, record)
+            )
         return made if step.store.view.feature_level >= RELEASE_5 else expanded(made)
 
-    def _rows(self) -> list[Mutation]:
+    def _is_closed(self) -> bool:
+        """Whether a backup may have copied the range as of the commit's time."""
+        return self._step.request.at_us <= self._step.replica.closed_us
+
+    def _has_intended(self) -> bool:
+        """Whether no read since the commit's time has passed its keys."""
+        step, grant = self._step, self._grant
+        written = [
+            step.positions[at] for at, value in enumerate(step.request.values) if not isinstance(value, int)
+        ]
+        return written == grant.intended and all(map(grant.modes.__contains__, written))
+
+    def _rows(self, at_us: int) -> list[Mutation]:
         keys = list(self._step.request.keys)
         given = list(self._step.request.values)
         values = [value for value in given if not isinstance(value, int)]
         if len(values) < len(keys):
             keys = [key for at, key in enumerate(keys) if not isinstance(given[at], int)]
-        return [rows_piece(self._incarnation, keys, values)] if keys else []
+        return [rows_piece(self._incarnation, keys, values, at_us)] if keys else []
 
     def _intents(self) -> list[Mutation]:
         """A piece for each mode. An intent that is there stays: a late copy would give it a time after the commit's."""
@@ -374,8 +383,8 @@ class LockingStep:
 
     def _written(self, change: Change, error: Exception | None) -> None:
         self._grant.is_writing = False
-        if error is None and not change.is_too_late:
-            self._step.reply(Reply(steps.DONE, b"", change.at_us))
+        if error is None:
+            self._step.reply(Reply(steps.DONE, b"", change.least_us if change.keeps_times else change.at_us))
             self._release(0)
         else:
             self._step.refuse(error)

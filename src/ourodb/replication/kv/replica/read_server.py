@@ -1,36 +1,37 @@
 """Answers the questions of a seat's gateway, on this node or another, from this node's replicas.
 
-Any replica that has reached the range's read index answers a read. Only the leader waits for an intent, since a
-follower hears late that it is resolved. After every wait the server checks the seat, the range and the read index
-again, and it reads the rows in the same step as its last check.
+The leader answers a read, once a majority has confirmed it in the read's era, and the earlier intents on its keys have
+ended. If it lacks the history, any replica that has applied as much may answer. After every wait the server checks
+all this again, and it reads the rows in the same step as its last check.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 
-from ourodb.base.ports import DiskRoom, Link, NodeId, Ports
+from ourodb.base.ports import DiskRoom, Later, Link, NodeId, Ports
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
-from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import OuroError
-from ourodb.replication.kv.messages.read_indexes import ReadIndex
 from ourodb.replication.kv.messages.read_messages import (
     BROKEN,
     DEPOSED,
     DONE,
     ELSEWHERE,
+    HIDDEN,
     NOT_KEPT,
     Advance,
     Answer,
     Get,
+    OnAnswer,
     Question,
     Scan,
+    Tick,
     decode_question,
     encode,
 )
+from ourodb.replication.kv.replica.keeper import CEILING_POSITION, Keeper
 from ourodb.replication.kv.replica.leader_step import ledger_of
 from ourodb.replication.kv.replica.versions import Versions
 from ourodb.replication.messages import NotKept, encode_failure
@@ -38,13 +39,12 @@ from ourodb.replication.ranges.client.requests import RangeClient
 from ourodb.replication.ranges.replica.clearing import clearing
 from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE, next_position
-from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.rows import TableRows
-
-OnAnswer = Callable[[Answer], None]
 
 
 class SeatReadServer:
@@ -56,6 +56,7 @@ class SeatReadServer:
         self._rows = client.fetches.writes.rows
         self._replica = replica
         self._ports = ports
+        self._keeper: Keeper | None = None
 
     def handlers(self) -> dict[int, Handler]:
         """By verb."""
@@ -74,45 +75,30 @@ class SeatReadServer:
     def _refuse(self, link: Link, request: int, error: Exception) -> None:
         self._peers.fail(link, Verb.SEAT_READ, request, encode_failure(error))
 
-    def serve(self, question: Question, done: OnAnswer, has_turn: bool = False) -> None:
+    def serve(
+        self, question: Question, done: OnAnswer, has_turn: bool = False, is_confirmed: bool = False
+    ) -> None:
         """Answer a question, if possible at once. A replica that stops may never answer.
 
         Args:
             has_turn: a scan isn't put off again.
+            is_confirmed: a majority has just confirmed this leader, after the question came.
         """
         replica, item = self._store.replicas.get(question.range), question.item
         if self._is_deposed(question.seat):
             done(Answer(DEPOSED))
         elif replica is None or not self._has_range(replica, question.since):
             self._send_elsewhere(question, done)
-        elif not self._has_read_index(replica, question.index, question.term):
+        elif not (is_confirmed or self._may_answer(replica, question)):
             self._lead(replica, question, done)
         elif isinstance(item, Scan) and self._ports.store.is_held_up and not has_turn:
             self._replica.slicer.put_off(self._taking_turn(question, done), partial(_break, done))
         elif isinstance(item, (Get, Scan)):
             self._read(replica, question, item, done)
+        elif isinstance(item, Tick):
+            self._tick(replica, question, item, done)
         else:
             done(_answer_of(replica))
-
-    def record_at_hand(
-        self, seat: int, range_: Range, read_index: ReadIndex, position: bytes, at_us: int
-    ) -> bytes | None:
-        """The short way of a point read: return a record that is in memory here, and hasn't changed since a moment."""
-        replica = self._store.replicas.get(range_.id)
-        if (
-            replica is None
-            or self._is_deposed(seat)
-            or not self._has_range(replica, range_.since)
-            or not self._has_read_index(replica, read_index.index, read_index.term)
-            or position in replica.intents.promises
-        ):
-            return None
-        try:
-            rows = self._table()
-            record = rows.store.get(DATA, rows.use.incarnation + position + ROW_BYTE)
-        except OuroError:
-            return None
-        return record if isinstance(record, bytes) and greatest_timestamp(record) <= at_us else None
 
     def _is_deposed(self, seat: int) -> bool:
         """A replica applies a later seat's entries only once its node's view has that seat."""
@@ -123,10 +109,18 @@ class SeatReadServer:
         is_known = replica.epoch_applied <= self._peers.epoch
         return is_known and replica.can_give and replica.range.since == since and not replica.range.sealed
 
-    def _has_read_index(self, replica: RangeReplica, index: int, term: int) -> bool:
+    def _may_answer(self, replica: RangeReplica, question: Question) -> bool:
+        item, table = question.item, replica.row_locks
+        if question.index:
+            return self._has_applied(replica, question.index, question.term)
+        if isinstance(item, Tick):
+            return replica.may_grant and replica.group.is_confirmed_by(NodeId(item.voter), item.term)
+        return replica.may_grant and table is not None and 0 < question.era == table.era
+
+    def _has_applied(self, replica: RangeReplica, index: int, term: int) -> bool:
         if replica.applied < index:
             replica.learn_committed(index, term)
-        return 0 < index <= replica.applied and replica.can_give
+        return index <= replica.applied and replica.can_give
 
     def _send_elsewhere(self, question: Question, done: OnAnswer) -> None:
         done(Answer(ELSEWHERE, leader=self._store.leader_of(question.range)))
@@ -153,9 +147,12 @@ class SeatReadServer:
     def _confirmed(
         self, replica: RangeReplica, question: Question, done: OnAnswer, error: Exception | None
     ) -> None:
-        if error is None:
-            question.index, question.term = replica.position
-        self._waited(question, done, error)
+        if error is not None or not replica.may_grant:
+            self._send_elsewhere(question, done)
+            return
+        if question.era:
+            replica.begin_row_locks().era = question.era
+        self.serve(question, done, True, True)
 
     def _waited(self, question: Question, done: OnAnswer, error: Exception | None) -> None:
         if error is None:
@@ -163,23 +160,46 @@ class SeatReadServer:
         else:
             self._send_elsewhere(question, done)
 
-    def _fetched(self, question: Question, done: OnAnswer, value: bytes | Exception | None) -> None:
+    def _fetched(
+        self, replica: RangeReplica, question: Question, done: OnAnswer, value: bytes | Exception | None
+    ) -> None:
         if isinstance(value, Exception):
-            _break(done, value)
+            index, term = replica.position
+            done(Answer(BROKEN, index, term, reason=str(value)))
         else:
             self.serve(question, done)
 
+    def _tick(self, replica: RangeReplica, question: Question, tick: Tick, done: OnAnswer) -> None:
+        if self._keeper is None or not self._keeper.is_of(replica):
+            rows = self._table()
+            key = rows.use.incarnation + CEILING_POSITION + ROW_BYTE
+            try:
+                record = rows.store.get(DATA, key)
+            except OuroError as error:
+                _break(done, error)
+                return
+            if isinstance(record, Later):
+                rows.store.fetch(DATA, key, partial(self._fetched, replica, question, done))
+                return
+            self._keeper = Keeper(replica, rows.table.incarnation, self._ports, value_of(record))
+        self._keeper.answer(tick, done)
+
     def _read(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnAnswer) -> None:
         hidden = self._hidden_span(replica, item) if replica.intents.promises else None
-        if hidden is not None:
-            if replica.leads:
-                replica.put_off.hurry()
-                replica.read_gate.when(
-                    hidden[0], hidden[1], item.at_us, partial(self._waited, question, done)
-                )
-            else:
-                self._send_elsewhere(question, done)
-            return
+        table = replica.row_locks
+        if hidden is None and (table is None or not _meets_unlogged(table, item)):
+            self._read_rows(replica, question, item, done)
+        elif isinstance(item, Scan) and item.is_optional:
+            done(Answer(HIDDEN))
+        elif hidden is not None and replica.leads:
+            replica.put_off.hurry()
+            replica.read_gate.when(hidden[0], hidden[1], item.at_us, partial(self._waited, question, done))
+        elif table is not None:
+            table.readers.append(partial(self.serve, question, done))
+        else:
+            self._send_elsewhere(question, done)
+
+    def _read_rows(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnAnswer) -> None:
         answer = _answer_of(replica)
         try:
             versions = Versions(replica, self._table(), item.at_us, item.is_newest)
@@ -189,32 +209,41 @@ class SeatReadServer:
                 self._ports.arm()
                 versions.scan(item, answer)
             elif (wait := versions.get(item, answer)) is not None:
-                self._ports.store.fetch(DATA, wait.key, partial(self._fetched, question, done))
+                self._ports.store.fetch(DATA, wait.key, partial(self._fetched, replica, question, done))
                 return
         except NotKept:
             answer.outcome, answer.values = NOT_KEPT, []
         except OuroError as error:
-            answer = Answer(BROKEN, reason=str(error))
+            answer.outcome, answer.values, answer.reason = BROKEN, [], str(error)
         done(answer)
 
     def _hidden_span(self, replica: RangeReplica, item: Get | Scan) -> tuple[bytes, bytes] | None:
         """Return positions of the read with an intent from before its moment."""
-        intents, seat = ledger_of(replica), self._store.view.seat.number
+        intents = ledger_of(replica)
         if isinstance(item, Scan):
             for start, end in item.spans or [(item.start, item.end)]:
-                if hidden := intents.hidden(seat, start, end, item.at_us):
+                if hidden := intents.hidden(start, end, item.at_us):
                     return hidden[0], next_position(hidden[0])
             return None
         for position in item.positions:
-            if position in intents.promises and intents.hidden(
-                seat, position, next_position(position), item.at_us
-            ):
+            if position in intents.promises and intents.hidden(position, next_position(position), item.at_us):
                 return position, next_position(position)
         return None
 
     def _table(self) -> TableRows:
         table = self._store.view.schema.keyspaces[POSTGRES_KEYSPACE].tables[POSTGRES_TABLE]
         return self._rows.known(table.incarnation)
+
+
+def _meets_unlogged(table: RowLocks, item: Get | Scan) -> bool:
+    """Whether the read has to wait for an unlogged intent."""
+    if not table.intending:
+        return False
+    if isinstance(item, Scan):
+        return any(
+            table.hides(start, end, item.at_us) for start, end in item.spans or [(item.start, item.end)]
+        )
+    return any(table.hides(position, position + b"\0", item.at_us) for position in item.positions)
 
 
 def _clears_intents(replica: RangeReplica, item: Advance) -> bool:

@@ -20,7 +20,6 @@ from ourodb.replication.ranges.replica.pieces import LedgerPiece, ledger_piece, 
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_intents import writes
-from ourodb.replication.ranges.replica.transaction_records import LARGE
 from ourodb.replication.ranges.transactions.recovery import LEFT_MS, Recovery, resolved_changes
 from ourodb.replication.ranges.write_messages import Outcome, Resolve
 from ourodb.storage.records.mutation import Mutation
@@ -53,7 +52,7 @@ def resolve(step: LeaderStep) -> None:
     replica, table = step.replica, step.replica.locks.rows
     change = _resolving(replica, item, partial(_settled, step))
     is_awaited = replica.read_gate.has_readers or (table is not None and table.has_waiters(step.positions))
-    if is_awaited or step.request.mode & LARGE:
+    if is_awaited or step.request.mode & steps.AT_ONCE:
         replica.lead(change, 0)
     else:
         replica.put_off.add(change)

@@ -20,12 +20,13 @@ BACKDATED: Final = 2
 """The same format, with restored rows in it that keep their timestamps. Earlier releases don't look at this byte."""
 CLEARING: Final = 3
 """The same format, with clearings among its mutations (``clearing``); from ``RELEASE_4`` on."""
-LEASING: Final = 4
-"""The same format; the entry gives a lease (``lock_lease``). From ``RELEASE_5`` on."""
+CLOSING: Final = 4
+"""The same format. No later entry commits up to its stamp, but for the intents that are logged already."""
+
 _HEAD: Final = struct.Struct(">BQQI")
 _STAMP: Final = struct.Struct(">Q")
 _EPOCH: Final = struct.Struct(">I")
-_WHOLE_STATE: Final = struct.Struct(">QIIIQ?Q")
+_WHOLE_STATE: Final = struct.Struct(">QIIIQ?")
 
 
 class Head:
@@ -45,7 +46,6 @@ class State(NamedTuple):
         epoch_applied, epoch_fetched: those of ``RangeReplica``, if the range was ever split, or seats write to it.
         forced: the ``Range.forced`` that the log follows.
         commit_us, spans_keyspaces: of the rows' ``CommitMark``, if they have one; from ``RELEASE_4`` on.
-        lease_us: no lease of row locks ends later; from ``RELEASE_5`` on.
     """
 
     stamp: int
@@ -54,20 +54,19 @@ class State(NamedTuple):
     forced: int = 0
     commit_us: int = 0
     spans_keyspaces: bool = False
-    lease_us: int = 0
 
     def encode(self) -> bytes:
-        """``u64 stamp | [u32, u32 epochs | [u32 forced | [u64 commit | u8 spans keyspaces | [u64 lease]]]]``."""
-        if self.commit_us or self.lease_us:
-            return _WHOLE_STATE.pack(*self)[: None if self.lease_us else -8]
+        """``u64 stamp | [u32, u32 epochs | [u32 forced | [u64 commit | u8 spans keyspaces]]]``."""
+        if self.commit_us:
+            return _WHOLE_STATE.pack(*self)
         epochs = self[1:4] if self.forced else self[1:3]
         return _STAMP.pack(self.stamp) + (b"".join(map(_EPOCH.pack, epochs)) if any(epochs) else b"")
 
     @classmethod
     def decode(cls, data: bytes) -> State:
         """Inverse of ``encode``."""
-        if len(data) >= _WHOLE_STATE.size - 8:
-            return cls(*_WHOLE_STATE.unpack_from(data + bytes(8)))
+        if len(data) >= _WHOLE_STATE.size:
+            return cls(*_WHOLE_STATE.unpack_from(data))
         epochs = [epoch for (epoch,) in _EPOCH.iter_unpack(data[_STAMP.size :])]
         return cls(*_STAMP.unpack_from(data), *epochs)
 

@@ -63,3 +63,8 @@ class Group:
         raft = self._driver.raft
         if raft is not None:
             self._driver.feed(raft.change_voters(self._driver.now_ms, voters)[1])
+
+    def is_confirmed_by(self, voter: NodeId, term: int) -> bool:
+        """See ``Raft.is_confirmed_by``."""
+        raft = self._driver.raft
+        return raft is not None and raft.is_confirmed_by(voter, term)

@@ -12,8 +12,8 @@ from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.ranges.replica.entries import (
     BACKDATED,
     CLEARING,
+    CLOSING,
     FORMAT,
-    LEASING,
     Head,
     encode_changes,
 )
@@ -45,10 +45,9 @@ class Change:
             log.
         holder: the command that it belongs to; None: it commits whatever the rows contain.
         clears: its mutations are clearings (``clearing``).
-        leases: its entry should give a lease (``lock_lease``).
+        closes: its entry should have the format ``CLOSING``.
         space: the least that it needs on the disks; None: its mutations tell (``space_needed``).
         least_us: its earliest commit timestamp.
-        before_us: if its timestamp is no earlier, the entry leaves its mutations out (``is_too_late``); 0: any will do.
         at_us: its commit timestamp; set by the leader.
         waited_for: the partition that it had to wait for, if any, behind a transaction or an entry in flight.
         until_ms: the leader refuses it if its turn comes later; 0: it may wait for ever.
@@ -60,13 +59,12 @@ class Change:
 
     __slots__ = (
         "at_us",
-        "before_us",
         "clears",
+        "closes",
         "done",
         "holder",
         "is_bundle",
         "keeps_times",
-        "leases",
         "least_us",
         "make",
         "mutations",
@@ -92,8 +90,7 @@ class Change:
         self.make = make
         self.is_bundle = False
         self.clears = False
-        self.leases = False
-        self.before_us = 0
+        self.closes = False
         self.space: DiskRoom | None = None
         self.at_us = 0
         self.until_ms = 0
@@ -103,10 +100,6 @@ class Change:
         """Call ``done`` and drop it: it usually refers to this change, and the cycle would keep both alive."""
         done, self.done, self.make = self.done, _heard, None
         done(error)
-
-    @property
-    def is_too_late(self) -> bool:
-        return 0 < self.before_us <= self.at_us
 
     @property
     def is_of_range(self) -> bool:
@@ -369,10 +362,8 @@ def entry_of(changes: list[Change], head: Head) -> tuple[bytes, int, list[Mutati
         stamp = change.at_us = max(stamp, change.least_us)
         if change.clears:
             format_ = CLEARING
-        elif change.leases and format_ == FORMAT:
-            format_ = LEASING
-        if change.is_too_late:
-            continue
+        elif change.closes and format_ == FORMAT:
+            format_ = CLOSING
         for mutation in change.mutations:
             if change.keeps_times:
                 # What comes later must be newer.

@@ -53,7 +53,7 @@ from ourodb.replication.ranges.replica.drain import Drain
 from ourodb.replication.ranges.replica.entries import (
     BACKDATED,
     CLEARING,
-    LEASING,
+    CLOSING,
     Head,
     State,
     changes_of,
@@ -64,7 +64,6 @@ from ourodb.replication.ranges.replica.group import Group
 from ourodb.replication.ranges.replica.intents import Intents
 from ourodb.replication.ranges.replica.known_moments import KnownMoments
 from ourodb.replication.ranges.replica.lifecycle import ReplicaState, moved
-from ourodb.replication.ranges.replica.lock_lease import LockLease
 from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.log_retention import LogRetention
 from ourodb.replication.ranges.replica.pieces import expanded, write_pieces
@@ -144,7 +143,8 @@ class RangeReplica:
         self.read_gate = ReadGate(intents)
         self._past = past
         self.locks = Locks(intents, lambda: self._now_ms, partial(context.contention.note, range_.keyspace))
-        self.lease = LockLease(ports.clock)
+        self.closed_us = self._closed_applied_us = 0
+        """The stamps of the last ``CLOSING`` entry in the log, and of the last applied one."""
         self._changes = Changes(self.locks)
         self._recheck: Callable[[], None] = lambda: arm(self)
         self.put_off = PutOff(self._changes, ports.scheduler, self._recheck)
@@ -279,12 +279,11 @@ class RangeReplica:
             return
         known_since(self._ports.store, self.range.id, rest._moments.since_us)
         self.intents.mark = rest.intents.mark
-        self.lease.note(rest.lease.promised_us)
+        self.closed_us = rest.closed_us
         self._take_part(rest._stamp)
         if rest.leads and self._raft is not None:
             if (row_locks := rest.row_locks) is not None:
                 self.locks.rows = row_locks.split_off(self.range.id, self.range.start, self.intents)
-                self.lease.inherit(rest.lease, is_neighbour=self.range.start == rest.range.end)
             self._driver.feed(self._raft.step(self._now_ms, self._me, TimeoutNow(1)))
 
     @property
@@ -320,7 +319,6 @@ class RangeReplica:
         self._position = (-1, 0)
         state = State.decode(snapshot.data)
         self._stamp, self.epoch_applied, self.epoch_fetched, self.forced = state[:4]
-        self.lease.note(state.lease_us)
         self.intents.mark = mark_of(state, self._now_ms) or self.intents.mark
         self._epoch_noted = self.epoch_applied
         self.intents.load(self._ports.store, self.range)
@@ -414,7 +412,6 @@ class RangeReplica:
             return
         # Such locks are from before a split, and the other range has ignored them.
         self.locks.drop_from(border)
-        self.lease.lose_locks()
         if self.range.has(border):
             self.intents.adopt(self._ports.store, border, self.range.end)
 
@@ -428,7 +425,6 @@ class RangeReplica:
         if sealed is None:
             return False
         self._moments.merge(merge_known_since(store, self.range.id, merge.range, sealed.stamp))
-        self.lease.note(sealed.lease_us)
         if (mark := mark_of(sealed, self._now_ms)) is not None:
             self.intents.mark = joined(self.intents.mark, mark)
         return True
@@ -546,7 +542,7 @@ class RangeReplica:
 
     def _encoded(self, state: State) -> bytes:
         mark = self.intents.mark if self._peers.has_release_4 else None
-        return with_mark(state._replace(lease_us=self.lease.promised_us), mark).encode()
+        return with_mark(state, mark).encode()
 
     def applied_after(self, index: int, bytes_max: int, to: NodeId) -> tuple[Entry, ...] | None:
         """Return applied entries after ``index`` for a replica that fetches rows; None: they are compacted."""
@@ -692,13 +688,9 @@ class RangeReplica:
         return table if table is not None and self.leads and table.term == self.term else None
 
     def begin_row_locks(self) -> RowLocks:
-        """Give this leader an empty table of them."""
-        table = self.locks.rows = RowLocks(self.range.id, self.term, self.intents)
-        self.lease.lose_locks()
+        """Return this leader's table of them, which may be new."""
+        table = self.locks.rows = self.row_locks or RowLocks(self.range.id, self.term, self.intents)
         return table
-
-    def raise_stamp(self, at_us: int) -> None:
-        self._stamp = max(self._stamp, at_us)
 
     @property
     def last_us(self) -> int:
@@ -714,9 +706,15 @@ class RangeReplica:
         is_exact = self.can_give and not self.is_midway and self.applied >= self.at_index.replayed
         return self.applied_us if is_exact and self.applied_us >= self._moments.since_us else 0
 
+    @property
+    def reached_us(self) -> int:
+        """All changes up to then are applied, or have intents. A keeper's time may lie before earlier entries."""
+        has_keeper = self._has_pieces and self._peers.has_release_5
+        return min(self._closed_applied_us, self.applied_us) if has_keeper else self.applied_us
+
     def has_reached(self, at_us: int) -> bool:
         """Whether the rows as of a moment can be read here: all changes up to it are applied, and history kept."""
-        return self._moments.has(at_us, self.applied_us) and self.applied_us >= at_us and self.can_give
+        return self._moments.has(at_us, self.applied_us) and self.reached_us >= at_us and self.can_give
 
     @property
     def past_since_us(self) -> int:
@@ -737,7 +735,9 @@ class RangeReplica:
 
     def advance(self, at_us: int, done: OnCommitted) -> None:
         """Commit an empty entry at or after a moment. Every replica that applies it has all changes up to it."""
-        self.lead(Change((), done, least_us=at_us))
+        change = Change((), done, least_us=at_us)
+        change.closes = self._has_pieces
+        self.lead(change)
 
     @property
     def is_settled(self) -> bool:
@@ -815,8 +815,8 @@ class RangeReplica:
             self._stamp = max(self._stamp, head.stamp)
             self._epoch_noted = max(self._epoch_noted, head.epoch)
             self._retention.floor = max(self._retention.floor, head.floor)
-            if entry.payload[0] == LEASING:
-                self.lease.note(head.stamp + limits.LOCK_LEASE_US)
+            if entry.payload[0] == CLOSING:
+                self.closed_us = max(self.closed_us, head.stamp)
 
     # Rows
 
@@ -847,8 +847,8 @@ class RangeReplica:
             self._past.spoil(head.stamp)
         elif entry.payload[0] == CLEARING:
             clear(self._rows, clearings_of(entry))
-        elif entry.payload[0] == LEASING:
-            self.lease.begin(head.stamp)
+        elif entry.payload[0] == CLOSING:
+            self._closed_applied_us = head.stamp
         mutations = self._changes.made(entry.index, entry.term) or changes_of(entry)
         if head.epoch < self.range.since:
             mutations = [each for each in expanded(mutations) if self._may_write(each.position)]

@@ -43,8 +43,7 @@ class Promised:
         asked_ms: when the leader last went on with their recovery; None: never.
     """
 
-    def __init__(self, at_us: int, is_large: bool) -> None:
-        self.is_large = is_large
+    def __init__(self, at_us: int) -> None:
         self.positions: list[bytes] = []
         self.first = 0
         self.at_us = at_us
@@ -84,14 +83,12 @@ class RowIntents(Intents):
                 yield positions[at], intent
 
     def hides(self, start: bytes, end: bytes | None, at_us: int) -> bool:
-        return bool(self.hidden(0, start, end, at_us))
+        return bool(self.hidden(start, end, at_us))
 
-    def hidden(self, seat: int, start: bytes, end: bytes | None, at_us: int) -> list[bytes]:
-        """Return one position for each transaction that ``hides`` some, except for the large ones of a seat."""
+    def hidden(self, start: bytes, end: bytes | None, at_us: int) -> list[bytes]:
+        """Return one position for each transaction that ``hides`` some."""
         found: list[bytes] = []
         for transaction, promised in self.transactions.items():
-            if promised.is_large and transaction.startswith(seat.to_bytes(8, "big")):
-                continue
             if not at_us or promised.at_us < at_us:
                 for position, intent in self.between(transaction, start, end):
                     if writes(intent):
@@ -218,7 +215,7 @@ class RowIntents(Intents):
     def _add(self, transaction: bytes, intent: Noted, positions: list[bytes]) -> None:
         promised, at_us = self.transactions.get(transaction), intent.at_us
         if promised is None:
-            promised = self.transactions[transaction] = Promised(at_us, bool(intent.row[-1] & LARGE))
+            promised = self.transactions[transaction] = Promised(at_us)
         promised.at_us = min(promised.at_us, at_us)
         start = bisect_left(promised.positions, positions[0], promised.first)
         end = bisect_left(promised.positions, positions[-1], start)

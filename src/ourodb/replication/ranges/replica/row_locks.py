@@ -3,11 +3,14 @@
 All locks of a transaction in a range belong to one *grant*. No other grant has its name, and the table ends with its
 term, so a transaction that names its grant learns whether a lock has lasted. A waiter waits only for holders whose
 modes conflict with its own, never for other waiters, so an upgrade can't wait for a transaction that waits for it.
+
+The keys of a commit's last entry have *unlogged intents*: a stamp on their locks, which ends only with these.
 """
 
 from __future__ import annotations
 
 import struct
+from bisect import bisect_left
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
@@ -30,6 +33,7 @@ class RowGrant:
 
     Attributes:
         modes: the strongest mode in which it holds each position.
+        intended, intended_us: the ascending positions that were given unlogged intents, and their stamp.
         request_number: of its latest request. Earlier ones are late, and are refused.
         named_ms: when the gateway was first told its name; -1: never, so its loss aborts nothing.
         is_writing: an entry of it is queued or in flight, so its locks stay.
@@ -42,12 +46,21 @@ class RowGrant:
         self.name = name
         self.modes: dict[bytes, int] = {}
         self.request_number = 0
+        self.intended: list[bytes] = []
+        self.intended_us = 0
         self.named_ms = -1
         self.is_writing = False
         self.is_void = False
         self.awaited = b""
         self.conflicts = 0
         self.wake: Callable[[], None] | None = None
+
+    def intends(self, position: bytes) -> bool:
+        """Whether it has an unlogged intent there."""
+        intended = self.intended
+        if not intended or position not in self.modes:
+            return False
+        return intended[bisect_left(intended, position, 0, len(intended) - 1)] == position
 
 
 class RowLock:
@@ -67,6 +80,10 @@ class RowLocks:
 
     Attributes:
         grants: by transaction.
+        intending: those that may have unlogged intents.
+        readers: each looks again whether it has to wait for one of these.
+        era: the last in which a majority has confirmed this leader.
+        losses: how often it has taken the locks of transactions that may still commit.
         size: about the bytes that the locks take.
         closed_until_ms: until then only transactions that hold locks here get more.
         drains: how many wait for the holders to end (``drain``).
@@ -75,7 +92,9 @@ class RowLocks:
     def __init__(self, number: int, term: int, intents: Intents) -> None:
         self.term = term
         self.grants: dict[bytes, RowGrant] = {}
-        self.size = 0
+        self.intending: dict[RowGrant, None] = {}
+        self.readers: list[Callable[[], None]] = []
+        self.era = self.losses = self.size = 0
         self.closed_until_ms = 0
         self.drains = 0
         self._number = number
@@ -102,6 +121,9 @@ class RowLocks:
             for lock in locks:
                 if conflicts >> lock.mode & 1 and lock.grant is not grant:
                     return lock.grant.transaction, lock.holder_xid
+            for lock in locks:
+                if lock.grant is not grant and lock.grant.intends(position):
+                    return b"", 0
         return self._blocking_intent(grant, position, conflicts)
 
     def _blocking_intent(self, grant: RowGrant, position: bytes, conflicts: int) -> Blocker | None:
@@ -146,7 +168,30 @@ class RowLocks:
                 self.size -= limits.ROW_LOCK_BYTES + len(position)
         if kept:
             self._locks[position] = kept
+        if not grant.modes:
+            self.intending.pop(grant, None)
         self.wake(position)
+
+    # Unlogged intents
+
+    def intend(self, grant: RowGrant, positions: list[bytes], at_us: int) -> None:
+        """Replace a grant's unlogged intents."""
+        grant.intended, grant.intended_us = positions, at_us
+        self.intending[grant] = None
+
+    def hides(self, start: bytes, end: bytes, at_us: int) -> bool:
+        """Whether a position in [start, end) has an unlogged intent from before a moment."""
+        for grant in self.intending:
+            if grant.intended_us < at_us:
+                for at in range(bisect_left(grant.intended, start), bisect_left(grant.intended, end)):
+                    if grant.intended[at] in grant.modes:
+                        return True
+        return False
+
+    def wake_readers(self) -> None:
+        readers, self.readers = self.readers, []
+        for reader in readers:
+            reader()
 
     # Queues
 
@@ -195,6 +240,7 @@ class RowLocks:
                     left -= 1
                 if not grant.modes:
                     del self.grants[grant.transaction]
+                    self.intending.pop(grant, None)
                     self._newest = []
 
     def take_out(self, start: bytes) -> dict[bytes, list[RowLock]]:
@@ -205,6 +251,8 @@ class RowLocks:
             for lock in locks:
                 lock.grant.modes.pop(position, None)
                 self.size -= limits.ROW_LOCK_BYTES + len(position)
+        for grant in self.intending:
+            grant.intended = grant.intended[: bisect_left(grant.intended, start)]
         return found
 
     def split_off(self, number: int, start: bytes, intents: Intents) -> RowLocks:
@@ -217,6 +265,8 @@ class RowLocks:
                 old.named_ms,
                 old.is_void,
             )
+            if old in self.intending:
+                table.intend(grant, old.intended, old.intended_us)
         for position, locks in self.take_out(start).items():
             for lock in locks:
                 table.take(

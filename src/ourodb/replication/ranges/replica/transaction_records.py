@@ -26,7 +26,7 @@ class Promise(msgspec.Struct, array_like=True, gc=False, omit_defaults=True, tag
 
 WRITES: Final = 4
 LARGE: Final = 8
-"""The reads of the commit's own seat pass this intent: they wait at the gateway until it is resolved."""
+"""Only 0.3.0 sets and heeds this bit."""
 
 
 class RowPromise(Promise, tag=0):

@@ -1,0 +1,74 @@
+"""A gateway's ticks: its questions to the keeper (``replica.keeper``).
+
+One tick is under way at a time, for all who have asked before it left. Its answer also confirms that no later seat has
+opened, since every range logs a seat before that. Below ``RELEASE_5`` a tick confirms only this.
+"""
+
+from __future__ import annotations
+
+from ourodb.base import limits
+from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.messages.read_messages import (
+    DONE,
+    Answer,
+    Confirm,
+    OnAnswer,
+    Tick,
+)
+from ourodb.replication.kv.replica.keeper import CEILING_POSITION
+from ourodb.replication.ranges.client.requests import RETRY_MS
+
+
+class Ticks:
+    """Those who wait for a tick of one gateway."""
+
+    def __init__(self, ranges: SeatRanges) -> None:
+        self._ranges = ranges
+        self._client = ranges.client
+        self._waiting: list[OnAnswer] = []
+        self._asking: list[OnAnswer] = []
+        self._wishes = self._asked_wishes = 0
+        self._asked_ms = 0
+
+    def ask(self, wishes: int, done: OnAnswer) -> None:
+        """Call ``done`` with the answer to the next tick, which the clock has heard; or with its failure."""
+        if not self._waiting and not self._asking:
+            self._client.range_store.at_end(self._begin)
+        self._waiting.append(done)
+        self._wishes |= wishes
+
+    def _begin(self) -> None:
+        self._asked_ms, self._asked_wishes = self._client.peers.now_ms(), 0
+        self._send()
+
+    def _send(self) -> None:
+        self._asking += self._waiting
+        self._asked_wishes |= self._wishes
+        self._waiting, self._wishes = [], 0
+        range_ = self._ranges.at(CEILING_POSITION)
+        item = self._tick(range_) if self._ranges.has_release_5 else Confirm()
+        self._ranges.ask(range_, item, limits.GATEWAY_PATIENCE_MS, self._answered)
+
+    def _tick(self, range_: Range) -> Tick:
+        own = self._client.range_store.replicas.get(range_.id)
+        may_vouch = own is not None and own.can_give and own.remembers and own.forced == range_.forced
+        term = own.term if own is not None and may_vouch else 0
+        return Tick(self._ranges.clock.now_us(), self._asked_wishes, self._client.peers.me, term)
+
+    def _answered(self, answer: Answer) -> None:
+        if answer.outcome == DONE:
+            self._ranges.clock.era = answer.era
+        elif self._has_patience():
+            self._client.scheduler.after(RETRY_MS, self._send)
+            return
+        asking, self._asking = self._asking, []
+        if self._waiting:
+            self._client.range_store.at_end(self._begin)
+        for done in asking:
+            done(answer)
+
+    def _has_patience(self) -> bool:
+        most_ms = limits.GATEWAY_READ_MS_MAX
+        is_in_vain = self._client.is_away(self._ranges.at(CEILING_POSITION), most_ms)
+        return self._client.peers.now_ms() - self._asked_ms < most_ms and not is_in_vain
