@@ -15,6 +15,7 @@ from ourodb.postgres.account import Account
 from ourodb.postgres.folder import IMAGE_PIECE_BYTES, IMAGE_PREFIX
 from ourodb.postgres.gateway_socket import GatewaySocket
 from ourodb.replication.kv.messages import protocol
+from ourodb.server.net.loop import Passes
 from ourodb.testing.ring import Ring
 
 
@@ -22,9 +23,9 @@ def test_another_user_gets_no_session(tmp_path: Path, monkeypatch: pytest.Monkey
     other = os.geteuid() + 1
     monkeypatch.setattr(os, "geteuid", lambda: other)
     monkeypatch.chdir(tmp_path)
-    listener = GatewaySocket(None, Account("other", other, other), lambda: None)
 
     async def connect() -> None:
+        listener = GatewaySocket(None, Account("other", other, other), Passes(asyncio.get_running_loop()))
         await listener.listen(Path("gateway"))
         reader, writer = await asyncio.open_unix_connection("gateway")
         assert await reader.read() == b""
@@ -72,5 +73,8 @@ def test_answers_arrive_before_a_close(tmp_path, monkeypatch, ends_seat) -> None
             writer.close()
             listener.close()
 
-    listener = GatewaySocket(Gateway(), Account("own", os.geteuid(), os.getegid()), lambda: None)
-    assert uvloop.run(received()) == b"one two"
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        listener = GatewaySocket(
+            Gateway(), Account("own", os.geteuid(), os.getegid()), Passes(runner.get_loop())
+        )
+        assert runner.run(received()) == b"one two"

@@ -12,7 +12,7 @@ import socket
 import struct
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, cast
+from typing import Final, Protocol, cast
 
 import structlog
 
@@ -27,6 +27,14 @@ CREDENTIALS: Final = struct.Struct("iII")
 """Linux's ``struct ucred``: process, user and group."""
 
 
+class LoopPasses(Protocol):
+    """``server.net.loop.Passes``, which lies above this package."""
+
+    def arm(self) -> None: ...
+
+    def flush_once(self, flush: Callable[[], None]) -> None: ...
+
+
 class GatewaySocket:
     """Listens for one seat.
 
@@ -35,10 +43,11 @@ class GatewaySocket:
         is_used: a backend has sent something since the supervisor cleared this.
     """
 
-    def __init__(self, gateway: SeatGateway, account: Account, arm: Callable[[], None]) -> None:
+    def __init__(self, gateway: SeatGateway, account: Account, passes: LoopPasses) -> None:
         self.gateway = gateway
         self.account = account
-        self.arm = arm
+        self.arm: Callable[[], None] = passes.arm
+        self._passes = passes
         self.is_used = False
         self.connections: dict[asyncio.Transport, None] = {}
         self._server: asyncio.Server | None = None
@@ -53,7 +62,7 @@ class GatewaySocket:
     def send(self, transport: asyncio.Transport, answer: bytes) -> None:
         """Send after this loop pass: a backend that wakes may take the node's processor, and empty its caches."""
         if not self._answers:
-            asyncio.get_running_loop().call_soon(self.flush)
+            self._passes.flush_once(self.flush)
         self._answers.append((transport, answer))
 
     def flush(self) -> None:

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -26,7 +25,7 @@ from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
-from ourodb.postgres.gateway_socket import GatewaySocket
+from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
 from ourodb.postgres.heirs import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 from ourodb.postgres.installation import Installation
 from ourodb.postgres.option_warnings import announce_options, passwords_agree
@@ -58,12 +57,12 @@ class Supervisor:
         installation: Installation,
         calls: Calls,
         activity: Activity,
-        arm: Callable[[], None],
+        passes: LoopPasses,
     ) -> None:
         self._node = node
         self._installation = installation
         self._activity = activity
-        self._arm = arm
+        self._passes = passes
         config = installation.config
         self._address = format_address(config.advertise or config.listen, config.postgres)
         self._local = LocalServer(str(installation.programs), installation.account.name)
@@ -111,7 +110,7 @@ class Supervisor:
         return replace(self._local, pid=server.pid, connections=len(server.socket.connections))
 
     def _on_seated(self, gateway: SeatGateway) -> None:
-        socket = GatewaySocket(gateway, self._installation.account, self._arm)
+        socket = GatewaySocket(gateway, self._installation.account, self._passes)
         self._server = Server(
             self._installation,
             self._node.view.seat.number,
@@ -150,11 +149,11 @@ class Supervisor:
     def _stand(self) -> None:
         if not self._stopped.is_set():
             self._node.seat.stand(self._on_seated, self._on_unseated, self._defers)
-            self._arm()
+            self._passes.arm()
 
     def _withdraw(self) -> None:
         self._node.seat.withdraw()
-        self._arm()
+        self._passes.arm()
 
     def _defers(self) -> bool:
         """Whether a vacant seat had better go to another node."""
@@ -184,7 +183,7 @@ class Supervisor:
             if not server.is_stopping:
                 self._note_crash(server, reason)
             self._node.seat.resign()
-            self._arm()
+            self._passes.arm()
         else:
             await self._stand_back(reason)
 

@@ -282,9 +282,7 @@ class Daemon:
             if not task.cancelled() and (error := task.exception()) and not self.ended.done():
                 self.ended.set_exception(error)
 
-        self._postgres = Supervisor(
-            self.member, self._installation, self.calls, self._activity, self.passes.arm
-        )
+        self._postgres = Supervisor(self.member, self._installation, self.calls, self._activity, self.passes)
         self._postgres.start().add_done_callback(on_done)
 
     def _build_node(self) -> Node:
@@ -321,6 +319,7 @@ class Daemon:
         transport.on_fault = self._on_peer_fault
         transport.claim = self.guard.claim
         self.passes.settle = node.settle
+        self.store.at_end_of_pass = self.passes.flush_once
 
     def _build_admin(self, node: Member) -> None:
         self._activity = Activity(node)

@@ -52,7 +52,8 @@ from ourodb.cluster.metadata.move_driver import awaited_for
 from ourodb.cluster.metadata.refusals import decode_refusal, encode_refusal
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView, node_info
-from ourodb.cluster.raft.messages import Entry, EntryKind, encode_voters
+from ourodb.cluster.raft.codec import encode_voters
+from ourodb.cluster.raft.messages import Entry, EntryKind
 from ourodb.cluster.topology.moves import ALTER, Stage, Wish
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.cluster.topology.rebalancing import unevenness

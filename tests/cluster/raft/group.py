@@ -17,6 +17,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 
 from ourodb.base.ports import NodeId, Random
+from ourodb.cluster.raft.codec import decode_message, decode_voters, encode_message, encode_voters
 from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
 from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored
@@ -32,10 +33,6 @@ from ourodb.cluster.raft.messages import (
     TimeoutNow,
     Vote,
     VoteReply,
-    decode_message,
-    decode_voters,
-    encode_message,
-    encode_voters,
 )
 from ourodb.cluster.raft.raft import Raft, Role
 
@@ -253,6 +250,7 @@ class Machine:
     post: Callable[[NodeId, Send], None]
     overlaps: bool = False
     may_rest: bool = False
+    is_thrifty: bool = False
     syncs_later: bool = False
     written: Disk | None = None
     reachable: tuple[NodeId, ...] = ()
@@ -272,7 +270,14 @@ class Machine:
         if self.syncs_later:
             self.written = replace(self.disk, entries=dict(self.disk.entries))
         self.raft = Raft(
-            self.id, stored, self.chance, TIMING, now_ms, overlaps=self.overlaps, may_rest=self.may_rest
+            self.id,
+            stored,
+            self.chance,
+            TIMING,
+            now_ms,
+            overlaps=self.overlaps,
+            may_rest=self.may_rest,
+            is_thrifty=self.is_thrifty,
         )
         self.index, self.chain = 0, START
         if stored.snapshot is not None:

@@ -41,6 +41,7 @@ from tests.cluster.raft.group import Group, Letter, Machine, bootstrap
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.raft import messages
+from ourodb.cluster.raft.codec import decode_message, decode_voters, encode_message, is_ordered
 from ourodb.cluster.raft.effects import Apply, Confirmed, Effect, Output, Persist, Restore, Send
 from ourodb.cluster.raft.log import Stored, force_voters
 from ourodb.cluster.raft.messages import (
@@ -57,10 +58,6 @@ from ourodb.cluster.raft.messages import (
     TimeoutNow,
     Vote,
     VoteReply,
-    decode_message,
-    decode_voters,
-    encode_message,
-    is_ordered,
 )
 
 

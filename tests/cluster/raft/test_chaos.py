@@ -50,6 +50,7 @@ class Chaos:
                 may_rest=may_rest,
             )
             machine.syncs_later = machine.overlaps and rng.random() < 0.7
+            machine.is_thrifty = machine.overlaps and me % 2 == 1
             machine.start(0)
         self.blank = [me for me in ids if me not in voters]
         # Some runs have many faults of one kind, some none: both find what an even mixture hides.

@@ -14,8 +14,9 @@ from tests.cluster.raft.group import bootstrap
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.cluster.raft.codec import decode_voters, encode_voters
 from ourodb.cluster.raft.log import Log, Stored, force_voters
-from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters, encode_voters
+from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)
 GROUPS = [(A,), (A, B), (A, B, C), (B, C)]

@@ -14,6 +14,7 @@ from hypothesis import strategies as st
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.cluster.raft.codec import decode_message, decode_voters, encode_message, encode_voters
 from ourodb.cluster.raft.messages import (
     Append,
     AppendReply,
@@ -28,10 +29,6 @@ from ourodb.cluster.raft.messages import (
     TimeoutNow,
     Vote,
     VoteReply,
-    decode_message,
-    decode_voters,
-    encode_message,
-    encode_voters,
 )
 from ourodb.errors import ProtocolError
 

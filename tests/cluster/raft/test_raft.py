@@ -14,10 +14,11 @@ from tests.cluster.raft.script import Fixed
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.cluster.raft.codec import encode_voters
 from ourodb.cluster.raft.effects import Apply, Persist
 from ourodb.cluster.raft.leadership import Timing
 from ourodb.cluster.raft.log import Stored
-from ourodb.cluster.raft.messages import Append, Entry, EntryKind, Snapshot, encode_voters
+from ourodb.cluster.raft.messages import Append, Entry, EntryKind, Snapshot
 from ourodb.cluster.raft.raft import MOVES, Raft, Role
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)

@@ -16,7 +16,7 @@ from ourodb.base import limits
 from ourodb.base.limits import KIB, MIB
 from ourodb.base.ports import DATA
 from ourodb.cluster.peer.messages import Verb
-from ourodb.cluster.raft.messages import decode_message
+from ourodb.cluster.raft.codec import decode_message
 from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.raft.window import Window
 from ourodb.errors import Overloaded

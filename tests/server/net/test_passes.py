@@ -74,3 +74,17 @@ def test_a_failure_to_settle_keeps_everything_back() -> None:
         assert flushed == [1]
 
     run(test)
+
+
+def test_what_settle_sends_leaves_in_the_same_pass() -> None:
+    async def test() -> None:
+        said: list[str] = []
+        passes = Passes(asyncio.get_running_loop())
+        passes.settle = lambda: passes.flush_once(lambda: said.append("once"))
+        passes.add_flusher(lambda: said.append("always"))
+        passes.arm_flushers()
+        for _ in range(3):
+            await asyncio.sleep(0)
+        assert said == ["always", "once"]
+
+    run(test)

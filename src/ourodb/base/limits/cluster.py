@@ -109,6 +109,13 @@ RAFT_ELECTION_ROUND_TRIPS: Final = 4
 RAFT_HEARTBEAT_MS: Final = 200
 """A leader's heartbeat interval; the leader checks for lost entries as often."""
 
+RAFT_THRIFT_MS: Final = 20
+"""A thrifty leader asks all followers once the quickest have taken so long, or twice as long."""
+
+RAFT_THRIFT_ENTRIES_MAX: Final = 32
+RAFT_THRIFT_BYTES_MAX: Final = 16 * KIB
+"""It holds so many entries back from the others at most, each up to this size."""
+
 RAFT_VOTERS_MAX: Final = 9
 """Voters of a group. Three to five are enough; a few more while they are replaced."""
 

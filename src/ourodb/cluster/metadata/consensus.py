@@ -38,19 +38,11 @@ from ourodb.cluster.metadata.peers import Peers
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.peer.messages import Verb
+from ourodb.cluster.raft.codec import decode_message, decode_voters, encode_message, is_ordered
 from ourodb.cluster.raft.driver import Driver
 from ourodb.cluster.raft.effects import Apply, Confirmed, Output, Persist, Restore, Send
 from ourodb.cluster.raft.log import Stored
-from ourodb.cluster.raft.messages import (
-    Append,
-    Entry,
-    EntryKind,
-    Snapshot,
-    decode_message,
-    decode_voters,
-    encode_message,
-    is_ordered,
-)
+from ourodb.cluster.raft.messages import Append, Entry, EntryKind, Snapshot
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.raft.timing import Timing
 from ourodb.cql.schema.changes import SchemaChangeEvent

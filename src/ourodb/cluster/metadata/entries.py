@@ -162,7 +162,9 @@ class EntryLog:
         Raises:
             StoreError, Overloaded: nothing was written.
         """
-        writes: list[Write] = [(METADATA, self._state_key, _encode_state(persist.term, persist.vote))]
+        writes: list[Write] = []
+        if persist.term != self.term or persist.vote != self.vote or persist.snapshot is not None:
+            writes.append((METADATA, self._state_key, _encode_state(persist.term, persist.vote)))
         entries, snapshot = self._entries, self.snapshot
         if persist.truncate_from is not None and persist.truncate_from <= self.last_index:
             cut = max(persist.truncate_from - self._first, 0)

@@ -87,7 +87,8 @@ from ourodb.cluster.metadata.ranges import (
 from ourodb.cluster.metadata.refusals import encode_refusal
 from ourodb.cluster.metadata.restore_state import Restores
 from ourodb.cluster.metadata.view import ClusterView, by_id
-from ourodb.cluster.raft.messages import Entry, EntryKind, decode_voters
+from ourodb.cluster.raft.codec import decode_voters
+from ourodb.cluster.raft.messages import Entry, EntryKind
 from ourodb.cluster.topology.allocation import choose_tokens
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import (

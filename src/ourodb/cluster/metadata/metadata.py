@@ -46,8 +46,9 @@ from ourodb.cluster.metadata.submissions import OnApplied, Proposals, Submission
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.metadata.voters import VoterUpkeep
 from ourodb.cluster.peer.messages import FAILED, REPLY, Verb
+from ourodb.cluster.raft.codec import decode_voters
 from ourodb.cluster.raft.log import Stored, force_voters
-from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters
+from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot
 from ourodb.cql.schema.changes import Change
 from ourodb.cql.schema.snapshot import encode_schema
 from ourodb.errors import InvalidRequest, OuroError, ProtocolError, StoreDamaged

@@ -10,6 +10,10 @@ builds on the last entry sent. The owner sends entries, snapshots and checks in 
 refuses a check only after a loss. The leader then goes back, once for all refusals of that attempt. Heartbeats may
 overtake all these, so they build only on what the peer is known to have.
 
+A *thrifty* leader asks only the followers that have answered first since its last heartbeat, as many as a majority
+needs. The others get their entries with the next heartbeat, in one message and one fsync, or once these are slow.
+Source: Moraru et al. 2013, "There is more consensus in egalitarian parliaments".
+
 Check-quorum: a leader that hasn't heard a majority for an election timeout steps down, since the others may have
 elected another one, and its clients should look for that one. Source: Ongaro's thesis, section 6.2; etcd raft.
 """
@@ -22,7 +26,7 @@ from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.raft.log import ENTRY_BYTES, Log
 from ourodb.cluster.raft.messages import Append, AppendReply, InstallSnapshot, Message, TimeoutNow
-from ourodb.cluster.raft.progress import SNAPSHOT, Progress
+from ourodb.cluster.raft.progress import REPLICATE, SNAPSHOT, Progress
 from ourodb.cluster.raft.rounds import Rounds
 from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.raft.window import Window
@@ -38,6 +42,7 @@ class Leadership:
 
     Attributes:
         peers: all voters but the leader itself, and the learners.
+        quickest: the voters that a thrifty leader asks, once they are enough.
         leaving: the voter that an uncommitted entry removes.
         heartbeat_at_ms: when ``beat`` is due.
         transfer_to: the target of a leadership transfer.
@@ -47,11 +52,14 @@ class Leadership:
     """
 
     __slots__ = (
+        "_checked",
         "_group",
+        "_is_thrifty",
         "_learners",
         "_log",
         "_me",
         "_overlaps",
+        "_race",
         "_rested_ms",
         "_rounds",
         "_send",
@@ -64,6 +72,7 @@ class Leadership:
         "is_resting",
         "leaving",
         "peers",
+        "quickest",
         "rest_from_ms",
         "transfer_to",
     )
@@ -80,6 +89,7 @@ class Leadership:
         send: Callable[[NodeId, Message], None],
         *,
         overlaps: bool,
+        is_thrifty: bool,
         windows: dict[NodeId, Window],
         group: int,
     ) -> None:
@@ -90,6 +100,10 @@ class Leadership:
         self._rounds = rounds
         self._send = send
         self._overlaps = overlaps
+        self._is_thrifty = is_thrifty
+        self.quickest: list[NodeId] = []
+        self._race = self._checked = (0, 0)
+        """The last index and round before ``quickest`` was emptied, and at the last ``check_thrift``."""
         self._windows = windows
         self._group = group
         self._transfer_until_ms = now_ms
@@ -155,6 +169,7 @@ class Leadership:
         """Add new members as peers; remove and return the peers that are members no more."""
         if not self.peers:
             self.heartbeat_at_ms = now_ms + self._timing.heartbeat_ms
+        self._begin_race()
         members = dict.fromkeys((*self._log.voters, *self._learners))
         members.pop(self._me, None)
         for member in members:
@@ -203,20 +218,49 @@ class Leadership:
 
     # --- reads
 
-    def ask(self, commit: int, is_thrifty: bool = False) -> int:
-        """Begin a round and send it to every voter.
-
-        Args:
-            is_thrifty: mostly ask only those that have confirmed the last round. If one has failed since, this round
-                waits for the next heartbeat.
-        """
-        asked = self._rounds.quickest if is_thrifty and not self._rounds.open else []
+    def ask(self, commit: int) -> int:
+        """Begin a round and send it to the voters."""
         self._rounds.asked += 1
-        for to in asked or self._log.voters:
+        for to in self._log.voters:
             peer = self.peers.get(to)
-            if peer is not None:
+            if peer is not None and not self._is_spared(to):
                 self._send_heartbeat(to, peer, commit)
         return self._rounds.asked
+
+    # --- thrift
+
+    def _begin_race(self) -> None:
+        self.quickest = []
+        self._race = self._log.last_index, self._rounds.asked
+
+    def _note_place(self, sender: NodeId, reply: AppendReply) -> None:
+        is_new = reply.index > self._race[0] or (reply.round or 0) > self._race[1]
+        is_current = reply.index >= self._race[0]
+        if is_new and is_current and sender in self._log.voters and sender not in self.quickest:
+            self.quickest.append(sender)
+
+    def _has_quickest(self) -> bool:
+        return len(self.quickest) + 1 >= majority(self._log.voters)
+
+    def _is_spared(self, member: NodeId) -> bool:
+        if not self.quickest or member in self.quickest or self.transfer_to is not None:
+            return False
+        return self._has_quickest() and member in self._log.voters and self._me in self._log.voters
+
+    def _may_lag(self, peer: Progress) -> bool:
+        if peer.next <= self._race[0] or peer.state != REPLICATE:
+            return False
+        count = self._log.last_index - peer.next
+        return (
+            count < limits.RAFT_THRIFT_ENTRIES_MAX
+            and self._log.bytes_at(self._log.last_index) <= limits.RAFT_THRIFT_BYTES_MAX
+        )
+
+    def check_thrift(self, now_ms: int, commit: int) -> None:
+        """See ``Raft.check_thrift``."""
+        if commit < self._checked[0] or self._rounds.confirmed < self._checked[1]:
+            self.beat(now_ms, commit)
+        self._checked = self._log.last_index, self._rounds.asked
 
     # --- rest
 
@@ -251,7 +295,7 @@ class Leadership:
         they answer.
         """
         self.is_resting = False
-        self._rounds.quickest = []
+        self._begin_race()
         self.heartbeat_at_ms = now_ms + self._timing.heartbeat_ms
         for peer in self.peers.values():
             if self._rested_ms - peer.heard_ms < self._election_ms:
@@ -264,7 +308,9 @@ class Leadership:
         if self.transfer_to is not None and now_ms >= self._transfer_until_ms:
             self._give_up_transfer()
         self.heartbeat_at_ms = now_ms + self._timing.heartbeat_ms
-        self._rounds.quickest = []
+        if self.quickest:
+            self._begin_race()
+            self.replicate(commit)
         for to, peer in self.peers.items():
             self._send_heartbeat(to, peer, commit)
             if peer.in_flight and peer.needs_check(now_ms, self._timing.round_trip_ms(to)):
@@ -280,6 +326,8 @@ class Leadership:
         """
         last_index = self._log.last_index
         for to, peer in self.peers.items():
+            if peer.next <= last_index and self._is_spared(to) and self._may_lag(peer):
+                continue
             while peer.next <= last_index and (room := peer.room(self._log.bytes_at(peer.next))):
                 self._send_next(to, peer, room, commit)
             if not self._overlaps and not peer.in_flight and peer.told < min(commit, peer.match):
@@ -296,6 +344,8 @@ class Leadership:
             self._rounds.answer(sender, reply.round)
         if reply.is_accepted:
             self._matched(peer, reply.index)
+            if self._is_thrifty and not self._has_quickest():
+                self._note_place(sender, reply)
         elif peer.shows_loss(reply.index, reply.attempt or 0):
             peer.go_back(self._log.last_at_most(reply.conflict_index, reply.conflict_term) + 1)
         if sender == self.transfer_to:

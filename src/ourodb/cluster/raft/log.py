@@ -18,7 +18,8 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot, decode_voters, encode_voters
+from ourodb.cluster.raft.codec import decode_voters, encode_voters
+from ourodb.cluster.raft.messages import Entry, EntryKind, Snapshot
 
 ENTRY_BYTES: Final = 64
 """What an entry costs beside its payload, in memory and in a message."""

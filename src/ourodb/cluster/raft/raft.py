@@ -25,6 +25,7 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId, Random
+from ourodb.cluster.raft.codec import encode_voters, is_ordered
 from ourodb.cluster.raft.effects import Output, Persist
 from ourodb.cluster.raft.leadership import Leadership, majority
 from ourodb.cluster.raft.log import Log, Stored
@@ -42,8 +43,6 @@ from ourodb.cluster.raft.messages import (
     TimeoutNow,
     Vote,
     VoteReply,
-    encode_voters,
-    is_ordered,
 )
 from ourodb.cluster.raft.pending import Pending
 from ourodb.cluster.raft.rounds import Rounds
@@ -105,6 +104,7 @@ class Raft:
         "_votes",
         "_windows",
         "commit",
+        "is_thrifty",
         "leader",
         "learners",
         "may_rest",
@@ -123,6 +123,7 @@ class Raft:
         *,
         overlaps: bool = False,
         may_rest: bool = False,
+        is_thrifty: bool = False,
         needs_all: bool = False,
         turn: tuple[int, int] = (0, 1),
         windows: dict[NodeId, Window] | None = None,
@@ -135,6 +136,7 @@ class Raft:
             overlaps: send entries while they are being written; the driver must then call ``persisted`` and send
                 ``Output.ahead``. The machines of a group may differ in this.
             may_rest: see the attribute; the owners must then call ``wake``.
+            is_thrifty: see ``leadership``; the owner must then call ``check_thrift``.
             needs_all: all machines start from backups of different moments, and may have applied entries that only some
                 of the logs have; see the property.
             windows: shared by all groups of this node, whose owner calls ``Window.give_turns``; None: its own.
@@ -144,6 +146,7 @@ class Raft:
         self._random = random
         self._overlaps = overlaps
         self.may_rest = may_rest
+        self.is_thrifty = is_thrifty
         self.turn = turn
         self._rests = False
         self._timing = timing
@@ -266,6 +269,18 @@ class Raft:
             self._leadership.replicate(self.commit)
         return self._output(now_ms)
 
+    @property
+    def awaits_quickest(self) -> bool:
+        """Whether this leader waits for followers, and hasn't asked all."""
+        is_waiting = self.commit < self._log.last_index or self._rounds.confirmed < self._rounds.asked
+        return is_waiting and self._leadership is not None and bool(self._leadership.quickest)
+
+    def check_thrift(self, now_ms: int) -> Output:
+        """Ask all followers if this leader has waited since the last call; due while it ``awaits_quickest``."""
+        if self._leadership is not None:
+            self._leadership.check_thrift(now_ms, self.commit)
+        return self._output(now_ms)
+
     def release_windows(self) -> None:
         """Give up this group's part of the shared windows; the driver calls this before it drops the machine."""
         if self._leadership is not None:
@@ -353,11 +368,9 @@ class Raft:
         self._advance(leadership)
         return first, self._output(now_ms)
 
-    def confirm(self, now_ms: int, is_thrifty: bool = False) -> tuple[int | None, Output]:
+    def confirm(self, now_ms: int) -> tuple[int | None, Output]:
         """Begin to confirm that this machine still leads; a linearizable read calls this after it has arrived.
 
-        Args:
-            is_thrifty: see ``Leadership.ask``.
         Returns:
             A round. Once ``Confirmed`` has it or a later one, the applied state includes every write acknowledged
             before this call. No ``Confirmed`` comes if the leadership ends first. None: the machine isn't the leader,
@@ -367,7 +380,7 @@ class Raft:
         leadership = self._rouse(now_ms)
         if leadership is None or leadership.is_handed_over or self._log.term_at(self.commit) != self.term:
             return None, Output([])
-        number = leadership.ask(self.commit, is_thrifty)
+        number = leadership.ask(self.commit)
         return number, self._output(now_ms)
 
     def is_confirmed_by(self, voter: NodeId, term: int) -> bool:
@@ -538,6 +551,7 @@ class Raft:
             now_ms,
             self._send_as_leader,
             overlaps=self._overlaps,
+            is_thrifty=self.is_thrifty,
             windows=self._windows,
             group=self._group,
         )

@@ -24,15 +24,13 @@ class Rounds:
     Attributes:
         asked: the last round begun.
         confirmed: the last round reported to the driver.
-        quickest: the followers that have confirmed it, until the next heartbeat.
     """
 
-    __slots__ = ("_answered", "_counted_from", "asked", "confirmed", "quickest")
+    __slots__ = ("_answered", "_counted_from", "asked", "confirmed")
 
     def __init__(self) -> None:
         self.asked = 0
         self.confirmed = 0
-        self.quickest: list[NodeId] = []
         self._counted_from = 0
         self._answered: dict[NodeId, int] = {}
 
@@ -50,7 +48,6 @@ class Rounds:
         """Ignore all replies to the rounds begun so far."""
         self._counted_from = self.asked + 1
         self._answered.clear()
-        self.quickest = []
 
     def ask_again(self) -> None:
         """Count replies again, with a new round in place of those that were left open."""
@@ -66,10 +63,10 @@ class Rounds:
         """The last round that a majority of the voters has answered, if the driver doesn't know of it yet."""
         if self.asked == self.confirmed or self.asked < self._counted_from:
             return None
-        answers = sorted(self.asked if voter == me else self._answered.get(voter, 0) for voter in voters)
+        answers = [self.asked if voter == me else self._answered.get(voter, 0) for voter in voters]
+        answers.sort()
         number = answers[(len(answers) - 1) // 2]
         if number <= self.confirmed:
             return None
         self.confirmed = number
-        self.quickest = [voter for voter, answered in self._answered.items() if answered >= number]
         return number

@@ -21,7 +21,8 @@ from ourodb.base.ports import DATA, URGENT, Link, NodeId, Timer
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.peer.messages import Verb
-from ourodb.cluster.raft.messages import Message, decode_message, encode_message, is_ordered
+from ourodb.cluster.raft.codec import decode_message, encode_message, is_ordered
+from ourodb.cluster.raft.messages import Message
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.difference import changed, difference
 from ourodb.cql.schema.model import HISTORY_SECONDS, Table
@@ -63,6 +64,7 @@ from ourodb.replication.ranges.replica.seals import Seals
 from ourodb.replication.ranges.replica.snapshot_fetch import mark_unfinished
 from ourodb.replication.ranges.replica.snapshot_source import SnapshotSource
 from ourodb.replication.ranges.replica.split_replicas import SplitReplicas
+from ourodb.replication.ranges.replica.thrift import Thrift
 from ourodb.replication.ranges.replica.truncated import Truncated
 from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.storage.spans import uncovered
@@ -131,6 +133,8 @@ class RangeStore:
         self._replica = replica
         self._armed: dict[RangeReplica, None] = {}
         self._ending: list[Callable[[], None]] = []
+        self._is_ending = False
+        self._thrift = Thrift(ports.scheduler)
         self._view = view
         self._applied_epoch = epoch
         self.loads = Loads(ports.clock, self.replicas)
@@ -400,11 +404,16 @@ class RangeStore:
     def settle(self) -> None:
         """End the loop pass: run its callbacks, then settle the armed replicas."""
         ending, self._ending = self._ending, []
-        for callback in ending:
-            callback()
+        self._is_ending = True
+        try:
+            for callback in ending:
+                callback()
+        finally:
+            self._is_ending = False
         armed, self._armed = self._armed, {}
         for replica in armed:
             replica.settle()
+            self._thrift.watch(replica.group)
 
     def hand_over(self) -> None:
         """Transfer the leadership of all ranges to other nodes, since this one is about to stop."""
@@ -505,7 +514,7 @@ class RangeStore:
         self._ending.append(callback)
 
     def _arm(self, replica: RangeReplica) -> None:
-        if not self._armed:
+        if not self._armed and not self._is_ending:
             self._ports.arm()
         self._armed[replica] = None
 

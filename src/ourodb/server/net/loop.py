@@ -7,8 +7,11 @@ import os
 import random
 import time
 from collections.abc import Callable
+from typing import Final
 
 from ourodb.base.ports import Timer
+
+RETRY_S: Final = 0.1
 
 
 class SystemClock:
@@ -35,7 +38,8 @@ class SystemRandom:
         return os.urandom(count)
 
     def below(self, bound: int) -> int:
-        return self._numbers.randrange(bound)
+        # This is several times faster, and as good as even for small bounds.
+        return int(self._numbers.random() * bound) if 0 < bound < 1 << 32 else self._numbers.randrange(bound)
 
 
 class LoopScheduler:
@@ -68,13 +72,14 @@ class Passes:
         settle: called first at the end of each pass.
     """
 
-    __slots__ = ("_armed", "_flushers", "_loop", "settle")
+    __slots__ = ("_armed", "_flushers", "_is_settling", "_loop", "_once", "settle")
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.settle: Callable[[], None] = lambda: None
         self._loop = loop
         self._flushers: list[Callable[[], None]] = []
-        self._armed = False
+        self._once: list[Callable[[], None]] = []
+        self._armed = self._is_settling = False
 
     def add_flusher(self, flush: Callable[[], None]) -> None:
         """Call ``flush`` at the end of each armed pass, after ``settle`` and the flushers that were added before."""
@@ -86,8 +91,27 @@ class Passes:
             self._armed = True
             self._loop.call_soon(self._end)
 
+    def arm_flushers(self) -> None:
+        """As ``arm``, for output: what ``settle`` sends needs no further pass."""
+        if not self._is_settling:
+            self.arm()
+
+    def flush_once(self, flush: Callable[[], None]) -> None:
+        """Call ``flush`` at the end of this pass, after the flushers."""
+        self._once.append(flush)
+        self.arm_flushers()
+
     def _end(self) -> None:
-        self._armed = False
-        self.settle()
+        self._armed, self._is_settling = False, True
+        try:
+            self.settle()
+        except BaseException:
+            # What it has sent must not wait for the next input.
+            self._loop.call_later(RETRY_S, self.arm)
+            raise
+        finally:
+            self._is_settling = False
         for flush in self._flushers:
             flush()
+        while self._once:
+            self._once.pop(0)()

@@ -445,7 +445,7 @@ class Dialer(LinkOwner):
 
     def mark_dirty(self, lane: Lane) -> None:
         self._dirty.append(lane)
-        self._passes.arm()
+        self._passes.arm_flushers()
 
     def call(self, address: Address, lane: int) -> PeerConnection:
         """The initiator's end of a connection to that address."""

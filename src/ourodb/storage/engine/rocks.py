@@ -125,6 +125,7 @@ class RocksStore:
         read_only, space: see ``ports.Store``.
         damaged: reads that met damage, counted.
         puts, syncs, laters: counted since it was opened.
+        at_end_of_pass: takes a callback. If it is set, all ``sync`` of a loop pass share one batch and one fsync.
         always_cold: take the data files to be out of the page cache, however small they are; for tests.
     """
 
@@ -157,6 +158,8 @@ class RocksStore:
         self.puts = 0
         self.syncs = 0
         self.always_cold = False
+        self.at_end_of_pass: Callable[[Callable[[], None]], None] | None = None
+        self._gathered: list[Callable[[Exception | None], None]] = []
         self._scheduler = scheduler
         self._memtable_bytes = memtable_bytes
         self._sync_period_ms = sync_period_ms
@@ -545,6 +548,7 @@ class RocksStore:
         except OuroError as error:
             # The writers are told now that it failed, so it must not be written later.
             self._end_batch(error)
+            self._fail_gathered(error)
             raise
 
     def follow_batches(self, ended: Callable[[OuroError | None], None]) -> None:
@@ -603,16 +607,30 @@ class RocksStore:
             ended(error)
 
     def sync(self, done: Callable[[Exception | None], None]) -> None:
+        self._gathered.append(done)
+        if self.at_end_of_pass is None or not self._dirty:
+            self._sync_gathered()
+        elif len(self._gathered) == 1:
+            self.at_end_of_pass(self._sync_gathered)
+
+    def _sync_gathered(self) -> None:
+        if not self._gathered:
+            return
         try:
             self.settle()
-        except OuroError as error:
-            done(error)
+        except OuroError:
             return
         if self._trouble is Trouble.FULL:
-            done(self._refusal())
-            return
-        self._waiting.append(done)
-        self._flush_on()
+            self._fail_gathered(self._refusal())
+        else:
+            gathered, self._gathered = self._gathered, []
+            self._waiting.extend(gathered)
+            self._flush_on()
+
+    def _fail_gathered(self, error: OuroError) -> None:
+        gathered, self._gathered = self._gathered, []
+        for done in gathered:
+            done(error)
 
     def sync_now(self) -> None:
         self.settle()
@@ -771,7 +789,7 @@ class RocksStore:
         except Exception as error:
             failure = self._told(error)
             log.error("the store's last writes failed", reason=str(failure))
-        waiting, self._waiting = self._waiting, []
+        waiting, self._waiting, self._gathered = self._waiting + self._gathered, [], []
         for done in waiting:
             done(failure)
         os.close(self._synced_file)

@@ -13,7 +13,8 @@ from tests.replication.ranges.transactions.test_carried import READ, TRANSFER
 from tests.replication.ranges.transactions.test_dead_coordinators import make_bank
 
 from ourodb.cluster.peer.messages import Verb
-from ourodb.cluster.raft.messages import Append, decode_message
+from ourodb.cluster.raft.codec import decode_message
+from ourodb.cluster.raft.messages import Append
 from ourodb.cql.wire.codes import Consistency
 
 RANGE_BYTES = 4

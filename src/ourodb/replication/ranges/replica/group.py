@@ -68,3 +68,16 @@ class Group:
         """See ``Raft.is_confirmed_by``."""
         raft = self._driver.raft
         return raft is not None and raft.is_confirmed_by(voter, term)
+
+    @property
+    def is_thrifty(self) -> bool:
+        raft = self._driver.raft
+        return raft is not None and raft.is_thrifty
+
+    def check_thrift(self) -> bool:
+        """See ``Raft.check_thrift``; returns whether it is due again."""
+        raft = self._driver.raft
+        if raft is None or not raft.awaits_quickest:
+            return False
+        self._driver.feed(raft.check_thrift(self._driver.now_ms))
+        return True

@@ -338,6 +338,7 @@ class RangeReplica:
             self._now_ms,
             overlaps=True,
             may_rest=True,
+            is_thrifty=self._has_pieces,
             turn=self.group.turn,
             windows=self._windows,
             group=self.range.id,
@@ -619,7 +620,7 @@ class RangeReplica:
         if raft is None or self.range.sealed or self.epoch_applied > self._epoch():
             self._reads.wait_for(0, None, self.leader)
             return
-        number, output = raft.confirm(self._now_ms, is_thrifty=self._has_pieces)
+        number, output = raft.confirm(self._now_ms)
         self._reads.wait_for(raft.term, number, self.leader)
         self._driver.feed(output)
 

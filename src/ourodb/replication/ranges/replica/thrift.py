@@ -1,0 +1,28 @@
+"""Watches the leaders that ask only a majority (``cluster.raft.leadership``), with one timer for a node."""
+
+from __future__ import annotations
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import Scheduler
+from ourodb.replication.ranges.replica.group import Group
+
+
+class Thrift:
+    """The thrifty leaders of one node that may wait for a follower."""
+
+    def __init__(self, scheduler: Scheduler) -> None:
+        self._groups: dict[Group, None] = {}
+        self._alarm = Alarm(scheduler, limits.RAFT_THRIFT_MS, self._check)
+
+    def watch(self, group: Group) -> None:
+        """After its leader may have proposed an entry, or begun a round."""
+        if group.is_thrifty:
+            self._groups[group] = None
+            self._alarm.arm()
+
+    def _check(self) -> None:
+        groups, self._groups = self._groups, {}
+        for group in groups:
+            if group.check_thrift():
+                self.watch(group)

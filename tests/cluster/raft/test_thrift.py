@@ -1,0 +1,66 @@
+"""Leaders that ask only a majority. If this fails, an entry costs every follower an fsync, or waits for a dead one."""
+
+from __future__ import annotations
+
+import pytest
+from tests.cluster.raft.group import TIMING, Draws, Group, bootstrap
+
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
+
+
+@pytest.fixture(params=[3, 4, 5])
+def group(request):
+    """Its leader has just found the quickest followers."""
+    group, voters = Group(), tuple(map(NodeId, range(1, request.param + 1)))
+    for me in voters:
+        group.add(me, bootstrap(voters), Draws(me), overlaps=True).up.is_thrifty = True
+    group.run(3 * TIMING.election_ms)
+    assert write(group) == group.running()
+    return group
+
+
+def write(group, payload=b"row"):
+    """Return the machines that get a new entry."""
+    (leader,) = group.leaders()
+    index, output = leader.up.propose(group.now_ms, payload)
+    leader.take(output)
+    group.settle()
+    return [machine for machine in group.running() if machine.up.last_index == index]
+
+
+def test_a_majority_gets_an_entry_and_the_rest_with_the_heartbeat(group):
+    (leader,) = group.leaders()
+    assert len(write(group)) == len(group.machines) // 2 + 1
+    assert leader.up.commit == leader.up.last_index
+    group.run(TIMING.heartbeat_ms)
+    assert {machine.index for machine in group.running()} == {leader.index}
+
+
+def test_the_rest_lag_by_few_small_entries(group):
+    for _ in range(limits.RAFT_THRIFT_ENTRIES_MAX):
+        assert write(group) != group.running()
+    assert write(group) == group.running()
+    assert write(group, bytes(limits.RAFT_THRIFT_BYTES_MAX)) != group.running()
+    assert write(group, bytes(limits.RAFT_THRIFT_BYTES_MAX + 1)) == group.running()
+
+
+@pytest.mark.parametrize("reads", [False, True])
+def test_the_second_check_replaces_a_silent_follower(group, reads):
+    (leader,) = group.leaders()
+    next(machine for machine in write(group) if machine is not leader).crash()
+    leader.take((leader.read(group.now_ms) if reads else leader.up.propose(group.now_ms, b"row"))[1])
+    for _ in range(2):
+        group.settle()
+        assert leader.up.awaits_quickest
+        leader.take(leader.up.check_thrift(group.now_ms))
+    group.settle()
+    assert (leader.reads, leader.up.commit) == ({}, leader.up.last_index)
+
+
+def test_a_spared_follower_takes_the_lead_at_once(group):
+    (leader,), quickest = group.leaders(), [machine.id for machine in write(group)]
+    heir = next(me for me in group.machines if me not in quickest)
+    leader.take(leader.up.transfer(group.now_ms, heir))
+    group.settle()
+    assert [machine.id for machine in group.leaders()] == [heir]
