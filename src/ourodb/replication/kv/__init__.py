@@ -7,9 +7,8 @@ The metadata log gives one node the *seat* (``seat``) of PostgreSQL's keyspace, 
 ``requests``). Every message to a replica names the seat, and a replica that knows a later one refuses it. A client
 keeps its writes until its commit.
 
-**Reads.** The seat is the only writer, so its gateway gives the moments (``clock``), and knows which replicas have
-applied enough to answer (``read_indexes``, ``reads``). A read takes no lock. It waits for the commits in flight and the
-intents on its keys, and for the ``confirmation`` that the seat still stands.
+**Time** comes from the ``keeper``, which the gateway asks with ``ticks``. Its ``clock`` then gives the moments. A read
+takes no lock; it goes to the leader, and waits for the earlier intents on its keys (``reads``, ``read_server``).
 
 **Locks** are in the memory of the ranges' leaders (``ranges.replica.row_locks``), while the gateway's heartbeats list
 their ``transaction``. The gateway asks for ``steps`` (``step_sender``, ``leaders``), and the leaders carry them out
@@ -17,9 +16,9 @@ their ``transaction``. The gateway asks for ``steps`` (``step_sender``, ``leader
 passes the locks to the new range. Before a merge or a planned change of leader they drain (``ranges.replica.drain``).
 After any other change they are lost, and their transactions abort.
 
-**The commit** (``commit``) is one entry, if all keys fit into one piece of one range. The other keys first get intents,
-as in CQL's transactions (``ranges.transactions``). The entry always leaves a record, so the gateway can ask for an
-outcome that it hasn't heard. Afterwards it has the intents resolved (``resolution``), and deletes the ``records``.
+**The commit** (``commit``) makes intents of all writes, and then takes its time. It needs one entry, if all keys fit
+into one piece of one range. That entry leaves a record, so the gateway can ask for an outcome that it hasn't heard.
+Afterwards it has the intents resolved (``resolution``), and deletes the ``records``.
 
 **Spaces** that no other transaction sees yet are loaded without intents, at any size (``spaces``, ``loading``). The
 ``cleaner`` clears those that are dropped or abandoned. Scans find their ``sizes`` (``weighing``).

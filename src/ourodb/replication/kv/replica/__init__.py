@@ -1,1 +1,1 @@
-"""A range's side: its leader takes locks and writes commits, and any of its replicas answers reads."""
+"""A range's side: its leader takes locks, writes commits and answers reads; the first range's keeps the time."""

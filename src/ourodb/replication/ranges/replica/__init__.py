@@ -9,6 +9,7 @@ that arrived while its disk was busy as one entry. Transactions hold partitions 
 and with ``intents`` in the log; ``read_gate`` holds back the reads that an intent concerns. Open transactions have
 ``row_locks`` and ``row_intents``, and end in a ``drain`` before the leader hands over. They log their keys in
 ``pieces``; changes that are ``put_off`` spare them entries. Reads wait in ``confirmations``.
+Their leaders ask only a majority at first (``thrift``).
 
 **History.** Applying an entry keeps the values that it replaces (``storage.write.past``). A read as of a moment first
 has the replica apply all changes up to that moment (``RangeReplica.reach``). Truncated tables stay as long as other
