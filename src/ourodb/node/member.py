@@ -178,7 +178,7 @@ class Member:
             self._bulk,
             self.replica,
             self.runtime.stored_keys,
-            lambda: self.view.epoch,
+            self.metadata.applied_epoch,
             self.foundation.range_logs,
             self.truncated,
             lambda command, done: self.metadata.submit_member(command, done),

@@ -284,7 +284,8 @@ class Node:
         if self.former is not None:
             self.former.receive(link, message)
             return
-        verb, flags, request, clock_us, epoch = HEADER.unpack_from(message)
+        header: tuple[int, int, int, int, int] = HEADER.unpack_from(message)
+        verb, flags, request, clock_us, epoch = header
         body = message[HEADER_BYTES:]
         self.timestamps.observe(clock_us)
         node = self.addresses.nodes.get(link.address, NodeId(0))

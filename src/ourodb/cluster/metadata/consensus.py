@@ -115,6 +115,9 @@ class Consensus:
 
     # What others read
 
+    def applied_epoch(self) -> int:
+        return self.view.epoch
+
     @property
     def now_ms(self) -> int:
         return self._driver.now_ms

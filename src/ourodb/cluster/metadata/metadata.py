@@ -81,6 +81,8 @@ class Metadata:
         self._ports = ports
         self._peers = Peers(links, is_up, send, send_large, round_trips)
         self._consensus = Consensus(ports, host_id, self._peers, self)
+        self.applied_epoch = self._consensus.applied_epoch
+        """Returns ``epoch`` without leaving compiled code."""
         self._catch_up = CatchUp(self._consensus, self._peers)
         self._waiters = Waiters(self._consensus, self._peers)
         self._submissions = Submissions(self._consensus, self._peers, self._catch_up, ports.random)

@@ -117,7 +117,8 @@ class FrameDecoder:
         size = len(data)
         needed = HEADER_BYTES
         while offset + HEADER_BYTES <= size:
-            length, expanded, header_crc, body_crc = _header(data, offset)
+            header: tuple[int, int, int, int] = _header(data, offset)
+            length, expanded, header_crc, body_crc = header
             if crc32(data[offset : offset + 8], self._chain) != header_crc:
                 return self._break(messages, "the checksum of a frame's header is wrong")
             limit = self._body_bytes_max

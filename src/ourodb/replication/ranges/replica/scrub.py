@@ -32,11 +32,19 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.replica.replica import RangeReplica
-from ourodb.replication.ranges.replica.scrub_slices import Place, Slice, cutting, digesting, run
+from ourodb.replication.ranges.replica.scrub_slices import (
+    Place,
+    Slice,
+    cutting,
+    cutting_plain,
+    digesting,
+    run,
+)
 from ourodb.replication.replica.replica import Acknowledgement, Handler
 from ourodb.replication.single_request import ask
 
@@ -237,7 +245,8 @@ class Scrub:
             self._next_table()
             return
         self._is_busy = True
-        run(self._bulk.pace, cutting(rows, self._place, range_.end), cut)
+        is_plain = range_.keyspace == POSTGRES_KEYSPACE and self._peers.has_release_5
+        run(self._bulk.pace, (cutting_plain if is_plain else cutting)(rows, self._place, range_.end), cut)
 
     def _next_table(self) -> None:
         del self._tables[:1]

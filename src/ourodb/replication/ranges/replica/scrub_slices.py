@@ -10,7 +10,7 @@ callback freezes the store, and reads from it in the background.
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Iterator
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -21,7 +21,9 @@ from ourodb.replication.pace import Pace
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.read.row import LiveRow, Pause
 from ourodb.storage.read.tombstones import UNWATCHED
+from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import LAST, ROW, ROW_BYTE, ROW_END_BYTE, next_position
+from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.rows import TableRows
 
 T = TypeVar("T")
@@ -57,11 +59,13 @@ class Slice(msgspec.Struct, array_like=True, frozen=True):
     Attributes:
         start, end: of the partitions in [start, end).
         rows: only these of the partition at ``start``, by their clustering keys; None: all.
+        is_plain: they are PostgreSQL's, and need no decoding. Only from ``RELEASE_5`` on.
     """
 
     start: bytes
     end: bytes | None
     rows: tuple[bytes, bytes] | None = None
+    is_plain: bool = False
 
 
 def run(pace: Pace, work: Paced[T], done: Callable[[T | OuroError], None]) -> None:
@@ -124,6 +128,8 @@ def digesting(rows: TableRows, part: Slice, now_s: int) -> Paced[bytes]:
         rows: of a frozen store.
         now_s: the time at which TTLs are judged; later than any replica's last purge.
     """
+    if part.is_plain:
+        return (yield from _digesting_plain(rows, part))
     if part.rows is None:
         live = rows.scan(
             now_s, part.start, part.end, static_alone=True, pause_every=KEYS_AT_ONCE, watch=UNWATCHED
@@ -149,6 +155,38 @@ def digesting(rows: TableRows, part: Slice, now_s: int) -> Paced[bytes]:
         if not left:
             return MORE
     return hashed.digest()
+
+
+def cutting_plain(rows: TableRows, place: Place, end: bytes | None) -> Paced[tuple[Slice, Place | None]]:
+    """``cutting`` for PostgreSQL's table, whose partitions have one key each."""
+    size = 0
+    for count, (key, record) in enumerate(_stored(rows, place.start, end)):
+        if count >= limits.SCRUB_KEYS_MAX or size >= limits.SCRUB_BYTES_MAX:
+            return Slice(place.start, key[4:-1], is_plain=True), Place(key[4:-1])
+        size += len(key) + len(record)
+        if count % KEYS_AT_ONCE == KEYS_AT_ONCE - 1:
+            yield
+    return Slice(place.start, end, is_plain=True), None
+
+
+def _digesting_plain(rows: TableRows, part: Slice) -> Paced[bytes]:
+    hashed, left = hashlib.blake2b(digest_size=DIGEST_BYTES), limits.SCRUB_ROWS_MAX
+    for count, (key, record) in enumerate(_stored(rows, part.start, part.end)):
+        if value := value_of(record):
+            hashed.update(_encode((key, value, greatest_timestamp(record))))
+            left -= 1
+            if not left:
+                return MORE
+        if count % KEYS_AT_ONCE == KEYS_AT_ONCE - 1:
+            yield
+    return hashed.digest()
+
+
+def _stored(rows: TableRows, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, bytes]]:
+    keys = rows.keys
+    return rows.store.scan(
+        DATA, keys.incarnation + start, keys.end if end is None else keys.incarnation + end
+    )
 
 
 def _meaning(rows: TableRows, row: LiveRow) -> tuple[Any, ...]:
