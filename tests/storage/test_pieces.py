@@ -14,10 +14,11 @@ from ourodb.base import limits
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.engine.rocks import RocksStore
-from ourodb.storage.records.key_values import MOVED, mutation_of, record_of, value_of
+from ourodb.storage.records.key_values import MOVED, mutation_of, record_head, record_of, value_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.merge import merge
 from ourodb.storage.records.pieces import encode_piece, key_of, position_of
+from ourodb.storage.records.record import TOMBSTONE, Row, encode_row
 from ourodb.storage.write.apply import TableUse, apply_all
 from ourodb.storage.write.past import Past
 from ourodb.storage.write.pieces import write_piece
@@ -69,6 +70,20 @@ def test_both_twins_give_the_same() -> None:
         )
         copied = [twin.copy_rows(zip(stored, records, strict=True), *bounds) for twin in (python, native)]
         assert copied[0] == copied[1]
+        pairs = sorted(dict(zip(stored, records, strict=True)).items())
+        wanted = sorted({key + random.choice([b"", b"", b"\0"]) for key in stored[: random.randrange(9)]})
+        found = native.find_records(iter(pairs), wanted)
+        assert found == python.find_records(iter(pairs), wanted)
+        assert found == [dict(pairs).get(key) for key in wanted[: len(found)]]
+        olds = random.choices([None, *records], k=len(keys))
+        tombstones = record_of(None, 7), record_of(MOVED, 7)
+        given = stored, python.records_in(piece, record_head(7)), olds, 7, b"period", *tombstones
+        assert native.replace_records(*given) == python.replace_records(*given)
+
+
+def test_tombstones_are_records_of_cql() -> None:
+    assert record_of(None, 7, 5) == encode_row(Row(cells={1: (7, TOMBSTONE, 5, b"", 0)}))
+    assert record_of(MOVED, 7, 5) == encode_row(Row(deletion=(7, 5)))
 
 
 def test_a_scan_passes_values_and_tombstones_without_stopping() -> None:

@@ -79,12 +79,13 @@ def test_the_tombstones_of_a_piece_go_together_after_the_history() -> None:
 def test_a_load_slows_down_while_the_engine_is_behind_and_overwrites_cold_rows() -> None:
     ring = Seated(1)
     client, node = ring.connect(), ring.node(0)
-    rows = [key(number, 2) for number in range(2 * limits.MULTI_GET_KEYS_MAX + 1)]
-    client.load(dict.fromkeys(rows, OLD))
+    stored = [key(number, 2) for number in range(40 * limits.MULTI_GET_KEYS_MAX + 1)]
+    rows = stored[::20]
+    client.load(dict.fromkeys(stored, OLD))
     client.load({key(number, 3): OLD for number in range(SIM_WARM_KEYS_MAX)})
     ring.machines[0].disk.conditions = Conditions(sync_stall_one_in=0, later_one_in=1)
     node.ports.store.is_behind, began_ms = True, node.peers.now_ms()
     client.load(dict.fromkeys(rows, NEW))
     assert node.peers.now_ms() - began_ms >= limits.LOAD_DELAY_MS
-    assert node.ports.store.laters >= len(rows)
+    assert node.ports.store.laters >= len(rows) - 1
     assert client.get(*rows) == [NEW] * len(rows)

@@ -40,7 +40,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from functools import partial
-from itertools import chain
+from itertools import chain, repeat
+from operator import setitem
 from pathlib import Path
 from typing import Any, Final, Protocol
 from weakref import WeakSet, ref
@@ -235,9 +236,11 @@ class RocksStore:
     def _get_many(self, family: int, keys: list[bytes]) -> list[bytes | None | Later]:
         """Ask the engine once for all keys that neither overlay nor cache has. Neighbours then share their blocks."""
         pending, cached = self._pending[family], self._cache.records if family == DATA else {}
-        values: list[bytes | None | Later] = [pending.get(key, cached.get(key, LATER)) for key in keys]
-        places = [at for at, value in enumerate(values) if value is LATER]
         try:
+            if cached.keys().isdisjoint(keys) and (not pending or pending.keys().isdisjoint(keys)):
+                return list(self._gets[family](keys))
+            values: list[bytes | None | Later] = [pending.get(key, cached.get(key, LATER)) for key in keys]
+            places = [at for at, value in enumerate(values) if value is LATER]
             found: list[bytes | None] = self._gets[family]([keys[at] for at in places])
         except Exception as error:
             raise self._told(error) from error
@@ -420,6 +423,21 @@ class RocksStore:
                 self._fetching.pop(key, None)
         self.puts += len(keys)
         self._sync_soon()
+
+    def try_to_write_runs(self, runs: list[tuple[int, list[bytes], list[bytes]]]) -> bool:
+        """Write the keys and values of some families, DATA first, past the overlay; otherwise as ``try_to_load``."""
+        batch, (_, keys, records) = WriteBatch(raw_mode=True), runs[0]
+        for family, some, values in runs:
+            batch.set_default_column_family(self._handles[family])
+            any(map(setitem, repeat(batch), some, values))
+        count = len(batch)
+        try:
+            self.write_batch(batch, {(DATA, key): None for key in filter(self._fetching.get, keys)})
+        except (Overloaded, StoreReadOnly):
+            return False
+        self._cache.refresh(keys, records)
+        self.puts += count
+        return True
 
     def load(self, keys: list[bytes], records: list[bytes], others: list[Write]) -> None:
         """Write at once records of a table that nothing has read yet, so that no cache has them, with other writes."""

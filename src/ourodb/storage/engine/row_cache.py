@@ -16,6 +16,7 @@ Source: Qureshi et al. 2007, "Adaptive insertion policies for high performance c
 
 from __future__ import annotations
 
+from itertools import compress
 from typing import Final
 
 from ourodb.base import limits
@@ -107,6 +108,10 @@ class RowCache:
             self.size_bytes += length if old is None else length - len(old)
         if self._excess_bytes() > 0:
             self._evict()
+
+    def refresh(self, keys: list[bytes], records: list[bytes]) -> None:
+        """``follow`` only the keys that are here, of a table whose slices nobody reads."""
+        self.follow(dict(compress(zip(keys, records, strict=True), map(self.records.__contains__, keys))))
 
     def forget(self, key: bytes) -> None:
         record = self.records.pop(key, LATER)

@@ -60,7 +60,7 @@ from ourodb.storage.records.keys import (
     STATIC_ELEMENT_BYTE,
 )
 from ourodb.storage.records.merge import complex_deletions_of, counted_after
-from ourodb.storage.records.pieces import decode_cells
+from ourodb.storage.records.pieces import find_records, positions_in
 from ourodb.storage.records.range_tombstones import RangeCursor, overlapping
 from ourodb.storage.records.record import (
     COMPLEX_DELETION,
@@ -164,9 +164,13 @@ def _purge_piece(rows: Rows, due: bytes, listed: bytes, now_s: int) -> int:
         if again > due:
             apply_with_reserve(store, [(EXPIRY, due, None), (EXPIRY, again, listed)])
         return 0
-    keys = [key for key in decode_cells(listed) if key]
+    keys = positions_in(listed, use.incarnation, ROW_BYTE)
+    records: list[bytes | None | Later] = []
+    if len(keys) >= limits.UNREAD_PIECE_KEYS_MIN:
+        records += find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
+    records += store.get_all(DATA, keys[len(records) :], limits.ANY_BYTES)
     writes: list[Write] = [(EXPIRY, due, None)]
-    for key, found in zip(keys, store.get_all(DATA, keys, limits.ANY_BYTES), strict=True):
+    for key, found in zip(keys, records, strict=True):
         record = value_of(store, DATA, key) if isinstance(found, Later) else found
         if record is not None and greatest_timestamp(record) == at_us:
             writes.append((DATA, key, None))

@@ -11,7 +11,15 @@ from typing import Final
 
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.mutation import Mutation
-from ourodb.storage.records.record import LIVE, TOMBSTONE, UNIFORM, Row, UniformShape, decode_row, encode_row
+from ourodb.storage.records.record import (
+    DELETION,
+    LIVE,
+    ROW_FORMAT,
+    TOMBSTONE,
+    UNIFORM,
+    UniformShape,
+    decode_row,
+)
 
 MOVED: Final = b""
 """A deletion which tells later locks, as long as history lasts, that the row has another key. Reads see no value."""
@@ -19,6 +27,8 @@ MOVED: Final = b""
 _VALUE_ID: Final = 1
 _SHAPE: Final = UniformShape([_VALUE_ID], marker=False)
 _pack_length: Final = struct.Struct(">I").pack
+_pack_deleted: Final = struct.Struct(">BBqqHHBqiqi").pack
+_pack_moved: Final = struct.Struct(">BBqqqqH").pack
 
 
 def record_head(at_us: int) -> bytes:
@@ -30,9 +40,12 @@ def record_of(value: bytes | None, at_us: int, now_s: int = 0) -> bytes:
     """The record of a value, a deletion or ``MOVED``. A tombstone ages from ``now_s``."""
     if value:
         return _SHAPE.record(at_us, _pack_length(len(value)) + value)
+    tombstone: bytes
     if value is None:
-        return encode_row(Row(cells={_VALUE_ID: (at_us, TOMBSTONE, now_s, b"", 0)}))
-    return encode_row(Row(deletion=(at_us, now_s)))
+        tombstone = _pack_deleted(ROW_FORMAT, 0, at_us, at_us, 1, _VALUE_ID, TOMBSTONE, at_us, 0, now_s, -1)
+    else:
+        tombstone = _pack_moved(ROW_FORMAT, DELETION, at_us, at_us, at_us, now_s, 0)
+    return tombstone
 
 
 _VALUE_AT: Final[int] = len(record_head(1)) + 4

@@ -3,7 +3,8 @@
 #include "native.h"
 
 /* storage/records/record.py and storage/records/key_values.py */
-enum { UNIFORM = 1, TIMESTAMP_AT = 10, VALUE_AT = 26, TOMBSTONE_BYTES = 47 };
+enum { UNIFORM = 1, DELETION = 8, TIMESTAMP_AT = 10, VALUE_AT = 26, TOMBSTONE_BYTES = 47 };
+enum { STEP_BYTES = 512, GET_STEPS = 4 };
 
 /* Some bytes; the size -1 is null. */
 typedef struct {
@@ -91,7 +92,8 @@ static PyObject *position_of(PyObject *module, PyObject *key) {
 /* Returns 0 with an exception set if it is no stored key. */
 static int find_key(PyObject *stored_key, Cell *key) {
     Cell stored = cell_of(stored_key);
-    for (Py_ssize_t at = 5; at + 6 <= stored.size; at++) {
+    /* The escaped copy comes first, and is at least as long as the plain one. */
+    for (Py_ssize_t at = Py_MAX(5, (stored.size - 1) / 2); at + 6 <= stored.size; at++) {
         if (get16(stored.data + at) == 1) return *key = (Cell){stored.data + at + 5, stored.size - at - 6}, 1;
     }
     return PyErr_SetString(PyExc_ValueError, "the stored key has no position"), 0;
@@ -186,6 +188,92 @@ static PyObject *copy_rows(PyObject *module, PyObject *arguments) {
     return Py_BuildValue("NnnN", piece, rows, passed, pair ? pair : Py_NewRef(Py_None));
 }
 
+/* Writes */
+
+/* Whether a list has only bytes of at least this size, and None if that is allowed. If not, an exception is set. */
+static int has_cells(PyObject *list, Py_ssize_t size_min, int allows_none) {
+    for (Py_ssize_t at = 0; at < PyList_GET_SIZE(list); at++) {
+        PyObject *cell = PyList_GET_ITEM(list, at);
+        if (cell == Py_None ? allows_none : PyBytes_Check(cell) && PyBytes_GET_SIZE(cell) >= size_min) continue;
+        return PyErr_SetString(PyExc_ValueError, "a key or a record is malformed"), 0;
+    }
+    return 1;
+}
+
+static int compare(Cell one, Cell other) {
+    int order = memcmp(one.data, other.data, (size_t)Py_MIN(one.size, other.size));
+    return order ? order : (one.size > other.size) - (one.size < other.size);
+}
+
+static PyObject *find_records(PyObject *module, PyObject *arguments) {
+    PyObject *pairs, *keys, *pair = NULL;
+    if (!PyArg_ParseTuple(arguments, "OO!", &pairs, &PyList_Type, &keys) || !has_cells(keys, 0, 0)) return NULL;
+    if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
+    Py_ssize_t count = PyList_GET_SIZE(keys), at = 0, steps = 0;
+    PyObject *found = PyList_New(count);
+    if (!found) return NULL;
+    for (Py_ssize_t each = 0; each < count; each++) PyList_SET_ITEM(found, each, Py_NewRef(Py_None));
+    while ((pair = PyIter_Next(pairs)) && is_pair(pair)) {
+        PyObject *record = PyTuple_GET_ITEM(pair, 1);
+        for (int order = -1; order < 0 && at < count; at += order <= 0) {
+            order = compare(cell_of(PyList_GET_ITEM(keys, at)), cell_of(PyTuple_GET_ITEM(pair, 0)));
+            if (!order) PyList_SetItem(found, at, Py_NewRef(record));
+        }
+        steps += 1 + PyBytes_GET_SIZE(record) / STEP_BYTES;
+        if (steps > GET_STEPS * (at + 1)) break;
+        Py_DECREF(pair);
+    }
+    if (PyErr_Occurred() || (pair && PyList_SetSlice(found, at, count, NULL) < 0)) Py_CLEAR(found);
+    Py_XDECREF(pair);
+    return found;
+}
+
+/* Takes the item's reference. Returns 0 with an exception set if it fails, or if the item is NULL. */
+static int append_new(PyObject *list, PyObject *item) {
+    int is_appended = item && PyList_Append(list, item) == 0;
+    Py_XDECREF(item);
+    return is_appended;
+}
+
+static PyObject *joined(Cell head, Cell middle, Cell tail) {
+    PyObject *all = PyBytes_FromStringAndSize(NULL, head.size + middle.size + tail.size);
+    if (all) put_bytes(put_bytes(put_bytes(bytes_of(all), head.data, head.size), middle.data, middle.size), tail.data, tail.size);
+    return all;
+}
+
+static PyObject *merged(PyObject *old, PyObject *record) {
+    static PyObject *merge;
+    if (old == Py_None || !(bytes_of(old)[1] & DELETION)) return Py_NewRef(record);
+    if (!merge) merge = imported("ourodb.storage.records.merge", "merge");
+    return merge ? PyObject_CallFunctionObjArgs(merge, old, record, NULL) : NULL;
+}
+
+static PyObject *replace_records(PyObject *module, PyObject *arguments) {
+    PyObject *keys, *records, *stored, *period, *deleted, *moved;
+    long long at_us;
+    PyTypeObject *list = &PyList_Type;
+    if (!PyArg_ParseTuple(arguments, "O!O!O!LSSS", list, &keys, list, &records, list, &stored, &at_us, &period, &deleted, &moved)) return NULL;
+    Py_ssize_t count = PyList_GET_SIZE(keys), dead_bytes = 0;
+    if (PyList_GET_SIZE(records) != count || PyList_GET_SIZE(stored) != count) return PyErr_Format(PyExc_ValueError, "each key has one record");
+    if (!has_cells(keys, 0, 0) || !has_cells(records, 0, 1) || !has_cells(stored, TIMESTAMP_AT + 8, 1)) return NULL;
+    uint8_t time[8];
+    put64(time, (uint64_t)at_us);
+    PyObject *new_keys = PyList_New(0), *new_records = PyList_New(0), *past_keys = PyList_New(0), *past_values = PyList_New(0);
+    for (Py_ssize_t at = 0; at < count && new_keys && new_records && past_keys && past_values; at++) {
+        PyObject *key = PyList_GET_ITEM(keys, at), *given = PyList_GET_ITEM(records, at), *old = PyList_GET_ITEM(stored, at);
+        PyObject *record = given == Py_None ? deleted : PyBytes_GET_SIZE(given) ? given : moved;
+        if (old != Py_None) {
+            if ((int64_t)get64(bytes_of(old) + TIMESTAMP_AT) >= at_us) continue;
+            if (!append_new(past_keys, joined(cell_of(period), cell_of(key), (Cell){time, sizeof time}))) break;
+            if (!append_new(past_values, joined((Cell){(const uint8_t *)"\1", 1}, cell_of(old), EMPTY))) break;
+            if (record != given) dead_bytes += Py_MAX(PyBytes_GET_SIZE(old) - PyBytes_GET_SIZE(record), 0);
+        }
+        if (PyList_Append(new_keys, key) < 0 || !append_new(new_records, merged(old, record))) break;
+    }
+    if (PyErr_Occurred()) return Py_XDECREF(new_keys), Py_XDECREF(new_records), Py_XDECREF(past_keys), Py_XDECREF(past_values), NULL;
+    return Py_BuildValue("NNNNn", new_keys, new_records, past_keys, past_values, dead_bytes);
+}
+
 static PyMethodDef functions[] = {
     {"encode_cells", encode_cells, METH_O},
     {"decode_cells", decode_cells, METH_VARARGS},
@@ -195,6 +283,8 @@ static PyMethodDef functions[] = {
     {"positions_in", positions_in, METH_VARARGS},
     {"records_in", records_in, METH_VARARGS},
     {"copy_rows", copy_rows, METH_VARARGS},
+    {"find_records", find_records, METH_VARARGS},
+    {"replace_records", replace_records, METH_VARARGS},
     {NULL},
 };
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "ourodb.storage.records.pieces", NULL, -1, functions};

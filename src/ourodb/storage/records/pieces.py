@@ -12,11 +12,17 @@ from itertools import chain
 from typing import Final
 
 from ourodb.base.ports import Pairs
-from ourodb.storage.records.record import UNIFORM, greatest_timestamp
+from ourodb.storage.records.merge import merge
+from ourodb.storage.records.record import DELETION, UNIFORM, greatest_timestamp
 
 VALUE_AT: Final = 26
 """Where a plain record has its value, behind the length."""
 TOMBSTONE_BYTES: Final = 47
+
+STEP_BYTES: Final = 512
+"""A scan's step costs as much as reading so many more bytes."""
+GET_STEPS: Final = 4
+"""A get costs as much as so many steps."""
 
 _LENGTH: Final = struct.Struct(">i")
 _NULL: Final = _LENGTH.pack(-1)
@@ -82,3 +88,50 @@ def copy_rows(
         cells += row
         passed += 1
     return encode_cells(cells), len(cells) // 2, passed, None
+
+
+def find_records(pairs: Pairs, keys: list[bytes], /) -> list[bytes | None]:
+    """Take the records of the first of some ascending keys from a scan, as long as that is cheaper than gets."""
+    found: list[bytes | None] = []
+    steps = 0
+    for stored_key, record in pairs:
+        while len(found) < len(keys) and keys[len(found)] <= stored_key:
+            found.append(record if keys[len(found)] == stored_key else None)
+        steps += 1 + len(record) // STEP_BYTES
+        if steps > GET_STEPS * (len(found) + 1):
+            return found
+    return found + [None] * (len(keys) - len(found))
+
+
+def replace_records(
+    keys: list[bytes],
+    records: list[bytes | None],
+    stored: list[bytes | None],
+    at_us: int,
+    period: bytes,
+    deleted: bytes,
+    moved: bytes,
+    /,
+) -> tuple[list[bytes], list[bytes], list[bytes], list[bytes], int]:
+    """Lay the records of a time (``records_in``) over the stored ones that are earlier.
+
+    Args:
+        period: the prefix of that time's keys in PAST.
+        deleted, moved: the tombstones of null and of the empty value.
+    Returns:
+        The keys and values for DATA, those for PAST, and the bytes that tombstones have freed.
+    """
+    new_keys, new_records, past_keys, past_values, dead_bytes = [], [], [], [], 0
+    for key, given, old in zip(keys, records, stored, strict=True):
+        record = deleted if given is None else given or moved
+        if old is not None:
+            if greatest_timestamp(old) >= at_us:
+                continue
+            past_keys.append(period + key + at_us.to_bytes(8, "big"))
+            past_values.append(b"\x01" + old)
+            dead_bytes += 0 if given else max(len(old) - len(record), 0)
+            if old[1] & DELETION:
+                record = merge(old, record)
+        new_keys.append(key)
+        new_records.append(record)
+    return new_keys, new_records, past_keys, past_values, dead_bytes

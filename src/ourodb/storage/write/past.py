@@ -133,12 +133,17 @@ class Past:
 
     def before(self, key: bytes, value: bytes | None, at_us: int) -> Write:
         """Return the write that records a key's value before a change."""
+        name = b"%b%b%b" % (self.period_for(at_us), key, _time(at_us))
+        return PAST, name, b"" if value is None else b"\x01" + value
+
+    def period_for(self, at_us: int) -> bytes:
+        """Note a change at a time, and return the prefix of its old values."""
         start, end, prefix = self._now
         if not start <= at_us < end:
             prefix = self._begin(at_us)
         if at_us > self._latest_us:
             self._latest_us = at_us
-        return PAST, b"%b%b%b" % (prefix, key, _time(at_us)), b"" if value is None else b"\x01" + value
+        return prefix
 
     def keep(self, kept_s: int) -> None:
         """Set the retention."""

@@ -3,23 +3,32 @@
 The records are the same as those of a merge, so a piece may come twice, or late. Two things differ:
 
 - A key without a record gets no old value. A reader of the past that finds only later records takes it for absent.
-- All tombstones of a piece share one entry of the purge index, which lists their keys.
+- All tombstones of a piece share one entry of the purge index, which has them as a piece.
 """
 
 from __future__ import annotations
 
+from itertools import compress
+from operator import not_
+from typing import cast
+
 from ourodb.base import limits
 from ourodb.base.checksum import crc32
-from ourodb.base.ports import MICROS, Later, Store, Write
-from ourodb.storage.engine.families import DATA, EXPIRY
+from ourodb.base.ports import LATER, MICROS, Store
+from ourodb.storage.engine.families import DATA, EXPIRY, PAST
 from ourodb.storage.engine.reserve import apply_with_reserve
 from ourodb.storage.purge.expiry import entry
 from ourodb.storage.read.row import Wait
-from ourodb.storage.records.key_values import record_head, record_of
+from ourodb.storage.records.key_values import MOVED, record_head, record_of
 from ourodb.storage.records.keys import ROW_BYTE
-from ourodb.storage.records.merge import merge
-from ourodb.storage.records.pieces import encode_cells, positions_in, records_in
-from ourodb.storage.records.record import DELETION, greatest_timestamp
+from ourodb.storage.records.pieces import (
+    encode_piece,
+    find_records,
+    key_of,
+    positions_in,
+    records_in,
+    replace_records,
+)
 from ourodb.storage.write.apply import TableUse, wait_for
 from ourodb.storage.write.range_deletion import is_empty
 
@@ -34,31 +43,24 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
         return stored
     past = use.past
     assert past is not None
-    writes: list[Write] = []
-    deleted: list[bytes] = []
-    tombstones: dict[bytes | None, bytes] = {}
-    for at, key in enumerate(keys):
-        old, record = stored[at], records[at]
-        if old is not None and greatest_timestamp(old) >= at_us:
-            continue
-        if not record:
-            if record not in tombstones:
-                tombstones[record] = record_of(record, at_us, now_s)
-            record = tombstones[record]
-            deleted.append(key)
-            use.dead_bytes += 0 if old is None else max(len(old) - len(record), 0)
-        if old is not None:
-            writes.append(past.before(key, old, at_us))
-            if old[1] & DELETION:
-                record = merge(old, record)
-        writes.append((DATA, key, record))
-    if deleted:
-        # A piece that comes again may write only some of its tombstones.
-        listed = encode_cells(deleted)
-        name = at_us.to_bytes(8, "big") + crc32(listed).to_bytes(4, "big")
-        due = entry(at_us // MICROS + past.kept_s, now_s, use.incarnation, name)
-        writes.append((EXPIRY, due, listed))
-    apply_with_reserve(store, writes)
+    deleted = [] if all(records) else list(compress(keys, map(not_, records)))
+    null, moved = (record_of(None, at_us, now_s), record_of(MOVED, at_us, now_s)) if deleted else (b"", b"")
+    new_keys, new_records, past_keys, past_values, dead_bytes = replace_records(
+        keys, records, stored, at_us, past.period_for(at_us), null, moved
+    )
+    use.dead_bytes += dead_bytes
+    runs = [(DATA, new_keys, new_records), (PAST, past_keys, past_values)]
+    if deleted and new_keys:
+        if len(deleted) < len(keys):
+            piece = encode_piece(list(map(key_of, deleted)), [None] * len(deleted))
+        name = at_us.to_bytes(8, "big") + crc32(piece).to_bytes(4, "big")
+        runs.append((EXPIRY, [entry(at_us // MICROS + past.kept_s, now_s, use.incarnation, name)], [piece]))
+    write = (
+        getattr(store, "try_to_write_runs", None) if len(new_keys) >= limits.UNREAD_PIECE_KEYS_MIN else None
+    )
+    if write is None or not write(runs):
+        writes = [(family, key, values[at]) for family, some, values in runs for at, key in enumerate(some)]
+        apply_with_reserve(store, writes)
     return None
 
 
@@ -73,16 +75,17 @@ def _append(store: Store, keys: list[bytes], records: list[bytes | None]) -> boo
 
 
 def stored_records(store: Store, keys: list[bytes]) -> list[bytes | None] | Wait:
-    """The record of each key, unless some have to be fetched first."""
+    """The record of each of some ascending keys, unless some have to be fetched first."""
     records: list[bytes | None] = []
-    cold: dict[bytes, None] = {}
-    for start in range(0, len(keys), limits.MULTI_GET_KEYS_MAX):
+    if len(keys) >= limits.UNREAD_PIECE_KEYS_MIN:
+        records = find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
+    cold: list[bytes] = []
+    for start in range(len(records), len(keys), limits.MULTI_GET_KEYS_MAX):
         some = keys[start : start + limits.MULTI_GET_KEYS_MAX]
-        for at, record in enumerate(store.get_all(DATA, some, limits.ANY_BYTES)):
-            if not isinstance(record, Later):
-                records.append(record)
-                continue
-            cold[some[at]] = None
-            if len(cold) == limits.FETCHES_AT_ONCE_MAX:
-                return wait_for(store, cold)
-    return wait_for(store, cold) if cold else records
+        found = store.get_all(DATA, some, limits.ANY_BYTES)
+        records.extend(cast("list[bytes | None]", found))
+        if LATER in found:
+            cold += [some[at] for at, record in enumerate(found) if record is LATER]
+            if len(cold) >= limits.FETCHES_AT_ONCE_MAX:
+                break
+    return wait_for(store, dict.fromkeys(cold[: limits.FETCHES_AT_ONCE_MAX])) if cold else records

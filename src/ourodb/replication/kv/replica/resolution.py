@@ -71,7 +71,16 @@ def _resolution(replica: RangeReplica, item: Resolve) -> list[Mutation]:
     ledger, transaction = ledger_of(replica), item.transaction
     single: list[bytes] = []
     by_piece: dict[LedgerPiece, tuple[list[bytes], list[bytes | None]]] = {}
-    for position in item.positions:
+    positions, row, at = list(item.positions), deletion_row(replica.last_us), 0
+    made: list[Mutation] = []
+    while at < len(positions):
+        whole = ledger.whole_piece(transaction, positions, at)
+        if whole is not None:
+            made += whole.resolution(item.at_us, row)
+            at += len(whole.positions)
+            continue
+        position = positions[at]
+        at += 1
         intent = ledger.find(position, transaction)
         if isinstance(intent, LedgerPiece):
             keys, values = by_piece.get(intent) or by_piece.setdefault(intent, ([], []))
@@ -80,11 +89,11 @@ def _resolution(replica: RangeReplica, item: Resolve) -> list[Mutation]:
             values.append(value)
         else:
             single.append(position)
-    made = resolved_changes(replica, Resolve(transaction, single, item.at_us)) if single else []
+    if single:
+        made += resolved_changes(replica, Resolve(transaction, single, item.at_us))
     for piece, (keys, values) in by_piece.items():
         if item.at_us and writes(piece):
             made.append(rows_piece(piece.table, keys, values, item.at_us))
-        row = deletion_row(replica.last_us)
         made.append(ledger_piece(piece.table, piece.ledger, transaction, keys, [None] * len(keys), row))
     return made
 

@@ -30,7 +30,7 @@ from ourodb.replication.ranges.replica.transaction_records import WRITES, RowPro
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.key_values import MOVED, mutation_of, record_of
 from ourodb.storage.records.mutation import Mutation
-from ourodb.storage.records.pieces import decode_cells, encode_piece, position_of, positions_in
+from ourodb.storage.records.pieces import decode_cells, encode_cells, encode_piece, position_of, positions_in
 from ourodb.storage.records.record import DELETION, greatest_timestamp
 from ourodb.storage.rows import Rows
 from ourodb.storage.write.pieces import write_piece
@@ -41,9 +41,8 @@ _HEAD: Final = struct.Struct(">II16s")
 _HEAD_BYTES: Final[int] = _HEAD.size
 
 
-def _packed(keys: Sequence[bytes], values: Sequence[bytes | None]) -> bytes:
-    """The leader compresses once what each link and each log would carry."""
-    piece = encode_piece(keys, values)
+def packed(piece: bytes) -> bytes:
+    """Compress once what each link and each log would carry."""
     if len(piece) < limits.COMPRESSED_PIECE_BYTES_MIN:
         return b"\0" + piece
     block: bytes = lz4.block.compress(piece)
@@ -57,7 +56,7 @@ def _unpacked(suffix: bytes, at: int) -> bytes:
 
 def rows_piece(table: int, keys: Sequence[bytes], values: Sequence[bytes | None], at_us: int = 1) -> Mutation:
     """Return the write of ascending keys."""
-    suffix = table.to_bytes(4, "big") + _packed(keys, values)
+    suffix = table.to_bytes(4, "big") + packed(encode_piece(keys, values))
     return Mutation(ROWS, position_of(keys[0]), [(suffix, record_of(b"." if any(values) else MOVED, at_us))])
 
 
@@ -65,7 +64,7 @@ def ledger_piece(
     table: int, ledger: int, transaction: bytes, keys: list[bytes], values: list[bytes | None], row: bytes
 ) -> Mutation:
     """Return the change that gives ascending keys an intent, or deletes theirs."""
-    suffix = _HEAD.pack(table, ledger, transaction) + _packed(keys, values)
+    suffix = _HEAD.pack(table, ledger, transaction) + packed(encode_piece(keys, values))
     return Mutation(LEDGER, position_of(keys[0]), [(suffix, row)])
 
 
@@ -80,15 +79,29 @@ class LedgerPiece(Noted):
         self.ledger: int = ledger
         self.transaction: bytes = transaction
         self.is_deletion = bool(row[1] & DELETION)
-        self._piece = _unpacked(suffix, _HEAD_BYTES)
-        self.positions = positions_in(self._piece, b"", b"")
+        self._suffix = suffix
+        self.positions = positions_in(_unpacked(suffix, _HEAD_BYTES), b"", b"")
         self._cells: list[bytes | None] = []
         self._places: dict[bytes, int] = {}
+
+    def resolution(self, at_us: int, deletion: bytes) -> list[Mutation]:
+        """Return the changes that write all its values at a time, if there is one, and delete all its intents."""
+        suffix = self._suffix
+        if not self.row[-1] & WRITES:
+            return [Mutation(LEDGER, self.position, [(suffix, deletion)])]
+        cells = decode_cells(_unpacked(suffix, _HEAD_BYTES))
+        has_values = any(cells[1::2])
+        rows = suffix[:4] + suffix[_HEAD_BYTES:], record_of(b"." if has_values else MOVED, at_us)
+        if has_values:
+            cells[1::2] = [None] * len(self.positions)
+            suffix = suffix[:_HEAD_BYTES] + packed(encode_cells(cells))
+        strike = Mutation(LEDGER, self.position, [(suffix, deletion)])
+        return [Mutation(ROWS, self.position, [rows]), strike] if at_us else [strike]
 
     def pair_at(self, position: bytes) -> tuple[bytes, bytes | None]:
         """The key and its value. A follower seldom asks."""
         if not self._cells:
-            self._cells, self._piece = decode_cells(self._piece), b""
+            self._cells = decode_cells(_unpacked(self._suffix, _HEAD_BYTES))
             self._places = {each: 2 * at for at, each in enumerate(self.positions)}
         at = self._places[position]
         return self._cells[at] or b"", self._cells[at + 1]

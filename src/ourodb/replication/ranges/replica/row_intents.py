@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections.abc import Callable, Iterator
+from itertools import repeat
 
 from ourodb.base import limits
 from ourodb.base.ports import Store, Write
@@ -72,6 +73,18 @@ class RowIntents(Intents):
         """The transaction's intent at a position."""
         there = self.promises.get(position)
         return None if there is None else there.get(transaction)
+
+    def whole_piece(self, transaction: bytes, positions: list[bytes], at: int) -> LedgerPiece | None:
+        """The piece of the positions from ``at`` on, if it has all its intents, and shares no key with another."""
+        there = self.promises.get(positions[at])
+        piece = None if there is None or len(there) > 1 else there.get(transaction)
+        if not isinstance(piece, LedgerPiece) or piece.position != positions[at]:
+            return None
+        own = piece.positions
+        if len(own) == 1:
+            return piece
+        is_named = positions[at : at + len(own)] == own
+        return piece if is_named and list(map(self.promises.get, own)).count(there) == len(own) else None
 
     def between(self, transaction: bytes, start: bytes, end: bytes | None) -> Iterator[tuple[bytes, Noted]]:
         """Yield a transaction's intents in [start, end), with their positions."""
@@ -162,16 +175,22 @@ class RowIntents(Intents):
 
     def _promise(self, piece: LedgerPiece) -> None:
         alone: dict[bytes, Noted] = {piece.transaction: piece}
-        for position in piece.positions:
-            there = self.promises.setdefault(position, alone)
-            if there is not alone:
-                self.promises[position] = {**there, **alone}
+        if not self.promises or self.promises.keys().isdisjoint(piece.positions):
+            self.promises.update(dict.fromkeys(piece.positions, alone))
+        else:
+            for position in piece.positions:
+                there = self.promises.get(position)
+                self.promises[position] = alone if there is None else {**there, **alone}
         self._unsaved[piece] = len(piece.positions)
         self._unsaved_count += len(piece.positions)
         self._add(piece.transaction, piece, piece.positions)
 
     def _strike(self, piece: LedgerPiece) -> None:
         transaction = piece.transaction
+        whole = self.whole_piece(transaction, piece.positions, 0)
+        if whole is not None and len(whole.positions) == len(piece.positions):
+            self._strike_whole(whole)
+            return
         for position in piece.positions:
             there = self.promises.get(position)
             intent = None if there is None else there.get(transaction)
@@ -187,6 +206,18 @@ class RowIntents(Intents):
             self._count_down(intent)
         if transaction in self.transactions:
             self._pass_resolved(transaction)
+
+    def _strike_whole(self, piece: LedgerPiece) -> None:
+        transaction, positions = piece.transaction, piece.positions
+        list(map(self.promises.pop, positions))
+        if self._saved:
+            for place in filter(self._saved.__contains__, zip(positions, repeat(transaction))):
+                self._changed[place] = None
+        self._unsaved_count -= self._unsaved.pop(piece, 0)
+        promised = self.transactions[transaction]
+        if promised.positions[promised.first : promised.first + len(positions)] == positions:
+            promised.first += len(positions) - 1
+        self._pass_resolved(transaction)
 
     def _count_down(self, piece: LedgerPiece) -> None:
         left = self._unsaved.get(piece, 0)
@@ -222,7 +253,8 @@ class RowIntents(Intents):
         promised.at_us = min(promised.at_us, at_us)
         start = bisect_left(promised.positions, positions[0], promised.first)
         end = bisect_left(promised.positions, positions[-1], start)
-        promised.positions[start:end] = sorted(promised.positions[start:end] + positions)
+        among = promised.positions[start:end]
+        promised.positions[start:end] = sorted(among + positions) if among else positions
 
     def _pass_resolved(self, transaction: bytes) -> None:
         promised = self.transactions[transaction]
