@@ -135,6 +135,20 @@ MISTAKES = (
         "!is_known(row, false, read->moment)",
         NEVER,
     ),
+    Mistake(
+        "run_fills_any_gap",
+        schedules.old_snapshot_scans_from_a_known_row,
+        MAP,
+        "!takes_fill(pages_entry(&map->pages, first.place), true, moment)",
+        NEVER,
+    ),
+    Mistake(
+        "run_ignores_bulletins",
+        schedules.scan_from_a_known_row_during_a_flight,
+        MAP,
+        "!is_changing && i + 1",
+        "(PLANTED || !is_changing) && i + 1",
+    ),
     Mistake("run_passes_holes", schedules.phantom, MAP, "!is_known(next, true, read->moment)", NEVER),
     Mistake(
         "neighbours_ignore_bulletins",

@@ -81,6 +81,18 @@ def scan_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> None:
     finish(reader.get(A, B, key(8) + TOO_LONG, moment=reader.store.now_us))
 
 
+def old_snapshot_scans_from_a_known_row(writer: Backend, reader: Backend, other: Backend) -> None:
+    finish(reader.get(A))
+    old_snapshot_scans(writer, reader, other)
+
+
+def scan_from_a_known_row_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> None:
+    commit = hold(writer.commit({B + TOO_LONG: NEW}), ASKED)
+    finish(reader.scan(TABLE))
+    hold(commit, ANSWERED)
+    finish(reader.get(B + TOO_LONG, moment=reader.store.now_us))
+
+
 def racing_miss(writer: Backend, reader: Backend, _: Backend) -> None:
     read = hold(reader.get(A), ANSWERED)
     finish(writer.commit({A: TOO_LONG}))

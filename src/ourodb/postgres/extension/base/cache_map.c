@@ -196,6 +196,10 @@ static void fill_between(Map *map, uint64 moment, Span span, const Pair *pairs, 
         MapEntry *entry = pages_entry(&map->pages, place);
         Bytes key = entry_key(entry);
         if (bytes_compare(key, span.end) >= 0) return;
+        if (entry->knows_key && entry->knows_gap) {
+            place = pages_next(&map->pages, place);
+            continue;
+        }
         while (at < count && bytes_compare(pairs[at].key, key) <= 0) at++;
         if (takes_fill(entry, false, moment) && bytes_compare(key, span.first) >= 0 &&
             !(at > 0 && bytes_equal(pairs[at - 1].key, key)) && !(is_changing && is_changing(key, key))) {
@@ -211,12 +215,20 @@ static void fill_between(Map *map, uint64 moment, Span span, const Pair *pairs, 
     }
 }
 
+/* The short way through a hole: adds the rows that follow the first of these in its gap. Returns how many. */
+static int fill_run(Map *map, uint64 moment, const Pair *rows, int count) {
+    Part first = part_of(map, rows->key);
+    if (first.is_gap || !takes_fill(pages_entry(&map->pages, first.place), true, moment)) return 0;
+    return pages_add_rows(&map->pages, first.place, rows + 1, count - 1);
+}
+
 void map_fill_span(Map *map, uint64 moment, Span span, const Pair *ascending, int count, IsChanging is_changing) {
     Assert(!span_is_empty(span));
     if (is_changing && !is_changing(span.first, span.end)) is_changing = NULL;
     ensure_entry(map, without_zero(span.first));
     for (int i = 0; i < count; i++) {
         if (!is_changing || !is_changing(ascending[i].key, ascending[i].key)) map_fill_key(map, moment, ascending[i]);
+        if (!is_changing && i + 1 < count) i += fill_run(map, moment, ascending + i, count - i);
     }
     ensure_entry(map, without_zero(span.end));
     fill_between(map, moment, span, ascending, count, is_changing);

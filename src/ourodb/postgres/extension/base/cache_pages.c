@@ -5,6 +5,9 @@
 
 #include "cache_pages.h"
 
+#include <sys/mman.h>
+#include <unistd.h>
+
 enum { PAGES_MIN = 4, WALK_STEPS_MAX = 5 };
 
 StaticAssertDecl(CACHE_PAGE_BYTES <= PG_UINT16_MAX, "an offset has 16 bits");
@@ -44,11 +47,21 @@ static void close_slots(MapPage *page, int first, int end) {
     page->last_added = -1;
 }
 
+/* One call costs less than a fault for each of the system's pages. */
+static void touch(MapPages *pages, MapPage *page) {
+    pages->touched++;
+#ifdef MADV_POPULATE_WRITE
+    char *start = (char *)TYPEALIGN_DOWN(getpagesize(), page);
+    madvise(start, (char *)page + CACHE_PAGE_BYTES - start, MADV_POPULATE_WRITE);
+#endif
+}
+
 static MapPage *open_page(MapPages *pages, int position) {
     Assert(pages->count < pages->room);
     memmove(pages->numbers + position + 1, pages->numbers + position, (pages->count - position) * sizeof(uint32));
     pages->numbers[position] = pages->spares[pages->count++];
     MapPage *page = pages_at(pages, position);
+    if (pages->count > pages->touched) touch(pages, page);
     *page = (MapPage){.lowest_offset = CACHE_PAGE_BYTES};
     return page;
 }
@@ -187,6 +200,26 @@ static MapEntry *add_entry(MapPage *page, int slot, const MapEntry *head, Bytes 
 static bool has_room(const MapPage *page, int bytes, int growth) {
     int head = head_bytes(page->count + 1);
     return head + bytes <= page->lowest_offset || head + page->used_bytes + growth <= CACHE_PAGE_BYTES * 7 / 8;
+}
+
+int pages_add_rows(MapPages *pages, MapPlace gap, const Pair *rows, int count) {
+    MapPage *page = pages_at(pages, gap.page);
+    MapPlace next = pages_next(pages, gap);
+    Bytes end = next.page < pages->count ? entry_key(pages_entry(pages, next)) : NO_BYTES;
+    MapEntry *last = page_entry(page, gap.slot);
+    MapEntry head = {.key_time = last->gap_time, .gap_time = last->gap_time, .knows_key = true};
+    for (int i = 0; i < count; i++) {
+        int bytes = size_of_entry(rows[i].key.length + rows[i].value.length);
+        /* A compaction would move `last` and `end`. */
+        if (bytes > Min(ENTRY_BYTES_MAX, page->lowest_offset - head_bytes(page->count + 1))) return i;
+        if (end.data && bytes_compare(rows[i].key, end) >= 0) return i;
+        head.key_length = rows[i].key.length;
+        head.value_length = rows[i].value.length;
+        last->knows_gap = true;
+        last = add_entry(page, gap.slot + 1 + i, &head, rows[i].key);
+        memcpy(last->bytes + head.key_length, rows[i].value.data, head.value_length);
+    }
+    return count;
 }
 
 MapEntry *pages_ensure(MapPages *pages, Bytes key, int value_length) {

@@ -28,6 +28,7 @@ typedef struct {
 typedef struct {
     int count;
     int room;
+    int touched;     /* So many pages have been in use. */
     int hand;        /* Of the clock that chooses a page to evict. */
     uint32 *numbers; /* Of the pages in use, in the order of their keys. */
     uint32 *spares;  /* Of the others, as a stack. */
@@ -80,7 +81,11 @@ MapPlace pages_find(const MapPages *pages, Bytes key);
  * one that changes its length becomes a hole. The call may evict any other entry.
  */
 MapEntry *pages_ensure(MapPages *pages, Bytes key, int value_length);
-/* The same for a value that needs no more room. All entries stay where they are. */
+/* Puts the first of some ascending rows into an entry's gap, which must begin before them, as far as they lie in it and
+ * its page has room. They and the gaps before them become known, with the gap's time. Returns their count.
+ */
+int pages_add_rows(MapPages *pages, MapPlace gap, const Pair *rows, int count);
+/* As pages_ensure, for a value that needs no more room. All entries stay where they are. */
 void pages_shorten(MapPages *pages, MapPlace place, int value_length);
 /* Removes the entries after `kept`, up to and including `last`. The caller sets the gap that takes their place. */
 void pages_remove(MapPages *pages, MapPlace kept, MapPlace last);

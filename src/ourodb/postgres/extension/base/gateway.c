@@ -152,11 +152,18 @@ static void add_request_of_keys(Line *line, Request request, const Pair *pairs, 
     for (int i = 0; i < count; i++) add_cell(line, pairs[i].key);
 }
 
-static Bytes take_cell(Answer *answer) {
+/* As pq_getmsgbytes, without a call for each cell. */
+static inline const char *take_bytes(StringInfo cells, int length) {
+    if (length > cells->len - cells->cursor) elog(ERROR, "an answer of the gateway is cut off");
+    cells->cursor += length;
+    return cells->data + cells->cursor - length;
+}
+
+static inline Bytes take_cell(Answer *answer) {
     int32 length;
-    memcpy(&length, pq_getmsgbytes(&answer->cells, sizeof length), sizeof length);
+    memcpy(&length, take_bytes(&answer->cells, sizeof length), sizeof length);
     length = pg_ntoh32(length);
-    return length < 0 ? NO_BYTES : (Bytes){pq_getmsgbytes(&answer->cells, length), length};
+    return length < 0 ? NO_BYTES : (Bytes){take_bytes(&answer->cells, length), length};
 }
 
 static bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
