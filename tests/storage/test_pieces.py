@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import closing
+from itertools import takewhile
 from pathlib import Path
 from random import Random
 
@@ -14,6 +15,7 @@ from ourodb.base import limits
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
 from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.records.key_values import MOVED, mutation_of, record_head, record_of, value_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.merge import merge
@@ -71,10 +73,13 @@ def test_both_twins_give_the_same() -> None:
         copied = [twin.copy_rows(zip(stored, records, strict=True), *bounds) for twin in (python, native)]
         assert copied[0] == copied[1]
         pairs = sorted(dict(zip(stored, records, strict=True)).items())
-        wanted = sorted({key + random.choice([b"", b"", b"\0"]) for key in stored[: random.randrange(9)]})
+        wanted = sorted(key + random.choice([b"", b"", b"\0"]) for key in (2 * stored)[: random.randrange(9)])
         found = native.find_records(iter(pairs), wanted)
         assert found == python.find_records(iter(pairs), wanted)
         assert found == [dict(pairs).get(key) for key in wanted[: len(found)]]
+        taken = native.take_tombstones(iter(pairs), 4)
+        assert taken == python.take_tombstones(iter(pairs), 4)
+        assert taken[0] == [key for key, _ in takewhile(lambda pair: not value_of(pair[1]), pairs[:4])]
         olds = random.choices([None, *records], k=len(keys))
         tombstones = record_of(None, 7), record_of(MOVED, 7)
         given = stored, python.records_in(piece, record_head(7)), olds, 7, b"period", *tombstones
@@ -110,7 +115,7 @@ def test_pieces_and_their_repeats_leave_the_rows_of_merges_and_every_past(seed: 
     use, plain = (TableUse(TABLE, 0, has_headers=False) for _ in range(2))
     log = {at_us: some_piece(random) for at_us in range(1, 41)}
     with closing(RocksStore(tmp_path, None, row_cache_bytes=random.choice([1_000, 1 << 24]))) as store:
-        use.past = Past(store, 1, 3_600)
+        use.past, use.dead_spans = Past(store, 1, 3_600), DeadSpans(store)
         for at_us, piece in log.items():
             stored = TABLE + position_of(min(piece)) + ROW_BYTE
             if random.random() < 0.3:

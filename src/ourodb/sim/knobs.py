@@ -36,6 +36,7 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "APPLIED_PIECES_BYTES_MAX": (1, 256),
     "UNREAD_PIECE_KEYS_MIN": (1, 2),
     "UNSAVED_INTENTS_MAX": (0, 3),
+    "DEAD_SPAN_KEYS": (1, 2),
 }
 """The knobs that only open transactions meet."""
 

@@ -25,12 +25,14 @@ from ourodb.base.ports import DiskRoom, FrozenStore, Later, Pairs, ScanSlice, St
 from ourodb.base.time_slices import SlicedWork, finish
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.model import Schema, Table
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.cql.schema.tombstone_gc import IMMEDIATE, REPAIR, is_compared, mode_of, propagation_delay_s
 from ourodb.errors import OuroError, StoreError
 from ourodb.storage.engine.families import DATA, GIVEN, METADATA, PAXOS, TABLE_USE
 from ourodb.storage.indexes.entries import TableIndexes
 from ourodb.storage.indexes.vectors import VectorGraph
 from ourodb.storage.purge.compared import Compared
+from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.read.frozen import FIRST_READING, Readings
 from ourodb.storage.read.resolve import (
     RESOLVED_AT_ONCE,
@@ -108,6 +110,7 @@ class Rows:
         self.reserved = range(0)
         self.graphs: dict[int, VectorGraph] = {}
         self.readings = Readings(store)
+        self.dead_spans = DeadSpans(store)
         self.compared = Compared(store)
         self.given = Compared(store, GIVEN)
         self.hint_window_s = hint_window_s
@@ -390,12 +393,16 @@ class Rows:
         if table.is_counter or not table.name:
             # Shards, and the ledgers of ranges, are also written past ``TableUse.note``.
             use.parts = ANY_PARTS
+        if table.keyspace == POSTGRES_KEYSPACE and table.name == POSTGRES_TABLE:
+            use.dead_spans = self.dead_spans
+            self.dead_spans.survey(use.incarnation)
         use.stamped_from_s = self.given.latest(table.incarnation) - limits.COMPARED_SKEW_S
         return use
 
     def _batch_ended(self, error: OuroError | None) -> None:
         if error is not None:
             self.batches_lost += 1
+            self.dead_spans.note_lost_batch()
             for rows in self._tables.values():
                 # The lost batch may have held these entries.
                 rows.use.indexed.clear()

@@ -16,6 +16,7 @@ import pytest
 from tests.replication.kv import (
     test_clock,
     test_commit,
+    test_dead_spans,
     test_leases,
     test_locks,
     test_lost_range,
@@ -59,6 +60,8 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.sim import ouro, run
 from ourodb.sim.workloads.open_transactions import servers, workload
 from ourodb.sim.workloads.open_transactions.workload import Setting
+from ourodb.storage.purge import dead_spans
+from ourodb.storage.write.apply import TableUse
 
 pytestmark = pytest.mark.thorough
 
@@ -231,6 +234,14 @@ def with_lost_messages(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(servers, "LATE_MS", (2_600,))
 
 
+def with_dead_spans(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(limits, "DEAD_SPAN_KEYS", 1)
+
+
+def probed_past_values(right: Any, pairs: Any, most: int) -> Any:
+    return right((pair for pair in pairs if right(iter([pair]), 1)[0]), most)
+
+
 class Case(NamedTuple):
     mistake: Mistake
     telling: Words
@@ -370,6 +381,15 @@ CASES = {
         always(ReadIndexes, "forget"), STALE, BANK, with_large_commits, side_effects=MONEY
     ),
     "records stay": Case(always(Records, "forget"), "records", BANK),
+    # Dead spans
+    **{
+        name: Case(mistake, (INDEX, *STALE), NAMES, with_dead_spans, 1)
+        for name, mistake in {
+            "a probe passes values": around(dead_spans, "take_tombstones", probed_past_values),
+            "a dead span outlasts a write": always(dead_spans.DeadSpans, "note_written"),
+            "a span is dead at any moment": always(dead_spans.DeadSpan, "is_dead_at", True),
+        }.items()
+    },
     # Spaces
     "an old moment reads a new space": Case(always(Spaces, "check_moment"), LOADED, SPACES),
     "the cleaner takes a live space": Case(
@@ -505,6 +525,14 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "unchanged rows need history": (
         around(Versions, "check_tombstones", refused_without_history),
         test_reads.test_replicas_without_the_history_give_only_unchanged_rows,
+    ),
+    "a dead span outlasts a fetch": (
+        always(TableUse, "note_written"),
+        test_dead_spans.test_a_fetched_row_ends_its_span,
+    ),
+    "a dead span outlasts a lost batch": (
+        always(dead_spans.DeadSpans, "note_lost_batch"),
+        test_dead_spans.test_a_lost_batch_ends_the_spans_of_its_tombstones,
     ),
     "a seat outlasts a forced range": (
         around(seat_rules, "followed", lambda right, view: view),

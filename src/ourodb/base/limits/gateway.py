@@ -25,6 +25,22 @@ GATEWAY_GET_KEYS_MAX: int = 1_024
 GATEWAY_SCAN_KEYS_MAX: int = 2_048
 """Keys that one GET answers, and stored keys that one SCAN looks at, deleted ones included."""
 
+DEAD_SPAN_KEYS: int = 256
+"""The tombstones of a dead span (``storage.purge.dead_spans``)."""
+DEAD_LEADS_MAX: Final = 8_192
+DEAD_PROBE_KEYS_MAX: Final = 1_024
+"""On each side of a lead."""
+DEAD_SLICE_KEYS: Final = 2_048
+DEAD_SEEK_KEYS: Final = 32
+"""The keys that probes read between two pauses, and as how many a seek counts."""
+DEAD_SPANS_BYTES_MAX: Final = 16 * MIB
+"""Enough for about ten million tombstones. Beyond it the oldest spans go."""
+DEAD_SPANS_KEPT_S: Final = 6 * 3_600
+"""So long a span outlasts the history: a purged key slows the engine's scans until it is compacted."""
+
+UNCACHED_SCAN_ROWS_MIN: Final = 1_024
+"""A scan for so many rows leaves the engine's cache alone. PostgreSQL's own keeps them."""
+
 GATEWAY_OLD_VALUE_KEYS: Final = 8
 """An old value counts as so many further keys of a scan, since it costs a seek."""
 

@@ -73,6 +73,7 @@ ENDED: Final = "Shutdown in progress"
 """The start of the engine's error after its background work was cancelled."""
 COMPACTION_BYTES: Final = 25 * 64 * 1024 * 1024
 """The engine's default for ``max_compaction_bytes``."""
+_put: Any = setitem
 
 
 class Trouble(Enum):
@@ -300,17 +301,25 @@ class RocksStore:
                 self._cache.keep(key, result)
         done(self._told(result) if isinstance(result, Exception) else result)
 
-    def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs:
+    def scan(
+        self, family: int, start: bytes, end: bytes, *, reverse: bool = False, fills: bool = True
+    ) -> Pairs:
         is_written = self._try_to_write()
         if reverse:
             iterator = self._columns[family].iter()
         else:
             # Only an upper bound: the binding's setter of the lower one has set the upper one in some versions.
-            options = ReadOptions()
+            options: Any = ReadOptions()
             options.set_iterate_upper_bound(end)
+            if not fills:
+                options.fill_cache(False)
             iterator = self._columns[family].iter(options)
         stored = self._pairs(iterator, start, end, reverse)
         return stored if is_written else overlaid(stored, self._pending[family], start, end, reverse)
+
+    def scan_once(self, start: bytes, end: bytes) -> Pairs:
+        """Scan DATA, and bring no block into the engine's cache."""
+        return self.scan(DATA, start, end, fills=False)
 
     def scan_slice(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> Pairs:
         """A ``ports.ScanSlice``."""
@@ -429,7 +438,7 @@ class RocksStore:
         batch, (_, keys, records) = WriteBatch(raw_mode=True), runs[0]
         for family, some, values in runs:
             batch.set_default_column_family(self._handles[family])
-            any(map(setitem, repeat(batch), some, values))
+            any(map(_put, repeat(batch), some, values))
         count = len(batch)
         try:
             self.write_batch(batch, {(DATA, key): None for key in filter(self._fetching.get, keys)})

@@ -60,7 +60,7 @@ from ourodb.storage.records.keys import (
     STATIC_ELEMENT_BYTE,
 )
 from ourodb.storage.records.merge import complex_deletions_of, counted_after
-from ourodb.storage.records.pieces import find_records, positions_in
+from ourodb.storage.records.pieces import positions_in
 from ourodb.storage.records.range_tombstones import RangeCursor, overlapping
 from ourodb.storage.records.record import (
     COMPLEX_DELETION,
@@ -83,6 +83,7 @@ from ourodb.storage.records.record import (
 )
 from ourodb.storage.rows import Rows
 from ourodb.storage.write.apply import UnknownIncarnation
+from ourodb.storage.write.pieces import dense_records
 
 log = structlog.get_logger()
 
@@ -165,9 +166,7 @@ def _purge_piece(rows: Rows, due: bytes, listed: bytes, now_s: int) -> int:
             apply_with_reserve(store, [(EXPIRY, due, None), (EXPIRY, again, listed)])
         return 0
     keys = positions_in(listed, use.incarnation, ROW_BYTE)
-    records: list[bytes | None | Later] = []
-    if len(keys) >= limits.UNREAD_PIECE_KEYS_MIN:
-        records += find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
+    records: list[bytes | None | Later] = [*dense_records(store, keys)]
     records += store.get_all(DATA, keys[len(records) :], limits.ANY_BYTES)
     writes: list[Write] = [(EXPIRY, due, None)]
     for key, found in zip(keys, records, strict=True):

@@ -1,6 +1,6 @@
-"""The store's background work: the purge, and the check of free disk space.
+"""The store's background work: the purge, the probes for dead spans, and the check of free disk space.
 
-Both run in small slices on the node's loop. The purge checks its index once a minute. While it finds work, it does one
+All run in small slices on the node's loop. The purge checks its index once a minute. While it finds work, it does one
 slice every few milliseconds, so that requests hardly notice.
 
 The index knows only the hour in which data dies. So that space comes back sooner, the purge also visits the partitions
@@ -16,6 +16,7 @@ from typing import Final, Protocol
 import structlog
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.ports import MICROS, DiskRoom, Scheduler, Store, Timer
 from ourodb.errors import OuroError
 from ourodb.storage.engine.families import DATA
@@ -75,8 +76,12 @@ class Upkeep:
         self._clock = clock
         self._running: Iterator[Pause] | None = None
         self._timers: dict[str, Timer] = {}
+        self._probes = Alarm(scheduler, PURGE_SLICE_GAP_MS, self._probe)
 
     def start(self) -> None:
+        self._rows.dead_spans.wake = self._probes.arm
+        if self._rows.dead_spans.has_work:
+            self._probes.arm()
         self._watch_disk()
         self._timers["purge"] = self._scheduler.after(PURGE_EVERY_MS, self._begin_purge)
 
@@ -84,6 +89,22 @@ class Upkeep:
         for timer in self._timers.values():
             timer.cancel()
         self._timers.clear()
+        self._rows.dead_spans.wake = lambda: None
+        self._probes.cancel()
+
+    def _probe(self) -> None:
+        try:
+            self._rows.dead_spans.work()
+        except (OuroError, ValueError) as error:
+            log.warning("tombstones not probed", reason=str(error))
+        if self._rows.dead_spans.has_work:
+            self._probes.arm()
+
+    def _forget_dead_spans(self) -> None:
+        for _, use in self._rows.registered():
+            if use.dead_spans is not None and use.past is not None:
+                kept_s = use.past.kept_s + limits.DEAD_SPANS_KEPT_S
+                use.dead_spans.forget_up_to(self._clock.wall_us() - kept_s * MICROS)
 
     def _watch_disk(self) -> None:
         self._check_disk()
@@ -132,6 +153,8 @@ class Upkeep:
         else:
             self._running = None
             report_garbage(self._rows)
+            if self._rows.dead_spans.spans:
+                self._forget_dead_spans()
             self._timers["purge"] = self._scheduler.after(PURGE_EVERY_MS, self._begin_purge)
 
 

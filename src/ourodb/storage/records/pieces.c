@@ -3,7 +3,7 @@
 #include "native.h"
 
 /* storage/records/record.py and storage/records/key_values.py */
-enum { UNIFORM = 1, DELETION = 8, TIMESTAMP_AT = 10, VALUE_AT = 26, TOMBSTONE_BYTES = 47 };
+enum { UNIFORM = 1, DELETION = 8, TIMESTAMP_AT = 10, VALUE_AT = 26, TOMBSTONE_BYTES = 47, MOVED_BYTES = 36, BOTH_BYTES = 63 };
 enum { STEP_BYTES = 512, GET_STEPS = 4 };
 
 /* Some bytes; the size -1 is null. */
@@ -215,7 +215,7 @@ static PyObject *find_records(PyObject *module, PyObject *arguments) {
     for (Py_ssize_t each = 0; each < count; each++) PyList_SET_ITEM(found, each, Py_NewRef(Py_None));
     while ((pair = PyIter_Next(pairs)) && is_pair(pair)) {
         PyObject *record = PyTuple_GET_ITEM(pair, 1);
-        for (int order = -1; order < 0 && at < count; at += order <= 0) {
+        for (int order = 0; order <= 0 && at < count; at += order <= 0) {
             order = compare(cell_of(PyList_GET_ITEM(keys, at)), cell_of(PyTuple_GET_ITEM(pair, 0)));
             if (!order) PyList_SetItem(found, at, Py_NewRef(record));
         }
@@ -274,6 +274,31 @@ static PyObject *replace_records(PyObject *module, PyObject *arguments) {
     return Py_BuildValue("NNNNn", new_keys, new_records, past_keys, past_values, dead_bytes);
 }
 
+/* Tombstones */
+
+static int is_tombstone(Cell record) {
+    if (record.size == TOMBSTONE_BYTES) return !record.data[1];
+    return (record.size == MOVED_BYTES || record.size == BOTH_BYTES) && record.data[1] == DELETION;
+}
+
+static PyObject *take_tombstones(PyObject *module, PyObject *arguments) {
+    PyObject *pairs, *pair = NULL;
+    Py_ssize_t most;
+    if (!PyArg_ParseTuple(arguments, "On", &pairs, &most)) return NULL;
+    if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
+    PyObject *keys = PyList_New(0), *times = PyList_New(0);
+    while (keys && times && (pair = PyIter_Next(pairs)) && is_pair(pair)) {
+        Cell record = cell_of(PyTuple_GET_ITEM(pair, 1));
+        if (PyList_GET_SIZE(keys) == most || !is_tombstone(record) || PyList_Append(keys, PyTuple_GET_ITEM(pair, 0)) < 0) break;
+        if (!append_new(times, PyLong_FromLongLong((int64_t)get64(record.data + TIMESTAMP_AT)))) break;
+        Py_DECREF(pair);
+    }
+    PyObject *has_ended = pair ? Py_False : Py_True;
+    Py_XDECREF(pair);
+    if (PyErr_Occurred()) return Py_XDECREF(keys), Py_XDECREF(times), NULL;
+    return Py_BuildValue("NNO", keys, times, has_ended);
+}
+
 static PyMethodDef functions[] = {
     {"encode_cells", encode_cells, METH_O},
     {"decode_cells", decode_cells, METH_VARARGS},
@@ -285,6 +310,7 @@ static PyMethodDef functions[] = {
     {"copy_rows", copy_rows, METH_VARARGS},
     {"find_records", find_records, METH_VARARGS},
     {"replace_records", replace_records, METH_VARARGS},
+    {"take_tombstones", take_tombstones, METH_VARARGS},
     {NULL},
 };
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "ourodb.storage.records.pieces", NULL, -1, functions};

@@ -18,6 +18,8 @@ from ourodb.storage.records.record import DELETION, UNIFORM, greatest_timestamp
 VALUE_AT: Final = 26
 """Where a plain record has its value, behind the length."""
 TOMBSTONE_BYTES: Final = 47
+_TOMBSTONES: Final = ((0, TOMBSTONE_BYTES), (DELETION, 36), (DELETION, 63))
+"""The flags and sizes of a deletion, of ``MOVED``, and of both in one record."""
 
 STEP_BYTES: Final = 512
 """A scan's step costs as much as reading so many more bytes."""
@@ -88,6 +90,18 @@ def copy_rows(
         cells += row
         passed += 1
     return encode_cells(cells), len(cells) // 2, passed, None
+
+
+def take_tombstones(pairs: Pairs, most: int, /) -> tuple[list[bytes], list[int], bool]:
+    """The keys and times of the tombstones with which a scan begins, and whether it ends with them."""
+    keys: list[bytes] = []
+    times: list[int] = []
+    for key, record in pairs:
+        if len(keys) == most or (record[1], len(record)) not in _TOMBSTONES:
+            return keys, times, False
+        keys.append(key)
+        times.append(greatest_timestamp(record))
+    return keys, times, True
 
 
 def find_records(pairs: Pairs, keys: list[bytes], /) -> list[bytes | None]:

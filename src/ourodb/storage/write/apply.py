@@ -31,6 +31,7 @@ from ourodb.storage.changes.entries import ChangeEntries
 from ourodb.storage.engine.families import DATA, EXPIRY, METADATA, TABLE_USE
 from ourodb.storage.engine.reserve import apply_with_reserve, space_needed
 from ourodb.storage.indexes.entries import NOTHING, TableIndexes
+from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.purge.expiry import FAR, entry, first_due
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.keys import RANGE_TOMBSTONE_BYTE, ROW
@@ -90,6 +91,7 @@ class TableUse:
         changes: makes the entries of its index of changes; None if it has none.
         is_written: the table has changed since repair last reset this, at ``unchanged_since_s``.
         dead_bytes: what deletions and the purge have removed since the store was last told.
+        dead_spans: the node's, if this is PostgreSQL's table.
         cleared: will list the ranges that are deleted from now on.
     """
 
@@ -98,6 +100,7 @@ class TableUse:
         self.is_written = True
         self.unchanged_since_s = 0
         self.dead_bytes = 0
+        self.dead_spans: DeadSpans | None = None
         self.cleared = Cleared()
         self.gc_grace_s = self.purged_after_s = self.carried_s = gc_grace_s
         self.purge_mode = TIMEOUT
@@ -180,6 +183,12 @@ class TableUse:
             self.watched = None
         if self.gathered:
             self.touch(mutation.position, [suffix for suffix, _ in mutation.writes])
+        if self.dead_spans is not None:
+            for suffix, record in mutation.writes:
+                keys = [self.incarnation + mutation.position + suffix]
+                self.dead_spans.note_written(keys)
+                if not is_plain(record):
+                    self.dead_spans.note_deleted(keys)
 
     def touch(self, position: bytes, suffixes: Iterable[bytes]) -> None:
         """Report changed keys of a partition to the large writes in progress."""

@@ -36,6 +36,9 @@ from ourodb.storage.write.range_deletion import is_empty
 def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: int) -> Wait | None:
     """Write what a range has committed at a time, also on a full disk. Returns and raises as ``apply_all``."""
     keys, records = positions_in(piece, use.incarnation, ROW_BYTE), records_in(piece, record_head(at_us))
+    dead_spans = use.dead_spans
+    assert dead_spans is not None
+    dead_spans.note_written(keys)
     if len(keys) >= limits.UNREAD_PIECE_KEYS_MIN and all(records) and _append(store, keys, records):
         return None
     stored = stored_records(store, keys)
@@ -50,6 +53,8 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     )
     use.dead_bytes += dead_bytes
     runs = [(DATA, new_keys, new_records), (PAST, past_keys, past_values)]
+    if deleted:
+        dead_spans.note_deleted(deleted)
     if deleted and new_keys:
         if len(deleted) < len(keys):
             piece = encode_piece(list(map(key_of, deleted)), [None] * len(deleted))
@@ -74,11 +79,16 @@ def _append(store: Store, keys: list[bytes], records: list[bytes | None]) -> boo
     return True
 
 
+def dense_records(store: Store, keys: list[bytes]) -> list[bytes | None]:
+    """The records of the first of some ascending keys, as far as one scan is cheaper than gets."""
+    if len(keys) < limits.UNREAD_PIECE_KEYS_MIN:
+        return []
+    return find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
+
+
 def stored_records(store: Store, keys: list[bytes]) -> list[bytes | None] | Wait:
     """The record of each of some ascending keys, unless some have to be fetched first."""
-    records: list[bytes | None] = []
-    if len(keys) >= limits.UNREAD_PIECE_KEYS_MIN:
-        records = find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
+    records = dense_records(store, keys)
     cold: list[bytes] = []
     for start in range(len(records), len(keys), limits.MULTI_GET_KEYS_MAX):
         some = keys[start : start + limits.MULTI_GET_KEYS_MAX]

@@ -3,21 +3,22 @@
 A key's record has the time of its last change, and a deleted key keeps a tombstone as long as history lasts. So a read
 goes through the present records, and looks up an old value (``storage.write.past``) only for a record that is newer
 than the moment. A replica that has fetched its rows after the moment can thus still give all that haven't changed.
+A scan jumps over runs of earlier tombstones (``storage.purge.dead_spans``).
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from functools import partial
 from itertools import chain
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Later
+from ourodb.base.ports import MICROS, Later, Pairs
 from ourodb.replication.kv.messages.read_messages import Answer, Get, Scan
 from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE
@@ -76,9 +77,11 @@ class Versions:
         room, rows_max, has_times = item.bytes_max, item.rows_max, item.has_times
         rows, keys_left = 0, limits.GATEWAY_SCAN_KEYS_MAX
         cells: list[bytes] = []
-        spans = item.spans or [(item.start, item.end)]
-        pairs = chain.from_iterable(map(partial(self._records, item.is_backward), spans))
-        copied_up_to_us = 0 if has_times else self._at_us if self._may_be_newer else _EVER_US
+        at_us = self._at_us if self._may_be_newer else _EVER_US
+        dead_spans = self._rows.use.dead_spans
+        assert dead_spans is not None
+        pairs = chain.from_iterable(self._scans(item, dead_spans, at_us))
+        copied_up_to_us = 0 if has_times else at_us
         while True:
             piece, copied, passed, pair = copy_rows(pairs, copied_up_to_us, rows_max - rows, keys_left, room)
             cells.append(piece)
@@ -100,12 +103,20 @@ class Versions:
                 rows += 1
             if rows == rows_max or room <= 0 or keys_left <= 0:
                 answer.last_key = key_of(stored_key)
+                if keys_left <= 0 and not value:
+                    dead_spans.add_lead(stored_key)
                 break
         answer.cells, answer.rows = b"".join(cells), rows
 
-    def _records(self, is_backward: bool, span: tuple[bytes, bytes]) -> Iterator[tuple[bytes, bytes]]:
-        prefix = self._rows.use.incarnation
-        return self._rows.store.scan(DATA, prefix + span[0], prefix + span[1], reverse=is_backward)
+    def _scans(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[Pairs]:
+        store, prefix, is_backward = self._rows.store, self._rows.use.incarnation, item.is_backward
+        is_long = item.rows_max >= limits.UNCACHED_SCAN_ROWS_MIN and not item.spans and not is_backward
+        scan_once = getattr(store, "scan_once", None) if is_long else None
+        for first, last in item.spans or [(item.start, item.end)]:
+            for start, end in dead_spans.around(prefix + first, prefix + last, at_us, is_backward):
+                yield (
+                    scan_once(start, end) if scan_once else store.scan(DATA, start, end, reverse=is_backward)
+                )
 
     def _is_newer(self, record: bytes) -> bool:
         return self._may_be_newer and greatest_timestamp(record) > self._at_us
