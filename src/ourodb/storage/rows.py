@@ -151,6 +151,9 @@ class Rows:
             return known
         if known is None:
             use = self._new_use(table)
+            if use.dead_spans is not None:
+                # No sooner: a restore's load passes the spans by.
+                use.dead_spans.survey(use.incarnation)
         else:
             use = known.use
             if table.options.gc_grace_seconds < use.gc_grace_s:
@@ -395,7 +398,6 @@ class Rows:
             use.parts = ANY_PARTS
         if table.keyspace == POSTGRES_KEYSPACE and table.name == POSTGRES_TABLE:
             use.dead_spans = self.dead_spans
-            self.dead_spans.survey(use.incarnation)
         use.stamped_from_s = self.given.latest(table.incarnation) - limits.COMPARED_SKEW_S
         return use
 
