@@ -416,7 +416,8 @@ def test_a_split_and_a_slow_leader_wait_for_many_locks(ring: Seated, monkeypatch
 
 
 def test_locks_read_cold_rows(ring: Seated) -> None:
-    rows = {key(number): b"%d" % number for number in range(2 * limits.FETCHES_AT_ONCE_MAX + 1)}
+    """Long rows are fetched even if they are neighbours."""
+    rows = {key(number): b"%4000d" % number for number in range(2 * limits.FETCHES_AT_ONCE_MAX + 1)}
     client = ring.connect()
     client.commit(rows)
     client.commit(dict.fromkeys(map(key, range(1_000, 1_000 + SIM_WARM_KEYS_MAX)), OLD))

@@ -40,6 +40,7 @@ from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.write.apply import wait_for
+from ourodb.storage.write.pieces import dense_records
 
 _LOCKING: Final = (steps.LOCK, steps.HOLD, steps.PREPARE, steps.COMMIT)
 
@@ -183,11 +184,17 @@ class LockingStep:
         prefix = self._incarnation.to_bytes(4, "big")
         # These flags wait for the other holders only if the value calls for a lock.
         first = 1 << UPDATE if flags & IF_ABSENT else 0 if flags & IF_PRESENT else CONFLICTS[mode]
+        is_long = not self._at and len(positions) >= limits.UNREAD_PIECE_KEYS_MIN
+        read = dense_records(self._store, [prefix + each + ROW_BYTE for each in positions]) if is_long else []
         while self._at < len(positions) and self._record_bytes < limits.OPEN_PIECE_BYTES_MAX:
             position = positions[self._at]
             if self._must_wait(position, first):
                 return False
-            record = self._store.get(DATA, prefix + position + ROW_BYTE)
+            record = (
+                read[self._at]
+                if self._at < len(read)
+                else self._store.get(DATA, prefix + position + ROW_BYTE)
+            )
             if isinstance(record, Later):
                 self._fetch()
                 return False
