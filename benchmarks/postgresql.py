@@ -196,6 +196,10 @@ def queue(programs: Path, jobs: int, pairs: int) -> bool:
         turns = [[timed_s(poll.format(table) * POLLS) for table in ("fresh", "used")] for _ in range(pairs)]
         fresh_us, used_us = (median(each) / POLLS * 1e6 for each in zip(*turns, strict=True))
         print(f"a later one: {used_us:.0f} us, and {fresh_us:.0f} us after no job")
+        cold = [
+            timed_s("SET ourodb.use_cache = off;" + poll.format(table) * POLLS) for table in ("fresh", "used")
+        ]
+        print(f"an uncached one: {cold[1] / POLLS * 1e6:.0f} us, and {cold[0] / POLLS * 1e6:.0f} us")
     return used_us <= POLL_RATIO_MAX * fresh_us
 
 

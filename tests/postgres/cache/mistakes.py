@@ -149,6 +149,13 @@ MISTAKES = (
         "!is_changing && i + 1",
         "(PLANTED || !is_changing) && i + 1",
     ),
+    Mistake(
+        "joining_loses_times",
+        schedules.old_snapshot_after_many_deletions,
+        MAP,
+        "hole->gap_time = Max",
+        SKIPPED,
+    ),
     Mistake("run_passes_holes", schedules.phantom, MAP, "!is_known(next, true, read->moment)", NEVER),
     Mistake(
         "neighbours_ignore_bulletins",

@@ -93,6 +93,11 @@ def scan_from_a_known_row_during_a_flight(writer: Backend, reader: Backend, _: B
     finish(reader.get(B + TOO_LONG, moment=reader.store.now_us))
 
 
+def old_snapshot_after_many_deletions(writer: Backend, reader: Backend, _: Backend) -> None:
+    finish(reader.get(A, moment=finish(writer.commit(dict.fromkeys([A, B, C]))) - 1))
+    finish(reader.get(A))
+
+
 def racing_miss(writer: Backend, reader: Backend, _: Backend) -> None:
     read = hold(reader.get(A), ANSWERED)
     finish(writer.commit({A: TOO_LONG}))

@@ -199,8 +199,12 @@ static void post_bulletin(const Stems *spans, int count) {
 static void apply_commit(uint64 time) {
     for (int i = 0; i < own.fate_count; i++) map_forget_span(map, span_under(own.fates[i].key), time);
     for (int i = 0; i < own.write_count; i++) {
-        if (cache_covers(own.writes[i].key) && map_forget_key(map, own.writes[i].key, time))
+        if (cache_covers(own.writes[i].key) && map_forget_key(map, own.writes[i].key, time)) {
             fill_key(time, own.writes[i]);
+            /* A scan would pass all these keys, and still have to ask for the holes. */
+            if (own.writes[i].value.length == 0 && own.write_count >= BATCH_KEYS_MAX)
+                map_join_holes(map, own.writes[i].key);
+        }
         if ((i + 1) % BATCH_KEYS_MAX > 0) continue;
         LWLockRelease(lock);
         LWLockAcquire(lock, LW_EXCLUSIVE);

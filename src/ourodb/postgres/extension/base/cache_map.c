@@ -287,6 +287,17 @@ void map_forget_span(Map *map, Span span, uint64 time) {
     entry->key_time = entry->gap_time = map->latest;
 }
 
+void map_join_holes(Map *map, Bytes key) {
+    Part part = part_of(map, key);
+    if (part.is_gap) return;
+    MapPlace kept = pages_previous(&map->pages, part.place);
+    MapEntry *hole = pages_entry(&map->pages, kept);
+    MapEntry *entry = pages_entry(&map->pages, part.place);
+    if (hole->knows_gap || entry->knows_gap) return;
+    hole->gap_time = Max(hole->gap_time, Max(entry->key_time, entry->gap_time));
+    pages_remove(&map->pages, kept, part.place);
+}
+
 void map_tidy(Map *map, Span span, uint64 moment) {
     MapPages *pages = &map->pages;
     for (MapPlace kept = pages_find(pages, span.first), next; (next = pages_next(pages, kept)).page < pages->count;) {

@@ -54,3 +54,5 @@ void map_forget_span(Map *map, Span span, uint64 time);
 
 /* Joins the known gaps around the keys that were deleted well before a moment. */
 void map_tidy(Map *map, Span span, uint64 moment);
+/* Evicts a key that lies between two holes. */
+void map_join_holes(Map *map, Bytes key);
