@@ -191,6 +191,50 @@ def test_a_variable_outlasts_the_storage_of_its_value(request, connect, ours):
         )
 
 
+TAKERS = {
+    "into": TAKE,
+    "record": "SELECT * INTO r FROM t WHERE id = 1; v := r.a",
+    "loop": "FOR v IN SELECT a FROM t WHERE id = 1 LOOP END LOOP",
+    "returning": "DELETE FROM t WHERE id = 1 RETURNING a INTO v",
+    "function": "v := first_a()",
+    "result": "RETURN QUERY SELECT a FROM t WHERE id = 1",
+}
+
+
+def test_a_function_keeps_an_undone_value_through_a_large_copy(tiny_url, plain_url):
+    lines = [table(3), "CREATE FUNCTION first_a() RETURNS text RETURN (SELECT a FROM t WHERE id = 1)"]
+    for take in TAKERS.values():
+        lines += [
+            f"""BEGIN; CREATE FUNCTION f() RETURNS SETOF text LANGUAGE plpgsql AS $$DECLARE v text; r t; BEGIN
+            BEGIN UPDATE t SET a = noise(9); {take}; {UNDO}; END;
+            COPY t (id) FROM PROGRAM 'seq 10 1020'; RETURN NEXT v; END$$""",
+            "SELECT md5(f) FROM f()",
+            "ROLLBACK",
+        ]
+    assert not any(one.error for one in assert_same(tiny_url, plain_url, "\n".join(lines)))
+
+
+def test_a_variable_has_its_bytes_and_so_needs_no_history(url, connect):
+    session = connect(url)
+    run(session, table(1))
+    run(session, f"DO 'DECLARE v text; BEGIN {TAKE}; ASSERT pg_column_toast_chunk_id(v) IS NULL; END'")
+
+
+SHUFFLED = "SELECT md5(a), md5(b) FROM (TABLE t ORDER BY hashint4(n) OFFSET 0) s"
+
+
+def test_many_values_need_none_of_the_users_temporary_files(tiny_url, plain_url):
+    limited = [f"SET temp_file_limit = {kilobytes}; {SHUFFLED}" for kilobytes in (0, 20, -1)]
+    assert_same(tiny_url, plain_url, "\n".join([table(200), *limited]))
+
+
+def test_values_come_in_batches_also_after_a_large_sort(tiny_url, connect):
+    """A tiny batch has three values."""
+    session = connect(tiny_url)
+    run(session, table(300))
+    assert requests_of(session, SHUFFLED) - requests_of(session, "SELECT sum(n) FROM t") < 400
+
+
 @pytest.mark.parametrize("statement", ["ANALYZE t", "REINDEX INDEX CONCURRENTLY slow"])
 def test_a_reader_without_a_plan_keeps_values_that_others_replace(either_url, connect, statement):
     reader, writer = connect(either_url), connect(either_url)

@@ -36,6 +36,7 @@ enum {
 enum {
     INLINE_BYTES_MAX = BOUND(2000, 1), /* A value that is longer after compression lies apart from its row. */
     RECENT_HANDLES_MAX = BOUND(1 << 16, 16),
+    BLOCK_HANDLES = BOUND(128, 4), /* Of one read from their file. */
     LONG_BATCH_BYTES = BOUND(1 << 20, 8 << 10),
     FETCHED_BYTES_MAX = BOUND(16 << 20, 24 << 10),
 };

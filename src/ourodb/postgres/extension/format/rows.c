@@ -42,6 +42,14 @@ static void set_pointer(HeapTuple tuple, LongValue apart, Oid table, uint32 numb
     memcpy(pointer + offsetof(varatt_external, va_toastrelid), &table, sizeof table);
 }
 
+bool row_pointer_number(const struct varlena *value, uint32 *number) {
+    if (!VARATT_IS_EXTERNAL_ONDISK(value)) return false;
+    varatt_external pointer;
+    VARATT_EXTERNAL_GET_POINTER(pointer, value);
+    *number = pointer.va_valueid;
+    return pointer.va_toastrelid == TABLE_OF_POINTERS;
+}
+
 Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command, LongValue *apart, int count) {
     Assert(HeapTupleHasExternal(tuple) == (count > 0));
     Size bytes = tuple->t_len;

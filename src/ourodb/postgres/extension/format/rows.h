@@ -40,7 +40,7 @@ typedef struct {
 } LongValue;
 StaticAssertDecl(sizeof(LongValue) == 24, "this is a stored format");
 
-/* PostgreSQL opens the table that a pointer names. A variable can outlast the value's own table, but not this one. */
+/* PostgreSQL opens the table that a pointer names. A cursor's argument can outlast the value's own table, but not this one. */
 enum { TABLE_OF_POINTERS = RelationRelationId };
 
 /* The row replaced VALUE_MOVED, and tells the same to those who lock the row that was there before. */
@@ -78,6 +78,9 @@ static inline int row_long_count(Bytes value) {
 }
 
 LongValue row_long_value(Bytes value, int position);
+
+/* False: the value is no pointer to a long value. */
+bool row_pointer_number(const struct varlena *value, uint32 *number);
 
 /* As it is stored: only row_show completes its pointers. */
 Bytes row_tuple(Bytes value);

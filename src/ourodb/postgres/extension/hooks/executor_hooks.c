@@ -16,6 +16,7 @@
 #include "../write/builds.h"
 #include "../write/copying.h"
 #include "../write/unique_checks.h"
+#include "kept_results.h"
 
 #include "access/xact.h"
 #include "executor/executor.h"
@@ -109,6 +110,8 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
         rewrites_exist_after(*view_of(query->estate->es_snapshot).moment))
         ResetPlanCache();
     enter(&statement);
+    DestReceiver *receiver = query->dest;
+    query->dest = kept_results_receiver(receiver, &(FetchingReceiver){0});
     PG_TRY();
     {
         next_run(query, direction, count);
@@ -116,9 +119,11 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     }
     PG_CATCH();
     {
+        query->dest = receiver;
         leave_with_error(&statement);
     }
     PG_END_TRY();
+    query->dest = receiver;
     Assert(current_statement == &statement && statement.claim_count == 0);
     current_statement = statement.outer;
 }

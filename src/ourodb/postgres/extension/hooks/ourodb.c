@@ -57,7 +57,6 @@ static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_PRE_COMMIT) {
         catalog_publish();
         ctids_close_file();
-        handles_before_commit();
         long_values_before_commit();
         transaction_commit();
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {

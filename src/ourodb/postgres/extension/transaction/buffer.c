@@ -32,7 +32,6 @@ typedef struct Undo {
 } Undo;
 
 static List *spaces;
-static Space *undone_spaces; /* Variables may point to their long values. They stay until memory runs short. */
 static Size written_bytes;
 static Size unchecked_bytes;
 
@@ -42,15 +41,11 @@ Size buffer_written_bytes(void) { return written_bytes; }
 
 bool buffer_is_full(void) { return written_bytes >= Min((Size)gateway_keys_max() * WRITE_BYTES_MIN, FULL_BYTES_MAX); }
 
-static bool is_over_limit(void) { return MemoryContextMemAllocated(TopTransactionContext, true) > MEMORY_BYTES_MAX; }
-
 void buffer_charge(Size bytes) {
     unchecked_bytes += bytes;
     if (unchecked_bytes < MEMORY_CHECK_BYTES) return;
     unchecked_bytes = 0;
-    if (!is_over_limit()) return;
-    for (; undone_spaces; undone_spaces = undone_spaces->older) MemoryContextDelete(undone_spaces->memory);
-    if (is_over_limit())
+    if (MemoryContextMemAllocated(TopTransactionContext, true) > MEMORY_BYTES_MAX)
         ereport(
             ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
             errmsg("the transaction's rows need more than OuroDB's limit of %d MiB of memory", MEMORY_BYTES_MAX >> 20),
@@ -184,19 +179,6 @@ void buffer_forget(BufferItem *item) {
     set_write(buffer_space(item->key), item, NULL);
 }
 
-Bytes buffer_undone_value(Bytes key) {
-    Space *space = buffer_space(key);
-    for (Space *undone = undone_spaces; undone && !space; undone = undone->older) {
-        if (memcmp(undone->prefix, key.data, SPACE_BYTES) == 0) space = undone;
-    }
-    BufferItem *item = space ? buffer_before(space, key)->next[0] : NULL;
-    if (!item || !bytes_equal(item->key, key)) return NO_BYTES;
-    for (Undo *undone = space->undone; undone; undone = undone->older) {
-        if (undone->item == item && undone->write) return undone->write->value;
-    }
-    return NO_BYTES;
-}
-
 void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored) {
     Space *space = ensure_space(key);
     BufferItem *item = item_to_change(space, key, stored);
@@ -215,7 +197,7 @@ void buffer_clear(Space *space) {
     Assert(written_bytes >= space->written_bytes);
     written_bytes -= space->written_bytes;
     space->written_bytes = 0;
-    space->undo = space->undone = NULL;
+    space->undo = NULL;
     memset(space->head, 0, size_of_item(LEVELS));
     MemoryContextReset(space->memory);
 }
@@ -263,24 +245,9 @@ void buffer_relieve(Bytes key) {
 
 static void undo_last(Space *space) {
     Undo *undo = space->undo;
-    Write *write = undo->item->write;
     set_write(space, undo->item, undo->write);
     undo->item->grant = undo->grant;
     space->undo = undo->older;
-    undo->write = write;
-    undo->older = space->undone;
-    space->undone = undo;
-}
-
-/* The commit won't name the space, so the gateway drops what was loaded. */
-static void undo_space(Space *space) {
-    Assert(space->written_bytes == 0);
-    if (space->head->next[0] && key_is_of_long_value(space->head->next[0]->key)) {
-        space->older = undone_spaces;
-        undone_spaces = space;
-    } else {
-        MemoryContextDelete(space->memory);
-    }
 }
 
 void buffer_roll_back(SubTransactionId first) {
@@ -288,14 +255,15 @@ void buffer_roll_back(SubTransactionId first) {
     foreach_ptr(Space, space, spaces) {
         while (space->undo && space->undo->subtransaction >= first) undo_last(space);
         if (space->made_in < first) continue;
-        undo_space(space);
+        /* The commit won't name the space, so the gateway drops what was loaded. */
+        Assert(space->written_bytes == 0);
+        MemoryContextDelete(space->memory);
         spaces = foreach_delete_current(spaces, space);
     }
 }
 
 void buffer_end(void) {
     spaces = NIL;
-    undone_spaces = NULL;
     written_bytes = 0;
     unchecked_bytes = 0;
 }

@@ -49,8 +49,6 @@ typedef struct Space {
     MemoryContext memory;
     BufferItem *head;
     struct Undo *undo;
-    struct Undo *undone; /* These have the writes that rollbacks took away. */
-    struct Space *older; /* Among the spaces that rollbacks took away. */
 } Space;
 
 static inline Bytes space_prefix(const Space *space) { return (Bytes){space->prefix, SPACE_BYTES}; }
@@ -91,9 +89,6 @@ BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from);
 
 /* Takes all writes from an item, outside any savepoint. */
 void buffer_forget(BufferItem *item);
-
-/* The last value of a key that a rollback has undone, or NO_BYTES. */
-Bytes buffer_undone_value(Bytes key);
 
 void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored);
 

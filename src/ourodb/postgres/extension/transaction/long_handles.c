@@ -5,27 +5,31 @@
 
 #include "long_handles.h"
 
+#include "../base/files.h"
 #include "transaction.h"
 
 #include "access/xact.h"
 #include "common/hashfn.h"
-#include "storage/buffile.h"
 #include "utils/memutils.h"
-#include "utils/resowner.h"
 #include "utils/snapmgr.h"
+
+StaticAssertDecl(RECENT_HANDLES_MAX / 2 % BLOCK_HANDLES == 0, "the file has whole blocks");
 
 static struct {
     Handle *recent; /* They follow those in the file. */
     uint32 room;
     uint32 count;
     uint32 filed_count;
-    BufFile *file;
+    UnnamedFile file;
+    uint32 block_end; /* The position after those in `block`, or 0. */
+    uint64 value_bytes;
     TimestampTz statement;
     uint32 first_of_statement;
 } kept;
 
 /* The last position for each hash. It is never cleared, since `find` tests what it meets. */
 static uint32 buckets[RECENT_HANDLES_MAX / 2];
+static Handle block[BLOCK_HANDLES];
 static uint32 first_number;
 static MemoryContext memory;
 
@@ -50,21 +54,10 @@ static uint32 find(LongId id) {
     return kept.count;
 }
 
-static void seek_file(uint32 position) {
-    if (BufFileSeek(kept.file, 0, (off_t)position * sizeof(Handle), SEEK_SET) != 0)
-        ereport(ERROR, errcode_for_file_access(), errmsg("could not seek in the temporary file of long values"));
-}
-
 static void file_older_half(void) {
-    if (!kept.file) {
-        ResourceOwner owner = CurrentResourceOwner;
-        CurrentResourceOwner = TopTransactionResourceOwner;
-        kept.file = BufFileCreateTemp(false);
-        CurrentResourceOwner = owner;
-    }
     uint32 half = kept.room / 2;
-    seek_file(kept.filed_count);
-    BufFileWrite(kept.file, kept.recent, half * sizeof(Handle));
+    if (!unnamed_file_write(&kept.file, kept.filed_count * sizeof(Handle), kept.recent, half * sizeof(Handle)))
+        ereport(ERROR, errcode_for_file_access(), errmsg("could not write the temporary file of long values: %m"));
     memcpy(kept.recent, kept.recent + half, half * sizeof(Handle));
     kept.filed_count += half;
 }
@@ -93,7 +86,9 @@ static void add(Relation table, LongValue value, Moment moment, Moment other) {
     if (kept.count - kept.filed_count == kept.room) make_room();
     uint32 *bucket = bucket_of(value.id);
     *recent_at(kept.count) = (Handle){
-        table->rd_id, table->rd_locator.relNumber, value.id, value.column, value.bytes, *bucket, {moment, other}};
+        table->rd_id,    table->rd_locator.relNumber, value.id, value.column, value.bytes, *bucket, {moment, other},
+        kept.value_bytes};
+    kept.value_bytes += value.bytes;
     *bucket = kept.count++;
 }
 
@@ -124,16 +119,21 @@ static uint32 number_of(Oid oid, LongValue value) {
     return first_number + at;
 }
 
-bool handle_exists(uint32 number) { return number - first_number < kept.count; }
+uint32 handles_count(void) { return kept.count; }
+
+uint32 handle_position(uint32 number) { return number - first_number; }
 
 Handle handle_at(uint32 number) {
     if (!handle_exists(number)) elog(ERROR, "cannot fetch a long value that another transaction has read");
-    uint32 position = number - first_number;
+    uint32 position = handle_position(number);
     if (position >= kept.filed_count) return *recent_at(position);
-    Handle handle;
-    seek_file(position);
-    BufFileReadExact(kept.file, &handle, sizeof handle);
-    return handle;
+    uint32 first = position - position % BLOCK_HANDLES;
+    if (kept.block_end != first + BLOCK_HANDLES) {
+        kept.block_end = 0;
+        unnamed_file_read(&kept.file, first * sizeof(Handle), block, sizeof block);
+        kept.block_end = first + BLOCK_HANDLES;
+    }
+    return block[position - first];
 }
 
 void handles_init(void) {
@@ -141,13 +141,8 @@ void handles_init(void) {
     rows_init(number_of);
 }
 
-/* After an abort PostgreSQL closes the file. */
-void handles_before_commit(void) {
-    if (kept.file) BufFileClose(kept.file);
-    handles_end();
-}
-
 void handles_end(void) {
+    unnamed_file_close(&kept.file);
     first_number += kept.count;
     MemoryContextReset(memory);
     memset(&kept, 0, sizeof kept);

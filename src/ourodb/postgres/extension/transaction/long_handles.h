@@ -15,6 +15,7 @@ typedef struct {
     int bytes;
     uint32 earlier;    /* The position of the last handle before it whose id has the same hash. */
     Moment moments[2]; /* If another transaction has deleted the value, one of these still has it. */
+    uint64 offset;     /* The bytes of the values of all earlier handles. */
 } Handle;
 
 void handles_init(void);
@@ -22,11 +23,13 @@ void handles_init(void);
 /* Numbers the long values of rows that were just read, so that the use of one tells which may come next. */
 void handles_expect(Relation table, const Row *rows, int count, Moment moment);
 
-bool handle_exists(uint32 number);
+uint32 handles_count(void);
+/* From 0, in the transaction. */
+uint32 handle_position(uint32 number);
+
+static inline bool handle_exists(uint32 number) { return handle_position(number) < handles_count(); }
 
 /* An unknown number raises an error. */
 Handle handle_at(uint32 number);
-
-void handles_before_commit(void);
 
 void handles_end(void);

@@ -5,13 +5,16 @@
  *
  * A batch is a guess: the values of the next handles, in the columns that the statement has used. Used values earn the
  * *credit* that guesses spend, so wrong guesses cost a small multiple of what the statement needs.
+ *
+ * After a large sort or hash, a guess is needed only much later. So while misses jump back and forth, values that leave
+ * the memory go to a sparse file, at their handles' offsets. That file is only a cache.
  */
 
 #include "long_reads.h"
 
 #include "../base/builtins.h"
+#include "../base/files.h"
 #include "../format/keys.h"
-#include "buffer.h"
 #include "long_handles.h"
 #include "transaction.h"
 
@@ -20,6 +23,7 @@
 #include "access/xact.h"
 #include "common/hashfn.h"
 #include "miscadmin.h"
+#include "utils/guc.h"
 #include "utils/hsearch.h"
 #include "utils/memutils.h"
 
@@ -28,6 +32,7 @@ enum {
     CREDIT_GROWTH = 4,
     LOOKED_HANDLES_MAX = 4 * BATCH_KEYS_MAX,
     COLUMN_SLOTS = 512,
+    JUMP_BYTES = FETCHED_BYTES_MAX / 2,
 };
 
 typedef struct {
@@ -43,7 +48,7 @@ typedef struct {
 
 typedef struct {
     bool is_used;
-    uint32 last_missed;
+    uint64 last_missed; /* An offset. */
 } Column;
 
 static MemoryContext memory;
@@ -52,8 +57,40 @@ static HTAB *fetched;
 static struct {
     TimestampTz statement;
     int credit_bytes;
+    bool has_jumped_back; /* Since the memory was last emptied. */
     Column columns[COLUMN_SLOTS];
 } guesses;
+
+static struct {
+    UnnamedFile file;
+    Bitmapset *positions; /* Of the handles whose values it has. */
+    int64 bytes;
+} filed;
+
+static bool is_filed(uint32 number) {
+    return handle_position(number) <= INT_MAX && bms_is_member(handle_position(number), filed.positions);
+}
+
+static void file_value(uint32 number, Bytes value) {
+    if (temp_file_limit >= 0 && filed.bytes + value.length > temp_file_limit * INT64CONST(1024)) return;
+    if (handle_position(number) > INT_MAX) return;
+    if (!unnamed_file_write(&filed.file, handle_at(number).offset, value.data, value.length)) return;
+    filed.bytes += value.length;
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    filed.positions = bms_add_member(filed.positions, handle_position(number));
+    MemoryContextSwitchTo(caller);
+}
+
+static void empty_memory(void) {
+    if (fetched && guesses.has_jumped_back) {
+        HASH_SEQ_STATUS scan;
+        hash_seq_init(&scan, fetched);
+        for (Fetched *each; (each = hash_seq_search(&scan));) file_value(each->number, each->value);
+    }
+    guesses.has_jumped_back = false;
+    MemoryContextReset(memory);
+    fetched = NULL;
+}
 
 static Fetched *find(uint32 number) { return fetched ? hash_search(fetched, &number, HASH_FIND, NULL) : NULL; }
 
@@ -83,9 +120,11 @@ static int choose_batch(uint32 number, Handle first, Wanted *batch) {
     int count = 1;
     int bytes = 0;
     /* A sort may have turned the rows round. */
-    int step = number < column->last_missed ? -1 : 1;
-    *column = (Column){true, number};
+    int step = first.offset < column->last_missed ? -1 : 1;
+    guesses.has_jumped_back |= first.offset + JUMP_BYTES < column->last_missed;
+    *column = (Column){true, first.offset};
     for (int i = step; abs(i) < LOOKED_HANDLES_MAX && count < BATCH_KEYS_MAX && handle_exists(number + i); i += step) {
+        if (is_filed(number + i)) continue;
         Handle next = handle_at(number + i);
         if (next.space != first.space || !column_of(next)->is_used || find(number + i)) continue;
         if (bytes + next.bytes > Min(guesses.credit_bytes, LONG_BATCH_BYTES)) break;
@@ -118,14 +157,12 @@ static int read_present(Oid oid, Wanted *batch, int count) {
 }
 
 static Fetched *fetch(uint32 number) {
-    if (MemoryContextMemAllocated(memory, true) > FETCHED_BYTES_MAX) long_reads_end();
+    if (MemoryContextMemAllocated(memory, true) > FETCHED_BYTES_MAX) empty_memory();
     scratch_begin();
     Handle handle = handle_at(number);
     Wanted *batch = palloc_array(Wanted, BATCH_KEYS_MAX);
     int left = read_present(handle.table, batch, choose_batch(number, handle, batch));
     Bytes space = space_of(MyDatabaseId, handle.space);
-    /* A function's variable outlasts a rollback. */
-    if (!find(number)) keep(number, buffer_undone_value(key_of_long_value(space, handle.id)));
     for (Size i = 0; i < lengthof(handle.moments) && !find(number); i++)
         left = read_batch(space, handle.moments[i], batch, left);
     scratch_end();
@@ -138,6 +175,12 @@ static void read_slice(Relation table, Oid number, int32 bytes, int32 offset, in
         return;
     }
     Assert(offset >= 0 && length >= 0);
+    length = Min(length, bytes - offset);
+    if (is_filed(number)) {
+        earn(CREDIT_GROWTH * bytes);
+        unnamed_file_read(&filed.file, handle_at(number).offset + offset, VARDATA(result), length);
+        return;
+    }
     Fetched *found = find(number);
     if (!found) found = fetch(number);
     else if (!found->is_used) earn(CREDIT_GROWTH * bytes);
@@ -145,7 +188,7 @@ static void read_slice(Relation table, Oid number, int32 bytes, int32 offset, in
         ereport(ERROR, errcode(ERRCODE_DATA_CORRUPTED),
                 errmsg("a long value of the table with OID %u is missing", handle_at(number).table));
     found->is_used = true;
-    memcpy(VARDATA(result), found->value.data + offset, Min(length, bytes - offset));
+    memcpy(VARDATA(result), found->value.data + offset, length);
 }
 
 void long_reads_init(void) {
@@ -155,6 +198,8 @@ void long_reads_init(void) {
 }
 
 void long_reads_end(void) {
-    MemoryContextReset(memory);
-    fetched = NULL;
+    guesses.has_jumped_back = false;
+    empty_memory();
+    unnamed_file_close(&filed.file);
+    memset(&filed, 0, sizeof filed);
 }

@@ -3,7 +3,7 @@
  * One row owns a value, so the row's lock covers it. An update hands it to the next version if that has it in the same
  * column. Any other pointer is fetched, and its value stored anew.
  *
- * A value that its row gives up is deleted only at the commit. Until then triggers, cursors and variables may need it.
+ * A value that its row gives up is deleted only at the commit. Until then triggers and cursors may need it.
  */
 
 #include "long_values.h"
@@ -55,13 +55,11 @@ static void put(Relation table, LongId id, const struct varlena *value) {
 
 /* False: the former version has another value in this column. */
 static bool inherit(Version *version, int column, struct varlena *value) {
-    if (!VARATT_IS_EXTERNAL_ONDISK(value)) return false;
-    varatt_external pointer;
-    VARATT_EXTERNAL_GET_POINTER(pointer, value);
-    if (pointer.va_toastrelid != TABLE_OF_POINTERS) return false;
+    uint32 number;
+    if (!row_pointer_number(value, &number)) return false;
     for (int i = 0; i < row_long_count(version->former); i++) {
         LongValue own = row_long_value(version->former, i);
-        if (own.column != column || !is_same_id(own.id, handle_at(pointer.va_valueid).id)) continue;
+        if (own.column != column || !is_same_id(own.id, handle_at(number).id)) continue;
         if (version->table != version->source) put(version->table, own.id, detoast_external_attr(value));
         version->apart[version->count++] = own;
         return true;
