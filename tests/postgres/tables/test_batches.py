@@ -44,6 +44,14 @@ def reads(count: int) -> dict[str, str]:
         "arrays": f"SELECT * FROM unnest(ARRAY['a'], ARRAY{keys}) u (a, k) LEFT JOIN p ON id = k",
         "series": f"SELECT * FROM generate_series(1, {count}) k LEFT JOIN p ON id = k",
         "values": f"SELECT * FROM (VALUES {values}) v (k) LEFT JOIN p ON id = k",
+        "sum": "SELECT * FROM o LEFT JOIN p ON id = coalesce(k, 3) / 2 + 1",
+        "cast": "SELECT * FROM o LEFT JOIN p ON id = substr(o.code, 2)::int",
+        "text": "SELECT (SELECT n FROM p WHERE code = lower('C' || k)) FROM o",
+        "json": f"SELECT n FROM jsonb_array_elements('{[[key] for key in keys]}') j LEFT JOIN p ON id = (j->>0)::int",
+        "with": "WITH w AS MATERIALIZED (SELECT k - 1 k FROM o) SELECT * FROM w LEFT JOIN p ON id = k",
+        "with twice": "WITH w AS (TABLE o) SELECT k FROM w UNION ALL SELECT n FROM w LEFT JOIN p ON id = k",
+        "recursion": """WITH RECURSIVE w AS (SELECT k, 0 depth FROM o UNION ALL
+            SELECT n, depth + 1 FROM w LEFT JOIN p ON id = k WHERE depth < 2) SELECT * FROM w LEFT JOIN c ON id = k""",
     }
 
 
@@ -51,6 +59,9 @@ READS = "\n".join([LOOPS, tables(20), "SET enable_seqscan = off", *reads(20).val
 UNUSUAL_READS = f"""
     {LOOPS}; {tables(20)}; SET enable_seqscan = off
     SELECT p.* FROM o LEFT JOIN p ON id = k WHERE 1 / (k - 12) < 9 LIMIT 4
+    SELECT c.n FROM generate_series(9, -9, -1) k LEFT JOIN c ON id = 20 / k LIMIT 9
+    SELECT p.n FROM generate_series(9, -9, -1) k LEFT JOIN p ON id = 20 / k
+    SELECT n FROM unnest('{{11,12,x,13}}'::text[]) k LEFT JOIN p ON id = k::int WHERE k <> 'x'
     SELECT * FROM generate_series(1, 4) a, generate_series(a, 9 * a) WITH ORDINALITY s (k, i),
         LATERAL (SELECT n FROM p WHERE id = k LIMIT 1) p, LATERAL (SELECT n FROM c WHERE p = i LIMIT 1) c
     SELECT k, md5(pad), n FROM unnest(ARRAY(SELECT (k, repeat(code, 4000)) FROM o)) u (k int, pad text)
@@ -125,7 +136,92 @@ UPSERTS = f"""
     B> UPDATE p SET n = 0 WHERE id = 3
     INSERT INTO p SELECT * FROM generate_series(1, 5) {UPDATE}
 """
-SCRIPTS = {"reads": READS, "unusual reads": UNUSUAL_READS, "foreign keys": FOREIGN_KEYS, "upserts": UPSERTS}
+UPDATED_KEYS = f"""
+    {tables(12)}; ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES p, ADD FOREIGN KEY (n) REFERENCES c
+    UPDATE c SET p = p + 1
+    UPDATE c SET n = n + 1, p = p - 1 WHERE id > 1
+    BEGIN; UPDATE c SET p = CASE WHEN id > 8 THEN p ELSE nullif(id / 2, 0) END, n = 13 - id
+    B> SELECT id FROM p FOR UPDATE SKIP LOCKED
+    UPDATE c SET id = id + 20, n = n + 20
+    B> SELECT id FROM p FOR UPDATE SKIP LOCKED
+    COMMIT
+    B> BEGIN; DELETE FROM p WHERE id = 6
+    UPDATE c SET p = id - 20
+    B> DELETE FROM p WHERE id = 7; COMMIT
+"""
+THREE_PARENTS = (
+    "CREATE TABLE f (id int PRIMARY KEY, p int REFERENCES p, c int REFERENCES c, up int REFERENCES f)"
+)
+PARENTS = f"""
+    {tables(12)}; {THREE_PARENTS}
+    INSERT INTO f VALUES (1, 1, 1, 1)
+    INSERT INTO f VALUES (1, 99, 99, 99)
+    INSERT INTO f VALUES (2, 1, 99, 99)
+    INSERT INTO f VALUES (2, 1, NULL, 3), (3, 1, 1, 2)
+    B> BEGIN; DELETE FROM c WHERE id = 5; SELECT FROM p WHERE id = 5 FOR UPDATE
+    INSERT INTO f VALUES (4, 99, 5, 1)
+    INSERT INTO f VALUES (4, 5, 6, 1)
+    B> DELETE FROM c WHERE id = 6; COMMIT
+    B> BEGIN; LOCK p IN EXCLUSIVE MODE
+    INSERT INTO f VALUES (4, 7, 7, 1)
+    B> DELETE FROM c WHERE id = 7; COMMIT
+    ALTER TABLE f ALTER CONSTRAINT f_p_fkey DEFERRABLE, ALTER CONSTRAINT f_c_fkey INITIALLY DEFERRED
+    BEGIN; INSERT INTO f VALUES (4, 8, 8, 1)
+    B> DELETE FROM c WHERE id = 8
+    COMMIT
+"""
+PARTED = """CREATE TABLE q (id int8 PRIMARY KEY, n int) PARTITION BY RANGE (id); CREATE INDEX ON q (n);
+        CREATE TABLE q1 PARTITION OF q FOR VALUES FROM (0) TO (7) PARTITION BY LIST (id);
+        CREATE TABLE q11 PARTITION OF q1 FOR VALUES IN (2, 4); CREATE TABLE q12 PARTITION OF q1 DEFAULT;
+        CREATE TABLE q2 (n int, id int8 NOT NULL) PARTITION BY HASH (id);
+        CREATE TABLE q20 PARTITION OF q2 FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+        CREATE TABLE q21 PARTITION OF q2 FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+        ALTER TABLE q ATTACH PARTITION q2 FOR VALUES FROM (7) TO (999); INSERT INTO q SELECT id, n FROM p"""
+PARTITIONS = f"""
+    {tables(12)}; {PARTED}; ALTER TABLE q ADD FOREIGN KEY (n) REFERENCES p ON DELETE CASCADE;
+        ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES q ON DELETE SET NULL
+    INSERT INTO c SELECT -i, 9 - i FROM generate_series(1, 12) i
+    BEGIN; INSERT INTO c SELECT -i, i / 2 FROM generate_series(6, 18) i
+    B> SELECT id FROM q FOR UPDATE SKIP LOCKED
+    DELETE FROM p WHERE id % 3 > 0; COMMIT; TABLE c
+    INSERT INTO q AS p VALUES (4), (8), (2), (8), (9) {UPDATE}
+    INSERT INTO q VALUES (4), (8), (2), (-1), (9) ON CONFLICT DO NOTHING
+    B> BEGIN; UPDATE q SET n = 3 WHERE id = 4
+    INSERT INTO q SELECT * FROM generate_series(1, 12) ON CONFLICT (id) DO UPDATE SET n = q.n RETURNING *
+    B> INSERT INTO q VALUES (5, 6), (9, 6); COMMIT
+"""
+NAMED = "ALTER TABLE p DROP CONSTRAINT p_code_key; CREATE UNIQUE INDEX ON p (lower(code)) WHERE n > 0"
+BY_NAME = "ON CONFLICT (lower(code)) WHERE n > 0 DO UPDATE SET n = p.n + 1"
+SEVERAL_KEYS = f"""
+    {tables(12)}
+    INSERT INTO p VALUES (1, 'a'), (20, 'a'), (21, 'a'), (20, 'b'), (22, 'c2'), (22, NULL)
+        ON CONFLICT DO NOTHING RETURNING *
+    INSERT INTO p VALUES (1, 'd'), (30, 'd'), (31, 'd'), (2, 'e') {UPDATE}
+    BEGIN; INSERT INTO p VALUES (1, 'd'), (30, 'e'), (2, 'e'), (3, 'c4') {UPDATE}
+    B> INSERT INTO p VALUES (31, 'd')
+    B> INSERT INTO p VALUES (32, 'e')
+    COMMIT
+    B> BEGIN; INSERT INTO p VALUES (40, 'f')
+    WITH u AS (INSERT INTO p VALUES (41, 'f'), (1, 'g'), (42, 'h'), (2, 'i') {UPDATE} RETURNING *) TABLE u
+    B> UPDATE p SET n = 0 WHERE id = 1; INSERT INTO p VALUES (42, 'h'); ROLLBACK
+    B> BEGIN; UPDATE p SET n = 7 WHERE id = 1
+    INSERT INTO p VALUES (1, 'j'), (43, 'k'), (2, 'l'), (44, 'm') {UPDATE} RETURNING *
+    B> INSERT INTO p VALUES (43, 'k', 0); COMMIT
+    {NAMED}
+    INSERT INTO p VALUES (50, 'X', 1), (51, 'C2', 1), (52, 'x', 1), (53, 'y', 1) {BY_NAME}
+    BEGIN; INSERT INTO p VALUES (50, 'X', 1), (51, 'C2', 1), (52, 'x', 0), (53, 'C3', 0) {BY_NAME} RETURNING *
+    B> SELECT id FROM p FOR UPDATE SKIP LOCKED
+    INSERT INTO p SELECT 600 / k FROM generate_series(6, -3, -1) k {UPDATE}
+"""
+WRITING_SCRIPTS = {
+    "foreign keys": FOREIGN_KEYS,
+    "updated keys": UPDATED_KEYS,
+    "parents": PARENTS,
+    "partitions": PARTITIONS,
+    "upserts": UPSERTS,
+    "several keys": SEVERAL_KEYS,
+}
+SCRIPTS = {"reads": READS, "unusual reads": UNUSUAL_READS, **WRITING_SCRIPTS}
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
@@ -133,7 +229,7 @@ def test_batches_answer_and_wait_as_postgresql_does(tiny_url, plain_url, name):
     assert_same(tiny_url, plain_url, SCRIPTS[name])
 
 
-@pytest.mark.parametrize("name", ["foreign keys", "upserts"])
+@pytest.mark.parametrize("name", WRITING_SCRIPTS)
 def test_rows_of_one_batch_may_share_keys_and_refer_to_each_other(url, plain_url, name):
     assert_same(url, plain_url, SCRIPTS[name])
 
@@ -161,11 +257,12 @@ def test_reads_ask_once_for_many_rows(url, connect):
     for name, query in reads(150).items():
         run(one, "VACUUM FULL p, c")
         requests[name] = requests_of(one, query)
-    assert max(requests.values()) <= 30, requests
+    assert {name: count for name, count in requests.items() if count > 30} == {}
 
 
 FOREIGN = "ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES p"
 UPSERT = f"INSERT INTO p VALUES {', '.join(f'({key})' for key in range(51, 200))}"
+CODED = "INSERT INTO p SELECT k, 'c' || k, 1 FROM generate_series(51, 200) k"
 WRITES = {
     "parents": (FOREIGN, "INSERT INTO c SELECT -k, k FROM generate_series(1, 150) k"),
     "unique parents": (
@@ -194,6 +291,20 @@ WRITES = {
         "DELETE FROM p",
     ),
     "set null": (f"{FOREIGN} ON DELETE SET NULL", "DELETE FROM p"),
+    "new parents": (FOREIGN, "UPDATE c SET p = 151 - p"),
+    "partitioned parents": (
+        f"{PARTED}; CREATE TABLE f (q int REFERENCES q)",
+        "INSERT INTO f SELECT id FROM p",
+    ),
+    "partitioned children": (
+        f"{PARTED}; ALTER TABLE q ADD FOREIGN KEY (n) REFERENCES p ON DELETE CASCADE; SET enable_seqscan = off",
+        "DELETE FROM p WHERE id < 100",
+    ),
+    "upsert into partitions": (PARTED, f"INSERT INTO q AS p SELECT * FROM generate_series(1, 200) {UPDATE}"),
+    "upsert with two keys": ("", f"{CODED} {UPDATE}"),
+    "upsert by any key": ("", f"{CODED} ON CONFLICT DO NOTHING"),
+    "upsert by an expression": (NAMED, f"{CODED} {BY_NAME}"),
+    "upsert in with": ("", f"WITH u AS ({UPSERT} {UPDATE} RETURNING id) TABLE u"),
     "upsert": ("", f"{UPSERT} {UPDATE}"),
     "upsert of nothing": ("", f"{UPSERT} ON CONFLICT (id) DO NOTHING"),
     "upsert of many": ("", f"INSERT INTO p SELECT * FROM unnest(ARRAY{list(range(1200))}) {UPDATE}"),
@@ -211,5 +322,11 @@ def test_writes_ask_once_for_many_rows(url, connect):
         run(one, f'CREATE SCHEMA "{name}"; SET search_path = "{name}"; {tables(150)}; {schema}')
         run(one, "BEGIN")
         requests[name] = requests_of(one, statement)
-        run(one, "ROLLBACK")
-    assert max(requests.values()) <= 30, requests
+        run(one, "ROLLBACK; RESET ALL")
+    assert {name: count for name, count in requests.items() if count > 30} == {}
+
+
+def test_a_row_locks_all_its_parents_at_once(url, connect):
+    one = connect(url)
+    run(one, f"{tables(150)}; {THREE_PARENTS}; INSERT INTO f VALUES (1); SET enable_seqscan = off")
+    assert min(requests_of(one, f"INSERT INTO f VALUES ({key}, 1, 1, 1)") for key in range(2, 6)) <= 2

@@ -217,7 +217,7 @@ def test_a_function_keeps_an_undone_value_through_a_large_copy(tiny_url, plain_u
 def test_a_variable_has_its_bytes_and_so_needs_no_history(url, connect):
     session = connect(url)
     run(session, table(1))
-    run(session, f"DO 'DECLARE v text; BEGIN {TAKE}; ASSERT pg_column_toast_chunk_id(v) IS NULL; END'")
+    run(session, f"BEGIN; DO 'DECLARE v text; BEGIN {TAKE}; ASSERT pg_column_toast_chunk_id(v) IS NULL; END'")
 
 
 SHUFFLED = "SELECT md5(a), md5(b) FROM (TABLE t ORDER BY hashint4(n) OFFSET 0) s"
@@ -228,11 +228,14 @@ def test_many_values_need_none_of_the_users_temporary_files(tiny_url, plain_url)
     assert_same(tiny_url, plain_url, "\n".join([table(200), *limited]))
 
 
-def test_values_come_in_batches_also_after_a_large_sort(tiny_url, connect):
-    """A tiny batch has three values."""
-    session = connect(tiny_url)
-    run(session, table(300))
-    assert requests_of(session, SHUFFLED) - requests_of(session, "SELECT sum(n) FROM t") < 400
+def test_values_come_in_batches_also_after_a_large_sort(url, connect):
+    session = connect(url)
+    run(
+        session,
+        "CREATE TABLE t (n int, a text STORAGE EXTERNAL, b text); SET ourodb.use_cache = off;"
+        "INSERT INTO t SELECT i, lpad(i::text, 2500) FROM generate_series(1, 16000) i",
+    )
+    assert requests_of(session, SHUFFLED) < 1200
 
 
 @pytest.mark.parametrize("statement", ["ANALYZE t", "REINDEX INDEX CONCURRENTLY slow"])

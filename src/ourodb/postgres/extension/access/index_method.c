@@ -139,7 +139,7 @@ static void start_search_for_conflicts(IndexScanDesc scan) {
         wanted.values[i] = scan->keyData[i].sk_argument;
         wanted.nulls[i] = scan->keyData[i].sk_flags & SK_ISNULL;
     }
-    upserts_lock_ahead(scan->heapRelation, scan->indexRelation);
+    upserts_lock_ahead(scan->heapRelation, scan->indexRelation, &wanted);
     entries_find_conflicts(scan->opaque, scan->indexRelation, wanted.values, wanted.nulls);
     /* The lock has waited for other writers, so the executor need not. */
     scan->xs_snapshot->xmin = InvalidTransactionId;

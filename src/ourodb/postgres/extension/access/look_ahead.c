@@ -1,6 +1,6 @@
 /* Peeks at the rows that a node will return, so that a join or a subquery asks once for many of them.
  *
- * It advances no node, and runs only what can neither fail nor be noticed. So the plan does all its work in PostgreSQL's
+ * It advances no node, and runs only what can't be noticed. So the plan does all its work in PostgreSQL's
  * order, and a wrong guess costs only time. The coming rows of an inner scan are those of its coming searches.
  */
 
@@ -23,7 +23,7 @@
 /* The columns of one source that a look collects. */
 typedef struct {
     Coming coming;
-    AttrNumber *numbers; /* For each expression; invalid if the source doesn't give it. */
+    AttrNumber *numbers;
     int width;
     int count_max;
 } Look;
@@ -38,17 +38,14 @@ static NullableDatum copy_column(TupleTableSlot *slot, AttrNumber number) {
 }
 
 static void take_slot(Look *look, TupleTableSlot *slot) {
-    for (int i = 0; i < look->width; i++) {
-        if (look->numbers[i] != InvalidAttrNumber)
-            look->coming.columns[i][look->coming.count] = copy_column(slot, look->numbers[i]);
-    }
+    for (int i = 0; i < look->width; i++)
+        look->coming.columns[i][look->coming.count] = copy_column(slot, look->numbers[i]);
     look->coming.count++;
 }
 
 static void look_at_values(Look *look, ValuesScanState *node) {
     for (int row = Max(node->curr_idx, 0); row < node->array_len && look->coming.count < look->count_max; row++) {
         for (int i = 0; i < look->width; i++) {
-            if (look->numbers[i] == InvalidAttrNumber) continue;
             Expr *value = list_nth(node->exprlists[row], look->numbers[i] - 1);
             if (!constant_value(&node->ss.ps, value, &look->coming.columns[i][look->coming.count])) return;
         }
@@ -56,19 +53,36 @@ static void look_at_values(Look *look, ValuesScanState *node) {
     }
 }
 
-/* Copies a column of the rows after the current one, and returns their count. The node reads by pointer 0. */
-static int peek_at_result(FunctionResult *result, AttrNumber number, NullableDatum *values, int count_max) {
-    int pointer = tuplestore_alloc_read_pointer(result->tstore, EXEC_FLAG_REWIND);
-    tuplestore_copy_read_pointer(result->tstore, 0, pointer);
-    tuplestore_select_read_pointer(result->tstore, pointer);
-    TupleTableSlot *slot = MakeSingleTupleTableSlot(result->tupdesc, &TTSOpsMinimalTuple);
+static bool has_room(void) { return MemoryContextMemAllocated(CurrentMemoryContext, false) < PREFETCH_BYTES_MAX; }
+
+/* Copies a column of the rows after a node's read pointer, and returns their count. */
+static int peek(Tuplestorestate *rows, int reader, TupleDesc columns, AttrNumber number, NullableDatum *values,
+                int count_max) {
+    int pointer = tuplestore_alloc_read_pointer(rows, EXEC_FLAG_REWIND);
+    tuplestore_copy_read_pointer(rows, reader, pointer);
+    tuplestore_select_read_pointer(rows, pointer);
+    TupleTableSlot *slot = MakeSingleTupleTableSlot(columns, &TTSOpsMinimalTuple);
     int count = 0;
-    while (count < count_max && MemoryContextMemAllocated(CurrentMemoryContext, false) < PREFETCH_BYTES_MAX &&
-           tuplestore_gettupleslot(result->tstore, true, false, slot))
+    while (count < count_max && has_room() && tuplestore_gettupleslot(rows, true, false, slot))
         values[count++] = copy_column(slot, number);
     ExecDropSingleTupleTableSlot(slot);
-    tuplestore_select_read_pointer(result->tstore, 0);
+    tuplestore_select_read_pointer(rows, reader);
     return count;
+}
+
+/* For WITH. Each look leaves read pointers behind, which a few rows aren't worth. */
+static void look_at_kept(Look *look, Tuplestorestate *rows, int reader) {
+    TupleTableSlot *current = look->coming.source->ss_ScanTupleSlot;
+    if (TTS_EMPTY(current) || tuplestore_tuple_count(rows) < LOCK_AHEAD_ROWS_MIN) return;
+    int later = look->count_max - 1;
+    for (int i = 0; i < look->width; i++)
+        later = peek(rows, reader, current->tts_tupleDescriptor, look->numbers[i], look->coming.columns[i] + 1, later);
+    take_slot(look, current);
+    look->coming.count += later;
+}
+
+static void look_at_recursion(Look *look, WorkTableScanState *node) {
+    if (node->rustate) look_at_kept(look, node->rustate->working_table, 0);
 }
 
 /* The node has run its functions to their ends before its first row. */
@@ -77,11 +91,11 @@ static void look_at_functions(Look *look, FunctionScanState *node) {
     int later = look->count_max - 1;
     for (int i = 0; i < look->width; i++) {
         AttrNumber number = look->numbers[i];
-        if (number == InvalidAttrNumber) continue;
         int at = 0;
         while (at < node->nfuncs && number > node->funcstates[at].colcount) number -= node->funcstates[at++].colcount;
         if (at == node->nfuncs) return;
-        later = peek_at_result(&node->funcstates[at], number, look->coming.columns[i] + 1, later);
+        FunctionResult *result = &node->funcstates[at];
+        later = peek(result->tstore, 0, result->tupdesc, number, look->coming.columns[i] + 1, later);
     }
     take_slot(look, node->ss.ss_ScanTupleSlot);
     look->coming.count += later;
@@ -92,7 +106,6 @@ static void look_at_groups(Look *look, AggState *node) {
     if (node->agg_done || node->num_hashes != 1 || node->hash_ever_spilled) return;
     AggStatePerHash groups = node->perhash;
     for (int i = 0; i < look->width; i++) {
-        if (look->numbers[i] == InvalidAttrNumber) continue;
         int at = 0;
         while (at < groups->numhashGrpCols && groups->hashGrpColIdxInput[at] != look->numbers[i]) at++;
         if (at == groups->numhashGrpCols) return;
@@ -174,26 +187,82 @@ static void look_at_table(Look *look, ScanState *node) {
     take_rows(look, cursor, later);
 }
 
-Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count_max) {
-    Assert(count_max <= BATCH_KEYS_MAX);
-    check_stack_depth();
-    int width = list_length(expressions);
-    Look look = {
-        {.columns = palloc0_array(NullableDatum *, width)}, palloc0_array(AttrNumber, width), width, count_max};
+static Coming look_at(Origin origin, int count_max) {
+    int width = list_length(origin.columns);
+    ScanState *source = origin.node;
+    Look look = {{source, 0, palloc_array(NullableDatum *, width)}, palloc_array(AttrNumber, width), width, count_max};
     for (int i = 0; i < width; i++) {
-        Origin origin = origin_of(root, node, list_nth(expressions, i));
-        if (!origin.node || (look.coming.source && look.coming.source != origin.node)) continue;
-        look.coming.source = origin.node;
         look.coming.columns[i] = palloc_array(NullableDatum, BATCH_KEYS_MAX);
-        look.numbers[i] = origin.column;
+        look.numbers[i] = list_nth_int(origin.columns, i);
     }
-    ScanState *source = look.coming.source;
-    if (!source) return look.coming;
     if (IsA(source, ValuesScanState)) look_at_values(&look, (ValuesScanState *)source);
     else if (IsA(source, FunctionScanState)) look_at_functions(&look, (FunctionScanState *)source);
     else if (IsA(source, AggState)) look_at_groups(&look, (AggState *)source);
+    else if (IsA(source, WorkTableScanState)) look_at_recursion(&look, (WorkTableScanState *)source);
+    else if (IsA(source, CteScanState))
+        look_at_kept(&look, ((CteScanState *)source)->leader->cte_table, ((CteScanState *)source)->readptr);
     else look_at_table(&look, source);
     return look.coming;
+}
+
+/* The plan raises a value's error itself, if it comes to that row. These functions hold nothing that an abort frees. */
+static bool try_to_compute(ExprState *expression, ExprContext *context, NullableDatum *result) {
+    MemoryContext caller = CurrentMemoryContext;
+    volatile bool has_failed = false;
+    PG_TRY();
+    {
+        result->value = ExecEvalExpr(expression, context, &result->isnull);
+    }
+    PG_CATCH();
+    {
+        if (ERRCODE_TO_CATEGORY(geterrcode()) == ERRCODE_OPERATOR_INTERVENTION) PG_RE_THROW();
+        MemoryContextSwitchTo(caller);
+        FlushErrorState();
+        has_failed = true;
+    }
+    PG_END_TRY();
+    return !has_failed;
+}
+
+/* Outside try_to_compute, since a fetch holds more than memory. */
+static bool fetch_long_inputs(Node *node, ParamExecData *inputs) {
+    if (!node || !IsA(node, Param)) return expression_tree_walker(node, fetch_long_inputs, inputs);
+    ParamExecData *input = &inputs[((Param *)node)->paramid];
+    if (!input->isnull && get_typlen(((Param *)node)->paramtype) == -1)
+        input->value = PointerGetDatum(PG_DETOAST_DATUM_PACKED(input->value));
+    return false;
+}
+
+/* Ends the coming rows before the first that fails. */
+static NullableDatum *compute(Expr *traced, Coming *inputs, int width) {
+    if (IsA(traced, RelabelType)) return compute(((RelabelType *)traced)->arg, inputs, width);
+    if (IsA(traced, Param)) return inputs->columns[((Param *)traced)->paramid];
+    NullableDatum *results = palloc_array(NullableDatum, inputs->count);
+    ExprState *expression = ExecInitExpr(traced, NULL);
+    ExprContext *context = CreateStandaloneExprContext();
+    ParamExecData *values = context->ecxt_param_exec_vals = palloc_array(ParamExecData, width);
+    for (int row = 0; row < inputs->count; row++) {
+        for (int i = 0; i < width; i++)
+            values[i] = (ParamExecData){NULL, inputs->columns[i][row].value, inputs->columns[i][row].isnull};
+        fetch_long_inputs((Node *)traced, values);
+        if (!has_room() || !try_to_compute(expression, context, &results[row])) inputs->count = row;
+    }
+    return results;
+}
+
+Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count_max) {
+    Assert(count_max <= BATCH_KEYS_MAX);
+    check_stack_depth();
+    Origin origin = {.root = root};
+    List *traced = NIL;
+    foreach_ptr(Expr, expression, expressions) traced = lappend(traced, origin_trace(&origin, node, expression));
+    if (!origin.node) return (Coming){0};
+    Coming inputs = look_at(origin, count_max);
+    NullableDatum **columns = palloc0_array(NullableDatum *, list_length(traced));
+    for (int i = 0; i < list_length(traced); i++) {
+        if (list_nth(traced, i)) columns[i] = compute(list_nth(traced, i), &inputs, list_length(origin.columns));
+    }
+    return (Coming){origin.node, inputs.count, columns};
 }
 
 /* A condition whose coming values are unknown keeps its present one. Only the scan that is about to search is sure to have that. */
@@ -210,10 +279,9 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
     Batch batch = cursor_batch(cursor);
     for (int row = 0; row < coming.count && batch.count < BATCH_KEYS_MAX; row++) {
         for (int i = 0; i < node.computed_count; i++) {
-            NullableDatum value;
-            if (coming.columns[i]) value = coming.columns[i][row];
-            else if (pace) continue;
-            else if (!constant_value(&cursor->plan.node->ps, list_nth(expressions, i), &value)) return (Rows){0};
+            if (!coming.columns[i] && !pace) return (Rows){0};
+            if (!coming.columns[i]) continue;
+            NullableDatum value = coming.columns[i][row];
             ScanKey key = &keys[node.computed[i].scan_key - node.keys];
             key->sk_argument = value.value;
             key->sk_flags = (key->sk_flags & ~SK_ISNULL) | (value.isnull ? SK_ISNULL : 0);

@@ -2,16 +2,29 @@
 
 #include "origins.h"
 
+#include "catalog/pg_language.h"
+#include "catalog/pg_proc.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+#include "utils/syscache.h"
 
 typedef struct {
     int parameter;
     PlanState *node;
     Expr *value;
 } Setter;
+
+typedef struct {
+    Origin *origin;
+    PlanState *node;
+    bool has_failed;
+} Trace;
+
+static Expr *trace_in(Origin *origin, PlanState *node, Expr *expression);
 
 /* These casts keep a value's bits, unless it is too long. */
 static Expr *without_casts(Expr *expression) {
@@ -39,10 +52,10 @@ static bool find_setter(PlanState *node, Setter *setter) {
     return setter->value || planstate_tree_walker(node, find_setter, setter);
 }
 
-static Origin origin_in_child(PlanState *root, PlanState *child, const Var *column) {
-    if (!child || column->varattno > list_length(child->plan->targetlist)) return (Origin){0};
+static Expr *trace_in_child(Origin *origin, PlanState *child, const Var *column) {
+    if (!child || column->varattno > list_length(child->plan->targetlist)) return NULL;
     Expr *output = list_nth_node(TargetEntry, child->plan->targetlist, column->varattno - 1)->expr;
-    return exprType((Node *)output) == column->vartype ? origin_of(root, child, output) : (Origin){0};
+    return exprType((Node *)output) == column->vartype ? trace_in(origin, child, output) : NULL;
 }
 
 static PlanState *running_child(AppendState *node) {
@@ -50,33 +63,133 @@ static PlanState *running_child(AppendState *node) {
                                                                            : NULL;
 }
 
-static Origin origin_of_column(PlanState *root, PlanState *node, const Var *column) {
-    if (column->varattno <= InvalidAttrNumber) return (Origin){0};
-    Origin here = {(ScanState *)node, column->varattno};
+static Expr *take_column(Origin *origin, PlanState *node, const Var *column) {
+    if (origin->node && &origin->node->ps != node) return NULL;
+    origin->node = (ScanState *)node;
+    Param *parameter = makeNode(Param);
+    parameter->paramkind = PARAM_EXEC;
+    parameter->paramid = list_length(origin->columns);
+    parameter->paramtype = column->vartype;
+    origin->columns = lappend_int(origin->columns, column->varattno);
+    return (Expr *)parameter;
+}
+
+static Expr *trace_column(Origin *origin, PlanState *node, const Var *column) {
+    if (column->varattno <= InvalidAttrNumber) return NULL;
     if (IsA(node, AggState) && ((AggState *)node)->aggstrategy == AGG_HASHED && ((AggState *)node)->table_filled)
-        return here;
-    if (IsA(node, AppendState)) return origin_in_child(root, running_child((AppendState *)node), column);
-    if (column->varno == OUTER_VAR) return origin_in_child(root, outerPlanState(node), column);
-    if (column->varno == INNER_VAR) return origin_in_child(root, innerPlanState(node), column);
+        return take_column(origin, node, column);
+    if (IsA(node, AppendState)) return trace_in_child(origin, running_child((AppendState *)node), column);
+    if (IsA(node, RecursiveUnionState) && ((RecursiveUnionState *)node)->recursing)
+        return trace_in_child(origin, innerPlanState(node), column);
+    if (IsA(node, CteScanState) && !((CteScanState *)node)->leader->eof_cte)
+        return trace_in_child(origin, ((CteScanState *)node)->cteplanstate, column);
+    if (column->varno == OUTER_VAR) return trace_in_child(origin, outerPlanState(node), column);
+    if (column->varno == INNER_VAR) return trace_in_child(origin, innerPlanState(node), column);
     switch (nodeTag(node)) {
-    case T_SubqueryScanState: return origin_in_child(root, ((SubqueryScanState *)node)->subplan, column);
+    case T_SubqueryScanState: return trace_in_child(origin, ((SubqueryScanState *)node)->subplan, column);
     case T_BitmapHeapScanState:
+    case T_CteScanState:
     case T_FunctionScanState:
     case T_IndexOnlyScanState:
     case T_IndexScanState:
     case T_SeqScanState:
-    case T_ValuesScanState: return here;
-    default: return (Origin){0};
+    case T_ValuesScanState:
+    case T_WorkTableScanState: return take_column(origin, node, column);
+    default: return NULL;
     }
 }
 
-Origin origin_of(PlanState *root, PlanState *node, Expr *expression) {
+static Expr *trace_parameter(Origin *origin, PlanState *node, Param *parameter) {
+    NullableDatum given;
+    if (constant_value(node, (Expr *)parameter, &given)) {
+        Oid type = parameter->paramtype;
+        return (Expr *)makeConst(type, -1, parameter->paramcollid, get_typlen(type), given.value, given.isnull,
+                                 get_typbyval(type));
+    }
+    Setter setter = {.parameter = parameter->paramid};
+    if (parameter->paramkind != PARAM_EXEC || !find_setter(origin->root, &setter)) return NULL;
+    return trace_in(origin, setter.node, setter.value);
+}
+
+/* A function of arrays or records may call a user's. */
+static bool is_impure(Oid function, void *context) {
+    if (function >= FirstGenbkiObjectId) return true;
+    HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+    Form_pg_proc form = (Form_pg_proc)GETSTRUCT(row);
+    bool is_pure = form->prolang == INTERNALlanguageId && form->provolatile == PROVOLATILE_IMMUTABLE;
+    for (int i = 0; i < form->pronargs; i++) {
+        Oid type = form->proargtypes.values[i];
+        is_pure &= type == CSTRINGOID || type == ANYENUMOID || get_typtype(type) != TYPTYPE_PSEUDO;
+    }
+    ReleaseSysCache(row);
+    return !is_pure;
+}
+
+/* Other functions may send a notice, or take long for a row that the plan leaves out. */
+static bool is_cheap(const FuncExpr *call) {
+    switch (call->funcid) {
+    case F_ABS_INT4:
+    case F_ABS_INT8:
+    case F_BTRIM_TEXT:
+    case F_DATE_TIMESTAMP:
+    case F_DATE_TRUNC_TEXT_TIMESTAMP:
+    case F_LEFT:
+    case F_LOWER_TEXT:
+    case F_MD5_TEXT:
+    case F_RIGHT:
+    case F_SPLIT_PART:
+    case F_SUBSTR_TEXT_INT4:
+    case F_SUBSTR_TEXT_INT4_INT4:
+    case F_SUBSTRING_TEXT_INT4:
+    case F_SUBSTRING_TEXT_INT4_INT4:
+    case F_UPPER_TEXT: return true;
+    default: return call->funcformat == COERCE_EXPLICIT_CAST || call->funcformat == COERCE_IMPLICIT_CAST;
+    }
+}
+
+static bool may_run_early(Node *node) {
+    if (IsA(node, FuncExpr) && !is_cheap((FuncExpr *)node)) return false;
+    switch (nodeTag(node)) {
+    case T_BoolExpr:
+    case T_BooleanTest:
+    case T_CaseExpr:
+    case T_CaseTestExpr:
+    case T_CaseWhen:
+    case T_CoalesceExpr:
+    case T_CoerceViaIO:
+    case T_Const:
+    case T_FuncExpr:
+    case T_List:
+    case T_NullIfExpr:
+    case T_NullTest:
+    case T_OpExpr:
+    case T_RelabelType: return !check_functions_in_node(node, is_impure, NULL);
+    default: return false;
+    }
+}
+
+static Node *trace_part(Node *part, Trace *trace) {
+    if (!part) return NULL;
+    Node *copy = NULL;
+    if (IsA(part, Var)) copy = (Node *)trace_column(trace->origin, trace->node, (Var *)part);
+    else if (IsA(part, Param)) copy = (Node *)trace_parameter(trace->origin, trace->node, (Param *)part);
+    else if (may_run_early(part)) copy = expression_tree_mutator(part, trace_part, trace);
+    trace->has_failed |= !copy;
+    return copy;
+}
+
+static Expr *trace_in(Origin *origin, PlanState *node, Expr *expression) {
     check_stack_depth();
-    expression = without_casts(expression);
-    if (IsA(expression, Var)) return origin_of_column(root, node, (Var *)expression);
-    if (!IsA(expression, Param) || ((Param *)expression)->paramkind != PARAM_EXEC) return (Origin){0};
-    Setter setter = {.parameter = ((Param *)expression)->paramid};
-    return find_setter(root, &setter) ? origin_of(root, setter.node, setter.value) : (Origin){0};
+    Trace trace = {origin, node, false};
+    Node *copy = trace_part((Node *)expression, &trace);
+    return trace.has_failed ? NULL : (Expr *)copy;
+}
+
+Expr *origin_trace(Origin *origin, PlanState *node, Expr *expression) {
+    Origin extended = {origin->root, origin->node, list_copy(origin->columns)};
+    Expr *traced = trace_in(&extended, node, expression);
+    if (traced) *origin = extended;
+    return traced;
 }
 
 bool constant_value(PlanState *node, Expr *expression, NullableDatum *value) {

@@ -6,11 +6,17 @@
 
 #include "nodes/execnodes.h"
 
+/* The node whose rows give some expressions their values. */
 typedef struct {
-    ScanState *node;   /* A scan or a hashed aggregate; NULL if the value is computed. */
-    AttrNumber column; /* Of the scanned rows, or of the aggregate's input. */
+    PlanState *root;
+    ScanState *node; /* A scan or a hashed aggregate; or NULL. */
+    List *columns;   /* Of the scanned rows, or of the aggregate's input. */
 } Origin;
 
-Origin origin_of(PlanState *root, PlanState *node, Expr *expression);
+/* A copy of a node's expression whose only variables are parameters: positions in the origin's columns, which it extends.
+ * NULL: it needs other rows too, or its work could be noticed.
+ */
+Expr *origin_trace(Origin *origin, PlanState *node, Expr *expression);
+
 /* False: it is neither a constant nor a parameter of the statement. */
 bool constant_value(PlanState *node, Expr *expression, NullableDatum *value);

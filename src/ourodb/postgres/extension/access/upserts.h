@@ -2,9 +2,7 @@
 
 #pragma once
 
-#include "postgres.h"
-
-#include "utils/relcache.h"
+#include "../format/layouts.h"
 
 /* Before each search for a conflict. */
-void upserts_lock_ahead(Relation table, Relation index);
+void upserts_lock_ahead(Relation table, Relation index, const IndexValues *values);

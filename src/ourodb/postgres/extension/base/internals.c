@@ -43,7 +43,7 @@
  *   commits.c, gateway.c   ExitOnAnyError ends a backend whose commit stands
  *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
- *   look_ahead.c           nodes of VALUES and aggregates show their next rows
+ *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */
@@ -124,6 +124,7 @@ static const struct {
     BUILTIN(F_TIDGE, tidge),
     /* foreign_keys.c: one request serves many rows. */
     BUILTIN(F_RI_FKEY_CHECK_INS, RI_FKey_check_ins),
+    BUILTIN(F_RI_FKEY_CHECK_UPD, RI_FKey_check_upd),
     BUILTIN(F_RI_FKEY_CASCADE_DEL, RI_FKey_cascade_del),
     BUILTIN(F_RI_FKEY_SETNULL_DEL, RI_FKey_setnull_del),
     BUILTIN(F_RI_FKEY_NOACTION_DEL, RI_FKey_noaction_del),

@@ -38,10 +38,13 @@ void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key) {
     batch_add(batch, search);
 }
 
-/* For spans and for pairs. */
-static int compare_first_keys(const void *left, const void *right) {
-    return bytes_compare(*(Bytes *)left, *(Bytes *)right);
+void rows_add(Rows *rows, Row row) {
+    if (rows->count == 0) rows->rows = palloc_object(Row);
+    else if ((rows->count & (rows->count - 1)) == 0) rows->rows = repalloc_array(rows->rows, Row, 2 * rows->count);
+    rows->rows[rows->count++] = row;
 }
+
+int compare_first_keys(const void *left, const void *right) { return bytes_compare(*(Bytes *)left, *(Bytes *)right); }
 
 static void join_overlaps(Batch *batch) {
     qsort(batch->spans, batch->count, sizeof(Span), compare_first_keys);
@@ -77,7 +80,9 @@ static Rows read_spans(Batch batch, Moment *moment) {
         Scanned scanned = cached_scan_spans(moment, batch.spans, batch.count, false, count_max);
         return (Rows){scanned.pairs, scanned.count};
     }
-    return get_values(moment, batch_keys(batch));
+    Rows keys = {palloc0_array(Row, batch.count), batch.count};
+    for (int i = 0; i < batch.count; i++) keys.rows[i].key = batch.spans[i].first;
+    return get_values(moment, keys);
 }
 
 Rows batch_fetch(Batch batch, Moment *moment, Pace *pace) {
@@ -109,11 +114,4 @@ bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags) {
         rows.rows[i].value = locked ? locked->value : NO_BYTES;
     }
     return true;
-}
-
-Rows batch_keys(Batch batch) {
-    Assert(!batch.has_wide_spans);
-    Rows keys = {palloc0_array(Row, batch.count), batch.count};
-    for (int i = 0; i < batch.count; i++) keys.rows[i].key = batch.spans[i].first;
-    return keys;
 }

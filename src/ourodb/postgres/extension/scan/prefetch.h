@@ -31,11 +31,15 @@ static inline Row row_of_entry(Bytes row_space, Pair entry) {
     return (Row){bytes_join(row_space, entry.value), entry.key};
 }
 
+/* Only for rows that began empty. */
+void rows_add(Rows *rows, Row row);
+
+/* For keys, spans and pairs. */
+int compare_first_keys(const void *left, const void *right);
+
 /* Copies as many of the spans as there is room for. */
 void batch_add(Batch *batch, Search search);
 void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key);
-/* Of a batch without wide spans. They have no values. */
-Rows batch_keys(Batch batch);
 /* Returns the first of the store's rows, without the transaction's own writes; perhaps none. `pace` may be NULL. */
 Rows batch_fetch(Batch batch, Moment *moment, Pace *pace);
 /* Locks the keys that the transaction hasn't written, and gives only these values. False: one is held; it locks none. */

@@ -24,13 +24,16 @@ typedef struct Statement {
     ErrorContextCallback *error_context;
     Oid user;
     int security_context;
-    MemoryContext batch_memory; /* Of the rows in COPY's current batch. */
+    MemoryContext batch_memory; /* Of the rows in COPY's current batch, or of an upsert's keys. */
     List *rekeyed;              /* The OIDs of the tables whose rows got new keys. */
     List *copied;               /* Those of the tables that COPY has filled. */
 
-    int batch_rows_left; /* Of an upsert's batch (upserts.c). */
+    Pair *batch_keys; /* Of an upsert's batch (upserts.c), ascending. */
+    int batch_key_count;
+    int unbatched_left; /* Searches for conflicts before the next try. */
     bool is_batch_locked;
     bool is_locked_ahead; /* The current search for a conflict belongs to a locked batch. */
+    Bytes entry_ahead;    /* The value that the batch has found for it, until that is used. */
 
     uint32 earlier_requests; /* The backend's counts at its start, for EXPLAIN. */
     uint64 earlier_hits;

@@ -61,6 +61,9 @@ static Pair lock_entry(Bytes key) {
 /* The store's value of a key. A claim locks only a free one, so a key that the batch found taken needs no second. */
 static Bytes claim(Bytes key) {
     if (current_statement->is_locked_ahead) {
+        Bytes entry = current_statement->entry_ahead;
+        current_statement->entry_ahead = NO_BYTES;
+        if (entry.length > 0) return entry;
         BufferItem *item = buffer_find(key);
         Bytes value =
             item_is_held(item, LockTupleShare) ? item->grant->stored : transaction_get_one(view_of(SnapshotSelf), key);

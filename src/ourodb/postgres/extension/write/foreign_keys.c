@@ -1,4 +1,4 @@
-/* Locks the parents of inserted rows, and fetches the children of deleted ones, in batches.
+/* Locks the parents of inserted and updated rows, and fetches the children of deleted ones, in batches.
  *
  * PostgreSQL's own trigger then runs for each row, and finds its locks in the buffer and its rows in the cache. So rows
  * may share a key, or refer to each other. Its queue of events is private, but its rows have ctids in the same order.
@@ -11,11 +11,11 @@
 #include "../base/builtins.h"
 #include "../base/internals.h"
 #include "../base/relations.h"
-#include "../format/keys.h"
+#include "../scan/partitions.h"
 #include "../scan/prefetch.h"
 #include "../transaction/buffer.h"
-#include "../transaction/ctids.h"
-#include "builds.h"
+#include "../transaction/statement.h"
+#include "entries.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -23,6 +23,7 @@
 #include "catalog/pg_constraint.h"
 #include "commands/trigger.h"
 #include "storage/lmgr.h"
+#include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -36,10 +37,18 @@ typedef struct {
     int count;
     AttrNumber own[INDEX_MAX_KEYS];
     AttrNumber other[INDEX_MAX_KEYS];
-    IndexLayout *layout;
+    Oid index;                          /* The constraint names only the parents'. */
     AttrNumber columns[INDEX_MAX_KEYS]; /* The own ones, in the index's order, and their types. */
     Oid types[INDEX_MAX_KEYS];
 } Link;
+
+/* The coming rows of a trigger, and their parents or children. */
+typedef struct {
+    const TriggerData *event;
+    ItemPointerData *ctids;
+    int count;
+    Rows others;
+} Round;
 
 static bool awaits_trigger(const TriggerData *event, Row row, Row first) {
     if (!row.value.data) return false;
@@ -50,12 +59,13 @@ static bool awaits_trigger(const TriggerData *event, Row row, Row first) {
                row_is_version(row, item->grant->stored) && write->seen_from >= buffer_find(first.key)->write->seen_from;
     bool is_due = event->tg_trigger->tgdeferrable ||
                   row_fields(row.value).t_field3.t_cid == row_fields(first.value).t_field3.t_cid;
-    return is_due && row_is_own(row.value) && row_is_first(row.value) && (!write || row_is_version(row, write->value));
+    return is_due && row_is_own(row.value) && row_is_first(row.value) == TRIGGER_FIRED_BY_INSERT(event->tg_event) &&
+           (!write || row_is_version(row, write->value));
 }
 
 /* The trigger's row, and the next ones that it will get. Returns their count. */
 static int list_coming(const TriggerData *event, ItemPointerData *ctids) {
-    ItemPointerData ctid = event->tg_trigslot->tts_tid;
+    ItemPointerData ctid = (TRIGGER_FIRED_BY_UPDATE(event->tg_event) ? event->tg_newslot : event->tg_trigslot)->tts_tid;
     Row first = ctid_row(event->tg_relation, &ctid);
     if (!awaits_trigger(event, first, first)) return 0;
     int count = 0;
@@ -71,8 +81,8 @@ static int list_coming(const TriggerData *event, ItemPointerData *ctids) {
 }
 
 /* Returns the other table, or InvalidOid. */
-static Oid read_constraint(const TriggerData *event, Link *link) {
-    HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(event->tg_trigger->tgconstraint));
+static Oid read_constraint(const TriggerData *event, Oid constraint, Link *link) {
+    HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
     if (!row) return InvalidOid;
     Form_pg_constraint form = (Form_pg_constraint)GETSTRUCT(row);
     bool is_parent = TRIGGER_FIRED_BY_DELETE(event->tg_event);
@@ -80,6 +90,7 @@ static Oid read_constraint(const TriggerData *event, Link *link) {
     if (form->contype == CONSTRAINT_FOREIGN && !form->conperiod &&
         (is_parent ? form->confrelid : form->conrelid) == RelationGetRelid(event->tg_relation)) {
         other = is_parent ? form->conrelid : form->confrelid;
+        link->index = is_parent ? InvalidOid : form->conindid;
         DeconstructFkConstraintRow(row, &link->count, is_parent ? link->other : link->own,
                                    is_parent ? link->own : link->other, NULL, NULL, NULL, NULL, NULL);
     }
@@ -87,7 +98,7 @@ static Oid read_constraint(const TriggerData *event, Link *link) {
     return other;
 }
 
-/* Whether the index begins with the key's columns, and has exact bytes for the own values. */
+/* Whether the index begins with the key's columns. */
 static bool fits_index(Link *link, Relation own, Relation index) {
     if (!index->rd_index->indisvalid || index->rd_index->indnkeyatts < link->count || !index_is_searchable(index))
         return false;
@@ -101,67 +112,130 @@ static bool fits_index(Link *link, Relation own, Relation index) {
         Oid type = getBaseType(TupleDescAttr(RelationGetDescr(own), link->own[at] - 1)->atttypid);
         link->columns[i] = link->own[at];
         link->types[i] = type == VARCHAROID ? TEXTOID : type;
-        KeyColumn *column = &layout_of_index(index)->columns[i];
-        if (column->form < FORM_EXACT || !search_can_pin(column, link->types[i])) return false;
     }
     return true;
 }
 
-static void find_index(Link *link, Relation own, Relation other) {
-    foreach_oid(oid, RelationGetIndexList(other)) {
-        if (link->layout || !ConditionalLockRelationOid(oid, AccessShareLock)) return;
-        Relation index = index_open(oid, NoLock);
-        if (fits_index(link, own, index)) link->layout = layout_of_index(index);
+static bool find_index(Link *link, Relation own, Relation other) {
+    foreach_oid(oid, OidIsValid(link->index) ? list_make1_oid(link->index) : RelationGetIndexList(other)) {
+        Relation index = ConditionalLockRelationOid(oid, AccessShareLock) ? try_index_open(oid, NoLock) : NULL;
+        if (!index) return false;
+        bool fits = fits_index(link, own, index);
         index_close(index, AccessShareLock);
+        link->index = oid;
+        if (fits) return true;
     }
+    return false;
 }
 
-static void add_key(Batch *batch, const Link *link, TupleTableSlot *row) {
-    Bytes key = link->layout->space;
+/* PostgreSQL doesn't check a key that an update has kept from another transaction's version. */
+static bool needs_check(Relation table, const Link *link, Row row, TupleTableSlot *slot) {
+    BufferItem *item = buffer_find(row.key);
+    if (!item || !item->write) return false;
+    if (item->write->older) return row_lives_in(row, item->write->older->value);
+    if (!item->grant || !row_lives_in(row, item->grant->stored)) return false;
+    Bitmapset *columns = NULL;
+    for (int i = 0; i < link->count; i++)
+        columns = bms_add_member(columns, link->own[i] - FirstLowInvalidHeapAttributeNumber);
+    return columns_differ(columns, row_slot(table, item->grant->stored), slot);
+}
+
+/* NULL: one of the values is null. */
+static Sought *key_in(const Link *link, TupleTableSlot *row) {
+    Sought *key = sought_create(0, link->count);
     for (int i = 0; i < link->count; i++) {
+        CompactAttribute *column = TupleDescCompactAttr(row->tts_tupleDescriptor, link->columns[i] - 1);
         bool is_null;
         Datum value = slot_getattr(row, link->columns[i], &is_null);
-        if (is_null) return;
-        key = key_with_value(key, &link->layout->columns[i], link->types[i], value);
+        if (is_null) return NULL;
+        key->values[i] = datumCopy(value, column->attbyval, column->attlen);
     }
-    if (key.length <= KEY_BYTES_MAX / 2)
-        batch_add_prefix(batch, key, link->layout->is_strict && link->layout->column_count == link->count);
+    return key;
 }
 
-static void ask_for(Batch batch, Oid function) {
-    bool checks = function == F_RI_FKEY_CHECK_INS;
+static List *list_keys(const Round *round, const Link *link) {
+    Relation table = round->event->tg_relation;
+    MemoryContext caller = CurrentMemoryContext;
+    List *keys = NIL;
+    for (int i = 0; i < round->count; i++) {
+        scratch_begin();
+        Row row = ctid_row(table, &round->ctids[i]);
+        TupleTableSlot *slot = row_slot(table, row.value);
+        bool is_needed = !TRIGGER_FIRED_BY_UPDATE(round->event->tg_event) || needs_check(table, link, row, slot);
+        MemoryContext scratch = MemoryContextSwitchTo(caller);
+        Sought *key = is_needed ? key_in(link, slot) : NULL;
+        if (key) keys = lappend(keys, key);
+        MemoryContextSwitchTo(scratch);
+        scratch_end();
+    }
+    return keys;
+}
+
+static void find_rows(Round *round, const Division *division, const Share *share) {
+    bool is_whole = share->layout->is_strict && share->layout->column_count == division->width;
     /* The lock of a primary key brings its row. */
-    bool needs_read = !checks || batch.row_space.data || batch.has_wide_spans || IsolationUsesXactSnapshot();
-    Rows rows = needs_read ? batch_fetch(batch, view_of(SnapshotSelf).moment, NULL) : batch_keys(batch);
-    if (checks) rows_lock_if_free(rows, LockTupleKeyShare, FLAG_IF_PRESENT);
-    if (function == F_RI_FKEY_CASCADE_DEL) rows_lock_if_free(rows, LockTupleExclusive, FLAG_IF_PRESENT);
-    if (function == F_RI_FKEY_SETNULL_DEL) rows_lock_if_free(rows, LockTupleNoKeyExclusive, FLAG_IF_PRESENT);
+    bool needs_read =
+        TRIGGER_FIRED_BY_DELETE(round->event->tg_event) || share->row_space.data || IsolationUsesXactSnapshot();
+    Batch batch = {.row_space = share->row_space};
+    foreach_ptr(Sought, sought, share->sought) {
+        Bytes key = division_key(division, share, sought);
+        if (!key.data) continue;
+        if (needs_read) batch_add_prefix(&batch, key, is_whole);
+        else rows_add(&round->others, (Row){.key = key});
+    }
+    Rows found = batch_fetch(batch, view_of(SnapshotSelf).moment, NULL);
+    for (int i = 0; i < found.count; i++) rows_add(&round->others, found.rows[i]);
 }
 
-/* Returns how many of the trigger's rows it has dealt with. */
+/* Adds the rows that a trigger will look for. Returns the count of its keys, or -1 if it has to go row by row. */
+static int follow(Round *round, Oid constraint) {
+    Link link;
+    Oid oid = read_constraint(round->event, constraint, &link);
+    Relation other =
+        OidIsValid(oid) && ConditionalLockRelationOid(oid, RowShareLock) ? try_table_open(oid, NoLock) : NULL;
+    if (!other) return -1;
+    bool has_index = find_index(&link, round->event->tg_relation, other);
+    List *keys = has_index ? list_keys(round, &link) : NIL;
+    Division division = {link.count, link.types, RowShareLock, NIL};
+    bool is_known = has_index && division_add(&division, other, link.index, keys);
+    foreach_ptr(Share, share, is_known ? division.shares : NIL) find_rows(round, &division, share);
+    /* For keys with nulls PostgreSQL leaves the other table alone. */
+    table_close(other, keys ? NoLock : RowShareLock);
+    return is_known ? list_length(keys) : -1;
+}
+
+/* The checks of an inserted row that run one after the other. SET CONSTRAINTS can part those that are deferrable. */
+static List *checks_beside(const TriggerData *event) {
+    const Trigger *own = event->tg_trigger;
+    const TriggerDesc *all = event->tg_relation->trigdesc;
+    bool is_committing = !current_statement->outer;
+    if (!all || own->tgfoid != F_RI_FKEY_CHECK_INS || (own->tgdeferrable && !is_committing)) return NIL;
+    List *checks = NIL;
+    for (Trigger *other = all->triggers; other < all->triggers + all->numtriggers; other++) {
+        if (other->tgfoid == own->tgfoid && other->tgisinternal && other->tgenabled == own->tgenabled &&
+            other->tgdeferrable == own->tgdeferrable)
+            checks = lappend_oid(checks, other->tgconstraint);
+    }
+    return checks;
+}
+
+/* Returns how many of the trigger's rows it has dealt with. The first of a row's checks locks the parents of all. */
 static int prepare(const TriggerData *event, Oid function) {
     ItemPointerData ctids[BATCH_KEYS_MAX];
-    int count = list_coming(event, ctids);
-    Link link = {0};
-    Oid oid = count >= LOCK_AHEAD_ROWS_MIN ? read_constraint(event, &link) : InvalidOid;
-    if (!OidIsValid(oid) || !ConditionalLockRelationOid(oid, AccessShareLock)) return count;
-    Relation other = try_table_open(oid, NoLock);
-    if (!other) return count;
-    if (table_is_stored(other)) find_index(&link, event->tg_relation, other);
-    Batch batch = {0};
-    if (link.layout) {
-        batch = (Batch){palloc_array(Span, BATCH_KEYS_MAX),
-                        .row_space = link.layout->has_entries ? relation_space(other) : NO_BYTES};
-        for (int i = 0; i < count; i++) {
-            scratch_begin();
-            add_key(&batch, &link, row_slot(event->tg_relation, ctid_row(event->tg_relation, &ctids[i]).value));
-            scratch_end();
-        }
-        ask_for(batch, function);
-    }
-    /* For keys with nulls PostgreSQL leaves the other table alone. */
-    table_close(other, batch.count > 0 ? NoLock : AccessShareLock);
-    return count;
+    Round round = {event, ctids, list_coming(event, ctids), {0}};
+    Oid own = event->tg_trigger->tgconstraint;
+    List *checks = checks_beside(event);
+    bool leads =
+        list_length(checks) > 1 && linitial_oid(checks) == own && round.count * list_length(checks) <= BATCH_KEYS_MAX;
+    if (round.count < (leads ? 1 : LOCK_AHEAD_ROWS_MIN)) return round.count;
+    int key_count = follow(&round, own);
+    for (int i = 1; leads && key_count >= 0 && i < list_length(checks); i++)
+        key_count = follow(&round, list_nth_oid(checks, i));
+    if (!TRIGGER_FIRED_BY_DELETE(event->tg_event)) rows_lock_if_free(round.others, LockTupleKeyShare, FLAG_IF_PRESENT);
+    if (function == F_RI_FKEY_CASCADE_DEL) rows_lock_if_free(round.others, LockTupleExclusive, FLAG_IF_PRESENT);
+    if (function == F_RI_FKEY_SETNULL_DEL) rows_lock_if_free(round.others, LockTupleNoKeyExclusive, FLAG_IF_PRESENT);
+    /* An update has events only for the keys that need a check. */
+    return function == F_RI_FKEY_CHECK_UPD && key_count > 0 ? key_count : round.count;
 }
 
 /* The trigger's FmgrInfo lasts while its events fire, and counts the rows that are left of the batch. */
@@ -180,6 +254,8 @@ static Datum run_trigger(FunctionCallInfo fcinfo, Oid function) {
 }
 
 static Datum check_insert(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_CHECK_INS); }
+static Datum check_update(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_CHECK_UPD); }
+
 static Datum cascade(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_CASCADE_DEL); }
 static Datum set_null(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_SETNULL_DEL); }
 static Datum check_delete(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_NOACTION_DEL); }
@@ -187,6 +263,7 @@ static Datum restrict_delete(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI
 
 void foreign_keys_init(void) {
     builtin_replace(F_RI_FKEY_CHECK_INS, check_insert);
+    builtin_replace(F_RI_FKEY_CHECK_UPD, check_update);
     builtin_replace(F_RI_FKEY_CASCADE_DEL, cascade);
     builtin_replace(F_RI_FKEY_SETNULL_DEL, set_null);
     builtin_replace(F_RI_FKEY_NOACTION_DEL, check_delete);

@@ -1,0 +1,41 @@
+/* Divides the searches of a batch among the partitions of an index. */
+
+#pragma once
+
+#include "../format/layouts.h"
+
+#include "storage/lockdefs.h"
+
+/* Values for the first columns of an index. None is null. */
+typedef struct {
+    int row; /* For the caller. */
+    Datum values[FLEXIBLE_ARRAY_MEMBER];
+} Sought;
+
+typedef struct {
+    IndexLayout *layout;
+    Oid table;
+    Bytes row_space; /* If the index has entries. */
+    List *sought;
+} Share;
+
+typedef struct {
+    int width; /* Of each Sought, as are the types. */
+    const Oid *types;
+    LOCKMODE mode; /* The tables stay locked so. */
+    List *shares;
+} Division;
+
+static inline Sought *sought_create(int row, int width) {
+    Sought *sought = palloc(sizeof(Sought) + width * sizeof(Datum));
+    sought->row = row;
+    return sought;
+}
+
+/* Adds a share for the index itself, or for each partition that may have some of the values.
+ * False: a lock would have to wait, or an index has no exact keys for them.
+ */
+bool division_add(Division *division, Relation table, Oid index, List *sought);
+
+/* NO_BYTES: it is too long. */
+Bytes division_key(const Division *division, const Share *share, const Sought *sought);
