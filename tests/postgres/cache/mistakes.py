@@ -67,7 +67,7 @@ MISTAKES = (
         "old_snapshot_hits",
         schedules.old_snapshot_meets_a_later_row,
         MAP,
-        "if (!is_known(entry, part.is_gap, moment))",
+        "if (!is_known(entry, is_gap, moment))",
         "if (PLANTED) moment = MOMENT_NEWEST;\n@",
     ),
     Mistake(

@@ -47,6 +47,7 @@ enum {
     CACHE_PAGES_MIN = 8,
     CACHE_PAGES_MAX = BOUND(1 << 18, 16), /* A new page moves half of their array. */
     CACHE_READ_BYTES_MAX = BOUND(256 << 10, 400),
+    CACHE_EXPECTED_KEYS_MAX = BOUND(32, 2),
     CACHE_DELETED_US = BOUND(200 * 1000, 10), /* So long a deleted key keeps its own time, for earlier moments. */
     CACHE_IDLE_KEYS_MAX = BOUND(64, 2),       /* A scan that has passed so many older ones removes them. */
     BULLETIN_SPANS_MAX = BOUND(128, 4),

@@ -104,6 +104,7 @@ int cache_get(uint64 moment, Pair *pairs, int count, int *missed, int *missed_co
     int at = 0;
     LWLockAcquire(lock, LW_SHARED);
     for (int bytes = 0; at < count && bytes < CACHE_READ_BYTES_MAX; at++) {
+        if (at % CACHE_EXPECTED_KEYS_MAX == 0) map_expect(map, pairs + at, Min(count - at, CACHE_EXPECTED_KEYS_MAX));
         if (map_get(map, moment, &pairs[at])) bytes += pairs[at].value.length;
         else missed[(*missed_count)++] = at;
     }

@@ -8,7 +8,7 @@
 
 #include "cache_pages.h"
 
-enum { COPY_BYTES_MAX = 8192 };
+enum { COPY_BYTES_MAX = 8192, AHEAD_SLOTS = 12 };
 
 struct Map {
     MapPages pages;
@@ -65,18 +65,20 @@ static inline bool is_idle(const MapEntry *entry, uint64 moment) {
            entry->key_time + CACHE_DELETED_US <= moment;
 }
 
-static void note_use(Map *map, int position) {
-    MapPage *page = pages_at(&map->pages, position);
+static void note_use(MapPage *page) {
     if (page->usage < PAGE_USAGE_MAX) page->usage++;
 }
 
+void map_expect(Map *map, const Pair *pairs, int count) { pages_expect(&map->pages, pairs, count); }
+
 bool map_get(Map *map, uint64 moment, Pair *pair) {
-    Part part = part_of(map, pair->key);
-    MapEntry *entry = pages_entry(&map->pages, part.place);
-    if (!is_known(entry, part.is_gap, moment)) return false;
-    note_use(map, part.place.page);
+    MapPage *page;
+    MapEntry *entry = pages_look_up(&map->pages, pair->key, &page);
+    bool is_gap = !bytes_equal(entry_key(entry), pair->key);
+    if (!is_known(entry, is_gap, moment)) return false;
+    note_use(page);
     Bytes value = {entry->bytes + entry->key_length, entry->value_length};
-    pair->value = part.is_gap || value.length == 0 ? NO_BYTES : bytes_copy(CurrentMemoryContext, value);
+    pair->value = is_gap || value.length == 0 ? NO_BYTES : bytes_copy(CurrentMemoryContext, value);
     return true;
 }
 
@@ -128,6 +130,7 @@ static MapPlace copy_run(Map *map, MapRead *read, MapPlace gap, Part last) {
     if (last.place.page == gap.page) end = last.place.slot - (!read->is_backward && !last.is_gap);
     for (; gap.slot != end && read->count + 1 < read->count_max && read->copied_bytes < CACHE_READ_BYTES_MAX;
          gap.slot += step) {
+        if (abs(end - gap.slot) >= AHEAD_SLOTS) entry_prefetch(page_entry(page, gap.slot + step * AHEAD_SLOTS));
         MapEntry *next = page_entry(page, gap.slot + step);
         MapEntry *row = read->is_backward ? page_entry(page, gap.slot) : next;
         if (row->value_length == 0 || !is_known(row, false, read->moment) || !is_known(next, true, read->moment)) break;
@@ -153,7 +156,7 @@ void map_read(Map *map, MapRead *read, Span *span) {
         } else {
             if (hole.data) add_hole(read, hole, edge_of(map, read, part));
             hole = NO_BYTES;
-            if (used_page != part.place.page) note_use(map, used_page = part.place.page);
+            if (used_page != part.place.page) note_use(pages_at(&map->pages, used_page = part.place.page));
             if (part.is_gap) part.place = copy_run(map, read, part.place, last);
             else if (entry->value_length > 0) copy_row(read, entry);
             else read->idle_count += is_idle(entry, read->moment);

@@ -36,6 +36,8 @@ Map *map_create(void *memory, Size bytes);
 
 /* False: the key is unknown at that moment. Else the pair gets a copy of the value, or none. */
 bool map_get(Map *map, uint64 moment, Pair *pair);
+/* Speeds map_get up for these few keys. */
+void map_expect(Map *map, const Pair *pairs, int count);
 /* Shrinks the span by what it has read. Something is left of it if the read is full. */
 void map_read(Map *map, MapRead *read, Span *span);
 

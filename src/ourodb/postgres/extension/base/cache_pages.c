@@ -5,9 +5,10 @@
 
 #include "cache_pages.h"
 
-enum { PAGES_MIN = 4, WALK_STEPS_MAX = 5 };
+enum { PAGES_MIN = 4, WALK_STEPS_MAX = 5, PAGE_HINTS = CACHE_PAGE_BYTES / 512, SLOTS_MAX = CACHE_PAGE_BYTES / 16 };
 
 StaticAssertDecl(CACHE_PAGE_BYTES <= PG_UINT16_MAX, "an offset has 16 bits");
+StaticAssertDecl((uint64)CACHE_PAGES_MAX *SLOTS_MAX <= PG_INT32_MAX, "a hint has 32 bits");
 
 static int size_of_entry(int length) { return MAXALIGN(offsetof(MapEntry, bytes) + length); }
 
@@ -55,6 +56,8 @@ static MapPage *open_page(MapPages *pages, int position) {
 
 static void close_pages(MapPages *pages, int first, int end) {
     if (first == end) return;
+    /* Hints may still name them. */
+    for (int position = first; position < end; position++) pages_at(pages, position)->count = 0;
     pages->count -= end - first;
     memcpy(pages->spares + pages->count, pages->numbers + first, (end - first) * sizeof(uint32));
     memmove(pages->numbers + first, pages->numbers + end, (pages->count - first) * sizeof(uint32));
@@ -66,11 +69,12 @@ static void note_first_key(MapPages *pages, int position) {
 }
 
 void pages_init(MapPages *pages, char *memory, Size bytes) {
-    int room = bytes / (CACHE_PAGE_BYTES + sizeof(Stem) + 2 * sizeof(uint32));
+    int room = bytes / (CACHE_PAGE_BYTES + sizeof(Stem) + (2 + PAGE_HINTS) * sizeof(uint32));
     Assert(room >= PAGES_MIN);
     Stem *stems = (Stem *)(memory + (Size)room * CACHE_PAGE_BYTES);
     uint32 *numbers = (uint32 *)(stems + room);
     *pages = (MapPages){.room = room, .numbers = numbers, .spares = numbers + room, .stems = stems, .memory = memory};
+    pages->hints = memset(pages->spares + room, 0, sizeof(uint32) * room * PAGE_HINTS);
     for (int number = 0; number < room; number++) pages->spares[number] = number;
     *open_slot(open_page(pages, 0), 0, size_of_entry(0)) = (MapEntry){0};
     note_first_key(pages, 0);
@@ -126,6 +130,53 @@ MapPlace pages_find(const MapPages *pages, Bytes key) {
         place.slot = find_slot(pages_at(pages, place.page), key);
     }
     return last = place;
+}
+
+static uint32 *hint_of(const MapPages *pages, Bytes key) {
+    const uint64 golden = UINT64CONST(0x9e3779b97f4a7c15);
+    uint64 hash = 0;
+    for (int at = key.length - (int)sizeof hash; at >= 0; at -= sizeof hash)
+        hash = (hash + bytes_word(key, at)) * golden;
+    if (key.length >= (int)sizeof hash) hash += bytes_word(key, 0) * golden;
+    return &pages->hints[(hash >> 32) * pages->room * PAGE_HINTS >> 32];
+}
+
+static MapPage *page_of_hint(const MapPages *pages, uint32 hint) {
+    return (MapPage *)(pages->memory + (Size)(hint / SLOTS_MAX) * CACHE_PAGE_BYTES);
+}
+
+/* NULL, or any key's entry. */
+static MapEntry *entry_of_hint(const MapPages *pages, uint32 hint) {
+    MapPage *page = page_of_hint(pages, hint);
+    int slot = hint % SLOTS_MAX;
+    return slot < page->count ? page_entry(page, slot) : NULL;
+}
+
+void pages_expect(const MapPages *pages, const Pair *pairs, int count) {
+    Assert(count <= CACHE_EXPECTED_KEYS_MAX);
+    uint32 hints[CACHE_EXPECTED_KEYS_MAX];
+    for (int i = 0; i < count; i++) __builtin_prefetch(hint_of(pages, pairs[i].key));
+    for (int i = 0; i < count; i++) {
+        hints[i] = *hint_of(pages, pairs[i].key);
+        __builtin_prefetch(page_of_hint(pages, hints[i]));
+        __builtin_prefetch(&page_of_hint(pages, hints[i])->offsets[hints[i] % SLOTS_MAX]);
+    }
+    for (int i = 0; i < count; i++) {
+        MapEntry *entry = entry_of_hint(pages, hints[i]);
+        if (entry) entry_prefetch(entry);
+    }
+}
+
+MapEntry *pages_look_up(MapPages *pages, Bytes key, MapPage **page) {
+    volatile uint32 *hint = hint_of(pages, key);
+    uint32 last = *hint;
+    MapEntry *entry = entry_of_hint(pages, last);
+    *page = page_of_hint(pages, last);
+    if (entry && bytes_equal(entry_key(entry), key)) return entry;
+    MapPlace place = pages_find(pages, key);
+    *hint = pages->numbers[place.page] * SLOTS_MAX + place.slot;
+    *page = pages_at(pages, place.page);
+    return page_entry(*page, place.slot);
 }
 
 void pages_shorten(MapPages *pages, MapPlace place, int value_length) {

@@ -32,6 +32,7 @@ typedef struct {
     uint32 *numbers; /* Of the pages in use, in the order of their keys. */
     uint32 *spares;  /* Of the others, as a stack. */
     Stem *stems;     /* Of their first keys, by their numbers. A search is slow if it touches each page on its way. */
+    uint32 *hints; /* By the hash of a key, the number and slot where a reader last found it. Readers may race here. */
     char *memory;
 } MapPages;
 
@@ -59,6 +60,11 @@ static inline MapEntry *pages_entry(const MapPages *pages, MapPlace place) {
 
 static inline Bytes entry_key(const MapEntry *entry) { return (Bytes){entry->bytes, entry->key_length}; }
 
+/* As much as a usual row takes. */
+static inline void entry_prefetch(const MapEntry *entry) {
+    for (int offset = 0; offset < 3 * 64; offset += 64) __builtin_prefetch((const char *)entry + offset);
+}
+
 static inline bool places_equal(MapPlace left, MapPlace right) {
     return left.page == right.page && left.slot == right.slot;
 }
@@ -76,6 +82,10 @@ static inline MapPlace pages_previous(const MapPages *pages, MapPlace place) {
 void pages_init(MapPages *pages, char *memory, Size bytes);
 /* The last entry up to a key. */
 MapPlace pages_find(const MapPages *pages, Bytes key);
+/* The same entry and its page, without a search if the key was looked up before. */
+MapEntry *pages_look_up(MapPages *pages, Bytes key, MapPage **page);
+/* Before several such calls: lets their waits for memory overlap. */
+void pages_expect(const MapPages *pages, const Pair *pairs, int count);
 /* The key's entry, with room for such a value, or NULL if that is too long. A new one takes the state of its gap, and
  * one that changes its length becomes a hole. The call may evict any other entry.
  */

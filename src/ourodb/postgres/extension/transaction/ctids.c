@@ -98,7 +98,11 @@ ItemPointerData borrowed_rows_ctid(const BorrowedRows *borrowed, int position) {
 
 void borrowed_rows_set_one(BorrowedRows *borrowed, Oid table, const Row *row, ItemPointer ctid) {
     borrowed_rows_set(borrowed, table, row, 1);
-    *ctid = ctid_of(BORROWED, borrowed->first_number);
+    ItemPointerData made = ctid_of(BORROWED, borrowed->first_number);
+    /* The executor soon loads the block's number whole, which would stall behind the stores of its halves. */
+    uint32 block = pg_hton32((uint32)pg_hton16(made.ip_blkid.bi_hi) << 16 | pg_hton16(made.ip_blkid.bi_lo));
+    memcpy(&ctid->ip_blkid, &block, sizeof block);
+    ctid->ip_posid = made.ip_posid;
 }
 
 bool borrowed_rows_exist_for(Oid table) {
