@@ -303,6 +303,7 @@ WRITES = {
     "upsert into partitions": (PARTED, f"INSERT INTO q AS p SELECT * FROM generate_series(1, 200) {UPDATE}"),
     "upsert with two keys": ("", f"{CODED} {UPDATE}"),
     "upsert by any key": ("", f"{CODED} ON CONFLICT DO NOTHING"),
+    "upsert by the later key": ("UPDATE p SET id = -id", f"{CODED} ON CONFLICT DO NOTHING"),
     "upsert by an expression": (NAMED, f"{CODED} {BY_NAME}"),
     "upsert in with": ("", f"WITH u AS ({UPSERT} {UPDATE} RETURNING id) TABLE u"),
     "upsert": ("", f"{UPSERT} {UPDATE}"),

@@ -73,11 +73,14 @@ static int peek(Tuplestorestate *rows, int reader, TupleDesc columns, AttrNumber
 /* For WITH. Each look leaves read pointers behind, which a few rows aren't worth. */
 static void look_at_kept(Look *look, Tuplestorestate *rows, int reader) {
     TupleTableSlot *current = look->coming.source->ss_ScanTupleSlot;
-    if (TTS_EMPTY(current) || tuplestore_tuple_count(rows) < LOCK_AHEAD_ROWS_MIN) return;
-    int later = look->count_max - 1;
-    for (int i = 0; i < look->width; i++)
-        later = peek(rows, reader, current->tts_tupleDescriptor, look->numbers[i], look->coming.columns[i] + 1, later);
-    take_slot(look, current);
+    if (tuplestore_tuple_count(rows) < LOCK_AHEAD_ROWS_MIN) return;
+    /* A row that the slot only points to may be gone. */
+    if (TTS_SHOULDFREE(current)) take_slot(look, current);
+    int later = look->count_max - look->coming.count;
+    for (int i = 0; i < look->width; i++) {
+        NullableDatum *values = look->coming.columns[i] + look->coming.count;
+        later = peek(rows, reader, current->tts_tupleDescriptor, look->numbers[i], values, later);
+    }
     look->coming.count += later;
 }
 

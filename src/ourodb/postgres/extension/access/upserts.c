@@ -41,7 +41,7 @@ typedef struct {
     Relation table;
     bool updates;
     int constraint_count;
-    List *uniques; /* Those whose keys may be taken. */
+    List *uniques; /* Those whose keys may be taken, in the order in which a row comes to them. */
     List *expressions;
     Rows keys;
     List *owners; /* One for each key. */
@@ -108,7 +108,8 @@ static void add_index(Upsert *upsert, Relation index) {
     if ((!is_arbiter && !upsert->updates) || gets_fresh_keys(upsert->node, index->rd_index)) return;
     UniqueIndex *unique = palloc_object(UniqueIndex);
     *unique = (UniqueIndex){index, is_arbiter, list_length(upsert->expressions)};
-    upsert->uniques = lappend(upsert->uniques, unique);
+    upsert->uniques =
+        list_insert_nth(upsert->uniques, is_arbiter && arbiters ? 0 : list_length(upsert->uniques), unique);
     IndexInfo *info = index_info_of(index);
     for (int i = 0, computed = 0; i < info->ii_NumIndexKeyAttrs; i++) {
         AttrNumber number = info->ii_IndexAttrNumbers[i];
@@ -183,19 +184,19 @@ static bool list_keys(Upsert *upsert, PlanState *root) {
     return is_known && upsert->keys.count > 0;
 }
 
-/* Returns the stored rows that conflict. Their new rows won't be inserted, so it frees the other keys of these. */
+/* Returns the stored rows that conflict. A new row goes no further than its first conflict, so its other keys are freed. */
 static Rows find_conflicts(const Upsert *upsert) {
     Rows rows = {0};
+    Rows needless = {0};
     Bitmapset *refused = NULL;
     foreach_ptr(Owner, owner, upsert->owners) {
         Pair found = upsert->keys.rows[foreach_current_index(owner)];
-        if (found.value.length == 0 || !owner->is_arbiter) continue;
-        rows_add(&rows, owner->share->row_space.data ? row_of_entry(owner->share->row_space, found) : found);
-        refused = bms_add_member(refused, owner->row);
-    }
-    Rows needless = {0};
-    foreach_ptr(Owner, owner, upsert->owners) {
-        if (bms_is_member(owner->row, refused)) rows_add(&needless, upsert->keys.rows[foreach_current_index(owner)]);
+        if (bms_is_member(owner->row, refused)) {
+            rows_add(&needless, found);
+        } else if (found.value.length > 0 && owner->is_arbiter) {
+            rows_add(&rows, owner->share->row_space.data ? row_of_entry(owner->share->row_space, found) : found);
+            refused = bms_add_member(refused, owner->row);
+        }
     }
     transaction_give_back(needless.rows, needless.count);
     return rows;
