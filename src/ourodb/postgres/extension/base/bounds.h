@@ -36,6 +36,7 @@ enum {
 enum {
     INLINE_BYTES_MAX = BOUND(2000, 1), /* A value that is longer after compression lies apart from its row. */
     RECENT_HANDLES_MAX = BOUND(1 << 16, 16),
+    BLOCK_HANDLES = BOUND(128, 4), /* Of one read from their file. */
     LONG_BATCH_BYTES = BOUND(1 << 20, 8 << 10),
     FETCHED_BYTES_MAX = BOUND(16 << 20, 24 << 10),
 };
@@ -46,6 +47,7 @@ enum {
     CACHE_PAGES_MIN = 8,
     CACHE_PAGES_MAX = BOUND(1 << 18, 16), /* A new page moves half of their array. */
     CACHE_READ_BYTES_MAX = BOUND(256 << 10, 400),
+    CACHE_EXPECTED_KEYS_MAX = BOUND(32, 2),
     CACHE_DELETED_US = BOUND(200 * 1000, 10), /* So long a deleted key keeps its own time, for earlier moments. */
     CACHE_IDLE_KEYS_MAX = BOUND(64, 2),       /* A scan that has passed so many older ones removes them. */
     BULLETIN_SPANS_MAX = BOUND(128, 4),
