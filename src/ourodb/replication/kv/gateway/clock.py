@@ -15,11 +15,12 @@ class SeatClock:
     Attributes:
         era: of the last tick; 0: none has named one.
         opened_us: the seat's first moment, which is after all commits of earlier seats.
+        missed_us: of the last commit that took place without a keeper after its client had left.
     """
 
     def __init__(self, wall_us: Callable[[], int]) -> None:
         self.wall_us = wall_us
-        self._now_us = self.opened_us = self.era = 0
+        self._now_us = self.opened_us = self.missed_us = self.era = 0
         self._skipped_us = (0, 0)
 
     def now_us(self) -> int:

@@ -66,6 +66,7 @@ class Attempts:
     def give_up(self) -> None:
         """Send no further deciding entry. A client that then misses the commit's rows knows that they never come."""
         self.is_given_up = True
+        self._clock.hear(self.at_us)
         self._clock.skip(self.began_us, self.at_us)
 
 
@@ -305,6 +306,8 @@ class Commit:
     def _committed(self, at_us: int) -> None:
         assert not self._handle.is_decided, "a transaction has one outcome"
         self._handle.is_decided = True
+        if self._attempts.is_given_up and not self._has_keeper:
+            self._leaders.clock.missed_us = self._leaders.clock.now_us()
         if self._only_locked:
             self._run(steps.UNLOCK, self._only_locked, ignore)
         self._resolve(at_us)

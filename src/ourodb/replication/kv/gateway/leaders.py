@@ -114,6 +114,9 @@ class Leaders:
     def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
         self._client.scheduler.after(delay_ms, partial(self._unless_closed, callback))
 
+    def note_piece(self) -> None:
+        self._ranges.piece_ms = self.peers.now_ms()
+
     def _unless_closed(self, callback: Callable[[], None]) -> None:
         if not self._ranges.is_closed:
             callback()

@@ -58,6 +58,7 @@ class SeatRanges:
         end_seat: takes the reason.
         is_draining: the seat is about to end; no client's commit begins.
         is_closed: the seat has ended; no request goes on or reports.
+        piece_ms: when a commit last went on to a further piece of its intents.
     """
 
     def __init__(
@@ -76,6 +77,7 @@ class SeatRanges:
         self.end_seat = end_seat
         self.is_draining = False
         self.is_closed = False
+        self.piece_ms = 0
         self._followed: object = None
         self._ranges: list[Range] = []
         self._starts: list[bytes] = []
@@ -167,8 +169,9 @@ class SeatRequest:
         return is_lost
 
     def on_expired(self) -> None:
-        """A leader that stays silent waits for an intent. That ends while all ranges run, however large its commit."""
-        if self._is_read and not any(map(self._client.is_away, self._ranges.all())):
+        """A silent leader may wait for the intents of a large commit, so a read waits on while one makes progress."""
+        has_progress = self._is_read and self._ranges.piece_ms >= self.started_ms
+        if has_progress and not any(map(self._client.is_away, self._ranges.all())):
             self._until_ms = self._client.peers.now_ms() + self._within_ms
         self._give_up_try()
 

@@ -289,7 +289,9 @@ class Session:
                 keys = keys[:place]
                 break
             self._context.spaces.check_moment(key, at_us)
-        read = Read(self._ranges, at_us, is_own or self._moment == NEWEST, self._finish)
+        is_newest = is_own or self._moment == NEWEST
+        done = self._finish if is_newest else partial(self._finish_read, self._ranges.clock.missed_us)
+        read = Read(self._ranges, at_us, is_newest, done)
         if self._verb == SCAN:
             most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
             is_backward = bool(self._flags & BACKWARD)
@@ -299,6 +301,13 @@ class Session:
                 SpanRead(read, self._keys, most, is_backward).start()
         else:
             KeysRead(read, keys, len(self._keys)).start()
+
+    def _finish_read(self, missed_us: int, status: int, body: bytes, flags: int) -> None:
+        """The read may have waited for a commit that was given up, and that has got a time after its moment."""
+        if max(missed_us, self._moment) < self._ranges.clock.missed_us:
+            self._refuse(Refused("a terminated session's commit has just taken place; try again", ABORTED))
+        else:
+            self._finish(status, body, flags)
 
     def _is_own(self, key: bytes) -> bool:
         """Whether the transaction has loaded the key's space, which it then sees whatever its moment."""

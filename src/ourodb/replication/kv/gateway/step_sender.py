@@ -20,6 +20,7 @@ Answer = Callable[[int, int, list[bytes | None]], None]
 """Takes the status, the moment and the cells of an answer to the client."""
 
 _POLL_AGAIN_MS: Final = 2
+_OF_INTENTS: Final = (steps.PREPARE, steps.RESOLVE, steps.RELEASE)
 
 _FAILURES: Final = {
     steps.AGAIN: (protocol.ABORTED, "a range has had no leader for too long; see ouro status"),
@@ -150,6 +151,8 @@ class StepSender:
             self._progress_ms = now_ms
         may_repeat = status <= steps.AGAIN or (status == steps.LOST and self._step == steps.LOAD)
         if status == steps.DONE:
+            if start + len(piece) < end and self._step in _OF_INTENTS:
+                self._leaders.note_piece()
             self._resume(start + (len(reply.records) or len(piece)), end)
             if not self._in_flight:
                 self._end(reply)
@@ -166,9 +169,11 @@ class StepSender:
             self._end(reply)
 
     def _is_in_vain(self, piece: list[bytes]) -> bool:
-        """Clients that each waited anew for a lost range would take all connections. A cleanup has no client."""
+        """Clients that each waited anew for a lost range or keeper would take all connections. A cleanup has none."""
         is_cleanup = self._step in (steps.RELEASE, steps.RESOLVE)
-        return not is_cleanup and self._leaders.is_away(piece[:1], limits.OPEN_PATIENCE_MS)
+        return not is_cleanup and self._leaders.is_away(
+            [protocol.OWN_SPACE, piece[0]], limits.OPEN_PATIENCE_MS
+        )
 
     def _resume(self, start: int, end: int) -> None:
         assert self._in_flight > 0, "a piece ends once"

@@ -69,11 +69,13 @@ class Keeper:
             done(Answer(ELSEWHERE, leader=self._replica.leader))
             return
         self._opens_ns = 0
-        at_us = max(self._now_us, tick.heard_us)
-        if not tick.wishes & NEW_TIME:
-            done(self._give(tick, min(at_us, self._ceiling_us)))
-            return
-        at_us = max(at_us, self._ports.clock.wall_us())
+        if tick.wishes & NEW_TIME:
+            self._give_later(tick, done, self._ports.clock.wall_us())
+        else:
+            done(self._give(tick, min(max(self._now_us, tick.heard_us), self._ceiling_us)))
+
+    def _give_later(self, tick: Tick, done: OnAnswer, least_us: int) -> None:
+        at_us = max(self._now_us, tick.heard_us, least_us)
         if self._waiting is None and self._ceiling_us - at_us <= limits.KEEPER_CEILING_US // 2:
             self._store_ceiling(at_us + limits.KEEPER_CEILING_US)
         if self._waiting is not None and at_us >= self._ceiling_us:
@@ -105,7 +107,8 @@ class Keeper:
             self._ceiling_us = ceiling_us
         for tick, done in waiting:
             if error is None and self.is_of(self._replica):
-                self.answer(tick, done)
+                # On slow disks or links, the wall clock has passed every ceiling by now.
+                self._give_later(tick, done, min(self._ports.clock.wall_us(), ceiling_us - 1))
             elif isinstance(error, StoreReadOnly):
                 answer = self._give(tick, self._now_us)
                 answer.reason = str(error)

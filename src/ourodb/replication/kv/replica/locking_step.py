@@ -172,22 +172,21 @@ class LockingStep:
         number: int = request.request_number
         holder_xid: int = request.holder_xid
         prefix = self._incarnation.to_bytes(4, "big")
-        # These flags wait for the other holders only if the value calls for a lock.
-        first = 1 << UPDATE if flags & IF_ABSENT else 0 if flags & IF_PRESENT else CONFLICTS[mode]
+        # A claim waits for a holder that may delete the value.
+        without_lock = 1 << UPDATE if flags & IF_ABSENT else 0
         while self._at < len(positions) and self._record_bytes < limits.OPEN_PIECE_BYTES_MAX:
             position = positions[self._at]
-            if self._must_wait(position, first):
-                return False
             record = self._store.get(DATA, prefix + position + ROW_BYTE)
             if isinstance(record, Later):
                 self._fetch()
                 return False
-            if not keeps_lock(flags, value_of(record)):
-                self._keeps_all = False
-            elif first != CONFLICTS[mode] and self._must_wait(position, CONFLICTS[mode]):
+            is_kept = keeps_lock(flags, value_of(record))
+            if self._must_wait(position, CONFLICTS[mode] if is_kept else without_lock):
                 return False
-            else:
+            if is_kept:
                 self._table.take(self._grant, position, mode, number, holder_xid)
+            else:
+                self._keeps_all = False
             self._records.append(record or b"")
             self._record_bytes += len(record or b"")
             self._at += 1

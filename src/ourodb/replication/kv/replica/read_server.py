@@ -76,23 +76,25 @@ class SeatReadServer:
         self._peers.fail(link, Verb.SEAT_READ, request, encode_failure(error))
 
     def serve(
-        self, question: Question, done: OnAnswer, has_turn: bool = False, is_confirmed: bool = False
+        self, question: Question, done: OnAnswer, has_turn: bool = False, confirmed_term: int = 0
     ) -> None:
         """Answer a question, if possible at once. A replica that stops may never answer.
 
         Args:
             has_turn: a scan isn't put off again.
-            is_confirmed: a majority has just confirmed this leader, after the question came.
+            confirmed_term: in which a majority has confirmed this leader since the question came; 0: none.
         """
         replica, item = self._store.replicas.get(question.range), question.item
         if self._is_deposed(question.seat):
             done(Answer(DEPOSED))
         elif replica is None or not self._has_range(replica, question.since):
             self._send_elsewhere(question, done)
-        elif not (is_confirmed or self._may_answer(replica, question)):
+        elif not self._may_answer(replica, question, confirmed_term):
             self._lead(replica, question, done)
         elif isinstance(item, Scan) and self._ports.store.is_held_up and not has_turn:
-            self._replica.slicer.put_off(self._taking_turn(question, done), partial(_break, done))
+            self._replica.slicer.put_off(
+                self._taking_turn(question, done, confirmed_term), partial(_break, done)
+            )
         elif isinstance(item, (Get, Scan)):
             self._read(replica, question, item, done)
         elif isinstance(item, Tick):
@@ -109,8 +111,10 @@ class SeatReadServer:
         is_known = replica.epoch_applied <= self._peers.epoch
         return is_known and replica.can_give and replica.range.since == since and not replica.range.sealed
 
-    def _may_answer(self, replica: RangeReplica, question: Question) -> bool:
+    def _may_answer(self, replica: RangeReplica, question: Question, confirmed_term: int) -> bool:
         item, table = question.item, replica.row_locks
+        if confirmed_term == replica.term and replica.may_grant:
+            return True
         if question.index:
             return self._has_applied(replica, question.index, question.term)
         if isinstance(item, Tick):
@@ -125,8 +129,8 @@ class SeatReadServer:
     def _send_elsewhere(self, question: Question, done: OnAnswer) -> None:
         done(Answer(ELSEWHERE, leader=self._store.leader_of(question.range)))
 
-    def _taking_turn(self, question: Question, done: OnAnswer) -> SlicedWork[None]:
-        self.serve(question, done, True)
+    def _taking_turn(self, question: Question, done: OnAnswer, confirmed_term: int) -> SlicedWork[None]:
+        self.serve(question, done, True, confirmed_term)
         yield 1
 
     def _lead(self, replica: RangeReplica, question: Question, done: OnAnswer) -> None:
@@ -152,7 +156,7 @@ class SeatReadServer:
             return
         if question.era:
             replica.begin_row_locks().era = question.era
-        self.serve(question, done, True, True)
+        self.serve(question, done, False, replica.term)
 
     def _waited(self, question: Question, done: OnAnswer, error: Exception | None) -> None:
         if error is None:
