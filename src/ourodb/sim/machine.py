@@ -142,6 +142,7 @@ class Machine:
         stream_bytes_per_s: its streaming rate when it gains rows; 0 is unlimited.
         repair_every_s: interval between repairs of its ring replicas; 0: only urgent ones, since repairs would hide the
             bugs that a run looks for.
+        holds_upgrade: it runs with ``--upgrade hold``.
         hint_window_s: how long it keeps hints for a peer.
         replaces: id of the node that it replaces; 0 for none.
         may_be_refused: the cluster may refuse its program without failing the run.
@@ -185,6 +186,7 @@ class Machine:
         self.stream_bytes_per_s = 0
         self.repair_every_s = 0
         self.hint_window_s = limits.HINT_WINDOW_S
+        self.holds_upgrade = False
         self.replaces = 0
         self.may_be_refused = self.is_stranger = self.has_handed_over = False
         self._begins_anew = False

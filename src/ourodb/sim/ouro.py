@@ -191,6 +191,7 @@ def config_of(machine: Machine) -> Config:
         num_tokens=machine.tokens,
         host_id=machine.host,
         heal_after=machine.heal_after_s,
+        upgrade="hold" if machine.holds_upgrade else "finish",
         stream_bytes_per_s=machine.stream_bytes_per_s,
         repair_every=machine.repair_every_s,
         hint_window=machine.hint_window_s,

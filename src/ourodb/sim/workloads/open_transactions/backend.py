@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from itertools import chain
 from typing import Final
 
@@ -13,7 +14,7 @@ from ourodb.sim.checkers.constraints import Table
 from ourodb.sim.checkers.transcripts import Hold, Look, Rows, Transcript
 from ourodb.sim.history import Outcome
 from ourodb.sim.tasks import MS, Promise, Script
-from ourodb.sim.workloads.open_transactions.cache import Cache, Span, span_of
+from ourodb.sim.workloads.open_transactions.cache import AFTER_ALL, Cache, Span, span_of
 from ourodb.sim.workloads.open_transactions.servers import CLOSED, TIMED_OUT, Answer, Connection
 
 DATABASE: Final = 5
@@ -62,6 +63,7 @@ class Backend:
         """Its pauses may outlast an election."""
         self.leaves = False
         """It closes its connection right after it has sent its commit."""
+        self.reads_neighbours = False
         self._loop = connection.world.loop
         self._savepoint = 1
         self._moment = protocol.NEW
@@ -136,6 +138,9 @@ class Backend:
 
     def get(self, *keys: bytes) -> Script[list[Columns | None]]:
         rows, holes = yield from self._look(list(map(span_of, keys)))
+        if holes and self.reads_neighbours and keys[0] < key_of(LOADED):
+            with suppress(Failed):
+                yield from self._fill_neighbours(holes[0][0][: protocol.SPACE_BYTES])
         while holes:
             answer = yield from self._read(protocol.GET, [key for key, _ in holes])
             yield from self._lag()
@@ -145,6 +150,13 @@ class Backend:
                 self.cache.fill(hole, {hole[0]: value}, self._moment)
         self._note({key: rows.get(key) for key in keys})
         return [columns_of(rows.get(key)) for key in keys]
+
+    def _fill_neighbours(self, space: bytes) -> Script[None]:
+        span = space, space + AFTER_ALL
+        rows = yield from self.scan_store([span], protocol.NO_WAIT)
+        self._note(rows, span)
+        yield from self._lag()
+        self.cache.fill(span, rows, self._moment)
 
     def get_newest(self, key: bytes) -> Script[Columns | None]:
         asked_ns = self._loop.now_ns
@@ -175,13 +187,13 @@ class Backend:
                 rows |= inside
         return rows
 
-    def scan_store(self, spans: list[Span]) -> Script[Rows]:
+    def scan_store(self, spans: list[Span], flags: int = 0) -> Script[Rows]:
         """In pages of a random size, and in a random direction. Rows from between the spans may come along."""
         start, end = spans[0][0], spans[-1][1]
         bounds, is_backward, count = [start, end], self.random.one_in(2), self.random.choice((2, 100, 100))
         cells: list[bytes] = []
+        flags |= protocol.BACKWARD if is_backward else 0
         while True:
-            flags = protocol.BACKWARD if is_backward else 0
             clipped = [(max(span[0], bounds[0]), min(span[1], bounds[1])) for span in spans]
             rest = [bound for span in clipped if span[0] < span[1] for bound in span]
             answer = yield from self._read(protocol.SCAN, rest or bounds, flags=flags, count=count)

@@ -7,7 +7,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-from ourodb.cluster.metadata.commands import LeadRange, SplitRange, TakeSeat
+from ourodb.cluster.gossip.features import NEWEST
+from ourodb.cluster.metadata.commands import AllKnow, LeadRange, SplitRange, TakeSeat
 from ourodb.cluster.raft.messages import TimeoutNow
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
@@ -68,6 +69,9 @@ class Operator:
         for replica in list(node.range_store.replicas.values()):
             if replica.leader and not replica.leads and self._chance.one_in(2):
                 node.ports.scheduler.soon(partial(replica.step, replica.leader, TimeoutNow(replica.term)))
+
+    def upgrade(self, machine: Machine, node: Member) -> None:
+        node.metadata.submit_member(AllKnow(NEWEST), _ignore)
 
     def race_clocks(self) -> Script[None]:
         """Set one clock after another ahead of all, so that a leader often has a time that the gateway hasn't heard."""

@@ -45,6 +45,8 @@ class Setting:
         pause_ms_max, gap_ms_max: between a client's bursts, and between the operator's acts.
         cache_parts_max: the room of each server's cache; 0: none.
         nests_one_in: so rarely a transaction runs inside a statement that has had its seat confirmed.
+        neighbours_one_in: so rarely the misses of a transaction bring their neighbours.
+        held_ms: the nodes hold the upgrade until so long after the clients begin; 0: they don't.
     """
 
     applications: tuple[str, ...]
@@ -59,6 +61,8 @@ class Setting:
     gap_ms_max: int = 200
     cache_parts_max: int = 0
     nests_one_in: int = 0
+    neighbours_one_in: int = 0
+    held_ms: int = 0
 
 
 def draw_setting(chance: Chance) -> Setting:
@@ -74,6 +78,8 @@ def draw_setting(chance: Chance) -> Setting:
         gap_ms_max=chance.choice((200, 800)),
         cache_parts_max=chance.choice((0, 8, 16, 32)),
         nests_one_in=chance.choice((0, 3)),
+        neighbours_one_in=chance.choice((0, 3)),
+        held_ms=chance.choice((300, 2_000, 3_600_000)) if chance.one_in(4) else 0,
     )
 
 
@@ -93,6 +99,8 @@ class OpenWorkload:
         self._caches: dict[int, Cache] = {}
         self._transcripts: list[Transcript] = []
         self._problems: list[str] = []
+        for machine in world.machines:
+            machine.holds_upgrade = self._setting.held_ms > 0
 
     def set_up(self) -> Script[None]:
         setting = self._setting
@@ -106,6 +114,12 @@ class OpenWorkload:
         self._world.spawn(self._operate())
         if setting.races_clocks:
             self._world.spawn(self._operator.race_clocks())
+        if setting.held_ms:
+            self._world.spawn(self._finish_upgrade())
+
+    def _finish_upgrade(self) -> Script[None]:
+        yield self._world.sleep(self._setting.held_ms / 1000)
+        yield from self._operator.act("upgrade", 0)
 
     def _operate(self) -> Script[None]:
         random = self._stage.random.child("acts")
@@ -151,6 +165,7 @@ class OpenWorkload:
         )
         backend.leaves = not stage.is_over and stage.random.one_in(self._setting.leaves_one_in)
         backend.stalls = not stage.is_over and stage.random.one_in(self._setting.stalls_one_in)
+        backend.reads_neighbours = stage.random.one_in(self._setting.neighbours_one_in)
         transcript = backend.transcript
         self._transcripts.append(transcript)
         operation = stage.history.invoke(number, transaction.__name__, transcript.number)
