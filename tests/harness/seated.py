@@ -40,8 +40,10 @@ class Seated(Ring):
         ended: the reasons for which gateways have ended their seats.
     """
 
-    def __init__(self, nodes: int = 3, *, seed: int = 1, splits: Iterable[bytes] = ()) -> None:
-        super().__init__(nodes, seed=seed)
+    def __init__(
+        self, nodes: int = 3, *, seed: int = 1, splits: Iterable[bytes] = (), holds_upgrade: bool = False
+    ) -> None:
+        super().__init__(nodes, seed=seed, holds_upgrade=holds_upgrade)
         self.ended: list[str] = []
         self.until(lambda: all(self.node(index).peers.has_release_4 for index in range(nodes)))
         self.take_seat(0)

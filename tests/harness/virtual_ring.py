@@ -149,6 +149,7 @@ class Ring:
         racks: int = 1,
         sync_period_ms: int | None = None,
         tokens: int | None = None,
+        holds_upgrade: bool = False,
     ) -> None:
         self.fate: Fate = everything_passes
         self.seen: list[Message] = []
@@ -166,6 +167,7 @@ class Ring:
             # Nothing by chance: a test says what goes wrong.
             machine.disk.conditions = Conditions(sync_stall_one_in=0, later_one_in=0)
             machine.repair_every_s = 0
+            machine.holds_upgrade = holds_upgrade
             machine.tokens = tokens or machine.tokens
         self.world.start(machines)
         self._clients: dict[int, CqlClient] = {}

@@ -4,25 +4,78 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from tests.harness.seated import Client, Seated, cells_of, key
-from tests.harness.virtual_ring import LOSE, PASS, Message, everything_passes
+import pytest
+from tests.harness.seated import Client, Seated, cells_of, key, space
+from tests.harness.virtual_ring import HOLD, LOSE, PASS, Message, everything_passes
 
+from ourodb.cluster.gossip import common_time
 from ourodb.cluster.peer.messages import Verb
-from ourodb.replication.kv.messages.protocol import COMMIT, LOCK, OK, UPDATE
+from ourodb.cluster.raft.messages import TimeoutNow
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.protocol import COMMIT, LOCK, OK, OWN_SPACE, UPDATE
+from ourodb.replication.kv.messages.read_messages import Tick, decode_question
 from ourodb.replication.ranges.write_messages import RowRequest, decode_write
 
 A, B, BORDER, C, D = map(key, (1, 2, 5_000, 5_001, 5_002))
 OLD, NEW = b"old", b"new"
 
 
-def two_ranges() -> Seated:
+def trust_own_clocks(patch: pytest.MonkeyPatch) -> None:
+    """Otherwise a node replaces a wrong clock with the members' median."""
+    patch.setattr(common_time, "NEAR_US", 1 << 60)
+
+
+def two_ranges(*, holds_upgrade: bool = False) -> Seated:
     """Machine 0 has the seat, 1 leads A and B, and 2 leads C and D. A and C have values."""
-    ring = Seated(splits=[BORDER])
+    ring = Seated(splits=[BORDER], holds_upgrade=holds_upgrade)
     ring.lead(A, 1)
     ring.lead(C, 2)
     ring.connect().commit({A: OLD, C: OLD})
     ring.until(lambda: is_clean(ring))
     return ring
+
+
+def far_ranges(*, holds_upgrade: bool = False) -> Seated:
+    """As ``two_ranges``, but machine 0 has no replica, and 3 is the keeper, in a range without rows."""
+    ring = Seated(4, holds_upgrade=holds_upgrade)
+    for index in range(4):
+        # The balancer would give machine 0 its share.
+        ring.node(index).metadata.range_placer._is_submitting = True
+    ring.move(A, 1, 2, 3)
+    for at in (space(1), BORDER):
+        ring.split(at)
+    for index, each in enumerate((A, C, OWN_SPACE), 1):
+        ring.lead(each, index)
+    ring.connect().commit({A: OLD, C: OLD})
+    ring.until(lambda: is_clean(ring))
+    return ring
+
+
+def depose(ring: Seated, row: bytes, old: int, new: int) -> None:
+    """Have a range elect another leader. The old one hears no more of its group."""
+    number, replica, before = ring.range_of(row).id.to_bytes(4, "big"), ring.replica(new, row), ring.fate
+
+    def cut_off(message: Message) -> str:
+        is_of_group = message.verb == Verb.COPY and message.body[:4] == number
+        return LOSE if is_of_group and old in (message.sender, message.receiver) else before(message)
+
+    ring.fate = cut_off
+    ring.soon(new, lambda: replica.step(ring.id(old), TimeoutNow(replica.term)))
+    ring.until(lambda: replica.is_current)
+    point_at(ring, row, new)
+
+
+def point_at(ring: Seated, row: bytes, index: int) -> None:
+    """A gateway without a replica next asks this machine, which takes itself for the leader."""
+    assert ring.replica(index, row).leads
+    ring.node(ring.seat_index).open_transactions.client.heard(ring.range_of(row), ring.id(index))
+
+
+def silence(ring: Seated, row: bytes, index: int) -> None:
+    """A leader takes the gateway for dead until it has freed all locks."""
+    while ring.replica(index, row).row_locks.grants:
+        ring.node(index).open_transactions.lock_server._lease_ms = 0
+        ring.run_for(0.001)
 
 
 def ask_lock(
@@ -58,6 +111,21 @@ def has_step(message: Message, step: int) -> bool:
     return any(
         isinstance(item, RowRequest) and item.step == step for item in decode_write(message.body).items
     )
+
+
+def is_tick(message: Message) -> bool:
+    is_question = message.verb == Verb.SEAT_READ and not message.is_reply
+    return is_question and isinstance(decode_question(message.body).item, Tick)
+
+
+def held_commit(
+    ring: Seated, client: Client, writes: Mapping[bytes, bytes | None], step: int = steps.COMMIT
+) -> int:
+    """Ask for a commit, and return once one of its steps is held at its leader's door."""
+    once(ring, step, HOLD)
+    number = ask_commit(client, writes)
+    ring.until(lambda: ring.held)
+    return number
 
 
 def always(ring: Seated, step: int, fate: str) -> None:

@@ -1,4 +1,4 @@
-"""The seat's clock and read indexes beside fast and deposed leaders. If this fails, a client may miss a commit."""
+"""The seat's clock beside fast and deposed leaders. If this fails, a client may miss a commit."""
 
 from __future__ import annotations
 
@@ -12,8 +12,10 @@ from tests.replication.kv.locking import (
     A,
     B,
     C,
-    ask_commit,
+    D,
     ask_lock,
+    far_ranges,
+    held_commit,
     holder,
     lock,
     two_ranges,
@@ -22,7 +24,7 @@ from tests.replication.kv.locking import (
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.gateway.leaders import TransactionHandle
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import GET, IF_ABSENT, MADE, MOMENT
+from ourodb.replication.kv.messages.protocol import GET, IF_PRESENT, MADE, MOMENT
 from ourodb.replication.kv.messages.read_messages import ELSEWHERE, Get, Question
 from ourodb.storage.records.pieces import position_of
 
@@ -36,15 +38,17 @@ def ring() -> Seated:
     return two_ranges()
 
 
-def test_a_commit_is_later_than_what_its_locks_have_seen(ring: Seated) -> None:
-    """The gateway hears of the first commit only after the second."""
+def test_a_commit_is_later_than_what_its_locks_have_seen() -> None:
+    """Without a keeper, the gateway may hear the time of the first commit only after the second."""
+    ring = far_ranges(holds_upgrade=True)
     first, second = holder(ring, C), holder(ring, A)
+    number = held_commit(ring, first, {C: NEW}, steps.COMMIT_FROM)
     ring.machines[2].jump(AHEAD_US)
     ring.fate = lambda message: HOLD if message.verb == Verb.RANGE_WRITE and message.is_reply else PASS
-    number = ask_commit(first, {C: NEW})
+    ring.let_in()
     ring.until(lambda: ring.held)
     ring.fate = everything_passes
-    assert lock(second, C, flags=IF_ABSENT) == [NEW]
+    assert lock(second, D, flags=IF_PRESENT) == [None]
     at_us = second.commit({A: NEW})
     ring.let_in()
     assert first.wait(number).moment < at_us
@@ -86,7 +90,9 @@ def test_a_lock_of_a_deposed_leader_is_asked_for_again(ring: Seated) -> None:
     assert client.wait(number).cells == [NEW]
 
 
-def test_the_fence_follows_a_range_that_merges_into_a_fenced_one(ring: Seated) -> None:
+def test_the_fence_follows_a_range_that_merges_into_a_fenced_one() -> None:
+    """A keeper would know the time as well."""
+    ring = two_ranges(holds_upgrade=True)
     ring.split(B)
     ring.lead(B, 1)
     ring.lead(A, 0)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import pytest
-from tests.harness.seated import Seated, key, space
+from tests.harness.seated import Client, Seated, key, space
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, TWICE, everything_passes
 from tests.replication.kv.locking import (
     NEW,
@@ -11,10 +11,12 @@ from tests.replication.kv.locking import (
     A,
     B,
     C,
+    D,
     always,
     ask_commit,
     ask_lock,
     has_step,
+    held_commit,
     holder,
     is_clean,
     lock,
@@ -54,12 +56,15 @@ def ring() -> Seated:
 
 
 def test_commits_of_one_pass_in_one_range_share_a_message_and_an_entry(ring: Seated) -> None:
-    clients = [holder(ring, key(number)) for number in range(10)]
-    applied = ring.replica(1, A).applied
+    clients = [holder(ring, key(6_000 + at)) for at in range(10)]
+    applied = ring.replica(2, C).applied
     ring.seen.clear()
-    numbers = [ask_commit(client, {key(at): NEW, key(100 + at): NEW}) for at, client in enumerate(clients)]
+    numbers = [
+        ask_commit(client, {key(6_000 + at): NEW, key(6_100 + at): NEW}) for at, client in enumerate(clients)
+    ]
     assert {client.wait(number).status for client, number in zip(clients, numbers, strict=True)} == {OK}
-    assert ring.replica(1, A).applied == applied + 1
+    assert ring.replica(2, C).applied == applied + 1
+    assert sum(has_step(message, steps.INTEND) for message in ring.seen) == 1
     assert sum(has_step(message, steps.COMMIT) for message in ring.seen) == 1
     ring.until(lambda: is_clean(ring))
 
@@ -92,10 +97,11 @@ def test_a_slow_large_commit_fails_no_read_and_no_write(
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
     rows = dict.fromkeys(map(key, range(10, 18)), NEW)
     client, reader = ring.connect(), ring.connect()
+    moment = reader.moment()
     once(ring, steps.COMMIT, LOSE)
     before = ask_commit(client, rows)
     ring.until(lambda: ring.replica(0, A).intents.promises)
-    assert reader.get(*rows) == [None] * 8
+    assert reader.get(*rows, moment=moment) == [None] * 8
     assert waits(ring, client, before)
     always(ring, steps.RESOLVE, HOLD)
     assert client.wait(before).status == OK
@@ -106,7 +112,7 @@ def test_a_slow_large_commit_fails_no_read_and_no_write(
     assert (reader.wait(read).cells, client.wait(write).status) == ([NEW] * 8, OK)
 
 
-def test_a_scan_that_waits_for_a_small_commit_passes_a_large_one(
+def test_a_scan_waits_for_a_large_commit_only_until_that_yields_to_a_holder(
     ring: Seated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
@@ -119,7 +125,7 @@ def test_a_scan_that_waits_for_a_small_commit_passes_a_large_one(
     number = client.send(SCAN, [A, key(20)])
     assert waits(ring, client, number)
     ring.let_in()
-    assert not waits(ring, client, number)
+    assert not waits(ring, client, number, 2 * limits.COMMIT_WAIT_MS_MAX / 1000)
     assert client.answers[number].cells == [A, NEW]
 
 
@@ -128,10 +134,13 @@ def test_a_read_gives_up_on_a_large_commit_whose_range_is_down(
 ) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
     client = ring.connect()
-    always(ring, steps.RESOLVE, LOSE)
-    client.commit({A: NEW, B: NEW, C: NEW})
-    assert client.ask(GET, [C]).status == ABORTED
-    assert client.ask(SCAN, [A, C]).status == ABORTED
+    number = held_commit(ring, client, {A: NEW, B: NEW, C: NEW})
+    ring.fate = lambda message: LOSE if message.verb == Verb.RANGE_WRITE and not message.is_reply else PASS
+    ring.let_in()
+    assert client.wait(number).status == OK
+    for verb in (GET, SCAN):
+        assert not waits(ring, client, number := client.send(verb, [C, D]), 40)
+        assert client.answers[number].status == ABORTED
     ring.fate = everything_passes
     assert client.get(A, B, C) == [NEW] * 3
 
@@ -206,7 +215,7 @@ def test_large_commits_take_turns_up_to_the_bound(monkeypatch: pytest.MonkeyPatc
     ]
 
 
-@pytest.mark.parametrize("step", [steps.HOLD, steps.PREPARE, steps.COMMIT, steps.RESOLVE, steps.FORGET])
+@pytest.mark.parametrize("step", [steps.INTEND, steps.PREPARE, steps.COMMIT, steps.RESOLVE, steps.FORGET])
 def test_a_late_copy_of_a_step_changes_nothing(ring: Seated, step: int) -> None:
     client = ring.connect()
     once(ring, step, HOLD)
@@ -228,8 +237,9 @@ def test_every_step_may_arrive_twice(ring: Seated) -> None:
 
 def test_the_record_waits_for_a_gateway_that_has_not_heard(ring: Seated) -> None:
     client = holder(ring, A)
+    number = held_commit(ring, client, {A: NEW})
     ring.fate = lambda message: LOSE if (message.verb, message.is_reply) == (Verb.RANGE_WRITE, True) else PASS
-    number = ask_commit(client, {A: NEW})
+    ring.let_in()
     assert waits(ring, client, number, 15)
     ring.kill(1)
     ring.fate = everything_passes
@@ -238,7 +248,7 @@ def test_the_record_waits_for_a_gateway_that_has_not_heard(ring: Seated) -> None
 
 
 @pytest.mark.parametrize(("locked", "dead", "value"), [((), 1, NEW), ((A,), 1, OLD), ((A,), 2, NEW)])
-@pytest.mark.parametrize("step", [steps.PREPARE, steps.COMMIT])
+@pytest.mark.parametrize("step", [steps.INTEND, steps.PREPARE, steps.COMMIT])
 def test_a_commit_outlasts_an_election_unless_it_loses_a_lock(
     ring: Seated, step: int, locked: tuple[bytes, ...], dead: int, value: bytes
 ) -> None:
@@ -263,11 +273,11 @@ def test_a_commit_outlasts_the_split_of_its_keys(ring: Seated) -> None:
     assert client.get(A, B) == [NEW, NEW]
 
 
-def test_a_key_that_is_only_locked_stays_held_in_its_mode_under_the_next_leader(ring: Seated) -> None:
+def test_a_lock_beside_a_logged_intent_stays_held_in_its_mode_under_the_next_leader(ring: Seated) -> None:
     client, other = holder(ring, C, mode=KEY_SHARE), ring.connect()
     lock(client, B)
     always(ring, steps.COMMIT, LOSE)
-    committing = ask_commit(client, {B: NEW})
+    committing = ask_commit(client, {B: NEW, D: NEW})
     assert waits(ring, client, committing)
     ring.kill(2)
     lock(other, C, mode=NO_KEY_UPDATE)
@@ -282,8 +292,8 @@ def test_a_commit_passes_the_intent_of_another_that_shares_its_lock(ring: Seated
     lock(first, A)
     lock(second, B)
     once(ring, steps.COMMIT, HOLD)
-    assert waits(ring, first, ask_commit(first, {A: NEW}))
-    assert not waits(ring, second, ask_commit(second, {B: NEW}))
+    assert waits(ring, first, ask_commit(first, {A: NEW, D: NEW}))
+    assert not waits(ring, second, ask_commit(second, {B: NEW, key(6_000): NEW}))
     assert second.get(B) == [NEW]
 
 
@@ -293,7 +303,7 @@ def test_a_backup_learns_the_time_of_a_large_commit_from_its_first_piece(
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
     ring.machines[2].jump(10_000_000)
     always(ring, steps.RESOLVE, HOLD)
-    at_us = holder(ring, C).commit(dict.fromkeys(map(key, range(8)), NEW))
+    at_us = holder(ring, C).commit(dict.fromkeys([*map(key, range(8)), C], NEW))
     leader, times = ring.replica(1, A), []
     await_intents(leader, [(b"", None)], lambda error: times.append(error or leader.last_us), None)
     ring.until(lambda: ring.held)
@@ -366,3 +376,19 @@ def test_full_disks_refuse_a_commit_whole(ring: Seated) -> None:
         machine.disk.conditions = Conditions(space=DiskRoom.LOW)
     assert client.wait(ask_commit(client, {A: NEW})).status == DISK_FULL
     assert lock(client, A) == [OLD]
+
+
+def test_a_resolution_shares_the_next_entry_unless_somebody_waits(ring: Seated) -> None:
+    before = ring.replica(2, C).applied
+    for number in range(20):
+        holder(ring, A).commit({A: NEW, D + b"%d" % number: NEW})
+    assert ring.replica(2, C).applied - before < 30
+    for ask in (lock, Client.get):
+        ring.run_for(1)
+        holder(ring, A).commit({A: NEW, D: NEW})
+        ring.run_for(0.005)
+        began_ms, client = ring.node(0).peers.now_ms(), ring.connect()
+        assert ring.replica(2, D).intents.promises
+        assert ask(client, D) == [NEW]
+        assert ring.node(0).peers.now_ms() - began_ms < limits.RESOLUTION_DELAY_MS_MAX / 2
+        client.close()

@@ -1,172 +1,198 @@
-"""Locks without intents. If this fails, a foreign key's parent costs entries, or can go while its child commits."""
+"""The keeper's times. If this fails, a commit lands before an earlier one, or gets no time."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import pytest
-from tests.harness.seated import Client, Seated
-from tests.harness.virtual_ring import HOLD
+from tests.harness.seated import Seated, key
+from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
 from tests.replication.kv.locking import (
     NEW,
+    OLD,
     A,
     B,
     C,
     D,
     ask_commit,
     ask_lock,
+    depose,
+    far_ranges,
+    held_commit,
     holder,
-    is_clean,
+    is_tick,
     lock,
-    once,
-    two_ranges,
     waits,
 )
 
 from ourodb.base import limits
-from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import ABORTED, IF_PRESENT, KEY_SHARE, OK
+from ourodb.base.ports import DiskRoom
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.kv.messages.protocol import (
+    DISK_FULL,
+    GET,
+    GIVE_UP,
+    OK,
+    OWN_SPACE,
+    PROPOSED,
+    UNLOCK,
+)
+from ourodb.replication.kv.messages.read_messages import NEW_TIME, Question, Tick
 
 pytestmark = pytest.mark.slow
 
-LEASE_S = limits.LOCK_LEASE_US / 1e6
+AHEAD_US = 10_000_000
 
 
 @pytest.fixture
-def ring() -> Seated:
-    return two_ranges()
+def far() -> Seated:
+    return far_ranges()
 
 
-def with_parent(ring: Seated, child: bytes) -> Client:
-    client = holder(ring, child)
-    lock(client, C, mode=KEY_SHARE)
-    return client
+def tick(ring: Seated, index: int, wishes: int = NEW_TIME, voter: int = 0) -> int:
+    """The time that a machine gives to a gateway which has heard nothing; 0: none."""
+    range_, own, answers = ring.range_of(OWN_SPACE), ring.replica(voter, OWN_SPACE), []
+    item = Tick(0, wishes, ring.id(voter), 0 if own is None else own.term)
+    question = Question(ring.gateway.seat, range_.id, range_.since, 0, 0, item)
+    ring.soon(index, lambda: ring.node(index).open_transactions.read_server.serve(question, answers.append))
+    ring.until(lambda: answers)
+    return answers[0].last_us
 
 
-def leased(ring: Seated) -> Client:
-    """A transaction that holds B, and C under a lease which the clocks won't reach."""
-    ring.soon(
-        2, lambda: ring.replica(2, C).advance(ring.replica(2, C).last_us + 3_600_000_000, lambda error: None)
-    )
-    with_parent(ring, A).commit({A: NEW})
-    return with_parent(ring, B)
+def first_time(ring: Seated, index: int, wishes: int = NEW_TIME) -> int:
+    """A new keeper may first wait for its clock."""
+    tick(ring, index, 0)
+    ring.run_for(limits.KEEPER_CEILING_US / 1e6)
+    return tick(ring, index, wishes)
 
 
-def test_a_parent_costs_entries_by_the_time_and_not_by_the_commits(ring: Seated) -> None:
-    before, times = ring.replica(2, C).applied, []
-    for _ in range(100):
-        times.append(with_parent(ring, B).commit({B: NEW}))
-        ring.run_for(LEASE_S / 50)
-    assert ring.replica(2, C).applied - before <= 3 + 2 * (times[-1] - times[0]) / limits.LOCK_LEASE_US < 20
-    ring.until(lambda: is_clean(ring))
+def test_each_keeper_goes_on_after_the_last_whatever_the_clocks_say(far: Seated) -> None:
+    last = 3
+    for index in (1, 3, 2):
+        far.machines[last].jump(AHEAD_US + tick(far, last) - far.machines[last].clock.wall_us())
+        given_us = tick(far, last)
+        far.machines[last].jump(-2 * AHEAD_US)
+        assert given_us < (given_us := tick(far, last))
+        far.lead(OWN_SPACE, last := index)
+        assert given_us <= first_time(far, index, 0) < tick(far, index)
 
 
-@pytest.mark.parametrize("is_under_way", [False, True])
-def test_a_commit_that_outlasts_its_lease_takes_intents(ring: Seated, is_under_way: bool) -> None:
-    with_parent(ring, A).commit({A: NEW})
-    client = with_parent(ring, B)
-    ring.run_for(0.1 if is_under_way else LEASE_S)
-    before = ring.replica(2, C).applied
-    once(ring, steps.COMMIT, HOLD)
-    number = ask_commit(client, {B: NEW})
-    assert waits(ring, client, number, LEASE_S)
-    assert (ring.replica(2, C).applied == before) == is_under_way
-    ring.let_in()
+def test_a_time_outlasts_a_power_failure_right_after_its_tick() -> None:
+    ring = Seated(1)
+    ring.machines[0].jump(AHEAD_US)
+    given_us = tick(ring, 0)
+    ring.machines[0].lose_power()
+    ring.machines[0].jump(-AHEAD_US)
+    ring.start(0)
+    ring.take_seat(0)
+    assert first_time(ring, 0) > given_us
+
+
+def test_a_keeper_goes_on_after_that_of_a_range_which_it_has_absorbed(far: Seated) -> None:
+    far.split(OWN_SPACE)
+    far.lead(OWN_SPACE, 1)
+    far.machines[1].jump(AHEAD_US)
+    given_us = first_time(far, 1)
+    far.merge(OWN_SPACE)
+    far.lead(OWN_SPACE, 3)
+    assert first_time(far, 3) > given_us
+
+
+def test_a_new_keeper_does_not_run_ahead_of_the_clocks(far: Seated) -> None:
+    far.run_for(1)
+    tick(far, 3)
+    depose(far, OWN_SPACE, 3, 1)
+    assert far.connect().commit({A: NEW}) <= max(machine.clock.wall_us() for machine in far.machines)
+
+
+@pytest.mark.parametrize("voter", [0, 2, 3], ids=["no voter", "a voter", "itself"])
+def test_a_deposed_keeper_gives_no_time(far: Seated, voter: int) -> None:
+    depose(far, OWN_SPACE, 3, 1)
+    assert far.replica(3, OWN_SPACE).may_grant
+    assert not tick(far, 3, 0, voter)
+
+
+def test_one_voter_of_five_confirms_no_keeper() -> None:
+    ring = Seated(5)
+    replication = "{'class': 'SimpleStrategy', 'replication_factor': 5}"
+    ring.done(0, f'ALTER KEYSPACE "{ring.range_of(A).keyspace}" WITH replication = {replication}')
+    ring.until(lambda: len(ring.range_of(A).nodes) == 5)
+    ring.lead(A, 1)
+    assert first_time(ring, 1)
+    ring.fate = lambda message: LOSE if message.verb == Verb.COPY else PASS
+    assert not tick(ring, 1, 0)
+
+
+def test_a_commit_is_later_than_a_moment_of_a_clock_that_stands(far: Seated) -> None:
+    client = holder(far, A)
+    far.machines[0].jump(AHEAD_US)
+    moment = client.moment()
+    far.machines[0].jump(-AHEAD_US)
+    at_us = client.commit({A: NEW})
+    assert client.get(A, moment=moment) + client.get(A, moment=at_us) == [OLD, NEW]
+
+
+def test_a_commit_takes_no_tick_that_left_before_its_intents(far: Seated) -> None:
+    first, second, reader = holder(far, A), holder(far, C), far.connect()
+    far.fate = lambda message: HOLD if (message.verb, message.sender) == (Verb.SEAT_READ, 3) else PASS
+    assert waits(far, first, ask_commit(first, {A: NEW}))
+    far.fate = everything_passes
+    moment = reader.wait(ask_lock(reader, D)).moment
+    assert waits(far, second, number := ask_commit(second, {C: NEW}))
+    far.let_in()
+    assert second.wait(number).moment > moment
+
+
+def test_ceilings_cost_entries_by_the_time_and_moments_cost_none(far: Seated) -> None:
+    client, keeper = far.connect(), far.replica(3, OWN_SPACE)
+    far.run_for(1)
+    before = keeper.applied
+    client.moment()
+    assert keeper.applied == before
+    times = [client.commit({A: NEW}) for _ in range(30)]
+    assert keeper.applied - before <= 1 + 2 * (times[-1] - times[0]) / limits.KEEPER_CEILING_US
+
+
+def test_a_commit_gets_its_time_though_each_ceiling_is_past_once_it_is_stored() -> None:
+    ring = Seated(1)
+    client = holder(ring, A)
+    ring.machines[0].disk.conditions.sync_us = limits.KEEPER_CEILING_US + 100_000
+    assert client.wait(ask_commit(client, {A: NEW})).status == OK
+
+
+def test_full_disks_take_a_ceiling_for_a_change_of_the_catalog(far: Seated) -> None:
+    for machine in far.machines:
+        machine.disk.conditions.space = DiskRoom.CRITICAL
+    far.run_for(2)
+    client = far.connect()
+    assert client.wait(ask_commit(client, {key(1, in_space=0): NEW})).status == OK
+
+
+def test_without_room_for_a_ceiling_only_commits_fail(far: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
+    far.split(B)
+    far.run_for(1)
+    disks, client = far.replica(3, OWN_SPACE).full_disks, far.connect()
+    monkeypatch.setattr(disks, "successor", lambda voters, lag: None)
+    far.machines[3].disk.conditions.space = DiskRoom.NONE
+    assert client.wait(ask_commit(client, {A: NEW, C: NEW})).status == DISK_FULL
+    assert client.get(A, C) + lock(client, B) == [OLD, OLD, None]
+    far.machines[3].disk.conditions.space = DiskRoom.AMPLE
+    client.commit({A: NEW})
+
+
+def test_a_split_without_a_keeper_costs_no_leader_and_no_lock(far: Seated) -> None:
+    client = holder(far, A, B)
+    far.fate = lambda message: LOSE if is_tick(message) else PASS
+    far.split(B)
+    assert waits(far, client, number := ask_commit(client, {A: NEW, B: NEW}), 5)
+    far.fate = everything_passes
     assert client.wait(number).status == OK
-    assert ring.replica(2, C).applied > before
 
 
-def elect(ring: Seated) -> None:
-    ring.kill(2)
-
-
-def compact_and_restart(ring: Seated) -> None:
-    ring.run_for(1)
-    for index in range(3):
-        replica = ring.replica(index, C)
-        ring.soon(index, lambda one=replica: (one.compact(one.applied), one.lost(OSError("a lost batch"))))
-        ring.soon(index, lambda one=replica: setattr(one.lease, "promised_us", 0))
-    ring.run_for(0.1)
-
-
-def split_and_elect(ring: Seated) -> None:
-    ring.split(C)
-    ring.kill(2)
-
-
-def elect_and_merge(ring: Seated) -> None:
-    ring.kill(2)
-    ring.start(2)
-    ring.run_for(5)
-    ring.merge(C)
-
-
-def silence(ring: Seated) -> None:
-    server = ring.node(2).open_transactions.lock_server
-    while ring.replica(2, C).locks.rows.count:
-        server._lease_ms = 0
-        ring.run_for(0.001)
-
-
-LOSSES = (elect, compact_and_restart, split_and_elect, elect_and_merge, silence)
-
-
-@pytest.mark.parametrize("lose", LOSSES)
-def test_no_child_commits_after_its_parent_has_gone(ring: Seated, lose: Callable[[Seated], None]) -> None:
-    ring.split(B)
-    ring.split(B + b"\0")
-    ring.lead(B, 1)
-    client = leased(ring)
-    lose(ring)
-    other = holder(ring, C)
-    assert other.get(B) == [None]
-    other.commit({C: None})
-    assert client.wait(ask_commit(client, {B: NEW})).status == ABORTED
-
-
-def with_a_lost_lock(ring: Seated) -> tuple[Client, int, Client, int]:
-    """A commit that is held on its way, and another client's request for the lock that it has lost."""
-    client, other = leased(ring), ring.connect()
-    once(ring, steps.COMMIT, HOLD)
-    committing = ask_commit(client, {B: NEW})
-    ring.until(lambda: ring.held)
-    ring.replica(2, C).locks.rows = None
-    return client, committing, other, ask_lock(other, C)
-
-
-def test_the_next_holder_waits_for_a_commit_that_has_lost_the_lock(ring: Seated) -> None:
-    client, committing, other, locking = with_a_lost_lock(ring)
-    assert waits(ring, other, locking, 1.5 * LEASE_S)
-    ring.let_in()
-    assert other.wait(locking).moment > client.wait(committing).moment > 0
-    assert lock(other, B, flags=IF_PRESENT) == [NEW]
-
-
-def test_a_late_commit_can_not_pass_the_end_of_its_lease(ring: Seated) -> None:
-    client, committing, _, _ = with_a_lost_lock(ring)
-    ring.run_for(1.5 * LEASE_S)
-    ring.connect().commit({A: None})
-    ring.let_in()
-    assert client.wait(committing).status == ABORTED
-
-
-def test_a_new_leader_does_not_stamp_ahead_of_the_clocks(ring: Seated) -> None:
-    with_parent(ring, A).commit({A: NEW})
-    ring.replica(2, C).locks.rows = None
-    assert holder(ring, D).commit({D: NEW}) <= ring.node(2).ports.clock.wall_us() + 10_000
-
-
-def test_a_resolution_shares_the_next_entry_unless_somebody_waits(ring: Seated) -> None:
-    before = ring.replica(2, C).applied
-    for number in range(20):
-        holder(ring, A).commit({A: NEW, D + b"%d" % number: NEW})
-    assert ring.replica(2, C).applied - before < 30
-    for ask in (lock, Client.get):
-        ring.run_for(1)
-        holder(ring, A).commit({A: NEW, D: NEW})
-        ring.run_for(0.005)
-        began_ms, client = ring.node(0).peers.now_ms(), ring.connect()
-        assert ring.replica(2, D).intents.promises
-        assert ask(client, D) == [NEW]
-        assert ring.node(0).peers.now_ms() - began_ms < limits.RESOLUTION_DELAY_MS_MAX / 2
-        client.close()
+def test_a_client_that_gave_up_sees_its_commit_though_the_keeper_is_fast(far: Seated) -> None:
+    client, again = holder(far, A), far.connect()
+    far.machines[3].jump(AHEAD_US)
+    number = held_commit(far, client, {A: NEW})
+    client.send(UNLOCK, flags=GIVE_UP)
+    reading = again.send(GET, [A], moment=PROPOSED + far.machines[0].clock.wall_us())
+    far.run_for(0.1)
+    far.let_in()
+    assert (client.wait(number).status, again.wait(reading).cells) == (OK, [NEW])

@@ -265,7 +265,7 @@ def test_a_lost_lock_is_never_taken_again(ring: Seated) -> None:
 
 
 def test_a_leader_without_a_majority_calls_no_row_missing(ring: Seated) -> None:
-    client = ring.connect()
+    client = holder(ring, A)
     ring.fate = lambda message: LOSE if message.verb == Verb.COPY else PASS
     assert waits(ring, client, ask_lock(client, B, flags=IF_PRESENT))
 

@@ -15,8 +15,10 @@ from tests.replication.kv.locking import (
     always,
     ask_commit,
     ask_lock,
+    held_commit,
     holder,
     is_clean,
+    lock,
     two_ranges,
     waits,
 )
@@ -30,6 +32,7 @@ from ourodb.replication.kv.messages.protocol import (
     DROPPED,
     GET,
     GIVE_UP,
+    MOMENT,
     OK,
     STOPPING,
     UNLOCK,
@@ -61,8 +64,9 @@ def frail() -> Seated:
 
 def test_a_commit_waits_for_its_outcome_however_long(ring: Seated) -> None:
     client, other = holder(ring, A), ring.connect()
+    number = held_commit(ring, client, {A: NEW, C: NEW})
     ring.fate = lambda one: LOSE if (one.verb, one.sender) == (Verb.RANGE_WRITE, 1) else PASS
-    number = ask_commit(client, {A: NEW, C: NEW})
+    ring.let_in()
     assert waits(ring, client, number, 40)
     assert other.ask(GET, [C]).status == ABORTED
     other.commit({D: NEW})
@@ -75,10 +79,10 @@ def test_only_the_rows_of_a_lost_range_wait(frail: Seated, monkeypatch: pytest.M
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 1)
     monkeypatch.setattr(limits, "OPEN_KEYS_MAX", 3)
     early, late, other = holder(frail, FAR), holder(frail, key(2, in_space=2)), frail.connect()
+    undecided = held_commit(frail, early, {A: NEW, FAR: NEW})
     frail.machines[2].lose_power()
-    undecided = ask_commit(early, {A: NEW, FAR: NEW})
     frail.run_for(10)
-    unsent = ask_commit(late, {BEHIND: NEW})
+    unsent = ask_commit(late, {key(2, in_space=2): NEW, BEHIND: NEW})
     assert not waits(frail, other, other.send(GET, [BEHIND]), 3)
     assert late.wait(unsent).status == ABORTED
     other.commit({B: NEW, BEHIND: NEW})
@@ -99,6 +103,26 @@ def test_only_the_rows_of_a_lost_range_wait(frail: Seated, monkeypatch: pytest.M
     )
 
 
+def test_a_lost_keeper_stops_moments_and_commits_but_keeps_no_client_waiting(frail: Seated) -> None:
+    frail.move(A, 1)
+    early, late, other = holder(frail, FAR), holder(frail, key(2, in_space=2)), frail.connect()
+    moment = other.moment()
+    frail.kill(1)
+    frail.split(BEHIND)
+    assert early.wait(ask_commit(early, {FAR: NEW})).status == ABORTED
+    assert other.get(FAR, BEHIND, moment=moment) + lock(other, FAR) == [OLD] * 3
+    for ask in (
+        lambda: other.send(MOMENT),
+        lambda: ask_commit(other, {FAR: NEW}),
+        lambda: ask_lock(other, BEHIND),
+    ):
+        assert not waits(frail, other, number := ask(), 3)
+        assert other.answers[number].status == ABORTED
+    frail.start(1)
+    late.commit({FAR: NEW})
+    assert not frail.ended
+
+
 def test_the_cleaner_passes_a_lost_range_and_comes_back(frail: Seated) -> None:
     frail.kill(2)
     frail.run_for(5)
@@ -112,7 +136,7 @@ def test_the_cleaner_passes_a_lost_range_and_comes_back(frail: Seated) -> None:
     assert not frail.stored(2, space(2))
 
 
-@pytest.mark.parametrize("step", [steps.PREPARE, steps.COMMIT])
+@pytest.mark.parametrize("step", [steps.INTEND, steps.PREPARE, steps.COMMIT])
 def test_rows_that_are_missing_after_a_client_gave_up_never_come(ring: Seated, step: int) -> None:
     client = holder(ring, A)
     always(ring, step, LOSE)

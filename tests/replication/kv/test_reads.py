@@ -8,6 +8,7 @@ import pytest
 from tests.harness.seated import Client, Seated, cells_of, key, space
 from tests.harness.variants import sampled
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
+from tests.replication.kv.locking import held_commit, is_tick
 
 from ourodb.base import limits
 from ourodb.cluster.metadata.commands import PlaceRanges
@@ -15,7 +16,6 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
     BUSY,
-    COMMIT,
     GET,
     HISTORY_GONE,
     MOMENT,
@@ -58,7 +58,7 @@ class Model:
             keys = chance.choices(KEYS, k=chance.randint(1, 9))
             assert client.get(*keys, moment=moment) == [state.get(each) or None for each in keys]
             assert client.get(keys[0], moment=moment) == [state.get(keys[0]) or None]
-            first, end = sorted(chance.choices([b"", *KEYS, b"\xff"], k=2))
+            first, end = sorted(chance.choices([space(0), *KEYS, b"\xff"], k=2))
             backward = chance.random() < 0.5
             rows = sorted(
                 (pair for pair in state.items() if pair[1] and first <= pair[0] < end), reverse=backward
@@ -124,18 +124,16 @@ def test_answers_are_bounded_also_among_deleted_keys(monkeypatch: pytest.MonkeyP
     assert client.ok(GET, [key(7), key(8), key(9)]).cells == [large, large]
 
 
-def test_a_follower_answers_unless_it_lacks_a_commit() -> None:
+def test_a_confirmed_leader_answers_ticks_and_reads_without_its_followers() -> None:
     ring = Seated()
     ring.lead(key(1), 1)
     client = ring.connect()
-    moment = client.commit({key(1): b"old"})
-    ring.run_for(0.01)
+    client.commit({key(1): b"value"})
+    client.get(key(1))
     ring.seen.clear()
-    assert client.get(key(1), moment=moment) == [b"old"]
-    assert Verb.SEAT_READ not in [message.verb for message in ring.seen]
-    ring.fate = lambda message: LOSE if message.verb == Verb.COPY and message.receiver == 0 else PASS
-    client.commit({key(1): b"new"})
-    assert client.get(key(1)) == [b"new"]
+    ring.fate = lambda message: LOSE if message.verb == Verb.COPY else PASS
+    assert client.get(key(1)) == [b"value"]
+    assert sum(map(is_tick, ring.seen)) == 1
 
 
 def test_a_read_waits_only_for_commits_in_flight_on_its_keys() -> None:
@@ -143,11 +141,7 @@ def test_a_read_waits_only_for_commits_in_flight_on_its_keys() -> None:
     ring.lead(key(1), 1)
     writer, other, *readers = [ring.connect() for _ in range(5)]
     earlier = writer.commit({key(1): b"old"})
-    ring.fate = lambda message: (
-        HOLD if message.receiver == 0 and message.verb != Verb.SEAT_READ and ring.stored(1, key(2)) else PASS
-    )
-    commit = writer.send(COMMIT, cells_of({key(1): b"new", key(2): b"new"}))
-    ring.until(lambda: ring.held)
+    commit = held_commit(ring, writer, {key(1): b"new", key(2): b"new"})
     asked = [
         readers[0].send(GET, [key(1)]),
         readers[1].send(GET, [key(1)], moment=NEWEST),
@@ -176,9 +170,9 @@ def test_a_read_on_its_way_follows_a_split(verb: int) -> None:
     ring.fate = lambda message: HOLD if message.verb == Verb.SEAT_READ else PASS
     number = client.send(verb, [key(1), key(8 if verb == GET else 9)], moment=moment, count=9)
     ring.until(lambda: ring.held)
+    ring.fate = everything_passes
     ring.split(key(5))
     ring.connect().commit({key(8): None})
-    ring.fate = everything_passes
     ring.let_in()
     assert [cell for cell in client.wait(number).cells if cell.isalpha()] == [b"left", b"right"]
 
@@ -291,11 +285,17 @@ def test_a_moment_from_before_the_history_is_an_error() -> None:
     assert client.ask(GET, [key(1)], moment=moment).status == HISTORY_GONE
 
 
-def test_a_scan_takes_its_turn_once_seeks_have_held_the_loop_up() -> None:
+@pytest.mark.parametrize("is_confirmed", [False, True])
+def test_a_scan_takes_its_turn_once_seeks_have_held_the_loop_up(
+    is_confirmed: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     ring = Seated(1)
     client, node = ring.connect(), ring.node(0)
     moment, slices = client.commit({key(1): b"value"}), node.slicer.slices
-    ring.soon(0, lambda: setattr(node.ports.store, "is_held_up", True))
+    if is_confirmed:
+        client.get(key(1))
+    always_true = property(lambda store: True, lambda store, value: None)
+    monkeypatch.setattr(type(node.ports.store), "is_held_up", always_true, raising=False)
     assert client.scan(key(0), key(2), moment=moment) == [(key(1), b"value")]
     assert node.slicer.slices > slices
 

@@ -10,10 +10,11 @@ import pytest
 from tests.harness.seated import Client, Seated, space
 
 from ourodb.base import limits
-from ourodb.replication.kv.gateway.clock import SeatClock
-from ourodb.replication.kv.messages.protocol import BACKWARD, MORE, SCAN
+from ourodb.replication.kv.messages.protocol import BACKWARD, MORE, SCAN, UPDATE
 from ourodb.replication.kv.messages.read_messages import Get, Scan, encode
+from ourodb.replication.kv.replica.read_server import _meets_unlogged
 from ourodb.replication.kv.replica.versions import Versions
+from ourodb.replication.ranges.replica.row_locks import RowLocks
 
 KEYS = [space(1) + bytes([at]) + tail for at in range(10) for tail in (b"", b"\0", b"\xff")]
 
@@ -77,16 +78,20 @@ def test_spans_over_several_ranges_equal_a_dict(monkeypatch: pytest.MonkeyPatch,
         assert rows == sorted(right, reverse=flags == BACKWARD)
 
 
-def test_a_scan_waits_for_exactly_the_flights_in_its_spans() -> None:
+def test_a_scan_waits_for_exactly_the_unlogged_intents_in_its_spans() -> None:
     for keys in chain.from_iterable(combinations(KEYS[:5], count) for count in range(4)):
-        clock = SeatClock(lambda: 1)
-        clock.begin_commit([KEYS[-1]])
-        flight = clock.begin_commit(list(keys))
-        for count in (2, 4, 6):
-            for bounds in map(list, combinations_with_replacement(KEYS[:5], count)):
-                is_met = any(is_within(bounds, key) for key in keys)
-                assert clock.flight_between(bounds, 2) is (flight if is_met else None)
-                assert clock.flight_between(bounds, 1) is None
+        table = RowLocks(1, 1, None)
+        grant = table.grant_of(b"transaction")
+        for key in KEYS[:5]:
+            table.take(grant, key, UPDATE, 1, 0)
+        table.intend(grant, list(keys), 1)
+        for bounds in map(list, combinations_with_replacement(KEYS[:5], 4)):
+            spans = list(zip(bounds[::2], bounds[1::2], strict=True))
+            for moment in (1, 2):
+                item = Scan(bounds[0], bounds[-1], moment, False, 1, 1, False, False, spans)
+                assert _meets_unlogged(table, item) == (
+                    moment > 1 and any(is_within(bounds, key) for key in keys)
+                )
 
 
 @pytest.mark.parametrize("spans", [None, [(b"a", b"b"), (b"y", b"z")]])

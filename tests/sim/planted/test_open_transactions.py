@@ -16,13 +16,12 @@ import pytest
 from tests.replication.kv import (
     test_clock,
     test_commit,
-    test_leases,
     test_locks,
     test_lost_range,
     test_reads,
     test_seat,
 )
-from tests.replication.kv.locking import two_ranges
+from tests.replication.kv.locking import far_ranges, trust_own_clocks, two_ranges
 from tests.sim.planted.hunt import Mistake, Words, hunt
 
 from ourodb.base import limits
@@ -31,7 +30,6 @@ from ourodb.cql.schema.model import GLOBAL
 from ourodb.replication.kv.gateway import commit, step_sender
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.commit import Commit
-from ourodb.replication.kv.gateway.confirmation import SeatConfirmation
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.loading import Loader
@@ -40,11 +38,12 @@ from ourodb.replication.kv.gateway.records import Records
 from ourodb.replication.kv.gateway.seat import Candidate
 from ourodb.replication.kv.gateway.session import Session
 from ourodb.replication.kv.gateway.spaces import Spaces
+from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import IF_ABSENT, IF_PRESENT, OWN_SPACE
-from ourodb.replication.kv.messages.read_indexes import ReadIndexes
-from ourodb.replication.kv.replica import locking_step
+from ourodb.replication.kv.messages.read_messages import DONE, Answer
+from ourodb.replication.kv.replica import locking_step, read_server
 from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import LockingStep
@@ -52,9 +51,8 @@ from ourodb.replication.kv.replica.read_server import SeatReadServer
 from ourodb.replication.kv.replica.versions import Versions
 from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica import row_locks
-from ourodb.replication.ranges.replica.lock_lease import LockLease
-from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.sim import ouro, run
 from ourodb.sim.workloads.open_transactions import servers, workload
 from ourodb.sim.workloads.open_transactions.workload import Setting
@@ -108,18 +106,19 @@ def unheard(step: int) -> Mistake:
     return around(Leaders, "_heard", heard)
 
 
-def sent_without_the_clock(right: Any, self: Leaders, item: Any, done: Any) -> None:
-    """The reply hides the early time from the gateway's assertion, so that the checker has to find it."""
+def read_at_once_if_optional(
+    right: Any, self: SeatReadServer, replica: Any, question: Any, *given: Any
+) -> None:
+    is_optional = getattr(question.item, "is_optional", False)
+    (SeatReadServer._read_rows if is_optional else right)(self, replica, question, *given)
 
-    def hidden(least_us: int, reply: steps.Reply) -> None:
-        reply.at_us = max(reply.at_us, least_us)
-        done(reply)
 
-    if item.step == steps.COMMIT:
-        least_us, item.at_us = item.at_us, 0
-        right(self, item, partial(hidden, least_us))
+def asked_at_a_follower(right: Any, self: SeatRequest) -> None:
+    if self._is_read:
+        self._position, self._acknowledged = (1, 1), 0
+        self._ask(self._client.peers.me)
     else:
-        right(self, item, done)
+        right(self)
 
 
 def opened_at_the_wall_clock(right: Any, self: Candidate, gateway: SeatGateway) -> None:
@@ -132,16 +131,16 @@ def intents_only_for_writes(right: Any, self: LockingStep) -> Any:
     return [each for each in right(self) if values[each.position] != steps.LOCKED]
 
 
-def forgotten_at_once(right: Any, self: Commit) -> None:
+def forgotten_at_once(right: Any, self: Commit, *given: Any) -> None:
     self._commits.records.forget(self._anchor, self._handle.id)
-    right(self)
+    right(self, *given)
 
 
-def told_without_asking(right: Any, self: Commit, flight: Any, reply: steps.Reply) -> None:
+def told_without_asking(right: Any, self: Commit, reply: steps.Reply) -> None:
     if reply.status == steps.AGAIN:
-        self._told(flight, steps.Reply(steps.LOST), steps.Reply(steps.DONE))
+        self._told(steps.Reply(steps.LOST), steps.Reply(steps.DONE))
     else:
-        right(self, flight, reply)
+        right(self, reply)
 
 
 def left_to_the_cleaner(right: Any, self: Loader, states: Any, at_us: int) -> None:
@@ -162,9 +161,9 @@ def claimed_without_a_lock(
     right(self, keys, mode, IF_ABSENT | IF_PRESENT if flags & IF_ABSENT else flags, *given)
 
 
-def fenced_once(right: Any, self: SeatGateway, done: Any, answer: Any) -> None:
-    self.open = partial(self._read_states, OWN_SPACE)
-    right(self, done, answer)
+def fenced_once(right: Any, self: SeatGateway, *given: Any) -> None:
+    self.open = partial(self._read_states, OWN_SPACE + b"\0")
+    right(self, *given)
 
 
 def refused_without_history(right: Any, self: Versions, wall_us: int) -> None:
@@ -180,11 +179,6 @@ def blocked_by_waiters(right: Any, self: row_locks.RowLocks, grant: Any, positio
 def prepared_after_all_intents(right: Any, self: LockingStep) -> bool:
     promised = [position for position in self._step.positions if position in self._ledger.promises]
     return not any(self._must_wait(position, 0b1111) for position in promised) and right(self)
-
-
-def never_stuck(patch: pytest.MonkeyPatch) -> None:
-    for module in (commit, step_sender):
-        always(module, "is_stuck", False)(patch)
 
 
 def with_seats_that_linger(patch: pytest.MonkeyPatch) -> None:
@@ -245,6 +239,10 @@ def late(setting: Setting, one_in: int = 4) -> Setting:
     return replace(setting, late_one_in=one_in)
 
 
+def without_keeper(setting: Setting) -> Setting:
+    return replace(setting, held_ms=3_600_000)
+
+
 def under(setting: Setting, *acts: str) -> Setting:
     return replace(setting, acts=acts, pause_ms_max=100)
 
@@ -252,7 +250,16 @@ def under(setting: Setting, *acts: str) -> Setting:
 CASES = {
     # The clock
     "a commit doesn't carry the clock": Case(
-        around(Leaders, "send", sent_without_the_clock), STALE, BANK, side_effects=MONEY
+        around(Ticks, "_tick", lambda right, *given: msgspec.structs.replace(right(*given), heard_us=0)),
+        STALE,
+        BANK,
+        side_effects=MONEY,
+    ),
+    "a commit without a keeper doesn't carry the clock": Case(
+        around(Commit, "_decide", lambda right, self, at_us, locks: right(self, 1, locks)),
+        STALE,
+        without_keeper(BANK),
+        side_effects=SHARED,
     ),
     "the clock hears nothing": Case(
         always(SeatClock, "hear"), STALE, BANK, side_effects=(MONEY, OUT_OF_ORDER)
@@ -263,22 +270,30 @@ CASES = {
     "a seat begins at its wall clock": Case(
         around(Candidate, "_opened", opened_at_the_wall_clock),
         STALE,
-        under(LISTS, "usurp"),
+        under(without_keeper(LISTS), "usurp"),
         seconds=2,
         side_effects=CYCLE,
     ),
     # Reads
-    "a get ignores commits in flight": Case(always(SeatClock, "flight_on"), STALE, late(LISTS), seconds=1),
-    "a scan ignores commits in flight": Case(
-        always(SeatClock, "flight_between"), STALE, replace(late(BANK, 2), splits=0), seconds=1
-    ),
-    "a replica answers below the read index": Case(
-        around(SeatReadServer, "_has_read_index", lambda right, self, replica, index, term: index > 0),
+    "a get ignores unlogged intents": Case(always(RowLocks, "hides", False), STALE, LISTS, with_slow_commits),
+    "a scan ignores unlogged intents": Case(
+        around(
+            read_server,
+            "_meets_unlogged",
+            lambda right, table, item: hasattr(item, "positions") and right(table, item),
+        ),
         STALE,
-        BANK,
-        faults=("slow",),
-        side_effects=LEFTOVERS,
-        seconds=1,
+        replace(BANK, splits=0),
+        with_slow_commits,
+    ),
+    "neighbours pass intents": Case(
+        around(SeatReadServer, "_read", read_at_once_if_optional),
+        STALE,
+        replace(LISTS, neighbours_one_in=1),
+        with_slow_commits,
+    ),
+    "a follower answers": Case(
+        around(SeatRequest, "start", asked_at_a_follower), STALE, BANK, side_effects=(MONEY, STUCK)
     ),
     "a read ignores intents": Case(
         always(SeatReadServer, "_hidden_span"), STALE, late(BANK), side_effects=MONEY, seconds=1
@@ -296,7 +311,7 @@ CASES = {
     "a leader serves an old seat": Case(
         always(LeaderStep, "is_deposed", False),
         (*STALE, *SHARED, "had left"),
-        under(LISTS, "usurp"),
+        under(without_keeper(LISTS), "usurp"),
         with_seats_that_linger,
         2,
         side_effects=CYCLE,
@@ -327,7 +342,7 @@ CASES = {
         side_effects=(HELD_TWICE, INDEX),
     ),
     "a lost lock is taken again": Case(
-        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=1
+        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=2
     ),
     "an ended transaction keeps its locks": Case(
         always(LockServer, "is_alive", True), STUCK, under(BANK, "resign"), seconds=1
@@ -364,9 +379,14 @@ CASES = {
         with_lost_messages,
         8,
         side_effects=LEFTOVERS,
+        first=1,
     ),
-    "a large commit leaves the read indexes": Case(
-        always(ReadIndexes, "forget"), STALE, BANK, with_large_commits, side_effects=MONEY
+    "a large commit's intents hide nothing": Case(
+        always(SeatReadServer, "_hidden_span"),
+        STALE,
+        replace(BANK, splits=0),
+        with_large_commits,
+        side_effects=MONEY,
     ),
     "records stay": Case(always(Records, "forget"), "records", BANK),
     # Spaces
@@ -421,7 +441,11 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     ),
     "the clock doesn't hear loads": (unheard(steps.LOAD), test_clock.test_a_commit_is_later_than_its_loads),
     "a moment isn't confirmed": (
-        around(SeatConfirmation, "confirm", lambda right, self, done: done(True)),
+        around(
+            Ticks,
+            "ask",
+            lambda right, self, wishes, done: right(self, wishes, done) if wishes else done(Answer(DONE)),
+        ),
         test_clock.test_a_deposed_seat_gives_no_moment,
     ),
     "a value without a lock isn't confirmed": (
@@ -438,22 +462,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     ),
     "only written keys get intents": (
         around(LockingStep, "_intents", intents_only_for_writes),
-        test_commit.test_a_key_that_is_only_locked_stays_held_in_its_mode_under_the_next_leader,
-    ),
-    **{
-        f"a lease is ignored: {lose.__name__}": (
-            always(RangeReplica, "raise_stamp") if lose is test_leases.silence else always(LockLease, "note"),
-            partial(test_leases.test_no_child_commits_after_its_parent_has_gone, lose=lose),
-        )
-        for lose in test_leases.LOSSES
-    },
-    "a lock passes a commit that has lost it": (
-        always(SeatClock, "flight_holding"),
-        test_leases.test_the_next_holder_waits_for_a_commit_that_has_lost_the_lock,
-    ),
-    "a commit passes the end of its lease": (
-        lambda patch: patch.setattr(Change, "is_too_late", False),
-        test_leases.test_a_late_commit_can_not_pass_the_end_of_its_lease,
+        test_commit.test_a_lock_beside_a_logged_intent_stays_held_in_its_mode_under_the_next_leader,
     ),
     "a deposed leader's lock is believed": (
         always(Leaders, "_is_stale", False),
@@ -476,7 +485,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         test_locks.test_an_upgrade_passes_the_waiters_and_a_savepoint_undoes_it,
     ),
     "no commit yields": (
-        never_stuck,
+        always(step_sender, "is_stuck", False),
         test_commit.test_of_two_commits_that_wait_for_each_other_the_younger_aborts,
     ),
     "a commit waits for intents on its own locks": (
@@ -486,7 +495,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a commit that was given up is tried again": (
         always(commit.Attempts, "give_up"),
         partial(
-            test_lost_range.test_rows_that_are_missing_after_a_client_gave_up_never_come, step=steps.PREPARE
+            test_lost_range.test_rows_that_are_missing_after_a_client_gave_up_never_come, step=steps.INTEND
         ),
     ),
     "the fence misses a merge": (
@@ -522,9 +531,14 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
 
 @pytest.mark.parametrize("name", TOO_RARE_FOR_SEEDS)
 def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    mistake, schedule = TOO_RARE_FOR_SEEDS[name]
-    if "ring" in signature(schedule).parameters:
-        schedule = partial(schedule, two_ranges())
+    fail_schedule(*TOO_RARE_FOR_SEEDS[name], monkeypatch)
+
+
+def fail_schedule(mistake: Mistake, schedule: Callable[..., None], monkeypatch: pytest.MonkeyPatch) -> None:
+    trust_own_clocks(monkeypatch)
+    rings = {"ring": two_ranges, "far": far_ranges, "held": partial(far_ranges, holds_upgrade=True)}
+    for fixture in rings.keys() & signature(schedule).parameters:
+        schedule = partial(schedule, rings[fixture]())
     mistake(monkeypatch)
     with pytest.raises(AssertionError) as found:
         schedule()

@@ -1,0 +1,228 @@
+"""One mistake for each rule of the keeper, of eras and of unlogged intents, which a schedule has to find.
+
+If this fails, that schedule no longer meets the situation that its rule is for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import pytest
+from tests.replication.kv import (
+    test_eras,
+    test_held_upgrade,
+    test_keeper,
+    test_unlogged_intents,
+)
+from tests.replication.kv.locking import C
+from tests.sim.planted.hunt import Mistake
+from tests.sim.planted.test_open_transactions import always, around, fail_schedule
+
+from ourodb.cluster.raft.raft import Raft
+from ourodb.replication.kv.gateway.clock import SeatClock
+from ourodb.replication.kv.gateway.commit import Commit
+from ourodb.replication.kv.gateway.leaders import Leaders
+from ourodb.replication.kv.gateway.ticks import Ticks
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.read_messages import NEW_TIME
+from ourodb.replication.kv.replica.keeper import Keeper
+from ourodb.replication.kv.replica.locking_step import LockingStep
+from ourodb.replication.kv.replica.read_server import SeatReadServer
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
+
+pytestmark = pytest.mark.thorough
+
+
+def fixed(owner: type, name: str, value: Callable[[Any], object]) -> Mistake:
+    """The mistake that computes an attribute, whatever is assigned to it."""
+    return lambda patch: patch.setattr(owner, name, property(value, lambda self, new: None), raising=False)
+
+
+def given_before_it_is_stored(right: Any, self: Keeper, ceiling_us: int) -> None:
+    self._ceiling_us = ceiling_us
+    self._ports.scheduler.after(1, partial(right, self, ceiling_us))
+
+
+def joined_to_the_tick_under_way(right: Any, self: Ticks, wishes: int, done: Any) -> None:
+    if self._asking and not wishes & ~self._asked_wishes:
+        self._asking.append(done)
+    else:
+        right(self, wishes, done)
+
+
+def with_the_first_time(patch: pytest.MonkeyPatch) -> None:
+    around(
+        Commit, "_decide", lambda right, self, at_us, locks: right(self, self._attempts.at_us or at_us, locks)
+    )(patch)
+
+
+def ticked_beside_the_intents(right: Any, self: Commit) -> None:
+    decide = self._decide
+    self._leaders.ticks.ask(
+        NEW_TIME, lambda tick: setattr(self, "_decide", lambda at_us, locks: decide(tick.last_us, locks))
+    )
+    right(self)
+
+
+def stamped_by_the_range(right: Any, self: LockingStep) -> None:
+    if self._step.kind == steps.INTEND:
+        self._step.request.at_us = max(self._step.request.at_us, self._step.replica.last_us)
+    right(self)
+
+
+def split_without_intents(right: Any, *given: Any) -> RowLocks:
+    table = right(*given)
+    table.intending.clear()
+    return table
+
+
+def born_open(right: Any, self: RangeReplica, rest: Any) -> None:
+    right(self, rest)
+    self.closed_us = 0
+
+
+CASES: dict[str, tuple[Mistake, Callable[..., None]]] = {
+    "a keeper begins at its wall clock": (
+        around(Keeper, "__init__", lambda right, *given: right(*given[:-1], None)),
+        test_keeper.test_each_keeper_goes_on_after_the_last_whatever_the_clocks_say,
+    ),
+    "a keeper outlasts its term": (
+        always(Keeper, "is_of", True),
+        test_keeper.test_each_keeper_goes_on_after_the_last_whatever_the_clocks_say,
+    ),
+    "a keeper outlasts a merge": (
+        fixed(Keeper, "_merged", lambda self: self._replica.range.merged),
+        test_keeper.test_a_keeper_goes_on_after_that_of_a_range_which_it_has_absorbed,
+    ),
+    "a time comes before its ceiling": (
+        around(Keeper, "_store_ceiling", given_before_it_is_stored),
+        test_keeper.test_a_time_outlasts_a_power_failure_right_after_its_tick,
+    ),
+    "a voter of any term confirms a keeper": (
+        around(Raft, "is_confirmed_by", lambda right, self, voter, term: right(self, voter, self.term)),
+        partial(test_keeper.test_a_deposed_keeper_gives_no_time, voter=2),
+    ),
+    "a keeper confirms itself": (
+        around(Raft, "is_confirmed_by", lambda right, self, voter, term: term == self.term),
+        partial(test_keeper.test_a_deposed_keeper_gives_no_time, voter=3),
+    ),
+    "a commit gets the time of a moment": (
+        around(Commit, "_decide", lambda right, self, at_us, locks: right(self, at_us - 1, locks)),
+        test_keeper.test_a_commit_is_later_than_a_moment_of_a_clock_that_stands,
+    ),
+    "a commit takes the tick under way": (
+        around(Ticks, "ask", joined_to_the_tick_under_way),
+        test_keeper.test_a_commit_takes_no_tick_that_left_before_its_intents,
+    ),
+    "a proposal stays before a commit that was given up": (
+        always(SeatClock, "skip"),
+        test_keeper.test_a_client_that_gave_up_sees_its_commit_though_the_keeper_is_fast,
+    ),
+    "a new leader begins no era": (
+        always(Leaders, "_needs_era", False),
+        partial(test_eras.test_no_child_commits_after_its_parent_has_gone, lose=test_eras.elect),
+    ),
+    "a merge begins no era": (
+        around(Leaders, "_needs_era", lambda right, self, heard, reply: reply.term != heard.tenure[0]),
+        partial(test_eras.test_no_child_commits_after_its_parent_has_gone, lose=test_eras.merge),
+    ),
+    "expired locks begin no era": (
+        fixed(RowLocks, "losses", lambda self: 0),
+        partial(test_eras.test_no_child_commits_after_its_parent_has_gone, lose=test_eras.expire),
+    ),
+    "locks are good for any era": (
+        always(Commit, "_may_have_lost_locks", False),
+        partial(test_eras.test_no_child_commits_after_its_parent_has_gone, lose=test_eras.split_and_elect),
+    ),
+    "each keeper counts the eras anew": (
+        around(Keeper, "_new_era", lambda right, self: getattr(self, "_era", 0) + 1),
+        test_eras.test_a_new_keeper_brings_no_old_era_back,
+    ),
+    "a leader reads in any era": (
+        around(SeatReadServer, "_may_answer", lambda right, self, replica, *given: replica.may_grant),
+        partial(test_eras.test_a_deposed_leader_answers_no_read_after_its_successors_commit, locked=C),
+    ),
+    "a leader locks in any era": (
+        always(LockingStep, "_lacks_era", False),
+        test_eras.test_a_deposed_leader_gives_no_lock_in_a_later_era,
+    ),
+    "a lock passes an unlogged intent": (
+        always(RowGrant, "intends", False),
+        test_eras.test_the_next_holder_of_a_parent_finds_a_child_that_has_its_time,
+    ),
+    "a tick leaves beside the intents": (
+        around(Commit, "_prepare", ticked_beside_the_intents),
+        partial(
+            test_unlogged_intents.test_a_commit_is_later_than_a_read_that_came_before_its_intent,
+            step=steps.PREPARE,
+        ),
+    ),
+    "rows get a later time than the tick's": (
+        around(LockingStep, "_rows", lambda right, self, at_us: right(self, at_us + 1)),
+        partial(test_unlogged_intents.test_rows_have_exactly_the_time_of_the_tick, fast=3),
+    ),
+    "an unlogged intent takes its range's stamp": (
+        around(LockingStep, "_carry_out", stamped_by_the_range),
+        test_unlogged_intents.test_a_doubled_intend_keeps_its_stamp,
+    ),
+    "any grant's intent will do": (
+        always(LockingStep, "_has_lost", False),
+        test_unlogged_intents.test_a_doubled_intend_revives_no_old_time,
+    ),
+    "a split drops unlogged intents": (
+        around(RowLocks, "split_off", split_without_intents),
+        test_unlogged_intents.test_a_split_passes_the_intents_on_and_the_commit_takes_a_new_time,
+    ),
+    "a second try keeps its time": (
+        with_the_first_time,
+        test_unlogged_intents.test_a_commit_that_has_lost_an_intent_in_a_merge_takes_a_new_time,
+    ),
+    "a commit needs no intents": (
+        always(LockingStep, "_has_intended", True),
+        test_unlogged_intents.test_a_commit_that_has_lost_an_intent_in_a_merge_takes_a_new_time,
+    ),
+    "an intent ends with its entry in flight": (
+        fixed(RowGrant, "is_writing", lambda self: False),
+        test_unlogged_intents.test_a_deposed_leader_keeps_the_intents_of_an_entry_that_its_successor_commits,
+    ),
+    "intents leave before the anchor is locked": (
+        always(Commit, "_holds_anchor", True),
+        test_unlogged_intents.test_a_leader_that_takes_a_commit_for_dead_leaves_no_half_of_it,
+    ),
+    "any entry reaches a backup's moment": (
+        fixed(RangeReplica, "reached_us", lambda self: self.applied_us),
+        partial(
+            test_unlogged_intents.test_no_commit_lands_before_a_moment_that_a_backup_has_copied, splits=False
+        ),
+    ),
+    "a commit passes a backup's entry": (
+        always(LockingStep, "_is_closed", False),
+        partial(
+            test_unlogged_intents.test_no_commit_lands_before_a_moment_that_a_backup_has_copied, splits=False
+        ),
+    ),
+    "a split forgets a backup's entry": (
+        around(RangeReplica, "bear", born_open),
+        partial(
+            test_unlogged_intents.test_no_commit_lands_before_a_moment_that_a_backup_has_copied, splits=True
+        ),
+    ),
+    "without an era a leader needs no confirmation": (
+        around(SeatReadServer, "_may_answer", lambda right, self, replica, *given: replica.may_grant),
+        partial(test_held_upgrade.test_a_leader_that_was_deposed_before_any_era_answers_no_read, rises=False),
+    ),
+    "locks from before the first era are good": (
+        around(
+            Commit, "_may_have_lost_locks", lambda right, self, era: self._handle.era and right(self, era)
+        ),
+        test_held_upgrade.test_locks_from_before_the_rise_count_only_if_they_have_lasted,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail_schedule(*CASES[name], monkeypatch)
