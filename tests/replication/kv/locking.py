@@ -12,8 +12,9 @@ from ourodb.cluster.gossip import common_time
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.raft.messages import TimeoutNow
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import COMMIT, LOCK, OK, OWN_SPACE, UPDATE
+from ourodb.replication.kv.messages.protocol import COMMIT, LOCK, OK, UPDATE
 from ourodb.replication.kv.messages.read_messages import Tick, decode_question
+from ourodb.replication.kv.replica.keeper import CEILING_KEY
 from ourodb.replication.ranges.write_messages import RowRequest, decode_write
 
 A, B, BORDER, C, D = map(key, (1, 2, 5_000, 5_001, 5_002))
@@ -44,7 +45,7 @@ def far_ranges(*, holds_upgrade: bool = False) -> Seated:
     ring.move(A, 1, 2, 3)
     for at in (space(1), BORDER):
         ring.split(at)
-    for index, each in enumerate((A, C, OWN_SPACE), 1):
+    for index, each in enumerate((A, C, CEILING_KEY), 1):
         ring.lead(each, index)
     ring.connect().commit({A: OLD, C: OLD})
     ring.until(lambda: is_clean(ring))

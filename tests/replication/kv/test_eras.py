@@ -32,8 +32,8 @@ from ourodb.replication.kv.messages.protocol import (
     GET,
     IF_PRESENT,
     KEY_SHARE,
-    OWN_SPACE,
 )
+from ourodb.replication.kv.replica.keeper import CEILING_KEY
 
 pytestmark = pytest.mark.slow
 
@@ -67,7 +67,7 @@ def test_rows_that_are_only_locked_cost_no_entry(far: Seated, count: int, is_chi
 
 def test_locks_outlast_a_new_keeper_without_an_entry(far: Seated) -> None:
     client, before = with_parent(far), far.replica(2, C).applied
-    far.lead(OWN_SPACE, 1)
+    far.lead(CEILING_KEY, 1)
     client.commit({B: NEW})
     assert far.replica(2, C).applied == before
 
@@ -103,12 +103,12 @@ def test_no_child_commits_after_its_parent_has_gone(far: Seated, lose: Callable[
 
 
 def test_a_new_keeper_brings_no_old_era_back(far: Seated) -> None:
-    far.lead(OWN_SPACE, 1)
+    far.lead(CEILING_KEY, 1)
     far.connect().moment()
     client = with_parent(far)
     expire(far)
     holder(far, C).commit({C: None})
-    far.lead(OWN_SPACE, 3)
+    far.lead(CEILING_KEY, 3)
     assert client.wait(ask_commit(client, {B: NEW})).status == ABORTED
 
 

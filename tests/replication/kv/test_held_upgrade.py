@@ -33,10 +33,10 @@ from ourodb.replication.kv.messages.protocol import (
     GET,
     GIVE_UP,
     OK,
-    OWN_SPACE,
     PROPOSED,
     UNLOCK,
 )
+from ourodb.replication.kv.replica.keeper import CEILING_KEY
 
 pytestmark = pytest.mark.slow
 
@@ -54,7 +54,7 @@ def finish(ring: Seated) -> None:
 def test_nothing_of_the_keeper_is_sent_or_stored(held: Seated) -> None:
     client = holder(held, A, C)
     client.commit({A: NEW})
-    assert client.get(A, OWN_SPACE) == [NEW, None]
+    assert client.get(A, CEILING_KEY) == [NEW, None]
     assert not any(
         is_tick(one) or has_step(one, steps.INTEND) or has_step(one, steps.COMMIT) for one in held.seen
     )

@@ -31,11 +31,11 @@ from ourodb.replication.kv.messages.protocol import (
     GET,
     GIVE_UP,
     OK,
-    OWN_SPACE,
     PROPOSED,
     UNLOCK,
 )
 from ourodb.replication.kv.messages.read_messages import NEW_TIME, Question, Tick
+from ourodb.replication.kv.replica.keeper import CEILING_KEY
 
 pytestmark = pytest.mark.slow
 
@@ -49,7 +49,7 @@ def far() -> Seated:
 
 def tick(ring: Seated, index: int, wishes: int = NEW_TIME, voter: int = 0) -> int:
     """The time that a machine gives to a gateway which has heard nothing; 0: none."""
-    range_, own, answers = ring.range_of(OWN_SPACE), ring.replica(voter, OWN_SPACE), []
+    range_, own, answers = ring.range_of(CEILING_KEY), ring.replica(voter, CEILING_KEY), []
     item = Tick(0, wishes, ring.id(voter), 0 if own is None else own.term)
     question = Question(ring.gateway.seat, range_.id, range_.since, 0, 0, item)
     ring.soon(index, lambda: ring.node(index).open_transactions.read_server.serve(question, answers.append))
@@ -71,7 +71,7 @@ def test_each_keeper_goes_on_after_the_last_whatever_the_clocks_say(far: Seated)
         given_us = tick(far, last)
         far.machines[last].jump(-2 * AHEAD_US)
         assert given_us < (given_us := tick(far, last))
-        far.lead(OWN_SPACE, last := index)
+        far.lead(CEILING_KEY, last := index)
         assert given_us <= first_time(far, index, 0) < tick(far, index)
 
 
@@ -87,26 +87,26 @@ def test_a_time_outlasts_a_power_failure_right_after_its_tick() -> None:
 
 
 def test_a_keeper_goes_on_after_that_of_a_range_which_it_has_absorbed(far: Seated) -> None:
-    far.split(OWN_SPACE)
-    far.lead(OWN_SPACE, 1)
+    far.split(CEILING_KEY)
+    far.lead(CEILING_KEY, 1)
     far.machines[1].jump(AHEAD_US)
     given_us = first_time(far, 1)
-    far.merge(OWN_SPACE)
-    far.lead(OWN_SPACE, 3)
+    far.merge(CEILING_KEY)
+    far.lead(CEILING_KEY, 3)
     assert first_time(far, 3) > given_us
 
 
 def test_a_new_keeper_does_not_run_ahead_of_the_clocks(far: Seated) -> None:
     far.run_for(1)
     tick(far, 3)
-    depose(far, OWN_SPACE, 3, 1)
+    depose(far, CEILING_KEY, 3, 1)
     assert far.connect().commit({A: NEW}) <= max(machine.clock.wall_us() for machine in far.machines)
 
 
 @pytest.mark.parametrize("voter", [0, 2, 3], ids=["no voter", "a voter", "itself"])
 def test_a_deposed_keeper_gives_no_time(far: Seated, voter: int) -> None:
-    depose(far, OWN_SPACE, 3, 1)
-    assert far.replica(3, OWN_SPACE).may_grant
+    depose(far, CEILING_KEY, 3, 1)
+    assert far.replica(3, CEILING_KEY).may_grant
     assert not tick(far, 3, 0, voter)
 
 
@@ -142,7 +142,7 @@ def test_a_commit_takes_no_tick_that_left_before_its_intents(far: Seated) -> Non
 
 
 def test_ceilings_cost_entries_by_the_time_and_moments_cost_none(far: Seated) -> None:
-    client, keeper = far.connect(), far.replica(3, OWN_SPACE)
+    client, keeper = far.connect(), far.replica(3, CEILING_KEY)
     far.run_for(1)
     before = keeper.applied
     client.moment()
@@ -169,7 +169,7 @@ def test_full_disks_take_a_ceiling_for_a_change_of_the_catalog(far: Seated) -> N
 def test_without_room_for_a_ceiling_only_commits_fail(far: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
     far.split(B)
     far.run_for(1)
-    disks, client = far.replica(3, OWN_SPACE).full_disks, far.connect()
+    disks, client = far.replica(3, CEILING_KEY).full_disks, far.connect()
     monkeypatch.setattr(disks, "successor", lambda voters, lag: None)
     far.machines[3].disk.conditions.space = DiskRoom.NONE
     assert client.wait(ask_commit(client, {A: NEW, C: NEW})).status == DISK_FULL

@@ -38,7 +38,7 @@ def rows(count: int, in_space: int = 1) -> dict[bytes, bytes]:
 
 
 def states(ring: Seated) -> list[tuple[bytes, bytes]]:
-    return ring.connect().scan(space(0, 0) + b"\0", space(1, 0))
+    return ring.connect().scan(space(0, 0), space(1, 0))
 
 
 def clean(ring: Seated, after_s: int) -> None:

@@ -162,7 +162,7 @@ def claimed_without_a_lock(
 
 
 def fenced_once(right: Any, self: SeatGateway, *given: Any) -> None:
-    self.open = partial(self._read_states, OWN_SPACE + b"\0")
+    self.open = partial(self._read_states, OWN_SPACE)
     right(self, *given)
 
 

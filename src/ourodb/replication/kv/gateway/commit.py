@@ -35,6 +35,7 @@ from ourodb.replication.kv.gateway.step_sender import (
 from ourodb.replication.kv.messages import protocol, read_messages, steps
 from ourodb.replication.kv.messages.protocol import is_of_long_value
 from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.keeper import CEILING_KEY
 from ourodb.replication.ranges.client.requests import RETRY_MS
 from ourodb.storage.records.pieces import position_of
 
@@ -203,9 +204,7 @@ class Commit:
             leaders.after(RETRY_MS, self._admit)
 
     def _is_away(self, for_ms: int) -> bool:
-        return self._leaders.is_away(self._keys, for_ms) or self._leaders.is_away(
-            [protocol.OWN_SPACE], for_ms
-        )
+        return self._leaders.is_away(self._keys, for_ms) or self._leaders.is_away([CEILING_KEY], for_ms)
 
     def _prepare(self) -> None:
         """Make the intents, by the ranges as they are now."""

@@ -18,7 +18,7 @@ from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Read, SpanRead
 from ourodb.replication.kv.gateway.session import Session
 from ourodb.replication.kv.gateway.sizes import Sizes
-from ourodb.replication.kv.gateway.spaces import end_of, state_key
+from ourodb.replication.kv.gateway.spaces import end_of
 from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.gateway.transaction import Transactions
 from ourodb.replication.kv.messages.protocol import MORE, OK, OWN_SPACE, SPACE_BYTES, decode_cells
@@ -64,7 +64,7 @@ class SeatGateway:
                 range_, Advance(0, []), limits.GATEWAY_READ_MS_MAX, partial(self._fenced, range_, done)
             )
         if not unfenced:
-            self._read_states(state_key(b"\0"), done)
+            self._read_states(OWN_SPACE, done)
 
     def _fenced(self, range_: Range, done: Callable[[], None], answer: Answer) -> None:
         if answer.outcome == DONE:

@@ -14,6 +14,7 @@ from ourodb.base import limits
 from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionHandle
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.keeper import CEILING_KEY
 from ourodb.replication.ranges.client.requests import RETRY_MS
 
 Answer = Callable[[int, int, list[bytes | None]], None]
@@ -171,9 +172,7 @@ class StepSender:
     def _is_in_vain(self, piece: list[bytes]) -> bool:
         """Clients that each waited anew for a lost range or keeper would take all connections. A cleanup has none."""
         is_cleanup = self._step in (steps.RELEASE, steps.RESOLVE)
-        return not is_cleanup and self._leaders.is_away(
-            [protocol.OWN_SPACE, piece[0]], limits.OPEN_PATIENCE_MS
-        )
+        return not is_cleanup and self._leaders.is_away([CEILING_KEY, piece[0]], limits.OPEN_PATIENCE_MS)
 
     def _resume(self, start: int, end: int) -> None:
         assert self._in_flight > 0, "a piece ends once"

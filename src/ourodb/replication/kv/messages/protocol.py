@@ -120,7 +120,7 @@ SPACE_BYTES: Final = 8
 clients may read or drop a new space only once its maker has the answer to its commit.
 """
 OWN_SPACE: Final = bytes(SPACE_BYTES)
-"""No client writes it. Its first key has the keeper's ceiling, and the others the states of spaces."""
+"""No client writes it. It has the states of spaces."""
 MADE: Final = b"m"
 DROPPED: Final = b"d"
 

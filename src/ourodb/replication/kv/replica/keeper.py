@@ -32,7 +32,9 @@ from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.records.pieces import position_of
 
-CEILING_POSITION: Final = position_of(OWN_SPACE)
+CEILING_KEY: Final = OWN_SPACE[:-1]
+"""Before all spaces. In a restored backup, 0.3.0 would take a key of ``OWN_SPACE`` for a state, and fail."""
+CEILING_POSITION: Final = position_of(CEILING_KEY)
 _ERAS: Final = 1 << 61
 
 
@@ -96,7 +98,7 @@ class Keeper:
 
     def _store_ceiling(self, ceiling_us: int) -> None:
         self._waiting = []
-        piece = rows_piece(self._table, [OWN_SPACE], [ceiling_us.to_bytes(8, "big")])
+        piece = rows_piece(self._table, [CEILING_KEY], [ceiling_us.to_bytes(8, "big")])
         change = Change([piece], partial(self._stored, ceiling_us))
         change.space = DiskRoom.CRITICAL
         self._replica.lead(change, 0)
