@@ -35,6 +35,7 @@ from ourodb.replication.kv.gateway.step_sender import (
 from ourodb.replication.kv.messages import protocol, read_messages, steps
 from ourodb.replication.kv.messages.protocol import is_of_long_value
 from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.keeper import CEILING_KEY
 from ourodb.replication.ranges.client.requests import RETRY_MS
 from ourodb.storage.records.pieces import position_of
 
@@ -66,6 +67,7 @@ class Attempts:
     def give_up(self) -> None:
         """Send no further deciding entry. A client that then misses the commit's rows knows that they never come."""
         self.is_given_up = True
+        self._clock.hear(self.at_us)
         self._clock.skip(self.began_us, self.at_us)
 
 
@@ -202,9 +204,7 @@ class Commit:
             leaders.after(RETRY_MS, self._admit)
 
     def _is_away(self, for_ms: int) -> bool:
-        return self._leaders.is_away(self._keys, for_ms) or self._leaders.is_away(
-            [protocol.OWN_SPACE], for_ms
-        )
+        return self._leaders.is_away(self._keys, for_ms) or self._leaders.is_away([CEILING_KEY], for_ms)
 
     def _prepare(self) -> None:
         """Make the intents, by the ranges as they are now."""
@@ -305,6 +305,8 @@ class Commit:
     def _committed(self, at_us: int) -> None:
         assert not self._handle.is_decided, "a transaction has one outcome"
         self._handle.is_decided = True
+        if self._attempts.is_given_up and not self._has_keeper:
+            self._leaders.clock.missed_us = self._leaders.clock.now_us()
         if self._only_locked:
             self._run(steps.UNLOCK, self._only_locked, ignore)
         self._resolve(at_us)

@@ -32,7 +32,9 @@ from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.records.pieces import position_of
 
-CEILING_POSITION: Final = position_of(OWN_SPACE)
+CEILING_KEY: Final = OWN_SPACE[:-1]
+"""Before all spaces. In a restored backup, 0.3.0 would take a key of ``OWN_SPACE`` for a state, and fail."""
+CEILING_POSITION: Final = position_of(CEILING_KEY)
 _ERAS: Final = 1 << 61
 
 
@@ -69,11 +71,13 @@ class Keeper:
             done(Answer(ELSEWHERE, leader=self._replica.leader))
             return
         self._opens_ns = 0
-        at_us = max(self._now_us, tick.heard_us)
-        if not tick.wishes & NEW_TIME:
-            done(self._give(tick, min(at_us, self._ceiling_us)))
-            return
-        at_us = max(at_us, self._ports.clock.wall_us())
+        if tick.wishes & NEW_TIME:
+            self._give_later(tick, done, self._ports.clock.wall_us())
+        else:
+            done(self._give(tick, min(max(self._now_us, tick.heard_us), self._ceiling_us)))
+
+    def _give_later(self, tick: Tick, done: OnAnswer, least_us: int) -> None:
+        at_us = max(self._now_us, tick.heard_us, least_us)
         if self._waiting is None and self._ceiling_us - at_us <= limits.KEEPER_CEILING_US // 2:
             self._store_ceiling(at_us + limits.KEEPER_CEILING_US)
         if self._waiting is not None and at_us >= self._ceiling_us:
@@ -94,7 +98,7 @@ class Keeper:
 
     def _store_ceiling(self, ceiling_us: int) -> None:
         self._waiting = []
-        piece = rows_piece(self._table, [OWN_SPACE], [ceiling_us.to_bytes(8, "big")])
+        piece = rows_piece(self._table, [CEILING_KEY], [ceiling_us.to_bytes(8, "big")])
         change = Change([piece], partial(self._stored, ceiling_us))
         change.space = DiskRoom.CRITICAL
         self._replica.lead(change, 0)
@@ -105,7 +109,8 @@ class Keeper:
             self._ceiling_us = ceiling_us
         for tick, done in waiting:
             if error is None and self.is_of(self._replica):
-                self.answer(tick, done)
+                # On slow disks or links, the wall clock has passed every ceiling by now.
+                self._give_later(tick, done, min(self._ports.clock.wall_us(), ceiling_us - 1))
             elif isinstance(error, StoreReadOnly):
                 answer = self._give(tick, self._now_us)
                 answer.reason = str(error)
