@@ -41,9 +41,20 @@ OPEN_PIECE_KEYS_MAX: int = 1_024
 OPEN_PIECE_BYTES_MAX: int = 512 * KIB
 """One request to a leader, as its log entry has it, and one answer. A larger row travels alone."""
 
-LOADED_PIECES_MAX: Final = 8
-LOADED_BYTES_MAX: Final = 3 * MIB // 2
-"""From ``RELEASE_5`` on a load sends so many pieces as one, up to this size of keys and values."""
+LOADED_PIECES_MAX: Final = 32
+LOADED_BYTES_MAX: Final = 3 * MIB
+"""From ``RELEASE_5`` on a load sends so many pieces as one, up to this size."""
+FILE_PIECE_BYTES_MIN: Final = 512 * KIB
+"""A smaller piece doesn't get a data file of its own."""
+SMALL_FILES_MAX: Final = 1_024
+USUAL_FILE_BYTES: Final = 32 * MIB
+"""Nor does any while the rows have so many files more than they would need of this size."""
+REFUSED_REST_PIECES: Final = 4
+SLOW_FILE_MS: Final = 150
+REST_PIECES_MAX: Final = 64
+"""The large pieces that are batches after a file: some if it was refused, one for each such time that it took, and the
+most if it stayed on the first level.
+"""
 LOAD_DELAY_MS: Final = 200
 """Each piece of a load waits so long while its leader's flushes or compactions are behind."""
 COMPRESSED_PIECE_BYTES_MIN: int = 2 * KIB

@@ -63,6 +63,7 @@ from ourodb.storage.engine.reclaimer import ALL, Reclaimer
 from ourodb.storage.engine.reserve import is_housekeeping, reserve_bytes, space_of
 from ourodb.storage.engine.rocks_setup import FULL_DISK, open_engine, open_synced, write_synced
 from ourodb.storage.engine.row_cache import RowCache
+from ourodb.storage.engine.sorted_files import SortedFiles
 from ourodb.storage.read.frozen import FrozenEngine
 
 log = structlog.get_logger()
@@ -207,6 +208,7 @@ class RocksStore:
         self._compaction_bytes = COMPACTION_BYTES
         self._reclaimer = Reclaimer(path, columns, self._compact, self._release_logs, time.monotonic)
         self._reclaimer.resume()
+        self._sorted_files = SortedFiles(path, columns)
 
     # Reading
 
@@ -432,20 +434,41 @@ class RocksStore:
         self.write_batch(batch, {})
         self.puts += len(keys) + len(others)
 
-    def try_to_load(self, keys: list[bytes], records: list[bytes]) -> bool:
-        """``load`` new keys of a table whose slices nobody reads; False if they have to go through ``apply``."""
+    def try_to_load(self, keys: list[bytes], records: list[bytes], piece_bytes: int) -> bool:
+        """Write new ascending keys of a table whose slices nobody reads; False if they have to go through ``apply``."""
         if any(
             known and not known.keys().isdisjoint(keys) for known in (self._cache.records, self._fetching)
         ):
             return False
         try:
-            self.load(keys, records, [])
+            files = self._sorted_files
+            if (
+                self.read_only is None
+                and files.takes(piece_bytes)
+                and files.add(keys, records, self._ingest_last)
+            ):
+                self.puts += len(keys)
+            else:
+                self.load(keys, records, [])
         except (Overloaded, StoreReadOnly):
             return False
         return True
 
+    def _ingest_last(self, path: Path) -> bool:
+        """``ingest`` once all earlier writes are on disk, so that no crash keeps the file without them."""
+        if self._dirty:
+            self._write_pending()
+        try:
+            if self._db.latest_sequence_number() > self._synced:
+                self._db.flush_wal(True)
+        except Exception as error:
+            if FULL_DISK not in str(error):
+                self._give_up(f"the write-ahead log can't be synced: {error}")
+            raise self._told(error) from error
+        return self.ingest(path)
+
     def ingest(self, path: Path) -> bool:
-        """Move a data file into DATA, whole and durably. Nothing may have read its table yet, so no cache has it.
+        """Move a data file into DATA, whole and durably. No cache may have any of its keys.
 
         Returns False, and changes nothing, if the engine refuses: the file is unreadable, or stored keys or a running
         compaction lie within its bounds. It would need a sequence number then, and ``storage.engine.wal`` takes a
@@ -465,7 +488,7 @@ class RocksStore:
         except Exception as error:
             if FULL_DISK in str(error):
                 raise self._told(error) from error
-            log.info("the engine hasn't taken a file of restored rows", reason=str(error))
+            log.info("the engine hasn't taken a data file", reason=str(error))
             return False
         return True
 

@@ -35,6 +35,9 @@ SYNCED: Final = "SYNCED"
 RECLAIM: Final = "RECLAIM"
 """Another such file: the spans of keys whose space is still to be given back (``storage.engine.reclaimer``)."""
 
+LOADING: Final = "LOADING"
+"""Another: a data file that the engine is about to ingest (``storage.engine.sorted_files``)."""
+
 COMPACTING_THREAD: Final = "rocksdb:low"
 """The name of the engine's compaction threads in the operating system."""
 
@@ -100,8 +103,8 @@ def destroy(path: Path) -> None:
     """Delete the engine's files, and no others. Raises StoreError: they are in use, or can't be deleted."""
     try:
         Rdict.destroy(str(path))
-        (path / SYNCED).unlink(missing_ok=True)
-        (path / RECLAIM).unlink(missing_ok=True)
+        for name in (SYNCED, RECLAIM, LOADING):
+            (path / name).unlink(missing_ok=True)
     except Exception as error:
         raise StoreError(f"the store in {path} can't be deleted: {error}") from error
 
@@ -121,7 +124,7 @@ def _step_back() -> None:
 
 
 def options_of_rows(*, is_compressed: bool) -> Any:
-    """Return the options with which another process writes data files for DATA."""
+    """Return the options of data files that DATA ingests."""
     options = _options(limits.MEMTABLE_BYTES, Cache(BLOCK_BYTES))
     if not is_compressed:
         options.set_compression_per_level([DBCompressionType.none()])

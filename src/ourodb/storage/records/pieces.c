@@ -152,6 +152,54 @@ static PyObject *records_in(PyObject *module, PyObject *arguments) {
     return converted(cell_of(piece), 0, NULL, record_behind, cell_of(head), EMPTY);
 }
 
+/* Loads */
+
+/* Steps over a cell, and takes null for empty. Returns 0 if it is cut off. */
+static inline int take_cell(Cell data, Py_ssize_t *at, Cell *cell) {
+    if (data.size - *at < 4) return 0;
+    *cell = (Cell){data.data + *at + 4, Py_MAX((int32_t)get32(data.data + *at), 0)};
+    *at += 4 + cell->size;
+    return *at <= data.size;
+}
+
+static int is_before(Cell one, Cell other) {
+    int order = memcmp(one.data, other.data, (size_t)Py_MIN(one.size, other.size));
+    return order ? order < 0 : one.size < other.size;
+}
+
+static PyObject *is_ordered(PyObject *module, PyObject *arguments) {
+    PyObject *bytes;
+    Py_ssize_t key_bytes_max, value_bytes_max, at = 0;
+    if (!PyArg_ParseTuple(arguments, "Snn", &bytes, &key_bytes_max, &value_bytes_max)) return NULL;
+    for (Cell piece = cell_of(bytes), last = EMPTY, key, value; at < piece.size; last = key) {
+        if (!take_cell(piece, &at, &key) || !take_cell(piece, &at, &value)) Py_RETURN_FALSE;
+        if (!is_before(last, key) || key.size > key_bytes_max || value.size > value_bytes_max) Py_RETURN_FALSE;
+    }
+    Py_RETURN_TRUE;
+}
+
+static PyObject *cut_piece(PyObject *module, PyObject *arguments) {
+    PyObject *bytes, *bound;
+    Py_ssize_t keys_max, bytes_max, end = 0;
+    if (!PyArg_ParseTuple(arguments, "SnnO", &bytes, &keys_max, &bytes_max, &bound)) return NULL;
+    if (bound != Py_None && !PyBytes_Check(bound)) return PyErr_Format(PyExc_TypeError, "a bound is bytes or None");
+    Cell piece = cell_of(bytes), last = EMPTY, key, value;
+    int has_value = 0;
+    for (Py_ssize_t at = 0, keys = 0; at < piece.size; keys++, end = at, last = key) {
+        if (!take_cell(piece, &at, &key) || !take_cell(piece, &at, &value)) return PyErr_Format(PyExc_ValueError, "a cell is cut off");
+        if (keys && (keys >= keys_max || at > bytes_max)) break;
+        if (keys && bound != Py_None) {
+            PyObject *position = position_between(key, EMPTY, EMPTY);
+            if (!position) return NULL;
+            int is_inside = is_before(cell_of(position), cell_of(bound));
+            Py_DECREF(position);
+            if (!is_inside) break;
+        }
+        has_value |= value.size > 0;
+    }
+    return Py_BuildValue("nNN", end, object_of(last), PyBool_FromLong(has_value));
+}
+
 /* Scans */
 
 /* Adds a row behind the `used` bytes of a piece. If it can't grow, the piece becomes NULL, with an exception. */
@@ -194,6 +242,8 @@ static PyMethodDef functions[] = {
     {"key_of", key_of, METH_O},
     {"positions_in", positions_in, METH_VARARGS},
     {"records_in", records_in, METH_VARARGS},
+    {"is_ordered", is_ordered, METH_VARARGS},
+    {"cut_piece", cut_piece, METH_VARARGS},
     {"copy_rows", copy_rows, METH_VARARGS},
     {NULL},
 };

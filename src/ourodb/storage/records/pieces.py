@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Sequence
-from itertools import chain
+from itertools import chain, pairwise
 from typing import Final
 
 from ourodb.base.ports import Pairs
@@ -60,6 +60,41 @@ def positions_in(piece: bytes, prefix: bytes, suffix: bytes, /) -> list[bytes]:
 def records_in(piece: bytes, head: bytes, /) -> list[bytes | None]:
     """The cell of each value behind a record's head. Null and the empty value stay as they are."""
     return [value and head + encode_cells([value]) for value in decode_cells(piece)[1::2]]
+
+
+def is_ordered(piece: bytes, key_bytes_max: int, value_bytes_max: int, /) -> bool:
+    """Whether any bytes are whole pairs within these sizes, whose keys aren't empty and ascend."""
+    try:
+        cells = [cell or b"" for cell in decode_cells(piece)]
+    except ValueError:
+        return False
+    return (
+        len(cells) % 2 == 0
+        and all(before < key and len(key) <= key_bytes_max for before, key in pairwise([b"", *cells[::2]]))
+        and all(len(value) <= value_bytes_max for value in cells[1::2])
+    )
+
+
+def cut_piece(piece: bytes, keys_max: int, bytes_max: int, bound: bytes | None, /) -> tuple[int, bytes, bool]:
+    """Take the first pair, and the next ones within these sizes whose positions lie before a bound.
+
+    Returns where they end, their last key, and whether any has a value that isn't empty.
+    """
+    end, last, has_value = 0, b"", False
+    while end < len(piece):
+        value_at = _cell_end(piece, end)
+        key, after = piece[end + 4 : value_at], _cell_end(piece, value_at)
+        if end and (keys_max <= 0 or after > bytes_max or (bound is not None and position_of(key) >= bound)):
+            break
+        end, last, has_value, keys_max = after, key, has_value or after > value_at + 4, keys_max - 1
+    return end, last, has_value
+
+
+def _cell_end(data: bytes, at: int) -> int:
+    end = at + 4 + max(int.from_bytes(data[at : at + 4], "big", signed=True), 0)
+    if end > len(data):
+        raise ValueError("a cell is cut off")
+    return end
 
 
 def copy_rows(

@@ -27,7 +27,11 @@ from ourodb.storage.write.range_deletion import is_empty
 def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: int) -> Wait | None:
     """Write what a range has committed at a time, also on a full disk. Returns and raises as ``apply_all``."""
     keys, records = positions_in(piece, use.incarnation, ROW_BYTE), records_in(piece, record_head(at_us))
-    if len(keys) >= limits.UNREAD_PIECE_KEYS_MIN and all(records) and _append(store, keys, records):
+    if (
+        len(keys) >= limits.UNREAD_PIECE_KEYS_MIN
+        and all(records)
+        and _append(store, keys, records, len(piece))
+    ):
         return None
     stored = stored_records(store, keys)
     if isinstance(stored, Wait):
@@ -62,12 +66,12 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     return None
 
 
-def _append(store: Store, keys: list[bytes], records: list[bytes | None]) -> bool:
+def _append(store: Store, keys: list[bytes], records: list[bytes | None], piece_bytes: int) -> bool:
     """Write records without a read, if no key lies between them."""
     if not is_empty(store, DATA, keys[0], keys[-1] + b"\x00"):
         return False
     load = getattr(store, "try_to_load", None)
-    if load is None or not load(keys, records):
+    if load is None or not load(keys, records, piece_bytes):
         apply_with_reserve(store, [(DATA, key, records[at]) for at, key in enumerate(keys)])
     return True
 

@@ -61,11 +61,13 @@ enum {
 
 /* COPY, index builds and rewrites, which load new spaces into the store before the commit. */
 enum {
-    LOAD_BYTES = BOUND(1 << 20, 256), /* A space that has this much in the buffer is loaded. */
+    LOAD_BYTES = BOUND(1 << 20, 256),       /* A space that has this much in the buffer is loaded. */
+    NEXT_LOAD_BYTES = BOUND(11 << 18, 384), /* The same after its first load. */
     CROWDED_BYTES = BOUND(8 << 20, 1 << 10),
     CROWDED_LOAD_BYTES = BOUND(32 << 10, 64), /* The same, once all spaces together exceed CROWDED_BYTES. */
-    PIECE_BYTES = BOUND(5 << 18, 200),
-    PIECE_KEYS_MAX = BOUND(8192, 5),
+    PIECE_BYTES = BOUND(3 << 20, 200),
+    PIECE_KEYS_MAX = BOUND(32768, 7),
+    MERGED_KEYS_MAX = BOUND(8192, 5),         /* Of a piece among loaded keys, for which the replicas read. */
     EMPTY_TABLE_BYTES = BOUND(2 << 20, 300),  /* A lone COPY of this much moves an empty table to new spaces. */
     FULL_BYTES_MAX = BOUND(1 << 30, 2 << 10), /* Any COPY moves any table then, or sooner by --postgres-keys. */
     REPAIR_ENTRIES_MAX = BOUND(32, 2),        /* Of one commit that repairs a concurrently built index. */

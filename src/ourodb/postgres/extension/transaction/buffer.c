@@ -87,6 +87,8 @@ static Space *ensure_space(Bytes key) {
     space->memory =
         BumpContextCreate(TopTransactionContext, "OuroDB space", 0, ALLOCSET_SMALL_INITSIZE, BLOCK_BYTES_MAX);
     space->head = palloc0(size_of_item(LEVELS));
+    space->last = palloc_array(BufferItem *, LEVELS);
+    for (int level = 0; level < LEVELS; level++) space->last[level] = space->head;
     spaces = list_insert_nth(spaces, position_of(key), space);
     MemoryContextSwitchTo(caller);
     return space;
@@ -110,6 +112,10 @@ void buffer_copies_space(Bytes prefix, Bytes source) {
 
 /* `path` gets the last item before the key on each level. */
 static BufferItem *descend(Space *space, Bytes key, BufferItem **path) {
+    if (space->item_count > 0 && bytes_compare(space->last[0]->key, key) < 0) {
+        memcpy(path, space->last, LEVELS * sizeof *path);
+        return path[0];
+    }
     BufferItem *item = space->head;
     for (int level = LEVELS - 1; level >= 0; level--) {
         while (item->next[level] && bytes_compare(item->next[level]->key, key) < 0) item = item->next[level];
@@ -141,7 +147,9 @@ static BufferItem *ensure_item(Space *space, Bytes key) {
     for (int level = 0; level < levels; level++) {
         item->next[level] = path[level]->next[level];
         path[level]->next[level] = item;
+        if (!item->next[level]) space->last[level] = item;
     }
+    space->item_count++;
     Assert(!item->next[0] || bytes_compare(key, item->next[0]->key) < 0);
     if (item->next[0]) item->next[0]->previous = item;
     return item;
@@ -215,6 +223,8 @@ void buffer_clear(Space *space) {
     Assert(written_bytes >= space->written_bytes);
     written_bytes -= space->written_bytes;
     space->written_bytes = 0;
+    space->item_count = 0;
+    for (int level = 0; level < LEVELS; level++) space->last[level] = space->head;
     space->undo = space->undone = NULL;
     memset(space->head, 0, size_of_item(LEVELS));
     MemoryContextReset(space->memory);
@@ -234,16 +244,25 @@ static void load_piece(Space *space, const Pair *pairs, int count) {
     gateway_load(pairs, count);
 }
 
+/* Replicas make a file of each large piece, so the pieces get equal shares. */
+static int keys_of_piece(const Space *space, Bytes first) {
+    if (space_may_store(space, first)) return MERGED_KEYS_MAX;
+    int pieces = (space->item_count + PIECE_KEYS_MAX - 1) / PIECE_KEYS_MAX;
+    return (space->item_count + pieces - 1) / pieces;
+}
+
 void buffer_load(Space *space) {
     if (!buffer_can_load(space)) elog(ERROR, "cannot store rows early that a rollback would have to undo");
-    Pair *pairs = palloc_array(Pair, PIECE_KEYS_MAX);
+    Pair *pairs = palloc_array(Pair, Min(space->item_count, PIECE_KEYS_MAX));
     for (BufferItem *item = space->head->next[0]; item;) {
         int count = 0;
-        for (int size = 0; item && count < PIECE_KEYS_MAX && size < PIECE_BYTES; item = item->next[0]) {
+        int most = keys_of_piece(space, item->key);
+        for (int size = 0; item && count < most; item = item->next[0]) {
             if (!item->write) continue;
+            size += size_in_commit(item);
+            if (count > 0 && size > PIECE_BYTES) break;
             space->first_reader = Max(space->first_reader, item->write->seen_from);
             pairs[count++] = (Pair){item->key, item->write->value.length > 0 ? item->write->value : NO_BYTES};
-            size += size_in_commit(item);
         }
         if (count > 0) load_piece(space, pairs, count);
     }
@@ -252,8 +271,9 @@ void buffer_load(Space *space) {
 }
 
 bool buffer_should_load(const Space *space) {
-    Size enough = written_bytes > CROWDED_BYTES ? CROWDED_LOAD_BYTES : LOAD_BYTES;
-    return buffer_can_load(space) && space->written_bytes >= enough;
+    if (!buffer_can_load(space)) return false;
+    if (written_bytes > CROWDED_BYTES) return space->written_bytes >= CROWDED_LOAD_BYTES;
+    return space->written_bytes >= (space->last_loaded.data ? NEXT_LOAD_BYTES : LOAD_BYTES);
 }
 
 void buffer_relieve(Bytes key) {

@@ -48,6 +48,8 @@ typedef struct Space {
     Size written_bytes;
     MemoryContext memory;
     BufferItem *head;
+    BufferItem **last; /* On each level, so that ascending keys need no search. */
+    int item_count;
     struct Undo *undo;
     struct Undo *undone; /* These have the writes that rollbacks took away. */
     struct Space *older; /* Among the spaces that rollbacks took away. */

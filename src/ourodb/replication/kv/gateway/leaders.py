@@ -40,7 +40,6 @@ class TransactionHandle:
         grants, modes: the name of the grant, and the mode, of each key that it holds.
         leases: by the name of a grant, the time before which all its locks count, even if they are lost.
         writes, anchor: of a commit: the values by key, and the position of the record.
-        loaded: of a load: the values, in the order of the keys.
         is_decided: its client has the outcome, and only its cleanup is left.
         unlocking: how many of its rollbacks to savepoints the leaders have yet to answer.
     """
@@ -52,7 +51,6 @@ class TransactionHandle:
         self.modes: dict[bytes, int] = {}
         self.leases: dict[bytes, int] = {}
         self.writes: dict[bytes, bytes | None] = {}
-        self.loaded: list[bytes | None] = []
         self.anchor = b""
         self.is_decided = False
         self.unlocking = 0
@@ -72,18 +70,9 @@ class TransactionHandle:
         """Where the piece ends that begins at ``start``."""
         end, size = min(end, start + limits.OPEN_PIECE_KEYS_MAX), 0
         for at in range(start, end):
-            value = (self.loaded[at] if self.loaded else self.writes.get(keys[at])) or b""
+            value = self.writes.get(keys[at]) or b""
             size += _KEY_COPIES * len(keys[at]) + len(value) + len(self.anchor) + _INTENT_BYTES
             if size > limits.OPEN_PIECE_BYTES_MAX:
-                return max(at, start + 1)
-        return end
-
-    def load_end(self, keys: list[bytes], start: int, end: int) -> int:
-        """The same for a load, whose keys get neither locks nor intents."""
-        end, size = min(end, start + limits.LOADED_PIECES_MAX * limits.OPEN_PIECE_KEYS_MAX), 0
-        for at in range(start, end):
-            size += len(keys[at]) + len(self.loaded[at] or b"")
-            if size > limits.LOADED_BYTES_MAX:
                 return max(at, start + 1)
         return end
 
@@ -166,7 +155,7 @@ class Leaders:
         assert isinstance(route, RangeRoute)
         return route
 
-    def _range_of(self, key: bytes) -> Range:
+    def range_of(self, key: bytes) -> Range:
         range_ = self._route(position_of(key)).range
         assert range_ is not None
         return range_
@@ -175,18 +164,18 @@ class Leaders:
         """Whether the range of one of these ascending keys has lacked its majority for so long."""
         at = 0
         while self.peers.down_since_ms and at < len(keys):
-            if self._client.is_away(self._range_of(keys[at]), for_ms):
+            if self._client.is_away(self.range_of(keys[at]), for_ms):
                 return True
             at = self.range_end(keys, at, len(keys))
         return False
 
     def range_start(self, keys: list[bytes], at: int) -> int:
         """The index of the first of ascending keys that lies in the same range as this one."""
-        return at and bisect_left(keys, self._range_of(keys[at]).start, 0, at, key=position_of)
+        return at and bisect_left(keys, self.range_of(keys[at]).start, 0, at, key=position_of)
 
     def range_end(self, keys: list[bytes], at: int, end: int) -> int:
         """The index after the last such key, or ``end`` if that is less."""
-        bound = self._range_of(keys[at]).end if at + 1 < end else None
+        bound = self.range_of(keys[at]).end if at + 1 < end else None
         return end if bound is None else bisect_left(keys, bound, at + 1, end, key=position_of)
 
     # Steps

@@ -7,7 +7,7 @@ from functools import partial
 
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Read, SpanRead
-from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.requests import Refused, first_key
 from ourodb.replication.kv.gateway.spaces import (
     ABANDONED,
     BUILDING,
@@ -43,12 +43,10 @@ class Loader:
         self._transactions = transactions
         self._spaces = spaces
 
-    def load(self, keys: list[bytes], values: list[bytes | None], done: Answer) -> None:
-        """Write ascending keys. Raises ``Refused``."""
-        space = keys[0][:SPACE_BYTES]
-        if not keys[-1].startswith(space):
-            raise Refused("the keys of a load lie in several spaces")
-        write = partial(self._transactions.begin().load, keys, values, done)
+    def load(self, piece: bytes, done: Answer) -> None:
+        """Write a piece that ``piece_of`` has checked. Raises ``Refused``."""
+        space = first_key(piece)[:SPACE_BYTES]
+        write = partial(self._transactions.begin().load, piece, done)
         self._check_whole(space)
         if space in self.building:
             write()

@@ -17,6 +17,7 @@ from ourodb.replication.kv.messages.protocol import (
     TOO_LARGE,
     decode_cells,
 )
+from ourodb.storage.records.pieces import cut_piece, encode_piece, is_ordered
 
 HEADER_BYTES: Final[int] = REQUEST.size
 VERB_AT: Final = 8
@@ -156,6 +157,24 @@ def writes_of(cells: list[bytes | None]) -> tuple[list[bytes], list[bytes | None
         keys.sort()
         values = [by_key[key] for key in keys]
     return keys, values
+
+
+def first_key(piece: bytes) -> bytes:
+    return piece[4 : 4 + _number_at(piece, 0)]
+
+
+def piece_of(request: bytes, size: int) -> bytes:
+    """Check the pairs of a load, and return them as a piece. Only those that are wrong or out of order are decoded."""
+    piece = request[HEADER_BYTES:]
+    if size > len(request) or not is_ordered(
+        piece, limits.GATEWAY_KEY_BYTES_MAX, limits.GATEWAY_VALUE_BYTES_MAX
+    ):
+        keys, values = writes_of(cells_of(request, size))
+        piece = encode_piece(keys, values)
+    space = locked_of([first_key(piece)])[0][:SPACE_BYTES]
+    if not cut_piece(piece, size, size, None)[1].startswith(space):
+        raise Refused("the keys of a load lie in several spaces")
+    return piece
 
 
 def _ascend(keys: list[bytes]) -> bool:

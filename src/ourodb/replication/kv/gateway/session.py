@@ -24,14 +24,17 @@ from ourodb.replication.kv.gateway.reads import (
     read_at_once,
 )
 from ourodb.replication.kv.gateway.requests import (
+    HEADER_BYTES,
     VERB_AT,
     Refused,
     Requests,
     bounds_of,
     cells_of,
     fates_of,
+    first_key,
     keys_of,
     locked_of,
+    piece_of,
     slices_of,
     writes_of,
 )
@@ -218,7 +221,7 @@ class Session:
             keys, values = writes_of(cells[2 * self._count :])
             self._commit(fates_of(cells, self._count), keys, values)
         elif verb == LOAD:
-            self._load(cells_of(request, size))
+            self._load(request, size)
         elif verb == SIZE:
             self._measure(keys_of(cells_of(request, size)))
         else:
@@ -352,13 +355,13 @@ class Session:
         elif self._transaction is not None:
             self._transaction.unlock(self._count)
 
-    def _load(self, cells: list[bytes | None]) -> None:
-        if not cells:
+    def _load(self, request: bytes, size: int) -> None:
+        if size == HEADER_BYTES:
             self._reply(OK, 0, ())
             return
-        self._keys = [cells[0] or b""]
-        keys, values = writes_of(cells)
-        self._loader.load(keys, values, self._reply)
+        if len(request) >= HEADER_BYTES + 4 + SPACE_BYTES:
+            self._keys = [first_key(request[HEADER_BYTES : HEADER_BYTES + 4 + SPACE_BYTES])]
+        self._loader.load(piece_of(request, size), self._reply)
 
     def _committing(self, request: bytes) -> SlicedWork[None]:
         """Decode a large commit between other work: a long pause would cost this node's leaders their locks."""

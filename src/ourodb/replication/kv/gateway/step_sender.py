@@ -106,12 +106,7 @@ class StepSender:
             if end < last:
                 self._spans.append((end, last))
             self._in_flight += 1
-            self._send(self.keys[start : self._piece_end(start, end)], start, end)
-
-    def _piece_end(self, start: int, end: int) -> int:
-        if self._step == steps.LOAD and self._leaders.has_release_5:
-            return self._handle.load_end(self.keys, start, end)
-        return self._handle.piece_end(self.keys, start, end)
+            self._send(self.keys[start : self._handle.piece_end(self.keys, start, end)], start, end)
 
     def stop(self) -> None:
         """Send and report nothing more."""
@@ -119,29 +114,13 @@ class StepSender:
 
     def _send(self, piece: list[bytes], start: int, end: int) -> None:
         assert piece == sorted(piece), "the keys of a step ascend"
-        heard = partial(self._heard, piece, start, end)
-        if self._step == steps.LOAD:
-            self._leaders.send(
-                self._handle.request(steps.HOLD, piece[:1]), partial(self._load, piece, start, heard)
-            )
-        else:
-            request = self._handle.request(self._step, piece)
-            request.mode, request.flags, request.at_us = self.mode, self.flags, self.at_us
-            if self._step == steps.RESOLVE and start + len(piece) < end:
-                # The leader must not put it off, since the next piece waits for it.
-                request.mode = LARGE
-            request.xid_or_number = self.holder_xid if self._step == steps.LOCK else self.undo_from
-            self._leaders.send(request, heard)
-
-    def _load(self, piece: list[bytes], start: int, heard: OnReply, held: Reply) -> None:
-        """Write a piece under the grant that it has just got, so that a late copy finds none."""
-        if held.status == steps.DONE and self._done is not None:
-            request = self._handle.request(steps.LOAD, piece)
-            request.values = self._handle.loaded[start : start + len(piece)]
-            request.grants, request.at_us = [held.detail], self._leaders.clock.now_us() + 1
-            self._leaders.send(request, heard)
-        else:
-            heard(held)
+        request = self._handle.request(self._step, piece)
+        request.mode, request.flags, request.at_us = self.mode, self.flags, self.at_us
+        if self._step == steps.RESOLVE and start + len(piece) < end:
+            # The leader must not put it off, since the next piece waits for it.
+            request.mode = LARGE
+        request.xid_or_number = self.holder_xid if self._step == steps.LOCK else self.undo_from
+        self._leaders.send(request, partial(self._heard, piece, start, end))
 
     def _heard(self, piece: list[bytes], start: int, end: int, reply: Reply) -> None:
         status, now_ms = reply.status, self._leaders.peers.now_ms()
@@ -152,7 +131,6 @@ class StepSender:
         may_wait = status == steps.WAITING and (self._step == steps.LOCK or self._leaders.is_ending(reply))
         if status == steps.DONE or may_wait:
             self._progress_ms = now_ms
-        may_repeat = status <= steps.AGAIN or (status == steps.LOST and self._step == steps.LOAD)
         if status == steps.DONE:
             self._resume(start + (len(reply.records) or len(piece)), end)
             if not self._in_flight:
@@ -160,7 +138,7 @@ class StepSender:
         elif is_stuck(self._leaders, self._handle, reply, now_ms - self._progress_ms):
             self._end(Reply(steps.STUCK))
         elif (
-            may_repeat
+            status <= steps.AGAIN
             and now_ms - self._progress_ms < limits.OPEN_PATIENCE_MS
             and not self._is_in_vain(piece)
         ):

@@ -13,6 +13,7 @@ from ourodb.base import limits
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.commit import Attempts, Commit, Commits
 from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
+from ourodb.replication.kv.gateway.load_sender import LoadSender
 from ourodb.replication.kv.gateway.step_sender import (
     Answer,
     StepSender,
@@ -286,18 +287,6 @@ class Transaction:
                 return taken[2]
         return self._taken[-1][2] if self._taken else b""
 
-    def load(self, keys: list[bytes], values: list[bytes | None], answer: Answer) -> None:
-        """Write the values of ascending keys that no transaction locks. After ``OK`` no late copy takes effect."""
-        if not keys:
-            answer(protocol.OK, 0, [])
-            return
-        handle = self._leaders.open()
-        handle.loaded = values
-        StepSender(self._leaders, handle, steps.LOAD, keys, partial(self._loaded, handle, answer)).go_on()
-
-    def _loaded(self, handle: TransactionHandle, answer: Answer, reply: Reply) -> None:
-        self._leaders.end(handle)
-        if reply.status == steps.DONE:
-            answer(protocol.OK, reply.at_us, [])
-        else:
-            answer_failure(answer, reply)
+    def load(self, piece: bytes, answer: Answer) -> None:
+        """Write a piece whose keys no transaction locks. After ``OK`` no late copy takes effect."""
+        LoadSender(self._leaders, piece, answer).go_on()

@@ -49,6 +49,9 @@ SWEEP: Final = 13
 LOCKED: Final = 0
 """In place of a value: the key is only locked."""
 
+PACKED: Final = 1
+"""From ``RELEASE_5`` on, the mode of a ``LOAD`` that has its first and last key, and a packed piece as its value."""
+
 # Statuses
 
 DONE: Final = 0

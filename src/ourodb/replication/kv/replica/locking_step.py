@@ -31,7 +31,7 @@ from ourodb.replication.kv.replica.resolution import resolve
 from ourodb.replication.messages import NotLeading
 from ourodb.replication.ranges.replica.intents import ledger_row, noted
 from ourodb.replication.ranges.replica.locks import Holder, Intent
-from ourodb.replication.ranges.replica.pieces import expanded, ledger_piece, rows_piece
+from ourodb.replication.ranges.replica.pieces import expanded, ledger_piece, loaded_piece, rows_piece
 from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.row_locks import Blocker, RowGrant, RowLocks
 from ourodb.replication.ranges.replica.transaction_records import WRITES, Record, RowPromise
@@ -349,6 +349,9 @@ class LockingStep:
     def _rows(self) -> list[Mutation]:
         keys = list(self._step.request.keys)
         given = list(self._step.request.values)
+        if self._step.kind == steps.LOAD and self._step.request.mode == steps.PACKED:
+            assert isinstance(given[0], bytes)
+            return [loaded_piece(self._incarnation, self._step.positions[0], given[0])]
         values = [value for value in given if not isinstance(value, int)]
         if len(values) < len(keys):
             keys = [key for at, key in enumerate(keys) if not isinstance(given[at], int)]

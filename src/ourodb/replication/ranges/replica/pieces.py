@@ -1,8 +1,8 @@
 """Pieces of PostgreSQL's keys in a range's log: one mutation for all keys of a step.
 
 A piece travels as a mutation of no table, at the position of its first key. It means the same as its *expansion*, a
-mutation for each key. A replica goes by that where a split has cut the piece, and while it fetches its rows. Below
-``RELEASE_5`` a leader logs the expansion itself.
+mutation for each key. A replica goes by that where a split has cut the piece, and while it fetches its rows
+(``within``). Below ``RELEASE_5`` a leader logs the expansion itself.
 
 ===========  ======================================================  =================================================
 incarnation  suffix                                                  record
@@ -19,7 +19,7 @@ block of LZ4.
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import lz4.block
@@ -41,9 +41,8 @@ _HEAD: Final = struct.Struct(">II16s")
 _HEAD_BYTES: Final[int] = _HEAD.size
 
 
-def _packed(keys: Sequence[bytes], values: Sequence[bytes | None]) -> bytes:
-    """The leader compresses once what each link and each log would carry."""
-    piece = encode_piece(keys, values)
+def packed(piece: bytes) -> bytes:
+    """Compress once what each link and each log would carry."""
     if len(piece) < limits.COMPRESSED_PIECE_BYTES_MIN:
         return b"\0" + piece
     block: bytes = lz4.block.compress(piece)
@@ -57,15 +56,20 @@ def _unpacked(suffix: bytes, at: int) -> bytes:
 
 def rows_piece(table: int, keys: Sequence[bytes], values: Sequence[bytes | None], at_us: int = 1) -> Mutation:
     """Return the write of ascending keys."""
-    suffix = table.to_bytes(4, "big") + _packed(keys, values)
+    suffix = table.to_bytes(4, "big") + packed(encode_piece(keys, values))
     return Mutation(ROWS, position_of(keys[0]), [(suffix, record_of(b"." if any(values) else MOVED, at_us))])
+
+
+def loaded_piece(table: int, position: bytes, piece: bytes) -> Mutation:
+    """The same for a ``packed`` piece that has a value, and begins at this position."""
+    return Mutation(ROWS, position, [(table.to_bytes(4, "big") + piece, record_of(b".", 1))])
 
 
 def ledger_piece(
     table: int, ledger: int, transaction: bytes, keys: list[bytes], values: list[bytes | None], row: bytes
 ) -> Mutation:
     """Return the change that gives ascending keys an intent, or deletes theirs."""
-    suffix = _HEAD.pack(table, ledger, transaction) + _packed(keys, values)
+    suffix = _HEAD.pack(table, ledger, transaction) + packed(encode_piece(keys, values))
     return Mutation(LEDGER, position_of(keys[0]), [(suffix, row)])
 
 
@@ -120,6 +124,22 @@ def expanded(mutations: list[Mutation]) -> list[Mutation]:
         else:
             plain.append(mutation)
     return plain
+
+
+def within(mutations: list[Mutation], has: Callable[[bytes], bool]) -> list[Mutation]:
+    """Return the expansion at some positions. A load's large piece stays a piece, since it would hold up the loop."""
+    kept: list[Mutation] = []
+    for mutation in mutations:
+        cells = decode_cells(_unpacked(mutation.writes[0][0], 4)) if mutation.incarnation == ROWS else []
+        if len(cells) <= 2 * limits.OPEN_PIECE_KEYS_MAX or not all(cells):
+            kept += [each for each in expanded([mutation]) if has(each.position)]
+        elif places := [at for at in range(0, len(cells), 2) if has(position_of(cells[at] or b""))]:
+            suffix, record = mutation.writes[0]
+            keys, values = [cells[at] or b"" for at in places], [cells[at + 1] for at in places]
+            kept.append(
+                rows_piece(int.from_bytes(suffix[:4], "big"), keys, values, greatest_timestamp(record))
+            )
+    return kept
 
 
 def write_pieces(rows: Rows, mutations: list[Mutation], now_s: int) -> Wait | None:

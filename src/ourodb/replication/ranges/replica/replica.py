@@ -67,7 +67,7 @@ from ourodb.replication.ranges.replica.lifecycle import ReplicaState, moved
 from ourodb.replication.ranges.replica.lock_lease import LockLease
 from ourodb.replication.ranges.replica.locks import Locks
 from ourodb.replication.ranges.replica.log_retention import LogRetention
-from ourodb.replication.ranges.replica.pieces import expanded, write_pieces
+from ourodb.replication.ranges.replica.pieces import within, write_pieces
 from ourodb.replication.ranges.replica.put_off import PutOff
 from ourodb.replication.ranges.replica.queue import Change, Changes, OnCommitted, entry_of
 from ourodb.replication.ranges.replica.read_gate import ReadGate
@@ -851,7 +851,7 @@ class RangeReplica:
             self.lease.begin(head.stamp)
         mutations = self._changes.made(entry.index, entry.term) or changes_of(entry)
         if head.epoch < self.range.since:
-            mutations = [each for each in expanded(mutations) if self._may_write(each.position)]
+            mutations = within(mutations, self._may_write)
         merged = self.intents.others(mutations)
         if merged and len(merged) < len(mutations):
             self.intents.mark_commits(mutations, merged, self._now_ms)

@@ -43,7 +43,7 @@ from ourodb.replication.ranges.replica.census import NOT_WHOLE
 from ourodb.replication.ranges.replica.clearing import clear, clearings_of
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.entries import State, changes_of, head_of
-from ourodb.replication.ranges.replica.pieces import expanded
+from ourodb.replication.ranges.replica.pieces import ROWS, within, write_pieces
 from ourodb.replication.ranges.replica.snapshot_messages import SnapshotChunk, SnapshotRequest, decode_given
 from ourodb.replication.single_request import Heard
 from ourodb.storage.changes.entries import ALL_COPIED
@@ -333,8 +333,8 @@ class SnapshotFetch:
             for entry in entries:
                 if not entry.kind:
                     # A range that was split off since isn't fetched, and may have its own replica here.
-                    here = [each for each in expanded(changes_of(entry)) if self._range.has(each.position)]
-                    here = [each for each in here if rows.has(each.incarnation)]
+                    here = within(changes_of(entry), self._range.has)
+                    here = [each for each in here if rows.has(each.incarnation) or each.incarnation == ROWS]
                     left.append((here, head_of(entry).stamp // MICROS, None))
                     clearings += clearings_of(entry)
             if wanted.incarnation:
@@ -358,7 +358,10 @@ class SnapshotFetch:
                     partitions.clear()
                     continue
                 mutations, at_s, copied_us = left[0]
-                wait = rows.apply_many(mutations, at_s, copied_us=copied_us) if mutations else None
+                plain = [each for each in mutations if each.incarnation != ROWS]
+                wait = rows.apply_many(plain, at_s, copied_us=copied_us) if plain else None
+                if wait is None:
+                    wait = write_pieces(rows, mutations, at_s)
                 if wait is not None:
                     return wait
                 left.popleft()

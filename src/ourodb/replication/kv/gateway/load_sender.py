@@ -1,0 +1,107 @@
+"""Has the leaders write the piece of one LOAD, through elections, splits and merges.
+
+The piece stays bytes. It is cut into a part for each range and entry, and a part that fails is cut anew. Each part is
+written under a grant that it has just got, so that a late copy finds none.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.replication.kv.gateway.leaders import Leaders
+from ourodb.replication.kv.gateway.requests import first_key, writes_of
+from ourodb.replication.kv.gateway.step_sender import Answer, answer_failure, is_stuck
+from ourodb.replication.kv.messages import protocol, steps
+from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.ranges.client.requests import RETRY_MS
+from ourodb.replication.ranges.replica.pieces import packed
+from ourodb.storage.records.pieces import cut_piece, decode_cells, position_of
+
+
+class LoadSender:
+    """The write of a checked piece whose keys no transaction locks."""
+
+    def __init__(self, leaders: Leaders, piece: bytes, answer: Answer) -> None:
+        self._leaders = leaders
+        self._handle = leaders.open()
+        self._answer: Answer | None = answer
+        self._pieces = [piece]
+        """What is still to be sent, the next one last."""
+        self._in_flight = 0
+        self._progress_ms = leaders.peers.now_ms()
+
+    def go_on(self) -> None:
+        """Send the parts that there is room for, one at a time to each range."""
+        while self._answer is not None and self._pieces and self._in_flight < limits.OPEN_PIECES_AT_ONCE_MAX:
+            piece = self._pieces.pop()
+            end = self._range_end(piece)
+            if end < len(piece):
+                self._pieces.append(piece[end:])
+            self._in_flight += 1
+            hold = self._handle.request(steps.HOLD, [first_key(piece)])
+            self._leaders.send(hold, partial(self._held, piece[:end]))
+
+    def _range_end(self, piece: bytes) -> int:
+        bound, size = self._leaders.range_of(first_key(piece)).end, len(piece)
+        if bound is None or position_of(cut_piece(piece, size, size, None)[1]) < bound:
+            return size
+        return cut_piece(piece, size, size, bound)[0]
+
+    def _held(self, piece: bytes, reply: Reply) -> None:
+        if reply.status != steps.DONE or self._answer is None:
+            self._heard(piece, 0, reply)
+            return
+        keys_max = limits.LOADED_PIECES_MAX * limits.OPEN_PIECE_KEYS_MAX
+        end, last, has_value = cut_piece(piece, keys_max, limits.LOADED_BYTES_MAX, None)
+        request = self._handle.request(steps.LOAD, [first_key(piece), last])
+        if has_value and self._leaders.has_release_5:
+            request.mode, request.values = steps.PACKED, [packed(piece[:end])]
+        else:
+            end = self._listed_end(piece)
+            request.keys, request.values = writes_of(decode_cells(piece[:end]))
+        request.grants, request.at_us = [reply.detail], self._leaders.clock.now_us() + 1
+        self._leaders.send(request, partial(self._heard, piece, end))
+
+    def _listed_end(self, piece: bytes) -> int:
+        """Where a part ends that travels key by key: for an earlier release, or as deletions for a full disk."""
+        end = cut_piece(piece, limits.OPEN_PIECE_KEYS_MAX, limits.OPEN_PIECE_BYTES_MAX, None)[0]
+        keys, values = writes_of(decode_cells(piece[:end]))
+        self._handle.writes = dict(zip(keys, values, strict=True))
+        return cut_piece(piece, self._handle.piece_end(keys, 0, len(keys)), end, None)[0]
+
+    def _heard(self, piece: bytes, end: int, reply: Reply) -> None:
+        if self._answer is None or not reply.is_final:
+            return
+        leaders, now_ms = self._leaders, self._leaders.peers.now_ms()
+        if reply.status == steps.DONE or leaders.is_ending(reply):
+            self._progress_ms = now_ms
+        if reply.status == steps.DONE:
+            self._resume(piece[end:])
+            if not self._in_flight:
+                self._end(reply)
+        elif is_stuck(leaders, self._handle, reply, now_ms - self._progress_ms):
+            self._end(Reply(steps.STUCK))
+        elif (
+            reply.status <= steps.LOST
+            and now_ms - self._progress_ms < limits.OPEN_PATIENCE_MS
+            and not leaders.is_away([first_key(piece)], limits.OPEN_PATIENCE_MS)
+        ):
+            leaders.after(RETRY_MS, partial(self._resume, piece))
+        else:
+            self._end(reply)
+
+    def _resume(self, rest: bytes) -> None:
+        self._in_flight -= 1
+        if rest:
+            self._pieces.append(rest)
+        self.go_on()
+
+    def _end(self, reply: Reply) -> None:
+        answer, self._answer = self._answer, None
+        assert answer is not None, "a load ends once"
+        self._leaders.end(self._handle)
+        if reply.status == steps.DONE:
+            answer(protocol.OK, reply.at_us, [])
+        else:
+            answer_failure(answer, reply)

@@ -1,0 +1,101 @@
+"""Writes a large piece of new keys as one data file, which then needs no log, memtable or flush.
+
+The file is written and ingested in one step of the loop, so it has the effect of a synced batch. A batch takes its
+place whenever that fails, and for some pieces after a file that didn't pay:
+
+- The engine refuses a file while a compaction spans it.
+- A file that older ones span on all lower levels stays on the first, where every fourth causes a compaction.
+- The loop waits for the fsyncs of file, folder and manifest.
+
+The engine never joins files of its last level, so their number has a bound.
+"""
+
+from __future__ import annotations
+
+import os
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, Final
+
+import structlog
+from rocksdict import SstFileWriter
+
+from ourodb.base import limits
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.rocks_setup import LOADING, options_of_rows
+
+log = structlog.get_logger()
+
+LEVELS: Final = 7
+READ_AHEAD_BYTES: Final = 128 << 10
+"""Linux may read no more for one advice."""
+
+
+class SortedFiles:
+    """The writer of one store, whose families are ``columns``."""
+
+    def __init__(self, folder: Path, columns: Sequence[Any]) -> None:
+        self._path = folder / LOADING
+        self._columns = columns
+        self._resting_pieces = 0
+        self._remove()
+
+    def takes(self, piece_bytes: int) -> bool:
+        """Whether the next piece should be a file. Ask once for each."""
+        if piece_bytes < limits.FILE_PIECE_BYTES_MIN:
+            return False
+        if self._resting_pieces:
+            self._resting_pieces -= 1
+            return False
+        size: int = self._columns[DATA].property_int_value("rocksdb.live-sst-files-size")
+        return (
+            sum(map(self._files_at, range(LEVELS))) < limits.SMALL_FILES_MAX + size // limits.USUAL_FILE_BYTES
+        )
+
+    def add(self, keys: list[bytes], records: list[bytes], ingest: Callable[[Path], bool]) -> bool:
+        """Store ascending keys; False if nothing has changed. Raises what ``ingest`` does."""
+        began_s, on_top = time.monotonic(), self._files_at(0)
+        try:
+            is_added = self._write(keys, records) and ingest(self._path)
+        finally:
+            self._remove()
+        if not is_added:
+            self._resting_pieces = limits.REFUSED_REST_PIECES
+        elif self._files_at(0) > on_top:
+            self._resting_pieces = limits.REST_PIECES_MAX
+        else:
+            took_ms = int(1000 * (time.monotonic() - began_s))
+            self._resting_pieces = min(took_ms // limits.SLOW_FILE_MS, limits.REST_PIECES_MAX)
+        return is_added
+
+    def _write(self, keys: list[bytes], records: list[bytes]) -> bool:
+        try:
+            # The engine links the file before it removes this name, which may thus belong to live rows.
+            self._path.unlink(missing_ok=True)
+            writer = SstFileWriter(options_of_rows(is_compressed=True))
+            writer.open(str(self._path))
+            deque(map(writer.__setitem__, keys, records), maxlen=0)
+            writer.finish()
+            self._warm()
+        except Exception as error:
+            # The engine's errors have no class of their own.
+            log.info("a file of loaded rows can't be written", reason=str(error))
+            return False
+        return True
+
+    def _warm(self) -> None:
+        """The writer drops its file from the page cache, where the store expects it."""
+        if hasattr(os, "posix_fadvise"):
+            with self._path.open("rb") as file:
+                for at in range(0, self._path.stat().st_size, READ_AHEAD_BYTES):
+                    os.posix_fadvise(file.fileno(), at, READ_AHEAD_BYTES, os.POSIX_FADV_WILLNEED)
+
+    def _remove(self) -> None:
+        with suppress(OSError):
+            self._path.unlink()
+
+    def _files_at(self, level: int) -> int:
+        return int(self._columns[DATA].property_value(f"rocksdb.num-files-at-level{level}"))
