@@ -54,6 +54,11 @@ def test_both_twins_give_the_same() -> None:
             ("decode_cells", cut, random.choice([0, 0, 1, 5_000])),
             ("positions_in", cut, TABLE, ROW_BYTE),
             ("records_in", cut, b"head"),
+            ("is_ordered", cut, random.randint(7, 9), random.choice([20, 21, 900])),
+            ("is_ordered", python.encode_piece(sorted(keys), values)[: len(cut)], 8, 900),
+            ("is_ordered", python.encode_cells(values), 900, 900),
+            ("cut_piece", cut, random.randrange(9), random.choice([random.randrange(60), 9_000]), None),
+            *[("cut_piece", cut, 9, 9_000, position_of(key)) for key in keys],
             *[("position_of", key) for key in keys],
             *[("key_of", key) for key in stored],
         ]:

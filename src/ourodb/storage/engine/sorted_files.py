@@ -13,11 +13,11 @@ The engine never joins files of its last level, so their number has a bound.
 from __future__ import annotations
 
 import os
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
+from time import monotonic
 from typing import Any, Final
 
 import structlog
@@ -57,7 +57,7 @@ class SortedFiles:
 
     def add(self, keys: list[bytes], records: list[bytes], ingest: Callable[[Path], bool]) -> bool:
         """Store ascending keys; False if nothing has changed. Raises what ``ingest`` does."""
-        began_s, on_top = time.monotonic(), self._files_at(0)
+        began_s, on_top = monotonic(), self._files_at(0)
         try:
             is_added = self._write(keys, records) and ingest(self._path)
         finally:
@@ -67,7 +67,7 @@ class SortedFiles:
         elif self._files_at(0) > on_top:
             self._resting_pieces = limits.REST_PIECES_MAX
         else:
-            took_ms = int(1000 * (time.monotonic() - began_s))
+            took_ms = int(1000 * (monotonic() - began_s))
             self._resting_pieces = min(took_ms // limits.SLOW_FILE_MS, limits.REST_PIECES_MAX)
         return is_added
 

@@ -75,6 +75,13 @@ static struct {
     TimestampTz time;
 } confirmed;
 
+/* The last LOAD, until it is known to have succeeded or a rollback has dropped its space. */
+static struct {
+    SubTransactionId subtransaction;
+    uint32 number;
+    Answer answer;
+} load;
+
 void gateway_init(void) {
     last_heard = shared_memory(sizeof *last_heard);
     pg_atomic_init_u64(last_heard, 0);
@@ -223,7 +230,6 @@ static Wait wait_of(Verb verb) {
     switch (verb) {
     case VERB_LOCK: return WAIT_LOCK;
     case VERB_COMMIT: return WAIT_COMMIT;
-    case VERB_LOAD: return WAIT_LOAD;
     default: return WAIT_READ;
     }
 }
@@ -248,8 +254,20 @@ static Answer accepted(Answer answer) {
     ereport(ERROR, errcode(error_code_of(answer.status)), errmsg("%.*s", message.length, message.data));
 }
 
+/* Raises a failure each time, since an inner savepoint may swallow it. */
+static void await_load(Line *line) {
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    activity_wait(WAIT_LOAD);
+    while (!load.answer.cells.data || load.answer.number != load.number) load.answer = receive(line);
+    activity_end_wait();
+    MemoryContextSwitchTo(caller);
+    pfree(accepted(load.answer).cells.data);
+    memset(&load, 0, sizeof load);
+}
+
 static Line *line_of(Connection connection) {
     Line *line = &lines[connection];
+    if (connection == CONNECTION_MAIN && load.subtransaction != InvalidSubTransactionId) await_load(line);
     if (line->is_open) return line;
     MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
     initStringInfoExt(&line->outbox, 3 * CHUNK_BYTES);
@@ -445,6 +463,7 @@ void gateway_unlock(Connection connection, SubTransactionId first) {
     Line *line = &lines[connection];
     /* The seat may go on, and the cache would never hear of this commit. The postmaster takes this code for a crash. */
     if (line->is_committing && !line->is_broken) _exit(2);
+    if (connection == CONNECTION_MAIN && load.subtransaction >= first) memset(&load, 0, sizeof load);
     if (!gateway_has_locks(connection) || line->savepoint < first) return;
     add_head(line, (Request){.verb = VERB_UNLOCK, .count = first});
     send_outbox(line);
@@ -463,7 +482,9 @@ void gateway_load(const Pair *pairs, int count) {
     line->savepoint = Max(line->savepoint, TopSubTransactionId);
     add_head(line, (Request){.verb = VERB_LOAD, .cell_bytes = size_of_pairs(pairs, count)});
     add_pairs(line, pairs, count);
-    pfree(accepted(await_answer(line)).cells.data);
+    send_outbox(line);
+    load.subtransaction = GetCurrentSubTransactionId();
+    load.number = line->number;
 }
 
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {

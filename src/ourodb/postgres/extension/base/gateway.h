@@ -98,7 +98,7 @@ void gateway_give_back(const Pair *pairs, int count);
 
 bool gateway_has_locks(Connection connection);
 
-/* Writes ascending keys of one new space at once. */
+/* Writes ascending keys of one new space. The next request waits for that, and raises its error. */
 void gateway_load(const Pair *pairs, int count);
 
 /* `fates` pairs spaces with their fates; the keys of `writes` ascend. No interrupt ends the wait for the outcome. */

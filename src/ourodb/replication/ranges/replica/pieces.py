@@ -50,7 +50,7 @@ def packed(piece: bytes) -> bytes:
 
 
 def _unpacked(suffix: bytes, at: int) -> bytes:
-    piece: bytes = lz4.block.decompress(suffix[at + 1 :]) if suffix[at] else suffix[at + 1 :]
+    piece: bytes = lz4.block.decompress(memoryview(suffix)[at + 1 :]) if suffix[at] else suffix[at + 1 :]
     return piece
 
 

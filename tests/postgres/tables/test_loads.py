@@ -1,0 +1,86 @@
+"""Loads of real sizes, which replicas store as files."""
+
+from __future__ import annotations
+
+import io
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg2
+import pytest
+from tests.durability.small_disk import small_disk
+from tests.postgres.rings import postgres_ring
+from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
+
+from ourodb.base import limits
+from ourodb.testing.process import until
+
+__all__ = ["small_disk"]
+pytestmark = pytest.mark.usefixtures("postgres_programs")
+
+FILL = "CREATE TABLE {} AS SELECT id, md5(id::text) FROM generate_series(1, {}) id"
+
+
+def sums(count: int) -> list[tuple[int, int]]:
+    return [(count, count * (count + 1) // 2)]
+
+
+def test_each_number_of_rows_around_the_tiny_bounds(tiny_url, connect):
+    session = connect(tiny_url)
+    run(session, "SET enable_seqscan = off; CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE)")
+    for count in range(1, 40):
+        run(session, "BEGIN; TRUNCATE t")
+        lines = "".join(f"{id}\t{id * 7 % 41}\n" for id in range(1, count + 1))
+        session.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(lines))
+        run(session, "CREATE INDEX built ON t ((-id))")
+        for end in ("COMMIT", "DROP INDEX built"):
+            for condition in ("id > 0", "u > 0", "-id < 0"):
+                assert run(session, f"SELECT count(*), sum(id) FROM t WHERE {condition}") == sums(count)
+            run(session, end)
+
+
+def test_nodes_that_are_killed_amid_a_load_lose_nothing(connect):
+    def await_file(node) -> None:
+        known = set(node.data.glob("*.sst"))
+        until(lambda: set(node.data.glob("*.sst")) - known, lambda: "the load gets no file", PATIENCE_S)
+
+    with postgres_ring(nodes=3) as ring, ThreadPoolExecutor(1) as pool:
+        seated, session = ring.wait_for_postgres(), connect(ring.postgres_url())
+        victim = next(node for node in ring.nodes if node is not seated)
+        loading = pool.submit(run, session, FILL.format("t", 150_000))
+        await_file(victim)
+        victim.kill()
+        loading.result()
+        victim.start()
+        loading = pool.submit(run, session, FILL.format("lost", 3_000_000))
+        await_file(seated)
+        for node in ring.nodes:
+            node.kill()
+        assert isinstance(loading.exception(), psycopg2.Error)
+        ring.make_whole()
+        ring.wait_for_postgres()
+        session = connect(ring.postgres_url())
+        assert run(session, "SELECT count(*), sum(id) FROM t WHERE md5 = md5(id::text)") == sums(150_000)
+        assert outcome(session, "TABLE lost") == "42P01"
+
+
+def test_a_failed_load_is_raised_until_its_table_is_gone(small_disk, monkeypatch, connect):
+    reserve_kib = limits.DISK_FREE_BYTES_MIN >> 10
+    small_disk.leave_free(4 * reserve_kib)
+    monkeypatch.setattr("ourodb.testing.ring.new_folder", lambda: small_disk.path)
+    with postgres_ring() as ring:
+        session = connect(ring.postgres_url())
+        run(session, FILL.format("kept", 1))
+        run(session, "BEGIN; SAVEPOINT before; CREATE TABLE t (padding text)")
+
+        def copy(count: int) -> None:
+            session.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(f"{'x' * 1000}\n" * count))
+
+        copy(1_500)
+        small_disk.leave_free(reserve_kib * 5 // 8)
+        other = connect(ring.postgres_url())
+        until(lambda: outcome(other, "UPDATE kept SET id = 1") == "53100", str, PATIENCE_S, pause_s=0.2)
+        copy(3_000)
+        for _ in range(2):
+            assert outcome(session, "SAVEPOINT after; SELECT count(*) FROM t") == "53100"
+            run(session, "ROLLBACK TO after")
+        assert run(session, "ROLLBACK TO before; SELECT id FROM kept FOR UPDATE") == [(1,)]
