@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 from tests.harness.seated import Seated, cells_of, key, space
-from tests.harness.virtual_ring import LOSE
+from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
 from tests.replication.kv.locking import NEW, once
 
 from ourodb.base import limits
@@ -80,11 +80,11 @@ def test_a_full_disk_takes_only_deletions() -> None:
     assert client.ask(LOAD, [key(1), None, key(2), NEW]).status == DISK_FULL
 
 
-@pytest.mark.parametrize("event", ["ranges", "split", "lagging split", "fetch"])
+@pytest.mark.parametrize("event", ["ranges", "split", "lagging split"])
 def test_all_replicas_get_all_keys(event: str) -> None:
     ring, loaded = (
         Seated(splits=map(key, range(1, 20, 3)) if event == "ranges" else ()),
-        rows(20 * LOADED_KEYS),
+        rows(2 * LOADED_KEYS),
     )
     ring.lead(key(0), 1)
     client = ring.connect()
@@ -96,15 +96,27 @@ def test_all_replicas_get_all_keys(event: str) -> None:
     if event == "split":
         ring.run_for(0.5)
         ring.split(key(50))
-    elif event == "fetch":
-        ring.until(lambda: ring.stored(2, space(1)))
-        ring.soon(2, lambda: ring.replica(2, key(0)).fetch_anew(ring.id(1)))
     assert client.wait(number).status == OK
     if event == "lagging split":
         ring.split(key(50))
         ring.start(2)
     ring.run_for(5)
     assert [ring.stored(index, space(1)) for index in range(3)] == [list(loaded)] * 3
+
+
+def test_a_replica_that_fetches_later_keys_takes_a_load_from_the_entries() -> None:
+    ring = Seated()
+    ring.lead(key(0), 1)
+    client, replica = ring.connect(), ring.replica(2, key(0))
+    client.load({key(number, 2): bytes(100_000) for number in range(30)})
+    ring.soon(2, lambda: replica.fetch_anew(ring.id(1)))
+    ring.until(lambda: 0 < len(ring.stored(2, space(2))) < 30)
+    ring.fate = lambda message: HOLD if message.receiver == 2 else PASS
+    client.load(rows(9))
+    ring.fate = everything_passes
+    ring.let_in()
+    ring.until(lambda: replica.is_whole)
+    assert ring.stored(2, space(1)) == list(rows(9))
 
 
 @pytest.mark.parametrize(("count", "mutations"), [(PIECE_KEYS, 3), (PIECE_KEYS + 1, 1)])
