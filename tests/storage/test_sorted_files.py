@@ -14,6 +14,7 @@ from ourodb.base import limits
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.rocks import RocksStore
 from ourodb.storage.engine.rocks_setup import LOADING
+from ourodb.storage.engine.sorted_files import SortedFiles
 
 pytestmark = pytest.mark.slow
 
@@ -77,6 +78,17 @@ def test_few_files_stay_on_the_first_level(store: RocksStore) -> None:
     assert store.try_to_load([b"a", b"z"], [b"1", b"2"], limits.FILE_PIECE_BYTES_MIN)
     assert gets_file(store, 1)
     assert pieces_before_a_file(store) == limits.REST_PIECES_MAX
+
+
+def test_a_flush_meanwhile_is_no_reason_to_rest(store: RocksStore) -> None:
+    def ingest(path: Path) -> bool:
+        store.load([b"a"], [b"1"], [])
+        list(store.write_out())
+        return store.ingest(path)
+
+    files = SortedFiles(store.path, store._columns)
+    assert files.add(keys_of(1), keys_of(1), ingest)
+    assert files.takes(limits.FILE_PIECE_BYTES_MIN)
 
 
 @pytest.mark.parametrize(("took_s", "batches"), [(0.999, 0), (1, 1), (999, limits.REST_PIECES_MAX)])

@@ -51,20 +51,20 @@ class SortedFiles:
             self._resting_pieces -= 1
             return False
         size: int = self._columns[DATA].property_int_value("rocksdb.live-sst-files-size")
-        return (
-            sum(map(self._files_at, range(LEVELS))) < limits.SMALL_FILES_MAX + size // limits.USUAL_FILE_BYTES
-        )
+        return sum(self._files()) < limits.SMALL_FILES_MAX + size // limits.USUAL_FILE_BYTES
 
     def add(self, keys: list[bytes], records: list[bytes], ingest: Callable[[Path], bool]) -> bool:
         """Store ascending keys; False if nothing has changed. Raises what ``ingest`` does."""
-        began_s, on_top = monotonic(), self._files_at(0)
+        began_s, before = monotonic(), self._files()
         try:
             is_added = self._write(keys, records) and ingest(self._path)
         finally:
             self._remove()
+        after = self._files()
         if not is_added:
             self._resting_pieces = limits.REFUSED_REST_PIECES
-        elif self._files_at(0) > on_top:
+        elif after[0] > before[0] and after[1:] == before[1:]:
+            # A flush may have added to the first level too, so the others tell.
             self._resting_pieces = limits.REST_PIECES_MAX
         else:
             took_ms = int(1000 * (monotonic() - began_s))
@@ -97,5 +97,7 @@ class SortedFiles:
         with suppress(OSError):
             self._path.unlink()
 
-    def _files_at(self, level: int) -> int:
-        return int(self._columns[DATA].property_value(f"rocksdb.num-files-at-level{level}"))
+    def _files(self) -> list[int]:
+        """Their number on each level."""
+        value_of = self._columns[DATA].property_value
+        return [int(value_of(f"rocksdb.num-files-at-level{level}")) for level in range(LEVELS)]
