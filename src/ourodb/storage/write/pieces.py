@@ -39,7 +39,11 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     dead_spans = use.dead_spans
     assert dead_spans is not None
     dead_spans.note_written(keys)
-    if len(keys) >= limits.UNREAD_PIECE_KEYS_MIN and all(records) and _append(store, keys, records):
+    if (
+        len(keys) >= limits.UNREAD_PIECE_KEYS_MIN
+        and all(records)
+        and _append(store, keys, records, len(piece))
+    ):
         return None
     stored = stored_records(store, keys)
     if isinstance(stored, Wait):
@@ -69,12 +73,12 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     return None
 
 
-def _append(store: Store, keys: list[bytes], records: list[bytes | None]) -> bool:
+def _append(store: Store, keys: list[bytes], records: list[bytes | None], piece_bytes: int) -> bool:
     """Write records without a read, if no key lies between them."""
     if not is_empty(store, DATA, keys[0], keys[-1] + b"\x00"):
         return False
     load = getattr(store, "try_to_load", None)
-    if load is None or not load(keys, records):
+    if load is None or not load(keys, records, piece_bytes):
         apply_with_reserve(store, [(DATA, key, records[at]) for at, key in enumerate(keys)])
     return True
 

@@ -48,6 +48,8 @@ typedef struct Space {
     Size written_bytes;
     MemoryContext memory;
     BufferItem *head;
+    BufferItem **last; /* On each level, so that ascending keys need no search. */
+    int item_count;
     struct Undo *undo;
 } Space;
 

@@ -52,6 +52,9 @@ AT_ONCE: Final = 8
 LOCKED: Final = 0
 """In place of a value: the key is only locked."""
 
+PACKED: Final = 1
+"""From ``RELEASE_5`` on, the mode of a ``LOAD`` that has its first and last key, and a packed piece as its value."""
+
 # Statuses
 
 DONE: Final = 0

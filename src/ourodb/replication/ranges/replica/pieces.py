@@ -1,8 +1,8 @@
 """Pieces of PostgreSQL's keys in a range's log: one mutation for all keys of a step.
 
 A piece travels as a mutation of no table, at the position of its first key. It means the same as its *expansion*, a
-mutation for each key. A replica goes by that where a split has cut the piece, and while it fetches its rows. Below
-``RELEASE_5`` a leader logs the expansion itself.
+mutation for each key. A replica goes by that where a split has cut the piece, and while it fetches its rows
+(``within``). Below ``RELEASE_5`` a leader logs the expansion itself.
 
 ===========  ======================================================  =================================================
 incarnation  suffix                                                  record
@@ -19,7 +19,7 @@ block of LZ4.
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 import lz4.block
@@ -50,7 +50,7 @@ def packed(piece: bytes) -> bytes:
 
 
 def _unpacked(suffix: bytes, at: int) -> bytes:
-    piece: bytes = lz4.block.decompress(suffix[at + 1 :]) if suffix[at] else suffix[at + 1 :]
+    piece: bytes = lz4.block.decompress(memoryview(suffix)[at + 1 :]) if suffix[at] else suffix[at + 1 :]
     return piece
 
 
@@ -58,6 +58,11 @@ def rows_piece(table: int, keys: Sequence[bytes], values: Sequence[bytes | None]
     """Return the write of ascending keys."""
     suffix = table.to_bytes(4, "big") + packed(encode_piece(keys, values))
     return Mutation(ROWS, position_of(keys[0]), [(suffix, record_of(b"." if any(values) else MOVED, at_us))])
+
+
+def loaded_piece(table: int, position: bytes, piece: bytes) -> Mutation:
+    """The same for a ``packed`` piece that has a value, and begins at this position."""
+    return Mutation(ROWS, position, [(table.to_bytes(4, "big") + piece, record_of(b".", 1))])
 
 
 def ledger_piece(
@@ -133,6 +138,22 @@ def expanded(mutations: list[Mutation]) -> list[Mutation]:
         else:
             plain.append(mutation)
     return plain
+
+
+def within(mutations: list[Mutation], has: Callable[[bytes], bool]) -> list[Mutation]:
+    """Return the expansion at some positions. A load's large piece stays a piece, since it would hold up the loop."""
+    kept: list[Mutation] = []
+    for mutation in mutations:
+        cells = decode_cells(_unpacked(mutation.writes[0][0], 4)) if mutation.incarnation == ROWS else []
+        if len(cells) <= 2 * limits.OPEN_PIECE_KEYS_MAX or not all(cells):
+            kept += [each for each in expanded([mutation]) if has(each.position)]
+        elif places := [at for at in range(0, len(cells), 2) if has(position_of(cells[at] or b""))]:
+            suffix, record = mutation.writes[0]
+            keys, values = [cells[at] or b"" for at in places], [cells[at + 1] for at in places]
+            kept.append(
+                rows_piece(int.from_bytes(suffix[:4], "big"), keys, values, greatest_timestamp(record))
+            )
+    return kept
 
 
 def write_pieces(rows: Rows, mutations: list[Mutation], now_s: int) -> Wait | None:
