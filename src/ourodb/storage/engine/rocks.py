@@ -47,7 +47,7 @@ from typing import Any, Final, Protocol
 from weakref import WeakSet, ref
 
 import structlog
-from rocksdict import Checkpoint, IngestExternalFileOptions, ReadOptions, WriteBatch, WriteOptions
+from rocksdict import Checkpoint, ReadOptions, WriteBatch, WriteOptions
 
 from ourodb.base import limits
 from ourodb.base.machine import memory_bytes
@@ -55,14 +55,22 @@ from ourodb.base.ports import LATER, DiskRoom, Later, Pairs, Scheduler, Timer, W
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
 from ourodb.storage.engine import inventory, memtables
 from ourodb.storage.engine.backward import backward
-from ourodb.storage.engine.families import DATA, EXPIRY, FIRST_FORMAT, FORMAT, FORMAT_KEY, METADATA, NAMES
+from ourodb.storage.engine.families import DATA, EXPIRY, FORMAT_KEY, METADATA, NAMES
 from ourodb.storage.engine.inventory import Ascending, Compactions, DataFile
 from ourodb.storage.engine.memory import overlaid
 from ourodb.storage.engine.pairs import forward
 from ourodb.storage.engine.readers import OnRead, Readers
 from ourodb.storage.engine.reclaimer import ALL, Reclaimer
 from ourodb.storage.engine.reserve import is_housekeeping, reserve_bytes, space_of
-from ourodb.storage.engine.rocks_setup import FULL_DISK, open_engine, open_synced, write_synced
+from ourodb.storage.engine.rocks_setup import (
+    FULL_DISK,
+    check_format,
+    close_engine,
+    open_engine,
+    open_synced,
+    options_of_ingestion,
+    write_synced,
+)
 from ourodb.storage.engine.row_cache import RowCache
 from ourodb.storage.engine.sorted_files import SortedFiles
 from ourodb.storage.read.frozen import FrozenEngine
@@ -70,8 +78,6 @@ from ourodb.storage.read.frozen import FrozenEngine
 log = structlog.get_logger()
 
 
-ENDED: Final = "Shutdown in progress"
-"""The start of the engine's error after its background work was cancelled."""
 COMPACTION_BYTES: Final = 25 * 64 * 1024 * 1024
 """The engine's default for ``max_compaction_bytes``."""
 _put: Any = setitem
@@ -197,7 +203,7 @@ class RocksStore:
         self._forget_scan: Callable[[ref[Any]], None] = self._scans.discard
         self._memory_bytes = memory_bytes()
         try:
-            self._check_format()
+            check_format(path, columns[METADATA])
             self._synced_file = open_synced(path, self._db)
         except BaseException:
             self._let_go()
@@ -213,7 +219,7 @@ class RocksStore:
         self._compaction_bytes = COMPACTION_BYTES
         self._reclaimer = Reclaimer(path, columns, self._compact, self._release_logs, time.monotonic)
         self._reclaimer.resume()
-        self._sorted_files = SortedFiles(path, columns)
+        self.sorted_files = SortedFiles(path, columns)
 
     # Reading
 
@@ -471,7 +477,7 @@ class RocksStore:
         ):
             return False
         try:
-            files = self._sorted_files
+            files = self.sorted_files
             if (
                 self.read_only is None
                 and files.takes(piece_bytes)
@@ -508,13 +514,8 @@ class RocksStore:
             raise self._refusal()
         if self._dirty:
             self._write_pending()
-        options = IngestExternalFileOptions()
-        options.set_move_files(True)
-        options.set_snapshot_consistency(False)
-        options.set_allow_global_seqno(False)
-        options.set_allow_blocking_flush(False)
         try:
-            self._columns[DATA].ingest_external_file([str(path)], options)
+            self._columns[DATA].ingest_external_file([str(path)], options_of_ingestion())
         except Exception as error:
             if FULL_DISK in str(error):
                 raise self._told(error) from error
@@ -860,13 +861,7 @@ class RocksStore:
         self._handles.clear()
         self._gets.clear()
         self._cache.clear()
-        try:
-            self._db.close()
-        except Exception as error:
-            # What was synced is on disk. An engine whose log couldn't be written says so once more; one that was told
-            # to end its work in the background says that it didn't write out the rows in memory.
-            if not str(error).startswith(ENDED):
-                log.error("the store couldn't be closed in order", reason=str(error))
+        close_engine(self._db)
         del self._db
 
     # Errors and formats
@@ -904,14 +899,3 @@ class RocksStore:
         if "Incomplete" in text or "stall" in text.lower():
             return Overloaded("the store can't take writes this fast; try again")
         return StoreError(f"the storage engine failed: {text}")
-
-    def _check_format(self) -> None:
-        column = self._columns[METADATA]
-        found = column.get(FORMAT_KEY)
-        if found is None:
-            column.put(FORMAT_KEY, str(FIRST_FORMAT).encode())
-        elif not found.isdigit() or int(found) > FORMAT:
-            raise StoreError(
-                f"{self.path} has the store format {found.decode('ascii', 'replace')}, this version of OuroDB reads"
-                f" up to {FORMAT}; start it with the version that wrote it, or a newer one"
-            )

@@ -14,12 +14,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
+import structlog
 from rocksdict import (
     BlockBasedIndexType,
     BlockBasedOptions,
     Cache,
     DBCompressionType,
     DBRecoveryMode,
+    IngestExternalFileOptions,
     Options,
     Rdict,
 )
@@ -27,7 +29,17 @@ from rocksdict import (
 from ourodb.base import limits
 from ourodb.errors import StoreDamaged, StoreError, StoreInUse
 from ourodb.storage.engine import wal
-from ourodb.storage.engine.families import DATA, LOG, METADATA, NAMES, PAST, PAST_SINCE
+from ourodb.storage.engine.families import (
+    DATA,
+    FIRST_FORMAT,
+    FORMAT,
+    FORMAT_KEY,
+    LOG,
+    METADATA,
+    NAMES,
+    PAST,
+    PAST_SINCE,
+)
 
 SYNCED: Final = "SYNCED"
 """File beside RocksDB's own: the last sequence number that is known to be on disk (u64, big-endian)."""
@@ -37,6 +49,11 @@ RECLAIM: Final = "RECLAIM"
 
 LOADING: Final = "LOADING"
 """Another: a data file that the engine is about to ingest (``storage.engine.sorted_files``)."""
+
+ENDED: Final = "Shutdown in progress"
+"""The start of the engine's error after its background work was cancelled."""
+
+log = structlog.get_logger()
 
 COMPACTING_THREAD: Final = "rocksdb:low"
 """The name of the engine's compaction threads in the operating system."""
@@ -99,6 +116,28 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
     return engine
 
 
+def check_format(path: Path, column: Any) -> None:
+    """Refuse the store of a later release; ``column`` is METADATA."""
+    found = column.get(FORMAT_KEY)
+    if found is None:
+        column.put(FORMAT_KEY, str(FIRST_FORMAT).encode())
+    elif not found.isdigit() or int(found) > FORMAT:
+        raise StoreError(
+            f"{path} has the store format {found.decode('ascii', 'replace')}, this version of OuroDB reads"
+            f" up to {FORMAT}; start it with the version that wrote it, or a newer one"
+        )
+
+
+def close_engine(engine: Any) -> None:
+    try:
+        engine.close()
+    except Exception as error:
+        # What was synced is on disk. An engine whose log couldn't be written says so once more; one that was told
+        # to end its work in the background says that it didn't write out the rows in memory.
+        if not str(error).startswith(ENDED):
+            log.error("the store couldn't be closed in order", reason=str(error))
+
+
 def destroy(path: Path) -> None:
     """Delete the engine's files, and no others. Raises StoreError: they are in use, or can't be deleted."""
     try:
@@ -128,6 +167,16 @@ def options_of_rows(*, is_compressed: bool) -> Any:
     options = _options(limits.MEMTABLE_BYTES, Cache(BLOCK_BYTES))
     if not is_compressed:
         options.set_compression_per_level([DBCompressionType.none()])
+    return options
+
+
+def options_of_ingestion() -> Any:
+    """The engine refuses a file that would need a sequence number or a flush."""
+    options = IngestExternalFileOptions()
+    options.set_move_files(True)
+    options.set_snapshot_consistency(False)
+    options.set_allow_global_seqno(False)
+    options.set_allow_blocking_flush(False)
     return options
 
 
