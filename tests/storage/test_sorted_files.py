@@ -14,7 +14,6 @@ from ourodb.base import limits
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.rocks import RocksStore
 from ourodb.storage.engine.rocks_setup import LOADING
-from ourodb.storage.engine.sorted_files import SortedFiles
 
 pytestmark = pytest.mark.slow
 
@@ -86,7 +85,7 @@ def test_a_flush_meanwhile_is_no_reason_to_rest(store: RocksStore) -> None:
         list(store.write_out())
         return store.ingest(path)
 
-    files = SortedFiles(store.path, store._columns)
+    files = store.sorted_files
     assert files.add(keys_of(1), keys_of(1), ingest)
     assert files.takes(limits.FILE_PIECE_BYTES_MIN)
 

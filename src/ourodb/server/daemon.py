@@ -80,7 +80,7 @@ from ourodb.server.net.engine import JOINS, EngineProcess, Hatch, own_address
 from ourodb.server.net.functions import FunctionProcesses
 from ourodb.server.net.garbage import Garbage
 from ourodb.server.net.gate import Gate
-from ourodb.server.net.heap import keep_large_blocks_apart, resident_bytes, share_one_arena
+from ourodb.server.net.heap import LoadHeap, keep_large_blocks_apart, resident_bytes, share_one_arena
 from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom
 from ourodb.server.net.names import Resolver, family_of, resolved
 from ourodb.server.net.peers import PeerTransport
@@ -162,6 +162,7 @@ class Daemon:
             self.functions.check()
         self.admin_port = self.admin.take_port(config.listen, config.admin_port)
         self._handovers: Handovers | None = None
+        self._load_heap = LoadHeap()
         self._postgres: Supervisor | None = None
         if config.postgres:
             from ourodb.postgres.installation import Installation
@@ -603,6 +604,7 @@ class Daemon:
     def check_disk(self) -> None:
         usage = shutil.disk_usage(self.config.data_path)
         self.store.check_disk(usage.free, usage.total)
+        self._load_heap.follow(self.store.sorted_files.large_pieces)
         if self.node.member is not None:
             self.member.change_indexes.free_bytes = usage.free
             vitals.tell(self.member, usage.free, resident_bytes())

@@ -34,6 +34,24 @@ print(resident_bytes() - before)
 """
 
 
+LOAD = """
+from ourodb.server.net.heap import LoadHeap, resident_bytes
+
+heap, before = LoadHeap(), resident_bytes()
+heap.follow(1)
+last = [b"x" * (3 << 20) for _ in range(6)].pop()
+print(resident_bytes() - before >> 20)
+heap.follow(1)
+print(resident_bytes() - before >> 20)
+"""
+
+
+@pytest.mark.slow
+def test_large_blocks_are_kept_only_during_a_load() -> None:
+    during_mib, after_mib = map(int, subprocess.check_output([sys.executable, "-c", LOAD]).split())
+    assert during_mib > 15 > 6 > after_mib
+
+
 @pytest.mark.slow
 def test_a_cache_that_another_thread_refills_takes_no_more_memory() -> None:
     assert int(subprocess.check_output([sys.executable, "-c", REFILL])) < 8 << 20

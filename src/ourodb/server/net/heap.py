@@ -26,6 +26,9 @@ LARGE_BLOCK_BYTES: Final = 1 << 20
 SPARE_BYTES: Final = 8 << 20
 """Above what the responses of one loop pass take. With less, each pass returns its pages and faults them in again."""
 
+LOAD_FACTOR: Final = 4
+"""Both are so much greater during a load, whose pieces of up to 3 MiB are copied a dozen times."""
+
 M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
 M_ARENA_MAX: Final = -8
@@ -34,14 +37,33 @@ SETTINGS: Final = ("MALLOC_MMAP_THRESHOLD_", "GLIBC_TUNABLES")
 """The environment variables by which the operator sets the threshold instead."""
 
 
-def keep_large_blocks_apart(environment: Mapping[str, str] = os.environ) -> bool:
+def keep_large_blocks_apart(environment: Mapping[str, str] = os.environ, factor: int = 1) -> bool:
     """Set the threshold, and return whether that worked: only glibc has one."""
     if any(name in environment for name in SETTINGS):
         return False
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False
-    return bool(mallopt(M_MMAP_THRESHOLD, LARGE_BLOCK_BYTES) and mallopt(M_TRIM_THRESHOLD, SPARE_BYTES))
+    return bool(
+        mallopt(M_MMAP_THRESHOLD, factor * LARGE_BLOCK_BYTES)
+        and mallopt(M_TRIM_THRESHOLD, factor * SPARE_BYTES)
+    )
+
+
+class LoadHeap:
+    """Reuses large blocks while PostgreSQL loads: mapping each anew would take a fifth of the node's time."""
+
+    def __init__(self) -> None:
+        self._pieces = 0
+        self._is_loading = False
+
+    def follow(self, pieces: int) -> None:
+        """Take the store's count of large pieces, every few seconds."""
+        was_loading, self._is_loading, self._pieces = self._is_loading, pieces != self._pieces, pieces
+        if self._is_loading:
+            keep_large_blocks_apart(factor=LOAD_FACTOR)
+        elif was_loading and keep_large_blocks_apart():
+            ctypes.CDLL(None).malloc_trim(0)
 
 
 def share_one_arena(environment: Mapping[str, str] = os.environ) -> None:

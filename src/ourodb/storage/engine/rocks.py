@@ -208,7 +208,7 @@ class RocksStore:
         self._compaction_bytes = COMPACTION_BYTES
         self._reclaimer = Reclaimer(path, columns, self._compact, self._release_logs, time.monotonic)
         self._reclaimer.resume()
-        self._sorted_files = SortedFiles(path, columns)
+        self.sorted_files = SortedFiles(path, columns)
 
     # Reading
 
@@ -441,7 +441,7 @@ class RocksStore:
         ):
             return False
         try:
-            files = self._sorted_files
+            files = self.sorted_files
             if (
                 self.read_only is None
                 and files.takes(piece_bytes)

@@ -38,6 +38,7 @@ class SortedFiles:
     """The writer of one store, whose families are ``columns``."""
 
     def __init__(self, folder: Path, columns: Sequence[Any]) -> None:
+        self.large_pieces = 0
         self._path = folder / LOADING
         self._columns = columns
         self._resting_pieces = 0
@@ -47,6 +48,7 @@ class SortedFiles:
         """Whether the next piece should be a file. Ask once for each."""
         if piece_bytes < limits.FILE_PIECE_BYTES_MIN:
             return False
+        self.large_pieces += 1
         if self._resting_pieces:
             self._resting_pieces -= 1
             return False
