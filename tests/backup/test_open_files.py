@@ -15,8 +15,7 @@ from rocksdict import Options, Rdict
 from ourodb.backup.contents.files import run_of
 from ourodb.backup.snapshot import STORE, open_snapshot
 from ourodb.errors import StoreDamaged, StoreError
-from ourodb.storage.engine.families import DATA, METADATA, NAMES
-from ourodb.storage.engine.rocks import FORMAT, FORMAT_KEY
+from ourodb.storage.engine.families import DATA, FORMAT, FORMAT_KEY, METADATA, NAMES
 
 pytestmark = pytest.mark.slow
 

@@ -188,8 +188,7 @@ def _load(node: NodeProcess, count: int) -> dict[int, str]:
 
 def test_a_store_of_a_newer_format_is_refused(tmp_path: Path) -> None:
     """Broken, an older version writes its own format into a newer store, and both are lost."""
-    from ourodb.storage.engine.families import METADATA
-    from ourodb.storage.engine.rocks import FORMAT, FORMAT_KEY
+    from ourodb.storage.engine.families import FORMAT, FORMAT_KEY, METADATA
 
     store = open_store(tmp_path / "store")
     store.apply([(METADATA, FORMAT_KEY, str(FORMAT + 1).encode())])

@@ -96,6 +96,8 @@ class Store:
         """The answer's moment, cells and flags."""
         if moment != NEWEST:
             moment = min(moment & ~PROPOSED or self.now_us, self.now_us)
+        if verb == protocol.MOMENT:
+            return moment, protocol.encode_cells([self.now_us.to_bytes(8, "big"), bytes(8)]), 0
         if verb != SCAN:
             return moment, protocol.encode_cells(map(self.at(moment).get, cells[: self.rows_max])), 0
         assert cells == sorted(cells)

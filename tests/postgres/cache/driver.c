@@ -10,6 +10,7 @@
 #include "base/cache_map.c"
 #include "base/cache_pages.c"
 #include "base/gateway.c"
+#include "base/ticks.c"
 #include "transaction/cached_reads.c"
 #include "transaction/neighbours.c"
 
@@ -100,6 +101,8 @@ int main(int count, char **arguments) {
     MaxBackends = count - 2;
     uses_cache = true;
     last_heard = shared_memory(sizeof *last_heard);
+    least_proposal = shared_memory(sizeof *least_proposal);
+    ticks_init();
     neighbours_init();
     on_startup();
     for (int i = 1; i < count; i++) {

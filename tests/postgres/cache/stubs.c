@@ -9,7 +9,7 @@ static TimestampTz wall_time;
 static TimestampTz statement_time;
 static jmp_buf on_error;
 
-MemoryContext CurrentMemoryContext, TopMemoryContext;
+MemoryContext CurrentMemoryContext, TopMemoryContext, TopTransactionContext;
 int MaxBackends, MyProcNumber, NBuffers = 1;
 bool ExitOnAnyError, IsUnderPostmaster;
 volatile uint32 InterruptHoldoffCount;

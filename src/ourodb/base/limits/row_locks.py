@@ -90,11 +90,6 @@ COMMIT_WAIT_MS_MAX: Final = 2_000
 KEEPER_CEILING_US: Final = 500_000
 """How far ahead the keeper stores its ceiling. Its successor waits so long at most."""
 
-TICK_PAUSE_MS: Final = 1
-TICK_WAITERS_MIN: int = 4
-TICK_WAITERS_MAX: int = 12
-"""After a tick with the first number of waiters, the next one pauses until it has the second."""
-
 RESOLUTION_DELAY_MS_MAX: Final = 50
 """How long a resolution for which nobody waits may wait for its range's next entry."""
 

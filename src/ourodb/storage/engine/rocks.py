@@ -478,11 +478,8 @@ class RocksStore:
             return False
         try:
             files = self.sorted_files
-            if (
-                self.read_only is None
-                and files.takes(piece_bytes)
-                and files.add(keys, records, self._ingest_last)
-            ):
+            is_file = self.read_only is None and files.takes(piece_bytes)
+            if is_file and files.add(keys, records, self._ingest_last):
                 self.puts += len(keys)
             else:
                 self.load(keys, records, [])
@@ -674,8 +671,8 @@ class RocksStore:
         if self._trouble is Trouble.FULL:
             self._fail_gathered(self._refusal())
         else:
-            gathered, self._gathered = self._gathered, []
-            self._waiting.extend(gathered)
+            self._waiting.extend(self._gathered)
+            self._gathered = []
             self._flush_on()
 
     def _fail_gathered(self, error: OuroError) -> None:

@@ -11,6 +11,7 @@
 #include "cache.h"
 #include "shared_memory.h"
 #include "termination.h"
+#include "ticks.h"
 
 #include "access/subtrans.h"
 #include "access/xact.h"
@@ -66,6 +67,7 @@ static char *seat;
 static int keys_max;
 static Line lines[CONNECTION_REPAIRS + 1];
 static pg_atomic_uint64 *last_heard;
+static pg_atomic_uint64 *least_proposal; /* The gateway may move an earlier one. */
 static uint64 wait_count;
 
 /* The last moment that the gateway has closed for this backend. */
@@ -85,6 +87,8 @@ static struct {
 void gateway_init(void) {
     last_heard = shared_memory(sizeof *last_heard);
     pg_atomic_init_u64(last_heard, 0);
+    least_proposal = shared_memory(sizeof *least_proposal);
+    ticks_init();
     DefineCustomStringVariable("ourodb.socket", "The socket through which this server reaches its node.", NULL,
                                &socket_path, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
     DefineCustomIntVariable("ourodb.keys_max", "The keys that a transaction may lock and write.", NULL, &keys_max,
@@ -326,16 +330,32 @@ static bool is_confirmed(Moment moment) {
            i64abs(GetCurrentTimestamp() - confirmed.time) < CONFIRMED_US;
 }
 
+static void ask_for_moment(Moment *moment) {
+    Line *line = line_of(CONNECTION_MAIN);
+    add_head(line, (Request){.verb = VERB_MOMENT, .moment = *moment});
+    Answer answer = accepted(await_answer(line));
+    hear(bytes_word(take_cell(&answer), 0));
+    pg_atomic_monotonic_advance_u64(least_proposal, bytes_word(take_cell(&answer), 0));
+    close_moment(moment, answer.moment);
+}
+
+static Moment as_heard(const Moment *moment) {
+    Moment heard = gateway_last_heard();
+    return Min(moment_time(*moment), heard);
+}
+
 void gateway_fix_moment(Moment *moment) {
     if (!moment_is_open(*moment)) return;
     if (is_confirmed(*moment)) {
-        Moment heard = gateway_last_heard();
-        *moment = Min(moment_time(*moment), heard);
+        *moment = as_heard(moment);
         return;
     }
-    Line *line = line_of(CONNECTION_MAIN);
-    add_head(line, (Request){.verb = VERB_MOMENT, .moment = *moment});
-    close_moment(moment, accepted(await_answer(line)).moment);
+    /* A wait for a load must not hold the others up. */
+    line_of(CONNECTION_MAIN);
+    ticks_share(ask_for_moment, moment);
+    if (!moment_is_open(*moment)) return;
+    if (moment_time(*moment) < pg_atomic_read_u64(least_proposal)) ask_for_moment(moment);
+    else close_moment(moment, as_heard(moment));
 }
 
 int gateway_level(void) {

@@ -38,6 +38,10 @@ class SeatClock:
         if from_us < to_us:
             self._skipped_us = (from_us if last_us < from_us else min(first_us, from_us)), max(last_us, to_us)
 
+    @property
+    def least_proposal_us(self) -> int:
+        return max(self.opened_us, self._skipped_us[1])
+
     def moment_for(self, proposed_us: int) -> int:
         first_us, last_us = self._skipped_us
         return min(max(proposed_us, self.opened_us, last_us if first_us <= proposed_us else 0), self.now_us())

@@ -256,8 +256,6 @@ class Session:
 
     def _read(self, cells: list[bytes | None]) -> None:
         self._keys = bounds_of(cells) if self._verb == SCAN else keys_of(cells)
-        if self._verb == MOMENT:
-            self._keys = []
         if self._moment == NEW or self._moment >= PROPOSED:
             self._context.ticks.ask(0, self._ticked)
         elif self._moment > self._ranges.clock.now_us():
@@ -281,6 +279,10 @@ class Session:
 
     def _read_as_of(self, at_us: int) -> None:
         """Raises ``Refused``."""
+        if self._verb == MOMENT:
+            times = self._ranges.clock.now_us(), self._ranges.clock.least_proposal_us
+            self._finish(OK, encode_cells([each.to_bytes(8, "big") for each in times]), 0)
+            return
         if not self._keys:
             self._finish(OK, b"", 0)
             return

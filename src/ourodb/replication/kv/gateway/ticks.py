@@ -2,14 +2,11 @@
 
 One tick is under way at a time, for all who have asked before it left. Its answer also confirms that no later seat has
 opened, since every range logs a seat before that. Below ``RELEASE_5`` a tick confirms only this.
-
-A tick costs more than a short query. So after one that several have shared, readers wait a millisecond for company.
 """
 
 from __future__ import annotations
 
 from ourodb.base import limits
-from ourodb.base.alarm import Alarm
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.messages.read_messages import (
@@ -33,27 +30,15 @@ class Ticks:
         self._asking: list[OnAnswer] = []
         self._wishes = self._asked_wishes = 0
         self._asked_ms = 0
-        self._is_due = self._is_pausing = False
-        self._pause = Alarm(self._client.scheduler, limits.TICK_PAUSE_MS, self._end_pause)
 
     def ask(self, wishes: int, done: OnAnswer) -> None:
         """Call ``done`` with the answer to the next tick, which the clock has heard; or with its failure."""
+        if not self._waiting and not self._asking:
+            self._client.range_store.at_end(self._begin)
         self._waiting.append(done)
         self._wishes |= wishes
-        self._plan()
-
-    def _plan(self) -> None:
-        may_pause = self._is_pausing and not self._wishes and len(self._waiting) < limits.TICK_WAITERS_MAX
-        if self._waiting and not (self._asking or self._is_due or may_pause):
-            self._is_due = True
-            self._client.range_store.at_end(self._begin)
-
-    def _end_pause(self) -> None:
-        self._is_pausing = False
-        self._plan()
 
     def _begin(self) -> None:
-        self._is_due = False
         self._asked_ms, self._asked_wishes = self._client.peers.now_ms(), 0
         self._send()
 
@@ -78,10 +63,8 @@ class Ticks:
             self._client.scheduler.after(RETRY_MS, self._send)
             return
         asking, self._asking = self._asking, []
-        if len(asking) + len(self._waiting) >= limits.TICK_WAITERS_MIN:
-            self._is_pausing = True
-            self._pause.arm()
-        self._plan()
+        if self._waiting:
+            self._client.range_store.at_end(self._begin)
         for done in asking:
             done(answer)
 

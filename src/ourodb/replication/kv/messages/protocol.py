@@ -29,7 +29,9 @@ ANSWER: Final = struct.Struct(">IIBxHQ")
 HELLO: Final = 1
 """The first request; ``moment`` is the seat's number. The gateway of another seat closes the connection."""
 MOMENT: Final = 2
-"""Answers with the moment that a read would get."""
+"""Answers with the moment that a read would get. Two cells (u64) serve clients that have waited for this request: a new
+moment, and the time from which a proposal needs no change.
+"""
 GET: Final = 3
 """Cells: keys. Answers with the moment, and the value of each key or null; with ``MORE``, only of the first ones."""
 SCAN: Final = 4

@@ -114,6 +114,8 @@ class WriteServer:
                 answers.add(at, NotLeading(0))
             elif isinstance(item, (bytes, list, tuple)):
                 self.write(replica, item, partial(answers.written, at))
+            elif isinstance(item, RowRequest):
+                self._lock_server.serve(replica, item, partial(answers.add, at))
             elif isinstance(item, Bundle):
                 self.write(replica, item.mutations, partial(answers.written, at), is_bundle=True)
             elif isinstance(item, Command):
@@ -129,8 +131,6 @@ class WriteServer:
                 self._branches.lock(replica, item, partial(answers.add, at))
             elif isinstance(item, Prepare):
                 self._branches.prepare(item, partial(answers.add, at))
-            elif isinstance(item, RowRequest):
-                self._lock_server.serve(replica, item, partial(answers.add, at))
             else:
                 assert isinstance(item, Restore)
                 self.write(replica, item.mutations, partial(answers.written, at), keeps_times=True)

@@ -1,0 +1,92 @@
+/* Backends take turns to ask for a tick, since the gateway's request costs more than a short query.
+ *
+ * One backend asks for all that have come before it left. No lock is held, and nobody waits for long: if that backend is
+ * stopped or fails, the others ask by themselves. So does a backend whose last request was slow, as over a far link.
+ */
+
+#include "ticks.h"
+
+#include <linux/futex.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "bounds.h"
+#include "shared_memory.h"
+
+#include "datatype/timestamp.h"
+#include "port/atomics.h"
+
+/* A state is the number of a turn, which rises by TURN and wraps, plus its stage. */
+enum { FREE, GATHERING, ASKING, TURN = 4 };
+
+static struct {
+    pg_atomic_uint32 state;
+    pg_atomic_uint32 answered; /* The turn after the last that has had its answer. */
+    pg_atomic_uint32 served;   /* How many have waited for that one. */
+} *turns;
+static bool was_slow;
+
+void ticks_init(void) { turns = shared_memory(sizeof *turns); }
+
+static uint32 turn_of(uint32 state) { return state - state % TURN; }
+
+static bool is_later(uint32 turn, uint32 other) { return (int32)(turn - other) > 0; }
+
+static int64 monotonic_us(void) {
+    struct timespec now;
+    clock_gettime(CLOCK_MONOTONIC, &now);
+    return now.tv_sec * USECS_PER_SEC + now.tv_nsec / 1000;
+}
+
+/* Unlike a condition variable, it wakes all waiters of a turn with one system call. */
+static int futex(int operation, uint32 value, const struct timespec *until, uint32 turn) {
+    return syscall(SYS_futex, &turns->state, operation, value, until, NULL, 1 << (turn / TURN % 2));
+}
+
+static bool move(uint32 from, uint32 to) { return pg_atomic_compare_exchange_u32(&turns->state, &from, to); }
+
+static void end_turn(uint32 state) {
+    uint32 turn = turn_of(state);
+    if (!move(state, turn + TURN)) return;
+    pg_atomic_write_u32(&turns->served,
+                        futex(FUTEX_WAKE_BITSET, INT_MAX, NULL, turn) + futex(FUTEX_WAKE_BITSET, 1, NULL, turn + TURN));
+}
+
+static void ask_alone(void (*ask)(uint64 *), uint64 *moment) {
+    int64 began_us = monotonic_us();
+    ask(moment);
+    was_slow = monotonic_us() - began_us > TICK_PATIENCE_US;
+}
+
+static void ask_for_all(uint32 turn, void (*ask)(uint64 *), uint64 *moment) {
+    uint32 served = pg_atomic_read_u32(&turns->served);
+    if (served >= TICK_CROWD_MIN && served < TICK_CROWD_MAX) usleep(TICK_GATHERING_US);
+    move(turn + GATHERING, turn + ASKING);
+    ask_alone(ask, moment);
+    if (pg_atomic_read_u32(&turns->state) == turn + ASKING)
+        pg_atomic_write_membarrier_u32(&turns->answered, turn + TURN);
+    end_turn(turn + ASKING);
+}
+
+void ticks_share(void (*ask)(uint64 *), uint64 *moment) {
+    uint32 state = pg_atomic_read_membarrier_u32(&turns->state);
+    uint32 needed = turn_of(state) + (state % TURN == ASKING ? TURN : 0);
+    int64 until_us = monotonic_us() + TICK_PATIENCE_US;
+    struct timespec until = {until_us / USECS_PER_SEC, until_us % USECS_PER_SEC * 1000};
+    while (!was_slow) {
+        state = pg_atomic_read_membarrier_u32(&turns->state);
+        if (is_later(pg_atomic_read_membarrier_u32(&turns->answered), needed)) return;
+        if (state % TURN == FREE) {
+            if (!move(state, state + GATHERING)) continue;
+            ask_for_all(state, ask, moment);
+            return;
+        }
+        if (is_later(turn_of(state), needed)) needed = turn_of(state);
+        if (futex(FUTEX_WAIT_BITSET, state, &until, needed) < 0 && errno != EAGAIN && errno != EINTR) {
+            end_turn(state);
+            break;
+        }
+    }
+    ask_alone(ask, moment);
+}
