@@ -131,3 +131,10 @@ def test_a_checkpoint_has_the_files_before_it(store: RocksStore) -> None:
     assert gets_file(store, 2)
     with closing(open_store(store.path / "copy")) as copy:
         assert [has(copy, 1), has(copy, 2)] == [True, False]
+
+
+def test_no_file_follows_a_slow_fsync(store: RocksStore) -> None:
+    store.sorted_files.sync_s = limits.SLOW_FILE_MS
+    assert not gets_file(store, 1)
+    store.sync_now()
+    assert gets_file(store, 2)

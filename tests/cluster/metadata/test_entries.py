@@ -158,3 +158,13 @@ def test_memory_and_disk_agree_whatever_consensus_asks_for(steps: list[tuple[str
         assert again.stored == log.stored
         indexes = [kept.index for kept in again.stored.entries]
         assert indexes == list(range(log.snapshot.index + 1, log.last_index + 1))
+
+
+def test_an_entry_brings_its_term_back_after_a_gap_in_the_write_ahead_log() -> None:
+    store = MemoryStore()
+    log = begun(store)
+    earlier = store.get(METADATA, STATE_KEY)
+    log.write(Persist(2, ME, None, (), None))
+    store.apply([(METADATA, STATE_KEY, earlier)])
+    log.write(Persist(2, ME, None, (entry(2, 2),), None))
+    assert reopened(store).stored == log.stored

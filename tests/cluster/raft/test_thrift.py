@@ -50,12 +50,14 @@ def test_the_second_check_replaces_a_silent_follower(group, reads):
     (leader,) = group.leaders()
     next(machine for machine in write(group) if machine is not leader).crash()
     leader.take((leader.read(group.now_ms) if reads else leader.up.propose(group.now_ms, b"row"))[1])
+    due_ms = leader.up.next_deadline_ms
     for _ in range(2):
         group.settle()
         assert leader.up.awaits_quickest
-        leader.take(leader.up.check_thrift(group.now_ms))
+        leader.take(leader.up.check_thrift(group.now_ms + 1))
     group.settle()
     assert (leader.reads, leader.up.commit) == ({}, leader.up.last_index)
+    assert leader.up.next_deadline_ms == due_ms
 
 
 def test_a_spared_follower_takes_the_lead_at_once(group):

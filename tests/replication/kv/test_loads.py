@@ -126,3 +126,12 @@ def test_only_a_large_piece_stays_one_when_it_is_cut(count: int, mutations: int)
     assert len(kept) == mutations
     assert [each.encode() for each in expanded(kept)] == [each.encode() for each in expanded(whole)[1:]]
     assert not within(whole, lambda position: False)
+
+
+def test_a_part_that_takes_too_long_gets_smaller() -> None:
+    ring, loaded = Seated(), {key(at): Random(at).randbytes(100_000) for at in range(20)}
+    ring.lead(key(0), 1)
+    ring.fate = lambda message: LOSE if len(message.body) > limits.MIB else PASS
+    client = ring.connect()
+    client.load(loaded)
+    assert client.get(key(0), key(19)) == [loaded[key(0)], loaded[key(19)]]

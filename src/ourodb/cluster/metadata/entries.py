@@ -163,7 +163,13 @@ class EntryLog:
             StoreError, Overloaded: nothing was written.
         """
         writes: list[Write] = []
-        if persist.term != self.term or persist.vote != self.vote or persist.snapshot is not None:
+        # A power failure may lose an earlier write and keep this one, so a term's first entry repeats it.
+        has_new_term = bool(persist.entries) and persist.entries[-1].term != self.term_at(self.last_index)
+        if (
+            has_new_term
+            or (persist.term, persist.vote) != (self.term, self.vote)
+            or persist.snapshot is not None
+        ):
             writes.append((METADATA, self._state_key, _encode_state(persist.term, persist.vote)))
         entries, snapshot = self._entries, self.snapshot
         if persist.truncate_from is not None and persist.truncate_from <= self.last_index:

@@ -259,7 +259,10 @@ class Leadership:
     def check_thrift(self, now_ms: int, commit: int) -> None:
         """See ``Raft.check_thrift``."""
         if commit < self._checked[0] or self._rounds.confirmed < self._checked[1]:
+            # The heartbeat's timer also checks the quorum, so it keeps its time.
+            due_ms = self.heartbeat_at_ms
             self.beat(now_ms, commit)
+            self.heartbeat_at_ms = due_ms
         self._checked = self._log.last_index, self._rounds.asked
 
     # --- rest

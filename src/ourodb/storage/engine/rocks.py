@@ -712,7 +712,9 @@ class RocksStore:
     def _sync_log(self) -> int:
         """Fsync the write-ahead log. Returns the sequence number up to which it is on disk."""
         sequence: int = self._db.latest_sequence_number()
+        began_s = time.monotonic()
         self._db.flush_wal(True)
+        self.sorted_files.sync_s = time.monotonic() - began_s
         return sequence
 
     def _record_synced(self, sequence: int) -> None:

@@ -39,6 +39,8 @@ class SortedFiles:
 
     def __init__(self, folder: Path, columns: Sequence[Any]) -> None:
         self.large_pieces = 0
+        self.sync_s = 0.0
+        """What the last fsync of the write-ahead log took."""
         self._path = folder / LOADING
         self._columns = columns
         self._resting_pieces = 0
@@ -49,6 +51,8 @@ class SortedFiles:
         if piece_bytes < limits.FILE_PIECE_BYTES_MIN:
             return False
         self.large_pieces += 1
+        if 1000 * self.sync_s > limits.SLOW_FILE_MS:
+            return False
         if self._resting_pieces:
             self._resting_pieces -= 1
             return False

@@ -266,7 +266,9 @@ static Answer accepted(Answer answer) {
 }
 
 /* Raises a failure each time, since an inner savepoint may swallow it. */
-static void await_load(Line *line) {
+void gateway_await_load(void) {
+    if (load.subtransaction == InvalidSubTransactionId) return;
+    Line *line = &lines[CONNECTION_MAIN];
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     activity_wait(WAIT_LOAD);
     while (!load.answer.cells.data || load.answer.number != load.number) load.answer = receive(line);
@@ -278,7 +280,7 @@ static void await_load(Line *line) {
 
 static Line *line_of(Connection connection) {
     Line *line = &lines[connection];
-    if (connection == CONNECTION_MAIN && load.subtransaction != InvalidSubTransactionId) await_load(line);
+    if (connection == CONNECTION_MAIN) gateway_await_load();
     if (line->is_open) return line;
     MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
     initStringInfoExt(&line->outbox, 3 * CHUNK_BYTES);
@@ -351,7 +353,7 @@ void gateway_fix_moment(Moment *moment) {
         return;
     }
     /* A wait for a load must not hold the others up. */
-    line_of(CONNECTION_MAIN);
+    gateway_await_load();
     ticks_share(ask_for_moment, moment);
     if (!moment_is_open(*moment)) return;
     if (moment_time(*moment) < pg_atomic_read_u64(least_proposal)) ask_for_moment(moment);

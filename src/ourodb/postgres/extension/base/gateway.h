@@ -100,6 +100,8 @@ bool gateway_has_locks(Connection connection);
 
 /* Writes ascending keys of one new space. The next request waits for that, and raises its error. */
 void gateway_load(const Pair *pairs, int count);
+/* So does this, at a statement's end, so that the error meets the right savepoint. */
+void gateway_await_load(void);
 
 /* `fates` pairs spaces with their fates; the keys of `writes` ascend. No interrupt ends the wait for the outcome. */
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count);

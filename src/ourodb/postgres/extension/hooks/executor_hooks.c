@@ -116,6 +116,7 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     {
         next_run(query, direction, count);
         claims_settle();
+        gateway_await_load();
     }
     PG_CATCH();
     {
@@ -156,6 +157,7 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
         if (statement.copied) copying_finish(!IsInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL));
         claims_settle();
         if (statement_is(T_AlterTableStmt)) build_after_alter((AlterTableStmt *)utility);
+        gateway_await_load();
     }
     PG_CATCH();
     {

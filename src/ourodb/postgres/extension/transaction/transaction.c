@@ -292,6 +292,7 @@ void transaction_commit(void) {
         bool is_large = buffer_written_bytes() > LARGE_COMMIT_BYTES || buffer_is_full();
         if (space_is_private(space) && (space->last_loaded.data || is_large)) buffer_load(space);
     }
+    gateway_await_load();
     if (transaction.changes_catalog) raise_ddl_barriers();
     Pair *writes = palloc_array(Pair, list_writes(NULL));
     Moment time = commit_in_store(fates, fate_count, writes, list_writes(writes));

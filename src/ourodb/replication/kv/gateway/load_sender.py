@@ -29,6 +29,7 @@ class LoadSender:
         self._pieces = [piece]
         """What is still to be sent, the next one last."""
         self._in_flight = 0
+        self._bytes_max = limits.LOADED_BYTES_MAX
         self._progress_ms = leaders.peers.now_ms()
 
     def go_on(self) -> None:
@@ -53,7 +54,7 @@ class LoadSender:
             self._heard(piece, 0, reply)
             return
         keys_max = limits.LOADED_PIECES_MAX * limits.OPEN_PIECE_KEYS_MAX
-        end, last, has_value = cut_piece(piece, keys_max, limits.LOADED_BYTES_MAX, None)
+        end, last, has_value = cut_piece(piece, keys_max, self._bytes_max, None)
         request = self._handle.request(steps.LOAD, [first_key(piece), last])
         if has_value and self._leaders.has_release_5:
             request.mode, request.values = steps.PACKED, [packed(piece[:end])]
@@ -87,6 +88,9 @@ class LoadSender:
             and now_ms - self._progress_ms < limits.OPEN_PATIENCE_MS
             and not leaders.is_away([first_key(piece)], limits.OPEN_PATIENCE_MS)
         ):
+            if end and reply.status == steps.AGAIN:
+                # On a thin link, the same part would take too long again.
+                self._bytes_max = max(end // 4, limits.OPEN_PIECE_BYTES_MAX // 2)
             leaders.after(RETRY_MS, partial(self._resume, piece))
         else:
             self._end(reply)
