@@ -234,6 +234,92 @@ def test_rows_of_one_batch_may_share_keys_and_refer_to_each_other(url, plain_url
     assert_same(url, plain_url, SCRIPTS[name])
 
 
+FOUR_ROWS = "VALUES (1, 'A'), (2, 'b'), (3, 'c'), (4, 'd') ON CONFLICT DO NOTHING"
+LOWERED = "k text GENERATED ALWAYS AS (lower(e)) STORED"
+UNKNOWN_KEYS = {
+    "generated key": f"ALTER TABLE t ADD {LOWERED} UNIQUE",
+    "generated input": f"ALTER TABLE t ADD {LOWERED}; CREATE UNIQUE INDEX ON t (upper(k))",
+    "volatile key": """CREATE FUNCTION one() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+        ALTER TABLE t ADD k int DEFAULT one(); CREATE UNIQUE INDEX ON t (k, lower(e))""",
+}
+UNKNOWN_KEY = f"""
+    CREATE TABLE t (id int PRIMARY KEY, e text); {{}}
+    B> BEGIN; INSERT INTO t VALUES (9, 'a')
+    INSERT INTO t {FOUR_ROWS}
+    B> INSERT INTO t VALUES (3, 'z'); COMMIT
+"""
+HELD_PARENT = f"""
+    {tables(6)}; CREATE TABLE f (id int PRIMARY KEY, up int REFERENCES f, p int REFERENCES p, c int REFERENCES c);
+        INSERT INTO f SELECT id FROM p
+    B> BEGIN; SELECT FROM {{}} WHERE id = 2 FOR UPDATE
+    {{}}
+    B> SELECT FROM p, c WHERE p.id = 4 AND c.id = 4 FOR UPDATE NOWAIT; COMMIT
+"""
+NEEDLESS_KEY = f"""
+    {tables(0)}
+    BEGIN; INSERT INTO p VALUES (7)
+    INSERT INTO p VALUES (1, 'a'), ({{}}, 'b'), (2, 'c'), (3, 'd') ON CONFLICT DO NOTHING
+    B> INSERT INTO p VALUES (9, 'b')
+    COMMIT
+"""
+EARLY_LOCKS = {
+    **{name: UNKNOWN_KEY.format(schema) for name, schema in UNKNOWN_KEYS.items()},
+    "later parent": HELD_PARENT.format("c", "UPDATE f SET p = id, c = id"),
+    "earlier parent": HELD_PARENT.format("p", "UPDATE f SET p = id, c = id"),
+    "parent of a new row": HELD_PARENT.format(
+        "p", "INSERT INTO f SELECT -k, 1, k, k FROM generate_series(1, 6) k"
+    ),
+    "repeated key": NEEDLESS_KEY.format(1),
+    "written key": NEEDLESS_KEY.format(7),
+}
+
+
+@pytest.mark.parametrize("name", EARLY_LOCKS)
+def test_a_batch_holds_no_key_that_postgresql_leaves_free(url, plain_url, name):
+    assert_same(url, plain_url, EARLY_LOCKS[name])
+
+
+VISIBLE = "id < 9 OR current_user = 'boss'"
+POLICY = f"ALTER TABLE s ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON s USING ({VISIBLE})"
+BARRIER = f"CREATE VIEW s WITH (security_barrier) AS SELECT * FROM c WHERE {VISIBLE}"
+LOOKUP = "(SELECT n FROM p WHERE id = s.n)"
+HIDDEN_ROWS = {
+    "policy": (f"ALTER TABLE c RENAME TO s; {POLICY}", f"SELECT {LOOKUP} FROM s"),
+    "parent's policy": (
+        f"CREATE TABLE s (LIKE c); ALTER TABLE c INHERIT s; {POLICY}",
+        f"SELECT {LOOKUP} FROM s",
+    ),
+    "barrier": (BARRIER, f"SELECT {LOOKUP} FROM s"),
+    "updated barrier": (BARRIER, f"UPDATE s SET n = {LOOKUP}"),
+}
+
+
+@pytest.mark.parametrize("name", HIDDEN_ROWS)
+def test_the_cache_does_not_tell_the_values_of_hidden_rows(url, connect, name):
+    schema, statement = HIDDEN_ROWS[name]
+    one = connect(url)
+    run(one, f"{tables(150)}; DELETE FROM c WHERE id > 14; UPDATE c SET n = n * 10; {schema}")
+    run(one, "GRANT ALL ON s, p TO pg_monitor; SET ROLE pg_monitor; SET enable_seqscan = off")
+    run(one, f"BEGIN ISOLATION LEVEL REPEATABLE READ; {statement}")
+    question = "EXPLAIN (ANALYZE, FORMAT JSON) SELECT n FROM p WHERE id = {}"
+    assert all(run(one, question.format(key))[0][0][0]["Store Requests"] for key in (95, 90, 100))
+
+
+def test_a_row_that_the_plan_leaves_out_sends_no_notice(url, connect):
+    one = connect(url)
+    run(one, f"{tables(12)}; SET enable_seqscan = off")
+    key = "(CASE WHEN c.id = 9 THEN '' ELSE c.id::text END)::tsquery::text"
+    run(one, f"SELECT (SELECT n FROM p WHERE code = {key}) FROM c WHERE {VISIBLE}")
+    assert one.notices == []
+
+
+def test_wide_rows_leave_room_for_their_batch(url, connect):
+    one = connect(url)
+    run(one, f"{LOOPS}; SET enable_seqscan = off; {tables(600)}")
+    rows = "SELECT jsonb_build_array(k, repeat('x', 40000)) FROM generate_series(1, 600) k"
+    assert requests_of(one, f"SELECT n FROM unnest(ARRAY({rows})) j LEFT JOIN p ON id = (j->>0)::int") < 60
+
+
 def test_upserts_in_one_order_do_not_deadlock(url, connect):
     def upsert(connection, step):
         for first in range(0, 120, 6):
@@ -292,6 +378,7 @@ WRITES = {
     ),
     "set null": (f"{FOREIGN} ON DELETE SET NULL", "DELETE FROM p"),
     "new parents": (FOREIGN, "UPDATE c SET p = 151 - p"),
+    "two new parents": (f"{THREE_PARENTS}; INSERT INTO f SELECT id FROM p", "UPDATE f SET p = id, c = id"),
     "partitioned parents": (
         f"{PARTED}; CREATE TABLE f (q int REFERENCES q)",
         "INSERT INTO f SELECT id FROM p",
@@ -305,6 +392,10 @@ WRITES = {
     "upsert by any key": ("", f"{CODED} ON CONFLICT DO NOTHING"),
     "upsert by the later key": ("UPDATE p SET id = -id", f"{CODED} ON CONFLICT DO NOTHING"),
     "upsert by an expression": (NAMED, f"{CODED} {BY_NAME}"),
+    "upsert with fresh keys": (
+        "ALTER TABLE p ADD s serial UNIQUE, ADD u uuid UNIQUE DEFAULT gen_random_uuid()",
+        f"{UPSERT} {UPDATE}",
+    ),
     "upsert in with": ("", f"WITH u AS ({UPSERT} {UPDATE} RETURNING id) TABLE u"),
     "upsert": ("", f"{UPSERT} {UPDATE}"),
     "upsert of nothing": ("", f"{UPSERT} ON CONFLICT (id) DO NOTHING"),

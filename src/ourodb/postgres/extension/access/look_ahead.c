@@ -12,6 +12,7 @@
 #include "methods.h"
 #include "origins.h"
 
+#include "access/relation.h"
 #include "executor/executor.h"
 #include "executor/nodeAgg.h"
 #include "miscadmin.h"
@@ -19,6 +20,9 @@
 #include "utils/datum.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+
+/* Of one look's copies. Memory may grow by four times as much, and the keys and the fetched rows need room too. */
+enum { PEEK_BYTES_MAX = PREFETCH_BYTES_MAX / 8 };
 
 /* The columns of one source that a look collects. */
 typedef struct {
@@ -57,14 +61,18 @@ static bool has_room(void) { return MemoryContextMemAllocated(CurrentMemoryConte
 
 /* Copies a column of the rows after a node's read pointer, and returns their count. */
 static int peek(Tuplestorestate *rows, int reader, TupleDesc columns, AttrNumber number, NullableDatum *values,
-                int count_max) {
+                int count_max, int width) {
     int pointer = tuplestore_alloc_read_pointer(rows, EXEC_FLAG_REWIND);
     tuplestore_copy_read_pointer(rows, reader, pointer);
     tuplestore_select_read_pointer(rows, pointer);
     TupleTableSlot *slot = MakeSingleTupleTableSlot(columns, &TTSOpsMinimalTuple);
     int count = 0;
-    while (count < count_max && has_room() && tuplestore_gettupleslot(rows, true, false, slot))
-        values[count++] = copy_column(slot, number);
+    CompactAttribute *type = TupleDescCompactAttr(columns, number - 1);
+    Size bytes = 0;
+    while (count < count_max && bytes * width < PEEK_BYTES_MAX && tuplestore_gettupleslot(rows, true, false, slot)) {
+        NullableDatum copy = values[count++] = copy_column(slot, number);
+        if (!copy.isnull) bytes += datumGetSize(copy.value, type->attbyval, type->attlen);
+    }
     ExecDropSingleTupleTableSlot(slot);
     tuplestore_select_read_pointer(rows, reader);
     return count;
@@ -79,7 +87,7 @@ static void look_at_kept(Look *look, Tuplestorestate *rows, int reader) {
     int later = look->count_max - look->coming.count;
     for (int i = 0; i < look->width; i++) {
         NullableDatum *values = look->coming.columns[i] + look->coming.count;
-        later = peek(rows, reader, current->tts_tupleDescriptor, look->numbers[i], values, later);
+        later = peek(rows, reader, current->tts_tupleDescriptor, look->numbers[i], values, later, look->width);
     }
     look->coming.count += later;
 }
@@ -98,7 +106,7 @@ static void look_at_functions(Look *look, FunctionScanState *node) {
         while (at < node->nfuncs && number > node->funcstates[at].colcount) number -= node->funcstates[at++].colcount;
         if (at == node->nfuncs) return;
         FunctionResult *result = &node->funcstates[at];
-        later = peek(result->tstore, 0, result->tupdesc, number, look->coming.columns[i] + 1, later);
+        later = peek(result->tstore, 0, result->tupdesc, number, look->coming.columns[i] + 1, later, look->width);
     }
     take_slot(look, node->ss.ss_ScanTupleSlot);
     look->coming.count += later;
@@ -253,13 +261,28 @@ static NullableDatum *compute(Expr *traced, Coming *inputs, int width) {
     return results;
 }
 
+/* Even a key that is only fetched tells of its row, since the user can find out what the cache has. */
+static bool may_have_hidden_rows(ScanState *source) {
+    Relation table = source->ss_currentRelation;
+    foreach_node(RTEPermissionInfo, named, source->ps.state->es_rteperminfos) {
+        Relation relation = relation_open(named->relid, NoLock);
+        Form_pg_class form = relation->rd_rel;
+        bool hides = form->relkind == RELKIND_VIEW
+                         ? RelationIsSecurityView(relation)
+                         : form->relrowsecurity && table && (relation == table || form->relhassubclass);
+        relation_close(relation, NoLock);
+        if (hides) return true;
+    }
+    return false;
+}
+
 Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count_max) {
     Assert(count_max <= BATCH_KEYS_MAX);
     check_stack_depth();
     Origin origin = {.root = root};
     List *traced = NIL;
     foreach_ptr(Expr, expression, expressions) traced = lappend(traced, origin_trace(&origin, node, expression));
-    if (!origin.node) return (Coming){0};
+    if (!origin.node || may_have_hidden_rows(origin.node)) return (Coming){0};
     Coming inputs = look_at(origin, count_max);
     NullableDatum **columns = palloc0_array(NullableDatum *, list_length(traced));
     for (int i = 0; i < list_length(traced); i++) {

@@ -149,6 +149,8 @@ static bool is_cheap(const FuncExpr *call) {
 
 static bool may_run_early(Node *node) {
     if (IsA(node, FuncExpr) && !is_cheap((FuncExpr *)node)) return false;
+    /* An empty query sends a notice. */
+    if (IsA(node, CoerceViaIO) && exprType(node) == TSQUERYOID) return false;
     switch (nodeTag(node)) {
     case T_BoolExpr:
     case T_BooleanTest:

@@ -10,6 +10,7 @@
 #include "../base/relations.h"
 #include "../format/keys.h"
 #include "../scan/partitions.h"
+#include "../transaction/buffer.h"
 #include "../transaction/statement.h"
 #include "look_ahead.h"
 #include "methods.h"
@@ -17,9 +18,10 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "lib/qunique.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
-#include "optimizer/optimizer.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 
@@ -75,7 +77,10 @@ static ModifyTableState *find_upsert(PlanState *root, Relation table) {
     return is_routed || found->resultRelInfo->ri_RelationDesc == table ? found : NULL;
 }
 
+/* The plan has a null for a generated column. DEFAULT stands in for it, as a value that look_ahead doesn't know. */
 static Node *value_of_column(ModifyTableState *node, AttrNumber number) {
+    if (TupleDescAttr(RelationGetDescr(node->resultRelInfo->ri_RelationDesc), number - 1)->attgenerated)
+        return (Node *)makeNode(SetToDefault);
     return (Node *)list_nth_node(TargetEntry, outerPlanState(node)->plan->targetlist, number - 1)->expr;
 }
 
@@ -84,7 +89,17 @@ static Node *with_new_values(Node *part, ModifyTableState *node) {
     return expression_tree_mutator(part, with_new_values, node);
 }
 
-/* Whether a column of the index gets a number from a sequence, a random value, or a null. */
+static bool is_fresh(Node *value) {
+    switch (IsA(value, FuncExpr) ? ((FuncExpr *)value)->funcid : InvalidOid) {
+    case F_GEN_RANDOM_UUID:
+    case F_NEXTVAL:
+    case F_UUIDV4:
+    case F_UUIDV7_: return true;
+    default: return IsA(value, NextValueExpr);
+    }
+}
+
+/* Whether a column of the index gets a number from a sequence, a random UUID, or a null. */
 static bool gets_fresh_keys(ModifyTableState *node, Form_pg_index index) {
     Oid target = RelationGetRelid(node->resultRelInfo->ri_RelationDesc);
     for (int i = 0; i < index->indnkeyatts; i++) {
@@ -93,7 +108,7 @@ static bool gets_fresh_keys(ModifyTableState *node, Form_pg_index index) {
         if (index->indrelid != target) number = get_attnum(target, get_attname(index->indrelid, number, false));
         if (number == InvalidAttrNumber) return true;
         Node *value = value_of_column(node, number);
-        if (contain_volatile_functions(value) ||
+        if (is_fresh(strip_implicit_coercions(value)) ||
             (IsA(value, Const) && ((Const *)value)->constisnull && !index->indnullsnotdistinct))
             return true;
     }
@@ -214,8 +229,19 @@ static void fetch_conflicts(const Upsert *upsert) {
     }
 }
 
+/* Whether a row may conflict with a write of this transaction, which no claim shows. */
+static bool has_own_conflicts(Rows keys) {
+    for (int i = 0; i < keys.count; i++) {
+        if (item_write_seen(buffer_find(keys.rows[i].key), InvalidCommandId)) return true;
+    }
+    Pair *sorted = memcpy(palloc_array(Pair, keys.count), keys.rows, keys.count * sizeof(Pair));
+    qsort(sorted, keys.count, sizeof(Pair), compare_first_keys);
+    return (int)qunique(sorted, keys.count, sizeof(Pair), compare_first_keys) < keys.count;
+}
+
 /* The claims tell which keys are taken. An earlier read could miss a row, whose wait would then be out of order. */
 static bool lock_batch(const Upsert *upsert) {
+    if (list_length(upsert->uniques) > 1 && has_own_conflicts(upsert->keys)) return false;
     if (!rows_lock_if_free(upsert->keys, LockTupleExclusive, FLAG_IF_ABSENT)) return false;
     Rows rows = find_conflicts(upsert);
     ModifyTableState *node = upsert->node;

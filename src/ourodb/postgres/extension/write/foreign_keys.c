@@ -64,12 +64,12 @@ static bool awaits_trigger(const TriggerData *event, Row row, Row first) {
 }
 
 /* The trigger's row, and the next ones that it will get. Returns their count. */
-static int list_coming(const TriggerData *event, ItemPointerData *ctids) {
+static int list_coming(const TriggerData *event, ItemPointerData *ctids, int check_count) {
     ItemPointerData ctid = (TRIGGER_FIRED_BY_UPDATE(event->tg_event) ? event->tg_newslot : event->tg_trigslot)->tts_tid;
     Row first = ctid_row(event->tg_relation, &ctid);
     if (!awaits_trigger(event, first, first)) return 0;
     int count = 0;
-    int count_max = TRIGGER_FIRED_BY_DELETE(event->tg_event) ? BATCH_PARENTS_MAX : BATCH_KEYS_MAX;
+    int count_max = TRIGGER_FIRED_BY_DELETE(event->tg_event) ? BATCH_PARENTS_MAX : BATCH_KEYS_MAX / Max(check_count, 1);
     ctids[count++] = ctid;
     for (int strangers = 0; count < count_max && strangers < STRANGERS_MAX && ctid_advance(&ctid);) {
         scratch_begin();
@@ -204,12 +204,12 @@ static int follow(Round *round, Oid constraint) {
     return is_known ? list_length(keys) : -1;
 }
 
-/* The checks of an inserted row that run one after the other. SET CONSTRAINTS can part those that are deferrable. */
+/* The checks of a row that run one after the other. SET CONSTRAINTS can part those that are deferrable. */
 static List *checks_beside(const TriggerData *event) {
     const Trigger *own = event->tg_trigger;
     const TriggerDesc *all = event->tg_relation->trigdesc;
     bool is_committing = !current_statement->outer;
-    if (!all || own->tgfoid != F_RI_FKEY_CHECK_INS || (own->tgdeferrable && !is_committing)) return NIL;
+    if (!all || TRIGGER_FIRED_BY_DELETE(event->tg_event) || (own->tgdeferrable && !is_committing)) return NIL;
     List *checks = NIL;
     for (Trigger *other = all->triggers; other < all->triggers + all->numtriggers; other++) {
         if (other->tgfoid == own->tgfoid && other->tgisinternal && other->tgenabled == own->tgenabled &&
@@ -219,18 +219,21 @@ static List *checks_beside(const TriggerData *event) {
     return checks;
 }
 
-/* Returns how many of the trigger's rows it has dealt with. The first of a row's checks locks the parents of all. */
+/* Returns how many of the trigger's rows it has dealt with. It locks the parents for all of their checks, or for none. */
 static int prepare(const TriggerData *event, Oid function) {
     ItemPointerData ctids[BATCH_KEYS_MAX];
-    Round round = {event, ctids, list_coming(event, ctids), {0}};
-    Oid own = event->tg_trigger->tgconstraint;
     List *checks = checks_beside(event);
-    bool leads =
-        list_length(checks) > 1 && linitial_oid(checks) == own && round.count * list_length(checks) <= BATCH_KEYS_MAX;
+    Round round = {event, ctids, list_coming(event, ctids, list_length(checks)), {0}};
+    Oid own = event->tg_trigger->tgconstraint;
+    bool is_later = checks && linitial_oid(checks) != own;
+    /* The first check has had the same rows. */
+    if (is_later && function == F_RI_FKEY_CHECK_INS && !event->tg_trigger->tgdeferrable) return round.count;
+    bool leads = !is_later && list_length(checks) > 1 && list_length(checks) <= BATCH_KEYS_MAX;
     if (round.count < (leads ? 1 : LOCK_AHEAD_ROWS_MIN)) return round.count;
     int key_count = follow(&round, own);
-    for (int i = 1; leads && key_count >= 0 && i < list_length(checks); i++)
-        key_count = follow(&round, list_nth_oid(checks, i));
+    foreach_oid(check, checks) {
+        if (key_count < 0 || (check != own && follow(&round, check) < 0)) return round.count;
+    }
     if (!TRIGGER_FIRED_BY_DELETE(event->tg_event)) rows_lock_if_free(round.others, LockTupleKeyShare, FLAG_IF_PRESENT);
     if (function == F_RI_FKEY_CASCADE_DEL) rows_lock_if_free(round.others, LockTupleExclusive, FLAG_IF_PRESENT);
     if (function == F_RI_FKEY_SETNULL_DEL) rows_lock_if_free(round.others, LockTupleNoKeyExclusive, FLAG_IF_PRESENT);
