@@ -21,6 +21,7 @@ from tests.replication.kv.locking import (
     two_ranges,
 )
 
+from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.gateway.leaders import TransactionHandle
 from ourodb.replication.kv.messages import steps
@@ -143,3 +144,13 @@ def test_a_seat_ends_when_all_replicas_of_a_range_go_back() -> None:
     number = client.send(GET, [A])
     ring.until(lambda: client.is_closed or number in client.answers)
     assert ring.ended == ["all replicas of range 1 have lost committed entries"]
+
+
+def test_an_only_node_serves_after_an_entry_that_changes_no_metadata() -> None:
+    """No round of gossip tells its parts of that epoch."""
+    ring = Seated(1)
+    ring.submit(AllKnow(ring.node(0).view.feature_level))
+    client = ring.connect()
+    client.commit({A: NEW})
+    assert ring.replica(0, A).epoch_applied > ring.node(0).peers.epoch
+    assert client.get(A) == [NEW]

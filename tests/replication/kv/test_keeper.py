@@ -99,6 +99,7 @@ def test_a_keeper_goes_on_after_that_of_a_range_which_it_has_absorbed(far: Seate
 def test_a_new_keeper_does_not_run_ahead_of_the_clocks(far: Seated) -> None:
     far.run_for(1)
     tick(far, 3)
+    far.until(lambda: far.replica(1, CEILING_KEY).last == far.replica(3, CEILING_KEY).last)
     depose(far, CEILING_KEY, 3, 1)
     assert far.connect().commit({A: NEW}) <= max(machine.clock.wall_us() for machine in far.machines)
 

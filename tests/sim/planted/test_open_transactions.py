@@ -326,6 +326,7 @@ CASES = {
         with_seats_that_linger,
         2,
         side_effects=CYCLE,
+        first=6,
     ),
     "a seat outlasts a commit that is left": Case(
         setting_first(Session, "close", _may_commit=False),
@@ -353,7 +354,7 @@ CASES = {
         side_effects=(HELD_TWICE, INDEX),
     ),
     "a lost lock is taken again": Case(
-        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=2
+        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=3
     ),
     "an ended transaction keeps its locks": Case(
         always(LockServer, "is_alive", True), STUCK, under(BANK, "resign"), seconds=1
@@ -381,7 +382,7 @@ CASES = {
         late(LISTS, 20),
         with_lost_messages,
         8,
-        first=2,
+        first=3,
     ),
     "silence counts as an abort": Case(
         around(Commit, "_decided", told_without_asking),
@@ -390,7 +391,7 @@ CASES = {
         with_lost_messages,
         8,
         side_effects=LEFTOVERS,
-        first=1,
+        first=2,
     ),
     "a large commit's intents hide nothing": Case(
         always(SeatReadServer, "_hidden_span"),

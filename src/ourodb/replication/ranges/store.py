@@ -136,7 +136,7 @@ class RangeStore:
         self._is_ending = False
         self._thrift = Thrift(ports.scheduler)
         self._view = view
-        self._applied_epoch = epoch
+        self.applied_epoch = epoch
         self.loads = Loads(ports.clock, self.replicas)
         self._sizes = RangeSizes(ports.store, replica.slicer, stored_keys)
         self._leftovers = Leftovers(ports.store, rows, ports.scheduler, lambda: self._held.values())
@@ -346,7 +346,7 @@ class RangeStore:
 
         The node may have restarted with a view from before a merge. A fetch would then replace newer rows.
         """
-        epoch = self._applied_epoch()
+        epoch = self.applied_epoch()
         return any(
             left.state is ReplicaState.NEW or max(left.epoch_applied, left.epoch_fetched) > epoch
             for left in self.replicas.values()
