@@ -18,6 +18,19 @@ __all__ = ["small_disk"]
 pytestmark = pytest.mark.usefixtures("postgres_programs")
 
 FILL = "CREATE TABLE {} AS SELECT id, md5(id::text) FROM generate_series(1, {}) id"
+SWALLOWING = """
+CREATE FUNCTION has_rows() RETURNS bool LANGUAGE plpgsql AS $$ BEGIN
+    RETURN EXISTS (TABLE t);
+EXCEPTION WHEN disk_full THEN
+    RAISE NOTICE 'swallowed';
+    RETURN NULL;
+END $$;
+CREATE FUNCTION look() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM has_rows(); RETURN NULL; END'
+"""
+READERS = (
+    "CREATE TRIGGER look AFTER INSERT ON t EXECUTE FUNCTION look()",
+    "ALTER TABLE t ALTER seen SET DEFAULT has_rows()",
+)
 
 
 def sums(count: int) -> list[tuple[int, int]]:
@@ -63,24 +76,24 @@ def test_nodes_that_are_killed_amid_a_load_lose_nothing(connect):
         assert outcome(session, "TABLE lost") == "42P01"
 
 
-def test_a_failed_load_is_raised_until_its_table_is_gone(small_disk, monkeypatch, connect):
+def test_a_failed_load_fails_its_copy_though_a_function_swallows_the_error(small_disk, monkeypatch, connect):
     reserve_kib = limits.DISK_FREE_BYTES_MIN >> 10
     small_disk.leave_free(4 * reserve_kib)
     monkeypatch.setattr("ourodb.testing.ring.new_folder", lambda: small_disk.path)
     with postgres_ring() as ring:
         session = connect(ring.postgres_url())
-        run(session, FILL.format("kept", 1))
-        run(session, "BEGIN; SAVEPOINT before; CREATE TABLE t (padding text)")
-
-        def copy(count: int) -> None:
-            session.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(f"{'x' * 1000}\n" * count))
-
-        copy(1_500)
+        run(session, f"{FILL.format('kept', 1)}; {SWALLOWING}")
         small_disk.leave_free(reserve_kib * 5 // 8)
-        other = connect(ring.postgres_url())
-        until(lambda: outcome(other, "UPDATE kept SET id = 1") == "53100", str, PATIENCE_S, pause_s=0.2)
-        copy(3_000)
-        for _ in range(2):
-            assert outcome(session, "SAVEPOINT after; SELECT count(*) FROM t") == "53100"
-            run(session, "ROLLBACK TO after")
-        assert run(session, "ROLLBACK TO before; SELECT id FROM kept FOR UPDATE") == [(1,)]
+        until(lambda: outcome(session, "UPDATE kept SET id = 1") == "53100", str, PATIENCE_S, pause_s=0.2)
+        run(session, "BEGIN; SAVEPOINT before")
+        for reader in ("", *READERS):
+            run(session, f"CREATE TABLE t (padding text, seen bool); {reader}")
+            session.notices.clear()
+            # These rows make exactly one load, so no later one can fail in its place.
+            lines = io.StringIO(f"{'x' * 1000}\n" * 1_500)
+            with pytest.raises(psycopg2.errors.DiskFull):
+                session.cursor().copy_expert("COPY t (padding) FROM STDIN", lines)
+            assert run(session, "ROLLBACK TO before; SELECT id FROM kept FOR UPDATE") == [(1,)]
+            assert set(session.notices) == ({"NOTICE:  swallowed\n"} if reader else set()), reader
+        run(session, "COMMIT")
+        assert outcome(session, "TABLE t") == "42P01"
