@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from tests.backup.restores import Backup, Loader
 from tests.harness.seated import Seated, key
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
 from tests.replication.kv.locking import (
@@ -23,13 +24,16 @@ from tests.replication.kv.locking import (
     waits,
 )
 
+from ourodb.backup.load.requests import begin
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom
 from ourodb.cluster.peer.messages import Verb
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.messages.protocol import (
     DISK_FULL,
     GET,
     GIVE_UP,
+    MOMENT,
     OK,
     PROPOSED,
     UNLOCK,
@@ -75,15 +79,70 @@ def test_each_keeper_goes_on_after_the_last_whatever_the_clocks_say(far: Seated)
         assert given_us <= first_time(far, index, 0) < tick(far, index)
 
 
+def restart(ring: Seated, jump_us: int = 0) -> None:
+    """After a power failure of the only machine."""
+    ring.machines[0].lose_power()
+    ring.machines[0].jump(jump_us)
+    ring.start(0)
+    ring.take_seat(0)
+
+
 def test_a_time_outlasts_a_power_failure_right_after_its_tick() -> None:
     ring = Seated(1)
     ring.machines[0].jump(AHEAD_US)
     given_us = tick(ring, 0)
-    ring.machines[0].lose_power()
-    ring.machines[0].jump(-AHEAD_US)
-    ring.start(0)
-    ring.take_seat(0)
+    restart(ring, -AHEAD_US)
     assert first_time(ring, 0) > given_us
+
+
+def backed_up() -> tuple[Seated, Backup]:
+    """One machine, and a backup with its first ceiling."""
+    ring = Seated(1)
+    ring.connect().commit({A: OLD})
+    return ring, Backup(ring.node(0), POSTGRES_KEYSPACE, "0")
+
+
+def restore(ring: Seated, backup: Backup) -> None:
+    """Replace the table under its keeper, and take the next seat."""
+    node = ring.node(0)
+    Loader(node, {backup.name: backup})
+    ring.soon(0, lambda: begin(node, backup.request(), lambda outcome: None))
+    ring.until(lambda: node.view.restores.last)
+    ring.take_seat(0)
+
+
+def test_a_time_after_a_restore_outlasts_its_keeper() -> None:
+    ring, backup = backed_up()
+    restore(ring, backup)
+    ring.machines[0].jump(AHEAD_US)
+    given_us = tick(ring, 0)
+    restart(ring, -AHEAD_US)
+    assert first_time(ring, 0) > given_us
+
+
+@pytest.mark.parametrize("wishes", [0, NEW_TIME], ids=["moment", "commit"])
+def test_a_restored_ceiling_takes_no_time_back(wishes: int) -> None:
+    ring, backup = backed_up()
+    ring.machines[0].jump(AHEAD_US)
+    before_us = tick(ring, 0)
+    ring.machines[0].jump(-AHEAD_US)
+    restore(ring, backup)
+    given_us = tick(ring, 0, wishes)
+    restart(ring)
+    assert before_us <= given_us <= first_time(ring, 0, 0)
+
+
+def test_commits_rise_though_the_keeper_dies_between_a_restore_and_its_next_tick() -> None:
+    """Its successor finds only the backup's ceiling, but the fence tells the gateway the ranges' stamps."""
+    ring, backup = backed_up()
+    ring.machines[0].jump(AHEAD_US)
+    before_us = ring.connect().commit({A: NEW})
+    ring.machines[0].jump(-AHEAD_US)
+    restore(ring, backup)
+    restart(ring)
+    client = ring.connect()
+    assert client.get(A) == [OLD]
+    assert client.commit({A: NEW}) > before_us
 
 
 def test_a_keeper_goes_on_after_that_of_a_range_which_it_has_absorbed(far: Seated) -> None:
@@ -197,3 +256,20 @@ def test_a_client_that_gave_up_sees_its_commit_though_the_keeper_is_fast(far: Se
     far.run_for(0.1)
     far.let_in()
     assert (client.wait(number).status, again.wait(reading).cells) == (OK, [NEW])
+
+
+def test_a_moment_tells_which_proposals_the_gateway_would_move(far: Seated) -> None:
+    """A backend that shares another's tick keeps its own proposal, unless that is below this time."""
+    client, other = holder(far, A), far.connect()
+
+    def least_proposal_us() -> int:
+        return int.from_bytes(other.ok(MOMENT).cells[1], "big")
+
+    assert least_proposal_us() == other.ok(MOMENT, moment=PROPOSED + 1).moment
+    far.machines[3].jump(AHEAD_US)
+    number = held_commit(far, client, {A: NEW})
+    client.send(UNLOCK, flags=GIVE_UP)
+    far.run_for(0.1)
+    least_us = least_proposal_us()
+    far.let_in()
+    assert client.wait(number).moment <= least_us == other.ok(MOMENT, moment=PROPOSED + least_us).moment

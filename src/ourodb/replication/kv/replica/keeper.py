@@ -1,7 +1,8 @@
 """The keeper, which gives the commits their times, and counts the eras. It hears of no row and no lock.
 
 It is the leader of the first range. Its times stay below a stored *ceiling*, at which its successor starts. So they
-rise whatever the clocks say.
+rise whatever the clocks say. A restore replaces the table, and with it the ceiling: the keeper stores another before it
+gives a time. If it dies first, the next seat's fence still tells the gateway of all commits.
 
 A new *era* begins with each keeper, and before a gateway relies on a leader that may lack some locks. So no other
 leader has given a lock or taken a write in the era in which a majority has confirmed a range's leader.
@@ -49,7 +50,7 @@ class Keeper:
         self._replica = replica
         self._term = replica.term
         self._merged = replica.range.merged
-        self._table = table
+        self.table = table
         self._ports = ports
         self._now_us = self._ceiling_us = int.from_bytes(ceiling or b"", "big")
         self._era = self._new_era()
@@ -65,13 +66,19 @@ class Keeper:
             replica is self._replica and replica.term == self._term and replica.range.merged == self._merged
         )
 
+    def move_to(self, table: int, ceiling: bytes | None) -> None:
+        """Go on in a restored table, whose stored ceiling may lie before the times given, or after them."""
+        self.table = table
+        self._ceiling_us = int.from_bytes(ceiling or b"", "big")
+        self._now_us = max(self._now_us, self._ceiling_us)
+
     def answer(self, tick: Tick, done: OnAnswer) -> None:
         """Answer a tick for which a majority has confirmed this leader."""
         if self._opens_ns and self._ports.clock.monotonic_ns() < self._opens_ns:
             done(Answer(ELSEWHERE, leader=self._replica.leader))
             return
         self._opens_ns = 0
-        if tick.wishes & NEW_TIME:
+        if tick.wishes & NEW_TIME or self._now_us > self._ceiling_us:
             self._give_later(tick, done, self._ports.clock.wall_us())
         else:
             done(self._give(tick, min(max(self._now_us, tick.heard_us), self._ceiling_us)))
@@ -86,7 +93,7 @@ class Keeper:
             done(self._give(tick, at_us + 1))
 
     def _give(self, tick: Tick, at_us: int) -> Answer:
-        assert self._now_us <= at_us <= self._ceiling_us
+        assert at_us == self._now_us or self._now_us < at_us <= self._ceiling_us
         self._now_us = at_us
         if tick.wishes & NEW_ERA:
             self._era = self._new_era()
@@ -98,14 +105,14 @@ class Keeper:
 
     def _store_ceiling(self, ceiling_us: int) -> None:
         self._waiting = []
-        piece = rows_piece(self._table, [CEILING_KEY], [ceiling_us.to_bytes(8, "big")])
-        change = Change([piece], partial(self._stored, ceiling_us))
+        piece = rows_piece(self.table, [CEILING_KEY], [ceiling_us.to_bytes(8, "big")])
+        change = Change([piece], partial(self._stored, self.table, ceiling_us))
         change.space = DiskRoom.CRITICAL
         self._replica.lead(change, 0)
 
-    def _stored(self, ceiling_us: int, error: Exception | None) -> None:
+    def _stored(self, table: int, ceiling_us: int, error: Exception | None) -> None:
         waiting, self._waiting = self._waiting or [], None
-        if error is None:
+        if error is None and table == self.table:
             self._ceiling_us = ceiling_us
         for tick, done in waiting:
             if error is None and self.is_of(self._replica):

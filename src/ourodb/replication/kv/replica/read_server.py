@@ -174,8 +174,9 @@ class SeatReadServer:
             self.serve(question, done)
 
     def _tick(self, replica: RangeReplica, question: Question, tick: Tick, done: OnAnswer) -> None:
-        if self._keeper is None or not self._keeper.is_of(replica):
-            rows = self._table()
+        rows = self._table()
+        keeper = self._keeper if self._keeper is not None and self._keeper.is_of(replica) else None
+        if keeper is None or keeper.table != rows.table.incarnation:
             key = rows.use.incarnation + CEILING_POSITION + ROW_BYTE
             try:
                 record = rows.store.get(DATA, key)
@@ -185,8 +186,11 @@ class SeatReadServer:
             if isinstance(record, Later):
                 rows.store.fetch(DATA, key, partial(self._fetched, replica, question, done))
                 return
-            self._keeper = Keeper(replica, rows.table.incarnation, self._ports, value_of(record))
-        self._keeper.answer(tick, done)
+            if keeper is None:
+                keeper = self._keeper = Keeper(replica, rows.table.incarnation, self._ports, value_of(record))
+            else:
+                keeper.move_to(rows.table.incarnation, value_of(record))
+        keeper.answer(tick, done)
 
     def _read(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnAnswer) -> None:
         hidden = self._hidden_span(replica, item) if replica.intents.promises else None
