@@ -37,6 +37,7 @@ from ourodb.replication.kv.messages.protocol import (
     OK,
     SCAN,
 )
+from ourodb.replication.kv.messages.read_messages import ELSEWHERE, decode_question
 from ourodb.replication.ranges.write_messages import decode_write
 
 pytestmark = pytest.mark.slow
@@ -126,6 +127,17 @@ def test_a_doubled_intend_revives_no_old_time(far: Seated) -> None:
     assert client.wait(number).moment > read.moment
 
 
+def test_a_read_ends_no_intent_that_a_doubled_intend_would_revive(far: Seated) -> None:
+    client, reader = holder(far, A), far.connect()
+    number, copy = intend_twice(far, client)
+    reading = reader.send(GET, [A])
+    far.run_for(0.1)
+    far.held[:0] = copy
+    far.let_in()
+    read = reader.wait(reading)
+    assert read.cells == [NEW if client.wait(number).moment <= read.moment else OLD]
+
+
 def test_a_split_passes_the_intents_on_and_the_commit_takes_a_new_time(far: Seated) -> None:
     client, reader = holder(far, A), far.connect()
     committing = held_commit(far, client, {A: NEW, B: NEW})
@@ -174,6 +186,28 @@ def test_a_deposed_leader_keeps_the_intents_of_an_entry_that_its_successor_commi
     assert waits(far, reader, number := reader.send(GET, [A]))
     far.fate = everything_passes
     assert reader.wait(number).cells == [NEW]
+
+
+def test_a_leader_that_has_stepped_down_answers_no_late_read_of_its_era(far: Seated) -> None:
+    """It has dropped the intents of an entry that its successor has committed."""
+    client, reader, answers = holder(far, A), far.connect(), []
+    assert reader.get(A) == [OLD]
+    number = held_commit(far, client, {A: NEW})
+    far.fate = lambda message: HOLD if (message.verb, message.receiver) == (Verb.SEAT_READ, 1) else PASS
+    deciding, far.held = far.held, []
+    reader.send(GET, [A])
+    far.until(lambda: far.held)
+    question, far.held = decode_question(far.held[0][0].body), deciding
+    far.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.COPY, 1) else PASS
+    far.let_in()
+    far.run_for(0.01)
+    assert far.replica(1, A).row_locks.era == question.era
+    depose(far, A, 1, 2)
+    far.until(lambda: not far.replica(1, A).leads)
+    assert client.wait(number).moment <= question.item.at_us
+    far.soon(1, lambda: far.node(1).open_transactions.read_server.serve(question, answers.append))
+    far.until(lambda: answers)
+    assert (answers[0].outcome, answers[0].values) == (ELSEWHERE, [])
 
 
 def test_a_leader_that_takes_a_commit_for_dead_leaves_no_half_of_it(far: Seated) -> None:

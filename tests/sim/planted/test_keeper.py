@@ -27,9 +27,13 @@ from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.read_messages import NEW_TIME
+from ourodb.replication.kv.replica import read_server
 from ourodb.replication.kv.replica.keeper import Keeper
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.read_server import SeatReadServer
+from ourodb.replication.ranges.replica import replica as range_replica
+from ourodb.replication.ranges.replica.entries import FORMAT, Head, encode_changes
+from ourodb.replication.ranges.replica.locks import Intent
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 
@@ -84,6 +88,34 @@ def born_open(right: Any, self: RangeReplica, rest: Any) -> None:
     self.closed_us = 0
 
 
+def moved_back(right: Any, self: Keeper, *given: Any) -> None:
+    self._now_us = 0
+    right(self, *given)
+
+
+def without_the_commits_stamp(right: Any, changes: list[Any], head: Head) -> Any:
+    entry, stamp, made = right(changes, head)
+    if any(
+        change.keeps_times and change.holder and change.holder.intent is Intent.GRANTED for change in changes
+    ):
+        stamp = head.stamp + len(changes)
+        entry = encode_changes(Head(head.floor, stamp, head.epoch), [each.encode() for each in made], FORMAT)
+    return entry, stamp, made
+
+
+def voided_by_the_read(right: Any, table: RowLocks, item: Any) -> Any:
+    if right(table, item):
+        for grant in table.intending:
+            grant.intended = grant.intended if grant.is_writing else []
+    return right(table, item)
+
+
+def answered_in_its_last_era(right: Any, self: SeatReadServer, replica: Any, question: Any, term: int) -> Any:
+    if replica.row_locks is not None:
+        replica.last_era = replica.row_locks.era
+    return right(self, replica, question, term) or 0 < question.era == getattr(replica, "last_era", 0)
+
+
 CASES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a keeper begins at its wall clock": (
         around(Keeper, "__init__", lambda right, *given: right(*given[:-1], None)),
@@ -96,6 +128,14 @@ CASES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a keeper outlasts a merge": (
         fixed(Keeper, "_merged", lambda self: self._replica.range.merged),
         test_keeper.test_a_keeper_goes_on_after_that_of_a_range_which_it_has_absorbed,
+    ),
+    "a keeper stores its ceilings in a replaced table": (
+        always(Keeper, "move_to"),
+        test_keeper.test_a_time_after_a_restore_outlasts_its_keeper,
+    ),
+    "a keeper goes back to a restored ceiling": (
+        around(Keeper, "move_to", moved_back),
+        partial(test_keeper.test_a_restored_ceiling_takes_no_time_back, NEW_TIME),
     ),
     "a time comes before its ceiling": (
         around(Keeper, "_store_ceiling", given_before_it_is_stored),
@@ -120,6 +160,14 @@ CASES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a proposal stays before a commit that was given up": (
         always(SeatClock, "skip"),
         test_keeper.test_a_client_that_gave_up_sees_its_commit_though_the_keeper_is_fast,
+    ),
+    "a shared tick serves a proposal before a commit that was given up": (
+        fixed(SeatClock, "least_proposal_us", lambda self: self.opened_us),
+        test_keeper.test_a_moment_tells_which_proposals_the_gateway_would_move,
+    ),
+    "a shared tick serves a proposal before the seat": (
+        fixed(SeatClock, "least_proposal_us", lambda self: self._skipped_us[1]),
+        test_keeper.test_a_moment_tells_which_proposals_the_gateway_would_move,
     ),
     "a new leader begins no era": (
         always(Leaders, "_needs_era", False),
@@ -163,6 +211,18 @@ CASES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "rows get a later time than the tick's": (
         around(LockingStep, "_rows", lambda right, self, at_us: right(self, at_us + 1)),
         partial(test_unlogged_intents.test_rows_have_exactly_the_time_of_the_tick, fast=3),
+    ),
+    "a commit leaves its range's stamp behind": (
+        around(range_replica, "entry_of", without_the_commits_stamp),
+        partial(test_unlogged_intents.test_rows_have_exactly_the_time_of_the_tick, fast=3),
+    ),
+    "a read voids an unlogged intent": (
+        around(read_server, "_meets_unlogged", voided_by_the_read),
+        test_unlogged_intents.test_a_read_ends_no_intent_that_a_doubled_intend_would_revive,
+    ),
+    "a leader that has stepped down answers in its era": (
+        around(SeatReadServer, "_may_answer", answered_in_its_last_era),
+        test_unlogged_intents.test_a_leader_that_has_stepped_down_answers_no_late_read_of_its_era,
     ),
     "an unlogged intent takes its range's stamp": (
         around(LockingStep, "_carry_out", stamped_by_the_range),
