@@ -77,9 +77,13 @@ def extensions() -> list[Any]:
         Extension(name, [f"src/{name.replace('.', '/')}.c"], include_dirs=["src/ourodb"])
         for name in SETTINGS["tool"]["ourodb"]["native"]
     ]
-    return native + mypycify(
+    compiled = mypycify(
         [*options, *paths], opt_level=LEVELS[COMPILED], debug_level="0", multi_file=True, group_name="ourodb"
     )
+    runpy.run_path(str(Path(__file__).parent / "deploy" / "lookups.py"))["add_caches"](
+        Path("build"), "ourodb"
+    )
+    return native + compiled
 
 
 if COMPILED in LEVELS:

@@ -31,7 +31,15 @@ from zipfile import ZipFile
 ROOT: Final = Path(__file__).resolve().parent.parent
 WORK: Final = ROOT / "build" / "wheels"
 SETTINGS: Final = tomllib.loads((ROOT / "pyproject.toml").read_text())
-SOURCES: Final = ("pyproject.toml", "setup.py", "mypyc.ini", "MANIFEST.in", "README.md", "LICENSE")
+SOURCES: Final = (
+    "pyproject.toml",
+    "setup.py",
+    "mypyc.ini",
+    "MANIFEST.in",
+    "README.md",
+    "LICENSE",
+    "deploy/lookups.py",
+)
 REQUIREMENTS: Final = [ROOT / "requirements" / name for name in ("runtime.txt", "wheels.txt")]
 EXTENSION: Final = "ourodb/postgres/extension/"
 EXTENSION_LIBRARY: Final = f"{EXTENSION}ourodb.so"
@@ -69,6 +77,8 @@ FLAGS: Final = (
     "-fno-sanitize=undefined",
     # The compiled modules call each other directly, not through the library's table of symbols.
     "-fvisibility=hidden",
+    # Calls of Python's functions pass no stub.
+    "-fno-plt",
     # A product is rounded before it is added, on arm64 as in the interpreter.
     "-ffp-contract=off",
 )  # fmt: skip
@@ -229,8 +239,9 @@ def build(target: Target) -> Path:
     shutil.copytree(
         ROOT / "src", folder / "src", ignore=shutil.ignore_patterns("*.so", "*.egg-info", "__pycache__")
     )
+    (folder / "deploy").mkdir()
     for name in SOURCES:
-        shutil.copy(ROOT / name, folder)
+        shutil.copy(ROOT / name, folder / name)
     if extension := postgres_extension(target):
         shutil.copy(extension, folder / "src" / EXTENSION_LIBRARY)
     (folder / "src" / FORMER_LIBRARY).parent.mkdir(exist_ok=True)

@@ -49,8 +49,9 @@ def home() -> Iterator[Path]:
         home = Path(name)
         built = shutil.ignore_patterns("*.so", "*.egg-info", "__pycache__")
         shutil.copytree(ROOT / "src", home / "repository" / "src", ignore=built)
+        (home / "repository" / "deploy").mkdir()
         for file in load("wheels", ROOT / "deploy" / "wheels.py").SOURCES:
-            shutil.copy(ROOT / file, home / "repository")
+            shutil.copy(ROOT / file, home / "repository" / file)
         shutil.copy(ROOT / "requirements" / "dev.txt", home)
         shutil.copy(Path(sys.executable).with_name("uv"), home)
         for path in (home, *home.rglob("*")):
