@@ -171,7 +171,9 @@ def test_an_entry_that_reaches_a_follower_as_another(monkeypatch: pytest.MonkeyP
 
     def take_other(self: Raft, entries: tuple[Entry, ...]) -> None:
         others = [
-            replace(entry, kind=EntryKind.NOOP, payload=b"") if entry.kind is EntryKind.COMMAND else entry
+            msgspec.structs.replace(entry, kind=EntryKind.NOOP, payload=b"")
+            if entry.kind is EntryKind.COMMAND
+            else entry
             for entry in entries
         ]
         take(self, tuple(others))
@@ -206,7 +208,9 @@ def test_an_entry_that_the_disk_gives_back_as_another(monkeypatch: pytest.Monkey
 
     def write_other(self: EntryLog, persist: Persist) -> None:
         if self._store is store:
-            others = [replace(entry, kind=EntryKind.NOOP, payload=b"") for entry in persist.entries]
+            others = [
+                msgspec.structs.replace(entry, kind=EntryKind.NOOP, payload=b"") for entry in persist.entries
+            ]
             persist = msgspec.structs.replace(persist, entries=tuple(others))
         write(self, persist)
 

@@ -66,3 +66,34 @@ def test_a_spared_follower_takes_the_lead_at_once(group):
     leader.take(leader.up.transfer(group.now_ms, heir))
     group.settle()
     assert [machine.id for machine in group.leaders()] == [heir]
+
+
+def beat(group, is_race):
+    """Run up to a heartbeat that begins a race, or to one that doesn't."""
+    (leader,) = group.leaders()
+    while True:
+        due_ms = leader.up.next_deadline_ms
+        group.run(due_ms - group.now_ms)
+        assert leader.up.next_deadline_ms % TIMING.heartbeat_ms == 0
+        if (due_ms // TIMING.heartbeat_ms % limits.RAFT_RACE_BEATS == 0) == is_race:
+            return
+        write(group)
+
+
+def test_only_some_heartbeats_begin_a_race(group):
+    beat(group, is_race=False)
+    assert write(group) != group.running()
+    beat(group, is_race=True)
+    assert write(group) == group.running()
+    assert write(group) != group.running()
+
+
+def test_a_leader_takes_the_winners_of_another_on_its_node(group):
+    (leader,), asked = group.leaders(), write(group)
+    beat(group, is_race=True)
+    write(group)
+    others = sorted((each for each in group.running() if each is not leader), key=asked.__contains__)
+    winners = [machine.id for machine in others[: len(group.machines) // 2]]
+    leader.up._winners[frozenset(group.machines)] = winners
+    beat(group, is_race=False)
+    assert {machine.id for machine in write(group)} == {leader.id, *winners}

@@ -112,6 +112,9 @@ RAFT_HEARTBEAT_MS: Final = 200
 RAFT_THRIFT_MS: Final = 20
 """A thrifty leader asks all followers once the quickest have taken so long, or twice as long."""
 
+RAFT_RACE_BEATS: Final = 10
+"""After so many heartbeats it looks for the quickest anew."""
+
 RAFT_THRIFT_ENTRIES_MAX: Final = 32
 RAFT_THRIFT_BYTES_MAX: Final = 16 * KIB
 """It holds so many entries back from the others at most, each up to this size."""

@@ -10,8 +10,9 @@ builds on the last entry sent. The owner sends entries, snapshots and checks in 
 refuses a check only after a loss. The leader then goes back, once for all refusals of that attempt. Heartbeats may
 overtake all these, so they build only on what the peer is known to have.
 
-A *thrifty* leader asks only the followers that have answered first since its last heartbeat, as many as a majority
-needs. The others get their entries with the next heartbeat, in one message and one fsync, or once these are slow.
+A *thrifty* leader asks only the followers that have won the last *race*, as many as a majority needs. The others get
+their entries with the next heartbeat, or once these are slow. A node's thrifty leaders beat at the same times, and
+those with the same voters share their winners. So one message and one fsync serve the entries of all.
 Source: Moraru et al. 2013, "There is more consensus in egalitarian parliaments".
 
 Check-quorum: a leader that hasn't heard a majority for an election timeout steps down, since the others may have
@@ -30,6 +31,9 @@ from ourodb.cluster.raft.progress import REPLICATE, SNAPSHOT, Progress
 from ourodb.cluster.raft.rounds import Rounds
 from ourodb.cluster.raft.timing import Timing
 from ourodb.cluster.raft.window import Window
+
+Winners = dict[frozenset[NodeId], list[NodeId]]
+"""For each set of voters, the followers that have answered one of a node's leaders first."""
 
 
 def majority(voters: tuple[NodeId, ...]) -> int:
@@ -67,6 +71,7 @@ class Leadership:
         "_timing",
         "_transfer_until_ms",
         "_windows",
+        "_winners",
         "heartbeat_at_ms",
         "is_handed_over",
         "is_resting",
@@ -91,6 +96,7 @@ class Leadership:
         overlaps: bool,
         is_thrifty: bool,
         windows: dict[NodeId, Window],
+        winners: Winners,
         group: int,
     ) -> None:
         self._me = me
@@ -103,8 +109,9 @@ class Leadership:
         self._is_thrifty = is_thrifty
         self.quickest: list[NodeId] = []
         self._race = self._checked = (0, 0)
-        """The last index and round before ``quickest`` was emptied, and at the last ``check_thrift``."""
+        """The last index and round that all followers were sent, and at the last ``check_thrift``."""
         self._windows = windows
+        self._winners = winners
         self._group = group
         self._transfer_until_ms = now_ms
         self._rested_ms = now_ms
@@ -238,6 +245,18 @@ class Leadership:
         is_current = reply.index >= self._race[0]
         if is_new and is_current and sender in self._log.voters and sender not in self.quickest:
             self.quickest.append(sender)
+            if self._has_quickest():
+                self._winners[frozenset(self._log.voters)] = self.quickest
+
+    def _catch_up(self, now_ms: int, commit: int) -> None:
+        """Send all followers their entries. Then go on with the node's winners if they keep up here, or else race."""
+        is_race_due = now_ms // self._timing.heartbeat_ms % limits.RAFT_RACE_BEATS == 0
+        winners = [] if is_race_due else self._winners.get(frozenset(self._log.voters), [])
+        keep_up = all(self.peers[voter].match >= self._race[0] for voter in winners)
+        self._begin_race()
+        self.replicate(commit)
+        if keep_up and winners:
+            self.quickest = winners
 
     def _has_quickest(self) -> bool:
         return len(self.quickest) + 1 >= majority(self._log.voters)
@@ -261,6 +280,7 @@ class Leadership:
         if commit < self._checked[0] or self._rounds.confirmed < self._checked[1]:
             # The heartbeat's timer also checks the quorum, so it keeps its time.
             due_ms = self.heartbeat_at_ms
+            self._winners.pop(frozenset(self._log.voters), None)
             self.beat(now_ms, commit)
             self.heartbeat_at_ms = due_ms
         self._checked = self._log.last_index, self._rounds.asked
@@ -311,9 +331,10 @@ class Leadership:
         if self.transfer_to is not None and now_ms >= self._transfer_until_ms:
             self._give_up_transfer()
         self.heartbeat_at_ms = now_ms + self._timing.heartbeat_ms
+        if self._is_thrifty:
+            self.heartbeat_at_ms -= self.heartbeat_at_ms % self._timing.heartbeat_ms
         if self.quickest:
-            self._begin_race()
-            self.replicate(commit)
+            self._catch_up(now_ms, commit)
         for to, peer in self.peers.items():
             self._send_heartbeat(to, peer, commit)
             if peer.in_flight and peer.needs_check(now_ms, self._timing.round_trip_ms(to)):

@@ -51,8 +51,7 @@ class EntryKind(IntEnum):
     """The voters from here on: ``decode_voters`` of the payload."""
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(msgspec.Struct, frozen=True, gc=False):
     """One step of the log. The pair of index and term names it: no two entries of a group share it."""
 
     index: Number

@@ -27,7 +27,7 @@ from ourodb.base import limits
 from ourodb.base.ports import NodeId, Random
 from ourodb.cluster.raft.codec import encode_voters, is_ordered
 from ourodb.cluster.raft.effects import Output, Persist
-from ourodb.cluster.raft.leadership import Leadership, majority
+from ourodb.cluster.raft.leadership import Leadership, Winners, majority
 from ourodb.cluster.raft.log import Log, Stored
 from ourodb.cluster.raft.messages import (
     Append,
@@ -103,6 +103,7 @@ class Raft:
         "_vote",
         "_votes",
         "_windows",
+        "_winners",
         "commit",
         "is_thrifty",
         "leader",
@@ -127,6 +128,7 @@ class Raft:
         needs_all: bool = False,
         turn: tuple[int, int] = (0, 1),
         windows: dict[NodeId, Window] | None = None,
+        winners: Winners | None = None,
         group: int = 0,
     ) -> None:
         """Start, or restart from what is on disk.
@@ -140,7 +142,8 @@ class Raft:
             needs_all: all machines start from backups of different moments, and may have applied entries that only some
                 of the logs have; see the property.
             windows: shared by all groups of this node, whose owner calls ``Window.give_turns``; None: its own.
-            group: its name in those.
+            winners: shared in the same way, by thrifty leaders.
+            group: its name in the windows.
         """
         self._me = me
         self._random = random
@@ -152,6 +155,7 @@ class Raft:
         self._timing = timing
         self._group = group
         self._windows = {} if windows is None else windows
+        self._winners = {} if winners is None else winners
         self._armed_ms = now_ms
         self._drawn_ms = 0
         """The election timer's start, and the timeout that it would have among near machines."""
@@ -553,6 +557,7 @@ class Raft:
             overlaps=self._overlaps,
             is_thrifty=self.is_thrifty,
             windows=self._windows,
+            winners=self._winners,
             group=self._group,
         )
         self._advance(self._leadership)

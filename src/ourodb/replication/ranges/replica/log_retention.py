@@ -23,6 +23,7 @@ import msgspec
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.entries import EntryLog
+from ourodb.cluster.raft.leadership import Winners
 from ourodb.cluster.raft.messages import Append, Entry
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.raft.window import Window
@@ -44,6 +45,7 @@ class LogBudget:
         bytes: their current total.
         crowded: called when the total exceeds its limit; set by ``RangeStore``.
         windows: the bytes of all logs that are in flight to each follower.
+        winners: the followers that the thrifty leaders ask.
     """
 
     entries_max: int = limits.RANGE_LOG_ENTRIES_MAX
@@ -52,6 +54,7 @@ class LogBudget:
     bytes: int = 0
     crowded: Callable[[], None] = field(default=lambda: None)
     windows: dict[NodeId, Window] = field(default_factory=dict)
+    winners: Winners = field(default_factory=dict)
 
     @property
     def is_full(self) -> bool:

@@ -129,7 +129,6 @@ class RangeReplica:
         """The store was restored from a snapshot, so votes and entries may be missing from it."""
         self._log = EntryLog(ports.store, range_.id)
         self._retention = LogRetention(self._log, logs)
-        self._windows = logs.windows
         self.timing = Timing(round_trips=peers.round_trips)
         self._driver = Driver(
             ports, self._write, self._say, self._show, self._drained, self._begin_again, overlaps=True
@@ -340,7 +339,8 @@ class RangeReplica:
             may_rest=True,
             is_thrifty=self._has_pieces,
             turn=self.group.turn,
-            windows=self._windows,
+            windows=self._context.logs.windows,
+            winners=self._context.logs.winners,
             group=self.range.id,
             needs_all=self.has_forgotten
             or (stamp is not None and self._context.memory.is_everyones(self.range, self._me)),
