@@ -24,6 +24,8 @@ DEFAULTS: Final = {
     # The folder is never read again after a crash.
     "fsync": "off",
     "io_method": "sync",
+    # Otherwise each new backend maps a file for the statistics.
+    "min_dynamic_shared_memory": "4MB",
     # A client that has vanished would hold its row locks for hours.
     "tcp_keepalives_idle": "60",
     "tcp_keepalives_interval": "10",

@@ -294,8 +294,8 @@ static Line *line_of(Connection connection) {
         connect(line->socket, (struct sockaddr *)&address, sizeof address) < 0)
         ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server cannot reach its OuroDB node: %m"));
     line->is_open = true;
-    /* The gateway refuses by closing, so the first request need not wait for this answer. */
-    add_head(line, (Request){.verb = VERB_HELLO, .moment = strtou64(seat, NULL, 10)});
+    /* The gateway refuses by closing, so an answer would only wake the backend. */
+    add_head(line, (Request){.verb = VERB_HELLO, .flags = FLAG_NO_WAIT, .moment = strtou64(seat, NULL, 10)});
     return line;
 }
 

@@ -5,6 +5,9 @@
 
 #include "databases.h"
 
+#include <sys/mman.h>
+#include <unistd.h>
+
 #include "../base/errors.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/oids.h"
@@ -43,12 +46,24 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, i
     }
 }
 
+/* A new backend is about to fill its caches of the catalog. One call for their pages costs less than a fault for each.
+ * glibc keeps the freed block (cursor.c), and Linux before 5.14 refuses the advice.
+ */
+static void prefault_heap(void) {
+    enum { POPULATE_WRITE = 23, HEAP_BYTES = 768 << 10 };
+    long page_bytes = sysconf(_SC_PAGESIZE);
+    char *volatile block = malloc(HEAP_BYTES);
+    if (block) madvise((void *)TYPEALIGN(page_bytes, block), HEAP_BYTES - page_bytes, POPULATE_WRITE);
+    free(block);
+}
+
 /* A deposed server gets no moment. So it admits no login by old rights, and libpq goes on to the next host. */
 static void on_login(Port *port, int status) {
     if (next_login_hook) next_login_hook(port, status);
     if (status != STATUS_OK) return;
     if (am_walsender) refuse("replication connections", "Use ouro backup or pg_dump.");
     gateway_fix_moment(&(Moment){MOMENT_NEW});
+    prefault_heap();
 }
 
 void databases_init(void) {

@@ -169,6 +169,9 @@ static const char *stored_version(void) {
 
 void locales_init(void) {
     if (!HAS_GLIBC) return;
+    /* Backends inherit the files of the default locale, and need not look for them. */
+    static locale_t kept pg_attribute_unused();
+    kept = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0);
     import_replace("setlocale", (pg_funcptr_t)set_locale);
     import_replace("newlocale", (pg_funcptr_t)new_locale);
     import_replace("gnu_get_libc_version", (pg_funcptr_t)stored_version);

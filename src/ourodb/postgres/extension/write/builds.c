@@ -121,11 +121,15 @@ static void sort_row(Build *build, Row row) {
 static void sort_rows(Build *build) {
     begin_sort(build);
     Cursor *cursor = cursor_over(build->table, relation_space(build->table));
-    cursor->view = build->view;
+    /* Without writers any new moment has the newest rows. It may use the cache, and one for each page needs no history. */
+    bool is_newest = *build->view.moment == MOMENT_NEWEST;
+    Moment moment = gateway_propose_moment();
+    cursor->view = (ReadView){is_newest ? &moment : build->view.moment, build->view.command};
     for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
         scratch_begin();
         sort_row(build, *row);
         scratch_end();
+        if (cursor->position == cursor->count) moment = gateway_propose_moment();
     }
     cursor_close(cursor);
     tuplesort_performsort(build->sort);

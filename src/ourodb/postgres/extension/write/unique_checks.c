@@ -119,8 +119,21 @@ static void check_free_at_moment(Pair *pairs, List *claims) {
     }
 }
 
-/* A load's keys mostly lie where the store has none, which one short scan shows. */
-static void read_newest(Pair *pairs, int count) {
+/* Up to the next stored key of the space, or less. It outlasts the scratch memory. */
+static Span empty_span_from(Bytes key) {
+    Span rest = {key, span_under((Bytes){key.data, SPACE_BYTES}).end};
+    Pair *found;
+    bool has_row = gateway_scan(CONNECTION_MAIN, view_newest().moment, &rest, false, 1, &found) > 0;
+    return span_copy(current_statement->memory, (Span){key, has_row ? found->key : rest.first});
+}
+
+/* The last of the `keys` is their `end`. */
+static bool spans_keys(Span span, Span keys) {
+    return span.first.data && bytes_compare(span.first, keys.first) <= 0 && bytes_compare(keys.end, span.end) < 0;
+}
+
+/* A load's keys mostly lie where the store has none, which one short scan shows. `empty` keeps that for later batches. */
+static void read_newest(Pair *pairs, int count, Span *empty) {
     Span span = {0};
     for (int i = 0; i < count; i++) {
         if (i == 0 || bytes_compare(pairs[i].key, span.first) < 0) span.first = pairs[i].key;
@@ -128,16 +141,14 @@ static void read_newest(Pair *pairs, int count) {
         pairs[i].value = NO_BYTES;
     }
     if (count >= BATCH_KEYS_MAX / 3 && memcmp(span.first.data, span.end.data, SPACE_BYTES) == 0) {
-        span.end = span_under(span.end).end;
-        Pair *found;
-        if (!gateway_scan(CONNECTION_MAIN, view_newest().moment, &span, false, 1, &found) && span_is_empty(span))
-            return;
+        if (!spans_keys(*empty, span)) *empty = empty_span_from(span.first);
+        if (spans_keys(*empty, span)) return;
     }
     gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, count);
 }
 
 /* False: another transaction holds one of several keys. */
-static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
+static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table, Span *empty) {
     Assert(count <= BATCH_KEYS_MAX);
     Pair *pairs = palloc_array(Pair, count);
     List *asked = NIL;
@@ -147,7 +158,7 @@ static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
         asked = lappend(asked, &claims[i]);
     }
     int flags = (way == BY_CLAIMING ? FLAG_IF_ABSENT : 0) | (count > 1 ? FLAG_NO_WAIT : 0);
-    if (way == BY_READING) read_newest(pairs, list_length(asked));
+    if (way == BY_READING) read_newest(pairs, list_length(asked), empty);
     else if (!transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, flags)) return false;
     foreach_ptr(Claim, claim, asked) {
         Pair *pair = &pairs[foreach_current_index(claim)];
@@ -161,16 +172,16 @@ static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table) {
 }
 
 /* Only a single claim waits, after all before it: PostgreSQL reports an earlier row's duplicate without that wait. */
-static void settle(Claim *claims, int count, Oid locked_table) {
+static void settle(Claim *claims, int count, Oid locked_table, Span *empty) {
     CHECK_FOR_INTERRUPTS();
     scratch_begin();
     bool is_settled = count <= BATCH_KEYS_MAX;
     for (int way = BY_LOCKING; way >= BY_READING && is_settled; way--)
-        is_settled = settle_batch(claims, count, way, locked_table);
+        is_settled = settle_batch(claims, count, way, locked_table, empty);
     scratch_end();
     if (is_settled) return;
-    settle(claims, count / 2, locked_table);
-    settle(claims + count / 2, count - count / 2, locked_table);
+    settle(claims, count / 2, locked_table, empty);
+    settle(claims + count / 2, count - count / 2, locked_table, empty);
 }
 
 bool claims_settle(void) {
@@ -182,7 +193,7 @@ bool claims_settle(void) {
                "Call the function in a statement of its own.");
     /* The report of a duplicate calls the index's functions, which settle again. */
     statement->claim_count = 0;
-    settle(statement->claims, count, InvalidOid);
+    settle(statement->claims, count, InvalidOid, &(Span){0});
     return true;
 }
 
@@ -227,14 +238,14 @@ void claims_settle_alone(Relation table) {
     }
     int count = statement->claim_count - others;
     statement->claim_count = 0;
-    if (claims) settle(claims + others, count, RelationGetRelid(table));
+    if (claims) settle(claims + others, count, RelationGetRelid(table), &(Span){0});
     statement->claim_count = others;
 }
 
 static void add(Claim claim) {
     Statement *statement = current_statement;
     if (!statement->defers_claims) {
-        settle(&claim, 1, InvalidOid);
+        settle(&claim, 1, InvalidOid, &(Span){0});
         return;
     }
     if (statement->claim_count == statement->claim_room) {

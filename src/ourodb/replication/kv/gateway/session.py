@@ -201,8 +201,9 @@ class Session:
         verb = self._verb
         self._context.counters.requests += 1
         if verb == HELLO and self._moment == self._ranges.seat:
-            self._is_greeted = True
-            self._reply(OK, 0, ())
+            self._is_greeted, self._verb = True, IDLE
+            if not self._flags & NO_WAIT:
+                self._reply(OK, 0, ())
         elif verb == HELLO or not self._is_greeted:
             self.close()
         elif verb == LEVEL:

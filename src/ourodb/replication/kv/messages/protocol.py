@@ -27,7 +27,9 @@ ANSWER: Final = struct.Struct(">IIBxHQ")
 # Verbs
 
 HELLO: Final = 1
-"""The first request; ``moment`` is the seat's number. The gateway of another seat closes the connection."""
+"""The first request; ``moment`` is the seat's number. The gateway of another seat closes the connection.
+With ``NO_WAIT`` it has no answer.
+"""
 MOMENT: Final = 2
 """Answers with the moment that a read would get. Two cells (u64) serve clients that have waited for this request: a new
 moment, and the time from which a proposal needs no change.
