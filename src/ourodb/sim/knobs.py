@@ -37,6 +37,7 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "UNREAD_PIECE_KEYS_MIN": (1, 2),
     "UNSAVED_INTENTS_MAX": (0, 3),
     "DEAD_SPAN_KEYS": (1, 2),
+    "AFFINITY_STEPS": (4, 16),
 }
 """The knobs that only open transactions meet."""
 

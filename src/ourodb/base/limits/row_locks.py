@@ -44,7 +44,7 @@ OPEN_PIECE_BYTES_MAX: int = 512 * KIB
 LOADED_PIECES_MAX: Final = 32
 LOADED_BYTES_MAX: Final = 3 * MIB
 """From ``RELEASE_5`` on a load sends so many pieces as one, up to this size."""
-FILE_PIECE_BYTES_MIN: Final = 512 * KIB
+FILE_PIECE_BYTES_MIN: Final = 384 * KIB
 """A smaller piece doesn't get a data file of its own."""
 SMALL_FILES_MAX: Final = 1_024
 USUAL_FILE_BYTES: Final = 32 * MIB
@@ -92,6 +92,12 @@ KEEPER_CEILING_US: Final = 500_000
 
 RESOLUTION_DELAY_MS_MAX: Final = 50
 """How long a resolution for which nobody waits may wait for its range's next entry."""
+
+AFFINITY_STEPS: int = 256
+AFFINITY_KEYS_MAX: Final = 32
+"""A range is led by the node that sends it so many more steps of up to so many keys than it gets other requests."""
+AFFINITY_PAUSE_MS: Final = 250
+"""Between a node's transfers for that reason. None begins while a transaction has held a lock there for longer."""
 
 ROW_LOCK_DRAIN_MS: Final = 1_000
 """How long a leader admits no new transactions and waits for the others, before it hands over or its range merges."""

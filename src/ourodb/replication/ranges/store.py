@@ -31,6 +31,7 @@ from ourodb.errors import OuroError, ProtocolError
 from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.messages import Aborted, NotLeading
 from ourodb.replication.pipeline import Pipelines
+from ourodb.replication.ranges.placement.affinity import Affinity
 from ourodb.replication.ranges.placement.auto_merge import AutoMerge
 from ourodb.replication.ranges.placement.auto_split import AutoSplit
 from ourodb.replication.ranges.placement.leftovers import Leftovers
@@ -100,6 +101,7 @@ class RangeStore:
         contention: partitions that requests had to wait for.
         scrub: compares their rows with those of other replicas.
         sampled: the keys that requests name, while the load balancer looks for a split point.
+        affinity: the nodes that send the ranges their steps.
         is_past_held: no old values or truncated tables expire, since a backup is about to copy the store.
     """
 
@@ -149,8 +151,9 @@ class RangeStore:
         self.auto_merge = AutoMerge(self.replicas, self.loads, merges, peers.now_ms)
         self._replica_changes = ReplicaChanges(self.replicas, peers, submit)
         self.sampled = SampledKeys()
+        self.affinity = Affinity(lambda: peers.me)
         self._load_balancer = LoadBalancer(
-            self.replicas, lambda: self._view, peers, self.loads, self.sampled, submit
+            self.replicas, lambda: self._view, peers, self.loads, self.sampled, self.affinity, submit
         )
         self._preferred_leader = PreferredLeader(self.replicas, peers, self._ask_to_lead)
         self.full_disks = FullDisks(ports.store, peers)
@@ -223,6 +226,7 @@ class RangeStore:
         for number in [each.id for each in ended if each.id in self._held and each.id not in held]:
             del self._held[number]
             self.replicas.pop(number).stop()
+            self.affinity.forget(number)
         self._leftovers.view_changed(view, self._held)
         for number, each in held.items():
             self._leftovers.hold(each, view.epoch)

@@ -7,6 +7,7 @@ silent for ``limits.OPEN_LEASE_MS``. That decides only who waits: a transaction 
 from __future__ import annotations
 
 from functools import partial
+from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
@@ -21,6 +22,9 @@ from ourodb.replication.ranges.replica.row_locks import RowGrant
 from ourodb.replication.ranges.transactions.notices import Notices, SeatHeartbeat
 from ourodb.replication.ranges.transactions.participant import OnAnswer, Participants
 from ourodb.replication.ranges.write_messages import RowRequest
+
+_WORK: Final = (steps.LOCK, steps.PREPARE, steps.INTEND, steps.COMMIT, steps.RESOLVE)
+"""The steps of transactions, without loads and chores."""
 
 
 class LockServer:
@@ -61,6 +65,8 @@ class LockServer:
             step.refuse()
             return
         self._lease_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
+        if step.kind in _WORK:
+            self._store.affinity.note_step(replica.range.id, self._store.view.seat.node, len(step.positions))
         if steps.RESOLVE <= step.kind <= steps.SWEEP:
             settle(step)
         elif self._has_ended(step.transaction):

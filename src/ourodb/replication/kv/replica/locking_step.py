@@ -121,10 +121,10 @@ class LockingStep:
         return self._step.may_go_on() and not self._grant.is_void
 
     def _is_shut_out(self) -> bool:
-        """Whether the range drains, and the step would add a holder."""
+        """Whether the range drains, and the step would add a holder. The drain waits for no unnamed grant."""
         return (
             self._step.kind in _NAMING_GRANTS
-            and not self._grant.modes
+            and (not self._grant.modes or self._grant.named_ms < 0)
             and self._table.closed_until_ms > self._step.replica.locks.now_ms()
         )
 

@@ -209,6 +209,7 @@ class SeatReadServer:
 
     def _read_rows(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnAnswer) -> None:
         answer = _answer_of(replica)
+        self._store.affinity.note_read(replica.range.id)
         try:
             versions = Versions(replica, self._table(), item.at_us, item.is_newest)
             versions.check_tombstones(self._ports.clock.wall_us())

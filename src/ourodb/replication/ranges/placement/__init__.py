@@ -20,4 +20,5 @@ has the protocol.
 
 **Load.** Each node counts the requests of the ranges that it leads (``load``). The busiest transfers a leadership or,
 if that doesn't help, splits its hottest range (``load_balancer``) where the requests divide in half (``sampled_keys``).
+A range of PostgreSQL's is led by the node that keeps locking and writing it (``affinity``).
 """

@@ -4,6 +4,8 @@ A busy node periodically asks the other replicas of its ranges for their load. O
 time: it has another replica lead one of its ranges. If no such transfer helps, it splits its hottest range where the
 requests divide in half. A partition is never split, however hot it is.
 
+A range whose steps come from one replica's node goes to that node, and stays there (``affinity``).
+
 A leadership stays near its clients: it goes only to a node of the same data centre, or to one a short round trip away,
 and never out of the data centre that the range prefers.
 """
@@ -11,19 +13,23 @@ and never out of the data centre that the range prefers.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final, NamedTuple
 
 import structlog
 
+from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.commands import LeadRange, SplitRange
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.peers import Peers
+from ourodb.replication.ranges.placement.affinity import Affinity
 from ourodb.replication.ranges.placement.load import Loads
 from ourodb.replication.ranges.placement.replica_changes import Submit
 from ourodb.replication.ranges.placement.sampled_keys import SampledKeys, bound_between
-from ourodb.replication.ranges.replica.census import States, take_census
+from ourodb.replication.ranges.replica.census import CopyState, States, take_census
 from ourodb.replication.ranges.replica.replica import RangeReplica
 
 log = structlog.get_logger()
@@ -100,6 +106,16 @@ def next_step(
     return None
 
 
+def _may_transfer(replica: RangeReplica) -> bool:
+    return replica.may_split and not replica.locks.are_many
+
+
+def _has_long_holder(replica: RangeReplica, now_ms: int) -> bool:
+    """A transfer would keep new transactions waiting for it."""
+    since_ms = None if replica.row_locks is None else replica.row_locks.held_since_ms
+    return since_ms is not None and now_ms - since_ms > limits.AFFINITY_PAUSE_MS
+
+
 class LoadBalancer:
     """The load balancer of one node."""
 
@@ -110,6 +126,7 @@ class LoadBalancer:
         peers: Peers,
         loads: Loads,
         asked: SampledKeys,
+        affinity: Affinity,
         submit: Submit,
     ) -> None:
         self._replicas = replicas
@@ -117,6 +134,9 @@ class LoadBalancer:
         self._peers = peers
         self._loads = loads
         self._asked = asked
+        self._affinity = affinity
+        affinity.transfer = self._follow_client
+        self._next_follow_ms = 0
         self._submit = submit
         self._ticks = 0
         self._next_tick = TICKS
@@ -148,8 +168,26 @@ class LoadBalancer:
         return {
             number: self._loads.per_second(number)
             for number, replica in self._replicas.items()
-            if replica.may_split and not replica.locks.are_many
+            if _may_transfer(replica) and not self._affinity.is_local(number)
         }
+
+    def _follow_client(self, number: int, node: NodeId) -> bool:
+        replica, peers = self._replicas[number], self._peers
+        if (
+            not peers.has_release_5
+            or peers.now_ms() < self._next_follow_ms
+            or not _may_transfer(replica)
+            or replica.range.nodes[0] == node
+            or node not in self._heirs(number)
+            or node in peers.full_disks
+            or _has_long_holder(replica, peers.now_ms())
+        ):
+            return False
+        self._next_follow_ms = peers.now_ms() + limits.AFFINITY_PAUSE_MS
+        log.info("a leadership follows its client", range=number, node=node)
+        # If the log refuses, further steps ask again.
+        peers.later(partial(self._submit, LeadRange(number, node), lambda outcome: None))
+        return True
 
     def _heirs(self, number: int) -> list[NodeId]:
         """The live nodes that could lead a range instead of this one."""
@@ -173,7 +211,7 @@ class LoadBalancer:
         loads = {
             node: sum(state.per_second for state in told if state.leader == node)
             for node, told in states.items()
-            if told is not None
+            if told is not None and not self._is_busy_gateway(node, told)
         }
         self._uncut = {number: until for number, until in self._uncut.items() if until > self._ticks}
         rates = self._rates()
@@ -189,6 +227,15 @@ class LoadBalancer:
             self._take(LeadRange(step.range, step.heir))
         else:
             self._asked.listen(step.range, lambda positions: self._cut(step.range, positions))
+
+    def _is_busy_gateway(self, node: NodeId, told: Sequence[CopyState]) -> bool:
+        """Such a node may be the busiest and give nothing away, so the others balance among themselves."""
+        view = self._view()
+        own = [each for each in told if each.leader == node == view.seat.node and each.range in view.ranges]
+        return (
+            sum(each.per_second for each in own if view.ranges[each.range].keyspace == POSTGRES_KEYSPACE)
+            >= BUSY
+        )
 
     def _cut(self, number: int, positions: list[bytes]) -> None:
         view = self._view()

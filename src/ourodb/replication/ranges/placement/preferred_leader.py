@@ -136,8 +136,9 @@ class PreferredLeader:
 
     def may_follow(self, number: int, node: NodeId) -> bool:
         """Whether a follower has caught up with this node's replica, which leads, and isn't slow."""
-        lag = self._replicas[number].group.lag(node)
-        return lag is not None and lag <= ENTRIES_BEHIND_MAX and node not in self._peers.slow
+        group = self._replicas[number].group
+        lag, spared = group.lag(node), limits.RAFT_THRIFT_ENTRIES_MAX if group.is_thrifty else 0
+        return lag is not None and lag <= ENTRIES_BEHIND_MAX + spared and node not in self._peers.slow
 
 
 def has_claim(replica: RangeReplica, node: NodeId) -> bool:
