@@ -97,3 +97,29 @@ def test_a_failed_load_fails_its_copy_though_a_function_swallows_the_error(small
             assert set(session.notices) == ({"NOTICE:  swallowed\n"} if reader else set()), reader
         run(session, "COMMIT")
         assert outcome(session, "TABLE t") == "42P01"
+
+
+def test_a_large_copy_finds_a_stored_duplicate_wherever_it_lies(tiny_url, connect):
+    session = connect(tiny_url)
+    run(session, "CREATE TABLE t (id int PRIMARY KEY)")
+    lines = "".join(f"{id}\n" for id in range(2, 200, 2))
+    for stored in range(1, 70):
+        run(session, f"TRUNCATE t; INSERT INTO t VALUES ({stored})")
+        if stored % 2:
+            session.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(lines))
+        else:
+            with pytest.raises(psycopg2.errors.UniqueViolation, match=rf"\(id\)=\({stored}\)"):
+                session.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(lines))
+        assert run(session, "SELECT count(*) FROM t") == [(100 if stored % 2 else 1,)]
+
+
+def test_a_build_reads_the_cache_and_the_rows_after_its_snapshot(url, connect):
+    builder, writer = connect(url), connect(url)
+    run(writer, FILL.format("t", 20_000))
+    run(builder, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(md5) FROM t")
+    run(writer, "UPDATE t SET md5 = 'late' WHERE id % 1000 = 0; DELETE FROM t WHERE id = 1")
+    run(
+        builder, "INSERT INTO t VALUES (1, 'late'); CREATE INDEX ON t (md5); COMMIT; SET enable_seqscan = off"
+    )
+    assert run(builder, "SELECT count(*), sum(id) FROM t WHERE md5 > ''") == sums(20_000)
+    assert run(builder, "SELECT count(*) FROM t WHERE md5 = 'late'") == [(21,)]

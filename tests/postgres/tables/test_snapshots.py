@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.postgres.differential.comparison import assert_same
 from tests.postgres.differential.player import play
-from tests.postgres.tables.sessions import outcome, run
+from tests.postgres.tables.sessions import blocked, outcome, requests_of, run
 
 TABLE = """
 CREATE TABLE t (id int PRIMARY KEY, v int, w int); CREATE INDEX ON t (w)
@@ -98,3 +98,23 @@ def test_a_row_that_comes_with_a_revoke_stays_hidden(url, connect):
         while not changing.done():
             assert outcome(reader, "TABLE notes") in ([], "42501")
     changing.result()
+
+
+def test_a_revoke_after_the_first_check_hides_a_cached_row(url, connect):
+    owner, reader, holder = connect(url), connect(url), connect(url)
+    run(
+        owner,
+        "CREATE TABLE notes (id int PRIMARY KEY); CREATE TABLE gate (id int); CREATE INDEX ON gate (id)",
+    )
+    run(owner, "INSERT INTO gate VALUES (1); GRANT SELECT ON notes, gate TO PUBLIC")
+    run(reader, "SET ROLE pg_signal_backend; SET enable_seqscan = off")
+    run(reader, "PREPARE asked AS SELECT notes.id FROM notes, gate WHERE gate.id = 1")
+    assert run(reader, "EXECUTE asked") == []
+    # A prepared plan locks its indexes after it has checked its rights.
+    run(holder, "BEGIN; REINDEX INDEX gate_id_idx")
+    asked = blocked(reader, "EXECUTE asked", holder)
+    run(owner, "REVOKE SELECT ON notes FROM PUBLIC; INSERT INTO notes VALUES (7)")
+    assert run(owner, "TABLE notes") == [(7,)]
+    assert requests_of(owner, "TABLE notes") <= 1
+    run(holder, "ROLLBACK")
+    assert asked.result() == "42501"
