@@ -45,7 +45,12 @@ def test_drop_and_truncate_empty_full_disks(small_disk, monkeypatch, connect):
         def ends_with(statement: str, expected: object) -> None:
             until(lambda: outcome(one, statement) == expected, lambda: statement, PATIENCE_S, pause_s=0.2)
 
-        ends_with("UPDATE kept SET id = id", "53100")
+        def is_refused() -> bool:
+            # Flushes and compactions may give back more than the reserve lacks.
+            small_disk.leave_free(RESERVE_KIB * 5 // 8)
+            return outcome(one, "UPDATE kept SET id = id") == "53100"
+
+        until(is_refused, lambda: "the full disk takes an UPDATE", PATIENCE_S, pause_s=0.2)
         assert used_mib() >= 3 * 3 * TABLE_MIB
         ends_with("DELETE FROM kept WHERE id = 2", 1)
         ends_with("DROP TABLE dropped", -1)

@@ -111,7 +111,7 @@ def test_a_revoke_after_the_first_check_hides_a_cached_row(url, connect):
     run(reader, "PREPARE asked AS SELECT notes.id FROM notes, gate WHERE gate.id = 1")
     assert run(reader, "EXECUTE asked") == []
     # A prepared plan locks its indexes after it has checked its rights.
-    run(holder, "BEGIN; REINDEX INDEX gate_id_idx")
+    run(holder, "BEGIN; ALTER INDEX gate_id_idx SET TABLESPACE pg_default")
     asked = blocked(reader, "EXECUTE asked", holder)
     run(owner, "REVOKE SELECT ON notes FROM PUBLIC; INSERT INTO notes VALUES (7)")
     assert run(owner, "TABLE notes") == [(7,)]

@@ -179,6 +179,7 @@ def test_a_deposed_leader_keeps_the_intents_of_an_entry_that_its_successor_commi
     far.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.COPY, 1) else PASS
     far.let_in()
     far.run_for(0.01)
+    far.until(lambda: far.replica(2, A).last == far.replica(1, A).last)
     depose(far, A, 1, 2)
     assert reader.get(A) == [NEW]
     far.replica(1, A).row_locks.expire(lambda transaction: False)
@@ -201,6 +202,7 @@ def test_a_leader_that_has_stepped_down_answers_no_late_read_of_its_era(far: Sea
     far.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.COPY, 1) else PASS
     far.let_in()
     far.run_for(0.01)
+    far.until(lambda: far.replica(2, A).last == far.replica(1, A).last)
     assert far.replica(1, A).row_locks.era == question.era
     depose(far, A, 1, 2)
     far.until(lambda: not far.replica(1, A).leads)
