@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from ourodb.base.ports import Address, NodeId, Ports
 from ourodb.base.time_slices import finish
+from ourodb.cluster.metadata.ranges import lingering
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.config import Config
 from ourodb.cql.schema.changes import AlterKeyspace
@@ -118,7 +119,7 @@ class OuroProgram:
     @property
     def is_moving(self) -> bool:
         view = self.node.view
-        return view.move is not None or bool(view.wishes)
+        return view.move is not None or bool(view.wishes) or bool(lingering(view))
 
     def knows(self, address: Address) -> bool:
         return any(member.peer == address for member in self.node.view.members.values())

@@ -77,7 +77,7 @@ class Mover(Protocol):
 
     @property
     def is_moving(self) -> bool:
-        """Whether data is moving between nodes, or is about to."""
+        """Whether data is moving between nodes, or is about to, as from an evicted node that still has ranges."""
         ...
 
     def knows(self, address: Address) -> bool:
