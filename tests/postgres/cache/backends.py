@@ -20,8 +20,10 @@ from tests.postgres.differential.mistakes import SETTING
 from ourodb.replication.kv.messages import protocol
 from ourodb.replication.kv.messages.protocol import COMMIT, GET, NEW, NEWEST, OK, PROPOSED, REQUEST, SCAN
 
-PAUSED, DONE = 100, 101
+PAUSED, DONE, SHARES_TICK = 100, 101, 102
 AT_LOCK, ASKED, ANSWERED = "before the cache's lock", "the request travels", "the answer travels"
+AT_TICK = "it waits for another's tick"
+PAUSES = {PAUSED: AT_LOCK, SHARES_TICK: AT_TICK}
 
 Operation = Generator[str, None, Any]
 Span = tuple[bytes, bytes]
@@ -60,6 +62,7 @@ class Store:
 
     Attributes:
         acknowledged_us: the latest commit of which a client knows.
+        given_up_us: the latest commit whose client has left. An earlier proposal moves there.
         rows_max: of one answer.
         reads_between: a scan also gives the rows between its spans, as a replica of 0.3.0 does.
         neighbours_status: of the answers to scans with ``NO_WAIT``.
@@ -68,6 +71,7 @@ class Store:
 
     def __init__(self) -> None:
         self.now_us = self.acknowledged_us = 1
+        self.given_up_us = 0
         self.times = [0]
         self.states: list[dict[bytes, bytes]] = [{}]
         self.rows_max = 100
@@ -90,14 +94,21 @@ class Store:
         self.states.append({key: value for key, value in {**kept, **writes}.items() if value})
         return self.now_us
 
+    def closed(self, moment: int) -> int:
+        """The latest time that may stand for a moment."""
+        if moment & PROPOSED:
+            moment = max(moment & ~PROPOSED, self.given_up_us)
+        return min(moment or self.now_us, self.now_us)
+
     def read(
         self, verb: int, flags: int, count: int, moment: int, cells: list[Any]
     ) -> tuple[int, bytes, int]:
         """The answer's moment, cells and flags."""
         if moment != NEWEST:
-            moment = min(moment & ~PROPOSED or self.now_us, self.now_us)
+            moment = self.closed(moment)
         if verb == protocol.MOMENT:
-            return moment, protocol.encode_cells([self.now_us.to_bytes(8, "big"), bytes(8)]), 0
+            times = [each.to_bytes(8, "big") for each in (self.now_us, self.given_up_us)]
+            return moment, protocol.encode_cells(times), 0
         if verb != SCAN:
             return moment, protocol.encode_cells(map(self.at(moment).get, cells[: self.rows_max])), 0
         assert cells == sorted(cells)
@@ -114,12 +125,14 @@ class Backend:
     Attributes:
         asked: the verbs of its requests.
         statement_us: when the client's statement began. None: each order is a statement.
+        shares_tick: it asks for no tick itself, but pauses ``AT_TICK``, where the test has another backend ask.
     """
 
     def __init__(self, store: Store, line: socket.socket) -> None:
         self.store = store
         self.asked: list[int] = []
         self.statement_us: int | None = None
+        self.shares_tick = False
         self._line = line
 
     def get(self, *keys: bytes, moment: int = NEW) -> Operation:
@@ -165,7 +178,7 @@ class Backend:
     def _read(
         self, verb: int, pairs: Iterable[Any], moment: int, count: int = 0, flags: int = 0
     ) -> Operation:
-        store, known_us = self.store, self.store.acknowledged_us
+        store, known_us = self.store, max(self.store.acknowledged_us, self.store.given_up_us)
         self._order(verb, pairs, moment, count, flags)
         while (request := (yield from self._receive()))[1] != DONE:
             self.asked.append(request[1])
@@ -180,7 +193,7 @@ class Backend:
             self._line.sendall(protocol.encode_answer(request[0], status, *answer))
         *_, closed, cells = request
         if moment == NEW or PROPOSED <= moment < NEWEST:
-            latest = min(moment & ~PROPOSED or store.now_us, store.now_us)
+            latest = store.closed(moment)
             expect(min(known_us, latest) <= closed <= latest, "the moment", known_us, closed, latest)
         else:
             assert closed == moment
@@ -188,8 +201,10 @@ class Backend:
 
     def _order(self, verb: int, pairs: Iterable[Any], moment: int, count: int, flags: int = 0) -> None:
         self.store.now_us += 1
-        times = struct.pack(">QQ", self.store.now_us, self.statement_us or self.store.now_us)
-        body = times + protocol.encode_cells(chain(*pairs))
+        head = struct.pack(
+            ">QQ?", self.store.now_us, self.statement_us or self.store.now_us, self.shares_tick
+        )
+        body = head + protocol.encode_cells(chain(*pairs))
         self._line.sendall(protocol.encode_answer(count, verb, moment, body, flags))
 
     def _receive(self) -> Operation:
@@ -198,9 +213,9 @@ class Backend:
             assert head, "the backend has crashed"
             size, number, verb, _, flags, count, moment = REQUEST.unpack(head)
             body = self._line.recv(size - REQUEST.size, socket.MSG_WAITALL)
-            if verb != PAUSED:
+            if verb not in PAUSES:
                 return number, verb, flags, count, moment, protocol.decode_cells(body)
-            yield AT_LOCK
+            yield PAUSES[verb]
             self._line.sendall(protocol.encode_answer(0, OK))
 
 

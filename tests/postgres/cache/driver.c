@@ -9,18 +9,24 @@
 #include "base/cache.c"
 #include "base/cache_map.c"
 #include "base/cache_pages.c"
-#include "base/gateway.c"
 #include "base/ticks.c"
+
+static void share_tick(void (*ask)(uint64 *), uint64 *moment);
+#define ticks_share share_tick
+#include "base/gateway.c"
+#undef ticks_share
+
 #include "transaction/cached_reads.c"
 #include "transaction/neighbours.c"
 
 /* They need the headers of the files above. */
 #include "stubs.c"
 
-enum { VERB_PAUSED = 100, VERB_DONE, PAIRS_MAX = 256, HANG_SECONDS = 120 };
+enum { VERB_PAUSED = 100, VERB_DONE, VERB_SHARES_TICK, PAIRS_MAX = 256, HANG_SECONDS = 120 };
 
 static Line orders;
 static bool holds_lock;
+static bool shares_tick;
 
 /* The sanitizers don't see into shared memory. */
 static void check_pages(void) {
@@ -64,11 +70,22 @@ void LWLockRelease(LWLock *which) {
 
 bool LWLockHeldByMe(LWLock *which) { return holds_lock; }
 
-/* An order has its verb as its status, and its count as its number. Two times precede its pairs. */
+/* A real wait for another's tick ends by the wall clock, so a schedule couldn't rely on it. tick_races.c has those. */
+static void share_tick(void (*ask)(uint64 *), uint64 *moment) {
+    if (!shares_tick) {
+        ticks_share(ask, moment);
+        return;
+    }
+    tell(VERB_SHARES_TICK, 0, (Scanned){0});
+    receive(&orders);
+}
+
+/* An order has its verb as its status, and its count as its number. Two times and a flag precede its pairs. */
 static void obey(Answer order) {
     alarm(HANG_SECONDS);
     wall_time = pq_getmsgint64(&order.cells);
     statement_time = pq_getmsgint64(&order.cells);
+    shares_tick = pq_getmsgint(&order.cells, 1);
     Pair pairs[PAIRS_MAX];
     int count = 0;
     for (; has_cells(&order); count++) {

@@ -210,6 +210,20 @@ MISTAKES = (
         "PLANTED && *moment ? moment_time(*moment) : @",
     ),
     Mistake(
+        "shared_tick_serves_any_proposal",
+        schedules.shared_tick_after_a_client_gave_up,
+        GATEWAY,
+        "moment_time(*moment) < pg_atomic_read_u64(least_proposal)",
+        NEVER,
+    ),
+    Mistake(
+        "least_proposal_is_not_heard",
+        schedules.shared_tick_after_a_client_gave_up,
+        GATEWAY,
+        "pg_atomic_monotonic_advance_u64(least_proposal,",
+        SKIPPED,
+    ),
+    Mistake(
         "confirmation_outlasts_statement",
         schedules.seat_may_be_deposed,
         GATEWAY,

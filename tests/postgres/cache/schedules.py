@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.harness.seated import key, space
-from tests.postgres.cache.backends import ANSWERED, ASKED, Backend, expect, finish, hold
+from tests.postgres.cache.backends import ANSWERED, ASKED, AT_TICK, Backend, expect, finish, hold
 
 from ourodb.replication.kv.messages.protocol import NEWEST, OK, PROPOSED
 
@@ -217,3 +217,17 @@ def seat_may_be_deposed(reader: Backend, *_: Backend) -> None:
         reader.asked.clear()
         finish(reader.get(A))
         expect(bool(reader.asked), "nobody has confirmed the seat")
+
+
+def shared_tick_after_a_client_gave_up(asker: Backend, sharer: Backend, _: Backend) -> None:
+    """The gateway never sees the sharer's proposal, so it can't move it behind the commit."""
+    store, sharer.shares_tick = asker.store, True
+    finish(asker.get(A))
+    before_us = store.now_us
+    store.given_up_us = finish(asker.commit({C: NEW}))
+    for proposed_us in (before_us, store.given_up_us):
+        sharer.asked.clear()
+        read = hold(sharer.get(A, C, moment=PROPOSED + proposed_us), AT_TICK)
+        finish(asker.get(A))
+        finish(read)
+    assert not sharer.asked
