@@ -50,6 +50,30 @@ MISTAKES = (
         "if (!PLANTED || is_apart) @",
     ),
     Mistake(
+        "wide_commit_keeps_the_lock", schedules.wide_bulletin, CACHE, "(i + 1) % BATCH_KEYS_MAX > 0", ALWAYS
+    ),
+    Mistake(
+        "bulletin_follows_its_holes",
+        schedules.wide_bulletin,
+        CACHE,
+        "post_bulletin(spans, count);",
+        "if (PLANTED) apply_commit(0);\n@\nif (!PLANTED)",
+    ),
+    Mistake(
+        "bulletin_ends_before_its_values",
+        schedules.wide_bulletin,
+        CACHE,
+        "if (time > 0) apply_commit(time);",
+        "if (PLANTED) own.bulletin->count = 0;\n@",
+    ),
+    Mistake(
+        "full_bulletin_drops_spans",
+        schedules.bulletin_of_many_spaces,
+        CACHE,
+        "compare_stems(&last->high, &spans[i].high) < 0",
+        NEVER,
+    ),
+    Mistake(
         "racing_miss_fills",
         schedules.racing_miss,
         MAP,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tests.harness.seated import key, space
-from tests.postgres.cache.backends import ANSWERED, ASKED, AT_TICK, Backend, expect, finish, hold
+from tests.postgres.cache.backends import ANSWERED, ASKED, AT_LOCK, AT_TICK, Backend, expect, finish, hold
 
 from ourodb.replication.kv.messages.protocol import NEWEST, OK, PROPOSED
 
@@ -79,6 +79,29 @@ def scan_during_a_flight(writer: Backend, reader: Backend, _: Backend) -> None:
     finish(reader.scan(TABLE))
     hold(commit, ANSWERED)
     finish(reader.get(A, B, key(8) + TOO_LONG, moment=reader.store.now_us))
+
+
+def wide_bulletin(writer: Backend, reader: Backend, _: Backend) -> None:
+    """A commit names a whole cached table. Others read on while it makes its holes, and while it fills them."""
+    store, keys = reader.store, [key(at) for at in range(12)]
+    store.states[0].update(dict.fromkeys(keys, OLD))
+    finish(reader.scan(TABLE))
+    before_us, pauses = store.now_us, []
+    for pause in writer.commit(dict.fromkeys(keys, NEW)):
+        pauses.append(pause)
+        for moment in (before_us, store.now_us):
+            finish(reader.scan(TABLE, moment=moment))
+    for stage in (pauses[: pauses.index(ASKED)], pauses[pauses.index(ANSWERED) :]):
+        expect(stage.count(AT_LOCK) > 2, "the commit has kept all others from the cache")
+
+
+def bulletin_of_many_spaces(writer: Backend, reader: Backend, _: Backend) -> None:
+    """Its keys alone take all spans of a bulletin, and it makes a space too."""
+    keys = [key(1, in_space=number) for number in range(3, 7)]
+    commit = hold(writer.commit(dict.fromkeys(keys, NEW), {space(2): {key(1, in_space=2): NEW}}), ASKED)
+    finish(reader.get(*keys))
+    hold(commit, ANSWERED)
+    finish(reader.get(*keys))
 
 
 def old_snapshot_scans_from_a_known_row(writer: Backend, reader: Backend, other: Backend) -> None:
