@@ -27,7 +27,7 @@ class Mistake:
     """Replaces each ``right`` in a file. In ``wrong``, ``@`` is that text, and ``PLANTED`` the setting's choice."""
 
     name: str
-    seed: int
+    seed: int | None
     file: str
     right: str
     wrong: str
@@ -116,8 +116,17 @@ MISTAKES = (
     ),
 )
 
+WARM_REVOKE = Mistake(
+    "rights_precede_moment",
+    None,
+    "hooks/executor_hooks.c",
+    "SharedInvalidMessageCounter != catalog_changes",
+    "(!PLANTED && @)",
+)
+"""No script has the wait between a plan's check of its rights and its moment, so this needs a schedule."""
 
-def plant(folder: Path, mistakes: Iterable[Any] = MISTAKES) -> Path:
+
+def plant(folder: Path, mistakes: Iterable[Any] = (*MISTAKES, WARM_REVOKE)) -> Path:
     """Copy the sources there, with all mistakes."""
     shutil.copytree(SOURCES, folder, dirs_exist_ok=True)
     for mistake in mistakes:

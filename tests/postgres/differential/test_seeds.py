@@ -4,11 +4,12 @@ import pytest
 from tests.harness.variants import sampled
 from tests.postgres.differential.comparison import Difference
 from tests.postgres.differential.generator import script_of
-from tests.postgres.differential.mistakes import MISTAKES, plant
+from tests.postgres.differential.mistakes import MISTAKES, WARM_REVOKE, plant
 from tests.postgres.differential.player import Outcome
 from tests.postgres.differential.rules import RULES, rule_for
 from tests.postgres.differential.scripts import as_text, parse
 from tests.postgres.differential.verdicts import Judge
+from tests.postgres.tables import test_snapshots
 from tests.postgres.tiny import ROOT, tiny_cluster
 
 SEEDS = [("url", range(100, 108)), ("url", range(108, 116)), ("tiny_url", range(116, 124))]
@@ -16,9 +17,14 @@ SEEDS = [("url", range(100, 108)), ("url", range(108, 116)), ("tiny_url", range(
 
 
 @pytest.fixture(scope="module")
-def planted(postgres_programs, plain_postgres, tmp_path_factory):
+def planted_node(postgres_programs, tmp_path_factory):
     with tiny_cluster(sources=plant(tmp_path_factory.mktemp("planted"))) as ring:
-        yield Judge(ring.postgres_url(), plain_postgres.url(plain_postgres.new_database()))
+        yield ring
+
+
+@pytest.fixture(scope="module")
+def planted(planted_node, plain_postgres):
+    return Judge(planted_node.postgres_url(), plain_postgres.url(plain_postgres.new_database()))
 
 
 @pytest.mark.parametrize(("server", "seeds"), sampled(SEEDS, gate=SEEDS[:1]))
@@ -41,6 +47,17 @@ def test_a_mistakes_seed_passes_without_it(planted, seed):
 def test_a_seed_finds_the_mistake(planted, mistake):
     verdict = Judge(mistake.url(planted.url), planted.plain_url).verdict(script_of(mistake.seed))
     assert verdict.difference, f"look for another seed with --plant {mistake.name}"
+
+
+def test_a_schedule_finds_a_hit_after_a_revoke(planted_node, connect):
+    schedule = test_snapshots.test_a_revoke_after_the_first_check_hides_a_cached_row
+    with planted_node.postgres_database() as url:
+        schedule(url, connect)
+    with (
+        planted_node.postgres_database() as url,
+        pytest.raises(AssertionError, match=r"\[\(7,\)\] == '42501'"),
+    ):
+        schedule(WARM_REVOKE.url(url), connect)
 
 
 def test_shrinking_keeps_only_what_the_difference_needs(plain_url):
