@@ -32,9 +32,11 @@ from ourodb.replication.kv.messages.protocol import (
     BUSY,
     GET,
     IF_PRESENT,
+    NEWEST,
     NO_KEY_UPDATE,
     NO_WAIT,
     OK,
+    PROPOSED,
     SCAN,
 )
 from ourodb.replication.kv.messages.read_messages import ELSEWHERE, decode_question
@@ -68,6 +70,13 @@ def test_rows_have_exactly_the_time_of_the_tick(far: Seated, fast: int) -> None:
     at_us = client.commit({A: NEW, C: NEW})
     assert at_us <= far.machines[3].clock.wall_us()
     assert client.get(A, C, moment=at_us - 1) + client.get(A, C, moment=at_us) == [OLD, OLD, NEW, NEW]
+
+
+def test_the_answer_with_a_newest_value_covers_its_commit(far: Seated) -> None:
+    client = holder(far, A)
+    far.machines[3].jump(AHEAD_US)
+    at_us = client.commit({A: NEW})
+    assert at_us <= far.connect().ok(GET, [A], moment=NEWEST).moment < PROPOSED
 
 
 def test_a_read_waits_for_a_slow_commit_and_does_not_undo_it(far: Seated) -> None:

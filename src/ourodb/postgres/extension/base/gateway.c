@@ -317,8 +317,9 @@ Moment gateway_propose_moment(void) {
 }
 
 static void close_moment(Moment *moment, Moment answered) {
+    hear(answered);
     if (!moment_is_open(*moment)) return;
-    *moment = hear(answered);
+    *moment = answered;
     /* A cursor's old moment would not wait for a commit whose client has left since. */
     if (answered < moment_at(GetCurrentStatementStartTimestamp())) return;
     confirmed.moment = answered;

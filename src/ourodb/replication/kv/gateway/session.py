@@ -296,7 +296,7 @@ class Session:
                 break
             self._context.spaces.check_moment(key, at_us)
         is_newest = is_own or self._moment == NEWEST
-        done = self._finish if is_newest else partial(self._finish_read, self._ranges.clock.missed_us)
+        done = self._finish_newest if is_newest else partial(self._finish_read, self._ranges.clock.missed_us)
         read = Read(self._ranges, at_us, is_newest, done)
         if self._verb == SCAN:
             most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
@@ -307,6 +307,12 @@ class Session:
                 SpanRead(read, self._keys, most, is_backward).start()
         else:
             KeysRead(read, keys, len(self._keys)).start()
+
+    def _finish_newest(self, status: int, body: bytes, flags: int) -> None:
+        """The values may be of a commit that still lacks its own answer."""
+        if self._moment == NEWEST:
+            self._moment = self._ranges.clock.now_us()
+        self._finish(status, body, flags)
 
     def _finish_read(self, missed_us: int, status: int, body: bytes, flags: int) -> None:
         """The read may have waited for a commit that was given up, and that has got a time after its moment."""

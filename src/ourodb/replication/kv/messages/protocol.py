@@ -68,7 +68,7 @@ their keys and values, those of each space rounded up to a multiple of ``count``
 NEW: Final = 0
 """The gateway takes a new moment."""
 NEWEST: Final = (1 << 64) - 1
-"""Each key's newest value, which needs no history. Several keys need not be of one moment."""
+"""Each key's newest value, which needs no history. Several keys need not be of one moment; the answer's covers them."""
 PROPOSED: Final = 1 << 61
 """Added to a time that the client has noted earlier: a new moment, but as of then. That time must be no earlier than
 any moment or commit in an answer that a client of this seat had got by then.

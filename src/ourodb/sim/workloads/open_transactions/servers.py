@@ -146,7 +146,7 @@ class Connection:
         while data:
             size, number, status, flags, moment = protocol.ANSWER.unpack_from(data)
             cells, data = protocol.decode_cells(data[:size], protocol.ANSWER.size), data[size:]
-            if status == protocol.OK and moment != protocol.NEWEST:
+            if status == protocol.OK:
                 self.heard_us[self.seat] = max(self.heard_us.get(self.seat, 0), moment)
             if status != protocol.WAITING:
                 self._give(number, Answer(status, flags, moment, cells))
