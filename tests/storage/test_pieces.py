@@ -62,6 +62,7 @@ def test_both_twins_give_the_same() -> None:
             ("is_ordered", python.encode_cells(values), 900, 900),
             ("cut_piece", cut, random.randrange(9), random.choice([random.randrange(60), 9_000]), None),
             *[("cut_piece", cut, 9, 9_000, position_of(key)) for key in keys],
+            ("cut_piece", piece, 9, random.randrange(60), None, python.cut_piece(piece, 2, 9_000, None)[0]),
             *[("position_of", key) for key in keys],
             *[("key_of", key) for key in stored],
         ]:

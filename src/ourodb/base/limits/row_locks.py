@@ -46,6 +46,8 @@ LOADED_BYTES_MAX: Final = 3 * MIB
 """From ``RELEASE_5`` on a load sends so many pieces as one, up to this size."""
 FILE_PIECE_BYTES_MIN: Final = 384 * KIB
 """A smaller piece doesn't get a data file of its own."""
+FILE_PART_BYTES: Final = 32 * KIB
+"""A piece goes into its file in such parts."""
 SMALL_FILES_MAX: Final = 1_024
 USUAL_FILE_BYTES: Final = 32 * MIB
 """Nor does any while the rows have so many files more than they would need of this size."""

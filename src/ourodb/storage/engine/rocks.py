@@ -72,7 +72,7 @@ from ourodb.storage.engine.rocks_setup import (
     write_synced,
 )
 from ourodb.storage.engine.row_cache import RowCache
-from ourodb.storage.engine.sorted_files import SortedFiles
+from ourodb.storage.engine.sorted_files import Part, SortedFiles
 from ourodb.storage.read.frozen import FrozenEngine
 
 log = structlog.get_logger()
@@ -445,7 +445,7 @@ class RocksStore:
         self._sync_soon()
 
     def try_to_write_runs(self, runs: list[tuple[int, list[bytes], list[bytes]]]) -> bool:
-        """Write the keys and values of some families, DATA first, past the overlay; otherwise as ``try_to_load``."""
+        """Write the keys and values of some families, DATA first, past the overlay; False if nothing has changed."""
         batch, (_, keys, records) = WriteBatch(raw_mode=True), runs[0]
         for family, some, values in runs:
             batch.set_default_column_family(self._handles[family])
@@ -470,22 +470,22 @@ class RocksStore:
         self.write_batch(batch, {})
         self.puts += len(keys) + len(others)
 
-    def try_to_load(self, keys: list[bytes], records: list[bytes], piece_bytes: int) -> bool:
-        """Write new ascending keys of a table whose slices nobody reads; False if they have to go through ``apply``."""
-        if any(
-            known and not known.keys().isdisjoint(keys) for known in (self._cache.records, self._fetching)
-        ):
-            return False
+    def try_to_load(self, parts: Iterator[Part], piece_bytes: int) -> bool:
+        """Write new ascending keys of a table whose slices nobody reads as a file; False if nothing has changed."""
         try:
-            files = self.sorted_files
-            is_file = self.read_only is None and files.takes(piece_bytes)
-            if is_file and files.add(keys, records, self._ingest_last):
-                self.puts += len(keys)
-            else:
-                self.load(keys, records, [])
+            is_file = self.read_only is None and self.sorted_files.takes(piece_bytes)
+            count = is_file and self.sorted_files.add(map(self._uncache, parts), self._ingest_last)
         except (Overloaded, StoreReadOnly):
             return False
-        return True
+        self.puts += count
+        return count > 0
+
+    def _uncache(self, part: Part) -> Part:
+        for key in self._cache.records.keys() & part[0]:
+            self._cache.forget(key)
+        for key in self._fetching.keys() & part[0] if self._fetching else ():
+            del self._fetching[key]
+        return part
 
     def _ingest_last(self, path: Path) -> bool:
         """``ingest`` once all earlier writes are on disk, so that no crash keeps the file without them."""

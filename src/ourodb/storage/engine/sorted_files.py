@@ -14,8 +14,10 @@ from __future__ import annotations
 
 import os
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from itertools import repeat
+from operator import setitem
 from pathlib import Path
 from time import monotonic
 from typing import Any, Final
@@ -32,6 +34,10 @@ log = structlog.get_logger()
 LEVELS: Final = 7
 READ_AHEAD_BYTES: Final = 128 << 10
 """Linux may read no more for one advice."""
+
+Part = tuple[list[bytes], list[bytes | None]]
+"""Ascending keys, and their records."""
+_put: Any = setitem
 
 
 class SortedFiles:
@@ -59,11 +65,12 @@ class SortedFiles:
         size: int = self._columns[DATA].property_int_value("rocksdb.live-sst-files-size")
         return sum(self._files()) < limits.SMALL_FILES_MAX + size // limits.USUAL_FILE_BYTES
 
-    def add(self, keys: list[bytes], records: list[bytes], ingest: Callable[[Path], bool]) -> bool:
-        """Store ascending keys; False if nothing has changed. Raises what ``ingest`` does."""
+    def add(self, parts: Iterable[Part], ingest: Callable[[Path], bool]) -> int:
+        """Store all keys and count them, or none, as when one lacks its record. Raises what ``ingest`` does."""
         began_s, before = monotonic(), self._files()
         try:
-            is_added = self._write(keys, records) and ingest(self._path)
+            count = self._write(parts)
+            is_added = count > 0 and ingest(self._path)
         finally:
             self._remove()
         after = self._files()
@@ -75,22 +82,27 @@ class SortedFiles:
         else:
             took_ms = int(1000 * (monotonic() - began_s))
             self._resting_pieces = min(took_ms // limits.SLOW_FILE_MS, limits.REST_PIECES_MAX)
-        return is_added
+        return count if is_added else 0
 
-    def _write(self, keys: list[bytes], records: list[bytes]) -> bool:
+    def _write(self, parts: Iterable[Part]) -> int:
+        count = 0
         try:
             # The engine links the file before it removes this name, which may thus belong to live rows.
             self._path.unlink(missing_ok=True)
             writer = SstFileWriter(options_of_rows(is_compressed=True))
             writer.open(str(self._path))
-            deque(map(writer.__setitem__, keys, records), maxlen=0)
+            for keys, records in parts:
+                if not all(records):
+                    return 0
+                deque(map(_put, repeat(writer), keys, records), maxlen=0)
+                count += len(keys)
             writer.finish()
             self._warm()
         except Exception as error:
             # The engine's errors have no class of their own.
             log.info("a file of loaded rows can't be written", reason=str(error))
-            return False
-        return True
+            return 0
+        return count
 
     def _warm(self) -> None:
         """The writer drops its file from the page cache, where the store expects it."""

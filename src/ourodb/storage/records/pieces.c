@@ -182,14 +182,16 @@ static PyObject *is_ordered(PyObject *module, PyObject *arguments) {
 
 static PyObject *cut_piece(PyObject *module, PyObject *arguments) {
     PyObject *bytes, *bound;
-    Py_ssize_t keys_max, bytes_max, end = 0;
-    if (!PyArg_ParseTuple(arguments, "SnnO", &bytes, &keys_max, &bytes_max, &bound)) return NULL;
+    Py_ssize_t keys_max, bytes_max, start = 0;
+    if (!PyArg_ParseTuple(arguments, "SnnO|n", &bytes, &keys_max, &bytes_max, &bound, &start)) return NULL;
+    if (start < 0) return PyErr_Format(PyExc_ValueError, "a cell is cut off");
     if (bound != Py_None && !PyBytes_Check(bound)) return PyErr_Format(PyExc_TypeError, "a bound is bytes or None");
     Cell piece = cell_of(bytes), last = EMPTY, key, value;
     int has_value = 0;
-    for (Py_ssize_t at = 0, keys = 0; at < piece.size; keys++, end = at, last = key) {
+    Py_ssize_t end = start;
+    for (Py_ssize_t at = start, keys = 0; at < piece.size; keys++, end = at, last = key) {
         if (!take_cell(piece, &at, &key) || !take_cell(piece, &at, &value)) return PyErr_Format(PyExc_ValueError, "a cell is cut off");
-        if (keys && (keys >= keys_max || at > bytes_max)) break;
+        if (keys && (keys >= keys_max || at - start > bytes_max)) break;
         if (keys && bound != Py_None) {
             PyObject *position = position_between(key, EMPTY, EMPTY);
             if (!position) return NULL;

@@ -83,16 +83,19 @@ def is_ordered(piece: bytes, key_bytes_max: int, value_bytes_max: int, /) -> boo
     )
 
 
-def cut_piece(piece: bytes, keys_max: int, bytes_max: int, bound: bytes | None, /) -> tuple[int, bytes, bool]:
-    """Take the first pair, and the next ones within these sizes whose positions lie before a bound.
+def cut_piece(
+    piece: bytes, keys_max: int, bytes_max: int, bound: bytes | None, start: int = 0, /
+) -> tuple[int, bytes, bool]:
+    """Take the pair at ``start``, and the next ones within these sizes whose positions lie before a bound.
 
     Returns where they end, their last key, and whether any has a value that isn't empty.
     """
-    end, last, has_value = 0, b"", False
+    end, last, has_value = start, b"", False
     while end < len(piece):
         value_at = _cell_end(piece, end)
         key, after = piece[end + 4 : value_at], _cell_end(piece, value_at)
-        if end and (keys_max <= 0 or after > bytes_max or (bound is not None and position_of(key) >= bound)):
+        is_full = keys_max <= 0 or after - start > bytes_max
+        if end > start and (is_full or (bound is not None and position_of(key) >= bound)):
             break
         end, last, has_value, keys_max = after, key, has_value or after > value_at + 4, keys_max - 1
     return end, last, has_value

@@ -8,6 +8,7 @@ The records are the same as those of a merge, so a piece may come twice, or late
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import compress
 from operator import not_
 from typing import cast
@@ -22,9 +23,11 @@ from ourodb.storage.read.row import Wait
 from ourodb.storage.records.key_values import MOVED, record_head, record_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.pieces import (
+    cut_piece,
     encode_piece,
     find_records,
     key_of,
+    position_of,
     positions_in,
     records_in,
     replace_records,
@@ -35,16 +38,12 @@ from ourodb.storage.write.range_deletion import is_empty
 
 def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: int) -> Wait | None:
     """Write what a range has committed at a time, also on a full disk. Returns and raises as ``apply_all``."""
-    keys, records = positions_in(piece, use.incarnation, ROW_BYTE), records_in(piece, record_head(at_us))
-    dead_spans = use.dead_spans
+    dead_spans, head = use.dead_spans, record_head(at_us)
     assert dead_spans is not None
-    dead_spans.note_written(keys)
-    if (
-        len(keys) >= limits.UNREAD_PIECE_KEYS_MIN
-        and all(records)
-        and _append(store, keys, records, len(piece))
-    ):
+    if len(piece) >= limits.FILE_PIECE_BYTES_MIN and _load(store, use, piece, head):
         return None
+    keys, records = positions_in(piece, use.incarnation, ROW_BYTE), records_in(piece, head)
+    dead_spans.note_written(keys)
     stored = stored_records(store, keys)
     if isinstance(stored, Wait):
         return stored
@@ -73,14 +72,28 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     return None
 
 
-def _append(store: Store, keys: list[bytes], records: list[bytes | None], piece_bytes: int) -> bool:
-    """Write records without a read, if no key lies between them."""
-    if not is_empty(store, DATA, keys[0], keys[-1] + b"\x00"):
-        return False
+def _load(store: Store, use: TableUse, piece: bytes, head: bytes) -> bool:
+    """Write the piece as a data file, if no stored key lies between its keys."""
     load = getattr(store, "try_to_load", None)
-    if load is None or not load(keys, records, piece_bytes):
-        apply_with_reserve(store, [(DATA, key, records[at]) for at, key in enumerate(keys)])
-    return True
+    first, last = [
+        use.incarnation + position_of(cut_piece(piece, most, most, None)[1]) + ROW_BYTE
+        for most in (1, len(piece))
+    ]
+    if load is None or not is_empty(store, DATA, first, last + b"\x00"):
+        return False
+    return bool(load(_parts(use, piece, head), len(piece)))
+
+
+def _parts(use: TableUse, piece: bytes, head: bytes) -> Iterator[tuple[list[bytes], list[bytes | None]]]:
+    """Yield a few keys and records at a time, which then share their memory with the next."""
+    dead_spans, end = use.dead_spans, 0
+    assert dead_spans is not None
+    while end < len(piece):
+        start, end = end, cut_piece(piece, len(piece), limits.FILE_PART_BYTES, None, end)[0]
+        part = piece[start:end]
+        keys = positions_in(part, use.incarnation, ROW_BYTE)
+        dead_spans.note_written(keys)
+        yield keys, records_in(part, head)
 
 
 def dense_records(store: Store, keys: list[bytes]) -> list[bytes | None]:
@@ -88,6 +101,20 @@ def dense_records(store: Store, keys: list[bytes]) -> list[bytes | None]:
     if len(keys) < limits.UNREAD_PIECE_KEYS_MIN:
         return []
     return find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
+
+
+def warm_records(store: Store, keys: list[bytes], bytes_max: int) -> list[bytes | None]:
+    """As ``dense_records``, and further ones, until one has to be fetched or they have about this size."""
+    records = dense_records(store, keys)
+    while len(records) < len(keys) and bytes_max > 0:
+        some = keys[len(records) : len(records) + limits.MULTI_GET_KEYS_MAX // 4]
+        found = store.get_all(DATA, some, limits.ANY_BYTES)
+        if LATER in found:
+            break
+        warm = cast("list[bytes | None]", found)
+        records += warm
+        bytes_max -= sum(map(len, filter(None, warm)))
+    return records
 
 
 def stored_records(store: Store, keys: list[bytes]) -> list[bytes | None] | Wait:
