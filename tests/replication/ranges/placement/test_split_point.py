@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-import pytest
-from tests.cluster.metadata.changes import applied, founded, schema_change, table, with_leaders
+from contextlib import closing
 
+import pytest
+from msgspec.structs import replace
+from tests.cluster.metadata.changes import applied, founded, schema_change, table, with_leaders
+from tests.durability.folders import open_store
+
+from ourodb.base import limits
 from ourodb.base.time_slices import finish
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema.model import KEY
 from ourodb.replication.ranges.placement import split_point
 from ourodb.replication.ranges.placement.split_point import middle
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
+from ourodb.storage.engine.rocks import RocksStore
 from ourodb.storage.records.keys import TableKeys
 
 
@@ -72,3 +79,36 @@ def test_one_partition_cannot_be_cut() -> None:
 
 def test_nothing_is_nothing() -> None:
     assert cut({})[:2] == (None, 0)
+
+
+def loaded(store: RocksStore, view: ClusterView, files: int, rows: int) -> list[bytes]:
+    """Ascending keys, whose later rows are larger."""
+    keys = TableKeys(view.schema.keyspaces["names"].tables["t"])
+    stored = [keys.incarnation + keys.position([n.to_bytes(4, "big")]) + b"\x01" for n in range(files * rows)]
+    for at in range(files):
+        part = stored[at * rows : (at + 1) * rows], [bytes(50 + 5 * at)] * rows
+        assert store.try_to_load(iter([part]), limits.FILE_PIECE_BYTES_MIN)
+    return stored
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("files", "grown", "is_sampled"), [(40, 0, True), (40, 100, True), (40, 9_000, False), (8, 0, False)]
+)
+def test_the_files_of_a_load_are_sampled(tmp_path, monkeypatch, files, grown, is_sampled):
+    monkeypatch.setattr(limits, "SLOW_FILE_MS", 1 << 40)
+    monkeypatch.setattr(split_point, "SAMPLED_KEYS", 8)
+    view = founded()
+    for change in replace(with_leaders("names", 1), by=KEY, key="int"), table("t", "names"):
+        view = applied(view, schema_change(change))[0]
+    with closing(open_store(tmp_path)) as store:
+        stored = loaded(store, view, files, 300)
+        store.apply([(DATA, key + b"+", bytes(200)) for key in stored[:grown]])
+        store.settle()
+        weights = [(key[4:], len(key) + len(value)) for key, value in store.scan(DATA, b"", b"\xff")]
+        total = sum(weight for _, weight in weights)
+        work = middle(store, view.schema.keyspaces["names"], view.ranges[1])
+        assert (sum(1 for _ in work) == 0) == is_sampled
+        at, size = finish(middle(store, view.schema.keyspaces["names"], view.ranges[1]))
+    assert abs(size - total) <= total / 50
+    assert abs(sum(weight for position, weight in weights if position < at) - total / 2) < total / 20

@@ -1,6 +1,6 @@
 """Splits a range that has grown too large into halves of equal size.
 
-The leader estimates the size of an active range every few seconds. Only if the estimate is too large does it look for
+The leader estimates the size of a written range every few seconds. Only if the estimate is too large does it look for
 the middle (``split_point``), and then asks the metadata log for the split.
 """
 
@@ -54,7 +54,8 @@ class AutoSplit:
         self._submit = submit
         self._ticks = 0
         self._written: dict[int, None] = {}
-        """Ranges that were active since their sizes were last estimated."""
+        """Ranges that were written since their sizes were last estimated."""
+        self._applied: dict[int, int] = {}
         self._is_busy = False
         self._again: dict[int, int] = {}
         """For each range that was scanned and not split: the estimate at which it is scanned again."""
@@ -65,7 +66,12 @@ class AutoSplit:
         Args:
             stirred: ranges whose replicas here were active since the last call.
         """
-        self._written.update(dict.fromkeys(stirred))
+        for number in stirred:
+            replica = self._replicas.get(number)
+            if replica is None:
+                self._applied.pop(number, None)
+            elif self._applied.get(number) != replica.applied:
+                self._applied[number], self._written[number] = replica.applied, None
         self._ticks += 1
         if self._ticks < TICKS or self._is_busy or len(self._view().ranges) >= limits.RANGES_MAX:
             return

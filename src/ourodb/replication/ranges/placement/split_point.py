@@ -1,6 +1,7 @@
 """Finds the position that splits a range into halves of equal size.
 
-Tokens spread partitions evenly, so a large range that is sharded by hash is only sampled. All others are scanned.
+Tokens spread partitions evenly, so a large range that is sharded by hash is only sampled. All others are scanned,
+but for the small files of a load, whose keys the engine has counted.
 """
 
 from __future__ import annotations
@@ -8,7 +9,8 @@ from __future__ import annotations
 import struct
 from collections import Counter
 from collections.abc import Iterator
-from typing import Final
+from itertools import islice
+from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.base.ports import Store
@@ -18,6 +20,7 @@ from ourodb.cql.schema.model import KEY, Keyspace
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.names import native_type
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.inventory import DataFile
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.tokens import TOKENS
 
@@ -26,6 +29,12 @@ MARKS: Final = 256
 
 SAMPLED_TOKENS: Final = 64
 """Partitions that are read in each of ``MARKS`` equal parts of a range's tokens."""
+
+SAMPLED_KEYS: Final = 256
+"""Those of a file that give the size of its rows."""
+
+FILES_MIN: Final = 32
+"""A file is a single piece, so it must have no more than one in so many of the keys."""
 
 KEYS_PER_UNIT: Final = 8
 """Weighing a key is cheap, and a slice has to weigh more keys than a bulk load adds in a loop pass."""
@@ -47,13 +56,43 @@ def middle(store: Store, keyspace: Keyspace, range_: Range) -> SlicedWork[tuple[
             if key_type(keyspace) is None:
                 weights = _sample(store, keys.incarnation, range_, last)
             else:
-                pairs = store.scan(DATA, keys.prefix(range_.start), last)
-                weights = ((key, len(key) + len(value)) for key, value in pairs)
+                weights = _scan(store, keys.prefix(range_.start), last)
             marks = yield from _marks(keyspace, keys.incarnation, weights)
             for bound, size in marks:
                 sizes[bound] += size
     # Both halves have to have rows.
     return halving(sizes, after=min(sizes, default=b"")), sizes.total()
+
+
+def _scan(store: Store, start: bytes, end: bytes) -> Iterator[tuple[bytes, int]]:
+    """Yield keys with their bytes. The first key of a loaded file stands for all of it."""
+    files = {file.first: file for file in _loaded_files(store, start, end)}
+    pairs = store.scan(DATA, start, end)
+    while (pair := next(pairs, None)) is not None:
+        key, size = pair[0], len(pair[0]) + len(pair[1])
+        if (file := files.get(key)) is not None:
+            sample = [len(each) + len(value) for each, value in islice(pairs, SAMPLED_KEYS)]
+            size = max(file.keys * (size + sum(sample)) // (1 + len(sample)), file.bytes)
+            pairs = store.scan(DATA, file.last + b"\x00", end)
+        yield key, size
+
+
+def _loaded_files(store: Any, start: bytes, end: bytes) -> list[DataFile]:
+    """Small data files within the bounds that don't overlap; none if other keys between them would count."""
+    if not hasattr(store, "files"):
+        return []
+    met = [file for file in store.files() if file.first < end and file.last >= start]
+    inner = [file for file in met if start <= file.first and file.last < end]
+    keys_max = sum(file.keys for file in inner) // FILES_MIN
+    found: list[DataFile] = []
+    for file in sorted(inner, key=lambda each: each.last):
+        if SAMPLED_KEYS < file.keys <= keys_max and (not found or found[-1].last < file.first):
+            found.append(file)
+    if not found:
+        return []
+    own = sum(file.keys for file in found)
+    among = sum(file.keys for file in met if file.first <= found[-1].last and file.last >= found[0].first)
+    return found if 4 * (among - own + store.in_memory().keys) <= own else []
 
 
 def _sample(store: Store, incarnation: bytes, range_: Range, last: bytes) -> Iterator[tuple[bytes, int]]:
