@@ -103,20 +103,6 @@ def dense_records(store: Store, keys: list[bytes]) -> list[bytes | None]:
     return find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
 
 
-def warm_records(store: Store, keys: list[bytes], bytes_max: int) -> list[bytes | None]:
-    """As ``dense_records``, and further ones, until one has to be fetched or they have about this size."""
-    records = dense_records(store, keys)
-    while len(records) < len(keys) and bytes_max > 0:
-        some = keys[len(records) : len(records) + limits.MULTI_GET_KEYS_MAX // 4]
-        found = store.get_all(DATA, some, limits.ANY_BYTES)
-        if LATER in found:
-            break
-        warm = cast("list[bytes | None]", found)
-        records += warm
-        bytes_max -= sum(map(len, filter(None, warm)))
-    return records
-
-
 def stored_records(store: Store, keys: list[bytes]) -> list[bytes | None] | Wait:
     """The record of each of some ascending keys, unless some have to be fetched first."""
     records = dense_records(store, keys)

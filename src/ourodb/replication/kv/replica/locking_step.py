@@ -40,7 +40,7 @@ from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.mutation import Mutation
 from ourodb.storage.write.apply import wait_for
-from ourodb.storage.write.pieces import warm_records
+from ourodb.storage.write.pieces import dense_records
 
 _NAMING_GRANTS: Final = (steps.LOCK, steps.HOLD, steps.INTEND)
 _LOCKING_WRITES: Final = (steps.HOLD, steps.INTEND, steps.PREPARE, steps.COMMIT_FROM)
@@ -175,7 +175,8 @@ class LockingStep:
         prefix = self._incarnation.to_bytes(4, "big")
         # A claim waits for a holder that may delete the value.
         without_lock = 1 << UPDATE if flags & IF_ABSENT else 0
-        read = self._read_all(prefix) if not self._at else []
+        is_long = not self._at and len(positions) >= limits.UNREAD_PIECE_KEYS_MIN
+        read = dense_records(self._store, [prefix + each + ROW_BYTE for each in positions]) if is_long else []
         while self._at < len(positions) and self._record_bytes < limits.OPEN_PIECE_BYTES_MAX:
             position = positions[self._at]
             record = (
@@ -197,13 +198,6 @@ class LockingStep:
             self._record_bytes += len(record or b"")
             self._at += 1
         return True
-
-    def _read_all(self, prefix: bytes) -> list[bytes | None]:
-        """The records of the first of many keys."""
-        if len(self._step.positions) < limits.UNREAD_PIECE_KEYS_MIN:
-            return []
-        keys = [prefix + each + ROW_BYTE for each in self._step.positions]
-        return warm_records(self._store, keys, limits.OPEN_PIECE_BYTES_MAX)
 
     def _lock_for_writes(self) -> bool:
         """The same for the written keys that the transaction doesn't hold strongly enough."""
