@@ -43,6 +43,20 @@ SCRIPTS = {
     MERGE INTO t USING t s ON t.id = s.id + 1 WHEN MATCHED AND t.id > 29 THEN DELETE
         WHEN MATCHED THEN UPDATE SET b = s.b
     """,
+    "unread columns": """
+    SELECT id, n FROM t ORDER BY n DESC LIMIT 3
+    SELECT id FROM t WHERE b LIKE '%ab1%'
+    SELECT count(*), sum(n), count(a) FROM t
+    SELECT max(md5(b)), count(DISTINCT a) FILTER (WHERE n > 2) FROM t HAVING min(a) > ''
+    SELECT count(*) FROM t GROUP BY a
+    SELECT max(md5(t::text)) FROM t
+    SELECT count(*) FROM t GROUP BY ROLLUP (b, n)
+    SELECT n % 2, (SELECT md5(max(t.b))) FROM t GROUP BY 1
+    SELECT (SELECT count(*) FROM t s WHERE s.n > t.n AND t.a > '8') FROM t
+    SET enable_hashagg = off; SELECT md5(string_agg(a, '' ORDER BY id)) FROM t GROUP BY n % 2
+    BEGIN; DECLARE c SCROLL CURSOR FOR SELECT id, md5(a) FROM t WHERE id + 0 = 3; FETCH c
+    UPDATE t SET n = 0 WHERE CURRENT OF c RETURNING md5(b); COMMIT
+    """,
     "triggers": f"""
     CREATE TRIGGER z BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger()
     UPDATE t SET n = 1 WHERE id < 3

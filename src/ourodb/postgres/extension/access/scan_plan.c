@@ -27,6 +27,7 @@ typedef struct {
     ScanPlan plan;
     bool locks;
     bool reads_all;
+    Agg *aggregate; /* The parent, if it is one. */
 } Descent;
 
 static bool names_ctid(const PlannedStmt *statement) {
@@ -119,6 +120,28 @@ static Cursor *open_scan(ScanState *node) {
     return scan->opaque;
 }
 
+/* A scan without a projection passes whole rows on, of which an aggregate reads only what it names. */
+static uint64 unread_columns(ScanState *node, const Agg *aggregate) {
+    Scan *scan = (Scan *)node->ps.plan;
+    if (!IsA(scan, SeqScan)) return 0;
+    Bitmapset *read = NULL;
+    pull_varattnos((Node *)scan->plan.qual, scan->scanrelid, &read);
+    if (node->ps.ps_ProjInfo || !aggregate || aggregate->groupingSets) {
+        pull_varattnos((Node *)scan->plan.targetlist, scan->scanrelid, &read);
+    } else {
+        pull_varattnos((Node *)list_make2(aggregate->plan.targetlist, aggregate->plan.qual), OUTER_VAR, &read);
+        for (int i = 0; i < aggregate->numCols; i++)
+            read = bms_add_member(read, aggregate->grpColIdx[i] - FirstLowInvalidHeapAttributeNumber);
+    }
+    uint64 unread = PG_UINT64_MAX;
+    for (int member = -1; (member = bms_next_member(read, member)) >= 0;) {
+        int column = member + FirstLowInvalidHeapAttributeNumber;
+        if (column == InvalidAttrNumber) return 0;
+        if (0 < column && column <= 64) unread &= ~(UINT64CONST(1) << (column - 1));
+    }
+    return unread;
+}
+
 static void visit_scan(ScanState *node, Descent descent) {
     ScanPlan plan = descent.plan;
     if (plan.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
@@ -130,6 +153,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) plan.locker = node;
     if (descent.reads_all) plan.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual || IsA(node, SampleScanState)) plan.limit = NULL;
+    if (plan.keeping == KEEP_NONE) plan.unread_columns = unread_columns(node, descent.aggregate);
     plan.lock_ahead = lock_ahead;
     plan.root = descent.root;
     plan.node = node;
@@ -169,6 +193,7 @@ static bool only_counts(PlanState *node) {
 }
 
 static Descent descend(PlanState *node, Descent descent) {
+    descent.aggregate = IsA(node, AggState) ? (Agg *)node->plan : NULL;
     if (IsA(node, LimitState)) {
         descent.plan.limit = (LimitState *)node;
         descent.reads_all = descent.locks = false;

@@ -36,6 +36,17 @@ LongValue row_long_value(Bytes value, int position) {
     return apart;
 }
 
+bool row_has_long_values_only_in(Bytes value, uint64 columns) {
+    int count = row_long_count(value);
+    const char *list = value.data + sizeof(RowHead) + row_tuple(value).length;
+    for (int i = 0; i < count; i++) {
+        uint16 column;
+        memcpy(&column, list + i * sizeof(LongValue) + offsetof(LongValue, column), sizeof column);
+        if (column >= 64 || !(columns >> column & 1)) return false;
+    }
+    return true;
+}
+
 static void set_pointer(HeapTuple tuple, LongValue apart, Oid table, uint32 number) {
     char *pointer = (char *)tuple->t_data + apart.offset + VARHDRSZ_EXTERNAL;
     memcpy(pointer + offsetof(varatt_external, va_valueid), &number, sizeof number);

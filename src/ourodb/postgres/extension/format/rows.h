@@ -79,6 +79,9 @@ static inline int row_long_count(Bytes value) {
 
 LongValue row_long_value(Bytes value, int position);
 
+/* Whether a row has a long value in none but these columns, with a bit for each of the first 64. */
+bool row_has_long_values_only_in(Bytes value, uint64 columns);
+
 /* False: the value is no pointer to a long value. */
 bool row_pointer_number(const struct varlena *value, uint32 *number);
 

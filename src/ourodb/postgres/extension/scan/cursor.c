@@ -125,10 +125,16 @@ Batch cursor_batch(const Cursor *cursor) {
     return (Batch){.row_space = cursor->row_space, .skips_rows = cursor->skips_rows};
 }
 
+static inline bool needs_handles(const Cursor *cursor, Bytes value) {
+    return row_long_count(value) > 0 && !row_has_long_values_only_in(value, cursor->plan.unread_columns);
+}
+
 /* Builds also read other spaces, whose values are no rows. */
 Rows cursor_expect(const Cursor *cursor, Rows rows) {
-    if (rows.count > 0 && !cursor->skips_rows && relation_has_key(cursor->table, rows.rows->key))
-        handles_expect(cursor->table, rows.rows, rows.count, *cursor->view.moment);
+    if (rows.count == 0 || cursor->skips_rows || !relation_has_key(cursor->table, rows.rows->key)) return rows;
+    for (const Row *row = rows.rows; row < rows.rows + rows.count; row++) {
+        if (needs_handles(cursor, row->value)) handles_expect(cursor->table, *row, *cursor->view.moment);
+    }
     return rows;
 }
 
@@ -255,10 +261,10 @@ bool cursor_lend(Cursor *cursor, TupleTableSlot *slot) {
     if (!PointerIsAligned(value.data, uint64) || value.length < (int)(sizeof(RowHead) + SizeofHeapTupleHeader))
         return false;
     HeapTupleHeader header = (HeapTupleHeader)(value.data + sizeof(RowHead));
-    if (header->t_infomask & HEAP_HASEXTERNAL) return false;
+    if (needs_handles(cursor, value)) return false;
     HeapTuple tuple = &((HeapTupleTableSlot *)slot)->tupdata;
     cursor_ctid(cursor, &tuple->t_self);
-    tuple->t_len = value.length - sizeof(RowHead);
+    tuple->t_len = header->t_infomask & HEAP_HASEXTERNAL ? row_tuple(value).length : value.length - sizeof(RowHead);
     tuple->t_tableOid = RelationGetRelid(cursor->table);
     tuple->t_data = header;
     ExecStoreHeapTuple(tuple, slot, false);

@@ -102,10 +102,8 @@ static void expect(Relation table, LongValue value, Moment moment) {
     else if (moment != MOMENT_NEWEST) recent_at(at)->moments[0] = moment;
 }
 
-void handles_expect(Relation table, const Row *rows, int count, Moment moment) {
-    for (const Row *row = rows; row < rows + count; row++) {
-        for (int i = 0; i < row_long_count(row->value); i++) expect(table, row_long_value(row->value, i), moment);
-    }
+void handles_expect(Relation table, Row row, Moment moment) {
+    for (int i = 0; i < row_long_count(row.value); i++) expect(table, row_long_value(row.value, i), moment);
 }
 
 /* A row without handles was just read or locked. Or it comes back by its ctid, and the running plan has read it. */

@@ -20,8 +20,8 @@ typedef struct {
 
 void handles_init(void);
 
-/* Numbers the long values of rows that were just read, so that the use of one tells which may come next. */
-void handles_expect(Relation table, const Row *rows, int count, Moment moment);
+/* Numbers the long values of a row that was just read, so that the use of one tells which may come next. */
+void handles_expect(Relation table, Row row, Moment moment);
 
 uint32 handles_count(void);
 /* From 0, in the transaction. */

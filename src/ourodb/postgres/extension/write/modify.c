@@ -72,7 +72,7 @@ static Row with_moment(Relation table, Row locked) {
     Row row = {locked.key, transaction_get_one(view, locked.key)};
     /* Only after a lost lock, with which the transaction can't commit. */
     if (!row_lives_in(locked, row.value) || row_head(row.value).keyed != row_head(locked.value).keyed) return locked;
-    handles_expect(table, &row, 1, *view.moment);
+    handles_expect(table, row, *view.moment);
     return row;
 }
 
