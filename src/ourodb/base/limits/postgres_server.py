@@ -19,6 +19,9 @@ POSTGRES_DEAD_MACHINE_MS: Final = 30_000
 POSTGRES_TRIAL_SECONDS: Final = 50
 """Settings fail their trial if one of its two steps takes longer."""
 
+POSTGRES_CACHE_MB_MIN: Final = 128
+"""The default of ``shared_buffers`` is the size of the node's row cache, or this."""
+
 POSTGRES_BEAT_SECONDS: Final = 1.0
 """How often the watchdog hears from its node, and probes the postmaster."""
 

@@ -86,10 +86,11 @@ enum {
 _Static_assert((int)BATCH_KEYS_MAX <= GET_KEYS_MAX, "one answer can hold a batch");
 _Static_assert((int)CHUNK_BYTES >= 2 * REQUEST_HEAD_BYTES, "the outbox holds a request behind HELLO");
 
-/* Shared ticks. After a turn for a small crowd, the next one waits a little for more. */
+/* Shared ticks. After a turn for a crowd, the next one waits a little for more. */
 enum {
     TICK_PATIENCE_US = BOUND(10 * 1000, 500),
     TICK_CROWD_MIN = BOUND(2, 1),
     TICK_CROWD_MAX = BOUND(16, 3),
     TICK_GATHERING_US = BOUND(800, 50),
+    TICK_REST_US_MAX = BOUND(2500, 100),
 };

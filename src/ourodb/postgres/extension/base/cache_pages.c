@@ -8,6 +8,8 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "port/pg_bitutils.h"
+
 enum { PAGES_MIN = 4, WALK_STEPS_MAX = 5, PAGE_HINTS = CACHE_PAGE_BYTES / 512, SLOTS_MAX = CACHE_PAGE_BYTES / 16 };
 
 StaticAssertDecl(CACHE_PAGE_BYTES <= PG_UINT16_MAX, "an offset has 16 bits");
@@ -151,7 +153,9 @@ static uint32 *hint_of(const MapPages *pages, Bytes key) {
     for (int at = key.length - (int)sizeof hash; at >= 0; at -= sizeof hash)
         hash = (hash + bytes_word(key, at)) * golden;
     if (key.length >= (int)sizeof hash) hash += bytes_word(key, 0) * golden;
-    return &pages->hints[(hash >> 32) * pages->room * PAGE_HINTS >> 32];
+    /* Each backend pays a fault for each part of the hints that it uses, so they spread only as the map grows. */
+    uint64 page_count = Min(2 * pg_nextpower2_32(pages->touched), (uint32)pages->room);
+    return &pages->hints[(hash >> 32) * page_count * PAGE_HINTS >> 32];
 }
 
 static MapPage *page_of_hint(const MapPages *pages, uint32 hint) {

@@ -24,6 +24,7 @@ static struct {
     pg_atomic_uint32 state;
     pg_atomic_uint32 answered; /* The turn after the last that has had its answer. */
     pg_atomic_uint32 served;   /* How many have waited for that one. */
+    pg_atomic_uint32 took_us;  /* What its request took. */
 } *turns;
 static bool was_slow;
 
@@ -53,17 +54,26 @@ static void end_turn(uint32 state) {
                         futex(FUTEX_WAKE_BITSET, INT_MAX, NULL, turn) + futex(FUTEX_WAKE_BITSET, 1, NULL, turn + TURN));
 }
 
-static void ask_alone(void (*ask)(uint64 *), uint64 *moment) {
+static int64 ask_alone(void (*ask)(uint64 *), uint64 *moment) {
     int64 began_us = monotonic_us();
     ask(moment);
-    was_slow = monotonic_us() - began_us > TICK_PATIENCE_US;
+    int64 took_us = monotonic_us() - began_us;
+    was_slow = took_us > TICK_PATIENCE_US;
+    return took_us;
+}
+
+/* A large crowd rests for as long as its request takes. That halves the requests, and adds a third to a wait. */
+static void gather(void) {
+    uint32 served = pg_atomic_read_u32(&turns->served);
+    if (served >= TICK_CROWD_MAX) usleep(pg_atomic_read_u32(&turns->took_us));
+    else if (served >= TICK_CROWD_MIN) usleep(TICK_GATHERING_US);
 }
 
 static void ask_for_all(uint32 turn, void (*ask)(uint64 *), uint64 *moment) {
-    uint32 served = pg_atomic_read_u32(&turns->served);
-    if (served >= TICK_CROWD_MIN && served < TICK_CROWD_MAX) usleep(TICK_GATHERING_US);
+    gather();
     move(turn + GATHERING, turn + ASKING);
-    ask_alone(ask, moment);
+    int64 took_us = ask_alone(ask, moment);
+    pg_atomic_write_u32(&turns->took_us, Min(took_us, TICK_REST_US_MAX));
     if (pg_atomic_read_u32(&turns->state) == turn + ASKING)
         pg_atomic_write_membarrier_u32(&turns->answered, turn + TURN);
     end_turn(turn + ASKING);

@@ -12,13 +12,14 @@
 #include "access/xact.h"
 #include "utils/guc.h"
 
-enum { SHARES = 4 };
+enum { SHARES = 4, WARM_HITS = BOUND(8, 1) };
 
 CacheCounts cache_counts;
 
 static bool uses_cache;
 static TimestampTz filling_statement;
 static Size filled_bytes;
+static uint64 hits_at_last_miss;
 
 void cached_reads_init(void) {
     DefineCustomBoolVariable("ourodb.use_cache", "Lets reads use and fill the cache of rows.", NULL, &uses_cache, true,
@@ -50,6 +51,7 @@ static void fetch_neighbours(Moment moment, Bytes key, int hole_count) {
 static int fetch_keys(Moment *moment, Pair *pairs, int count) {
     count = gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
     cache_counts.misses += count;
+    hits_at_last_miss = cache_counts.hits;
     if (may_fill(pairs, count)) cache_fill_keys(*moment, pairs, count);
     fetch_neighbours(*moment, pairs[any_of(count)].key, count);
     return count;
@@ -58,9 +60,11 @@ static int fetch_keys(Moment *moment, Pair *pairs, int count) {
 int cached_get_some(Moment *moment, Pair *pairs, int count) {
     if (!cached_reads_serve(*moment, pairs->key)) return gateway_get_some(CONNECTION_MAIN, moment, pairs, count);
     int missed[BATCH_KEYS_MAX];
-    int missed_count;
+    int missed_count = 0;
     if (moment_is_open(*moment)) {
-        cache_get(moment_time(*moment), pairs, 1, missed, &missed_count);
+        /* After the wait the processor would fetch the same memory again, so a run of hits does without this look. */
+        if (cache_counts.hits < hits_at_last_miss + WARM_HITS)
+            cache_get(moment_time(*moment), pairs, 1, missed, &missed_count);
         if (missed_count > 0) return fetch_keys(moment, pairs, count);
         gateway_fix_moment(moment);
     }

@@ -11,7 +11,7 @@
 #include "../base/shared_memory.h"
 
 /* What a request costs, and what a missing request and a closed hole earn. */
-enum { REQUEST_ROWS = NEIGHBOUR_ROWS / 8, MISS_ROWS = NEIGHBOUR_ROWS / 128, HOLE_ROWS = BOUND(32, 2) };
+enum { REQUEST_ROWS = NEIGHBOUR_ROWS / 8, MISS_ROWS = NEIGHBOUR_ROWS / 128, HOLE_ROWS = BOUND(64, 2) };
 
 enum { CREDIT_MAX = 4 * NEIGHBOUR_ROWS, CREDITS = 4093, ROW_BYTES = 256 };
 
