@@ -22,7 +22,7 @@ GATEWAY_DECODED_BYTES_MAX: int = 64 * KIB
 """A larger commit is decoded in slices of about this size."""
 
 GATEWAY_GET_KEYS_MAX: int = 1_024
-GATEWAY_SCAN_KEYS_MAX: int = 2_048
+GATEWAY_SCAN_KEYS_MAX: int = 4_096
 """Keys that one GET answers, and stored keys that one SCAN looks at, deleted ones included."""
 
 DEAD_SPAN_KEYS: int = 256
@@ -44,7 +44,7 @@ UNCACHED_SCAN_ROWS_MIN: Final = 1_024
 GATEWAY_OLD_VALUE_KEYS: Final = 8
 """An old value counts as so many further keys of a scan, since it costs a seek."""
 
-GATEWAY_ANSWER_BYTES_MAX: int = 256 * KIB
+GATEWAY_ANSWER_BYTES_MAX: int = 512 * KIB
 """An answer ends with the row that reaches this size. It also bounds the keys that one GET asks of the ranges."""
 
 GATEWAY_READ_MS_MAX: Final = 30_000

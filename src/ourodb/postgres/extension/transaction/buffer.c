@@ -126,7 +126,9 @@ BufferItem *buffer_before(Space *space, Bytes key) {
 
 BufferItem *buffer_find(Bytes key) {
     Space *space = buffer_space(key);
-    BufferItem *item = space ? buffer_before(space, key)->next[0] : NULL;
+    if (!space) return NULL;
+    if (space->item_count > 0 && bytes_equal(space->last[0]->key, key)) return space->last[0];
+    BufferItem *item = buffer_before(space, key)->next[0];
     return item && bytes_equal(item->key, key) ? item : NULL;
 }
 
