@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Final, Protocol
 
 from ourodb import __version__
-from ourodb.base import limits
 from ourodb.client.credentials import read_password
 from ourodb.client.local.ring import ring_around
 from ourodb.config import CORES_VARIABLE, Config, expanded
@@ -28,6 +27,7 @@ from ourodb.postgres.settings import (
     RULES,
     as_arguments,
     as_file,
+    cache_mb,
     chosen_settings,
     login_rules,
     merged,
@@ -170,8 +170,7 @@ class Installation:
         return RunFolder.create(owner, self.account)
 
     def _fill(self, folder: RunFolder, settings: dict[str, str]) -> None:
-        cache = f"{max(self.config.row_cache_mb, limits.POSTGRES_CACHE_MB_MIN)}MB"
-        ours = DEFAULTS | {"shared_buffers": cache, RULES: self._login_rules}
+        ours = DEFAULTS | {"shared_buffers": f"{cache_mb(self.config)}MB", RULES: self._login_rules}
         defaults = data_folder.DEFAULTS + as_file(ours)
         folder.write(folder.defaults, defaults.encode(), self.account)
         folder.write(folder.trial, os.fsencode(trial_script(self.programs, folder, settings)), self.account)

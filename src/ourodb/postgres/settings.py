@@ -14,6 +14,7 @@ from fnmatch import fnmatchcase
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.machine import memory_bytes
 from ourodb.config import Config
 from ourodb.errors import ConfigurationProblem
 from ourodb.postgres.run_folder import RunFolder
@@ -61,6 +62,14 @@ LOCAL: Final = (
 )
 """ALTER SYSTEM refuses these: they name a machine's files, or make a server look as if it hangs."""
 ASSIGNMENT: Final = re.compile(r"([a-z_][\w.]*)=(.*)", re.IGNORECASE | re.DOTALL)
+
+
+def cache_mb(config: Config) -> int:
+    """The default of ``shared_buffers``. It comes out of the page cache, which plain PostgreSQL would read instead."""
+    machine_mb = memory_bytes() >> 20
+    spare_mb = machine_mb - (config.memory_mb or machine_mb // 2)
+    most_mb = min(spare_mb // limits.POSTGRES_CACHE_PARTS, config.row_cache_mb, limits.POSTGRES_CACHE_MB_MAX)
+    return max(most_mb, limits.POSTGRES_CACHE_MB_MIN)
 
 
 def own_settings(config: Config, folder: RunFolder) -> dict[str, str]:

@@ -20,7 +20,9 @@ POSTGRES_TRIAL_SECONDS: Final = 50
 """Settings fail their trial if one of its two steps takes longer."""
 
 POSTGRES_CACHE_MB_MIN: Final = 128
-"""The default of ``shared_buffers`` is the size of the node's row cache, or this."""
+POSTGRES_CACHE_MB_MAX: Final = 1_024
+POSTGRES_CACHE_PARTS: Final = 8
+"""The default of ``shared_buffers``: one of so many parts of the memory that the node leaves, up to its row cache."""
 
 POSTGRES_BEAT_SECONDS: Final = 1.0
 """How often the watchdog hears from its node, and probes the postmaster."""

@@ -73,15 +73,15 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
 
 
 def _load(store: Store, use: TableUse, piece: bytes, head: bytes) -> bool:
-    """Write the piece as a data file, if no stored key lies between its keys."""
+    """Write the piece as a data file, if it has many keys, and no stored key lies between them."""
     load = getattr(store, "try_to_load", None)
+    if load is None or cut_piece(piece, limits.UNREAD_PIECE_KEYS_MIN - 1, len(piece), None)[0] == len(piece):
+        return False
     first, last = [
         use.incarnation + position_of(cut_piece(piece, most, most, None)[1]) + ROW_BYTE
         for most in (1, len(piece))
     ]
-    if load is None or not is_empty(store, DATA, first, last + b"\x00"):
-        return False
-    return bool(load(_parts(use, piece, head), len(piece)))
+    return is_empty(store, DATA, first, last + b"\x00") and bool(load(_parts(use, piece, head), len(piece)))
 
 
 def _parts(use: TableUse, piece: bytes, head: bytes) -> Iterator[tuple[list[bytes], list[bytes | None]]]:

@@ -108,7 +108,7 @@ def test_the_files_of_a_load_are_sampled(tmp_path, monkeypatch, files, grown, is
         weights = [(key[4:], len(key) + len(value)) for key, value in store.scan(DATA, b"", b"\xff")]
         total = sum(weight for _, weight in weights)
         work = middle(store, view.schema.keyspaces["names"], view.ranges[1])
-        assert (sum(1 for _ in work) == 0) == is_sampled
+        assert (sum(1 for _ in work) < len(stored) // limits.STEP_UNITS // 10) == is_sampled
         at, size = finish(middle(store, view.schema.keyspaces["names"], view.ranges[1]))
     assert abs(size - total) <= total / 50
     assert abs(sum(weight for position, weight in weights if position < at) - total / 2) < total / 20

@@ -24,7 +24,7 @@ static struct {
     pg_atomic_uint32 state;
     pg_atomic_uint32 answered; /* The turn after the last that has had its answer. */
     pg_atomic_uint32 served;   /* How many have waited for that one. */
-    pg_atomic_uint32 took_us;  /* What its request took. */
+    pg_atomic_uint32 rest_us;
 } *turns;
 static bool was_slow;
 
@@ -65,7 +65,7 @@ static int64 ask_alone(void (*ask)(uint64 *), uint64 *moment) {
 /* A large crowd rests for as long as its request takes. That halves the requests, and adds a third to a wait. */
 static void gather(void) {
     uint32 served = pg_atomic_read_u32(&turns->served);
-    if (served >= TICK_CROWD_MAX) usleep(pg_atomic_read_u32(&turns->took_us));
+    if (served >= TICK_CROWD_MAX) usleep(pg_atomic_read_u32(&turns->rest_us));
     else if (served >= TICK_CROWD_MIN) usleep(TICK_GATHERING_US);
 }
 
@@ -73,7 +73,8 @@ static void ask_for_all(uint32 turn, void (*ask)(uint64 *), uint64 *moment) {
     gather();
     move(turn + GATHERING, turn + ASKING);
     int64 took_us = ask_alone(ask, moment);
-    pg_atomic_write_u32(&turns->took_us, Min(took_us, TICK_REST_US_MAX));
+    /* A latecomer waits for two requests and a rest, and must not lose patience. */
+    pg_atomic_write_u32(&turns->rest_us, Max(0, Min(took_us, TICK_PATIENCE_US * 3 / 4 - 2 * took_us)));
     if (pg_atomic_read_u32(&turns->state) == turn + ASKING)
         pg_atomic_write_membarrier_u32(&turns->answered, turn + TURN);
     end_turn(turn + ASKING);

@@ -282,10 +282,10 @@ class Session:
         """Raises ``Refused``."""
         if self._verb == MOMENT:
             times = self._ranges.clock.now_us(), self._ranges.clock.least_proposal_us
-            self._finish(OK, encode_cells([each.to_bytes(8, "big") for each in times]), 0)
+            self._finish_newest(OK, encode_cells([each.to_bytes(8, "big") for each in times]), 0)
             return
         if not self._keys:
-            self._finish(OK, b"", 0)
+            self._finish_newest(OK, b"", 0)
             return
         keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
         is_own, room = self._is_own(keys[0]), limits.GATEWAY_ANSWER_BYTES_MAX

@@ -69,12 +69,14 @@ def _scan(store: Store, start: bytes, end: bytes) -> Iterator[tuple[bytes, int]]
     files = {file.first: file for file in _loaded_files(store, start, end)}
     pairs = store.scan(DATA, start, end)
     while (pair := next(pairs, None)) is not None:
-        key, size = pair[0], len(pair[0]) + len(pair[1])
-        if (file := files.get(key)) is not None:
-            sample = [len(each) + len(value) for each, value in islice(pairs, SAMPLED_KEYS)]
-            size = max(file.keys * (size + sum(sample)) // (1 + len(sample)), file.bytes)
+        size = len(pair[0]) + len(pair[1])
+        yield pair[0], size
+        if (file := files.get(pair[0])) is not None:
+            for key, value in islice(pairs, SAMPLED_KEYS - 1):
+                size += len(key) + len(value)
+                yield key, len(key) + len(value)
+            yield pair[0], max(file.keys * size // SAMPLED_KEYS, file.bytes, size) - size
             pairs = store.scan(DATA, file.last + b"\x00", end)
-        yield key, size
 
 
 def _loaded_files(store: Any, start: bytes, end: bytes) -> list[DataFile]:
