@@ -104,6 +104,17 @@ def test_a_scan_passes_values_and_tombstones_without_stopping() -> None:
         assert twin.copy_rows(iter(pairs), 5, 9, 9, 99) == (encode_piece([b"key"], [b"value"]), 1, 2, None)
 
 
+@pytest.mark.parametrize("count", [1, limits.UNREAD_PIECE_KEYS_MIN - 1, limits.UNREAD_PIECE_KEYS_MIN])
+def test_a_few_long_values_get_no_file(count: int, tmp_path: Path) -> None:
+    keys, use = [bytes([1 + at]) for at in range(count)], TableUse(TABLE, 0, has_headers=False)
+    piece = encode_piece(keys, [bytes(limits.FILE_PIECE_BYTES_MIN // count)] * count)
+    with closing(RocksStore(tmp_path, None)) as store:
+        use.past, use.dead_spans = Past(store, 1, 3_600), DeadSpans(store)
+        write_piece(store, use, piece, 1, 5)
+        assert len(store.files()) == (count == limits.UNREAD_PIECE_KEYS_MIN)
+        assert [key_of(key) for key, _ in store.scan(DATA, *WHOLE)] == keys
+
+
 def some_piece(random: Random) -> dict[bytes, bytes | None]:
     sizes = [
         most - less
@@ -116,7 +127,12 @@ def some_piece(random: Random) -> dict[bytes, bytes | None]:
 
 
 @pytest.mark.parametrize("seed", range(4))
-def test_pieces_and_their_repeats_leave_the_rows_of_merges_and_every_past(seed: int, tmp_path: Path) -> None:
+def test_pieces_and_their_repeats_leave_the_rows_of_merges_and_every_past(
+    seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if seed % 2:
+        monkeypatch.setattr(limits, "FILE_PIECE_BYTES_MIN", 1)
+        monkeypatch.setattr(limits, "FILE_PART_BYTES", 100)
     random, merged = Random(seed), MemoryStore()
     use, plain = (TableUse(TABLE, 0, has_headers=False) for _ in range(2))
     log = {at_us: some_piece(random) for at_us in range(1, 41)}

@@ -18,7 +18,7 @@ from ourodb.config import Config, load
 from ourodb.errors import ConfigurationProblem
 from ourodb.postgres import programs
 from ourodb.postgres.installation import Installation
-from ourodb.postgres.settings import chosen_settings, login_rules
+from ourodb.postgres.settings import cache_mb, chosen_settings, login_rules
 
 
 def test_only_loopback_is_trusted() -> None:
@@ -122,3 +122,12 @@ def test_a_node_without_the_option_imports_nothing_that_starts_a_server() -> Non
         "import sys, ourodb.cli.serve, ourodb.server.daemon; print('ourodb.postgres.programs' in sys.modules)"
     )
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"
+
+
+@pytest.mark.parametrize(
+    ("machine_mb", "memory_mb", "row_cache_mb", "expected"),
+    [(8_192, 0, 128, 128), (8_192, 0, 4_096, 512), (5_120, 4_096, 1_202, 128), (1 << 17, 0, 2_048, 1_024)],
+)
+def test_the_cache_fits_beside_the_node(monkeypatch, machine_mb, memory_mb, row_cache_mb, expected):
+    monkeypatch.setattr("ourodb.postgres.settings.memory_bytes", lambda: machine_mb << 20)
+    assert cache_mb(Config(memory_mb=memory_mb, row_cache_mb=row_cache_mb)) == expected

@@ -55,12 +55,14 @@ PG_MODULE_MAGIC;
 /* The store commits at PRE_COMMIT, the last event at which an error still rolls PostgreSQL's transaction back. */
 static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_PRE_COMMIT) {
+        claims_settle_put_off();
         catalog_publish();
         ctids_close_file();
         long_values_before_commit();
         transaction_commit();
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
         transaction_end(event == XACT_EVENT_COMMIT);
+        claims_end();
         ctids_end();
         handles_end();
         long_reads_end();

@@ -9,6 +9,7 @@
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
 #include "../transaction/snapshots.h"
+#include "../write/unique_checks.h"
 #include "alter_system.h"
 #include "executor_hooks.h"
 #include "logins.h"
@@ -135,6 +136,7 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
         alter_system((AlterSystemStmt *)statement, context == PROCESS_UTILITY_TOPLEVEL);
         return;
     }
+    if (!IsA(statement, TransactionStmt)) claims_settle_put_off();
     refusals_check_statement(statement);
     choose_methods(statement);
     descriptors_before_statement(statement);

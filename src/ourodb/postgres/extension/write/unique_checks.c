@@ -5,6 +5,8 @@
  * catch errors, since the duplicate is not that function's error. Only the innermost statement thus has claims.
  *
  * COPY settles as late as it can: if it outgrows the buffer it locks its table, and then holds no locks on rows.
+ *
+ * The claims under a new parent (new_parents.h) are *put off*, and share one request before the commit.
  */
 
 #include "unique_checks.h"
@@ -14,6 +16,7 @@
 #include "../transaction/rewrites.h"
 #include "../transaction/statement.h"
 #include "../transaction/transaction.h"
+#include "new_parents.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -36,6 +39,9 @@ typedef struct Claim {
     uint64 line;  /* Of COPY's input. */
     Write *entry; /* In an index that drifts; else NULL. */
 } Claim;
+
+static Claim put_off[BATCH_KEYS_MAX];
+static int put_off_count;
 
 static needs_fmgr_hook_type next_needs_hook;
 static fmgr_hook_type next_call;
@@ -242,6 +248,25 @@ void claims_settle_alone(Relation table) {
     statement->claim_count = others;
 }
 
+void claims_settle_put_off(void) {
+    if (put_off_count == 0) return;
+    claims_settle();
+    settle(put_off, put_off_count, InvalidOid, &(Span){0});
+    /* A savepoint's rollback would undo the locks, but not the rows. */
+    if (!IsSubTransaction()) put_off_count = 0;
+}
+
+void claims_end(void) { put_off_count = 0; }
+
+/* A rollback or a utility statement may free the claim's item. */
+static bool may_put_off(Relation table, const IndexLayout *layout, Bytes key) {
+    if (put_off_count == BATCH_KEYS_MAX || IsSubTransaction() || IsolationUsesXactSnapshot()) return false;
+    for (const Statement *statement = current_statement; statement; statement = statement->outer) {
+        if (statement->utility && statement->kind != T_ExplainStmt) return false;
+    }
+    return !layout->may_drift && !space_is_private(buffer_space(key)) && key_has_new_parent(table, layout, key);
+}
+
 static void add(Claim claim) {
     Statement *statement = current_statement;
     if (!statement->defers_claims) {
@@ -268,6 +293,7 @@ void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write 
     /* An earlier row's duplicate comes first. */
     if (older && older->value.length > 0) claims_settle();
     if (older) judge(&claim, older->value);
+    else if (!item->grant && may_put_off(table, layout, item->key)) put_off[put_off_count++] = claim;
     else add(claim);
 }
 

@@ -19,6 +19,10 @@ void claim_deleted(BufferItem *item);
 /* Returns whether the current statement had any. */
 bool claims_settle(void);
 
+/* Before a commit or a utility statement. */
+void claims_settle_put_off(void);
+void claims_end(void);
+
 /* transaction_lock_stored or transaction_lock_rows. */
 typedef bool (*Locker)(Pair *pairs, int count, LockTupleMode mode, int flags);
 /* Locks one key. If that has to wait, it first settles the claims of the statement's earlier rows. */

@@ -1,0 +1,62 @@
+/* Finds a key's new parent in the buffer.
+ *
+ * No other transaction sees that parent, so the foreign key refuses their children. A stored child would have no parent.
+ * Only somebody who has switched the foreign key off can leave one, so the answer is a good guess, and no proof.
+ */
+
+#include "new_parents.h"
+
+#include "../transaction/buffer.h"
+
+#include "catalog/pg_constraint.h"
+#include "catalog/pg_index.h"
+#include "miscadmin.h"
+#include "utils/syscache.h"
+
+static bool begins_with(const AttrNumber *columns, const AttrNumber *first, int count) {
+    return memcmp(columns, first, count * sizeof *first) == 0;
+}
+
+/* Its parents are then the rows of their table's own space, under the same columns. */
+static bool is_immediate_to_primary_key(const ForeignKeyCacheInfo *link) {
+    HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(link->conoid));
+    if (!row) return false;
+    Form_pg_constraint form = (Form_pg_constraint)GETSTRUCT(row);
+    Oid index = form->convalidated && !form->condeferrable ? form->conindid : InvalidOid;
+    ReleaseSysCache(row);
+    row = SearchSysCache1(INDEXRELID, ObjectIdGetDatum(index));
+    if (!row) return false;
+    Form_pg_index parents = (Form_pg_index)GETSTRUCT(row);
+    bool fits = parents->indisprimary && begins_with(parents->indkey.values, link->confkey, link->nkeys);
+    ReleaseSysCache(row);
+    return fits;
+}
+
+static Space *space_of_table(Oid table) {
+    HeapTuple row = SearchSysCache1(RELOID, ObjectIdGetDatum(table));
+    if (!row) return NULL;
+    RelFileNumber number = ((Form_pg_class)GETSTRUCT(row))->relfilenode;
+    ReleaseSysCache(row);
+    return buffer_space(space_of(MyDatabaseId, number));
+}
+
+static bool is_under_new_row(Space *parents, Bytes key) {
+    Bytes sought = bytes_join(space_prefix(parents), bytes_from(key, SPACE_BYTES));
+    const BufferItem *item = buffer_before(parents, bytes_join(sought, (Bytes){"", 1}));
+    if (!item->grant || item->grant->stored.data || !item->write || item->write->value.length == 0) return false;
+    return item->key.length <= sought.length && memcmp(item->key.data, sought.data, item->key.length) == 0;
+}
+
+bool key_has_new_parent(Relation table, const IndexLayout *layout, Bytes key) {
+    Assert(layout->is_strict);
+    /* A look into the catalog may free the list. */
+    for (int i = 0; i < list_length(RelationGetFKeyList(table)); i++) {
+        ForeignKeyCacheInfo link = *(ForeignKeyCacheInfo *)list_nth(RelationGetFKeyList(table), i);
+        if (link.nkeys > layout->column_count ||
+            !begins_with(layout->info->ii_IndexAttrNumbers, link.conkey, link.nkeys))
+            continue;
+        Space *parents = space_of_table(link.confrelid);
+        if (parents && is_under_new_row(parents, key) && is_immediate_to_primary_key(&link)) return true;
+    }
+    return false;
+}
