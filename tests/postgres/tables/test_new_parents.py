@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.postgres.differential.comparison import assert_same
-from tests.postgres.tables.sessions import outcome, requests_of, run
+from tests.postgres.tables.sessions import blocked, outcome, requests_of, run
 
 TABLES = """CREATE TABLE p (a int, b text, PRIMARY KEY (a, b));
     CREATE TABLE c (a int, b text, n int, v int, PRIMARY KEY (a, b, n), UNIQUE (a, b, v),
@@ -75,3 +75,30 @@ def test_a_lock_that_a_savepoint_has_undone_is_taken_again(url, connect):
     run(other, "SET session_replication_role = replica; INSERT INTO c VALUES (1, 'x', 1, 9)")
     assert outcome(one, "COMMIT") == "23505"
     assert run(one, "SELECT v FROM c WHERE b = 'x'") == [(9,)]
+
+
+@pytest.mark.parametrize(
+    ("parent", "child", "order", "stored", "new"),
+    [
+        ("int", "int", "DESC", "5", "-6"),
+        ("timestamptz", "timestamp", "ASC", "'2020-01-01 01:00'", "'2020-01-01 02:00'"),
+    ],
+)
+def test_equal_bytes_of_other_values_are_no_parent(url, connect, parent, child, order, stored, new):
+    one = connect(url)
+    run(one, f"SET timezone = 'Etc/GMT-1'; CREATE TABLE p (a {parent} PRIMARY KEY)")
+    run(one, f"CREATE TABLE c (a {child} REFERENCES p, n int); CREATE UNIQUE INDEX ON c (a {order}, n)")
+    run(one, f"INSERT INTO p VALUES ({stored}); INSERT INTO c VALUES ({stored}, 1)")
+    run(one, f"BEGIN; INSERT INTO p VALUES ({new})")
+    assert outcome(one, f"INSERT INTO c VALUES ({stored}, 1)") == "23505"
+
+
+def test_a_child_that_comes_and_goes_keeps_the_mark_of_a_moved_row(url, connect):
+    waiter, other = connect(url), connect(url)
+    run(other, f"{TABLES}; INSERT INTO p VALUES (1, 'x'), (2, 'x'); {CHILD}; SELECT pg_advisory_lock(1)")
+    late = "UPDATE c SET v = 3 WHERE b = 'x' AND pg_advisory_xact_lock(n)::text = ''"
+    future = blocked(waiter, late, other)
+    run(other, "UPDATE c SET a = 2 WHERE b = 'x'; DELETE FROM p WHERE (a, b) = (1, 'x')")
+    run(other, f"{PARENT}; {CHILD}; DELETE FROM c WHERE (a, b) = (1, 'x'); COMMIT")
+    run(other, "SELECT pg_advisory_unlock(1)")
+    assert future.result() == "40001"

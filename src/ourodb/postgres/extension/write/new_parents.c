@@ -11,6 +11,7 @@
 #include "catalog/pg_constraint.h"
 #include "catalog/pg_index.h"
 #include "miscadmin.h"
+#include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
 static bool begins_with(const AttrNumber *columns, const AttrNumber *first, int count) {
@@ -30,6 +31,16 @@ static bool is_immediate_to_primary_key(const ForeignKeyCacheInfo *link) {
     bool fits = parents->indisprimary && begins_with(parents->indkey.values, link->confkey, link->nkeys);
     ReleaseSysCache(row);
     return fits;
+}
+
+/* Whether equal bytes are equal values. */
+static bool is_encoded_alike(const IndexLayout *layout, const ForeignKeyCacheInfo *link) {
+    for (int i = 0; i < link->nkeys; i++) {
+        Oid of_parent, of_child;
+        op_input_types(link->conpfeqop[i], &of_parent, &of_child);
+        if (layout->columns[i].is_descending || of_parent != layout->columns[i].type) return false;
+    }
+    return true;
 }
 
 static Space *space_of_table(Oid table) {
@@ -56,7 +67,8 @@ bool key_has_new_parent(Relation table, const IndexLayout *layout, Bytes key) {
             !begins_with(layout->info->ii_IndexAttrNumbers, link.conkey, link.nkeys))
             continue;
         Space *parents = space_of_table(link.confrelid);
-        if (parents && is_under_new_row(parents, key) && is_immediate_to_primary_key(&link)) return true;
+        if (!parents || !is_under_new_row(parents, key)) continue;
+        if (is_encoded_alike(layout, &link) && is_immediate_to_primary_key(&link)) return true;
     }
     return false;
 }

@@ -98,7 +98,8 @@ static void judge(Claim *claim, Bytes before) {
     if (claim->entry && is_left_over(claim, view_of(SnapshotSelf), before)) return;
     if (before.length > 0) report_claim(claim);
     if (!before.data) return;
-    /* Only the key of a row can have VALUE_MOVED. */
+    /* Only the key of a row can have VALUE_MOVED. A row that is gone again leaves it there. */
+    if (!claim->item->write->value.data) buffer_put(claim->item->key, VALUE_MOVED, claim->item->write->seen_from);
     for (Write *write = claim->item->write; write != claim->row->older; write = write->older) {
         if (write->value.length > 0) row_mark_after_move(write->value);
     }
