@@ -154,7 +154,11 @@ def size(programs: Path, rows: int) -> bool:
         "scan": ("SELECT count(note), sum(id) FROM t", f"{rows}|{rows * (rows + 1) // 2}"),
         "look-up": (f"SELECT id FROM t WHERE note = (SELECT note FROM t WHERE id = {rows})", str(rows)),
     }
-    peak = r"SELECT substring(pg_read_file('/proc/self/status') FROM 'VmHWM:\s*(\d+)')::int / 1024"
+    # The pages of the shared cache that it has touched are not its own.
+    peak = (
+        r"SELECT (substring(s FROM 'VmHWM:\s*(\d+)')::int - substring(s FROM 'RssShmem:\s*(\d+)')::int) / 1024"
+        " FROM pg_read_file('/proc/self/status') s"
+    )
     holds = True
     with ourodb() as ours:
         print(

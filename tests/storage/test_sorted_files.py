@@ -36,13 +36,10 @@ def has(store: RocksStore, piece: int) -> bool:
 
 def gets_file(store: RocksStore, piece: int, size: int = limits.FILE_PIECE_BYTES_MIN) -> bool:
     keys = keys_of(piece)
-    is_file = store.try_to_load(iter([(keys[:4], keys[:4]), (keys[4:], keys[4:])]), size)
-    if not is_file:
-        store.load(keys, keys, [])
+    assert store.try_to_load([(keys[:4], keys[:4]), (keys[4:], keys[4:])].__iter__, size)
     assert has(store, piece)
     assert not (store.path / LOADING).is_file()
-    assert is_file == any(file.first == keys[0] for file in store.files())
-    return is_file
+    return any(file.first == keys[0] for file in store.files())
 
 
 def pieces_before_a_file(store: RocksStore) -> int:
@@ -77,7 +74,7 @@ def test_no_earlier_deletion_hides_a_piece(store: RocksStore, is_span: bool, is_
 
 
 def test_few_files_stay_on_the_first_level(store: RocksStore) -> None:
-    assert store.try_to_load(iter([([b"a", b"z"], [b"1", b"2"])]), limits.FILE_PIECE_BYTES_MIN)
+    assert store.try_to_load([([b"a", b"z"], [b"1", b"2"])].__iter__, limits.FILE_PIECE_BYTES_MIN)
     assert gets_file(store, 1)
     assert pieces_before_a_file(store) == limits.REST_PIECES_MAX
 
@@ -108,23 +105,24 @@ def test_a_file_that_cannot_be_written_becomes_a_batch(store: RocksStore) -> Non
     assert not gets_file(store, 1)
 
 
-def test_a_file_replaces_a_cached_absence(store: RocksStore) -> None:
+@pytest.mark.parametrize("size", [1, limits.FILE_PIECE_BYTES_MIN])
+def test_a_load_replaces_a_cached_absence(store: RocksStore, size: int) -> None:
     key = keys_of(1)[4]
     assert store.get(DATA, key) is None
-    assert gets_file(store, 1)
+    assert gets_file(store, 1, size) == (size > 1)
     assert store.get(DATA, key) == key
 
 
 @pytest.mark.parametrize("last", [None, b""])
 def test_a_deletion_needs_the_usual_way(store: RocksStore, last: bytes | None) -> None:
-    assert not store.try_to_load(iter([([b"a"], [b"1"]), ([b"b"], [last])]), limits.FILE_PIECE_BYTES_MIN)
+    assert not store.try_to_load([([b"a"], [b"1"]), ([b"b"], [last])].__iter__, limits.FILE_PIECE_BYTES_MIN)
     assert store.get(DATA, b"a") is None
     assert not (store.path / LOADING).exists()
 
 
 def test_a_full_disk_needs_the_usual_way(store: RocksStore) -> None:
     store.check_disk(limits.DISK_FREE_BYTES_MIN - 1, 1 << 40)
-    assert not store.try_to_load(iter([(keys_of(2), keys_of(2))]), limits.FILE_PIECE_BYTES_MIN)
+    assert not store.try_to_load([(keys_of(2), keys_of(2))].__iter__, limits.FILE_PIECE_BYTES_MIN)
     assert not store.files()
 
 

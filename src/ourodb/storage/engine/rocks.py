@@ -38,7 +38,6 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from enum import Enum, auto
 from functools import partial
 from itertools import chain, repeat
 from operator import setitem
@@ -61,7 +60,7 @@ from ourodb.storage.engine.memory import overlaid
 from ourodb.storage.engine.pairs import forward
 from ourodb.storage.engine.readers import OnRead, Readers
 from ourodb.storage.engine.reclaimer import ALL, Reclaimer
-from ourodb.storage.engine.reserve import is_housekeeping, reserve_bytes, space_of
+from ourodb.storage.engine.reserve import Trouble, is_housekeeping, reserve_bytes, space_of
 from ourodb.storage.engine.rocks_setup import (
     FULL_DISK,
     check_format,
@@ -72,7 +71,7 @@ from ourodb.storage.engine.rocks_setup import (
     write_synced,
 )
 from ourodb.storage.engine.row_cache import RowCache
-from ourodb.storage.engine.sorted_files import Part, SortedFiles
+from ourodb.storage.engine.sorted_files import Part, SortedFiles, put_all
 from ourodb.storage.read.frozen import FrozenEngine
 
 log = structlog.get_logger()
@@ -81,18 +80,6 @@ log = structlog.get_logger()
 COMPACTION_BYTES: Final = 25 * 64 * 1024 * 1024
 """The engine's default for ``max_compaction_bytes``."""
 _put: Any = setitem
-
-
-class Trouble(Enum):
-    """Why a store is read-only."""
-
-    NONE = auto()
-    LOW = auto()
-    """There is little room on the disk."""
-    FULL = auto()
-    """The disk filled up during a write."""
-    BROKEN = auto()
-    """The engine's state can't be trusted until it is opened anew."""
 
 
 class ThreadScheduler(Scheduler, Protocol):
@@ -459,10 +446,14 @@ class RocksStore:
         self.puts += count
         return True
 
-    def load(self, keys: list[bytes], records: list[bytes], others: list[Write]) -> None:
-        """Write at once records of a table that nothing has read yet, so that no cache has them, with other writes."""
+    def _data_batch(self) -> Any:
         batch = WriteBatch(raw_mode=True)
         batch.set_default_column_family(self._handles[DATA])
+        return batch
+
+    def load(self, keys: list[bytes], records: list[bytes], others: list[Write]) -> None:
+        """Write at once records of a table that nothing has read yet, so that no cache has them, with other writes."""
+        batch = self._data_batch()
         for at, key in enumerate(keys):
             batch[key] = records[at]
         for family, key, value in others:
@@ -470,11 +461,15 @@ class RocksStore:
         self.write_batch(batch, {})
         self.puts += len(keys) + len(others)
 
-    def try_to_load(self, parts: Iterator[Part], piece_bytes: int) -> bool:
-        """Write new ascending keys of a table whose slices nobody reads as a file; False if nothing has changed."""
+    def try_to_load(self, parts: Callable[[], Iterator[Part]], piece_bytes: int) -> bool:
+        """Write new ascending keys of a table whose slices nobody reads; False if they have to go through ``apply``."""
         try:
             is_file = self.read_only is None and self.sorted_files.takes(piece_bytes)
-            count = is_file and self.sorted_files.add(map(self._uncache, parts), self._ingest_last)
+            count = self.sorted_files.add(map(self._uncache, parts()), self._ingest_last) if is_file else 0
+            if not count:
+                batch = self._data_batch()
+                if count := put_all(batch, map(self._uncache, parts())):
+                    self.write_batch(batch, {})
         except (Overloaded, StoreReadOnly):
             return False
         self.puts += count

@@ -40,6 +40,17 @@ Part = tuple[list[bytes], list[bytes | None]]
 _put: Any = setitem
 
 
+def put_all(target: Any, parts: Iterable[Part]) -> int:
+    """Fill a file or a batch, and count the keys; 0 if one lacks its record."""
+    count = 0
+    for keys, records in parts:
+        if not all(records):
+            return 0
+        deque(map(_put, repeat(target), keys, records), maxlen=0)
+        count += len(keys)
+    return count
+
+
 class SortedFiles:
     """The writer of one store, whose families are ``columns``."""
 
@@ -85,17 +96,14 @@ class SortedFiles:
         return count if is_added else 0
 
     def _write(self, parts: Iterable[Part]) -> int:
-        count = 0
         try:
             # The engine links the file before it removes this name, which may thus belong to live rows.
             self._path.unlink(missing_ok=True)
             writer = SstFileWriter(options_of_rows(is_compressed=True))
             writer.open(str(self._path))
-            for keys, records in parts:
-                if not all(records):
-                    return 0
-                deque(map(_put, repeat(writer), keys, records), maxlen=0)
-                count += len(keys)
+            count = put_all(writer, parts)
+            if not count:
+                return 0
             writer.finish()
             self._warm()
         except Exception as error:

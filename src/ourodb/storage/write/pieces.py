@@ -9,6 +9,7 @@ The records are the same as those of a merge, so a piece may come twice, or late
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import compress
 from operator import not_
 from typing import cast
@@ -73,7 +74,7 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
 
 
 def _load(store: Store, use: TableUse, piece: bytes, head: bytes) -> bool:
-    """Write the piece as a data file, if it has many keys, and no stored key lies between them."""
+    """Write the piece without a read, if it has many keys, and no stored key lies between them."""
     load = getattr(store, "try_to_load", None)
     if load is None or cut_piece(piece, limits.UNREAD_PIECE_KEYS_MIN - 1, len(piece), None)[0] == len(piece):
         return False
@@ -81,7 +82,8 @@ def _load(store: Store, use: TableUse, piece: bytes, head: bytes) -> bool:
         use.incarnation + position_of(cut_piece(piece, most, most, None)[1]) + ROW_BYTE
         for most in (1, len(piece))
     ]
-    return is_empty(store, DATA, first, last + b"\x00") and bool(load(_parts(use, piece, head), len(piece)))
+    parts = partial(_parts, use, piece, head)
+    return is_empty(store, DATA, first, last + b"\x00") and bool(load(parts, len(piece)))
 
 
 def _parts(use: TableUse, piece: bytes, head: bytes) -> Iterator[tuple[list[bytes], list[bytes | None]]]:
