@@ -20,7 +20,7 @@ import msgspec
 import structlog
 
 from ourodb.base import limits
-from ourodb.storage.engine.families import EXPIRY, PAST
+from ourodb.storage.engine.families import EXPIRY, LOG, PAST
 from ourodb.storage.engine.rocks_setup import RECLAIM
 
 log = structlog.get_logger()
@@ -152,7 +152,8 @@ class Reclaimer:
                     self._stopped.wait(limits.RECLAIM_RETRY_S)
                     break
                 # These two expire all the time under load, when the logs turn over anyway.
-                is_in_logs |= family not in (PAST, EXPIRY)
+                # So do the ranges' logs, and every fourth flush would have the engine rewrite a level of rows.
+                is_in_logs |= family not in (PAST, EXPIRY) and (family != LOG or self.is_urgent)
             del self._dead[span]
             self._growing.pop(span, None)
         if is_in_logs:
