@@ -12,8 +12,9 @@ from tests.durability.folders import open_store
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom
 from ourodb.errors import StoreReadOnly
-from ourodb.storage.engine.families import DATA, HINTS, METADATA, PAXOS
+from ourodb.storage.engine.families import DATA, HINTS, LOG, METADATA, PAXOS
 from ourodb.storage.engine.rocks import RocksStore
+from ourodb.storage.engine.rocks_setup import RECLAIM
 from ourodb.testing.process import until
 
 pytestmark = pytest.mark.slow
@@ -56,6 +57,18 @@ def test_little_garbage_outlasts_a_restart_and_goes_when_the_disk_is_full(
         assert used_mib(tmp_path) == 16
         store.check_disk(300 * MIB, 1000 * MIB)
         until(lambda: used_mib(tmp_path) == 13)
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_a_range_s_log_flushes_the_rows_only_on_a_full_disk(tmp_path: Path, is_full: bool) -> None:
+    with closing(open_store(tmp_path)) as store:
+        store.apply([(DATA, b"row", b"1")])
+        fill(store, LOG, 6)
+        store.check_disk((300 if is_full else 900) * MIB, 1000 * MIB)
+        store.delete_range(LOG, b"a", b"b")
+        no_spans = b"\x90"
+        until(lambda: (tmp_path / RECLAIM).exists() and (tmp_path / RECLAIM).read_bytes() == no_spans)
+        assert any(file.first == b"row" for file in store.files()) == is_full
 
 
 def test_the_stages_of_the_reserve(tmp_path: Path) -> None:

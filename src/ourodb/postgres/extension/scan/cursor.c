@@ -264,7 +264,8 @@ bool cursor_lend(Cursor *cursor, TupleTableSlot *slot) {
     if (needs_handles(cursor, value)) return false;
     HeapTuple tuple = &((HeapTupleTableSlot *)slot)->tupdata;
     cursor_ctid(cursor, &tuple->t_self);
-    tuple->t_len = header->t_infomask & HEAP_HASEXTERNAL ? row_tuple(value).length : value.length - sizeof(RowHead);
+    tuple->t_len = value.length - sizeof(RowHead);
+    if (header->t_infomask & HEAP_HASEXTERNAL) tuple->t_len = row_tuple(value).length;
     tuple->t_tableOid = RelationGetRelid(cursor->table);
     tuple->t_data = header;
     ExecStoreHeapTuple(tuple, slot, false);
