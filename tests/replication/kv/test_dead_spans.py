@@ -20,7 +20,7 @@ from ourodb.storage.write.pieces import write_piece
 
 pytestmark = pytest.mark.slow
 
-KEYS = [key(number) for number in range(3_000)]
+KEYS = [key(number) for number in range(limits.GATEWAY_SCAN_KEYS_MAX + 1_000)]
 JOB = b"job"
 
 

@@ -28,8 +28,8 @@ GATEWAY_SCAN_KEYS_MAX: int = 4_096
 DEAD_SPAN_KEYS: int = 256
 """The tombstones of a dead span (``storage.purge.dead_spans``)."""
 DEAD_LEADS_MAX: Final = 8_192
-DEAD_PROBE_KEYS_MAX: Final = 1_024
-"""On each side of a lead."""
+DEAD_PROBE_KEYS_MAX: Final = 2_048
+"""On each side of a lead: both together are a page of a scan."""
 DEAD_SLICE_KEYS: Final = 2_048
 DEAD_SEEK_KEYS: Final = 32
 """The keys that probes read between two pauses, and as how many a seek counts."""
