@@ -104,8 +104,7 @@ class Store:
         self, verb: int, flags: int, count: int, moment: int, cells: list[Any]
     ) -> tuple[int, bytes, int]:
         """The answer's moment, cells and flags."""
-        if moment != NEWEST:
-            moment = self.closed(moment)
+        moment = self.now_us if moment == NEWEST else self.closed(moment)
         if verb == protocol.MOMENT:
             times = [each.to_bytes(8, "big") for each in (self.now_us, self.given_up_us)]
             return moment, protocol.encode_cells(times), 0
