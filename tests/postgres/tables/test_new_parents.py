@@ -43,6 +43,22 @@ def test_children_behave_as_on_postgresql(url, plain_url, name):
     assert_same(url, plain_url, "\n".join(steps))
 
 
+@pytest.mark.parametrize("children", [3, 12_000])
+def test_a_trigger_catches_errors_among_new_children(url, plain_url, children):
+    steps = [
+        TABLES,
+        f"""CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+        INSERT INTO c SELECT new.a, new.b, i, i FROM generate_series(1, {children}) i;
+        BEGIN INSERT INTO c VALUES (new.a, new.b, 0, 0), (new.a, new.b, 2, -2);
+        EXCEPTION WHEN unique_violation THEN INSERT INTO c VALUES (new.a, new.b, 0, -1); END;
+        RETURN NULL; END$$""",
+        "CREATE TRIGGER f AFTER INSERT ON p FOR EACH ROW EXECUTE FUNCTION f()",
+        "INSERT INTO p VALUES (1, 'x'), (2, 'x')",
+        "SELECT a, b, count(*), sum(n), sum(v) FROM c GROUP BY a, b ORDER BY a, b",
+    ]
+    assert not any(one.error for one in assert_same(url, plain_url, "\n".join(steps)))
+
+
 def test_only_the_child_of_a_new_parent_needs_no_request(url, connect):
     one = connect(url)
     run(one, TABLES)

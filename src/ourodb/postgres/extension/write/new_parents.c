@@ -1,7 +1,7 @@
 /* Finds a key's new parent in the buffer.
  *
  * No other transaction sees that parent, so the foreign key refuses their children. A stored child would have no parent.
- * Only somebody who has switched the foreign key off can leave one, so the answer is a good guess, and no proof.
+ * A client can leave such an orphan if it switches the foreign key off. So the backend still claims the key before it commits.
  */
 
 #include "new_parents.h"
