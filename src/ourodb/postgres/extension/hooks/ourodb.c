@@ -16,6 +16,7 @@
 #include "../access/table_method.h"
 #include "../base/activity.h"
 #include "../base/cache.h"
+#include "../base/huge_code.h"
 #include "../base/internals.h"
 #include "../catalog/catalog.h"
 #include "../catalog/databases.h"
@@ -83,6 +84,7 @@ void _PG_init(void) {
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("OuroDB's extension runs only in a server that `ouro serve --postgres` has started"));
     internals_check();
+    huge_code_init();
     /* A later hook runs first, and calls the earlier one. Those of extensions.c and utility.c must be the earliest. */
     gateway_init();
     cache_init();
