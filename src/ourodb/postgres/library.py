@@ -83,7 +83,7 @@ def zig_compiler(machine: str) -> list[str] | None:
     if found is None:
         return None
     zig = Path(str(found.origin)).with_name("zig")
-    return [str(zig), "cc", "-target", f"{machine}-linux-gnu.{GLIBC}", *FLAGS, "-g0", "-s"]
+    return [str(zig), "cc", "-target", f"{machine}-linux-gnu.{GLIBC}", *FLAGS, "-flto", "-g0", "-s"]
 
 
 def _chosen_compiler() -> list[str]:

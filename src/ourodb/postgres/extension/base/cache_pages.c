@@ -10,7 +10,8 @@
 
 #include "port/pg_bitutils.h"
 
-enum { PAGES_MIN = 4, WALK_STEPS_MAX = 5, PAGE_HINTS = CACHE_PAGE_BYTES / 512, SLOTS_MAX = CACHE_PAGE_BYTES / 16 };
+enum { PAGES_MIN = 4, WALK_STEPS_MAX = 5, GUESSES = 3 };
+enum { PAGE_HINTS = CACHE_PAGE_BYTES / 512, SLOTS_MAX = CACHE_PAGE_BYTES / 16 };
 
 StaticAssertDecl(CACHE_PAGE_BYTES <= PG_UINT16_MAX, "an offset has 16 bits");
 StaticAssertDecl((uint64)CACHE_PAGES_MAX *SLOTS_MAX <= PG_INT32_MAX, "a hint has 32 bits");
@@ -99,22 +100,42 @@ static inline bool is_after(MapPage *page, int slot, Bytes key) {
     return bytes_compare(entry_key(page_entry(page, slot)), key) > 0;
 }
 
+static inline const Stem *stem_at(const MapPages *pages, int position) {
+    return &pages->stems[pages->numbers[position]];
+}
+
 static int find_page(const MapPages *pages, Bytes key) {
     Stem stem = stem_of(key, 0);
     int low = 0;
     for (int high = pages->count; high - low > 1;) {
         int middle = (low + high) / 2;
-        int order = compare_stems(&pages->stems[pages->numbers[middle]], &stem);
+        int order = compare_stems(stem_at(pages, middle), &stem);
         if (order == 0 ? is_after(pages_at(pages, middle), 0, key) : order > 0) high = middle;
         else low = middle;
     }
     return low;
 }
 
-/* Each step would wait for memory, so it asks early for the entries of the next two. */
-static int find_slot(MapPage *page, Bytes key) {
-    int low = 0;
-    for (int high = page->count; high - low > 1;) {
+/* Where a stem would lie if the page's keys were evenly spread, as serial and random ones are; else any slot. */
+static int guess_slot(const MapPages *pages, int position, const Stem *stem) {
+    if (position + 1 == pages->count) return 0;
+    Bytes low = {stem_at(pages, position)->bytes, STEM_BYTES}, high = {stem_at(pages, position + 1)->bytes, STEM_BYTES};
+    int at = 0;
+    while (at < STEM_BYTES - (int)sizeof(uint64) && low.data[at] == high.data[at]) at++;
+    double behind = bytes_word((Bytes){stem->bytes, STEM_BYTES}, at) - bytes_word(low, at);
+    double share = behind / (1.0 + (bytes_word(high, at) - bytes_word(low, at)));
+    int count = pages_at(pages, position)->count;
+    return Min(share * count + 0.5, count - 1);
+}
+
+/* Each step would wait for memory. So it tries around a guess, and then asks early for the entries of the next two. */
+static int find_slot(MapPage *page, Bytes key, int guess) {
+    int low = 0, high = page->count;
+    for (int step = 0; step < GUESSES && low < guess && guess < high; step++) {
+        if (is_after(page, guess, key)) high = guess--;
+        else low = guess++;
+    }
+    while (high - low > 1) {
         for (int eighth = 1; eighth < 8; eighth++)
             __builtin_prefetch(page_entry(page, low + (high - low) * eighth / 8)->bytes);
         int middle = (low + high) / 2;
@@ -125,8 +146,11 @@ static int find_slot(MapPage *page, Bytes key) {
 }
 
 /* Moves a place, which may be outdated, to a key's entry if that is one of the next few. */
-static bool walk_to(const MapPages *pages, MapPlace *place, Bytes key) {
-    if (place->page >= pages->count || place->slot >= pages_at(pages, place->page)->count) return false;
+static bool walk_to(const MapPages *pages, MapPlace *place, Bytes key, const Stem *stem) {
+    /* A far key leaves the page untouched. */
+    if (place->page >= pages->count || compare_stems(stem, stem_at(pages, place->page)) < 0) return false;
+    if (place->page + 1 < pages->count && compare_stems(stem, stem_at(pages, place->page + 1)) > 0) return false;
+    if (place->slot >= pages_at(pages, place->page)->count) return false;
     if (is_after(pages_at(pages, place->page), place->slot, key)) return false;
     for (int step = 0; step < WALK_STEPS_MAX; step++) {
         MapPlace next = pages_next(pages, *place);
@@ -140,9 +164,10 @@ static bool walk_to(const MapPages *pages, MapPlace *place, Bytes key) {
 MapPlace pages_find(const MapPages *pages, Bytes key) {
     static MapPlace last;
     MapPlace place = last;
-    if (!walk_to(pages, &place, key)) {
+    Stem stem = stem_of(key, 0);
+    if (!walk_to(pages, &place, key, &stem)) {
         place.page = find_page(pages, key);
-        place.slot = find_slot(pages_at(pages, place.page), key);
+        place.slot = find_slot(pages_at(pages, place.page), key, guess_slot(pages, place.page, &stem));
     }
     return last = place;
 }

@@ -16,19 +16,32 @@ struct Journal {
     int room;
     Size item_bytes;
     pg_atomic_uint64 count;
-    char items[FLEXIBLE_ARRAY_MEMBER];
+    char *items;
 };
 
-void *shared_memory(Size bytes) {
-    Assert(!IsUnderPostmaster);
+enum { SMALL_BYTES_MAX = 256, PAGE_BYTES = 4096 };
+
+static void *map(Size bytes) {
     void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     if (memory == MAP_FAILED) ereport(FATAL, errmsg("OuroDB's extension cannot map shared memory: %m"));
     return memory;
 }
 
+/* Each statement reads most of the small ones, so they share a page. Each has its own lines of the processor's cache. */
+void *shared_memory(Size bytes) {
+    static char *page;
+    static Size room;
+    Assert(!IsUnderPostmaster);
+    if (bytes > SMALL_BYTES_MAX) return map(bytes);
+    if (room < bytes) page = map(room = PAGE_BYTES);
+    room -= CACHELINEALIGN(bytes);
+    return page + room;
+}
+
 Journal *journal_create(Size item_bytes, int room) {
     Assert(room > 0 && item_bytes % MAXIMUM_ALIGNOF == 0);
-    Journal *journal = shared_memory(sizeof(Journal) + room * item_bytes);
+    Journal *journal = shared_memory(sizeof(Journal));
+    journal->items = shared_memory(room * item_bytes);
     SpinLockInit(&journal->lock);
     journal->room = room;
     journal->item_bytes = item_bytes;
