@@ -38,8 +38,8 @@ DEAD_SPANS_BYTES_MAX: Final = 16 * MIB
 DEAD_SPANS_KEPT_S: Final = 6 * 3_600
 """So long a span outlasts the history: a purged key slows the engine's scans until it is compacted."""
 
-UNCACHED_SCAN_ROWS_MIN: Final = 1_024
-"""A scan for so many rows leaves the engine's cache alone. PostgreSQL's own keeps them."""
+LONG_SCAN_PARTS: Final = 4
+"""A scan for one of so many parts of ``GATEWAY_SCAN_KEYS_MAX`` is long: its bytes cost more than its request."""
 
 GATEWAY_OLD_VALUE_KEYS: Final = 8
 """An old value counts as so many further keys of a scan, since it costs a seek."""

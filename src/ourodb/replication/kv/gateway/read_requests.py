@@ -1,7 +1,8 @@
 """Takes a question of the gateway to a replica of its range, through elections and moves.
 
 A question goes to the leader. If that lacks the history of a read, or is damaged, it names its position, and the
-others are asked. To ask twice does no harm. If the range's bounds change, the caller divides its work anew.
+others are asked. So it does for a long scan, if this node's replica has applied as much: the rows then cross no link.
+To ask twice does no harm. If the range's bounds change, the caller divides its work anew.
 """
 
 from __future__ import annotations
@@ -22,6 +23,7 @@ from ourodb.replication.kv.messages.read_messages import (
     DONE,
     ELSEWHERE,
     HIDDEN,
+    LEFT,
     Advance,
     Answer,
     Get,
@@ -33,8 +35,23 @@ from ourodb.replication.kv.messages.read_messages import (
     encode,
 )
 from ourodb.replication.kv.replica.read_server import SeatReadServer
+from ourodb.replication.kv.replica.versions import is_long
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.requests import RETRY_MS, RangeClient
+
+
+class LeftScan:
+    """A scan as of a moment that a leader has left to this node. Its position also holds for the further pages."""
+
+    def __init__(self, since: int, item: Scan, position: tuple[int, int]) -> None:
+        self._since = since
+        self._item = item
+        self.position = position
+
+    def covers(self, since: int, item: Scan) -> bool:
+        own = self._item
+        is_within = own.start <= item.start and item.end <= own.end
+        return is_within and since == self._since and item.at_us == own.at_us and not item.is_newest
 
 
 class Heard:
@@ -44,11 +61,13 @@ class Heard:
         term: the latest.
         index: of the last entry that a write was acknowledged with.
         tenure: the term and ``Reply.tenure`` for which it has last begun an era.
+        left: the last scan that one has left to this node, until this node's replica fails a question.
     """
 
     def __init__(self) -> None:
         self.term = self.index = 0
         self.tenure = (0, 0)
+        self.left: LeftScan | None = None
 
 
 class SeatRanges:
@@ -151,12 +170,28 @@ class SeatRequest:
         self._request = 0
         self._acknowledged = ranges.heard_of(range_.id).index
         self._position = (0, 0)
-        """Of a leader that has no intent in the read's way, but can't answer it."""
+        """Of a leader that has no intent in the read's way, but doesn't answer it."""
         self._unable: list[NodeId] = []
         """The nodes that lack the history, or are damaged."""
 
     def start(self) -> None:
-        self._ask(self._client.choose_node(self._range, NodeId(0)))
+        item, left = self._item, self._ranges.heard_of(self._range.id).left
+        if left is not None and isinstance(item, Scan) and left.covers(self._range.since, item):
+            self._read_here(left.position)
+        else:
+            self._ask(self._client.choose_node(self._range, NodeId(0)))
+
+    def _read_here(self, position: tuple[int, int]) -> None:
+        self._position, self._acknowledged = position, min(self._acknowledged, position[0])
+        self._ask(self._client.peers.me)
+
+    def _own_index(self) -> int:
+        """What this node's replica has applied, if it should take the read over from the leader; else 0."""
+        item = self._item
+        if self._tries or not isinstance(item, Scan) or not is_long(item) or not self._ranges.clock.era:
+            return 0
+        own = self._client.range_store.replicas.get(self._range.id)
+        return own.applied if own is not None and own.can_give else 0
 
     def on_reply(self, node: NodeId, flags: int, body: bytes) -> bool:
         self._answered(self._tries, Answer(ELSEWHERE) if flags & FAILED else decode_answer(body))
@@ -194,6 +229,8 @@ class SeatRequest:
         self._asked = node
         if node == peers.me:
             ranges.server.serve(question, partial(self._answered, tries))
+        else:
+            question.applied = self._own_index()
         if tries == self._tries:
             self._request = peers.begin(RequestClass.READ, self)
             if node != peers.me and not peers.send(
@@ -215,6 +252,8 @@ class SeatRequest:
             self._ranges.end_seat(f"all replicas of range {self._range.id} have lost committed entries")
         elif answer.outcome in (DONE, HIDDEN):
             self._done(answer)
+        elif answer.outcome == LEFT:
+            self._take_over((answer.index, answer.term))
         elif answer.outcome == DEPOSED:
             self._ranges.end_seat("another node has taken over")
         elif answer.outcome == ELSEWHERE:
@@ -228,6 +267,13 @@ class SeatRequest:
             else:
                 self._done(answer)
 
+    def _take_over(self, position: tuple[int, int]) -> None:
+        item = self._item
+        assert isinstance(item, Scan)
+        if not item.is_newest:
+            self._ranges.heard_of(self._range.id).left = LeftScan(self._range.since, item, position)
+        self._read_here(position)
+
     def _has_gone_back(self, answer: Answer) -> bool:
         """Whether a confirmed leader is below an acknowledged entry, as after a restore of its nodes from snapshots."""
         return 0 < answer.index < self._acknowledged
@@ -236,6 +282,8 @@ class SeatRequest:
         self._ranges.clock.hear(answer.last_us)
         heard = self._ranges.heard_of(self._range.id)
         heard.term = max(heard.term, answer.term)
+        if self._asked == self._client.peers.me and answer.outcome not in (DONE, HIDDEN):
+            heard.left = None
         if isinstance(self._item, Advance) and not self._ranges.clock.era:
             heard.index = max(heard.index, answer.index)
 

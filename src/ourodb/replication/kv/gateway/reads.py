@@ -153,7 +153,7 @@ class SpanRead:
         self._rows_left = rows_max
         self._is_backward = is_backward
         self._has_times = has_times
-        self._cells = b""
+        self._cells: list[bytes] = []
 
     def start(self) -> None:
         if self._spans:
@@ -171,7 +171,7 @@ class SpanRead:
                 break
             spans.append(span)
         start, end = min(spans[0][0], spans[-1][0]), max(spans[0][1], spans[-1][1])
-        room = limits.GATEWAY_ANSWER_BYTES_MAX - len(self._cells)
+        room = limits.GATEWAY_ANSWER_BYTES_MAX - sum(map(len, self._cells))
         item = Scan(
             start, end, read.at_us, read.is_newest, room, self._rows_left, self._is_backward, self._has_times
         )
@@ -186,7 +186,7 @@ class SpanRead:
             if read.may_retry(range_, answer):
                 self._ask()
             return
-        self._cells += answer.cells
+        self._cells.append(answer.cells)
         self._rows_left -= answer.rows
         count = len(item.spans) if item.spans else 1
         start, end = self._spans[count - 1]
@@ -194,11 +194,11 @@ class SpanRead:
         self._spans[:count] = [rest] if rest[0] < rest[1] else []
         if last_key is not None:
             bound = last_key if self._is_backward else last_key + b"\x00"
-            read.done(OK, self._cells + encode_cells([bound]), MORE)
+            read.done(OK, b"".join([*self._cells, encode_cells([bound])]), MORE)
         elif self._spans:
             read.ranges.client.scheduler.soon(self._ask)
         else:
-            read.done(OK, self._cells, 0)
+            read.done(OK, b"".join(self._cells), 0)
 
 
 class OptionalRead:

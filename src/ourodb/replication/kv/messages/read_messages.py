@@ -86,6 +86,7 @@ class Question(msgspec.Struct, array_like=True, gc=False):
         range, since: its id and its ``Range.since``.
         index, term: any replica that has applied this entry may answer; 0: only the leader.
         era: a leader that was confirmed in it answers a read at once; 0: none does.
+        applied: by the sender's own replica. A leader that has applied no more answers ``LEFT``; 0: none does.
     """
 
     seat: int
@@ -95,6 +96,7 @@ class Question(msgspec.Struct, array_like=True, gc=False):
     term: int
     item: Get | Scan | Confirm | Advance | Tick
     era: int = 0
+    applied: int = 0
 
 
 DONE: Final = 0
@@ -107,6 +109,8 @@ BROKEN: Final = 3
 DEPOSED: Final = 4
 """It knows a later seat."""
 HIDDEN: Final = 5
+LEFT: Final = 6
+"""No intent is in the way of a scan, which the leader leaves to the sender's own replica."""
 
 
 class Answer(msgspec.Struct, array_like=True, gc=False):

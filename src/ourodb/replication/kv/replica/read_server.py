@@ -1,8 +1,8 @@
 """Answers the questions of a seat's gateway, on this node or another, from this node's replicas.
 
 The leader answers a read, once a majority has confirmed it in the read's era, and the earlier intents on its keys have
-ended. If it lacks the history, any replica that has applied as much may answer. After every wait the server checks
-all this again, and it reads the rows in the same step as its last check.
+ended. If it lacks the history, or the asker has the same rows, any replica that has applied as much may answer. After
+every wait the server checks all this again, and it reads the rows in the same step as its last check.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from ourodb.replication.kv.messages.read_messages import (
     DONE,
     ELSEWHERE,
     HIDDEN,
+    LEFT,
     NOT_KEPT,
     Advance,
     Answer,
@@ -210,6 +211,10 @@ class SeatReadServer:
     def _read_rows(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnAnswer) -> None:
         answer = _answer_of(replica)
         self._store.affinity.note_read(replica.range.id)
+        if 0 < answer.index <= question.applied:
+            answer.outcome = LEFT
+            done(answer)
+            return
         try:
             versions = Versions(replica, self._table(), item.at_us, item.is_newest)
             versions.check_tombstones(self._ports.clock.wall_us())

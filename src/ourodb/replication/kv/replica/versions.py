@@ -30,6 +30,10 @@ from ourodb.storage.write.apply import wait_for
 _EVER_US: Final = 1 << 61
 
 
+def is_long(item: Scan) -> bool:
+    return item.rows_max * limits.LONG_SCAN_PARTS >= limits.GATEWAY_SCAN_KEYS_MAX and not item.spans
+
+
 class Versions:
     """The keys of a replica as of a moment, until the next wait. Its reads raise ``NotKept``, or the store's errors."""
 
@@ -110,8 +114,8 @@ class Versions:
 
     def _scans(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[Pairs]:
         store, prefix, is_backward = self._rows.store, self._rows.use.incarnation, item.is_backward
-        is_long = item.rows_max >= limits.UNCACHED_SCAN_ROWS_MIN and not item.spans and not is_backward
-        scan_once = getattr(store, "scan_once", None) if is_long else None
+        # PostgreSQL's own cache keeps the rows of a long scan.
+        scan_once = getattr(store, "scan_once", None) if is_long(item) and not is_backward else None
         for first, last in item.spans or [(item.start, item.end)]:
             for start, end in dead_spans.around(prefix + first, prefix + last, at_us, is_backward):
                 yield (

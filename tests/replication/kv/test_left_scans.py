@@ -1,0 +1,88 @@
+"""A leader leaves a long scan to the gateway's own replica. If this fails, its rows cross a link, or are stale."""
+
+from __future__ import annotations
+
+import pytest
+from tests.harness.seated import Seated, key
+from tests.harness.virtual_ring import LOSE, PASS, everything_passes
+from tests.replication.kv.locking import held_commit, is_tick
+
+from ourodb.base import limits
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.kv.messages.protocol import NEW, NEWEST, OK, SCAN
+
+PAGE = 8
+LONG = PAGE // limits.LONG_SCAN_PARTS
+ROWS = {key(at): b"old row" for at in range(3 * PAGE)}
+ALL = key(0), key(99)
+
+
+@pytest.fixture
+def ring(monkeypatch):
+    monkeypatch.setattr(limits, "GATEWAY_SCAN_KEYS_MAX", PAGE)
+    ring = Seated(4)
+    ring.move(key(1), 0, 1, 2)
+    ring.lead(key(1), 1)
+    ring.connect().commit(ROWS)
+    ring.run_for(1)
+    ring.seen.clear()
+    return ring
+
+
+def reads(ring):
+    return [each for each in ring.seen if each.verb == Verb.SEAT_READ and not is_tick(each)]
+
+
+def has_crossed(ring, value):
+    return any(value in each.body for each in reads(ring))
+
+
+def questions(ring):
+    return sum(each.sender == 0 for each in reads(ring))
+
+
+@pytest.mark.parametrize("backward", [False, True])
+@pytest.mark.parametrize("count", [LONG - 1, LONG])
+def test_a_long_scan_asks_the_leader_once_and_reads_at_home(ring, count, backward):
+    client = ring.connect()
+    found = client.scan(*ALL, moment=client.moment(), count=count, backward=backward)
+    assert found == sorted(ROWS.items(), reverse=backward)
+    assert has_crossed(ring, b"old row") == (count < LONG)
+    assert (questions(ring) == 1) == (count >= LONG)
+
+
+@pytest.mark.parametrize("moment", [NEW, NEWEST])
+def test_the_leader_reads_for_a_replica_that_lags(ring, moment):
+    client = ring.connect()
+    earlier = client.moment()
+    assert dict(client.scan(*ALL, moment=earlier, count=PAGE)) == ROWS
+    ring.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.COPY, 0) else PASS
+    client.commit({key(1): b"new row"})
+    assert dict(client.scan(*ALL, moment=earlier, count=PAGE)) == ROWS
+    assert dict(client.scan(*ALL, moment=moment, count=PAGE)) == ROWS | {key(1): b"new row"}
+    assert has_crossed(ring, b"new row")
+    assert not ring.ended
+
+
+def test_a_wider_scan_at_the_same_moment_waits_for_its_own_intents(ring):
+    writer, client = ring.connect(), ring.connect()
+    commit = held_commit(ring, writer, {key(20): b"new row"})
+    moment = client.moment()
+    assert len(client.scan(key(0), key(20), moment=moment, count=PAGE)) == 20
+    wider = client.send(SCAN, [key(19), key(21)], moment=moment, count=PAGE)
+    ring.fate = everything_passes
+    ring.let_in()
+    assert writer.wait(commit).status == OK
+    assert client.wait(wider).cells == [key(19), b"old row", key(20), b"new row"]
+
+
+def test_a_replica_that_has_moved_away_is_asked_only_once(ring):
+    client = ring.connect()
+    moment = client.moment()
+    assert dict(client.scan(*ALL, moment=moment, count=PAGE)) == ROWS
+    ring.move(key(1), 1, 2, 3)
+    ring.run_for(5)
+    assert dict(client.scan(*ALL, moment=moment, count=PAGE)) == ROWS
+    began_ms = ring.node(0).peers.now_ms()
+    assert dict(client.scan(*ALL, moment=moment, count=PAGE)) == ROWS
+    assert ring.node(0).peers.now_ms() - began_ms < 50
