@@ -11,6 +11,7 @@ import pytest
 from tests.durability.folders import open_store
 
 from ourodb.base import limits
+from ourodb.storage.engine import row_cache
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.rocks import RocksStore
 from ourodb.storage.engine.rocks_setup import LOADING
@@ -50,6 +51,20 @@ def test_only_a_large_piece_gets_a_file(store: RocksStore) -> None:
     assert not gets_file(store, 1, limits.FILE_PIECE_BYTES_MIN - 1)
     assert gets_file(store, 2)
     assert gets_file(store, 0)
+
+
+@pytest.mark.parametrize("size", [limits.FILE_PIECE_BYTES_MIN - 1, limits.FILE_PIECE_BYTES_MIN])
+@pytest.mark.parametrize("others", [0, row_cache.FORGOTTEN_KEYS_MAX - 3, row_cache.FORGOTTEN_KEYS_MAX - 2])
+def test_a_piece_replaces_the_absent_keys_of_the_cache(store: RocksStore, size: int, others: int) -> None:
+    missed, deleted, pending = keys = keys_of(1)[:3]
+    store.apply([(DATA, deleted, b"old"), (DATA, pending, b"old"), (DATA, b"kept", b"row")])
+    store.settle()
+    store.apply([(DATA, deleted, None)])
+    store.settle()
+    assert not any(store.get(DATA, key) for key in [missed, *(b"%d" % number for number in range(others))])
+    store.apply([(DATA, pending, None)])
+    assert store.try_to_load([(keys, keys)].__iter__, size)
+    assert [store.get(DATA, key) for key in (*keys, b"kept")] == [*keys, b"row"]
 
 
 def test_the_small_files_have_a_bound(store: RocksStore, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -39,8 +39,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
-from itertools import chain, repeat
-from operator import setitem
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final, Protocol
 from weakref import WeakSet, ref
@@ -71,7 +70,7 @@ from ourodb.storage.engine.rocks_setup import (
     write_synced,
 )
 from ourodb.storage.engine.row_cache import RowCache
-from ourodb.storage.engine.sorted_files import Part, SortedFiles, put_all
+from ourodb.storage.engine.sorted_files import Part, SortedFiles, put_all, put_each
 from ourodb.storage.read.frozen import FrozenEngine
 
 log = structlog.get_logger()
@@ -79,7 +78,6 @@ log = structlog.get_logger()
 
 COMPACTION_BYTES: Final = 25 * 64 * 1024 * 1024
 """The engine's default for ``max_compaction_bytes``."""
-_put: Any = setitem
 
 
 class ThreadScheduler(Scheduler, Protocol):
@@ -436,7 +434,7 @@ class RocksStore:
         batch, (_, keys, records) = WriteBatch(raw_mode=True), runs[0]
         for family, some, values in runs:
             batch.set_default_column_family(self._handles[family])
-            any(map(_put, repeat(batch), some, values))
+            put_each(batch, some, values)
         count = len(batch)
         try:
             self.write_batch(batch, {(DATA, key): None for key in filter(self._fetching.get, keys)})
@@ -454,8 +452,7 @@ class RocksStore:
     def load(self, keys: list[bytes], records: list[bytes], others: list[Write]) -> None:
         """Write at once records of a table that nothing has read yet, so that no cache has them, with other writes."""
         batch = self._data_batch()
-        for at, key in enumerate(keys):
-            batch[key] = records[at]
+        put_each(batch, keys, records)
         for family, key, value in others:
             batch.put(key, value, self._handles[family])
         self.write_batch(batch, {})
@@ -465,19 +462,19 @@ class RocksStore:
         """Write new ascending keys of a table whose slices nobody reads; False if they have to go through ``apply``."""
         try:
             is_file = self.read_only is None and self.sorted_files.takes(piece_bytes)
-            count = self.sorted_files.add(map(self._uncache, parts()), self._ingest_last) if is_file else 0
+            count = self.sorted_files.add(map(self._unmark, parts()), self._ingest_last) if is_file else 0
             if not count:
                 batch = self._data_batch()
-                if count := put_all(batch, map(self._uncache, parts())):
+                if count := put_all(batch, map(self._unmark, parts())):
                     self.write_batch(batch, {})
         except (Overloaded, StoreReadOnly):
             return False
+        if count:
+            self._cache.forget_absent()
         self.puts += count
         return count > 0
 
-    def _uncache(self, part: Part) -> Part:
-        for key in self._cache.records.keys() & part[0]:
-            self._cache.forget(key)
+    def _unmark(self, part: Part) -> Part:
         for key in self._fetching.keys() & part[0] if self._fetching else ():
             del self._fetching[key]
         return part

@@ -31,6 +31,9 @@ EVICTED_PARTS: Final = 512
 """Keys leave in groups, since a dict finds its oldest key by stepping over all that have left before. A group has
 one of so many parts of the keys, and at least so many bytes."""
 
+FORGOTTEN_KEYS_MAX: Final = 50_000
+"""To forget more, one by one, would hold up the loop."""
+
 
 class RowCache:
     """A bounded map of keys of the family DATA to their records.
@@ -42,14 +45,16 @@ class RowCache:
     """
 
     __slots__ = (
-        "_bytes_max", "_is_full", "_kept", "_kept_before", "_passed_over", "_void", "records", "size_bytes",
-        "slices",
+        "_absent", "_bytes_max", "_is_full", "_kept", "_kept_before", "_passed_over", "_void", "records",
+        "size_bytes", "slices",
     )  # fmt: skip
 
     def __init__(self, bytes_max: int) -> None:
         self.records: dict[bytes, bytes | None] = {}
         self.size_bytes = 0
         self.slices = SliceCache(max(bytes_max - limits.FETCHED_BYTES_MAX, 0) // 2)
+        self._absent: set[bytes] = set()
+        """The keys whose record is None."""
         self._bytes_max = bytes_max
         self._is_full = False
         self._passed_over = 0
@@ -105,6 +110,10 @@ class RowCache:
                 self.forget(key)
                 continue
             records[key] = record
+            if record is None:
+                self._absent.add(key)
+            elif old is None:
+                self._absent.remove(key)
             self.size_bytes += length if old is None else length - len(old)
         if self._excess_bytes() > 0:
             self._evict()
@@ -117,8 +126,18 @@ class RowCache:
         record = self.records.pop(key, LATER)
         if not isinstance(record, Later):
             self.size_bytes -= _size(key, record)
+        if record is None:
+            self._absent.remove(key)
+
+    def forget_absent(self) -> None:
+        """Call it once the engine has loaded new keys. That costs less than a look-up of each."""
+        if len(self._absent) > FORGOTTEN_KEYS_MAX:
+            self.clear()
+        for key in list(self._absent):
+            self.forget(key)
 
     def clear(self) -> None:
+        self._absent = set()
         if self.records:
             self._void.append(self.records)
             self.records = {}
@@ -128,6 +147,8 @@ class RowCache:
 
     def _add(self, key: bytes, record: bytes | None) -> None:
         self.records[key] = record
+        if record is None:
+            self._absent.add(key)
         self.size_bytes += _size(key, record)
         if self._void:
             self._free(limits.CACHED_RECORD_BYTES_MAX + _size(key, record))

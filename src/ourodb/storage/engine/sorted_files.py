@@ -40,13 +40,18 @@ Part = tuple[list[bytes], list[bytes | None]]
 _put: Any = setitem
 
 
+def put_each(target: Any, keys: list[bytes], records: Sequence[bytes | None]) -> None:
+    """Fill a file or a batch, without a step of Python for each key."""
+    deque(map(_put, repeat(target), keys, records), maxlen=0)
+
+
 def put_all(target: Any, parts: Iterable[Part]) -> int:
-    """Fill a file or a batch, and count the keys; 0 if one lacks its record."""
+    """The same for some parts. Counts the keys; 0 if one lacks its record."""
     count = 0
     for keys, records in parts:
         if not all(records):
             return 0
-        deque(map(_put, repeat(target), keys, records), maxlen=0)
+        put_each(target, keys, records)
         count += len(keys)
     return count
 
