@@ -80,8 +80,9 @@ def test_both_twins_give_the_same() -> None:
         assert copied[0] == copied[1]
         pairs = sorted(dict(zip(stored, records, strict=True)).items())
         wanted = sorted(key + random.choice([b"", b"", b"\0"]) for key in (2 * stored)[: random.randrange(9)])
-        found = native.find_records(iter(pairs), wanted)
-        assert found == python.find_records(iter(pairs), wanted)
+        found, are_alone = native.find_records(iter(pairs), wanted)
+        assert (found, are_alone) == python.find_records(iter(pairs), wanted)
+        assert not are_alone or (len(found) == len(wanted) and dict(pairs).keys() <= set(wanted))
         assert found == [dict(pairs).get(key) for key in wanted[: len(found)]]
         taken = native.take_tombstones(iter(pairs), 4)
         assert taken == python.take_tombstones(iter(pairs), 4)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from random import Random
 
 import pytest
@@ -77,6 +78,24 @@ def test_queues_of_single_jobs_leave_few_tombstones_to_read() -> None:
             rows.dead_spans.work()
     assert len(ring.stored(0, space(2))) == 10_000
     assert len(met(ring, 0)) < limits.GATEWAY_SCAN_KEYS_MAX
+
+
+@pytest.mark.parametrize("size", [limits.DEAD_SPAN_KEYS + 1, limits.DEAD_SPAN_KEYS + 2, 1_000])
+@pytest.mark.parametrize("live", [None, "left out", "later", "written"])
+def test_runs_of_deletions_join_and_hide_no_row(size: int, live: str | None) -> None:
+    ring, keys = Seated(1), KEYS[: 4 * size]
+    rows, use, kept = ring.node(0).rows, use_of(ring, 0), KEYS[size + size // 2]
+    write_piece(rows.store, use, encode_piece(keys, [JOB] * len(keys)), 1, 1)
+    write_piece(rows.store, use, encode_piece([kept], [JOB]), 9 if live == "later" else 2, 1)
+    for start in range(0, len(keys), size):
+        run = [each for each in keys[start : start + size] if (each, live) != (kept, "left out")]
+        values = [JOB if (each, live) == (kept, "written") else None for each in run]
+        write_piece(rows.store, use, encode_piece(run, values), 5, 1)
+        while rows.dead_spans.has_work:
+            rows.dead_spans.work()
+    assert {each for each, value in met(ring, 0).items() if value == JOB} == ({kept} if live else set())
+    assert len(met(ring, 0)) < (3 if live else 1) * limits.DEAD_SPAN_KEYS
+    assert live or all(one.end == other.start for one, other in pairwise(rows.dead_spans.spans))
 
 
 def test_spans_are_bounded_and_a_scan_finds_them_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,7 +3,7 @@
 A node remembers *dead spans*: every record that its store has there is a tombstone, and none is later than the span's
 time. A scan as of that time or a later one leaves the span out, and gives the same rows as if it had read it.
 
-1. A *probe* finds spans by reading the store, without a pause.
+1. A *probe* finds spans by reading the store, without a pause. So does a write that deletes all that it has read.
 2. A write forgets the spans of its keys, whatever its time. Removing records leaves a span true.
 3. A lost batch forgets all spans, since a probe may have seen its tombstones.
 
@@ -19,6 +19,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator
+from itertools import pairwise
 from typing import Final
 
 from ourodb.base import limits
@@ -136,6 +137,24 @@ class DeadSpans:
             self._next_lead += distance
         self._next_lead -= len(keys)
 
+    def note_run(self, keys: list[bytes], at_us: int) -> None:
+        """Take new tombstones that have no other record between them. Probes join both ends to their neighbours."""
+        place = bisect_right(self._ends, keys[0])
+        if len(keys) < limits.DEAD_SPAN_KEYS + 2 or (
+            place < len(self.spans) and self.spans[place].start < keys[-1]
+        ):
+            self.note_deleted(keys)
+            return
+        bounds = [*keys[1 : -1 : limits.DEAD_SPAN_KEYS], keys[-1]]
+        self._insert(place, [DeadSpan(start, end, at_us) for start, end in pairwise(bounds)])
+        self.add_lead(keys[0])
+        self.add_lead(keys[-1])
+
+    def _insert(self, place: int, spans: list[DeadSpan]) -> None:
+        self.spans[place:place] = spans
+        self._ends[place:place] = [span.end for span in spans]
+        self._bytes += sum([span.size_bytes() for span in spans])
+
     def add_lead(self, key: bytes) -> None:
         self._leads.append(key)
         self.wake()
@@ -201,9 +220,7 @@ class DeadSpans:
                 break
             found.append(DeadSpan(start, end, max(times[at : at + size])))
             start = end
-        self.spans[place:place] = found
-        self._ends[place:place] = [span.end for span in found]
-        self._bytes += sum([span.size_bytes() for span in found])
+        self._insert(place, found)
         return 2 * limits.DEAD_SEEK_KEYS + len(keys)
 
 

@@ -254,23 +254,26 @@ static PyObject *find_records(PyObject *module, PyObject *arguments) {
     PyObject *pairs, *keys, *pair = NULL;
     if (!PyArg_ParseTuple(arguments, "OO!", &pairs, &PyList_Type, &keys) || !has_cells(keys, 0, 0)) return NULL;
     if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
-    Py_ssize_t count = PyList_GET_SIZE(keys), at = 0, steps = 0;
+    Py_ssize_t count = PyList_GET_SIZE(keys), at = 0, steps = 0, others = 0;
     PyObject *found = PyList_New(count);
     if (!found) return NULL;
     for (Py_ssize_t each = 0; each < count; each++) PyList_SET_ITEM(found, each, Py_NewRef(Py_None));
     while ((pair = PyIter_Next(pairs)) && is_pair(pair)) {
         PyObject *record = PyTuple_GET_ITEM(pair, 1);
+        int is_other = 1;
         for (int order = 0; order <= 0 && at < count; at += order <= 0) {
             order = compare(cell_of(PyList_GET_ITEM(keys, at)), cell_of(PyTuple_GET_ITEM(pair, 0)));
-            if (!order) PyList_SetItem(found, at, Py_NewRef(record));
+            if (!order) PyList_SetItem(found, at, Py_NewRef(record)), is_other = 0;
         }
+        others += is_other;
         steps += 1 + PyBytes_GET_SIZE(record) / STEP_BYTES;
         if (steps > GET_STEPS * (at + 1)) break;
         Py_DECREF(pair);
     }
     if (PyErr_Occurred() || (pair && PyList_SetSlice(found, at, count, NULL) < 0)) Py_CLEAR(found);
+    PyObject *are_alone = pair || others ? Py_False : Py_True;
     Py_XDECREF(pair);
-    return found;
+    return found ? Py_BuildValue("NO", found, are_alone) : NULL;
 }
 
 /* Takes the item's reference. Returns 0 with an exception set if it fails, or if the item is NULL. */

@@ -142,17 +142,21 @@ def take_tombstones(pairs: Pairs, most: int, /) -> tuple[list[bytes], list[int],
     return keys, times, True
 
 
-def find_records(pairs: Pairs, keys: list[bytes], /) -> list[bytes | None]:
-    """Take the records of the first of some ascending keys from a scan, as long as that is cheaper than gets."""
+def find_records(pairs: Pairs, keys: list[bytes], /) -> tuple[list[bytes | None], bool]:
+    """Take the records of the first of some ascending keys from a scan, as long as that is cheaper than gets.
+
+    Also returns whether the scan has ended without any other key.
+    """
     found: list[bytes | None] = []
-    steps = 0
+    steps = others = 0
     for stored_key, record in pairs:
         while len(found) < len(keys) and keys[len(found)] <= stored_key:
             found.append(record if keys[len(found)] == stored_key else None)
+        others += not found or keys[len(found) - 1] != stored_key
         steps += 1 + len(record) // STEP_BYTES
         if steps > GET_STEPS * (len(found) + 1):
-            return found
-    return found + [None] * (len(keys) - len(found))
+            return found, False
+    return found + [None] * (len(keys) - len(found)), not others
 
 
 def replace_records(

@@ -45,9 +45,10 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
         return None
     keys, records = positions_in(piece, use.incarnation, ROW_BYTE), records_in(piece, head)
     dead_spans.note_written(keys)
-    stored = stored_records(store, keys)
-    if isinstance(stored, Wait):
-        return stored
+    stored, are_alone = _scanned(store, keys)
+    wait = _get_rest(store, keys, stored)
+    if wait is not None:
+        return wait
     past = use.past
     assert past is not None
     deleted = [] if all(records) else list(compress(keys, map(not_, records)))
@@ -57,8 +58,6 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     )
     use.dead_bytes += dead_bytes
     runs = [(DATA, new_keys, new_records), (PAST, past_keys, past_values)]
-    if deleted:
-        dead_spans.note_deleted(deleted)
     if deleted and new_keys:
         if len(deleted) < len(keys):
             piece = encode_piece(list(map(key_of, deleted)), [None] * len(deleted))
@@ -70,6 +69,10 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     if write is None or not write(runs):
         writes = [(family, key, values[at]) for family, some, values in runs for at, key in enumerate(some)]
         apply_with_reserve(store, writes)
+    if are_alone and len(deleted) == len(new_keys) == len(keys):
+        dead_spans.note_run(keys, at_us)
+    elif deleted:
+        dead_spans.note_deleted(deleted)
     return None
 
 
@@ -100,14 +103,17 @@ def _parts(use: TableUse, piece: bytes, head: bytes) -> Iterator[tuple[list[byte
 
 def dense_records(store: Store, keys: list[bytes]) -> list[bytes | None]:
     """The records of the first of some ascending keys, as far as one scan is cheaper than gets."""
+    return _scanned(store, keys)[0]
+
+
+def _scanned(store: Store, keys: list[bytes]) -> tuple[list[bytes | None], bool]:
     if len(keys) < limits.UNREAD_PIECE_KEYS_MIN:
-        return []
+        return [], False
     return find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
 
 
-def stored_records(store: Store, keys: list[bytes]) -> list[bytes | None] | Wait:
-    """The record of each of some ascending keys, unless some have to be fetched first."""
-    records = dense_records(store, keys)
+def _get_rest(store: Store, keys: list[bytes], records: list[bytes | None]) -> Wait | None:
+    """Add the records of the further keys, unless some have to be fetched first."""
     cold: list[bytes] = []
     for start in range(len(records), len(keys), limits.MULTI_GET_KEYS_MAX):
         some = keys[start : start + limits.MULTI_GET_KEYS_MAX]
@@ -117,4 +123,4 @@ def stored_records(store: Store, keys: list[bytes]) -> list[bytes | None] | Wait
             cold += [some[at] for at, record in enumerate(found) if record is LATER]
             if len(cold) >= limits.FETCHES_AT_ONCE_MAX:
                 break
-    return wait_for(store, dict.fromkeys(cold[: limits.FETCHES_AT_ONCE_MAX])) if cold else records
+    return wait_for(store, dict.fromkeys(cold[: limits.FETCHES_AT_ONCE_MAX])) if cold else None
