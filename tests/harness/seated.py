@@ -146,9 +146,14 @@ class Client:
         self.is_closed = False
         self.session = ring.gateway.connect(self._take, self._closed, self.readings.append)
         self._ring, self._index, self._number = ring, ring.seat_index, 0
+        self._head = b""
 
     def _take(self, data: bytes) -> None:
+        data, self._head = self._head + data, b""
         size, number, status, flags, moment = protocol.ANSWER.unpack_from(data)
+        if size > len(data) == protocol.ANSWER.size:
+            self._head = data
+            return
         assert (size, self.is_closed, number in self.answers) == (len(data), False, False)
         if status == protocol.WAITING:
             self.holder_xids.append(moment)

@@ -116,3 +116,15 @@ def test_contending_sessions_keep_sums_and_constraints(either_url, connect):
     assert all(key in ids or other in uniques for key, other in run(one, "TABLE child"))
     for column in "un":
         assert sorted(run(one, f"SET enable_seqscan = off; SELECT * FROM t WHERE {column} >= 0")) == rows
+
+
+def test_a_scan_that_is_cancelled_within_its_answer_spoils_no_later_one(url, connect) -> None:
+    session, cancelled = connect(url), 0
+    run(session, "CREATE TABLE t AS SELECT n, repeat('x', 1000) FROM generate_series(1, 8000) n")
+    run(session, "SET ourodb.use_cache = off")
+    for turn in range(120):
+        ending = outcome(session, f"SET LOCAL statement_timeout = {1 + turn % 12}; SELECT sum(n) FROM t")
+        assert ending in ("57014", [(32_004_000,)])
+        cancelled += ending == "57014"
+        assert run(session, "SELECT n FROM t LIMIT 2") == [(1,), (2,)]
+    assert cancelled

@@ -225,13 +225,14 @@ static PyObject *copy_rows(PyObject *module, PyObject *arguments) {
         Cell key = EMPTY, record = cell_of(PyTuple_GET_ITEM(pair, 1));
         int is_value = record.size > VALUE_AT && record.data[1] == UNIFORM;
         int is_usual = is_value || (record.size == TOMBSTONE_BYTES && !record.data[1]);
-        if (is_value && !find_key(PyTuple_GET_ITEM(pair, 0), &key)) break;
-        if (is_value) bytes_max -= key.size + record.size - VALUE_AT;
-        int has_room = rows + is_value < rows_max && passed + 1 < keys_max && bytes_max > 0;
-        if (!is_usual || !has_room || (int64_t)get64(record.data + TIMESTAMP_AT) > at_us) break;
-        if (is_value) append_row(&piece, &used, key, (Cell){record.data + VALUE_AT, record.size - VALUE_AT});
-        rows += is_value;
-        passed++;
+        if (!is_usual || (int64_t)get64(record.data + TIMESTAMP_AT) > at_us) break;
+        if (is_value) {
+            if (!find_key(PyTuple_GET_ITEM(pair, 0), &key)) break;
+            append_row(&piece, &used, key, (Cell){record.data + VALUE_AT, record.size - VALUE_AT});
+            bytes_max -= key.size + record.size - VALUE_AT;
+            rows++;
+        }
+        if (++passed >= keys_max || rows >= rows_max || bytes_max <= 0) break;
         Py_CLEAR(pair);
     }
     if (PyErr_Occurred() || _PyBytes_Resize(&piece, used) < 0) return Py_XDECREF(piece), Py_XDECREF(pair), NULL;

@@ -111,22 +111,23 @@ def _cell_end(data: bytes, at: int) -> int:
 def copy_rows(
     pairs: Pairs, at_us: int, rows_max: int, keys_max: int, bytes_max: int, /
 ) -> tuple[bytes, int, int, tuple[bytes, bytes] | None]:
-    """Make a piece of a scan's rows, up to the first record that is later than a time, is rare, or reaches a bound.
+    """Make a piece of a scan's rows, before the first record that is rare or later than a time.
 
-    Returns the piece, its rows, the stored keys that it has passed, and the pair with that record; None at the end.
+    It also ends with the record that reaches a bound. Returns the piece, its rows, the stored keys that it has passed,
+    and the pair with either record; None at the end.
     """
     cells: list[bytes] = []
     passed = 0
     for stored_key, record in pairs:
         is_value = len(record) > VALUE_AT and record[1] == UNIFORM
         is_usual = is_value or (len(record) == TOMBSTONE_BYTES and not record[1])
-        row = [key_of(stored_key), record[VALUE_AT:]] if is_value else []
-        bytes_max -= sum(map(len, row))
-        has_room = len(cells) + len(row) < 2 * rows_max and passed + 1 < keys_max and bytes_max > 0
-        if not (is_usual and has_room and greatest_timestamp(record) <= at_us):
+        if is_taken := is_usual and greatest_timestamp(record) <= at_us:
+            row = [key_of(stored_key), record[VALUE_AT:]] if is_value else []
+            cells += row
+            passed += 1
+            bytes_max -= sum(map(len, row))
+        if not is_taken or len(cells) >= 2 * rows_max or passed >= keys_max or bytes_max <= 0:
             return encode_cells(cells), len(cells) // 2, passed, (stored_key, record)
-        cells += row
-        passed += 1
     return encode_cells(cells), len(cells) // 2, passed, None
 
 

@@ -43,6 +43,7 @@ typedef struct {
     SubTransactionId savepoint; /* The highest that has locked or loaded, if one has. */
     StringInfoData outbox;
     StringInfoData inbox;
+    int owed_bytes; /* Of an answer that passes the inbox by. After an interrupt they are dropped. */
 } Line;
 
 typedef struct {
@@ -189,24 +190,29 @@ static void give_up_commit(Line *line) {
     termination_tell_client(line == &lines[CONNECTION_MAIN]);
 }
 
-/* Returns whether bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request. */
-static bool fill_inbox(Line *line, int patience_ms) {
-    StringInfo inbox = &line->inbox;
+/* Returns how many bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request. */
+static int read_some(Line *line, char *into, int room, int patience_ms) {
     if (line->is_broken) report_loss(line);
-    enlargeStringInfo(inbox, CHUNK_BYTES);
     pgstat_report_wait_start(PG_WAIT_EXTENSION);
     poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, patience_ms);
     pgstat_report_wait_end();
-    ssize_t count = recv(line->socket, inbox->data + inbox->len, inbox->maxlen - inbox->len - 1, MSG_DONTWAIT);
-    if (count > 0) {
-        inbox->len += count;
-        return true;
-    }
+    ssize_t count = recv(line->socket, into, room, MSG_DONTWAIT);
+    if (count > 0) return count;
     if (count == 0 || (errno != EINTR && errno != EAGAIN)) report_loss(line);
     if (IsUnderPostmaster && !PostmasterIsAlive()) report_loss(line);
     if (line->is_committing && termination_is_due()) give_up_commit(line);
     CHECK_FOR_INTERRUPTS();
-    return false;
+    return 0;
+}
+
+static bool fill_inbox(Line *line, int patience_ms) {
+    StringInfo inbox = &line->inbox;
+    enlargeStringInfo(inbox, CHUNK_BYTES);
+    int room = line->owed_bytes > 0 ? Min(line->owed_bytes, CHUNK_BYTES) : CHUNK_BYTES;
+    int count = read_some(line, inbox->data + inbox->len, room, patience_ms);
+    if (line->owed_bytes > 0) line->owed_bytes -= count;
+    else inbox->len += count;
+    return count > 0;
 }
 
 static Answer receive(Line *line) {
@@ -214,11 +220,15 @@ static Answer receive(Line *line) {
     while (inbox->len < ANSWER_HEAD_BYTES) fill_inbox(line, PATIENCE_MS);
     int size = pg_ntoh32(*(uint32 *)inbox->data);
     Assert(size >= ANSWER_HEAD_BYTES);
-    while (inbox->len < size) fill_inbox(line, PATIENCE_MS);
+    /* Nobody misses the answer to an interrupted scan, so a long one needs no copy. */
+    while (inbox->len < size && line->verb != VERB_SCAN) fill_inbox(line, PATIENCE_MS);
+    int at_hand = Min(size, inbox->len);
     Answer answer;
-    initReadOnlyStringInfo(&answer.cells, memcpy(palloc(size), inbox->data, size), size);
-    inbox->len -= size;
-    memmove(inbox->data, inbox->data + size, inbox->len);
+    initReadOnlyStringInfo(&answer.cells, memcpy(palloc(size), inbox->data, at_hand), size);
+    inbox->len -= at_hand;
+    memmove(inbox->data, inbox->data + at_hand, inbox->len);
+    for (line->owed_bytes = size - at_hand; line->owed_bytes > 0;)
+        line->owed_bytes -= read_some(line, answer.cells.data + size - line->owed_bytes, line->owed_bytes, PATIENCE_MS);
     answer.cells.cursor = sizeof(uint32);
     answer.number = pq_getmsgint(&answer.cells, 4);
     answer.status = pq_getmsgint(&answer.cells, 2) >> 8;

@@ -41,6 +41,7 @@ from ourodb.replication.kv.gateway.spaces import state_key
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
+    ANSWER,
     BACKWARD,
     COMMIT,
     GET,
@@ -70,6 +71,8 @@ from ourodb.replication.kv.messages.read_messages import DONE, Answer
 
 IDLE: Final = -1
 AFTER_ALL_SAVEPOINTS: Final = 1 << 32
+COPIED_BYTES_MAX: Final = 64 << 10
+"""A larger answer follows its head by itself, since a copy would cost more than a call."""
 CLIENT_LEFT: Final = "a connection has closed with a commit in flight"
 
 
@@ -248,7 +251,12 @@ class Session:
     def _finish(self, status: int, body: bytes, flags: int) -> None:
         if not self._is_closed:
             self._verb, self._keys = IDLE, []
-            self._send(encode_answer(self._number, status, self._moment, body, flags))
+            head = ANSWER.pack(ANSWER.size + len(body), self._number, status, flags, self._moment)
+            if len(body) < COPIED_BYTES_MAX:
+                self._send(head + body)
+            else:
+                self._send(head)
+                self._send(body)
             if self._requests.waiting and not self._is_beginning:
                 # Not at once: the caller may be in the midst of a replica's step.
                 self._ranges.client.scheduler.soon(self._go_on)

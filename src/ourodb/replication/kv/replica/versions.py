@@ -93,21 +93,21 @@ class Versions:
             if pair is None:
                 break
             stored_key, record = pair
-            keys_left -= 1
-            if self._is_newer(record):
-                keys_left -= limits.GATEWAY_OLD_VALUE_KEYS
-                record = self._old_record(stored_key) or b""
-            value = value_of(record) if record else None
-            if value:
-                key = key_of(stored_key)
-                if has_times:
-                    value += greatest_timestamp(record).to_bytes(8, "big")
-                cells.append(encode_cells([key, value]))
-                room -= len(key) + len(value)
-                rows += 1
+            if not passed or (rows < rows_max and room > 0 and keys_left > 0):
+                keys_left -= 1
+                if self._is_newer(record):
+                    keys_left -= limits.GATEWAY_OLD_VALUE_KEYS
+                    record = self._old_record(stored_key) or b""
+                if value := value_of(record):
+                    key = key_of(stored_key)
+                    if has_times:
+                        value += greatest_timestamp(record).to_bytes(8, "big")
+                    cells.append(encode_cells([key, value]))
+                    room -= len(key) + len(value)
+                    rows += 1
             if rows == rows_max or room <= 0 or keys_left <= 0:
                 answer.last_key = key_of(stored_key)
-                if keys_left <= 0 and not value:
+                if keys_left <= 0 and not value_of(record):
                     dead_spans.add_lead(stored_key)
                 break
         answer.cells, answer.rows = b"".join(cells), rows
