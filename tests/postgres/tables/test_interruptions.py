@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
@@ -118,13 +120,20 @@ def test_contending_sessions_keep_sums_and_constraints(either_url, connect):
         assert sorted(run(one, f"SET enable_seqscan = off; SELECT * FROM t WHERE {column} >= 0")) == rows
 
 
-def test_a_scan_that_is_cancelled_within_its_answer_spoils_no_later_one(url, connect) -> None:
-    session, cancelled = connect(url), 0
-    run(session, "CREATE TABLE t AS SELECT n, repeat('x', 1000) FROM generate_series(1, 8000) n")
-    run(session, "SET ourodb.use_cache = off")
-    for turn in range(120):
-        ending = outcome(session, f"SET LOCAL statement_timeout = {1 + turn % 12}; SELECT sum(n) FROM t")
-        assert ending in ("57014", [(32_004_000,)])
-        cancelled += ending == "57014"
-        assert run(session, "SELECT n FROM t LIMIT 2") == [(1,), (2,)]
-    assert cancelled
+def test_a_scan_that_is_cancelled_within_its_answer_spoils_no_later_one(postgres_node, url, connect):
+    one, two = connect(url), connect(url)
+    run(one, "CREATE TABLE t AS SELECT n, repeat('x', 1000) FROM generate_series(1, 2000) n; ANALYZE t")
+    total, node = "SELECT sum(n) FROM t", postgres_node.nodes[0]
+    run(one, f"SET ourodb.use_cache = off; {total}")
+    with unanswered(postgres_node, one, total, two) as late:
+        os.kill(one.get_backend_pid(), signal.SIGSTOP)
+        try:
+            # Meanwhile the node fills the socket with the first part of the answer.
+            node.resume()
+            run(two, total)
+            node.pause()
+            one.cancel()
+        finally:
+            os.kill(one.get_backend_pid(), signal.SIGCONT)
+        assert late.result(PATIENCE_S) == "57014"
+    assert run(one, total) == [(2_001_000,)]

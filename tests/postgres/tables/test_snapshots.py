@@ -86,18 +86,19 @@ def test_the_current_snapshot_names_exactly_the_rows_that_a_statement_sees(url, 
 
 
 def test_a_row_that_comes_with_a_revoke_stays_hidden(url, connect):
+    """No GRANT falls within a read: as in PostgreSQL, a new right also opens an earlier snapshot."""
     owner, reader = connect(url), connect(url)
     run(owner, "CREATE TABLE notes (id int PRIMARY KEY)")
     run(reader, "SET ROLE pg_signal_backend")
-    turns = """DO 'BEGIN FOR n IN 1..40 LOOP
-        DELETE FROM notes; COMMIT; GRANT SELECT ON notes TO PUBLIC; COMMIT;
-        REVOKE SELECT ON notes FROM PUBLIC; INSERT INTO notes VALUES (1); COMMIT;
-    END LOOP; END'"""
     with ThreadPoolExecutor() as pool:
-        changing = pool.submit(run, owner, turns)
-        while not changing.done():
-            assert outcome(reader, "TABLE notes") in ([], "42501")
-    changing.result()
+        for _ in range(60):
+            run(owner, "DELETE FROM notes; GRANT SELECT ON notes TO PUBLIC")
+            revoking = pool.submit(
+                run, owner, "REVOKE SELECT ON notes FROM PUBLIC; INSERT INTO notes VALUES (1)"
+            )
+            while not revoking.done():
+                assert outcome(reader, "TABLE notes") in ([], "42501")
+            revoking.result()
 
 
 def test_a_revoke_after_the_first_check_hides_a_cached_row(url, connect):
