@@ -5,7 +5,8 @@
     PYTHONPATH=build/compiled python benchmarks/postgresql.py queue --rows 1000000
 
 ``costs`` gives the processor time of all servers for one of pgbench's transactions, from 64 clients with prepared
-statements. Both sides sync each commit on two copies, and take turns. OuroDB's accounts lie in several ranges.
+statements. Both sides sync each commit on two copies, and take turns, after one that fills their caches. OuroDB's
+accounts lie in several ranges.
 ``size`` loads a table, indexes it and scans it, and gives the most memory that the backend has had.
 ``queue`` compares the poll of an empty queue that has had so many jobs with that of one that has had none.
 """
@@ -36,6 +37,7 @@ CLIENTS: Final = 64
 LOADS: Final = {"select-only": 1.5, "simple-update": 3.0, "tpcb-like": 5.0}
 """pgbench's scripts, and the most that each may cost beside PostgreSQL."""
 WARM_UP_S: Final = 2
+CACHING_S: Final = 8
 BACKEND_MIB_MAX: Final = 256
 JOBS_AT_ONCE: Final = 2_500
 POLLS: Final = 3_000
@@ -126,6 +128,7 @@ def costs(programs: Path, scale: int, seconds: int, pairs: int) -> bool:
         plain = Side(url, postmasters(folders))
         for side in (plain, ours):
             subprocess.run([programs / "pgbench", "-iq", f"-s{scale}", side.url], check=True)
+            take_turn(programs, side, "select-only", CACHING_S)
         settle(ours.pids)
         print("| load | PostgreSQL, us | a second | OuroDB, us | a second | failed | ratio | target |")
         print("| --- |" + " ---: |" * 7)
@@ -213,8 +216,8 @@ def main() -> int:
     )
     parser.add_argument("what", choices=("costs", "size", "queue"))
     parser.add_argument("--scale", type=int, default=10, help="branches, each with 100,000 accounts")
-    parser.add_argument("--seconds", type=int, default=8, help="of a turn")
-    parser.add_argument("--pairs", type=int, default=3, help="turns of each side")
+    parser.add_argument("--seconds", type=int, default=3, help="of a turn")
+    parser.add_argument("--pairs", type=int, default=7, help="turns of each side")
     parser.add_argument("--rows", type=int, default=10_000_000)
     arguments = parser.parse_args()
     if arguments.what == "queue":
