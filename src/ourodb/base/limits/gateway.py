@@ -47,6 +47,9 @@ GATEWAY_OLD_VALUE_KEYS: Final = 8
 GATEWAY_ANSWER_BYTES_MAX: int = 512 * KIB
 """An answer ends with the row that reaches this size. It also bounds the keys that one GET asks of the ranges."""
 
+GATEWAY_COPIED_BYTES_MAX: Final = 64 * KIB
+"""A larger answer follows its head by itself, since a copy would cost more than a call."""
+
 GATEWAY_READ_MS_MAX: Final = 30_000
 """How long a read, or the confirmation of the seat, looks for a replica that answers."""
 

@@ -12,6 +12,7 @@
 #include "activity.h"
 
 #include <fcntl.h>
+#include <math.h>
 #include <sys/mman.h>
 #include <unistd.h>
 
@@ -131,20 +132,13 @@ static void add_time_since(TimestampTz start) {
     statement.took_us += TimestampDifferenceMicroseconds(start, timed_until);
 }
 
-/* The exponent of a double, as frexp gives it from a further page of memory. */
-static int step_of(int64 took_us) {
-    union {
-        double number;
-        uint64 bits;
-    } squared = {1e6 * took_us * took_us};
-    return Max((int)(squared.bits >> 52) - 1022, 0);
-}
-
 /* Counts the complete statement, if there is one. The SQLSTATE is empty after a success. */
 static void count_statement(const char *sqlstate) {
     if (!statement.is_complete) return;
     if (statement.commit_at && !debug_query_string) add_time_since(statement.commit_at);
-    add(&shared->steps[Min(step_of(statement.took_us), HISTOGRAM_STEPS - 1)], 1);
+    int step;
+    frexp(1e6 * statement.took_us * statement.took_us, &step);
+    add(&shared->steps[Min(step, HISTOGRAM_STEPS - 1)], 1);
     add(&shared->total_us, statement.took_us);
     add(sqlstate[0] ? &shared->errors[place_in(ERRORS, sqlstate)] : &shared->commands[statement.command], 1);
     if (shared->slow_us > 0 && statement.took_us > shared->slow_us) note_slow(sqlstate);

@@ -41,7 +41,6 @@ from ourodb.replication.kv.gateway.spaces import state_key
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
-    ANSWER,
     BACKWARD,
     COMMIT,
     GET,
@@ -66,13 +65,12 @@ from ourodb.replication.kv.messages.protocol import (
     WAITING,
     encode_answer,
     encode_cells,
+    encode_head,
 )
 from ourodb.replication.kv.messages.read_messages import DONE, Answer
 
 IDLE: Final = -1
 AFTER_ALL_SAVEPOINTS: Final = 1 << 32
-COPIED_BYTES_MAX: Final = 64 << 10
-"""A larger answer follows its head by itself, since a copy would cost more than a call."""
 CLIENT_LEFT: Final = "a connection has closed with a commit in flight"
 
 
@@ -251,8 +249,8 @@ class Session:
     def _finish(self, status: int, body: bytes, flags: int) -> None:
         if not self._is_closed:
             self._verb, self._keys = IDLE, []
-            head = ANSWER.pack(ANSWER.size + len(body), self._number, status, flags, self._moment)
-            if len(body) < COPIED_BYTES_MAX:
+            head = encode_head(self._number, status, self._moment, len(body), flags)
+            if len(body) < limits.GATEWAY_COPIED_BYTES_MAX:
                 self._send(head + body)
             else:
                 self._send(head)

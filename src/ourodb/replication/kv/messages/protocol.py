@@ -153,6 +153,10 @@ def encode_request(
     return REQUEST.pack(REQUEST.size + len(body), number, verb, mode, flags, count, moment) + body
 
 
+def encode_head(number: int, status: int, moment: int, body_bytes: int, flags: int) -> bytes:
+    return ANSWER.pack(ANSWER.size + body_bytes, number, status, flags, moment)
+
+
 def encode_answer(number: int, status: int, moment: int = 0, body: bytes = b"", flags: int = 0) -> bytes:
     """``body`` has the encoded cells."""
-    return ANSWER.pack(ANSWER.size + len(body), number, status, flags, moment) + body
+    return encode_head(number, status, moment, len(body), flags) + body
