@@ -119,6 +119,7 @@ int main(int count, char **arguments) {
     uses_cache = true;
     last_heard = shared_memory(sizeof *last_heard);
     least_proposal = shared_memory(sizeof *least_proposal);
+    lead_us = shared_memory(sizeof *lead_us);
     ticks_init();
     neighbours_init();
     on_startup();

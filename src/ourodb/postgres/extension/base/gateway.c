@@ -69,6 +69,7 @@ static int keys_max;
 static Line lines[CONNECTION_REPAIRS + 1];
 static pg_atomic_uint64 *last_heard;
 static pg_atomic_uint64 *least_proposal; /* The gateway may move an earlier one. */
+static pg_atomic_uint64 *lead_us;        /* Of this machine's clock over the gateway's, which follows the cluster's. */
 static uint64 wait_count;
 
 /* The last moment that the gateway has closed for this backend. */
@@ -89,6 +90,7 @@ void gateway_init(void) {
     last_heard = shared_memory(sizeof *last_heard);
     pg_atomic_init_u64(last_heard, 0);
     least_proposal = shared_memory(sizeof *least_proposal);
+    lead_us = shared_memory(sizeof *lead_us);
     ticks_init();
     DefineCustomStringVariable("ourodb.socket", "The socket through which this server reaches its node.", NULL,
                                &socket_path, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY, NULL, NULL, NULL);
@@ -317,9 +319,20 @@ static Moment hear(Moment time) {
 
 Moment gateway_last_heard(void) { return pg_atomic_read_u64(last_heard); }
 
-static Moment moment_at(TimestampTz time) { return time - time_t_to_timestamptz(0); }
+static Moment wall_at(TimestampTz time) { return time - time_t_to_timestamptz(0); }
 
-/* The wall clock only keeps the moment of an idle server within the history. */
+static Moment moment_at(TimestampTz time) { return wall_at(time) - pg_atomic_read_u64(lead_us); }
+
+/* Takes a time that the gateway's clock showed between a request and its answer. The lead stays if it fits that. */
+static Moment hear_present(Moment present, TimestampTz sent) {
+    uint64 least = Max(wall_at(sent), present) - present;
+    uint64 most = Max(wall_at(GetCurrentTimestamp()), present) - present;
+    uint64 lead = pg_atomic_read_u64(lead_us);
+    if (lead < least || lead > most) pg_atomic_write_u64(lead_us, least);
+    return hear(present);
+}
+
+/* The wall clock only keeps the moment of an idle server within the history. A future one would see later commits. */
 Moment gateway_propose_moment(void) {
     Moment wall = moment_at(GetCurrentTimestamp());
     Moment heard = gateway_last_heard();
@@ -337,6 +350,15 @@ static void close_moment(Moment *moment, Moment answered) {
     confirmed.time = GetCurrentTimestamp();
 }
 
+/* The gateway cuts a proposal back to its clock. */
+static Answer await_rows(Line *line, Moment *moment) {
+    TimestampTz sent = GetCurrentTimestamp();
+    Answer answer = accepted(await_answer(line));
+    if (moment_is_open(*moment) && answer.moment < moment_time(*moment)) hear_present(answer.moment, sent);
+    close_moment(moment, answer.moment);
+    return answer;
+}
+
 /* One confirmation of the seat serves the queries that a client's statement runs inside itself, for a short while. */
 static bool is_confirmed(Moment moment) {
     return confirmed.statement == GetCurrentStatementStartTimestamp() && moment_time(moment) >= confirmed.moment &&
@@ -345,9 +367,10 @@ static bool is_confirmed(Moment moment) {
 
 static void ask_for_moment(Moment *moment) {
     Line *line = line_of(CONNECTION_MAIN);
+    TimestampTz sent = GetCurrentTimestamp();
     add_head(line, (Request){.verb = VERB_MOMENT, .moment = *moment});
     Answer answer = accepted(await_answer(line));
-    hear(bytes_word(take_cell(&answer), 0));
+    hear_present(bytes_word(take_cell(&answer), 0), sent);
     pg_atomic_monotonic_advance_u64(least_proposal, bytes_word(take_cell(&answer), 0));
     close_moment(moment, answer.moment);
 }
@@ -387,8 +410,7 @@ int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int cou
     Assert(count > 0);
     Line *line = line_of(connection);
     add_request_of_keys(line, (Request){.verb = VERB_GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
-    Answer answer = accepted(await_answer(line));
-    close_moment(moment, answer.moment);
+    Answer answer = await_rows(line, moment);
     int filled = 0;
     while (filled < count && has_cells(&answer)) pairs[filled++].value = take_cell(&answer);
     Assert(!has_cells(&answer));
@@ -426,8 +448,7 @@ Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *sp
         Span span = spans[is_backward ? count - 1 - i : i];
         add_pairs(line, &(Pair){span.first, span.end}, 1);
     }
-    Answer answer = accepted(await_answer(line));
-    close_moment(moment, answer.moment);
+    Answer answer = await_rows(line, moment);
     return take_scanned(answer, is_backward, is_backward ? spans[count - 1].first : spans[count - 1].end);
 }
 
@@ -473,7 +494,7 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     Assert(count > 0);
     Line *line = line_of(connection);
     TransactionId holder_xid = connection == CONNECTION_MAIN ? GetCurrentTransactionId() : InvalidTransactionId;
-    TimestampTz since = LockTimeout > 0 ? GetCurrentTimestamp() : 0;
+    TimestampTz since = GetCurrentTimestamp();
     /* The gateway's savepoints only rise. A parent may use the number of its child: later savepoints are higher. */
     line->savepoint = Max(line->savepoint, GetCurrentSubTransactionId());
     Request request = {.verb = VERB_LOCK, .mode = mode, .flags = flags, .count = line->savepoint, .moment = holder_xid};
@@ -483,7 +504,7 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
         wait_for_holder(line, answer.moment, since);
     Assert(answer.status == ANSWER_OK || flags & FLAG_NO_WAIT);
     if (answer.status == ANSWER_BUSY) return false;
-    hear(answer.moment);
+    hear_present(answer.moment, since);
     for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
     return true;
 }
@@ -542,6 +563,7 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     ExitOnAnyError = true;
     HOLD_INTERRUPTS();
     cache_begin_commit(fates, fate_count, writes, write_count);
+    TimestampTz sent = GetCurrentTimestamp();
     line->is_committing = true;
     line->savepoint = InvalidSubTransactionId;
     add_head(line, (Request){.verb = VERB_COMMIT, .count = fate_count, .cell_bytes = size});
@@ -549,7 +571,7 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     add_pairs(line, writes, write_count);
     Answer answer = await_answer(line);
     line->is_committing = false;
-    cache_end_commit(answer.status == ANSWER_OK ? hear(answer.moment) : 0);
+    cache_end_commit(answer.status == ANSWER_OK ? hear_present(answer.moment, sent) : 0);
     RESUME_INTERRUPTS();
     ExitOnAnyError = exits_on_error;
     return accepted(answer).moment;
