@@ -26,7 +26,8 @@ void *shared_memory(Size bytes) {
     return mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
 }
 
-void *ShmemInitStruct(const char *name, Size bytes, bool *is_found) { return shared_memory(bytes); }
+void *huge_memory(Size bytes) { return shared_memory(bytes); }
+void huge_memory_note_use(Size bytes) {}
 
 LWLockPadded *GetNamedLWLockTranche(const char *name) {
     static LWLockPadded only;

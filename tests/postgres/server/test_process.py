@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import re
 import subprocess
@@ -12,6 +13,7 @@ import pytest
 from tests.postgres.rings import postgres_ring
 
 HUGE_PAGES = Path("/sys/kernel/mm/transparent_hugepage/enabled")
+MADV_COLLAPSE = 25
 
 
 def refusals():
@@ -61,3 +63,37 @@ def test_a_backend_yields_to_others_only_in_a_crowd(url, connect, postgres_progr
         finally:
             crowd.kill()
     read_until(os.SCHED_OTHER)
+
+
+@pytest.mark.usefixtures("postgres_programs")
+@pytest.mark.parametrize("setting", ["try", "off"])
+def test_the_cache_gets_huge_pages_as_it_fills(connect, setting):
+    def huge_kib():
+        cursor.execute("SELECT sum(id), pg_read_file('/proc/self/smaps_rollup') FROM t")
+        total, memory = cursor.fetchone()
+        assert total == sum(range(count + 1))
+        return int(re.search(r"ShmemPmdMapped: *(\d+)", memory)[1])
+
+    with postgres_ring(f"--postgres-settings=huge_pages={setting} shared_buffers=128MB") as ring:
+        cursor, count = connect(ring.postgres_url()).cursor(), 10
+        cursor.execute(
+            "CREATE TABLE t (id int PRIMARY KEY, v text); INSERT INTO t SELECT generate_series(1, 10)"
+        )
+        assert huge_kib() == 0
+        count = 10_000
+        cursor.execute("INSERT INTO t SELECT n, repeat('x', 1000) FROM generate_series(11, 10000) n")
+        has_pages, until = setting != "off" and can_collapse(), time.monotonic() + 30
+        while (huge_kib() > 0) != has_pages:
+            assert time.monotonic() < until
+        assert huge_kib() <= 32 * 1024
+
+
+def can_collapse():
+    """Whether the system gives shared memory a huge page on request."""
+    with mmap.mmap(-1, 4 << 20) as memory:
+        memory.write(bytes(len(memory)))
+        try:
+            memory.madvise(MADV_COLLAPSE)
+        except OSError:
+            return False
+    return True

@@ -54,6 +54,13 @@ enum {
     NEIGHBOUR_ROWS = BOUND(1024, 8), /* Of one request for rows that no statement has asked for. */
 };
 
+/* Huge pages. */
+enum {
+    HUGE_PAGE_BYTES = 2 << 20,
+    HUGE_MEMORY_BYTES_MIN = BOUND(4 << 20, 4 << 10), /* A smaller cache gets none. */
+    HUGE_AHEAD_BYTES_MAX = 64 << 20,
+};
+
 /* The transaction's buffer. */
 enum {
     MEMORY_CHECK_BYTES = BOUND(1 << 20, 1 << 10),

@@ -6,11 +6,13 @@
 
 #include "cache.h"
 
+#include "huge_memory.h"
+#include "shared_memory.h"
+
 #include "lib/ilist.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
 #include "storage/lwlock.h"
-#include "storage/shmem.h"
 
 #define LOCK_NAME "OuroDBCache"
 
@@ -52,19 +54,15 @@ Size cache_bytes(void) {
     return Max(CACHE_PAGES_MIN, Min(pages, CACHE_PAGES_MAX)) * CACHE_PAGE_BYTES;
 }
 
-static Size shared_bytes(void) { return MAXALIGN(sizeof *shared + MaxBackends * sizeof(Bulletin)); }
-
 static void on_request(void) {
     if (next_request) next_request();
-    RequestAddinShmemSpace(shared_bytes() + cache_bytes());
     RequestNamedLWLockTranche(LOCK_NAME, 1);
 }
 
 static void on_startup(void) {
     if (next_startup) next_startup();
-    bool is_found;
-    shared = memset(ShmemInitStruct("OuroDB cache", shared_bytes() + cache_bytes(), &is_found), 0, shared_bytes());
-    map = map_create((char *)shared + shared_bytes(), cache_bytes());
+    shared = shared_memory(sizeof *shared + MaxBackends * sizeof(Bulletin));
+    map = map_create(huge_memory(cache_bytes()), cache_bytes());
     lock = &GetNamedLWLockTranche(LOCK_NAME)->lock;
 }
 
@@ -131,6 +129,12 @@ Bytes cache_read(MapRead *read, const Span *spans, int count) {
     return read->is_backward ? rest.end : rest.first;
 }
 
+static void end_fill(void) {
+    Size used_bytes = map_used_bytes(map);
+    LWLockRelease(lock);
+    huge_memory_note_use(used_bytes);
+}
+
 static void fill_key(uint64 moment, Pair pair) {
     if (cache_covers(pair.key) && !is_changing(pair.key, pair.key)) map_fill_key(map, moment, pair);
 }
@@ -138,13 +142,13 @@ static void fill_key(uint64 moment, Pair pair) {
 void cache_fill_keys(uint64 moment, const Pair *pairs, int count) {
     LWLockAcquire(lock, LW_EXCLUSIVE);
     for (int i = 0; i < count; i++) fill_key(moment, pairs[i]);
-    LWLockRelease(lock);
+    end_fill();
 }
 
 void cache_fill_span(uint64 moment, Span span, const Pair *ascending, int count) {
     LWLockAcquire(lock, LW_EXCLUSIVE);
     map_fill_span(map, moment, span, ascending, count, is_changing);
-    LWLockRelease(lock);
+    end_fill();
 }
 
 Span cache_holes_near(uint64 moment, Bytes key) {
@@ -159,7 +163,7 @@ int cache_close_holes(uint64 moment, Span span, const Pair *ascending, int count
     int closed = map_count_holes(map, span);
     map_fill_span(map, moment, span, ascending, count, is_changing);
     closed -= map_count_holes(map, span);
-    LWLockRelease(lock);
+    end_fill();
     return Max(closed, 0);
 }
 
@@ -236,5 +240,5 @@ void cache_end_commit(uint64 time) {
     dlist_delete(&own.bulletin->link);
     own.bulletin->is_listed = false;
     own.bulletin = NULL;
-    LWLockRelease(lock);
+    end_fill();
 }

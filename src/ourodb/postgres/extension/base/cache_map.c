@@ -27,6 +27,10 @@ Map *map_create(void *memory, Size bytes) {
     return map;
 }
 
+Size map_used_bytes(const Map *map) {
+    return map->pages.memory + (Size)map->pages.touched * CACHE_PAGE_BYTES - (const char *)map;
+}
+
 static inline Part part_of(Map *map, Bytes key) {
     MapPlace place = pages_find(&map->pages, key);
     return (Part){place, !bytes_equal(entry_key(pages_entry(&map->pages, place)), key)};

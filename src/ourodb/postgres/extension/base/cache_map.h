@@ -31,8 +31,9 @@ typedef struct {
     int chunk_room;
 } MapRead;
 
-/* The map is one hole with the time 0. It touches its memory only as it fills. */
+/* The map is one hole with the time 0. It touches its memory only as it fills, from the start. */
 Map *map_create(void *memory, Size bytes);
+Size map_used_bytes(const Map *map);
 
 /* False: the key is unknown at that moment. Else the pair gets a copy of the value, or none. */
 bool map_get(Map *map, uint64 moment, Pair *pair);

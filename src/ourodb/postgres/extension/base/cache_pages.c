@@ -87,10 +87,11 @@ static void note_first_key(MapPages *pages, int position) {
 void pages_init(MapPages *pages, char *memory, Size bytes) {
     int room = bytes / (CACHE_PAGE_BYTES + sizeof(Stem) + (2 + PAGE_HINTS) * sizeof(uint32));
     Assert(room >= PAGES_MIN);
-    Stem *stems = (Stem *)(memory + (Size)room * CACHE_PAGE_BYTES);
+    Stem *stems = (Stem *)memory;
     uint32 *numbers = (uint32 *)(stems + room);
-    *pages = (MapPages){.room = room, .numbers = numbers, .spares = numbers + room, .stems = stems, .memory = memory};
+    *pages = (MapPages){.room = room, .numbers = numbers, .spares = numbers + room, .stems = stems};
     pages->hints = memset(pages->spares + room, 0, sizeof(uint32) * room * PAGE_HINTS);
+    pages->memory = memory + bytes - (Size)room * CACHE_PAGE_BYTES;
     for (int number = 0; number < room; number++) pages->spares[number] = number;
     *open_slot(open_page(pages, 0), 0, size_of_entry(0)) = (MapEntry){0};
     note_first_key(pages, 0);

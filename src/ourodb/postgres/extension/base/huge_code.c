@@ -14,10 +14,12 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#include "bounds.h"
+
 #include "miscadmin.h"
 #include "storage/pg_shmem.h"
 
-enum { SMALL_PAGE_BYTES = 4 << 10, HUGE_PAGE_BYTES = 2 << 20 };
+enum { SMALL_PAGE_BYTES = 4 << 10 };
 
 /* Then one write has brought all of it. */
 static bool becomes_huge(char *page) {

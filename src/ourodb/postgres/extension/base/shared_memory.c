@@ -1,6 +1,6 @@
 /* Maps memory that all backends share, and keeps journals in it.
  *
- * These sizes depend on no setting, so they need none of PostgreSQL's hooks, and no server outlives a backend's crash.
+ * It needs none of PostgreSQL's hooks, since no server outlives a backend's crash.
  */
 
 #include "shared_memory.h"
@@ -21,8 +21,9 @@ struct Journal {
 
 enum { SMALL_BYTES_MAX = 256, PAGE_BYTES = 4096 };
 
-static void *map(Size bytes) {
-    void *memory = mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+void *shared_memory_at(void *room, Size bytes) {
+    void *memory =
+        mmap(room, bytes, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS | (room ? MAP_FIXED : 0), -1, 0);
     if (memory == MAP_FAILED) ereport(FATAL, errmsg("OuroDB's extension cannot map shared memory: %m"));
     return memory;
 }
@@ -32,8 +33,8 @@ void *shared_memory(Size bytes) {
     static char *page;
     static Size room;
     Assert(!IsUnderPostmaster);
-    if (bytes > SMALL_BYTES_MAX) return map(bytes);
-    if (room < bytes) page = map(room = PAGE_BYTES);
+    if (bytes > SMALL_BYTES_MAX) return shared_memory_at(NULL, bytes);
+    if (room < bytes) page = shared_memory_at(NULL, room = PAGE_BYTES);
     room -= CACHELINEALIGN(bytes);
     return page + room;
 }

@@ -6,6 +6,8 @@
 
 /* Zeroed. A page costs nothing until it is used. */
 void *shared_memory(Size bytes);
+/* The same in place of the caller's own mapping, or anywhere for NULL. */
+void *shared_memory_at(void *room, Size bytes);
 
 /* The latest items that any backend has added. They are numbered from 0 on. */
 typedef struct Journal Journal;
