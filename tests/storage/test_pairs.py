@@ -43,6 +43,17 @@ def test_a_scan_seeks_late_keeps_its_pairs_apart_and_reports_its_end_once(tmp_pa
         assert next(pairs, None) is None
 
 
+def test_each_key_gets_its_record() -> None:
+    for module in twins("ourodb.storage.engine.pairs"):
+        target = {}
+        module.put_each(target, [b"a", b"b"], [b"1", b"2"])
+        assert target == {b"a": b"1", b"b": b"2"}
+        with pytest.raises(ValueError, match=r"one record|shorter"):
+            module.put_each(target, [b"a"], [])
+        with pytest.raises(TypeError):
+            module.put_each((), [b"a"], [b"1"])
+
+
 def test_c_takes_and_joins_as_python_does() -> None:
     draw, keys, plain = Random(1), TableKeys(PLAIN), 0
     for _ in range(200):

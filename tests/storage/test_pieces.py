@@ -8,9 +8,10 @@ from pathlib import Path
 from random import Random
 
 import pytest
+from rocksdict import Options, Rdict, RdictIter
 from tests.harness.native import twins
 
-from ourodb.backup.contents.merging import chunks_of, without_later
+from ourodb.backup.contents.merging import chunks_of
 from ourodb.base import limits
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.memory import MemoryStore
@@ -89,8 +90,10 @@ def test_both_twins_give_the_same() -> None:
         assert taken[0] == [key for key, _ in takewhile(lambda pair: not value_of(pair[1]), pairs[:4])]
         olds = random.choices([None, *records], k=len(keys))
         tombstones = record_of(None, 7), record_of(MOVED, 7)
-        given = stored, python.records_in(piece, record_head(7)), olds, 7, b"period", *tombstones
+        given = stored, python.records_in(piece, record_head(7)), olds, 7, *tombstones
         assert native.replace_records(*given) == python.replace_records(*given)
+        given = stored, records, b"period", b"time"
+        assert native.single_entries(*given) == python.single_entries(*given)
 
 
 def test_tombstones_are_records_of_cql() -> None:
@@ -103,6 +106,28 @@ def test_a_scan_passes_values_and_tombstones_without_stopping() -> None:
     pairs = [(stored, record_of(value, 5)) for value in (None, b"value")]
     for twin in twins("ourodb.storage.records.pieces"):
         assert twin.copy_rows(iter(pairs), 5, 9, 9, 99) == (encode_piece([b"key"], [b"value"]), 1, 2, None)
+
+
+@pytest.mark.parametrize(("at_us", "rows_max"), [(9, 9), (9, 2), (2, 9)])
+def test_rows_are_copied_straight_from_the_engine_as_from_pairs(
+    at_us: int, rows_max: int, tmp_path: Path
+) -> None:
+    values = [b"one", None, b"two", b"three"]
+    pairs = [
+        (TABLE + position_of(b"%d" % at) + ROW_BYTE, record_of(one, at)) for at, one in enumerate(values, 1)
+    ]
+    python, native = twins("ourodb.storage.records.pieces")
+    with Rdict(str(tmp_path), Options(raw_mode=True)) as engine:
+        for key, record in pairs:
+            engine[key] = record
+        scan = twins("ourodb.storage.engine.pairs")[1].forward(
+            engine.iter(), b"", b"z", RdictIter.seek, lambda *_: None
+        )
+        rest = iter(pairs)
+        assert native.copy_rows(scan, at_us, rows_max, 9, 99) == python.copy_rows(
+            rest, at_us, rows_max, 9, 99
+        )
+        assert list(scan) == list(rest)
 
 
 @pytest.mark.parametrize("count", [1, limits.UNREAD_PIECE_KEYS_MIN - 1, limits.UNREAD_PIECE_KEYS_MIN])
@@ -153,6 +178,6 @@ def test_pieces_and_their_repeats_leave_the_rows_of_merges_and_every_past(
         model = {}
         for at_us, piece in log.items():
             model |= piece
-            chunks = without_later(chunks_of(store, WHOLE, 1, at_us), at_us)
+            chunks = chunks_of(store, WHOLE, 1, at_us, has_pieces=True)
             found = {key_of(TABLE + key): value_of(record) for chunk in chunks for key, record in chunk}
             assert found == model

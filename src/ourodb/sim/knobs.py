@@ -35,6 +35,7 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "COMPRESSED_PIECE_BYTES_MIN": (1, 64),
     "APPLIED_PIECES_BYTES_MAX": (1, 256),
     "UNREAD_PIECE_KEYS_MIN": (1, 2),
+    "GROUP_KEYS": (1, 2),
     "UNSAVED_INTENTS_MAX": (0, 3),
     "DEAD_SPAN_KEYS": (1, 2),
     "AFFINITY_STEPS": (4, 16),

@@ -73,6 +73,7 @@ def small_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "GATEWAY_GET_KEYS_MAX", 4)
     monkeypatch.setattr(limits, "GATEWAY_SCAN_KEYS_MAX", 4)
     monkeypatch.setattr(limits, "GATEWAY_ANSWER_BYTES_MAX", 50)
+    monkeypatch.setattr(limits, "GROUP_KEYS", 2)
 
 
 @pytest.mark.usefixtures("small_answers")
@@ -122,6 +123,20 @@ def test_answers_are_bounded_also_among_deleted_keys(monkeypatch: pytest.MonkeyP
     assert (answer.flags, answer.cells) == (MORE, [key(4) + b"\0"])
     assert client.ok(SCAN, [key(5), key(10)], count=10).cells == [key(7), large, key(7) + b"\0"]
     assert client.ok(GET, [key(7), key(8), key(9)]).cells == [large, large]
+
+
+@pytest.mark.parametrize("verb", [GET, SCAN])
+def test_answers_are_bounded_also_among_groups_of_old_values(
+    verb: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "GROUP_KEYS", 2)
+    monkeypatch.setattr(limits, "GATEWAY_SCAN_KEYS_MAX", 40)
+    client, keys = Seated(1).connect(), [key(at) for at in range(10)]
+    moment = client.commit(dict.fromkeys(keys, b"old"))
+    client.commit(dict.fromkeys(keys))
+    answer = client.ok(verb, keys if verb == GET else [key(0), key(10)], count=10, moment=moment)
+    assert (answer.flags, answer.cells.count(b"old")) == (MORE, 7 if verb == GET else 3)
+    assert client.get(*keys, moment=moment) == [b"old"] * 10
 
 
 def test_a_confirmed_leader_answers_ticks_and_reads_without_its_followers() -> None:

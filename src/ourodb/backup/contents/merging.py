@@ -23,8 +23,9 @@ from ourodb.storage.records.keys import Slice, TableKeys
 from ourodb.storage.records.merge import merge
 from ourodb.storage.records.mutation import KeyedRecord
 from ourodb.storage.records.range_tombstones import Fragment, add
-from ourodb.storage.records.record import RANGE_FORMAT, decode_range, encode_range, greatest_timestamp
+from ourodb.storage.records.record import RANGE_FORMAT, decode_range, encode_range
 from ourodb.storage.write.past import Past, PastStore
+from ourodb.storage.write.past_groups import EarlierRecords
 
 Chunk = list[KeyedRecord]
 """(key without the incarnation, record), ascending; never empty."""
@@ -38,13 +39,16 @@ class Scanned(Protocol):
     def scan(self, family: int, start: bytes, end: bytes, *, reverse: bool = False) -> Pairs: ...
 
 
-def chunks_of(store: Scanned, run: Slice, past: int | None = None, at_us: int = 0) -> Iterator[Chunk]:
+def chunks_of(
+    store: Scanned, run: Slice, past: int | None = None, at_us: int = 0, has_pieces: bool = False
+) -> Iterator[Chunk]:
     """The records of a run of one table's keys.
 
     Args:
         past: with leaders, the keyspace's number in PAST (``files.past_of``); then the records are as of ``at_us``.
+        has_pieces: it is PostgreSQL's table (``storage.write.pieces``).
     """
-    pairs = store.scan(DATA, *run) if past is None else _as_of(store, run, past, at_us)
+    pairs = store.scan(DATA, *run) if past is None else _as_of(store, run, past, at_us, has_pieces)
     pair = next(pairs, None)
     while pair is not None:
         chunk: Chunk = []
@@ -52,14 +56,13 @@ def chunks_of(store: Scanned, run: Slice, past: int | None = None, at_us: int = 
         yield chunk
 
 
-def without_later(chunks: Iterator[Chunk], at_us: int) -> Iterator[Chunk]:
-    """Leave out the keys that pieces have added after a moment: they have no old value (``storage.write.pieces``)."""
-    return filter(None, ([one for one in chunk if greatest_timestamp(one[1]) <= at_us] for chunk in chunks))
-
-
-def _as_of(store: Scanned, run: Slice, past: int, at_us: int) -> Pairs:
+def _as_of(store: Scanned, run: Slice, past: int, at_us: int, has_pieces: bool) -> Pairs:
     periods = Past(cast(Store, store), past, kept_s=0)
-    return PastStore(cast(Store, _LaterChanges(store, at_us)), periods, at_us).scan(DATA, *run)
+    pairs = PastStore(cast(Store, _LaterChanges(store, at_us)), periods, at_us).scan(DATA, *run)
+    if not has_pieces:
+        return pairs
+    take_back = EarlierRecords(cast(Store, store), periods, at_us).take_back
+    return ((key, old) for key, record in pairs if (old := take_back(key, record)) is not None)
 
 
 class _LaterChanges:

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import Final, Self
 
 from ourodb.backup.contents.files import holding, keys_in, past_of, run_of
-from ourodb.backup.contents.merging import Chunk, chunks_of, merged, without_later
+from ourodb.backup.contents.merging import Chunk, chunks_of, merged
 from ourodb.backup.manifest import Backup, Copy, File
 from ourodb.backup.stores import ReadOnlyStore
 from ourodb.backup.taking.replica_selection import holders
@@ -141,8 +141,9 @@ class BackupReader:
             for number, window in enumerate(windows, 1):
                 stores = self._open({copy: holding(files[copy], [window], past, at_us) for copy in copies})
                 self._objects.expect(holding(its_files, windows[number : number + 1], past, at_us))
-                found = [chunks_of(store, window, past, at_us) for store in stores]
-                yield [without_later(one, at_us) for one in found] if keyspace == POSTGRES_KEYSPACE else found
+                yield [
+                    chunks_of(store, window, past, at_us, keyspace == POSTGRES_KEYSPACE) for store in stores
+                ]
 
     def _stretches(
         self, keyspace: str, table: Table, spans: Spans, at_us: int | None

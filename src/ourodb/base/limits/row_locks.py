@@ -60,6 +60,15 @@ most if it stayed on the first level.
 LOAD_DELAY_MS: Final = 200
 """Each piece of a load waits so long while its leader's flushes or compactions are behind."""
 COMPRESSED_PIECE_BYTES_MIN: int = 2 * KIB
+PIECE_ACCELERATION: Final = 8
+"""Of LZ4. Rows of one table compress as well with it, in less time."""
+GROUP_KEYS: int = 64
+GROUP_BYTES_MAX: Final = 64 * KIB
+"""The old records of one group (``storage.write.past_groups``)."""
+GROUPED_CHANGES: Final = 8
+"""One of so many large updates keeps single entries."""
+READ_GROUPS_MAX: Final = 128
+"""The groups that one read keeps."""
 APPLIED_PIECES_BYTES_MAX: int = 64 * KIB
 """A replica that catches up lets other work go on after entries of this size, which may have ten thousand keys."""
 REFILL_PIECES_BYTES_MAX: Final = 256 * KIB

@@ -1,4 +1,4 @@
-/* The loops that go through every key and record of a scan. pairs.py documents them. */
+/* The loops over all keys and records of a scan or a batch. pairs.py documents them. */
 
 #include "native.h"
 
@@ -80,6 +80,16 @@ static PyObject *forward(PyObject *module, PyObject *const *args, Py_ssize_t cou
     return (PyObject *)self;
 }
 
+static PyObject *put_each(PyObject *module, PyObject *arguments) {
+    PyObject *target, *keys, *records;
+    if (!PyArg_ParseTuple(arguments, "OO!O!", &target, &PyList_Type, &keys, &PyList_Type, &records)) return NULL;
+    if (PyList_GET_SIZE(keys) != PyList_GET_SIZE(records)) return PyErr_Format(PyExc_ValueError, "each key has one record");
+    for (Py_ssize_t at = 0; at < Py_MIN(PyList_GET_SIZE(keys), PyList_GET_SIZE(records)); at++) {
+        if (PyObject_SetItem(target, PyList_GET_ITEM(keys, at), PyList_GET_ITEM(records, at)) < 0) return NULL;
+    }
+    Py_RETURN_NONE;
+}
+
 /* Appends (the key without its first bytes, record). Returns 0 with an exception set if it fails. */
 static int append_write(PyObject *found, PyObject *key, Py_ssize_t skipped, PyObject *record) {
     PyObject *suffix = PyBytes_FromStringAndSize(PyBytes_AS_STRING(key) + skipped, PyBytes_GET_SIZE(key) - skipped);
@@ -141,6 +151,7 @@ static PyObject *joined_if_plain(PyObject *module, PyObject *writes) {
 
 static PyMethodDef functions[] = {
     {"forward", (PyCFunction)(void (*)(void))forward, METH_FASTCALL},
+    {"put_each", put_each, METH_VARARGS},
     {"take", take, METH_VARARGS},
     {"joined_if_plain", joined_if_plain, METH_O},
     {NULL},

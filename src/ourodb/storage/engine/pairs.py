@@ -1,9 +1,9 @@
-"""The loops that go through every key and record of a scan. ``pairs.c`` does the same without a call for each."""
+"""The loops over all keys and records of a scan or a batch. ``pairs.c`` does the same without a call for each."""
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from ourodb.base.ports import Pairs
@@ -23,6 +23,12 @@ def forward(iterator: Any, start: bytes, end: bytes, seek: AtKey, ended: AtKey, 
         yield key, value_of()
         step()
     ended(iterator, end)
+
+
+def put_each(target: Any, keys: list[bytes], records: Sequence[bytes | None], /) -> None:
+    """Fill a file or a batch of the engine."""
+    for key, record in zip(keys, records, strict=True):
+        target[key] = record
 
 
 def take(

@@ -56,7 +56,7 @@ from ourodb.storage.engine.backward import backward
 from ourodb.storage.engine.families import DATA, EXPIRY, FORMAT_KEY, METADATA, NAMES
 from ourodb.storage.engine.inventory import Ascending, Compactions, DataFile
 from ourodb.storage.engine.memory import overlaid
-from ourodb.storage.engine.pairs import forward
+from ourodb.storage.engine.pairs import forward, put_each
 from ourodb.storage.engine.readers import OnRead, Readers
 from ourodb.storage.engine.reclaimer import ALL, Reclaimer
 from ourodb.storage.engine.reserve import Trouble, is_housekeeping, reserve_bytes, space_of
@@ -70,7 +70,7 @@ from ourodb.storage.engine.rocks_setup import (
     write_synced,
 )
 from ourodb.storage.engine.row_cache import RowCache
-from ourodb.storage.engine.sorted_files import Part, SortedFiles, put_all, put_each
+from ourodb.storage.engine.sorted_files import Part, SortedFiles, put_all
 from ourodb.storage.read.frozen import FrozenEngine
 
 log = structlog.get_logger()

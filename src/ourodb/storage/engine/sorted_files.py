@@ -13,11 +13,8 @@ The engine never joins files of its last level, so their number has a bound.
 from __future__ import annotations
 
 import os
-from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from itertools import repeat
-from operator import setitem
 from pathlib import Path
 from time import monotonic
 from typing import Any, Final
@@ -27,6 +24,7 @@ from rocksdict import SstFileWriter
 
 from ourodb.base import limits
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.engine.pairs import put_each
 from ourodb.storage.engine.rocks_setup import LOADING, options_of_rows
 
 log = structlog.get_logger()
@@ -37,16 +35,10 @@ READ_AHEAD_BYTES: Final = 128 << 10
 
 Part = tuple[list[bytes], list[bytes | None]]
 """Ascending keys, and their records."""
-_put: Any = setitem
-
-
-def put_each(target: Any, keys: list[bytes], records: Sequence[bytes | None]) -> None:
-    """Fill a file or a batch, without a step of Python for each key."""
-    deque(map(_put, repeat(target), keys, records), maxlen=0)
 
 
 def put_all(target: Any, parts: Iterable[Part]) -> int:
-    """The same for some parts. Counts the keys; 0 if one lacks its record."""
+    """Fill a file or a batch. Counts the keys; 0 if one lacks its record."""
     count = 0
     for keys, records in parts:
         if not all(records):

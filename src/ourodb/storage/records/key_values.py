@@ -24,6 +24,9 @@ from ourodb.storage.records.record import (
 MOVED: Final = b""
 """A deletion which tells later locks, as long as history lasts, that the row has another key. Reads see no value."""
 
+SPACE_BYTES: Final = 8
+"""A *space* is the keys with one prefix of this length: a table or an index."""
+
 _VALUE_ID: Final = 1
 _SHAPE: Final = UniformShape([_VALUE_ID], marker=False)
 _pack_length: Final = struct.Struct(">I").pack

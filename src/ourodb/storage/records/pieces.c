@@ -214,29 +214,45 @@ static void append_row(PyObject **piece, Py_ssize_t *used, Cell key, Cell value)
     *used = end;
 }
 
+/* Gives the next key and record, straight from the engine if it can. Returns 0 at the end, or with an exception. */
+static inline int take_pair(PyObject *pairs, int is_forward, PyObject **key, PyObject **record) {
+    if (is_forward) {
+        Py_XSETREF(*record, forward_value((Forward *)pairs));
+        Py_XSETREF(*key, *record ? forward_key((Forward *)pairs) : NULL);
+        if (!*key || (PyBytes_Check(*key) && PyBytes_Check(*record))) return *key != NULL;
+        return PyErr_SetString(PyExc_TypeError, "keys and records are bytes"), 0;
+    }
+    PyObject *pair = PyIter_Next(pairs);
+    int is_taken = pair && is_pair(pair);
+    Py_XSETREF(*key, is_taken ? Py_NewRef(PyTuple_GET_ITEM(pair, 0)) : NULL);
+    Py_XSETREF(*record, is_taken ? Py_NewRef(PyTuple_GET_ITEM(pair, 1)) : NULL);
+    Py_XDECREF(pair);
+    return is_taken;
+}
+
 static PyObject *copy_rows(PyObject *module, PyObject *arguments) {
-    PyObject *pairs, *pair = NULL;
+    PyObject *pairs, *stored_key = NULL, *stored = NULL;
     long long at_us;
     Py_ssize_t rows_max, keys_max, bytes_max, rows = 0, passed = 0, used = 0;
     if (!PyArg_ParseTuple(arguments, "OLnnn", &pairs, &at_us, &rows_max, &keys_max, &bytes_max)) return NULL;
     if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
     PyObject *piece = PyBytes_FromStringAndSize(NULL, 400);
-    while (piece && (pair = PyIter_Next(pairs)) && is_pair(pair)) {
-        Cell key = EMPTY, record = cell_of(PyTuple_GET_ITEM(pair, 1));
+    int is_forward = !strcmp(Py_TYPE(pairs)->tp_name, FORWARD_NAME);
+    while (piece && take_pair(pairs, is_forward, &stored_key, &stored)) {
+        Cell key = EMPTY, record = cell_of(stored);
         int is_value = record.size > VALUE_AT && record.data[1] == UNIFORM;
         int is_usual = is_value || (record.size == TOMBSTONE_BYTES && !record.data[1]);
         if (!is_usual || (int64_t)get64(record.data + TIMESTAMP_AT) > at_us) break;
         if (is_value) {
-            if (!find_key(PyTuple_GET_ITEM(pair, 0), &key)) break;
+            if (!find_key(stored_key, &key)) break;
             append_row(&piece, &used, key, (Cell){record.data + VALUE_AT, record.size - VALUE_AT});
             bytes_max -= key.size + record.size - VALUE_AT;
             rows++;
         }
         if (++passed >= keys_max || rows >= rows_max || bytes_max <= 0) break;
-        Py_CLEAR(pair);
     }
-    if (PyErr_Occurred() || _PyBytes_Resize(&piece, used) < 0) return Py_XDECREF(piece), Py_XDECREF(pair), NULL;
-    return Py_BuildValue("NnnN", piece, rows, passed, pair ? pair : Py_NewRef(Py_None));
+    if (PyErr_Occurred() || _PyBytes_Resize(&piece, used) < 0) return Py_XDECREF(piece), Py_XDECREF(stored_key), Py_XDECREF(stored), NULL;
+    return Py_BuildValue("NnnN", piece, rows, passed, stored ? Py_BuildValue("NN", stored_key, stored) : Py_NewRef(Py_None));
 }
 
 /* Writes */
@@ -298,29 +314,41 @@ static PyObject *merged(PyObject *old, PyObject *record) {
 }
 
 static PyObject *replace_records(PyObject *module, PyObject *arguments) {
-    PyObject *keys, *records, *stored, *period, *deleted, *moved;
+    PyObject *keys, *records, *stored, *deleted, *moved;
     long long at_us;
     PyTypeObject *list = &PyList_Type;
-    if (!PyArg_ParseTuple(arguments, "O!O!O!LSSS", list, &keys, list, &records, list, &stored, &at_us, &period, &deleted, &moved)) return NULL;
+    if (!PyArg_ParseTuple(arguments, "O!O!O!LSS", list, &keys, list, &records, list, &stored, &at_us, &deleted, &moved)) return NULL;
     Py_ssize_t count = PyList_GET_SIZE(keys), dead_bytes = 0;
     if (PyList_GET_SIZE(records) != count || PyList_GET_SIZE(stored) != count) return PyErr_Format(PyExc_ValueError, "each key has one record");
     if (!has_cells(keys, 0, 0) || !has_cells(records, 0, 1) || !has_cells(stored, TIMESTAMP_AT + 8, 1)) return NULL;
-    uint8_t time[8];
-    put64(time, (uint64_t)at_us);
-    PyObject *new_keys = PyList_New(0), *new_records = PyList_New(0), *past_keys = PyList_New(0), *past_values = PyList_New(0);
-    for (Py_ssize_t at = 0; at < count && new_keys && new_records && past_keys && past_values; at++) {
+    PyObject *new_keys = PyList_New(0), *new_records = PyList_New(0), *old_keys = PyList_New(0), *old_records = PyList_New(0);
+    for (Py_ssize_t at = 0; at < count && new_keys && new_records && old_keys && old_records; at++) {
         PyObject *key = PyList_GET_ITEM(keys, at), *given = PyList_GET_ITEM(records, at), *old = PyList_GET_ITEM(stored, at);
         PyObject *record = given == Py_None ? deleted : PyBytes_GET_SIZE(given) ? given : moved;
         if (old != Py_None) {
             if ((int64_t)get64(bytes_of(old) + TIMESTAMP_AT) >= at_us) continue;
-            if (!append_new(past_keys, joined(cell_of(period), cell_of(key), (Cell){time, sizeof time}))) break;
-            if (!append_new(past_values, joined((Cell){(const uint8_t *)"\1", 1}, cell_of(old), EMPTY))) break;
+            if (PyList_Append(old_keys, key) < 0 || PyList_Append(old_records, old) < 0) break;
             if (record != given) dead_bytes += Py_MAX(PyBytes_GET_SIZE(old) - PyBytes_GET_SIZE(record), 0);
         }
         if (PyList_Append(new_keys, key) < 0 || !append_new(new_records, merged(old, record))) break;
     }
-    if (PyErr_Occurred()) return Py_XDECREF(new_keys), Py_XDECREF(new_records), Py_XDECREF(past_keys), Py_XDECREF(past_values), NULL;
-    return Py_BuildValue("NNNNn", new_keys, new_records, past_keys, past_values, dead_bytes);
+    if (PyErr_Occurred()) return Py_XDECREF(new_keys), Py_XDECREF(new_records), Py_XDECREF(old_keys), Py_XDECREF(old_records), NULL;
+    return Py_BuildValue("NNNNn", new_keys, new_records, old_keys, old_records, dead_bytes);
+}
+
+static PyObject *each_joined(Cell head, PyObject *middles, Cell tail) {
+    PyObject *list = has_cells(middles, 0, 0) ? PyList_New(0) : NULL;
+    for (Py_ssize_t at = 0; list && at < PyList_GET_SIZE(middles); at++) {
+        if (!append_new(list, joined(head, cell_of(PyList_GET_ITEM(middles, at)), tail))) Py_CLEAR(list);
+    }
+    return list;
+}
+
+static PyObject *single_entries(PyObject *module, PyObject *arguments) {
+    PyObject *keys, *records, *period, *time;
+    if (!PyArg_ParseTuple(arguments, "O!O!SS", &PyList_Type, &keys, &PyList_Type, &records, &period, &time)) return NULL;
+    PyObject *names = each_joined(cell_of(period), keys, cell_of(time));
+    return names ? Py_BuildValue("NN", names, each_joined((Cell){(const uint8_t *)"\1", 1}, records, EMPTY)) : NULL;
 }
 
 /* Tombstones */
@@ -361,6 +389,7 @@ static PyMethodDef functions[] = {
     {"copy_rows", copy_rows, METH_VARARGS},
     {"find_records", find_records, METH_VARARGS},
     {"replace_records", replace_records, METH_VARARGS},
+    {"single_entries", single_entries, METH_VARARGS},
     {"take_tombstones", take_tombstones, METH_VARARGS},
     {NULL},
 };

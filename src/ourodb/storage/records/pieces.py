@@ -165,7 +165,6 @@ def replace_records(
     records: list[bytes | None],
     stored: list[bytes | None],
     at_us: int,
-    period: bytes,
     deleted: bytes,
     moved: bytes,
     /,
@@ -173,22 +172,28 @@ def replace_records(
     """Lay the records of a time (``records_in``) over the stored ones that are earlier.
 
     Args:
-        period: the prefix of that time's keys in PAST.
         deleted, moved: the tombstones of null and of the empty value.
     Returns:
-        The keys and values for DATA, those for PAST, and the bytes that tombstones have freed.
+        The keys and records for DATA, those that they replace, and the bytes that tombstones have freed.
     """
-    new_keys, new_records, past_keys, past_values, dead_bytes = [], [], [], [], 0
+    new_keys, new_records, old_keys, old_records, dead_bytes = [], [], [], [], 0
     for key, given, old in zip(keys, records, stored, strict=True):
         record = deleted if given is None else given or moved
         if old is not None:
             if greatest_timestamp(old) >= at_us:
                 continue
-            past_keys.append(period + key + at_us.to_bytes(8, "big"))
-            past_values.append(b"\x01" + old)
+            old_keys.append(key)
+            old_records.append(old)
             dead_bytes += 0 if given else max(len(old) - len(record), 0)
             if old[1] & DELETION:
                 record = merge(old, record)
         new_keys.append(key)
         new_records.append(record)
-    return new_keys, new_records, past_keys, past_values, dead_bytes
+    return new_keys, new_records, old_keys, old_records, dead_bytes
+
+
+def single_entries(
+    keys: list[bytes], records: list[bytes], period: bytes, time: bytes, /
+) -> tuple[list[bytes], list[bytes]]:
+    """The names and values of ``Past.before``."""
+    return [period + key + time for key in keys], [b"\x01" + record for record in records]

@@ -30,6 +30,8 @@ from ourodb.storage.records.mutation import Mutation
 PERIODS: Final = 8
 """The number of periods in the retention."""
 
+GROUPS: Final = b"\xff\xff\xff\xfd"
+"""In place of a table: the entry has the old values of many keys (``past_groups``)."""
 
 _PERIOD: Final = struct.Struct(">IQI")
 _TIME: Final = struct.Struct(">Q")
@@ -97,7 +99,20 @@ def changes_between(first: bytes, last: bytes, keyspace: int, at_us: int) -> tup
     _, start_us, length_s = _PERIOD.unpack_from(first)
     if start_us + length_s * MICROS <= at_us:
         return None
+    if last.startswith(GROUPS, size):
+        return _groups_between(first[size:], last[size:], at_us)
     return first[size : -_TIME.size], last[size : -_TIME.size] + b"\x00"
+
+
+def _groups_between(first: bytes, last: bytes, at_us: int) -> tuple[bytes, bytes] | None:
+    """Groups lie in the order of their spaces and times, after all single entries of their period."""
+    # Up to the end of a position's escaped bytes, a space begins as its keys do.
+    low, high = [name[len(GROUPS) : max(name.find(b"\x00\x01", 9), 0)] for name in (first, last)]
+    if not first.startswith(GROUPS) or not high:
+        return b"", b"\xff" * 5
+    if low == high and last[-_TIME.size :] <= _time(at_us):
+        return None
+    return low, (int.from_bytes(high, "big") + 1).to_bytes(len(high), "big")
 
 
 class Past:
@@ -176,6 +191,14 @@ class Past:
             if start + length_s * MICROS > at_us
         ]
 
+    def around(self, at_us: int) -> list[bytes]:
+        """The same for the changes at a time. Periods overlap if the retention has changed."""
+        return [
+            _PERIOD.pack(self._keyspace, start, length_s)
+            for start, length_s in self._periods
+            if start <= at_us < start + length_s * MICROS
+        ]
+
     @property
     def _period_s(self) -> int:
         return max(self.kept_s // PERIODS, 1)
@@ -235,8 +258,9 @@ class Past:
     def drop_table(self, incarnation: int) -> None:
         """Delete the old values of a table whose rows are deleted."""
         for period in self._periods:
-            prefix = _PERIOD.pack(self._keyspace, *period)
-            self._delete(prefix + _prefix(incarnation), prefix + _prefix(incarnation + 1))
+            for kind in (b"", GROUPS):
+                prefix = _PERIOD.pack(self._keyspace, *period) + kind
+                self._delete(prefix + _prefix(incarnation), prefix + _prefix(incarnation + 1))
 
     def drop_span(self, start: bytes, end: bytes) -> None:
         """Delete the old values of the keys in [start, end), whose rows are deleted."""
@@ -274,6 +298,11 @@ class PastStore:
         """See ``Store``."""
         found = self._before(key)
         return self._store.get(family, key) if found is _MISSING else found  # type: ignore[return-value]
+
+    def value_before(self, key: bytes, present: bytes) -> bytes | None:
+        """``get`` for a caller that has the present value."""
+        found = self._before(key)
+        return present if found is _MISSING else found  # type: ignore[return-value]
 
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         """See ``Store``."""

@@ -1,8 +1,9 @@
 """Writes a piece of PostgreSQL's keys (``storage.records.pieces``), with less work than ``apply`` does for each.
 
-The records are the same as those of a merge, so a piece may come twice, or late. Two things differ:
+The records are the same as those of a merge, so a piece may come twice, or late. Three things differ:
 
 - A key without a record gets no old value. A reader of the past that finds only later records takes it for absent.
+- Many old values share one entry (``past_groups``).
 - All tombstones of a piece share one entry of the purge index, which has them as a piece.
 """
 
@@ -34,6 +35,7 @@ from ourodb.storage.records.pieces import (
     replace_records,
 )
 from ourodb.storage.write.apply import TableUse, wait_for
+from ourodb.storage.write.past_groups import entries_for
 from ourodb.storage.write.range_deletion import is_empty
 
 
@@ -53,11 +55,12 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     assert past is not None
     deleted = [] if all(records) else list(compress(keys, map(not_, records)))
     null, moved = (record_of(None, at_us, now_s), record_of(MOVED, at_us, now_s)) if deleted else (b"", b"")
-    new_keys, new_records, past_keys, past_values, dead_bytes = replace_records(
-        keys, records, stored, at_us, past.period_for(at_us), null, moved
+    new_keys, new_records, old_keys, old_records, dead_bytes = replace_records(
+        keys, records, stored, at_us, null, moved
     )
     use.dead_bytes += dead_bytes
-    runs = [(DATA, new_keys, new_records), (PAST, past_keys, past_values)]
+    names, old_values = entries_for(store, past, old_keys, old_records, at_us, len(deleted) == len(keys))
+    runs = [(DATA, new_keys, new_records), (PAST, names, old_values)]
     if deleted and new_keys:
         if len(deleted) < len(keys):
             piece = encode_piece(list(map(key_of, deleted)), [None] * len(deleted))

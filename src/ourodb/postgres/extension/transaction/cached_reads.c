@@ -84,8 +84,15 @@ int cached_get_some(Moment *moment, Pair *pairs, int count) {
 /* Copies the first pairs, as far as the read meets them before a bound, and drops them from their list. */
 static int take_before(Scanned *from, Bytes bound, bool is_backward, Pair *into) {
     int count = 0;
-    for (; from->count > 0 && (bytes_compare(from->pairs->key, bound) >= 0) == is_backward; from->count--)
-        into[count++] = *from->pairs++;
+    for (int end = from->count; count < end;) {
+        int middle = (count + end) / 2;
+        if ((bytes_compare(from->pairs[middle].key, bound) >= 0) == is_backward) count = middle + 1;
+        else end = middle;
+    }
+    if (count == 0) return 0;
+    memcpy(into, from->pairs, count * sizeof(Pair));
+    from->pairs += count;
+    from->count -= count;
     return count;
 }
 

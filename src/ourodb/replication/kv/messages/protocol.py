@@ -17,6 +17,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
+from ourodb.storage.records import key_values
 from ourodb.storage.records.key_values import MOVED as MOVED
 from ourodb.storage.records.pieces import decode_cells as decode_cells
 from ourodb.storage.records.pieces import encode_cells as encode_cells
@@ -119,9 +120,9 @@ STOPPING: Final = 8
 
 # Spaces
 
-SPACE_BYTES: Final = 8
-"""A *space* is the keys with one prefix of this length. Dropping a shorter prefix drops all spaces under it. Other
-clients may read or drop a new space only once its maker has the answer to its commit.
+SPACE_BYTES: Final = key_values.SPACE_BYTES
+"""Dropping a shorter prefix drops all spaces under it. Other clients may read or drop a new space only once its maker
+has the answer to its commit.
 """
 OWN_SPACE: Final = bytes(SPACE_BYTES)
 """No client writes it. It has the states of spaces."""

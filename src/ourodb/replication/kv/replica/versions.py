@@ -9,7 +9,6 @@ A scan jumps over runs of earlier tombstones (``storage.purge.dead_spans``).
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import chain
 from typing import Final
 
 from ourodb.base import limits
@@ -26,6 +25,7 @@ from ourodb.storage.records.pieces import copy_rows, encode_cells, key_of
 from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.rows import TableRows
 from ourodb.storage.write.apply import wait_for
+from ourodb.storage.write.past_groups import EarlierRecords
 
 _EVER_US: Final = 1 << 61
 
@@ -37,12 +37,13 @@ def is_long(item: Scan) -> bool:
 class Versions:
     """The keys of a replica as of a moment, until the next wait. Its reads raise ``NotKept``, or the store's errors."""
 
-    __slots__ = ("_at_us", "_may_be_newer", "_replica", "_rows")
+    __slots__ = ("_at_us", "_earlier", "_may_be_newer", "_replica", "_rows")
 
     def __init__(self, replica: RangeReplica, rows: TableRows, at_us: int, is_newest: bool) -> None:
         self._replica = replica
         self._rows = rows
         self._at_us = at_us
+        self._earlier: EarlierRecords | None = None
         self._may_be_newer = not is_newest and at_us < replica.last_us
 
     def check_tombstones(self, wall_us: int) -> None:
@@ -66,14 +67,13 @@ class Versions:
                 if len(cold) == limits.FETCHES_AT_ONCE_MAX:
                     break
                 continue
-            if record is not None and self._is_newer(record):
-                record = self._old_record(stored_key)
+            if record is not None and self._is_newer(record) and not cold:
+                record = self._old_record(stored_key, record)
             value = None if record is None else value_of(record)
             values.append(value or None)
-            if value:
-                room -= len(value)
-                if room <= 0:
-                    break
+            room -= len(value or b"")
+            if room <= 0 or self._group_work() >= limits.GATEWAY_SCAN_KEYS_MAX:
+                break
         return wait_for(store, cold) if cold else None
 
     def scan(self, item: Scan, answer: Answer) -> None:
@@ -84,20 +84,23 @@ class Versions:
         at_us = self._at_us if self._may_be_newer else _EVER_US
         dead_spans = self._rows.use.dead_spans
         assert dead_spans is not None
-        pairs = chain.from_iterable(self._scans(item, dead_spans, at_us))
+        scans = self._scans(item, dead_spans, at_us)
+        pairs = next(scans, None)
         copied_up_to_us = 0 if has_times else at_us
-        while True:
+        while pairs is not None:
             piece, copied, passed, pair = copy_rows(pairs, copied_up_to_us, rows_max - rows, keys_left, room)
             cells.append(piece)
             rows, keys_left, room = rows + copied, keys_left - passed, room - len(piece) + 8 * copied
             if pair is None:
-                break
+                pairs = next(scans, None)
+                continue
             stored_key, record = pair
             if not passed or (rows < rows_max and room > 0 and keys_left > 0):
                 keys_left -= 1
                 if self._is_newer(record):
-                    keys_left -= limits.GATEWAY_OLD_VALUE_KEYS
-                    record = self._old_record(stored_key) or b""
+                    work = self._group_work()
+                    record = self._old_record(stored_key, record) or b""
+                    keys_left -= limits.GATEWAY_OLD_VALUE_KEYS + self._group_work() - work
                 if value := value_of(record):
                     key = key_of(stored_key)
                     if has_times:
@@ -125,10 +128,14 @@ class Versions:
     def _is_newer(self, record: bytes) -> bool:
         return self._may_be_newer and greatest_timestamp(record) > self._at_us
 
-    def _old_record(self, stored_key: bytes) -> bytes | None:
+    def _old_record(self, stored_key: bytes, present: bytes) -> bytes | None:
         past = self._rows.use.past
         if past is None or self._at_us < self._replica.past_since_us:
             raise NotKept
-        record = past.at(self._at_us).get(DATA, stored_key)
-        # Without an old value the store gives the present one. A key's first record has none.
-        return None if not isinstance(record, bytes) or self._is_newer(record) else record
+        record = past.at(self._at_us).value_before(stored_key, present)
+        if self._earlier is None:
+            self._earlier = EarlierRecords(self._rows.store, past, self._at_us)
+        return self._earlier.take_back(stored_key, record)
+
+    def _group_work(self) -> int:
+        return 0 if self._earlier is None else self._earlier.work

@@ -37,8 +37,6 @@ from ourodb.storage.write.pieces import write_piece
 
 ROWS: Final = 0xFFFF_FFFD
 LEDGER: Final = 0xFFFF_FFFC
-_ACCELERATION: Final = 8
-"""Rows of one table compress as well with it, in less time."""
 _HEAD: Final = struct.Struct(">II16s")
 _HEAD_BYTES: Final[int] = _HEAD.size
 
@@ -47,7 +45,7 @@ def packed(piece: bytes) -> bytes:
     """Compress once what each link and each log would carry."""
     if len(piece) < limits.COMPRESSED_PIECE_BYTES_MIN:
         return b"\0" + piece
-    block: bytes = lz4.block.compress(piece, mode="fast", acceleration=_ACCELERATION)
+    block: bytes = lz4.block.compress(piece, mode="fast", acceleration=limits.PIECE_ACCELERATION)
     return b"\1" + block
 
 
