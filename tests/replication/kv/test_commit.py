@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 from tests.harness.seated import Client, Seated, key, space
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, TWICE, everything_passes
@@ -72,16 +74,19 @@ def test_commits_of_one_pass_in_one_range_share_a_message_and_an_entry(ring: Sea
 @pytest.mark.parametrize(
     ("count", "size", "has_intents"),
     [
-        (limits.OPEN_PIECE_KEYS_MAX, 1, False),
-        (limits.OPEN_PIECE_KEYS_MAX + 1, 1, True),
-        (2, limits.OPEN_PIECE_BYTES_MAX // 2 - 500, False),
-        (2, limits.OPEN_PIECE_BYTES_MAX // 2, True),
+        (limits.OPEN_PIECE_KEYS_MAX, 0, False),
+        (limits.OPEN_PIECE_KEYS_MAX + 1, 0, True),
+        (limits.DECIDING_PIECES_MAX * limits.OPEN_PIECE_KEYS_MAX, 1, False),
+        (limits.DECIDING_PIECES_MAX * limits.OPEN_PIECE_KEYS_MAX + 1, 1, True),
+        (2, limits.DECIDING_PIECES_MAX * limits.OPEN_PIECE_BYTES_MAX // 2 - 500, False),
+        (2, limits.DECIDING_PIECES_MAX * limits.OPEN_PIECE_BYTES_MAX // 2, True),
         (3, limits.GATEWAY_VALUE_BYTES_MAX, True),
     ],
 )
 def test_a_commit_of_any_size_has_one_time(ring: Seated, count: int, size: int, has_intents: bool) -> None:
-    rows = dict.fromkeys(map(key, range(10, 10 + count)), b"v" * size)
-    client = holder(ring, key(10 + count // 2))
+    keys = [key(10) + at.to_bytes(2, "big") for at in range(count)]
+    rows = dict.fromkeys(keys, random.Random(1).randbytes(size) or None)
+    client = holder(ring, keys[count // 2])
     ring.seen.clear()
     at_us = client.commit(rows)
     assert any(has_step(message, steps.PREPARE) for message in ring.seen) == has_intents
@@ -95,6 +100,7 @@ def test_a_slow_large_commit_fails_no_read_and_no_write(
     ring: Seated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     rows = dict.fromkeys(map(key, range(10, 18)), NEW)
     client, reader = ring.connect(), ring.connect()
     moment = reader.moment()
@@ -116,6 +122,7 @@ def test_a_scan_waits_for_a_large_commit_only_until_that_yields_to_a_holder(
     ring: Seated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     holder(ring, key(15))
     ask_commit(ring.connect(), dict.fromkeys(map(key, range(10, 16)), NEW))
     client = holder(ring, C)
@@ -133,6 +140,7 @@ def test_a_read_gives_up_on_a_large_commit_whose_range_is_down(
     ring: Seated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     client = ring.connect()
     number = held_commit(ring, client, {A: NEW, B: NEW, C: NEW})
     ring.fate = lambda message: LOSE if message.verb == Verb.RANGE_WRITE and not message.is_reply else PASS
@@ -178,6 +186,7 @@ def test_the_longest_keys_fit_into_entries(ring: Seated) -> None:
 
 def test_a_replica_saves_many_intents_as_they_come(ring: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 3)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     monkeypatch.setattr(limits, "UNSAVED_INTENTS_MAX", 4)
     client, rows = ring.connect(), dict.fromkeys(map(key, range(10, 40)), NEW)
     always(ring, steps.RESOLVE, HOLD)
@@ -197,6 +206,7 @@ def test_a_replica_saves_many_intents_as_they_come(ring: Seated, monkeypatch: py
 
 def test_large_commits_take_turns_up_to_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     monkeypatch.setattr(limits, "OPEN_KEYS_MAX", 20)
     ring = Seated(1, splits=map(key, range(10, 60, 10)))
     clients, ledgers = (
@@ -301,6 +311,7 @@ def test_a_backup_learns_the_time_of_a_large_commit_from_its_first_piece(
     ring: Seated, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     ring.machines[2].jump(10_000_000)
     always(ring, steps.RESOLVE, HOLD)
     at_us = holder(ring, C).commit(dict.fromkeys([*map(key, range(8)), C], NEW))
@@ -337,6 +348,7 @@ def test_leaders_end_what_an_earlier_seat_has_left(
 ) -> None:
     """The intents go through the store, a restart and a split, and the last step arrives after the fence."""
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 3)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     rows = dict.fromkeys([*map(key, range(10, 20)), *map(key, range(6_000, 6_010))], NEW)
     always(ring, step, HOLD)
     ask_commit(ring.connect(), rows)

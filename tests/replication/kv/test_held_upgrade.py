@@ -63,6 +63,7 @@ def test_nothing_of_the_keeper_is_sent_or_stored(held: Seated) -> None:
 @pytest.mark.parametrize("step", [steps.HOLD, steps.PREPARE, steps.COMMIT_FROM, steps.RESOLVE])
 def test_a_large_commit_outlasts_the_rise(held: Seated, step: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     rows = dict.fromkeys(map(key, range(4_995, 5_005)), NEW)
     client, reader = holder(held, A), held.connect()
     committing = held_commit(held, client, rows, step)

@@ -77,6 +77,7 @@ def test_a_commit_waits_for_its_outcome_however_long(ring: Seated) -> None:
 
 def test_only_the_rows_of_a_lost_range_wait(frail: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 1)
+    monkeypatch.setattr(limits, "DECIDING_PIECES_MAX", 1)
     monkeypatch.setattr(limits, "OPEN_KEYS_MAX", 3)
     early, late, other = holder(frail, FAR), holder(frail, key(2, in_space=2)), frail.connect()
     undecided = held_commit(frail, early, {A: NEW, FAR: NEW})

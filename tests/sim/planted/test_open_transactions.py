@@ -221,6 +221,7 @@ def with_an_eager_cleaner(patch: pytest.MonkeyPatch) -> None:
 
 def with_large_commits(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 1)
+    patch.setattr(limits, "DECIDING_PIECES_MAX", 1)
 
 
 def with_lost_messages(patch: pytest.MonkeyPatch) -> None:

@@ -25,6 +25,7 @@ from ourodb.base.limits.cluster import (
 from ourodb.base.limits.exporting import *  # noqa: F403
 from ourodb.base.limits.following import *  # noqa: F403
 from ourodb.base.limits.gateway import *  # noqa: F403
+from ourodb.base.limits.gateway import GATEWAY_VALUE_BYTES_MAX
 from ourodb.base.limits.health import *  # noqa: F403
 from ourodb.base.limits.import_files import *  # noqa: F403
 from ourodb.base.limits.importing import *  # noqa: F403
@@ -38,6 +39,7 @@ from ourodb.base.limits.requests import (
     WRITE_TIMEOUT_MS,
 )
 from ourodb.base.limits.row_locks import *  # noqa: F403
+from ourodb.base.limits.row_locks import DECIDING_PIECES_MAX, OPEN_PIECE_BYTES_MAX
 
 # --- Restoring -------------------------------------------------------------------------------------------------
 
@@ -73,6 +75,7 @@ RESTORE_BATCHES_WAITING_MAX: Final = 8
 
 assert RESTORE_MUTATION_BYTES <= RESTORE_BATCH_BYTES <= RESTORE_UPLOAD_BYTES_MAX
 assert PEER_MESSAGE_BYTES_MAX[1] < RESTORE_UPLOAD_BYTES_MAX
+assert DECIDING_PIECES_MAX * OPEN_PIECE_BYTES_MAX <= GATEWAY_VALUE_BYTES_MAX
 assert RAFT_ENTRY_BYTES_MAX < RESTORE_UPLOAD_BYTES_MAX
 
 # --- Replicated writes -----------------------------------------------------------------------------------------

@@ -40,6 +40,8 @@ ROW_LOCK_BYTES: Final = 256
 OPEN_PIECE_KEYS_MAX: int = 1_024
 OPEN_PIECE_BYTES_MAX: int = 512 * KIB
 """One request to a leader, as its log entry has it, and one answer. A larger row travels alone."""
+DECIDING_PIECES_MAX: int = 6
+"""The entry that decides a commit takes the values of so many pieces: as much as the largest row."""
 
 LOADED_PIECES_MAX: Final = 32
 LOADED_BYTES_MAX: Final = 3 * MIB

@@ -435,9 +435,9 @@ class RocksStore:
         for family, some, values in runs:
             batch.set_default_column_family(self._handles[family])
             put_each(batch, some, values)
-        count = len(batch)
+        count, fetched = len(batch), self._fetching.keys() & keys if self._fetching else set()
         try:
-            self.write_batch(batch, {(DATA, key): None for key in filter(self._fetching.get, keys)})
+            self.write_batch(batch, {(DATA, key): None for key in fetched})
         except (Overloaded, StoreReadOnly):
             return False
         self._cache.refresh(keys, records)

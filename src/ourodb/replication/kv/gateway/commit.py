@@ -212,9 +212,9 @@ class Commit:
         at = bisect_left(keys, self._anchor)
         assert keys[at] == self._anchor, "the anchor never gets a logged intent"
         start, end = leaders.range_start(keys, at), leaders.range_end(keys, at, len(keys))
-        is_whole = self._has_keeper and handle.piece_end(keys, start, end) == end
+        is_whole = self._has_keeper and handle.piece_end(keys, start, end, True) == end
         if not is_whole:
-            start, end = at, handle.piece_end(keys, at, end) if self._has_keeper else at + 1
+            start, end = at, handle.piece_end(keys, at, end, True) if self._has_keeper else at + 1
         others, self._keys = keys[:start] + keys[end:], keys[start:end]
         self._promised = sorted(self._promised + others) if self._promised else others
         held = [key for key in self._keys if key in handle.writes or key == self._anchor]

@@ -67,13 +67,19 @@ class TransactionHandle:
             request.anchor = self.anchor
         return request
 
-    def piece_end(self, keys: list[bytes], start: int, end: int) -> int:
-        """Where the piece ends that begins at ``start``."""
-        end, size = min(end, start + limits.OPEN_PIECE_KEYS_MAX), 0
+    def piece_end(self, keys: list[bytes], start: int, end: int, is_deciding: bool = False) -> int:
+        """Where the piece ends that begins at ``start``.
+
+        The deciding one takes more values, which spares them their intents. It takes no more deletions, since the
+        replicas read their old values, of any size.
+        """
+        pieces = limits.DECIDING_PIECES_MAX if is_deciding else 1
+        room, keys_left = pieces * limits.OPEN_PIECE_BYTES_MAX, pieces * limits.OPEN_PIECE_KEYS_MAX
         for at in range(start, end):
             value = self.writes.get(keys[at]) or b""
-            size += _KEY_COPIES * len(keys[at]) + len(value) + len(self.anchor) + _INTENT_BYTES
-            if size > limits.OPEN_PIECE_BYTES_MAX:
+            room -= _KEY_COPIES * len(keys[at]) + len(value) + len(self.anchor) + _INTENT_BYTES
+            keys_left -= 1 if value else pieces
+            if room < 0 or keys_left < 0:
                 return max(at, start + 1)
         return end
 

@@ -104,7 +104,8 @@ class StepSender:
             if end < last:
                 self._spans.append((end, last))
             self._in_flight += 1
-            self._send(self.keys[start : self._handle.piece_end(self.keys, start, end)], start, end)
+            piece_end = self._handle.piece_end(self.keys, start, end, self._step == steps.INTEND)
+            self._send(self.keys[start:piece_end], start, end)
 
     def stop(self) -> None:
         """Send and report nothing more."""
