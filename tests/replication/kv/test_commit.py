@@ -96,6 +96,28 @@ def test_a_commit_of_any_size_has_one_time(ring: Seated, count: int, size: int, 
     ring.until(lambda: is_clean(ring))
 
 
+@pytest.mark.parametrize("cause", ["none", "a far link", "large old values", "a second try"])
+def test_only_an_easy_commit_takes_several_pieces_in_its_entry(
+    ring: Seated, cause: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    rows = dict.fromkeys(map(key, range(10, 18)), NEW)
+    old = bytes(limits.OPEN_PIECE_BYTES_MAX) if cause == "large old values" else OLD
+    before = ring.connect().commit(dict.fromkeys(rows, old))
+    ring.until(lambda: is_clean(ring))
+    client = holder(ring, *rows)
+    if cause == "a far link":
+        monkeypatch.setattr(ring.node(0).peers.round_trips, "longest_ms", limits.FAR_MS)
+    elif cause == "a second try":
+        once(ring, steps.COMMIT, LOSE)
+    ring.seen.clear()
+    at_us = client.commit(rows)
+    assert any(has_step(message, steps.PREPARE) for message in ring.seen) == (cause != "none")
+    for moment, value in [(before, old), (at_us - 1, old), (at_us, NEW)]:
+        assert client.get(*rows, moment=moment) == [value] * 8
+    ring.until(lambda: is_clean(ring))
+
+
 def test_a_slow_large_commit_fails_no_read_and_no_write(
     ring: Seated, monkeypatch: pytest.MonkeyPatch
 ) -> None:

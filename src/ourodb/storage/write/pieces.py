@@ -118,12 +118,14 @@ def _scanned(store: Store, keys: list[bytes]) -> tuple[list[bytes | None], bool]
 def _get_rest(store: Store, keys: list[bytes], records: list[bytes | None]) -> Wait | None:
     """Add the records of the further keys, unless some have to be fetched first."""
     cold: list[bytes] = []
+    # Each wait begins the piece anew, so a large one fetches more at a time.
+    most = limits.FETCHES_AT_ONCE_MAX * max(len(keys) // limits.OPEN_PIECE_KEYS_MAX, 1)
     for start in range(len(records), len(keys), limits.MULTI_GET_KEYS_MAX):
         some = keys[start : start + limits.MULTI_GET_KEYS_MAX]
         found = store.get_all(DATA, some, limits.ANY_BYTES)
         records.extend(cast("list[bytes | None]", found))
         if LATER in found:
             cold += [some[at] for at, record in enumerate(found) if record is LATER]
-            if len(cold) >= limits.FETCHES_AT_ONCE_MAX:
+            if len(cold) >= most:
                 break
-    return wait_for(store, dict.fromkeys(cold[: limits.FETCHES_AT_ONCE_MAX])) if cold else None
+    return wait_for(store, dict.fromkeys(cold[:most])) if cold else None

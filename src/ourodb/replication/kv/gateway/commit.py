@@ -136,6 +136,7 @@ class Commit:
             answer_too_large(self._answer, self._leaders.server.keys_max)
         elif self._written:
             self._choose_anchor()
+            handle.deciding_pieces = self._deciding_pieces()
             if only_locked and self._has_keeper:
                 self._set_locks_apart()
             self._admit()
@@ -165,6 +166,12 @@ class Commit:
         elif self._anchor not in handle.writes:
             self._anchor = next(filter(handle.grants.__contains__, self._written), self._written[0])
         handle.anchor = position_of(self._anchor)
+
+    def _deciding_pieces(self) -> int:
+        """A large entry would hold up a far link, and large old values the replicas."""
+        most = limits.DECIDING_PIECES_MAX
+        is_near = self._leaders.peers.round_trips.longest_ms < limits.FAR_MS
+        return most if is_near and self._handle.locked_bytes <= most * limits.OPEN_PIECE_BYTES_MAX else 1
 
     def _set_locks_apart(self) -> None:
         """A few locks may ride in their range's entry, which spares them a step."""
@@ -298,6 +305,8 @@ class Commit:
         elif outcome.at_us:
             self._committed(outcome.at_us)
         elif refusal.status <= steps.AGAIN and has_time:
+            # On a thin link, a large entry would take too long again.
+            self._handle.deciding_pieces = 1
             self._leaders.after(RETRY_MS, self._prepare)
         else:
             self._abort(refusal)

@@ -42,6 +42,8 @@ class TransactionHandle:
         era: in which it began. Its locks are good for that era.
         grants: the name of the grant of each key that it holds.
         writes, anchor: of a commit: the values by key, and the position of the record.
+        locked_bytes: of the values that its locks have brought.
+        deciding_pieces: how many the entry that decides its commit may take.
         is_decided: its client has the outcome, and only its cleanup is left.
         unlocking: how many of its rollbacks to savepoints the leaders have yet to answer.
     """
@@ -53,6 +55,8 @@ class TransactionHandle:
         self.grants: dict[bytes, bytes] = {}
         self.writes: dict[bytes, bytes | None] = {}
         self.anchor = b""
+        self.locked_bytes = 0
+        self.deciding_pieces = 1
         self.is_decided = False
         self.unlocking = 0
 
@@ -70,10 +74,10 @@ class TransactionHandle:
     def piece_end(self, keys: list[bytes], start: int, end: int, is_deciding: bool = False) -> int:
         """Where the piece ends that begins at ``start``.
 
-        The deciding one takes more values, which spares them their intents. It takes no more deletions, since the
+        The deciding one may take more values, which spares them their intents. It takes no more deletions, since the
         replicas read their old values, of any size.
         """
-        pieces = limits.DECIDING_PIECES_MAX if is_deciding else 1
+        pieces = self.deciding_pieces if is_deciding else 1
         room, keys_left = pieces * limits.OPEN_PIECE_BYTES_MAX, pieces * limits.OPEN_PIECE_KEYS_MAX
         for at in range(start, end):
             value = self.writes.get(keys[at]) or b""

@@ -153,6 +153,7 @@ class Transaction:
     def _locked(self, pending: PendingLock, reply: Reply) -> None:
         if reply.status == steps.DONE:
             self._locking = None
+            self._opened().locked_bytes += pending.size
             pending.answer(
                 protocol.OK, self._leaders.clock.now_us(), [pending.values[key] for key in pending.keys]
             )
