@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import mmap
 import os
 import re
 import subprocess
@@ -13,7 +12,6 @@ import pytest
 from tests.postgres.rings import postgres_ring
 
 HUGE_PAGES = Path("/sys/kernel/mm/transparent_hugepage/enabled")
-MADV_COLLAPSE = 25
 
 
 def refusals():
@@ -83,17 +81,13 @@ def test_the_cache_gets_huge_pages_as_it_fills(connect, setting):
         count = 10_000
         cursor.execute("INSERT INTO t SELECT n, repeat('x', 1000) FROM generate_series(11, 10000) n")
         has_pages, until = setting != "off" and can_collapse(), time.monotonic() + 30
-        while (huge_kib() > 0) != has_pages:
+        while has_pages and huge_kib() == 0:
             assert time.monotonic() < until
-        assert huge_kib() <= 32 * 1024
+        assert max(huge_kib() for _ in range(20)) <= (32 * 1024 if has_pages else 0)
 
 
 def can_collapse():
     """Whether the system gives shared memory a huge page on request."""
-    with mmap.mmap(-1, 4 << 20) as memory:
-        memory.write(bytes(len(memory)))
-        try:
-            memory.madvise(MADV_COLLAPSE)
-        except OSError:
-            return False
-    return True
+    setting = HUGE_PAGES.with_name("shmem_enabled")
+    version = [int(number) for number in re.findall(r"\d+", os.uname().release)[:2]]
+    return version >= [6, 1] and setting.exists() and "[deny]" not in setting.read_text()
