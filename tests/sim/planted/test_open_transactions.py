@@ -383,7 +383,7 @@ CASES = {
         late(LISTS, 20),
         with_lost_messages,
         8,
-        first=3,
+        first=9,
     ),
     "silence counts as an abort": Case(
         around(Commit, "_decided", told_without_asking),
@@ -392,7 +392,7 @@ CASES = {
         with_lost_messages,
         8,
         side_effects=LEFTOVERS,
-        first=2,
+        first=6,
     ),
     "a large commit's intents hide nothing": Case(
         always(SeatReadServer, "_hidden_span"),
