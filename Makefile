@@ -220,8 +220,8 @@ figures: $(VENV)/.stamp-dev build/compiled/.stamp
 	@$(MAKE) --no-print-directory figures-sql
 
 figures-sql: $(VENV)/.stamp-dev build/compiled/.stamp
-	PYTHONPATH=build/compiled $(BIN)/python benchmarks/sql_costs.py --write --awake $(SQL_ARGS)
-	PYTHONPATH=build/compiled $(BIN)/python benchmarks/sql_costs.py --write --awake --beyond-memory $(SQL_ARGS)
+	PYTHONPATH=build/compiled $(BIN)/python benchmarks/sql_costs.py --write $(SQL_ARGS)
+	PYTHONPATH=build/compiled $(BIN)/python benchmarks/sql_costs.py --write --beyond-memory $(SQL_ARGS)
 
 # --- compiled code ----------------------------------------------------------------------------------------------
 

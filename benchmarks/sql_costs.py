@@ -1,7 +1,7 @@
 """The SQL of ordinary applications on three nodes, beside a plain PostgreSQL 18 with two standbys.
 
     make figures-sql
-    PYTHONPATH=build/compiled python benchmarks/sql_costs.py --awake --targets
+    PYTHONPATH=build/compiled python benchmarks/sql_costs.py --targets
     PYTHONPATH=build/compiled python benchmarks/sql_costs.py --only tpcc,page --json
     PYTHONPATH=build/compiled python benchmarks/sql_costs.py --beyond-memory
 
@@ -35,7 +35,6 @@ import signal
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import nullcontext
 from dataclasses import asdict, replace
 from pathlib import Path
 from statistics import median
@@ -48,7 +47,6 @@ from tests.postgres.packages import python_clients
 sys.path.append(str(python_clients()))
 
 from applications import report, tables
-from applications.awake import processors_awake
 from applications.meter import rest
 from applications.result import Result
 from applications.rounds import measure
@@ -101,7 +99,6 @@ def is_trial(arguments: argparse.Namespace) -> bool:
 def write(arguments: argparse.Namespace, run: Run, results: Sequence[Result]) -> None:
     reports, pages = ROOT / "reports", ROOT / "docs" / "internals"
     command = "PYTHONPATH=build/compiled python benchmarks/sql_costs.py" + " --beyond-memory" * run.evicts
-    command += " --awake" * arguments.awake
     if is_trial(arguments):
         reports = pages = reports / "trial"
         command += f" --scale {run.scale:g}" + f" --only {arguments.only}" * bool(arguments.only)
@@ -115,11 +112,6 @@ def parser() -> argparse.ArgumentParser:
     made = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = made.add_argument
     add("--beyond-memory", action="store_true", help="the run whose table outgrows the servers' memory")
-    add(
-        "--awake",
-        action="store_true",
-        help="keep the processors from halting, which steadies a virtual machine",
-    )
     add("--only", metavar="NAME,NAME", help="these loads alone")
     add("--scale", type=float, default=1.0, help="share of the rows and operations, for a trial")
     add("--json", action="store_true", help="an object a line, instead of the table")
@@ -158,12 +150,11 @@ def main() -> int | str:
         print(f"sql_costs: {advice}", file=sys.stderr)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     results: list[Result] = []
-    with processors_awake() if arguments.awake else nullcontext():
-        for result in results_of(run):
-            if not results and not arguments.json:
-                print(report.HEADING)
-            print(json.dumps(asdict(result)) if arguments.json else report.line(result), flush=True)
-            results.append(result)
+    for result in results_of(run):
+        if not results and not arguments.json:
+            print(report.HEADING)
+        print(json.dumps(asdict(result)) if arguments.json else report.line(result), flush=True)
+        results.append(result)
     middle = median(result.processor.ratio for result in results)
     print(f"The median ratio is {middle:.2f}", file=sys.stderr)
     failures = [f"{each.load}: the sides differ in {each.difference}" for each in results if each.difference]

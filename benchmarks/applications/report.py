@@ -20,8 +20,7 @@ PAGE: Final = f"""\
 # What SQL costs
 
 Processor time of all servers for one operation, best of three rounds. The ratio is three compiled nodes to
-PostgreSQL 18 with two standbys. `make figures-sql` writes this page. Its `--awake` keeps the processors from halting;
-on an idle virtual machine, single statements cost up to a third more.
+PostgreSQL 18 with two standbys. `make figures-sql` writes this page.
 
 The *big* loads use {BIG_TABLE_MIB:,} MiB, ten times `shared_buffers` plus a node's `--memory-mb`. Data files leave the
 kernel's page cache before each round; nothing limits it during one.
