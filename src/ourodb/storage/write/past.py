@@ -3,7 +3,8 @@
 DATA holds only the current rows. Each change also writes every changed key's previous value to the family PAST, under
 ``u32 keyspace | u64 start, u32 length of a period | key | u64 time of the change``; times in microseconds, the length
 in seconds. A key's value as of a time is that of its first entry after that time, or else its current value.
-``PastStore`` presents this as a store, so all code that reads rows can read the past.
+``PastStore`` presents this as a store, so all code that reads rows can read the past. Only PostgreSQL's keys need a
+further step, since their large pieces keep old values in groups (``past_groups``).
 
 If one key is a prefix of another, the longer continues with a byte above zero, while times start with a zero. So all
 changes of a key are contiguous.
@@ -263,7 +264,7 @@ class Past:
                 self._delete(prefix + _prefix(incarnation), prefix + _prefix(incarnation + 1))
 
     def drop_span(self, start: bytes, end: bytes) -> None:
-        """Delete the old values of the keys in [start, end), whose rows are deleted."""
+        """Delete the old values of the keys in [start, end), whose rows are deleted. Groups go with their period."""
         for period in self._periods:
             prefix = _PERIOD.pack(self._keyspace, *period)
             self._delete(prefix + start + _time(0), prefix + end + _time(0))
@@ -302,7 +303,7 @@ class PastStore:
     def value_before(self, key: bytes, present: bytes) -> bytes | None:
         """``get`` for a caller that has the present value."""
         found = self._before(key)
-        return present if found is _MISSING else found  # type: ignore[return-value]
+        return found if found is None or isinstance(found, bytes) else present
 
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         """See ``Store``."""
