@@ -89,6 +89,17 @@ static inline PyObject *forward_key(Forward *self) {
     return self->held[KEY_OF] ? call_engine(self->held[KEY_OF]) : PyErr_Format(PyExc_ValueError, "the scan has ended");
 }
 
+/* The start of what `pairs_in` of storage/engine/blocks.c returns. */
+#define BLOCK_PAIRS_NAME "ourodb.storage.engine.blocks.BlockPairs"
+
+typedef struct BlockPairs {
+    PyObject_HEAD
+    /* Shows the next pair, until the next step. Returns 0 at the end, or with an exception. */
+    int (*step)(struct BlockPairs *);
+    const uint8_t *key, *value;
+    Py_ssize_t key_size, value_size;
+} BlockPairs;
+
 /* A name of a module in Python; NULL with an exception, also if there was one before. */
 static inline PyObject *imported(const char *module_name, const char *name) {
     PyObject *module = PyErr_Occurred() ? NULL : PyImport_ImportModule(module_name);

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 from queue import SimpleQueue
 
 import pytest
-from tests.durability.folders import HandScheduler
+from tests.durability.folders import HandScheduler, open_store
 from tests.harness.native import twins
 from tests.storage.test_cold_node import Clients, NodeInThread
 
@@ -73,3 +74,13 @@ def test_a_node_stops_in_the_midst_of_an_index_build(tmp_path: Path, monkeypatch
         # The callback stays in the queue, and keeps the build alive.
         paused.put(paused.get(timeout=60))
     RocksStore(tmp_path, HandScheduler()).close()
+
+
+def test_a_store_opens_whose_last_write_deleted_an_empty_span(tmp_path: Path) -> None:
+    with closing(open_store(tmp_path)) as store:
+        store.apply([(DATA, b"key", b"row")])
+        store.settle()
+        list(store.write_out())
+        store.delete_range(DATA, b"key", b"key")
+    with closing(open_store(tmp_path)) as store:
+        assert store.get(DATA, b"key") == b"row"

@@ -398,6 +398,8 @@ class Rows:
             use.parts = ANY_PARTS
         if table.keyspace == POSTGRES_KEYSPACE and table.name == POSTGRES_TABLE:
             use.dead_spans = self.dead_spans
+            if (unflushed := getattr(self.store, "unflushed", None)) is not None:
+                unflushed.divided = use.incarnation
         use.stamped_from_s = self.given.latest(table.incarnation) - limits.COMPARED_SKEW_S
         return use
 

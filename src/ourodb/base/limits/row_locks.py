@@ -59,6 +59,16 @@ REST_PIECES_MAX: Final = 64
 """The large pieces that are batches after a file: some if it was refused, one for each such time that it took, and the
 most if it stayed on the first level.
 """
+FILE_STRETCHES_MAX: Final = 4
+"""A long scan reads so many stretches of data files itself, and leaves the rest to the engine."""
+FILE_READ_BYTES_MAX: Final = 64 * KIB
+"""One read of a stretch."""
+FILE_SEEK_NS: Final = 300_000
+"""The search for a stretch may take so long in the page cache."""
+FILES_LISTED_PER_SCAN: Final = 256
+"""A stretch saves about as much as it costs to list so many data files."""
+UNFLUSHED_SPACES_MAX: Final = 1_024
+"""The unflushed keys of further spaces share one hull."""
 LOAD_DELAY_MS: Final = 200
 """Each piece of a load waits so long while its leader's flushes or compactions are behind."""
 COMPRESSED_PIECE_BYTES_MIN: int = 2 * KIB

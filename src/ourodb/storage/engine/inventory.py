@@ -58,11 +58,14 @@ def files(data: Any) -> list[DataFile]:
 def in_memory(data: Any) -> DataFile:
     """The rows that aren't in data files yet, as if they were in one."""
     size: int = data.property_int_value("rocksdb.cur-size-all-mem-tables") or 0
-    entries = [
-        data.property_int_value(f"rocksdb.num-entries-{which}-mem-table{plural}") or 0
-        for which, plural in (("active", ""), ("imm", "s"))
-    ]
-    return DataFile(bytes(4), b"\xff" * 4, size, sum(entries))
+    return DataFile(bytes(4), b"\xff" * 4, size, entries_in_memory(data))
+
+
+def entries_in_memory(data: Any) -> int:
+    """In this order a memtable that is closed meanwhile counts twice, and is never missed."""
+    active: int = data.property_int_value("rocksdb.num-entries-active-mem-table")
+    closed: int = data.property_int_value("rocksdb.num-entries-imm-mem-tables")
+    return active + closed
 
 
 def count_stored(data: Any, start: bytes, end: bytes, bounds: Ascending = ()) -> int:

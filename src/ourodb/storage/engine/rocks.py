@@ -47,6 +47,7 @@ from weakref import WeakSet, ref
 import structlog
 from rocksdict import Checkpoint, ReadOptions, WriteBatch, WriteOptions
 
+from ourodb import is_compiled
 from ourodb.base import limits
 from ourodb.base.machine import memory_bytes
 from ourodb.base.ports import LATER, DiskRoom, Later, Pairs, Scheduler, Timer, Write
@@ -54,6 +55,7 @@ from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, Store
 from ourodb.storage.engine import inventory, memtables
 from ourodb.storage.engine.backward import backward
 from ourodb.storage.engine.families import DATA, EXPIRY, FORMAT_KEY, METADATA, NAMES
+from ourodb.storage.engine.file_scans import FileScans
 from ourodb.storage.engine.inventory import Ascending, Compactions, DataFile
 from ourodb.storage.engine.memory import overlaid
 from ourodb.storage.engine.pairs import forward, put_each
@@ -120,6 +122,7 @@ class RocksStore:
         damaged: reads that met damage, counted.
         puts, syncs, laters: counted since it was opened.
         at_end_of_pass: takes a callback. If it is set, all ``sync`` of a loop pass share one batch and one fsync.
+        reads_files: long scans use ``file_scans``, which pays only in compiled code.
         always_cold: take the data files to be out of the page cache, however small they are; for tests.
     """
 
@@ -205,6 +208,9 @@ class RocksStore:
         self._reclaimer = Reclaimer(path, columns, self._compact, self._release_logs, time.monotonic)
         self._reclaimer.resume()
         self.sorted_files = SortedFiles(path, columns)
+        self.reads_files = is_compiled()
+        self.file_scans = FileScans(path, columns)
+        self.unflushed = self.file_scans.unflushed
 
     # Reading
 
@@ -313,9 +319,22 @@ class RocksStore:
         stored = self._pairs(iterator, start, end, reverse)
         return stored if is_written else overlaid(stored, self._pending[family], start, end, reverse)
 
-    def scan_once(self, start: bytes, end: bytes) -> Pairs:
-        """Scan DATA, and bring no block into the engine's cache."""
-        return self.scan(DATA, start, end, fills=False)
+    def scan_once(self, spans: Iterable[tuple[bytes, bytes]]) -> Iterator[Pairs]:
+        """Scan ascending spans of DATA, part after part and before the next write; no cache keeps their blocks."""
+        stretches_left = limits.FILE_STRETCHES_MAX if self.reads_files and self._try_to_write() else 0
+        for span in spans:
+            start, end = span
+            while stretches_left and start < end:
+                started_ns: int = time.perf_counter_ns()
+                stretch = self.file_scans.stretch(start, end)
+                self._count_seek(started_ns + limits.FILE_SEEK_NS)
+                if stretch is None:
+                    stretches_left = 0
+                else:
+                    yield stretch.pairs()
+                    start, stretches_left = stretch.end, stretches_left - 1
+            if start < end:
+                yield self.scan(DATA, start, end, fills=False)
 
     def scan_slice(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> Pairs:
         """A ``ports.ScanSlice``."""
@@ -371,7 +390,10 @@ class RocksStore:
     def _seek(self, iterator: Any, key: bytes, reverse: bool = False) -> None:
         started_ns: int = time.perf_counter_ns()
         (iterator.seek_for_prev if reverse else iterator.seek)(key)
-        self._sought_ns += max(time.perf_counter_ns() - started_ns - limits.DIRECT_GET_NS, 0)
+        self._count_seek(started_ns + limits.DIRECT_GET_NS)
+
+    def _count_seek(self, warm_end_ns: int) -> None:
+        self._sought_ns += max(time.perf_counter_ns() - warm_end_ns, 0)
         self.is_held_up = self._sought_ns > limits.SEEKS_NS_MAX
 
     def _check_status(self, iterator: Any, end: bytes) -> None:
@@ -413,20 +435,27 @@ class RocksStore:
 
     def write_batch(self, batch: WriteBatch, keys: Mapping[tuple[int, bytes], None]) -> None:
         """Write what was gathered over several passes; for ``RocksBatch``."""
+        rows = [key for family, key in keys if family == DATA]
+        self.unflushed.cover(rows)
+        self._write_now(batch, len(rows))
+        for key in rows:
+            self._cache.forget(key)
+            self._cache.slices.forget(key)
+            self._fetching.pop(key, None)
+
+    def _write_now(self, batch: WriteBatch, rows: int) -> None:
+        """Write a batch behind the overlay. It has so many entries of DATA, which ``unflushed`` covers."""
         if self.read_only is not None:
             raise self._refusal()
         if self._dirty:
             self._write_pending()
+        puts = len(batch)
         try:
             self._db.write(batch, self._write_options)
         except Exception as error:
             raise self._told(error) from error
-        for family, key in keys:
-            if family == DATA:
-                self._cache.forget(key)
-                self._cache.slices.forget(key)
-                self._fetching.pop(key, None)
-        self.puts += len(keys)
+        self.unflushed.entries += rows
+        self.puts += puts
         self._sync_soon()
 
     def try_to_write_runs(self, runs: list[tuple[int, list[bytes], list[bytes]]]) -> bool:
@@ -435,13 +464,13 @@ class RocksStore:
         for family, some, values in runs:
             batch.set_default_column_family(self._handles[family])
             put_each(batch, some, values)
-        count, fetched = len(batch), self._fetching.keys() & keys if self._fetching else set()
+        self.unflushed.cover_ascending(keys)
         try:
-            self.write_batch(batch, {(DATA, key): None for key in fetched})
+            self._write_now(batch, len(keys))
         except (Overloaded, StoreReadOnly):
             return False
+        self._unmark(keys)
         self._cache.refresh(keys, records)
-        self.puts += count
         return True
 
     def _data_batch(self) -> Any:
@@ -455,29 +484,36 @@ class RocksStore:
         put_each(batch, keys, records)
         for family, key, value in others:
             batch.put(key, value, self._handles[family])
-        self.write_batch(batch, {})
-        self.puts += len(keys) + len(others)
+        self.unflushed.cover(keys)
+        self._write_now(batch, len(keys))
 
     def try_to_load(self, parts: Callable[[], Iterator[Part]], piece_bytes: int) -> bool:
         """Write new ascending keys of a table whose slices nobody reads; False if they have to go through ``apply``."""
         try:
             is_file = self.read_only is None and self.sorted_files.takes(piece_bytes)
-            count = self.sorted_files.add(map(self._unmark, parts()), self._ingest_last) if is_file else 0
+            count = self.sorted_files.add(map(self._unmarked, parts()), self._ingest_last) if is_file else 0
+            self.puts += count
             if not count:
                 batch = self._data_batch()
-                if count := put_all(batch, map(self._unmark, parts())):
-                    self.write_batch(batch, {})
+                if count := put_all(batch, map(self._covered, parts())):
+                    self._write_now(batch, count)
         except (Overloaded, StoreReadOnly):
             return False
         if count:
             self._cache.forget_absent()
-        self.puts += count
         return count > 0
 
-    def _unmark(self, part: Part) -> Part:
-        for key in self._fetching.keys() & part[0] if self._fetching else ():
+    def _unmark(self, keys: list[bytes]) -> None:
+        for key in self._fetching.keys() & keys if self._fetching else ():
             del self._fetching[key]
+
+    def _unmarked(self, part: Part) -> Part:
+        self._unmark(part[0])
         return part
+
+    def _covered(self, part: Part) -> Part:
+        self.unflushed.cover_ascending(part[0])
+        return self._unmarked(part)
 
     def _ingest_last(self, path: Path) -> bool:
         """``ingest`` once all earlier writes are on disk, so that no crash keeps the file without them."""
@@ -503,6 +539,7 @@ class RocksStore:
             raise self._refusal()
         if self._dirty:
             self._write_pending()
+        self.file_scans.is_outdated = True
         try:
             self._columns[DATA].ingest_external_file([str(path)], options_of_ingestion())
         except Exception as error:
@@ -532,12 +569,16 @@ class RocksStore:
         return False
 
     def delete_range(self, family: int, start: bytes, end: bytes) -> None:
+        if start >= end:
+            # The engine would count a change that no flush keeps, and the next start would miss it.
+            return
         changed = self._pending[family]
         for key in [key for key in changed if start <= key < end]:
             del changed[key]
         if family == DATA:
             self._cache.clear()
             self._fetching.clear()
+            self.unflushed.cover_span(start, end)
         try:
             self._columns[family].delete_range(start, end)
         except Exception as error:
@@ -618,6 +659,9 @@ class RocksStore:
                 else:
                     batch[key] = value
             puts += len(changed)
+        written = self._pending[DATA]
+        if written:
+            self.unflushed.cover(written)
         try:
             self._db.write(batch, self._write_options)
         except Exception as error:
@@ -629,7 +673,7 @@ class RocksStore:
                 return False
             raise refusal from error
         self.puts += puts
-        written = self._pending[DATA]
+        self.unflushed.entries += len(written)
         self._cache.follow(written)
         if self._fetching:
             for key in written:
@@ -749,6 +793,7 @@ class RocksStore:
             self.read_only = None
             log.warning("store writable again", free_mib=free_bytes >> 20)
         self.space = space
+        self.file_scans.forget_flushed()
         self._reclaimer.is_urgent = space is not DiskRoom.AMPLE
         files = self._columns[DATA].property_int_value("rocksdb.total-sst-files-size") or 0
         self._may_be_cold = self.always_cold or files > self._memory_bytes // 2

@@ -90,8 +90,7 @@ static PyObject *position_of(PyObject *module, PyObject *key) {
 }
 
 /* Returns 0 with an exception set if it is no stored key. */
-static int find_key(PyObject *stored_key, Cell *key) {
-    Cell stored = cell_of(stored_key);
+static inline int find_key(Cell stored, Cell *key) {
     /* The escaped copy comes first, and is at least as long as the plain one. */
     for (Py_ssize_t at = Py_MAX(5, (stored.size - 1) / 2); at + 6 <= stored.size; at++) {
         if (get16(stored.data + at) == 1) return *key = (Cell){stored.data + at + 5, stored.size - at - 6}, 1;
@@ -102,7 +101,7 @@ static int find_key(PyObject *stored_key, Cell *key) {
 static PyObject *key_of(PyObject *module, PyObject *stored_key) {
     Cell key;
     if (!PyBytes_Check(stored_key)) return PyErr_Format(PyExc_TypeError, "a key is bytes");
-    return find_key(stored_key, &key) ? object_of(key) : NULL;
+    return find_key(cell_of(stored_key), &key) ? object_of(key) : NULL;
 }
 
 /* Decoding */
@@ -214,45 +213,73 @@ static void append_row(PyObject **piece, Py_ssize_t *used, Cell key, Cell value)
     *used = end;
 }
 
-/* Gives the next key and record, straight from the engine if it can. Returns 0 at the end, or with an exception. */
-static inline int take_pair(PyObject *pairs, int is_forward, PyObject **key, PyObject **record) {
-    if (is_forward) {
-        Py_XSETREF(*record, forward_value((Forward *)pairs));
-        Py_XSETREF(*key, *record ? forward_key((Forward *)pairs) : NULL);
-        if (!*key || (PyBytes_Check(*key) && PyBytes_Check(*record))) return *key != NULL;
-        return PyErr_SetString(PyExc_TypeError, "keys and records are bytes"), 0;
+/* A scan at one of its pairs. */
+typedef struct {
+    PyObject *pairs;
+    enum { ANY_PAIRS, FORWARD_PAIRS, BLOCK_PAIRS } kind;
+    Cell key, record;
+    PyObject *key_object, *record_object; /* NULL if they lie in a block */
+} Source;
+
+static Source source_of(PyObject *pairs) {
+    const char *name = Py_TYPE(pairs)->tp_name;
+    return (Source){pairs, !strcmp(name, FORWARD_NAME) ? FORWARD_PAIRS : !strcmp(name, BLOCK_PAIRS_NAME) ? BLOCK_PAIRS : ANY_PAIRS};
+}
+
+/* Moves to the next pair, without a tuple if it can. Returns 0 at the end, or with an exception. */
+static inline int take_pair(Source *source) {
+    if (source->kind == BLOCK_PAIRS) {
+        BlockPairs *pair = (BlockPairs *)source->pairs;
+        if (!pair->step(pair)) return 0;
+        source->key = (Cell){pair->key, pair->key_size}, source->record = (Cell){pair->value, pair->value_size};
+        return 1;
     }
-    PyObject *pair = PyIter_Next(pairs);
-    int is_taken = pair && is_pair(pair);
-    Py_XSETREF(*key, is_taken ? Py_NewRef(PyTuple_GET_ITEM(pair, 0)) : NULL);
-    Py_XSETREF(*record, is_taken ? Py_NewRef(PyTuple_GET_ITEM(pair, 1)) : NULL);
-    Py_XDECREF(pair);
-    return is_taken;
+    PyObject **key = &source->key_object, **record = &source->record_object;
+    if (source->kind == FORWARD_PAIRS) {
+        Py_XSETREF(*record, forward_value((Forward *)source->pairs));
+        Py_XSETREF(*key, *record ? forward_key((Forward *)source->pairs) : NULL);
+        if (*key && !(PyBytes_Check(*key) && PyBytes_Check(*record))) return PyErr_SetString(PyExc_TypeError, "keys and records are bytes"), 0;
+    } else {
+        PyObject *pair = PyIter_Next(source->pairs);
+        int is_taken = pair && is_pair(pair);
+        Py_XSETREF(*key, is_taken ? Py_NewRef(PyTuple_GET_ITEM(pair, 0)) : NULL);
+        Py_XSETREF(*record, is_taken ? Py_NewRef(PyTuple_GET_ITEM(pair, 1)) : NULL);
+        Py_XDECREF(pair);
+    }
+    if (*key) source->key = cell_of(*key), source->record = cell_of(*record);
+    return *key != NULL;
+}
+
+static PyObject *last_pair(const Source *source) {
+    if (source->key_object) return PyTuple_Pack(2, source->key_object, source->record_object);
+    return Py_BuildValue("NN", object_of(source->key), object_of(source->record));
 }
 
 static PyObject *copy_rows(PyObject *module, PyObject *arguments) {
-    PyObject *pairs, *stored_key = NULL, *stored = NULL;
+    PyObject *pairs;
     long long at_us;
     Py_ssize_t rows_max, keys_max, bytes_max, rows = 0, passed = 0, used = 0;
     if (!PyArg_ParseTuple(arguments, "OLnnn", &pairs, &at_us, &rows_max, &keys_max, &bytes_max)) return NULL;
     if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
     PyObject *piece = PyBytes_FromStringAndSize(NULL, 400);
-    int is_forward = !strcmp(Py_TYPE(pairs)->tp_name, FORWARD_NAME);
-    while (piece && take_pair(pairs, is_forward, &stored_key, &stored)) {
-        Cell key = EMPTY, record = cell_of(stored);
+    Source source = source_of(pairs);
+    int has_pair = 0;
+    while (piece && (has_pair = take_pair(&source))) {
+        Cell key = EMPTY, record = source.record;
         int is_value = record.size > VALUE_AT && record.data[1] == UNIFORM;
         int is_usual = is_value || (record.size == TOMBSTONE_BYTES && !record.data[1]);
         if (!is_usual || (int64_t)get64(record.data + TIMESTAMP_AT) > at_us) break;
         if (is_value) {
-            if (!find_key(stored_key, &key)) break;
+            if (!find_key(source.key, &key)) break;
             append_row(&piece, &used, key, (Cell){record.data + VALUE_AT, record.size - VALUE_AT});
             bytes_max -= key.size + record.size - VALUE_AT;
             rows++;
         }
         if (++passed >= keys_max || rows >= rows_max || bytes_max <= 0) break;
     }
-    if (PyErr_Occurred() || _PyBytes_Resize(&piece, used) < 0) return Py_XDECREF(piece), Py_XDECREF(stored_key), Py_XDECREF(stored), NULL;
-    return Py_BuildValue("NnnN", piece, rows, passed, stored ? Py_BuildValue("NN", stored_key, stored) : Py_NewRef(Py_None));
+    PyObject *last = PyErr_Occurred() || _PyBytes_Resize(&piece, used) < 0 ? NULL : has_pair ? last_pair(&source) : Py_NewRef(Py_None);
+    Py_XDECREF(source.key_object), Py_XDECREF(source.record_object);
+    return last ? Py_BuildValue("NnnN", piece, rows, passed, last) : (Py_XDECREF(piece), NULL);
 }
 
 /* Writes */

@@ -116,14 +116,20 @@ class Versions:
         answer.cells, answer.rows = b"".join(cells), rows
 
     def _scans(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[Pairs]:
-        store, prefix, is_backward = self._rows.store, self._rows.use.incarnation, item.is_backward
+        store, is_backward = self._rows.store, item.is_backward
+        parts = self._parts(item, dead_spans, at_us)
         # PostgreSQL's own cache keeps the rows of a long scan.
         scan_once = getattr(store, "scan_once", None) if is_long(item) and not is_backward else None
+        if scan_once is not None:
+            yield from scan_once(parts)
+        else:
+            for start, end in parts:
+                yield store.scan(DATA, start, end, reverse=is_backward)
+
+    def _parts(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[tuple[bytes, bytes]]:
+        prefix = self._rows.use.incarnation
         for first, last in item.spans or [(item.start, item.end)]:
-            for start, end in dead_spans.around(prefix + first, prefix + last, at_us, is_backward):
-                yield (
-                    scan_once(start, end) if scan_once else store.scan(DATA, start, end, reverse=is_backward)
-                )
+            yield from dead_spans.around(prefix + first, prefix + last, at_us, item.is_backward)
 
     def _is_newer(self, record: bytes) -> bool:
         return self._may_be_newer and greatest_timestamp(record) > self._at_us

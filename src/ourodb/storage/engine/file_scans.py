@@ -1,0 +1,159 @@
+"""Lets a long scan read a data file itself, for a third of what the engine's iterator costs.
+
+The iterator merges all files and memtables, with three calls for each key. But most cold rows lie in *stretches* where
+only one file has entries. A stretch ends before any other file's next entry, any deleted range, any unflushed key
+(``unflushed``), and any file that can't be read. The engine reads all else, so it alone merges and reports damage.
+
+The list of files may be out of date. Flushes and compactions change no row, so it holds until a hull is forgotten or a
+file ingested, as long as its files can be read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from operator import itemgetter
+from pathlib import Path
+from typing import Any, Final
+
+from ourodb.base import limits
+from ourodb.base.ports import Pairs
+from ourodb.storage.engine import inventory
+from ourodb.storage.engine.blocks import pairs_in
+from ourodb.storage.engine.families import DATA, NAMES
+from ourodb.storage.engine.file_reader import FileReader
+from ourodb.storage.engine.unflushed import Unflushed
+
+_FAMILIES: Final = (None, NAMES[DATA].encode())
+"""Only DATA ingests files."""
+
+
+class ListedFile:
+    """A file of any family, whose first and last key may be those of deleted ranges."""
+
+    __slots__ = ("_reader", "first", "last", "path", "size")
+
+    def __init__(self, path: str, size: int, first: bytes, last: bytes) -> None:
+        self.path = path
+        self.size = size
+        self.first = first
+        self.last = last
+        self._reader: FileReader | None = None
+
+    def reader(self) -> FileReader:
+        if self._reader is None:
+            self._reader = FileReader(self.path, self.size)
+        return self._reader
+
+
+class Stretch:
+    """The rows of one file from a key on.
+
+    Attributes:
+        end: where the scan goes on once ``pairs`` has ended; it falls back if a block can't be read.
+    """
+
+    __slots__ = ("_reader", "_scans", "_start", "end")
+
+    def __init__(self, scans: FileScans, reader: FileReader, start: bytes, end: bytes) -> None:
+        self._scans = scans
+        self._reader = reader
+        self._start = start
+        self.end = end
+
+    def pairs(self) -> Pairs:
+        return pairs_in(self._blocks(), self._start, self.end, False)
+
+    def _blocks(self) -> Iterator[bytes]:
+        last_bound: bytes | None = None
+        try:
+            for block, bound in self._reader.blocks(self._start):
+                yield block
+                last_bound = bound
+        except (OSError, ValueError) as error:
+            self._scans.note_failure(error)
+            self.end = self._start if last_bound is None else min(last_bound + b"\x00", self.end)
+
+
+class FileScans:
+    """Those of one store, whose families are ``columns``.
+
+    Attributes:
+        is_outdated: the files have to be listed again.
+        stretches: counted.
+    """
+
+    def __init__(self, folder: Path, columns: Sequence[Any]) -> None:
+        self.unflushed = Unflushed()
+        self.is_outdated = True
+        self.stretches = 0
+        self._folder = str(folder)
+        self._columns = columns
+        self._files: list[ListedFile] = []
+        self._refused = 0
+        """The scans that the engine has got since the list is outdated."""
+        self.forget_flushed()
+
+    def forget_flushed(self) -> None:
+        if self.unflushed.forget_flushed(inventory.entries_in_memory(self._columns[DATA])):
+            self.is_outdated = True
+
+    def note_failure(self, error: Exception) -> None:
+        if isinstance(error, FileNotFoundError):
+            self.is_outdated = True
+
+    def stretch(self, start: bytes, end: bytes) -> Stretch | None:
+        """Return the stretch with which [start, end) begins, if any. It holds until the next write."""
+        end = self.unflushed.first_in(start, end)
+        if start >= end or (self.is_outdated and not self._list_files()):
+            return None
+        lowest: FileReader | None = None
+        lowest_key = end
+        try:
+            for file in self._files:
+                if file.first >= end:
+                    break
+                if file.last < start:
+                    continue
+                reader = file.reader()
+                if reader.family not in _FAMILIES:
+                    continue
+                if file.first >= lowest_key:
+                    # Neither it nor a later file can come first, so none needs a search.
+                    end = file.first
+                    break
+                for first, after in reader.deleted:
+                    if after > start:
+                        end = min(end, first)
+                key = _first_key(reader, start, end)
+                if key < lowest_key:
+                    lowest, lowest_key, key = reader, key, lowest_key
+                end = min(end, key)
+        except (OSError, ValueError) as error:
+            self.note_failure(error)
+            return None
+        if lowest is None or lowest_key >= end:
+            return None
+        self.stretches += 1
+        return Stretch(self, lowest, start, end)
+
+    def _list_files(self) -> bool:
+        """List them in the order of their first keys, unless that costs more than it has lately saved."""
+        self._refused += 1
+        if self._refused * limits.FILES_LISTED_PER_SCAN < len(self._files):
+            return False
+        known = {file.path: file for file in self._files}
+        self._files = []
+        for file in sorted(self._columns[DATA].live_files(), key=itemgetter("start_key")):
+            path = self._folder + file["name"]
+            self._files.append(
+                known.get(path) or ListedFile(path, file["size"], file["start_key"], file["end_key"])
+            )
+        self.is_outdated, self._refused = False, 0
+        return True
+
+
+def _first_key(reader: FileReader, start: bytes, end: bytes) -> bytes:
+    """Return the key of a file's first entry in [start, end), or ``end``."""
+    for key, _ in pairs_in(map(itemgetter(0), reader.blocks(start)), start, end, True):
+        return key
+    return end

@@ -1,0 +1,98 @@
+"""Remembers where the memtables of DATA may have entries, which the engine doesn't tell.
+
+Each table has a *hull*: the first and the last key that were written. In PostgreSQL's table each space has one. A
+generation of hulls is forgotten once the memtables have no more entries than were written after it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.storage.records.key_values import SPACE_BYTES
+
+_TABLE_BYTES: Final = 4
+_AFTER_ALL: Final = b"\xff" * (_TABLE_BYTES + 1)
+
+
+class Hull:
+    __slots__ = ("first", "last")
+
+    def __init__(self, first: bytes, last: bytes) -> None:
+        self.first = first
+        self.last = last
+
+
+class Unflushed:
+    """Those of one store, which covers keys before the engine gets them.
+
+    Attributes:
+        entries: what the engine has taken. The store counts them, and may count too few.
+        divided: the prefix of PostgreSQL's table.
+    """
+
+    __slots__ = ("_closed_entries", "_last", "_newer", "_older", "divided", "entries")
+
+    def __init__(self) -> None:
+        self.entries = 0
+        self.divided = b""
+        self._closed_entries = 0
+        self._newer: dict[bytes, Hull] = {}
+        # The engine may have replayed its log.
+        self._older = {b"": Hull(b"", _AFTER_ALL)}
+        self._last: Hull | None = None
+
+    def cover(self, keys: Iterable[bytes]) -> None:
+        for key in keys:
+            hull = self._last
+            if hull is None or key > hull.last or key < hull.first:
+                self.cover_span(key, key)
+
+    def cover_ascending(self, keys: list[bytes]) -> None:
+        if keys and self._group_of(keys[0]) == self._group_of(keys[-1]):
+            self.cover_span(keys[0], keys[-1])
+        else:
+            self.cover(keys)
+
+    def cover_span(self, first: bytes, last: bytes) -> None:
+        group = self._group_of(first)
+        if len(self._newer) >= limits.UNFLUSHED_SPACES_MAX and group not in self._newer:
+            group = first[:_TABLE_BYTES]
+        hull = self._newer.get(group)
+        if hull is None:
+            hull = self._newer[group] = Hull(first, last)
+        if first < hull.first:
+            hull.first = first
+        if last > hull.last:
+            hull.last = last
+        self._last = hull
+
+    def _group_of(self, key: bytes) -> bytes:
+        table = key[:_TABLE_BYTES]
+        if table != self.divided:
+            return table
+        # A position has a byte of its own, and escapes each zero with another.
+        end = _TABLE_BYTES + 1
+        for _ in range(SPACE_BYTES):
+            end += 2 if end < len(key) and key[end] == 0 else 1
+        return key[:end]
+
+    def first_in(self, start: bytes, end: bytes) -> bytes:
+        """Return the first key of [start, end) that may be unflushed, or ``end``."""
+        for hulls in (self._older, self._newer):
+            for hull in hulls.values():
+                if hull.last >= start and hull.first < end:
+                    end = max(hull.first, start)
+        return end
+
+    def forget_flushed(self, entries_in_memory: int) -> bool:
+        """Return whether any hull has gone."""
+        has_gone = False
+        while (self._older or self._newer) and (
+            not self._older or entries_in_memory <= self.entries - self._closed_entries
+        ):
+            has_gone = has_gone or bool(self._older)
+            self._older, self._newer, self._last = self._newer, {}, None
+            self._closed_entries = self.entries
+        return has_gone
