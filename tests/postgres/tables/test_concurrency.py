@@ -7,6 +7,7 @@ from typing import Any
 
 import psycopg2
 import pytest
+from tests.postgres.differential.comparison import assert_same
 from tests.postgres.tables.sessions import PATIENCE_S, blocked, outcome, requests_of, run
 
 
@@ -80,6 +81,46 @@ def test_workers_skip_each_others_rows_without_requests_and_only_while_they_are_
     assert run(two, f"BEGIN; {take(1)}") == [(2,)]
     run(one, "COMMIT")
     assert run(one, take(2)) == [(1,), (3,)]
+
+
+WORKER = "B> BEGIN; SELECT id FROM q WHERE id = {0} FOR UPDATE SKIP LOCKED;".format
+OLD_WORKERS = f"""
+    CREATE TABLE q (id int, part int, PRIMARY KEY (id, part)) PARTITION BY LIST (part);
+        CREATE TABLE q0 PARTITION OF q FOR VALUES IN (0); CREATE TABLE q1 PARTITION OF q DEFAULT;
+        INSERT INTO q SELECT generate_series(1, 9), 0
+    BEGIN; DECLARE c CURSOR FOR SELECT id FROM q ORDER BY id FOR UPDATE SKIP LOCKED; FETCH c
+    {WORKER(2)} DELETE FROM q WHERE id = 2; COMMIT
+    {WORKER(3)} DELETE FROM q WHERE id = 3; ROLLBACK
+    {WORKER(4)} DELETE FROM q WHERE id = 4; INSERT INTO q VALUES (4, 0); COMMIT
+    {WORKER(5)} SAVEPOINT s; DELETE FROM q WHERE id = 5; ROLLBACK TO s; COMMIT
+    B> BEGIN; SAVEPOINT s; DELETE FROM q WHERE id IN (SELECT id FROM q WHERE id = 6 FOR UPDATE SKIP LOCKED)
+    B> ROLLBACK TO s; COMMIT
+    {WORKER(7)} COMMIT
+    {WORKER(8)} UPDATE q SET part = 1 WHERE id = 8; COMMIT
+    FETCH 4 FROM c
+    FETCH c
+    ROLLBACK
+    BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE q0
+    {WORKER(1)} DELETE FROM q WHERE id = 1; COMMIT
+    SELECT id FROM q ORDER BY id LIMIT 1 FOR UPDATE SKIP LOCKED
+"""
+
+
+def test_a_worker_with_an_old_moment_meets_the_deletes_of_others_as_on_postgresql(url, plain_url):
+    assert [step.error for step in assert_same(url, plain_url, OLD_WORKERS) if step.error] == ["40001"] * 2
+
+
+def test_a_worker_asks_for_no_row_that_another_has_deleted_since_its_moment(pair):
+    one, two = pair
+    take = "SELECT id FROM t ORDER BY id LIMIT {} FOR UPDATE SKIP LOCKED".format
+    run(one, "INSERT INTO t SELECT generate_series(3, 50)")
+    run(one, f"BEGIN; DELETE FROM t WHERE id IN ({take(40)}); SELECT pg_advisory_xact_lock(1)")
+    late = "SELECT id FROM t WHERE (SELECT pg_advisory_xact_lock(1)) IS NOT NULL ORDER BY id LIMIT 1"
+    waiting = blocked(two, f"EXPLAIN (ANALYZE, FORMAT JSON) {late} FOR UPDATE SKIP LOCKED", one)
+    run(one, "COMMIT")
+    [([report],)] = waiting.result(PATIENCE_S)
+    assert report["Plan"]["Plans"][-1]["Plans"][-1]["Actual Rows"] == 41
+    assert report["Store Requests"] - report["Execution Time"] / 100 < 10
 
 
 def test_a_wait_can_be_avoided_or_ended_and_a_rollback_unlocks(pair):

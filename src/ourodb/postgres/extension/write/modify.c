@@ -233,6 +233,7 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
     if (result == TM_Ok) {
         move_away(table, as_marked(row), changes_partition ? ROW_CHANGED_PARTITION : ROW_WAS_DELETED, (Row){0},
                   command);
+        if (!changes_partition) taken_rows_note_delete(table, row);
         entries_delete(table, row, command);
         long_values_give_up(table, row.value);
         last_to_end_a_row = MyProc->vxid.lxid;
@@ -302,8 +303,8 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
     if (!current_statement->is_locked_ahead || !item_is_held(buffer_find(attempt.row.key), mode)) claims_settle();
     Row asked = attempt.row;
-    bool is_taken = policy == LockWaitSkip && !taken_rows_add(table, asked, mode);
-    TM_Result result = is_taken ? TM_WouldBlock : take(&attempt, ctid, failure);
+    TM_Result result = policy == LockWaitSkip ? taken_rows_add(table, asked, mode) : TM_Ok;
+    if (result == TM_Ok) result = take(&attempt, ctid, failure);
     if (result != TM_Ok && policy == LockWaitSkip) taken_rows_remove(asked);
     if (result == TM_WouldBlock && policy == LockWaitError)
         ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE),

@@ -1,7 +1,8 @@
 /* Keeps the rows that SKIP LOCKED has taken in a small table of shared memory.
  *
  * A note counts while its subtransaction runs, as PostgreSQL's own mark in a row does. It may be overwritten at any
- * time, since the range's leader still decides who gets the lock.
+ * time, since the range's leader still decides who gets the lock. After a delete it also answers the workers whose
+ * moment is older than that commit.
  */
 
 #include "taken_rows.h"
@@ -9,10 +10,12 @@
 #include "../base/shared_memory.h"
 #include "../transaction/buffer.h"
 
+#include "access/transam.h"
 #include "access/xact.h"
 #include "storage/procarray.h"
 #include "storage/spin.h"
 #include "utils/rel.h"
+#include "utils/snapmgr.h"
 
 /* PostgreSQL can't judge a transaction id that is about to wrap. */
 enum { PLACES = BOUND(4096, 4), XID_AGE_MAX = 1 << 30 };
@@ -22,12 +25,15 @@ typedef struct {
     LockTupleMode mode;
     uint64 version;
     uint64 taker; /* A FullTransactionId; 0: none. */
+    bool is_deleted;
 } Note;
 
 static struct Place {
     slock_t lock;
     Note note;
 } *places;
+
+static uint64 last_taker;
 
 void taken_rows_init(void) {
     places = shared_memory(PLACES * sizeof *places);
@@ -44,20 +50,37 @@ static Note exchange(Note note, uint64 taker) {
     return there;
 }
 
-/* Whatever refuses the other's request would refuse one of the same mode, or a stronger one. */
-static bool keeps_out(Note other, Note own) {
-    return other.version == own.version && RelFileLocatorEquals(other.table, own.table) && other.mode <= own.mode &&
-           other.taker + XID_AGE_MAX > own.taker && TransactionIdIsInProgress((TransactionId)other.taker);
+static Note own_note(Relation table, Row row, LockTupleMode mode) {
+    return (Note){table->rd_locator, mode, row_head(row.value).version, GetCurrentFullTransactionId().value};
 }
 
-bool taken_rows_add(Relation table, Row row, LockTupleMode mode) {
-    if (mode < LockTupleNoKeyExclusive || buffer_find(row.key) || space_is_private(buffer_space(row.key))) return true;
-    Note own = {table->rd_locator, mode, row_head(row.value).version, GetCurrentFullTransactionId().value};
+/* Whatever refuses the other's request would refuse one of the same mode, or a stronger one. */
+static TM_Result judge(Note other, Note own) {
+    TransactionId taker = (TransactionId)other.taker;
+    if (other.version != own.version || !RelFileLocatorEquals(other.table, own.table) ||
+        other.taker + XID_AGE_MAX <= own.taker || TransactionIdIsCurrentTransactionId(taker))
+        return TM_Ok;
+    if (TransactionIdIsInProgress(taker)) return other.mode <= own.mode ? TM_WouldBlock : TM_Ok;
+    /* PostgreSQL may have forgotten the outcome of a transaction that ended before all our snapshots. */
+    if (!other.is_deleted || TransactionIdPrecedes(taker, TransactionXmin)) return TM_Ok;
+    return TransactionIdDidCommit(taker) ? TM_Deleted : TM_Ok;
+}
+
+TM_Result taken_rows_add(Relation table, Row row, LockTupleMode mode) {
+    if (mode < LockTupleNoKeyExclusive || buffer_find(row.key) || space_is_private(buffer_space(row.key))) return TM_Ok;
+    Note own = own_note(table, row, mode);
+    last_taker = own.taker;
     Note other = exchange(own, 0);
-    if (other.taker == 0) return true;
-    if (keeps_out(other, own) && !TransactionIdIsCurrentTransactionId((TransactionId)other.taker)) return false;
-    exchange(own, other.taker);
-    return true;
+    TM_Result result = other.taker == 0 ? TM_Ok : judge(other, own);
+    if (other.taker != 0 && result == TM_Ok) exchange(own, other.taker);
+    return result;
+}
+
+void taken_rows_note_delete(Relation table, Row row) {
+    if (last_taker != GetCurrentFullTransactionIdIfAny().value) return;
+    Note own = own_note(table, row, LockTupleExclusive);
+    own.is_deleted = true;
+    exchange(own, own.taker);
 }
 
 void taken_rows_remove(Row row) {

@@ -4,12 +4,17 @@
 
 #include "../format/rows.h"
 
-#include "nodes/lockoptions.h"
+#include "access/tableam.h"
 
 void taken_rows_init(void);
 
-/* Before the request. False: another transaction holds this version of the row, or is asking for it. */
-bool taken_rows_add(Relation table, Row row, LockTupleMode mode);
+/* Before the request. TM_WouldBlock: another transaction holds this version of the row, or is asking for it. TM_Deleted:
+ * that one has deleted it, and committed.
+ */
+TM_Result taken_rows_add(Relation table, Row row, LockTupleMode mode);
+
+/* After the delete of any row. */
+void taken_rows_note_delete(Relation table, Row row);
 
 /* After a request that hasn't got the lock. */
 void taken_rows_remove(Row row);
