@@ -205,6 +205,16 @@ def test_the_engine_reports_a_damaged_block(store: RocksStore, share: float) -> 
     assert store.damaged == 1
 
 
+@pytest.mark.parametrize("at", range(1, 54, 4))
+def test_the_engine_reads_a_file_whose_footer_has_since_rotted(store: RocksStore, at: int) -> None:
+    file = stored(store, range(9))
+    with file.open("r+b") as opened_file:
+        opened_file.seek(-at, 2)
+        opened_file.write(b"\xff" * min(at, 8))
+    is_padding = 20 < at < 49
+    assert stretches_of(store) <= is_padding
+
+
 def test_the_engine_reads_a_file_of_another_form(store: RocksStore) -> None:
     writer = SstFileWriter(Options(raw_mode=True))
     writer.open(str(store.path / "other"))

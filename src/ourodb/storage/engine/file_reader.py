@@ -44,10 +44,11 @@ class FileReader:
         deleted: the spans [start, end) that the file deletes.
     """
 
-    __slots__ = ("_index", "_path", "deleted", "family")
+    __slots__ = ("_index", "_path", "_size", "deleted", "family")
 
     def __init__(self, path: str, size: int) -> None:
         self._path = path
+        self._size = size
         footer = self._read(size - _FOOTER_BYTES, _FOOTER_BYTES)
         if not footer.endswith(_FOOTER_END) or footer[0] != _XXH3:
             raise ValueError("the file has another format")
@@ -79,6 +80,9 @@ class FileReader:
 
     def _block(self, handle: Handle) -> bytes:
         offset, size = handle
+        if offset + size > self._size:
+            # The footer has no checksum.
+            raise ValueError("a block lies outside its file")
         return block_at(self._read(offset, size + SEAL_BYTES), 0, size)
 
     def _read(self, offset: int, size: int) -> bytes:

@@ -52,10 +52,9 @@ class Stretch:
         end: where the scan goes on once ``pairs`` has ended; it falls back if a block can't be read.
     """
 
-    __slots__ = ("_reader", "_scans", "_start", "end")
+    __slots__ = ("_reader", "_start", "end")
 
-    def __init__(self, scans: FileScans, reader: FileReader, start: bytes, end: bytes) -> None:
-        self._scans = scans
+    def __init__(self, reader: FileReader, start: bytes, end: bytes) -> None:
         self._reader = reader
         self._start = start
         self.end = end
@@ -69,8 +68,7 @@ class Stretch:
             for block, bound in self._reader.blocks(self._start):
                 yield block
                 last_bound = bound
-        except (OSError, ValueError) as error:
-            self._scans.note_failure(error)
+        except (OSError, ValueError):
             self.end = self._start if last_bound is None else min(last_bound + b"\x00", self.end)
 
 
@@ -95,10 +93,6 @@ class FileScans:
 
     def forget_flushed(self) -> None:
         if self.unflushed.forget_flushed(inventory.entries_in_memory(self._columns[DATA])):
-            self.is_outdated = True
-
-    def note_failure(self, error: Exception) -> None:
-        if isinstance(error, FileNotFoundError):
             self.is_outdated = True
 
     def stretch(self, start: bytes, end: bytes) -> Stretch | None:
@@ -129,12 +123,12 @@ class FileScans:
                     lowest, lowest_key, key = reader, key, lowest_key
                 end = min(end, key)
         except (OSError, ValueError) as error:
-            self.note_failure(error)
+            self.is_outdated = isinstance(error, FileNotFoundError)
             return None
         if lowest is None or lowest_key >= end:
             return None
         self.stretches += 1
-        return Stretch(self, lowest, start, end)
+        return Stretch(lowest, start, end)
 
     def _list_files(self) -> bool:
         """List them in the order of their first keys, unless that costs more than it has lately saved."""
