@@ -76,9 +76,10 @@ TM_Result taken_rows_add(Relation table, Row row, LockTupleMode mode) {
     return result;
 }
 
+/* A delete keeps out the weakest mode that gets a note. */
 void taken_rows_note_delete(Relation table, Row row) {
     if (last_taker != GetCurrentFullTransactionIdIfAny().value) return;
-    Note own = own_note(table, row, LockTupleExclusive);
+    Note own = own_note(table, row, LockTupleNoKeyExclusive);
     own.is_deleted = true;
     exchange(own, own.taker);
 }
