@@ -156,7 +156,7 @@ MISTAKES = (
         "run_takes_any_row",
         schedules.old_snapshot_passes_a_later_row,
         MAP,
-        "!is_known(row, false, read->moment)",
+        "!is_known(row, false, moment)",
         NEVER,
     ),
     Mistake(
@@ -180,7 +180,7 @@ MISTAKES = (
         "hole->gap_time = Max",
         SKIPPED,
     ),
-    Mistake("run_passes_holes", schedules.phantom, MAP, "!is_known(next, true, read->moment)", NEVER),
+    Mistake("run_passes_holes", schedules.phantom, MAP, "!is_known(next, true, moment)", NEVER),
     Mistake(
         "neighbours_ignore_bulletins",
         schedules.neighbours_during_a_flight,

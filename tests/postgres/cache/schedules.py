@@ -26,6 +26,12 @@ def fill_first_page(backend: Backend) -> None:
     finish(backend.get(*(key(0) + bytes([at]) for at in range(12))))
 
 
+def put_a_in_a_run(backend: Backend) -> None:
+    """Store rows before A. A scan takes its first ones singly, while it makes room for more."""
+    for state in backend.store.states:
+        state.update({key(0) + bytes([at]): OLD for at in range(1, 6)})
+
+
 def ask_for_neighbours(backend: Backend, moment: int) -> None:
     """Miss keys before the rows, until a request has asked for what follows them."""
     for at in range(20):
@@ -139,11 +145,13 @@ def old_snapshot_meets_a_later_row(writer: Backend, reader: Backend, _: Backend)
 
 
 def old_snapshot_passes_a_later_row(writer: Backend, reader: Backend, _: Backend) -> None:
+    put_a_in_a_run(reader)
     finish(reader.scan(TABLE))
     finish(reader.scan(TABLE, moment=finish(writer.commit({A: NEW})) - 1))
 
 
 def phantom(writer: Backend, reader: Backend, _: Backend) -> None:
+    put_a_in_a_run(reader)
     finish(reader.scan(TABLE))
     finish(writer.commit({B + TOO_LONG: NEW}))
     finish(reader.scan(TABLE))

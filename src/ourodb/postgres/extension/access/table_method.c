@@ -74,7 +74,7 @@ static void start_scan(TableScanDesc scan) {
     if (scan->rs_flags & SO_TYPE_SEQSCAN) pgstat_count_heap_scan(scan->rs_rd);
 }
 
-static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot *slot) {
+static pg_noinline bool find_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot *slot) {
     Cursor *cursor = ((TableScan *)scan)->cursor;
     if (!cursor->view.moment) start_scan(scan);
     if (!cursor_step(cursor, direction)) {
@@ -83,6 +83,14 @@ static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot
     }
     show_current(cursor, slot);
     if (scan->rs_flags & SO_TYPE_SEQSCAN) pgstat_count_heap_getnext(scan->rs_rd);
+    return true;
+}
+
+static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot *slot) {
+    PgStat_TableStatus *status = scan->rs_rd->pgstat_info;
+    if (!cursor_lend_next(((TableScan *)scan)->cursor, direction, slot)) return find_row(scan, direction, slot);
+    /* The first row has made the status, if PostgreSQL counts. */
+    if (status && scan->rs_flags & SO_TYPE_SEQSCAN) status->counts.tuples_returned++;
     return true;
 }
 

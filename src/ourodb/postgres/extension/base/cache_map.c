@@ -8,6 +8,8 @@
 
 #include "cache_pages.h"
 
+#include "port/pg_bitutils.h"
+
 enum { COPY_BYTES_MAX = 8192, AHEAD_SLOTS = 12 };
 
 struct Map {
@@ -92,20 +94,33 @@ static inline void *grown(void *items, int count, Size item_bytes) {
     return count > 0 ? repalloc(items, 2 * count * item_bytes) : palloc(item_bytes);
 }
 
+static inline int bytes_of_copy(const MapEntry *entry) {
+    return MAXALIGN(entry->key_length) + MAXALIGN(entry->value_length);
+}
+
 /* The value is aligned, so that a plan can read its tuple in place. */
-static inline void copy_row(MapRead *read, const MapEntry *entry) {
-    int bytes = MAXALIGN(entry->key_length) + MAXALIGN(entry->value_length);
+static inline void copy_to(char *chunk, Pair *pair, const MapEntry *entry) {
+    char *value = chunk + MAXALIGN(entry->key_length);
+    *pair = (Pair){{value - entry->key_length, entry->key_length}, {value, entry->value_length}};
+    memcpy(value - entry->key_length, entry->bytes, entry->key_length + entry->value_length);
+}
+
+static void note_copies(MapRead *read, int count, int bytes) {
+    read->count += count;
+    read->chunk += bytes;
+    read->chunk_room -= bytes;
+    read->copied_bytes += bytes;
+}
+
+static void copy_row(MapRead *read, const MapEntry *entry) {
+    int bytes = bytes_of_copy(entry);
     if (read->chunk_room < bytes) {
         read->chunk_room = Max(bytes, (int)Min(2 * read->copied_bytes, COPY_BYTES_MAX));
         read->chunk = palloc(read->chunk_room);
     }
-    char *copy = read->chunk + MAXALIGN(entry->key_length) - entry->key_length;
-    memcpy(copy, entry->bytes, entry->key_length + entry->value_length);
-    read->chunk += bytes;
-    read->chunk_room -= bytes;
-    read->copied_bytes += bytes;
     read->pairs = grown(read->pairs, read->count, sizeof(Pair));
-    read->pairs[read->count++] = (Pair){{copy, entry->key_length}, {copy + entry->key_length, entry->value_length}};
+    copy_to(read->chunk, &read->pairs[read->count], entry);
+    note_copies(read, 1, bytes);
 }
 
 static void add_hole(MapRead *read, Bytes from, Bytes to) {
@@ -126,21 +141,33 @@ static Bytes edge_of(Map *map, const MapRead *read, Part part) {
     return start_of(map, read->is_backward ? next_part(map, part) : part);
 }
 
-/* The short way through a page: from a known gap, takes the rows that lead to further known gaps. Returns the last gap. */
-static MapPlace copy_run(Map *map, MapRead *read, MapPlace gap, Part last) {
+/* The short way through a page: from a known gap, takes the rows that lead to further known gaps, as far as the read has
+ * room for them. Returns the last gap.
+ */
+static pg_attribute_always_inline MapPlace copy_run(Map *map, MapRead *read, MapPlace gap, Part last, int step) {
+    if (read->count == 0) return gap;
     MapPage *page = pages_at(&map->pages, gap.page);
-    int step = read->is_backward ? -1 : 1;
-    int end = read->is_backward ? 0 : page->count - 1;
-    if (last.place.page == gap.page) end = last.place.slot - (!read->is_backward && !last.is_gap);
-    for (; gap.slot != end && read->count + 1 < read->count_max && read->copied_bytes < CACHE_READ_BYTES_MAX;
-         gap.slot += step) {
-        if (abs(end - gap.slot) >= AHEAD_SLOTS) entry_prefetch(page_entry(page, gap.slot + step * AHEAD_SLOTS));
-        MapEntry *next = page_entry(page, gap.slot + step);
-        MapEntry *row = read->is_backward ? page_entry(page, gap.slot) : next;
-        if (row->value_length == 0 || !is_known(row, false, read->moment) || !is_known(next, true, read->moment)) break;
-        copy_row(read, row);
+    int end = step < 0 ? 0 : page->count - 1;
+    if (last.place.page == gap.page) end = last.place.slot - (step > 0 && !last.is_gap);
+    int most = Min(abs(end - gap.slot), Min((int)pg_nextpower2_32(read->count), read->count_max - 1) - read->count);
+    const uint16 *offset = &page->offsets[gap.slot];
+    const uint16 *prefetch_end = &page->offsets[step < 0 ? AHEAD_SLOTS : Max(page->count - 1 - AHEAD_SLOTS, 0)];
+    uint64 moment = read->moment;
+    char *chunk = read->chunk, *chunk_end = chunk + read->chunk_room;
+    Pair *first = read->pairs + read->count, *pair = first;
+    for (Pair *pairs_end = first + Max(most, 0); pair < pairs_end; pair++, offset += step) {
+        if (step < 0 ? offset > prefetch_end : offset < prefetch_end)
+            entry_prefetch((MapEntry *)((char *)page + offset[step * AHEAD_SLOTS]));
+        const MapEntry *next = (MapEntry *)((char *)page + offset[step]);
+        const MapEntry *row = step < 0 ? (MapEntry *)((char *)page + *offset) : next;
+        int bytes = bytes_of_copy(row);
+        if (row->value_length == 0 || !is_known(row, false, moment) || !is_known(next, true, moment)) break;
+        if (bytes > chunk_end - chunk) break;
+        copy_to(chunk, pair, row);
+        chunk += bytes;
     }
-    return gap;
+    note_copies(read, pair - first, chunk - read->chunk);
+    return (MapPlace){gap.page, gap.slot + step * (pair - first)};
 }
 
 /* A hole ends only at a known gap, since the store reads a further row for less than a further span. */
@@ -161,7 +188,8 @@ void map_read(Map *map, MapRead *read, Span *span) {
             if (hole.data) add_hole(read, hole, edge_of(map, read, part));
             hole = NO_BYTES;
             if (used_page != part.place.page) note_use(pages_at(&map->pages, used_page = part.place.page));
-            if (part.is_gap) part.place = copy_run(map, read, part.place, last);
+            if (part.is_gap && read->is_backward) part.place = copy_run(map, read, part.place, last, -1);
+            else if (part.is_gap) part.place = copy_run(map, read, part.place, last, 1);
             else if (entry->value_length > 0) copy_row(read, entry);
             else read->idle_count += is_idle(entry, read->moment);
         }

@@ -235,11 +235,14 @@ static pg_noinline const Row *find_next(Cursor *cursor, ScanDirection direction)
     return cursor->current;
 }
 
+static inline bool has_next_at_hand(const Cursor *cursor, ScanDirection direction) {
+    return direction == cursor->direction && cursor->position < cursor->fetched && !cursor->has_own_rows;
+}
+
 const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
     Assert(cursor->view.moment && !ScanDirectionIsNoMovement(direction));
-    bool is_at_hand = direction == cursor->direction && cursor->position < cursor->fetched && !cursor->has_own_rows &&
-                      cursor->rows[cursor->position].value.length > 0;
-    if (!is_at_hand) return find_next(cursor, direction);
+    if (!has_next_at_hand(cursor, direction) || cursor->rows[cursor->position].value.length == 0)
+        return find_next(cursor, direction);
     leave_row(cursor);
     return cursor->current = &cursor->rows[cursor->position++];
 }
@@ -255,19 +258,41 @@ void cursor_ctid(Cursor *cursor, ItemPointer ctid) {
     else borrowed_rows_set_one(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, ctid);
 }
 
+static inline HeapTupleHeader header_in_place(Bytes value) {
+    bool is_tuple =
+        PointerIsAligned(value.data, uint64) && value.length >= (int)(sizeof(RowHead) + SizeofHeapTupleHeader);
+    return is_tuple ? (HeapTupleHeader)(value.data + sizeof(RowHead)) : NULL;
+}
+
 bool cursor_lend(Cursor *cursor, TupleTableSlot *slot) {
     Bytes value = cursor->current->value;
-    if (cursor->plan.keeping != KEEP_NONE || !TTS_IS_HEAPTUPLE(slot)) return false;
-    if (!PointerIsAligned(value.data, uint64) || value.length < (int)(sizeof(RowHead) + SizeofHeapTupleHeader))
+    HeapTupleHeader header = header_in_place(value);
+    if (cursor->plan.keeping != KEEP_NONE || !TTS_IS_HEAPTUPLE(slot) || !header || needs_handles(cursor, value))
         return false;
-    HeapTupleHeader header = (HeapTupleHeader)(value.data + sizeof(RowHead));
-    if (needs_handles(cursor, value)) return false;
     HeapTuple tuple = &((HeapTupleTableSlot *)slot)->tupdata;
     cursor_ctid(cursor, &tuple->t_self);
-    tuple->t_len = value.length - sizeof(RowHead);
-    if (header->t_infomask & HEAP_HASEXTERNAL) tuple->t_len = row_tuple(value).length;
+    tuple->t_len = row_tuple(value).length;
     tuple->t_tableOid = RelationGetRelid(cursor->table);
     tuple->t_data = header;
     ExecStoreHeapTuple(tuple, slot, false);
+    return true;
+}
+
+/* It changes only the fields of slot and tuple in which two rows differ. */
+bool cursor_lend_next(Cursor *cursor, ScanDirection direction, TupleTableSlot *slot) {
+    HeapTupleTableSlot *heap = (HeapTupleTableSlot *)slot;
+    if (!has_next_at_hand(cursor, direction) || !cursor->current || !TTS_IS_HEAPTUPLE(slot)) return false;
+    if (heap->tuple != &heap->tupdata || (char *)heap->tupdata.t_data != cursor->current->value.data + sizeof(RowHead))
+        return false;
+    const Row *row = &cursor->rows[cursor->position];
+    HeapTupleHeader header = header_in_place(row->value);
+    if (!header || header->t_infomask & HEAP_HASEXTERNAL) return false;
+    cursor->current = row;
+    cursor->position++;
+    borrowed_rows_set_one(cursor->borrowed, slot->tts_tableOid, row, &slot->tts_tid);
+    heap->tupdata.t_self = slot->tts_tid;
+    heap->tupdata.t_len = row->value.length - sizeof(RowHead);
+    heap->tupdata.t_data = header;
+    heap->off = slot->tts_nvalid = 0;
     return true;
 }

@@ -85,6 +85,8 @@ void cursor_ctid(Cursor *cursor, ItemPointer ctid);
 
 /* Lets a slot point to the current row, until the next step. False: the slot needs a copy. */
 bool cursor_lend(Cursor *cursor, TupleTableSlot *slot);
+/* A step and a loan in one, if the slot has borrowed the current row, and the next is a usual one. False: it did nothing. */
+bool cursor_lend_next(Cursor *cursor, ScanDirection direction, TupleTableSlot *slot);
 
 void cursor_close(Cursor *cursor);
 
