@@ -119,6 +119,13 @@ LOADS: Final = {
         50_000,
         sql="CREATE TABLE t AS SELECT generate_series(1, 50000) n; SELECT sum(n) FROM t; DROP TABLE t",
     ),
+    "SQL: cold scans": Load(
+        "file_scans blocks.c",
+        READS,
+        30 * 100_000,
+        sql="SET ourodb.use_cache = off; CREATE TABLE IF NOT EXISTS t AS SELECT generate_series(1, 100000) n;"
+        + 30 * "SELECT sum(n) FROM t;",
+    ),
 }
 
 

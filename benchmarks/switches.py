@@ -54,6 +54,7 @@ PATCHES: Final = (
     Patch("row_cache", "storage/engine/rocks", "self._cache.offer(", "if ON: "),
     Patch("row_cache", "storage/engine/row_cache", "length and (length <="),
     Patch("slice_cache", "storage/rows", 'getattr(store, "scan_slice"', OR_NONE),
+    Patch("file_scans", "storage/engine/rocks", "self.reads_files and"),
     Patch("zlib_ng", "base/checksum", 'find_spec("zlib_ng")'),
 )
 
