@@ -123,8 +123,8 @@ LOADS: Final = {
         "file_scans blocks.c",
         READS,
         30 * 100_000,
-        sql="SET ourodb.use_cache = off; CREATE TABLE IF NOT EXISTS t AS SELECT generate_series(1, 100000) n;"
-        + 30 * "SELECT sum(n) FROM t;",
+        sql="SET ourodb.use_cache = off; SET client_min_messages = warning;"
+        "CREATE TABLE IF NOT EXISTS t AS SELECT generate_series(1, 100000) n;" + 30 * "SELECT sum(n) FROM t;",
     ),
 }
 
@@ -171,7 +171,8 @@ def measure_sql(load: Load, paths: Sequence[str], turns: int) -> dict[str, float
     seconds, rings = dict.fromkeys(["", *paths], 0.0), {}
     with ExitStack() as stack:
         for side in seconds:
-            with patch.dict(os.environ, {"PYTHONPATH": str(stack.enter_context(build_without(side)))}):
+            build = stack.enter_context(build_without(side))
+            with patch.dict(os.environ, {"PYTHONPATH": str(build), switches.VARIABLE: side}):
                 rings[side] = stack.enter_context(ourodb())
         for turn in range(turns + 1):
             for side, ring in rings.items():
