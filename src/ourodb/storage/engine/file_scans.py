@@ -1,4 +1,4 @@
-"""Lets a long scan read a data file itself, for a third of what the engine's iterator costs.
+"""Lets a long scan read a data file itself, for less than half of what the engine's iterator costs.
 
 The iterator merges all files and memtables, with three calls for each key. But most cold rows lie in *stretches* where
 only one file has entries. A stretch ends before any other file's next entry, any deleted range, any unflushed key
@@ -10,9 +10,10 @@ file ingested, as long as its files can be read.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from operator import itemgetter
 from pathlib import Path
+from time import perf_counter_ns
 from typing import Any, Final
 
 from ourodb.base import limits
@@ -95,7 +96,29 @@ class FileScans:
         if self.unflushed.forget_flushed(inventory.entries_in_memory(self._columns[DATA])):
             self.is_outdated = True
 
-    def stretch(self, start: bytes, end: bytes) -> Stretch | None:
+    def scan(
+        self,
+        spans: Iterable[tuple[bytes, bytes]],
+        by_engine: Callable[[bytes, bytes], Pairs],
+        count_seek: Callable[[int], None],
+    ) -> Iterator[Pairs]:
+        """Yield some stretches, and the engine's scans of the rest. ``count_seek`` gets a warm search's end."""
+        stretches_left = limits.FILE_STRETCHES_MAX
+        for span in spans:
+            start, end = span
+            while stretches_left and start < end:
+                warm_end_ns: int = perf_counter_ns() + limits.FILE_SEEK_NS
+                stretch = self._stretch(start, end)
+                count_seek(warm_end_ns)
+                if stretch is None:
+                    stretches_left = 0
+                else:
+                    yield stretch.pairs()
+                    start, stretches_left = stretch.end, stretches_left - 1
+            if start < end:
+                yield by_engine(start, end)
+
+    def _stretch(self, start: bytes, end: bytes) -> Stretch | None:
         """Return the stretch with which [start, end) begins, if any. It holds until the next write."""
         end = self.unflushed.first_in(start, end)
         if start >= end or (self.is_outdated and not self._list_files()):

@@ -6,7 +6,8 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Any, NamedTuple, Protocol
 
-from ourodb.storage.engine.families import DATA
+from ourodb.base import limits
+from ourodb.storage.engine.families import DATA, EXPIRY
 
 
 class Ascending(Protocol):
@@ -45,6 +46,21 @@ def compactions(columns: Sequence[Any]) -> Compactions:
     running = columns[DATA].property_int_value("rocksdb.num-running-compactions") or 0
     name = "rocksdb.estimate-pending-compaction-bytes"
     return Compactions(running, sum(column.property_int_value(name) or 0 for column in columns))
+
+
+def is_behind(columns: Sequence[Any], memtable_bytes: int) -> bool:
+    """Whether much waits for a flush or a compaction, in the families that bulk writes fill."""
+    for family, size in ((DATA, memtable_bytes), (EXPIRY, limits.SMALL_FAMILY_MEMTABLE_BYTES)):
+        column = columns[family]
+        number = column.property_int_value
+        is_last = number("rocksdb.num-immutable-mem-table") >= limits.MEMTABLES_MAX - 1
+        if (
+            (is_last and number("rocksdb.cur-size-active-mem-table") > size // 2)
+            or int(column.property_value("rocksdb.num-files-at-level0")) >= limits.LOAD_LEVEL0_FILES_MAX
+            or number("rocksdb.estimate-pending-compaction-bytes") > limits.LOAD_PENDING_BYTES_MAX
+        ):
+            return True
+    return False
 
 
 def files(data: Any) -> list[DataFile]:

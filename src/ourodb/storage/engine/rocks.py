@@ -36,10 +36,10 @@ import os
 import queue
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from itertools import chain
+from itertools import chain, starmap
 from pathlib import Path
 from typing import Any, Final, Protocol
 from weakref import WeakSet, ref
@@ -54,7 +54,7 @@ from ourodb.base.ports import LATER, DiskRoom, Later, Pairs, Scheduler, Timer, W
 from ourodb.errors import OuroError, Overloaded, StoreDamaged, StoreError, StoreReadOnly
 from ourodb.storage.engine import inventory, memtables
 from ourodb.storage.engine.backward import backward
-from ourodb.storage.engine.families import DATA, EXPIRY, FORMAT_KEY, METADATA, NAMES
+from ourodb.storage.engine.families import DATA, FORMAT_KEY, METADATA, NAMES
 from ourodb.storage.engine.file_scans import FileScans
 from ourodb.storage.engine.inventory import Ascending, Compactions, DataFile
 from ourodb.storage.engine.memory import overlaid
@@ -62,6 +62,7 @@ from ourodb.storage.engine.pairs import forward, put_each
 from ourodb.storage.engine.readers import OnRead, Readers
 from ourodb.storage.engine.reclaimer import ALL, Reclaimer
 from ourodb.storage.engine.reserve import Trouble, is_housekeeping, reserve_bytes, space_of
+from ourodb.storage.engine.rocks_batch import Keys, RocksBatch
 from ourodb.storage.engine.rocks_setup import (
     FULL_DISK,
     check_format,
@@ -88,30 +89,6 @@ class ThreadScheduler(Scheduler, Protocol):
     def from_thread(self, callback: Callable[[], None]) -> None:
         """Run the callback on the loop; safe from any thread."""
         ...
-
-
-class RocksBatch:
-    """Implements ``ports.Batch``: fills the engine's batch step by step, so that only its write is one piece."""
-
-    __slots__ = ("_batch", "_handles", "_store", "keys")
-
-    def __init__(self, store: RocksStore, handles: Sequence[Any]) -> None:
-        self._store = store
-        self._handles = handles
-        self._batch = WriteBatch(raw_mode=True)
-        self.keys: dict[tuple[int, bytes], None] = {}
-
-    def add(self, writes: Iterable[Write]) -> None:
-        put, delete, handles, keys = self._batch.put, self._batch.delete, self._handles, self.keys
-        for family, key, value in writes:
-            keys[family, key] = None
-            if value is None:
-                delete(key, handles[family])
-            else:
-                put(key, value, handles[family])
-
-    def write(self) -> None:
-        self._store.write_batch(self._batch, self.keys)
 
 
 class RocksStore:
@@ -321,20 +298,10 @@ class RocksStore:
 
     def scan_once(self, spans: Iterable[tuple[bytes, bytes]]) -> Iterator[Pairs]:
         """Scan ascending spans of DATA, part after part and before the next write; no cache keeps their blocks."""
-        stretches_left = limits.FILE_STRETCHES_MAX if self.reads_files and self._try_to_write() else 0
-        for span in spans:
-            start, end = span
-            while stretches_left and start < end:
-                started_ns: int = time.perf_counter_ns()
-                stretch = self.file_scans.stretch(start, end)
-                self._count_seek(started_ns + limits.FILE_SEEK_NS)
-                if stretch is None:
-                    stretches_left = 0
-                else:
-                    yield stretch.pairs()
-                    start, stretches_left = stretch.end, stretches_left - 1
-            if start < end:
-                yield self.scan(DATA, start, end, fills=False)
+        by_engine = partial(self.scan, DATA, fills=False)
+        if self.reads_files and self._try_to_write():
+            return self.file_scans.scan(spans, by_engine, self._count_seek)
+        return starmap(by_engine, spans)
 
     def scan_slice(self, start: bytes, end: bytes, reverse: bool, wanted: int) -> Pairs:
         """A ``ports.ScanSlice``."""
@@ -431,9 +398,9 @@ class RocksStore:
             self._sync_timer = self._scheduler.after(self._sync_period_ms, self._sync_on_time)
 
     def batch(self) -> RocksBatch:
-        return RocksBatch(self, self._handles)
+        return RocksBatch(self.write_batch, self._handles)
 
-    def write_batch(self, batch: WriteBatch, keys: Mapping[tuple[int, bytes], None]) -> None:
+    def write_batch(self, batch: WriteBatch, keys: Keys) -> None:
         """Write what was gathered over several passes; for ``RocksBatch``."""
         rows = [key for family, key in keys if family == DATA]
         self.unflushed.cover(rows)
@@ -556,17 +523,7 @@ class RocksStore:
     @property
     def is_behind(self) -> bool:
         """Whether bulk writes should wait for flushes and compactions, so that those of clients find room."""
-        for family, size in ((DATA, self._memtable_bytes), (EXPIRY, limits.SMALL_FAMILY_MEMTABLE_BYTES)):
-            column = self._columns[family]
-            number = column.property_int_value
-            is_last = number("rocksdb.num-immutable-mem-table") >= limits.MEMTABLES_MAX - 1
-            if (
-                (is_last and number("rocksdb.cur-size-active-mem-table") > size // 2)
-                or int(column.property_value("rocksdb.num-files-at-level0")) >= limits.LOAD_LEVEL0_FILES_MAX
-                or number("rocksdb.estimate-pending-compaction-bytes") > limits.LOAD_PENDING_BYTES_MAX
-            ):
-                return True
-        return False
+        return inventory.is_behind(self._columns, self._memtable_bytes)
 
     def delete_range(self, family: int, start: bytes, end: bytes) -> None:
         if start >= end:
