@@ -51,7 +51,7 @@ static Note exchange(Note note, uint64 taker) {
 }
 
 static Note own_note(Relation table, Row row, LockTupleMode mode) {
-    return (Note){table->rd_locator, mode, row_head(row.value).version, GetCurrentFullTransactionId().value};
+    return (Note){table->rd_locator, mode, row_head(row.value).version, GetCurrentFullTransactionId().value, false};
 }
 
 /* Whatever refuses the other's request would refuse one of the same mode, or a stronger one. */
