@@ -38,6 +38,7 @@ from ourodb.cli.removal import decommission, heal, remove
 from ourodb.cli.repair import repair, verify
 from ourodb.cli.restore.command import restore
 from ourodb.cli.ring import ring
+from ourodb.cli.servers import servers
 from ourodb.cli.snapshot import snapshot, snapshots
 from ourodb.cli.status import status
 from ourodb.cli.tables import tables
@@ -250,6 +251,7 @@ def down(
 application.command("start", help="The same as up.")(up)
 application.command("stop", help="The same as down.")(down)
 application.command()(install_postgres)
+application.command()(servers)
 application.command()(handover)
 
 

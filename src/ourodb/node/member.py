@@ -68,6 +68,7 @@ from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.change_server import ChangeServer
 from ourodb.replication.kv.gateway.context import SeatContext
 from ourodb.replication.kv.gateway.seat import Candidate
+from ourodb.replication.kv.replica.keeper import Keepers
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.read_server import SeatReadServer
 from ourodb.replication.latency import Latencies
@@ -231,13 +232,14 @@ class Member:
             random,
             lambda command, done: self._evaluator.compile(command, done),
         )
-        self.lock_server = LockServer(participants, notices, self.config.postgres_keys)
+        keepers = Keepers(writes.client.range_store, self.ports)
+        self.lock_server = LockServer(participants, notices, keepers, random, self.config.postgres_keys)
         write_server = WriteServer(
             participants, Branches(participants, notices), self.lock_server, self.replica
         )
         parallel = ParallelTransactions(participants, notices)
         self.transactions = Gateway(writes, partial(OlderTransaction, participants), parallel.run)
-        seat_reads = SeatReadServer(writes.client, self.replica, self.ports)
+        seat_reads = SeatReadServer(writes.client, self.replica, self.ports, keepers)
         self.open_transactions = SeatContext(writes.client, seat_reads, self.lock_server, self.ports.clock)
         self.seat = Candidate(self.ports, self.peers, self.metadata, self.open_transactions)
         self.serve(seat_reads, write_server, notices, OlderWrites(write_server, writes, self.rows))

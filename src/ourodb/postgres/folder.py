@@ -32,7 +32,7 @@ from ourodb.postgres.stored_names import (
     INITIAL_DATABASES,
     ROW_DELETED,
 )
-from ourodb.replication.kv.messages.protocol import LEVEL
+from ourodb.replication.kv.messages.protocol import HEAD_KEY, LEVEL, MOMENT, NEW
 
 FIRST_FORMAT: Final = 1
 FORMAT: Final = 2
@@ -109,7 +109,9 @@ def settings(library: Path, socket: Path, seat: int) -> dict[str, str]:
     }
 
 
-def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int) -> dict[str, str]:
+def prepare(
+    programs: Path, folder: Path, library: Path, socket: Path, seat: int, all_serve: bool = False
+) -> dict[str, str]:
     """Make ``folder`` ready for logins, and return its own settings. The caller runs as PostgreSQL's user.
 
     Raises:
@@ -120,11 +122,14 @@ def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int
     with closing(KeyClient(socket, seat)) as store:
         image = _image(store, programs, folder, options)
         has_release_5(store)
+        moment = store.ask(MOMENT).moment if all_serve else NEW
         databases = {
-            oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1))) for oid in database_names(store)
+            oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1), moment))
+            for oid in database_names(store, moment)
         }
+        own = _among_servers(store, moment) if all_serve else {}
         next_oid = int.from_bytes(store.get(OID_CEILING_KEY) or b"") or FIRST_USER_OID
-        first_xid = xids.take_block(store, seat)
+        first_xid = xids.take_block(store, seat, all_serve)
     folder.mkdir(mode=0o700)
     with zipfile.ZipFile(io.BytesIO(image)) as archive:
         archive.extractall(folder)
@@ -132,9 +137,19 @@ def prepare(programs: Path, folder: Path, library: Path, socket: Path, seat: int
     (folder / "postgresql.auto.conf").touch()
     (folder / "pg_ident.conf").touch()
     _set_counters(programs, folder, next_oid, first_xid)
-    own = {"ourodb.xid_ceiling": str(first_xid + xids.BLOCK)}
+    own["ourodb.xid_ceiling"] = str(first_xid + xids.BLOCK)
     _adopt(programs, folder, databases, options | own)
     return own
+
+
+def _among_servers(store: KeyClient, moment: int) -> dict[str, str]:
+    """Other servers go on with DDL. So this one copies all catalogs as of one moment, and then follows the log."""
+    entry = int.from_bytes(store.get(HEAD_KEY, moment) or b"")
+    return {
+        "ourodb.all_serve": "on",
+        "ourodb.catalog_moment": str(moment),
+        "ourodb.catalog_entry": str(entry),
+    }
 
 
 def _set_counters(programs: Path, folder: Path, next_oid: int, first_xid: int) -> None:
@@ -186,7 +201,9 @@ def _own_format(programs: Path) -> dict[str, object]:
 
 def _image(store: KeyClient, programs: Path, scratch: Path, options: Mapping[str, str]) -> bytes:
     own = _own_format(programs)
-    if stored := store.get(FORMAT_KEY):
+    # Of several first servers, one makes the image.
+    if stored := store.get(FORMAT_KEY) or store.lock(FORMAT_KEY):
+        store.commit({})
         check_format(json.loads(stored), own)
         return b"".join(piece for _, piece in store.scan(IMAGE_PREFIX, IMAGE_PREFIX + b"\xff"))
     image = _first_image(programs, scratch, options)
@@ -216,10 +233,10 @@ def _first_image(programs: Path, scratch: Path, options: Mapping[str, str]) -> b
     return image.getvalue()
 
 
-def database_names(store: KeyClient) -> dict[int, bytes]:
+def database_names(store: KeyClient, moment: int = NEW) -> dict[int, bytes]:
     """By their OIDs."""
     names = dict(INITIAL_DATABASES)
-    for key, row in store.scan(DATABASES_PREFIX, DATABASES_PREFIX + b"\xff" * 5):
+    for key, row in store.scan(DATABASES_PREFIX, DATABASES_PREFIX + b"\xff" * 5, moment):
         oid = int.from_bytes(key.removeprefix(DATABASES_PREFIX))
         if row == ROW_DELETED:
             del names[oid]

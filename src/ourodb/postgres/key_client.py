@@ -56,13 +56,16 @@ class KeyClient:
             if status != protocol.WAITING:
                 return Answer(status, flags, moment, found)
 
-    def get(self, key: bytes) -> bytes | None:
-        return self.ask(protocol.GET, [key], moment=protocol.NEWEST).cells[0]
+    def get(self, key: bytes, moment: int = protocol.NEWEST) -> bytes | None:
+        return self.ask(protocol.GET, [key], moment=moment).cells[0]
 
-    def scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+    def lock(self, key: bytes) -> bytes | None:
+        """Return its value, which no other client changes until the next ``commit``."""
+        return self.ask(protocol.LOCK, [key], mode=protocol.UPDATE, count=1).cells[0]
+
+    def scan(self, start: bytes, end: bytes, moment: int = protocol.NEW) -> Iterator[tuple[bytes, bytes]]:
         """The keys in [start, end) with their values, as of one moment."""
         first: bytes | None = start
-        moment = protocol.NEW
         while first is not None:
             _, flags, moment, cells = self.ask(protocol.SCAN, [first, end], count=SCAN_ROWS, moment=moment)
             first = cells.pop() if flags & protocol.MORE else None

@@ -32,6 +32,7 @@ class Launch(msgspec.Struct, frozen=True):
     settings: dict[str, str]
     password: str
     is_password_agreed: bool = False
+    all_serve: bool = False
 
 
 def become_postmaster(launch: Launch) -> NoReturn:
@@ -41,7 +42,9 @@ def become_postmaster(launch: Launch) -> NoReturn:
     os.umask(0o077)
     os.environ.clear()
     os.environ.update(launch.environment)
-    own = data_folder.prepare(programs, folder.data, folder.library, folder.socket, launch.seat)
+    own = data_folder.prepare(
+        programs, folder.data, folder.library, folder.socket, launch.seat, launch.all_serve
+    )
     program = str(programs / "postgres")
     arguments = ["-D", str(folder.data), *as_arguments(launch.settings | own)]
     warning = ""

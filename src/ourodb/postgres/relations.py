@@ -118,7 +118,7 @@ class Relations:
                 yield from self._weigh(ranges, scan)
             end()
 
-        clock, seat = SeatClock(context.clock.wall_us), node.view.seat.number
+        clock, seat = SeatClock(context.clock.wall_us), node.view.seat.number + node.view.all_serve
         ranges = SeatRanges(context.client, context.read_server, seat, clock, lambda _: end(TAKEN_OVER))
         node.slicer.add(surveying(), end)
         return ended

@@ -148,6 +148,7 @@ class Server:
 
     async def _run_watchdog(self, folder: RunFolder, on_ready: Callable[[], None]) -> None:
         launch = self._installation.prepare(folder, self.seat, is_password_agreed=self._is_password_agreed)
+        launch = msgspec.structs.replace(launch, all_serve=self.socket.gateway.servers is not None)
         self._renew_certificates(folder)
         await self.socket.listen(folder.socket)
         process = await self._start_watchdog()
@@ -164,7 +165,7 @@ class Server:
                 if line.startswith(watchdog.READY.encode()):
                     self.pid, self._reason = int(line.split()[1]), ""
                     self.warning = folder.read_warning()
-                    on_ready()
+                    self.socket.gateway.when_open(on_ready)
                 else:
                     last = line.decode().strip()
             # If the watchdog was killed, the postmaster has that pipe open until it has ended its backends.

@@ -98,19 +98,25 @@ def postgres_report(node: Member) -> dict[str, Any]:
     serving = next((one for one in found if one.state == SERVING), None)
     standbys = [str(one.id) for one in found if one.state == STANDBY]
     text = "PostgreSQL doesn't serve"
-    if serving is not None:
+    if serving is not None and node.view.all_serve:
+        more["load_balance_hosts"] = "random"
+        text = "PostgreSQL serves on " + ", ".join(
+            f"node {one.id} at {one.address}" for one in found if one.state == SERVING
+        )
+    elif serving is not None:
         others = (
             f"node {' or '.join(standbys)}"
             if standbys and not node.seat.obstacle_to_next
             else "no other node"
         )
         text = f"PostgreSQL serves on node {serving.id} at {serving.address}; {others} can take over"
-        if config.durability == "periodic":
-            text += f"; {NOT_DURABLE}"
+    if serving is not None and config.durability == "periodic":
+        text += f"; {NOT_DURABLE}"
     return {
         "postgres": {
             "url": postgres_url([one.address for one in found], **more),
             "node": None if serving is None else serving.id,
+            "all_serve": node.view.all_serve,
             "candidates": [one._asdict() for one in found],
             "text": text,
         }

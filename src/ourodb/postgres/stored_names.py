@@ -12,8 +12,8 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
-from ourodb.replication.kv.gateway.spaces import end_of
 from ourodb.replication.kv.gateway.weighing import Scanner
+from ourodb.replication.kv.messages.bulletins import end_of
 
 T = TypeVar("T")
 

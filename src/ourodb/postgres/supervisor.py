@@ -113,7 +113,7 @@ class Supervisor:
         socket = GatewaySocket(gateway, self._installation.account, self._passes)
         self._server = Server(
             self._installation,
-            self._node.view.seat.number,
+            gateway.seat,
             socket,
             self._activity,
             is_password_agreed=passwords_agree(self._node),
@@ -156,8 +156,10 @@ class Supervisor:
         self._passes.arm()
 
     def _defers(self) -> bool:
-        """Whether a vacant seat had better go to another node."""
+        """Whether a vacant seat had better go to another node, or while all serve to none."""
         node, me, first = self._node, self._node.peers.me, min(self._node.view.members)
+        if node.view.all_serve:
+            return is_leaving(node, me)
         if me in node.peers.slow or is_leaving(node, me) or self._troubles.given_up_for(node.peers.now_ms()):
             return bool(self._fit_heir())
         # A cluster's first server runs on its first node, which is localhost in a ring on one machine.
@@ -223,7 +225,9 @@ class Supervisor:
         return self._state if self._server is not None and self._server.seat == seat else STANDBY
 
     def _fit_heir(self) -> NodeId:
-        return NOBODY if self._node.seat.obstacle_to_next else best_heir(self._node, must_be_fit=True)
+        if self._node.view.all_serve or self._node.seat.obstacle_to_next:
+            return NOBODY
+        return best_heir(self._node, must_be_fit=True)
 
     def _note_crash(self, server: Server, reason: str) -> None:
         now_ms = self._node.peers.now_ms()
@@ -248,7 +252,10 @@ class Supervisor:
         asyncio.get_running_loop().call_later(limits.POSTGRES_BEAT_SECONDS, self._watch)
         node, me, now_ms = self._node, self._node.peers.me, self._node.peers.now_ms()
         self._troubles.note_speed(now_ms, is_slow=me in node.peers.slow)
-        if self._state in (STARTING, SERVING):
+        if node.view.all_serve:
+            if is_leaving(node, me) and self._state in (STARTING, SERVING):
+                self._hand_over(NOBODY, "its node leaves the cluster")
+        elif self._state in (STARTING, SERVING):
             if is_leaving(node, me) and not node.seat.obstacle_to_next:
                 if heir := best_heir(node, must_be_fit=False):
                     self._hand_over(heir, "its node leaves the cluster")

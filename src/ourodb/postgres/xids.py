@@ -15,6 +15,8 @@ CEILING_KEY: Final = (1).to_bytes(8) + b"xids"
 BLOCK: Final = 1 << 20
 """One file of PostgreSQL's commit log."""
 EPOCH: Final = 1 << 32
+APART: Final = 67 * BLOCK
+"""Many servers count on without further blocks, so each begins this far after the one before."""
 AFTER_FORMAT_1: Final = 1 << 30
 """The servers of 0.3.0 store no ceiling, and each counts from the image's id."""
 
@@ -25,11 +27,13 @@ UPDATE pg_database SET datfrozenxid = '{0}'
 """All rows of the image are frozen. Its old marks would seem to lie in the future, or call for a vacuum."""
 
 
-def take_block(store: KeyClient, seat: int) -> int:
+def take_block(store: KeyClient, seat: int, all_serve: bool = False) -> int:
     """Return the first id of a new server. Only the first server's begins an epoch: it goes on from the image's id."""
-    stored = store.get(CEILING_KEY)
+    stored = store.lock(CEILING_KEY)
     epoch, xid = divmod(AFTER_FORMAT_1 if stored is None else int.from_bytes(stored), EPOCH)
-    if epoch and not xid:
+    if all_serve:
+        xid = (xid + APART) % EPOCH or BLOCK
+    elif epoch and not xid:
         xid = BLOCK
     # A new epoch also passes the ids that a server has shown and not committed, and those after a restored backup.
     first = max(seat, epoch + 1) * EPOCH + xid

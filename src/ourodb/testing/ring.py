@@ -313,7 +313,7 @@ class Ring:
         return postgres_url([f"{one.address}:{self.postgres_port}" for one in nodes], database, login, **tls)
 
     def wait_for_postgres(self) -> RingNode:
-        """Wait until a PostgreSQL server takes logins, and return its node.
+        """Wait until a PostgreSQL server takes logins, or all if all nodes serve, and return its node.
 
         Raises:
             RingError: no node can start one, or it takes too long.
@@ -330,6 +330,8 @@ class Ring:
             awake = [node for node in self.nodes if node.is_running and not node.is_paused]
             reports = {node: node.status().get("postgres", {}) for node in awake}
             for node, report in reports.items():
+                if report.get("all_serve") and len(node.status("/servers")["serving"]) < len(awake):
+                    break
                 if report.get("pid"):
                     self._postgres_programs = Path(report["programs"])
                     with suppress(RingError):

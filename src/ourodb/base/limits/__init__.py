@@ -40,6 +40,7 @@ from ourodb.base.limits.requests import (
 )
 from ourodb.base.limits.row_locks import *  # noqa: F403
 from ourodb.base.limits.row_locks import DECIDING_PIECES_MAX, OPEN_PIECE_BYTES_MAX
+from ourodb.base.limits.servers import *  # noqa: F403
 
 # --- Restoring -------------------------------------------------------------------------------------------------
 

@@ -364,6 +364,12 @@ class LeaveSeat(_Command, frozen=True, tag="leave_seat"):
     number: int
 
 
+class ChooseServers(_Command, frozen=True, tag="choose_servers"):
+    """Lets all nodes have seats, or only one. A change ends all seats. Only from RELEASE_5 on."""
+
+    all_serve: bool
+
+
 class ChangeSchema(_Command, frozen=True, tag="change_schema"):
     """Changes the schema.
 
@@ -418,6 +424,7 @@ Command: TypeAlias = (
     | RestoreSeen
     | TakeSeat
     | LeaveSeat
+    | ChooseServers
     | ChangeSchema
     | ChangeAccess
 )
@@ -497,6 +504,8 @@ def summary(command: Command) -> str:
         return f"{tag} {command.restore}"
     if isinstance(command, TakeSeat):
         return f"{tag} {command.after + 1}: node {command.node}"
+    if isinstance(command, ChooseServers):
+        return f"{tag} {'all' if command.all_serve else 'one'}"
     if isinstance(command, LeaveSeat):
         return f"{tag} {command.number}"
     peer = command.member.peer if isinstance(command, AddMember) else command.peer

@@ -42,6 +42,7 @@ from ourodb.cluster.metadata.commands import (
     CancelRestore,
     ChangeAccess,
     ChangeSchema,
+    ChooseServers,
     Command,
     EndBackup,
     FinishMerge,
@@ -718,6 +719,7 @@ _CARRIERS: dict[type[Command], Callable[[ClusterView, Any], _Step]] = {
     ),
     TakeSeat: _take_seat,
     LeaveSeat: lambda view, command: (seat_rules.left(view, command), ()),
+    ChooseServers: lambda view, command: (seat_rules.chosen(view, command), ()),
     ChangeSchema: _change_schema,
     ChangeAccess: _change_access,
 }

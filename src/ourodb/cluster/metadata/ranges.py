@@ -23,7 +23,7 @@ from msgspec import structs
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.features import RELEASE_4
+from ourodb.cluster.gossip.features import RELEASE_4, RELEASE_5
 from ourodb.cluster.metadata.commands import ForceRanges, LeadRange, PlaceRanges, RangePlaced, SplitRange
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.raft.leadership import majority
@@ -36,7 +36,12 @@ from ourodb.cluster.topology.strategies import parts_of
 from ourodb.cql.schema.changes import AlterKeyspace, Change, CreateKeyspaceWithLeaders
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.model import KEY, Keyspace, Schema, with_entries
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import InvalidRequest
+from ourodb.storage.records.pieces import position_of
+
+KEEPERS_END: Final = position_of((5).to_bytes(8, "big"))
+"""All of PostgreSQL's statements need its keys up to here, which end with the catalog's log. So they share a range."""
 
 TOO_FEW_DECIDE: Final = (
     "too few copies of its rows of keyspace {} are up: it has leaders, and a range needs a majority to change"
@@ -266,6 +271,8 @@ def with_split(view: ClusterView, command: SplitRange) -> ClusterView:
         return replace(view, ranges=MappingProxyType({**view.ranges, found.id: kept}))
     if not found.has(command.at) or command.at == found.start:
         raise InvalidRequest(f"range {found.id} can't be split there: what would begin there isn't in it")
+    if found.keyspace == POSTGRES_KEYSPACE and command.at < KEEPERS_END and view.feature_level >= RELEASE_5:
+        raise InvalidRequest(f"range {found.id} can't be split there: PostgreSQL's own keys stay together")
     if len(view.ranges) >= limits.RANGES_MAX:
         raise InvalidRequest(f"Cannot have more than {limits.RANGES_MAX} ranges")
     sites, rule = view.sites(), view.schema.keyspaces[found.keyspace].rule_at(command.at)

@@ -1,19 +1,22 @@
-"""The part of the metadata state machine that gives out the seat, and creates its keyspace.
+"""The part of the metadata state machine that gives out the seats, and creates their keyspace.
 
-A node names the seat that it succeeds, so of several that ask at once one wins. The log ends a seat by itself in the
-entry that may take back what its gateway has heard: one that forces a range of the keyspace, or begins its restore.
-Stored keys have seat numbers in them, so a restore also lifts the number above the backup's.
+A node names the seat that it succeeds, so of several that ask at once one wins. While all serve, it succeeds only
+its own. The log ends a seat by itself in the entry that may take back what its gateway has heard: one that forces a
+range of the keyspace, or begins its restore. Stored keys have seat numbers in them, so a restore also lifts the
+number above the backup's.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
+from types import MappingProxyType
 from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.features import RELEASE_4
-from ourodb.cluster.metadata.commands import LeaveSeat, TakeSeat
+from ourodb.cluster.gossip.features import RELEASE_4, RELEASE_5
+from ourodb.cluster.metadata.commands import ChooseServers, LeaveSeat, TakeSeat
 from ourodb.cluster.metadata.seat_state import Seat
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import ColumnSpec, CreateKeyspaceWithLeaders, CreateTable
@@ -45,6 +48,7 @@ CREATIONS: Final = (
 )
 """What ``TakeSeat`` applies first. Every release has to apply the same."""
 
+UNFINISHED: Final = "the upgrade of all nodes to this version of OuroDB isn't finished; see ouro upgrade"
 ONLY_WHOLE: Final = (
     f"keyspace {POSTGRES_KEYSPACE} has PostgreSQL's data, and comes back only whole, from a backup, and under its own"
     " name: without --merge, --as and --table. For a part of it, restore it into another cluster and use pg_dump"
@@ -54,7 +58,7 @@ ONLY_WHOLE: Final = (
 def obstacle(view: ClusterView) -> str:
     """Why no node can take the seat now; empty if one can."""
     if view.feature_level < RELEASE_4:
-        return "the upgrade of all nodes to this version of OuroDB isn't finished; see ouro upgrade"
+        return UNFINISHED
     run = view.restores.run
     if run is not None and any(source.keyspace == POSTGRES_KEYSPACE for source in run.keyspaces):
         return f"keyspace {POSTGRES_KEYSPACE} is being restored"
@@ -69,34 +73,53 @@ def taken(view: ClusterView, command: TakeSeat) -> ClusterView:
     """
     if reason := obstacle(view):
         raise InvalidRequest(reason)
-    if command.after != view.seat.number or command.node not in view.members:
+    if command.after != view.seat_for(NodeId(command.node)).number or command.node not in view.members:
         raise InvalidRequest("another node has taken over, or the members have changed")
-    return replace(view, seat=Seat(command.after + 1, NodeId(command.node), view.epoch + 1, command.claim))
+    seat = Seat(view.seat.number + 1, NodeId(command.node), view.epoch + 1, command.claim)
+    if not view.all_serve:
+        return replace(view, seat=seat)
+    others = [each for each in view.seats.values() if each.node != seat.node]
+    return _with_seats(ended(view), [*others, seat])
+
+
+def _with_seats(view: ClusterView, seats: Iterable[Seat]) -> ClusterView:
+    return replace(view, seats=MappingProxyType({seat.number: seat for seat in seats}))
 
 
 def left(view: ClusterView, command: LeaveSeat) -> ClusterView:
-    """The view with a free seat; unchanged if that seat has ended already."""
+    """The view without a seat; unchanged if that has ended already."""
+    if command.number in view.seats:
+        return _with_seats(view, [seat for seat in view.seats.values() if seat.number != command.number])
     return ended(view) if view.seat.node and view.seat.number == command.number else view
 
 
+def chosen(view: ClusterView, command: ChooseServers) -> ClusterView:
+    """Raises ``InvalidRequest`` while an upgrade is unfinished."""
+    if view.feature_level < RELEASE_5:
+        raise InvalidRequest(UNFINISHED)
+    return view if view.all_serve == command.all_serve else replace(ended(view), all_serve=command.all_serve)
+
+
 def ended(view: ClusterView, above: int = 0) -> ClusterView:
-    """The view with a free seat, whose number is also higher than ``above``."""
-    return replace(view, seat=Seat(max(view.seat.number, above) + 1, epoch=view.epoch + 1))
+    """The view without any seat, and with a number that is also higher than ``above``."""
+    return _with_seats(replace(view, seat=Seat(max(view.seat.number, above) + 1, epoch=view.epoch + 1)), ())
 
 
 def followed(view: ClusterView) -> ClusterView:
-    """The view after any command: without its seat if the node is gone, or if the command has forced a range."""
-    seat = view.seat
-    if seat.node and (
-        seat.node not in view.members
-        or any(one.forced > seat.epoch and one.keyspace == POSTGRES_KEYSPACE for one in view.ranges.values())
-    ):
-        return ended(view)
+    """The view after any command: without the seats of nodes that are gone, and without any if it has forced a range."""
+    for seat in (view.seat, *view.seats.values()):
+        if seat.node and (seat.node not in view.members or _has_forced_since(view, seat.epoch)):
+            view = left(view, LeaveSeat(seat.number))
     return view
+
+
+def _has_forced_since(view: ClusterView, epoch: int) -> bool:
+    return any(one.forced > epoch and one.keyspace == POSTGRES_KEYSPACE for one in view.ranges.values())
 
 
 def recovered(view: ClusterView) -> ClusterView:
     """The view of a log that has abandoned its majority, whose lost entries may have given out seats."""
     if not view.seat.number:
         return view
-    return replace(view, seat=Seat(view.seat.number + limits.SEATS_UNKNOWN_MAX, epoch=view.epoch))
+    seat = Seat(view.seat.number + limits.SEATS_UNKNOWN_MAX, epoch=view.epoch)
+    return _with_seats(replace(view, seat=seat), ())

@@ -77,6 +77,8 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     restores: Restores | None = None
     backups: Backups | None = None
     seat: Seat | None = None
+    all_serve: bool = False
+    seats: list[Seat] = []
 
 
 # The hook is for the options of a replication, which are a read-only mapping.
@@ -102,6 +104,7 @@ def encode_view(view: ClusterView) -> bytes:
         access=_written_access(view.access) if view.access else None,
         backups=None if view.backups == Backups() else view.backups,
         seat=view.seat if view.seat.number else None,
+        seats=list(view.seats.values()),
     )
     return bytes([VERSION]) + zlib.compress(_encoder.encode(written), 1)
 
@@ -162,4 +165,5 @@ def decode_view(encoded: bytes) -> ClusterView:
         access=_read_access(read.access),
         backups=read.backups or Backups(),
         seat=read.seat or Seat(),
+        seats=MappingProxyType({seat.number: seat for seat in read.seats}),
     )

@@ -67,7 +67,9 @@ class ClusterView:
         histories: of the keyspaces with leaders, by name (``history``).
         access: roles and rights.
         backups: their schedule and their runs.
-        seat: the node that runs open transactions.
+        seat: the node that runs open transactions. While all serve it is free, and has the last number given.
+        all_serve: each node may have a seat of its own.
+        seats: those that stand then, by their numbers, ascending.
         feature_level: a level that all members have (``cluster.gossip.features``).
     """
 
@@ -98,6 +100,21 @@ class ClusterView:
     access: Access = field(default_factory=Access)
     backups: Backups = field(default_factory=Backups)
     seat: Seat = field(default_factory=Seat)
+    all_serve: bool = False
+    seats: Mapping[int, Seat] = field(default_factory=lambda: MappingProxyType({}))
+
+    def seat_stands(self, number: int) -> bool:
+        """If not, the seat has ended, or this view lags."""
+        return number in self.seats if self.all_serve else number == self.seat.number
+
+    def seat_has_ended(self, number: int) -> bool:
+        return number <= self.seat.number and not self.seat_stands(number)
+
+    def seat_for(self, node: NodeId) -> Seat:
+        """The seat that a node would succeed: the only one, or while all serve its own."""
+        if not self.all_serve:
+            return self.seat
+        return next((seat for seat in self.seats.values() if seat.node == node), Seat())
 
     def member_of_host(self, host_id: UUID) -> Member | None:
         """The member with this host id."""

@@ -171,7 +171,8 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
         at_us: the earliest time of the entry.
         xid_or_number: the place that ``holder_xid`` and ``undo_from`` share in the message.
         since, term: of a lock: the ``Range.since`` and the term of the only leader that may give it.
-        era: in which a majority has to confirm that leader; 0: in none.
+        era: in which a majority has to confirm that leader; 0: in none. Of the head's commit: that of its locks.
+        bulletin: of the head's commit, which takes its time without a tick.
     """
 
     step: int
@@ -188,6 +189,7 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     since: int = 0
     term: int = 0
     era: int = 0
+    bulletin: bytes = b""
 
     @property
     def holder_xid(self) -> int:

@@ -47,6 +47,10 @@ class Handover(Struct):
     node: NodeId | None = None
 
 
+class Servers(Struct):
+    all_serve: bool
+
+
 class Move(Struct, rename={"source": "from"}):
     range: int
     source: NodeId

@@ -1,5 +1,6 @@
 """What any member does for a handover of PostgreSQL: it passes an operator's request to the node that has the seat, and
-waits for that node before it stops itself. ``postgres.supervisor`` carries the handover out.
+waits for that node before it stops itself. ``postgres.supervisor`` carries the handover out. An operator's choice
+between one server and all goes to the metadata log.
 """
 
 from __future__ import annotations
@@ -12,11 +13,13 @@ from ourodb.backup.calls import Calls
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.state import POSTGRES_TROUBLES
+from ourodb.cluster.metadata.commands import ChooseServers
+from ourodb.cluster.metadata.seat_state import Seat
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 from ourodb.postgres.heirs import HAND_OVER, STATE
-from ourodb.postgres.status import DOWN, SERVING, STOPPING, candidates
+from ourodb.postgres.status import DOWN, FAILED, SERVING, STOPPING, candidates
 from ourodb.server.admin import bodies
 from ourodb.server.net.admin import answered
 
@@ -33,13 +36,17 @@ class Handovers:
     async def begin(self, asked: bodies.Handover) -> dict[str, Any]:
         """Respond once the handover has begun. ``server`` is the number of the one that ends."""
         holder = self._node.view.seat.node
+        if self._node.view.all_serve:
+            raise InvalidRequest(
+                "all nodes run PostgreSQL, so there is nothing to hand over; see ouro servers"
+            )
         if asked.node is not None and asked.node not in self._node.view.members:
             raise InvalidRequest(f"there is no node {asked.node}; ouro status shows them")
         if not self._node.peers.up.get(holder):
             raise InvalidRequest("no node runs PostgreSQL; see ouro status")
         if not self._takes_calls(holder):
             raise InvalidRequest(f"node {holder} has a version of OuroDB without handovers; upgrade it first")
-        heir, seat = await self._ask(HAND_OVER, asked.node or NOBODY, tuple[int, int])
+        heir, seat = await self._ask(holder, HAND_OVER, asked.node or NOBODY, tuple[int, int])
         return {"from": holder, "node": heir, "server": seat}
 
     async def report(self) -> dict[str, Any]:
@@ -47,8 +54,26 @@ class Handovers:
         seat = self._node.view.seat
         serves = [one.id for one in candidates(self._node) if one.state == SERVING] == [seat.node]
         if serves and self._takes_calls(seat.node):
-            serves = await self._state() == SERVING
+            serves = await self._state(seat) == SERVING
         return {"server": seat.number, "node": seat.node or None, "serves": serves}
+
+    async def choose_servers(self, asked: bodies.Servers) -> dict[str, Any]:
+        """Respond once the metadata log has the choice."""
+        if not candidates(self._node):
+            raise InvalidRequest("no node has --postgres")
+        self._node.ports.arm()
+        await answered(self._node.metadata.submit_member, ChooseServers(asked.all_serve))
+        return await self.report_servers()
+
+    async def report_servers(self) -> dict[str, Any]:
+        """Return the nodes whose servers take logins, and whether no further one is to come."""
+        view = self._node.view
+        seats = [seat for seat in (view.seat, *view.seats.values()) if seat.node]
+        states = await asyncio.gather(*map(self._state, seats))
+        serving = sorted(seat.node for seat, state in zip(seats, states, strict=True) if state == SERVING)
+        able = [one.id for one in candidates(self._node) if one.state not in (DOWN, FAILED)]
+        is_settled = bool(serving) and (not view.all_serve or all(node in serving for node in able))
+        return {"all_serve": view.all_serve, "serving": serving, "is_settled": is_settled}
 
     async def wait_for_commits(self) -> None:
         """Wait while another node's server stops: when all nodes stop at once, its last commits need their replicas."""
@@ -60,7 +85,7 @@ class Handovers:
                 # That node may get its signal a little later.
                 while True:
                     await asyncio.sleep(POLL_S)
-                    if await self._state() != STOPPING:
+                    if await self._state(self._node.view.seat) != STOPPING:
                         return
 
     def _takes_calls(self, id: NodeId) -> bool:
@@ -68,13 +93,13 @@ class Handovers:
         gossiped = self._node.gossip.states.get(id)
         return gossiped is not None and bool(gossiped.text(POSTGRES_TROUBLES))
 
-    async def _state(self) -> str:
+    async def _state(self, seat: Seat) -> str:
         try:
-            asking = self._ask(STATE, self._node.view.seat.number, str)
+            asking = self._ask(seat.node, STATE, seat.number, str)
             return str(await asyncio.wait_for(asking, limits.POSTGRES_CONNECT_SECONDS))
         except (OuroError, TimeoutError):
             return DOWN
 
-    async def _ask(self, name: str, request: int, kind: type[Any]) -> Any:
+    async def _ask(self, node: NodeId, name: str, request: int, kind: type[Any]) -> Any:
         self._node.ports.arm()
-        return await answered(self._calls.ask, self._node.view.seat.node, name, request, kind)
+        return await answered(self._calls.ask, node, name, request, kind)

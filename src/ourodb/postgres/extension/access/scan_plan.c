@@ -7,6 +7,7 @@
 #include "scan_plan.h"
 
 #include "../base/relations.h"
+#include "../base/servers.h"
 #include "../transaction/buffer.h"
 #include "methods.h"
 
@@ -17,6 +18,7 @@
 #include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
 #include "utils/fmgroids.h"
+#include "utils/inval.h"
 #include "utils/syscache.h"
 
 enum { CTID_COLUMN = SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber, UNNOTICED_US = 1000 };
@@ -27,6 +29,7 @@ typedef struct {
     ScanPlan plan;
     bool locks;
     bool reads_all;
+    bool *needs_moment;
     Agg *aggregate; /* The parent, if it is one. */
 } Descent;
 
@@ -142,6 +145,10 @@ static uint64 unread_columns(ScanState *node, const Agg *aggregate) {
     return unread;
 }
 
+static bool may_read_by_lock(const ScanPlan *plan) {
+    return plan->locker && !plan->may_set_keys && plan->is_only_read && !plan->locker->ps.qual;
+}
+
 static void visit_scan(ScanState *node, Descent descent) {
     ScanPlan plan = descent.plan;
     if (plan.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
@@ -157,6 +164,8 @@ static void visit_scan(ScanState *node, Descent descent) {
     plan.lock_ahead = lock_ahead;
     plan.root = descent.root;
     plan.node = node;
+    plan.checked_entry = all_serve ? servers_adopted() : 0;
+    *descent.needs_moment |= !IsA(node, IndexScanState) || !may_read_by_lock(&plan);
     Cursor *cursor = open_scan(node);
     cursor->plan = plan;
     cursor->borrowed->table = RelationGetRelid(node->ss_currentRelation);
@@ -257,36 +266,37 @@ static bool calls_users_functions(const PlannedStmt *statement) {
     return false;
 }
 
-void scan_plan_apply(QueryDesc *query, bool owns_moment) {
+bool scan_plan_apply(QueryDesc *query, bool owns_moment) {
+    bool needs_moment = calls_users_functions(query->plannedstmt);
     Descent descent = {query->planstate, .plan.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
+    descent.needs_moment = &needs_moment;
     MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
     foreach_ptr(PlanState, subplan, query->estate->es_subplanstates) {
         if (subplan) visit(subplan, descent);
     }
     descent.reads_all = true;
-    descent.plan.is_only_read =
-        owns_moment && query->estate->es_subplanstates == NIL && !calls_users_functions(query->plannedstmt);
+    descent.plan.is_only_read = owns_moment && query->estate->es_subplanstates == NIL && !needs_moment;
     visit(query->planstate, descent);
     MemoryContextSwitchTo(caller);
+    return needs_moment;
 }
 
 /* A statement that has read nothing yet behaves as if it had begun when it got the lock, which saves a request. That
  * must not show: after a pause or a wait that others can see, the statement keeps its moment.
  */
-void scan_plan_read_by_lock(Cursor *cursor) {
+static bool read_by_lock(Cursor *cursor) {
     const ScanPlan *plan = &cursor->plan;
     const Search *search = &cursor->search;
-    if (!plan->locker || plan->may_set_keys || !plan->is_only_read || plan->locker->ps.qual) return;
     Moment *moment = cursor->view.moment;
-    if (!moment_is_open(*moment) || gateway_propose_moment() > *moment + UNNOTICED_US) return;
-    if (!cursor_seeks_one_row(cursor) || !search->is_exact) return;
+    if (!moment_is_open(*moment) || gateway_propose_moment() > *moment + UNNOTICED_US) return false;
+    if (!cursor_seeks_one_row(cursor) || !search->is_exact) return false;
     Row row = {.key = search->spans[0].first};
     BufferItem *item = buffer_find(row.key);
-    if (space_is_private(buffer_space(row.key)) || (item && item->write)) return;
+    if (space_is_private(buffer_space(row.key)) || (item && item->write)) return false;
     /* The value of an earlier KEY SHARE may be old in all but its keys, which is all that a foreign key reads. */
     bool checks_foreign_key =
         InNoForceRLSOperation() && plan->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
-    if (item && item->grant && plan->mode == LockTupleKeyShare && !checks_foreign_key) return;
+    if (item && item->grant && plan->mode == LockTupleKeyShare && !checks_foreign_key) return false;
     uint64 wait_count = gateway_wait_count();
     transaction_lock_stored(&row, 1, plan->mode, FLAG_IF_PRESENT);
     /* KEY SHARE lets others delete long values, so only a moment keeps them. */
@@ -299,4 +309,15 @@ void scan_plan_read_by_lock(Cursor *cursor) {
         if (!row.value.data || !row_lives_in(row, locked.value)) transaction_give_back(&locked, 1);
     }
     cursor_answer(cursor, row);
+    return true;
+}
+
+/* While all nodes serve, the row or the moment may have come with another server's REVOKE. */
+void scan_plan_read_by_lock(Cursor *cursor) {
+    if (!may_read_by_lock(&cursor->plan)) return;
+    if (!read_by_lock(cursor) && all_serve) gateway_fix_moment(cursor->view.moment);
+    if (!all_serve || servers_adopted() == cursor->plan.checked_entry) return;
+    EState *state = cursor->plan.locker->ps.state;
+    AcceptInvalidationMessages();
+    ExecCheckPermissions(state->es_range_table, state->es_rteperminfos, true);
 }

@@ -88,6 +88,8 @@ enum {
     OIDS_RESERVED = BOUND(8192, 16),
     NUMBERS_MIN = BOUND(32, 2), /* Of a sequence's reservation. */
     NUMBERS_MAX = BOUND(32768, 8),
+    COUNTED_NUMBERS_MAX = BOUND(1024, 4),      /* Of one request to a sequence's leader. */
+    ENTRY_PIECE_BYTES = BOUND(256 << 10, 700), /* Of the catalog's log. */
 };
 
 _Static_assert((int)BATCH_KEYS_MAX <= GET_KEYS_MAX, "one answer can hold a batch");

@@ -167,6 +167,15 @@ int cache_close_holes(uint64 moment, Span span, const Pair *ascending, int count
     return Max(closed, 0);
 }
 
+void cache_forget(const Pair *bulletin, int count, uint64 time) {
+    LWLockAcquire(lock, LW_EXCLUSIVE);
+    for (int i = 0; i < count; i++) {
+        if (bulletin[i].value.data) map_forget_span(map, (Span){bulletin[i].key, bulletin[i].value}, time);
+        else if (cache_covers(bulletin[i].key)) map_forget_key(map, bulletin[i].key, time);
+    }
+    end_fill();
+}
+
 /* Ascending spans around the commit's spaces and keys. Many keys of one space share a span. Returns their count. */
 static int list_spans(Stems *spans) {
     int count = 0;

@@ -9,7 +9,8 @@ Size cache_bytes(void);
 /* Whether a key is of a table or an index. The catalog has other writers too. */
 bool cache_covers(Bytes key);
 
-/* Fills in the values of the first pairs, and returns their count. `missed` gets the positions of those that it lacks. */
+/* Fills in the values of the first pairs, and returns their count. `missed` gets the positions of those that it lacks.
+ */
 int cache_get(uint64 moment, Pair *pairs, int count, int *missed, int *missed_count);
 /* Reads spans until the read is full, and returns the bound that it has reached. */
 Bytes cache_read(MapRead *read, const Span *spans, int count);
@@ -21,6 +22,9 @@ void cache_fill_span(uint64 moment, Span span, const Pair *ascending, int count)
 /* For neighbours: map_holes_near, and a cache_fill_span that returns by how many the span's holes have fallen. */
 Span cache_holes_near(uint64 moment, Bytes key);
 int cache_close_holes(uint64 moment, Span span, const Pair *ascending, int count);
+
+/* Makes holes of what another server's commit writes at a time (kv/messages/bulletins.py). */
+void cache_forget(const Pair *bulletin, int count, uint64 time);
 
 /* Before a commit leaves. Its keys and spaces stay holes until it ends. */
 void cache_begin_commit(const Pair *fates, int fate_count, const Pair *writes, int write_count);

@@ -9,6 +9,7 @@
 
 #include "activity.h"
 #include "cache.h"
+#include "servers.h"
 #include "shared_memory.h"
 #include "termination.h"
 #include "ticks.h"
@@ -18,6 +19,7 @@
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
+#include "storage/latch.h"
 #include "storage/lmgr.h"
 #include "storage/pmsignal.h"
 #include "storage/proc.h"
@@ -31,7 +33,7 @@ StaticAssertDecl((int)LockTupleKeyShare == MODE_KEY_SHARE && (int)LockTupleShare
                      (int)LockTupleNoKeyExclusive == MODE_NO_KEY_UPDATE && (int)LockTupleExclusive == MODE_UPDATE,
                  "requests carry PostgreSQL's numbers of the modes");
 
-enum { PATIENCE_MS = 200, CONFIRMED_US = 100 * 1000 };
+enum { PATIENCE_MS = 200, LOCK_TIMEOUT_POLL_MS = 10, CONFIRMED_US = 100 * 1000, SQLSTATE_BYTES = 5 };
 
 typedef struct {
     pgsocket socket;
@@ -66,7 +68,7 @@ typedef struct {
 static char *socket_path;
 static char *seat;
 static int keys_max;
-static Line lines[CONNECTION_REPAIRS + 1];
+static Line lines[CONNECTION_SERVERS + 1];
 static pg_atomic_uint64 *last_heard;
 static pg_atomic_uint64 *least_proposal; /* The gateway may move an earlier one. */
 static pg_atomic_uint64 *lead_us;        /* Of this machine's clock over the gateway's, which follows the cluster's. */
@@ -192,7 +194,8 @@ static void give_up_commit(Line *line) {
     termination_tell_client(line == &lines[CONNECTION_MAIN]);
 }
 
-/* Returns how many bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request. */
+/* Returns how many bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request.
+ */
 static int read_some(Line *line, char *into, int room, int patience_ms) {
     if (line->is_broken) report_loss(line);
     pgstat_report_wait_start(PG_WAIT_EXTENSION);
@@ -244,6 +247,7 @@ static int error_code_of(Status status) {
     case ANSWER_ABORTED: return ERRCODE_T_R_SERIALIZATION_FAILURE;
     case ANSWER_HISTORY_GONE: return ERRCODE_SNAPSHOT_TOO_OLD;
     case ANSWER_TOO_LARGE: return ERRCODE_PROGRAM_LIMIT_EXCEEDED;
+    case ANSWER_DEADLOCK: return ERRCODE_T_R_DEADLOCK_DETECTED;
     case ANSWER_DISK_FULL: return ERRCODE_DISK_FULL;
     default: return ERRCODE_SYSTEM_ERROR;
     }
@@ -274,7 +278,12 @@ static Answer accepted(Answer answer) {
     if (answer.status == ANSWER_STOPPING)
         ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("%.*s", message.length, message.data),
                 errhint("Connect again. The open transaction was not committed."));
-    ereport(ERROR, errcode(error_code_of(answer.status)), errmsg("%.*s", message.length, message.data));
+    int code = error_code_of(answer.status);
+    if (answer.status == ANSWER_RELAYED && message.length > SQLSTATE_BYTES) {
+        code = MAKE_SQLSTATE(message.data[0], message.data[1], message.data[2], message.data[3], message.data[4]);
+        message = bytes_from(message, SQLSTATE_BYTES);
+    }
+    ereport(ERROR, errcode(code), errmsg("%.*s", message.length, message.data));
 }
 
 /* Raises a failure each time, since an inner savepoint may swallow it. */
@@ -307,13 +316,14 @@ static Line *line_of(Connection connection) {
         ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server cannot reach its OuroDB node: %m"));
     line->is_open = true;
     /* The gateway refuses by closing, so an answer would only wake the backend. */
-    add_head(line, (Request){.verb = VERB_HELLO, .flags = FLAG_NO_WAIT, .moment = strtou64(seat, NULL, 10)});
+    Request hello = {.verb = VERB_HELLO, .flags = FLAG_NO_WAIT, .count = MyProcPid, .moment = strtou64(seat, NULL, 10)};
+    add_head(line, hello);
     return line;
 }
 
 static Moment hear(Moment time) {
     Assert(time < MOMENT_PROPOSED);
-    pg_atomic_monotonic_advance_u64(last_heard, time);
+    if (!all_serve) pg_atomic_monotonic_advance_u64(last_heard, time);
     return time;
 }
 
@@ -339,15 +349,18 @@ Moment gateway_propose_moment(void) {
     return Max(wall, heard) | MOMENT_PROPOSED;
 }
 
+static void note_confirmed(Moment moment) {
+    confirmed.moment = moment;
+    confirmed.statement = GetCurrentStatementStartTimestamp();
+    confirmed.time = GetCurrentTimestamp();
+}
+
 static void close_moment(Moment *moment, Moment answered) {
     hear(answered);
     if (!moment_is_open(*moment)) return;
     *moment = answered;
     /* A cursor's old moment would not wait for a commit whose client has left since. */
-    if (answered < moment_at(GetCurrentStatementStartTimestamp())) return;
-    confirmed.moment = answered;
-    confirmed.statement = GetCurrentStatementStartTimestamp();
-    confirmed.time = GetCurrentTimestamp();
+    if (answered >= moment_at(GetCurrentStatementStartTimestamp())) note_confirmed(answered);
 }
 
 /* The gateway cuts a proposal back to its clock. */
@@ -380,8 +393,63 @@ static Moment as_heard(const Moment *moment) {
     return Min(moment_time(*moment), heard);
 }
 
+static void apply_bulletin(Answer *answer) {
+    Moment time = bytes_word(take_cell(answer), 0);
+    Bytes bulletin = take_cell(answer);
+    Answer keys;
+    initReadOnlyStringInfo(&keys.cells, (char *)bulletin.data, bulletin.length);
+    while (has_cells(&keys)) {
+        Pair pairs[BATCH_KEYS_MAX];
+        int count = 0;
+        for (; count < BATCH_KEYS_MAX && has_cells(&keys); count++) {
+            pairs[count].key = take_cell(&keys);
+            pairs[count].value = take_cell(&keys);
+        }
+        cache_forget(pairs, count, time);
+    }
+}
+
+/* Several backends may apply the same bulletins at once. Whichever ends first has applied all. */
+static void ask_for_bulletins(Moment *least) {
+    Line *line = line_of(CONNECTION_MAIN);
+    uint64 last = pg_hton64(gateway_last_heard());
+    Pair cell = {.key = {(char *)&last, sizeof last}};
+    add_request_of_keys(line, (Request){.verb = VERB_MOMENT, .moment = *least}, &cell, 1);
+    Answer answer = accepted(await_answer(line));
+    servers_note_head(bytes_word(take_cell(&answer), 0));
+    while (has_cells(&answer)) apply_bulletin(&answer);
+    pg_atomic_monotonic_advance_u64(last_heard, answer.moment);
+    pfree(answer.cells.data);
+}
+
+void gateway_take_moment(void) {
+    gateway_await_load();
+    ticks_share(ask_for_bulletins, &(Moment){MOMENT_NEW});
+    servers_await_head();
+    note_confirmed(0);
+}
+
+void gateway_catch_up(Moment time) {
+    if (!all_serve) return;
+    if (time > gateway_last_heard()) ask_for_bulletins(&time);
+    servers_await_head();
+}
+
+/* Other servers hear of no proposal, so the moment is that of a tick. */
+static void fix_among_servers(Moment *moment) {
+    if (is_confirmed(MOMENT_NEWEST)) gateway_catch_up(servers_last_commit());
+    else gateway_take_moment();
+    Moment last = gateway_last_heard();
+    servers_await_head();
+    *moment = last;
+}
+
 void gateway_fix_moment(Moment *moment) {
     if (!moment_is_open(*moment)) return;
+    if (all_serve) {
+        fix_among_servers(moment);
+        return;
+    }
     if (is_confirmed(*moment)) {
         *moment = as_heard(moment);
         return;
@@ -408,6 +476,7 @@ int64 gateway_size(Bytes prefix, int unit) {
 
 int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int count) {
     Assert(count > 0);
+    if (all_serve) gateway_fix_moment(moment);
     Line *line = line_of(connection);
     add_request_of_keys(line, (Request){.verb = VERB_GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
     Answer answer = await_rows(line, moment);
@@ -438,6 +507,7 @@ static Scanned take_scanned(Answer answer, bool is_backward, Bytes end) {
 Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
                            int count_max) {
     Assert(count > 0 && count_max > 0);
+    if (all_serve) gateway_fix_moment(moment);
     Line *line = line_of(connection);
     Request request = {
         .verb = VERB_SCAN, .flags = is_backward ? FLAG_BACKWARD : 0, .count = count_max, .moment = *moment};
@@ -480,14 +550,20 @@ static void wait_for_end(TransactionId holder) {
     }
 }
 
+void gateway_check_lock_timeout(TimestampTz since) {
+    if (LockTimeout > 0 && TimestampDifferenceExceeds(since, GetCurrentTimestamp(), LockTimeout))
+        ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("canceling statement due to lock timeout"));
+}
+
 /* Sleeps in PostgreSQL's lock manager, where its deadlock detector, lock_timeout and pg_locks see the wait. */
 static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
     wait_count++;
     /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
     if (line->inbox.len > 0 || fill_inbox(line, 0)) return;
-    if (LockTimeout > 0 && TimestampDifferenceExceeds(since, GetCurrentTimestamp(), LockTimeout))
-        ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("canceling statement due to lock timeout"));
+    gateway_check_lock_timeout(since);
     if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder)) wait_for_end(holder);
+    while (!TransactionIdIsValid(holder) && LockTimeout > 0 && !fill_inbox(line, LOCK_TIMEOUT_POLL_MS))
+        gateway_check_lock_timeout(since);
 }
 
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
@@ -504,7 +580,13 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
         wait_for_holder(line, answer.moment, since);
     Assert(answer.status == ANSWER_OK || flags & FLAG_NO_WAIT);
     if (answer.status == ANSWER_BUSY) return false;
-    hear_present(answer.moment, since);
+    if (all_serve) {
+        /* An earlier holder may have committed elsewhere, without a write here. */
+        confirmed.time = 0;
+        gateway_catch_up(answer.moment);
+    } else {
+        hear_present(answer.moment, since);
+    }
     for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
     return true;
 }
@@ -571,8 +653,76 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     add_pairs(line, writes, write_count);
     Answer answer = await_answer(line);
     line->is_committing = false;
+    if (all_serve && answer.status == ANSWER_OK && fate_count + write_count > 0) servers_note_commit(answer.moment);
     cache_end_commit(answer.status == ANSWER_OK ? hear_present(answer.moment, sent) : 0);
     RESUME_INTERRUPTS();
     ExitOnAnyError = exits_on_error;
     return accepted(answer).moment;
+}
+
+Bytes gateway_count(Bytes key, Bytes counting) {
+    Line *line = line_of(CONNECTION_MAIN);
+    add_request_of_keys(line, (Request){.verb = VERB_COUNT}, (Pair[]){{.key = key}, {.key = counting}}, 2);
+    Answer answer = accepted(await_answer(line));
+    return take_cell(&answer);
+}
+
+void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count) {
+    Line *line = line_of(CONNECTION_SERVERS);
+    Request request = {.verb = verb, .flags = flags, .count = number, .moment = moment};
+    for (int i = 0; i < count; i++) request.cell_bytes += sizeof(int32) + cells[i].length;
+    add_head(line, request);
+    for (int i = 0; i < count; i++) add_cell(line, cells[i]);
+    send_outbox(line);
+}
+
+static Reply reply_of(Answer answer) {
+    Reply reply = {answer.status, answer.flags, answer.moment, NULL, 0};
+    for (Answer counted = answer; has_cells(&counted); take_cell(&counted)) reply.count++;
+    reply.cells = palloc_array(Bytes, reply.count);
+    for (int i = 0; i < reply.count; i++) reply.cells[i] = take_cell(&answer);
+    return reply;
+}
+
+bool gateway_take_reply(long timeout_ms, Reply *reply) {
+    Line *line = &lines[CONNECTION_SERVERS];
+    if (line->inbox.len == 0 && timeout_ms > 0) {
+        int events = WL_LATCH_SET | WL_SOCKET_READABLE | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH;
+        WaitLatchOrSocket(MyLatch, events, line->socket, timeout_ms, PG_WAIT_EXTENSION);
+        ResetLatch(MyLatch);
+    }
+    while (line->inbox.len > 0 || fill_inbox(line, 0)) {
+        Answer answer = receive(line);
+        if (answer.number != line->number) continue;
+        *reply = reply_of(accepted(answer));
+        return true;
+    }
+    return false;
+}
+
+void gateway_pass_reply(void) {
+    Line *line = &lines[CONNECTION_SERVERS];
+    while (!line->is_broken && !ProcDiePending && !QueryCancelPending) {
+        if (line->inbox.len == 0) {
+            if (poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, PATIENCE_MS) <= 0) continue;
+            if (recv(line->socket, &(char){0}, 1, MSG_PEEK | MSG_DONTWAIT) <= 0) return;
+        }
+        Answer answer = receive(line);
+        pfree(answer.cells.data);
+        if (answer.number == line->number) return;
+    }
+}
+
+void gateway_signal_replies(void) {
+    pgsocket socket = line_of(CONNECTION_SERVERS)->socket;
+    if (fcntl(socket, F_SETOWN, MyProcPid) < 0 || fcntl(socket, F_SETFL, O_ASYNC) < 0)
+        elog(ERROR, "could not ask for signals from the gateway's socket: %m");
+}
+
+void gateway_await_end_of_seat(void) {
+    Line *line = &lines[CONNECTION_SERVERS];
+    shutdown(line->socket, SHUT_WR);
+    for (ssize_t count; (count = recv(line->socket, line->outbox.data, CHUNK_BYTES, 0)) != 0;) {
+        if (count < 0 && errno != EINTR) return;
+    }
 }

@@ -7,6 +7,7 @@
 
 #include "bytes.h"
 
+#include "datatype/timestamp.h"
 #include "nodes/lockoptions.h"
 
 /* The time as of which a read sees the store, in microseconds; or one of the marks in protocol.h. */
@@ -28,6 +29,7 @@ typedef enum {
     CONNECTION_MAIN,    /* PostgreSQL's transaction: only transaction.c locks and commits here. */
     CONNECTION_SIDE,    /* For what no rollback undoes. An abort of any (sub)transaction releases its locks. */
     CONNECTION_REPAIRS, /* Holds locks while an index's functions run, which may use the side or catch errors. */
+    CONNECTION_SERVERS, /* For the requests that concern the other servers. Each cancels the one before. */
 } Connection;
 
 /* All pairs of some spans up to a bound. */
@@ -53,7 +55,9 @@ bool gateway_is_configured(void);
 /* The keys that a transaction may lock and write. */
 int gateway_keys_max(void);
 
-/* The latest time that any backend has heard from the gateway. Each commit that begins now gets a later one. */
+/* The latest time that any backend has heard from the gateway. Each commit that begins now gets a later one. While all
+ * nodes serve, it is the last moment whose bulletins the cache has.
+ */
 Moment gateway_last_heard(void);
 
 /* A proposed moment that has all that any client was shown, and no commit that begins later. It takes no request. */
@@ -61,6 +65,35 @@ Moment gateway_propose_moment(void);
 
 /* Closes an open moment. */
 void gateway_fix_moment(Moment *moment);
+
+/* These three serve while all nodes do. The first takes a moment that no earlier tick has given. */
+void gateway_take_moment(void);
+/* Sees to it that the last moment is no earlier than a commit's time. */
+void gateway_catch_up(Moment time);
+/* Sends VERB_COUNT, and returns its answer. */
+Bytes gateway_count(Bytes key, Bytes counting);
+
+/* An answer on CONNECTION_SERVERS. */
+typedef struct {
+    Status status;
+    int flags;
+    Moment moment;
+    Bytes *cells;
+    int count;
+} Reply;
+
+void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count);
+/* Takes the next answer to the last call. False: the time is up, the latch was set, or another's answer came. */
+bool gateway_take_reply(long timeout_ms, Reply *reply);
+/* Waits for it without raising anything, as the end of a transaction must. A cancel ends the wait. */
+void gateway_pass_reply(void);
+/* From now on each answer raises SIGIO. */
+void gateway_signal_replies(void);
+/* For a stand-in with locks, whose end the gateway takes for that of the seat. */
+void gateway_await_end_of_seat(void);
+
+/* Raises 55P03 once lock_timeout has passed. */
+void gateway_check_lock_timeout(TimestampTz since);
 
 /* The cluster's feature level, for release.c. */
 int gateway_level(void);

@@ -1,8 +1,8 @@
 /* Has a background worker ask for the huge pages.
  *
  * With small pages each backend takes a fault for each part that it reads, and the first to write one does so under the
- * cache's lock. Few systems give shared memory huge pages by themselves. If the system refuses, as Linux before 6.1 does,
- * or no worker is free, that part keeps small pages.
+ * cache's lock. Few systems give shared memory huge pages by themselves. If the system refuses, as Linux before 6.1
+ * does, or no worker is free, that part keeps small pages.
  *
  * Source: Linux, madvise(2).
  */
@@ -13,12 +13,11 @@
 
 #include "bounds.h"
 #include "shared_memory.h"
+#include "workers.h"
 
 #include "miscadmin.h"
 #include "port/atomics.h"
-#include "postmaster/bgworker.h"
 #include "storage/pg_shmem.h"
-#include "utils/varlena.h"
 
 /* Older headers lack these. */
 enum { ADVICE_POPULATE_WRITE = 23, ADVICE_COLLAPSE = 25 };
@@ -31,13 +30,6 @@ typedef struct {
 static char *memory;
 static Size size;
 static pg_atomic_uint64 *asked_bytes;
-static BackgroundWorker worker = {
-    .bgw_name = "OuroDB huge pages",
-    .bgw_flags = BGWORKER_SHMEM_ACCESS,
-    .bgw_start_time = BgWorkerStart_PostmasterStart,
-    .bgw_restart_time = BGW_NEVER_RESTART,
-    .bgw_function_name = "ourodb_make_huge",
-};
 
 /* A huge page has to begin at a multiple of its size, both in the mapping and among the addresses. */
 void *huge_memory(Size bytes) {
@@ -46,9 +38,6 @@ void *huge_memory(Size bytes) {
     memory = shared_memory_at(room == MAP_FAILED ? NULL : (char *)TYPEALIGN(HUGE_PAGE_BYTES, room), size);
     asked_bytes = shared_memory(sizeof *asked_bytes);
     pg_atomic_init_u64(asked_bytes, IsPostmasterEnvironment && huge_pages != HUGE_PAGES_OFF ? 0 : size);
-    List *libraries;
-    SplitDirectoriesString(pstrdup(shared_preload_libraries_string), ',', &libraries);
-    strlcpy(worker.bgw_library_name, linitial(libraries), sizeof worker.bgw_library_name);
     return memory;
 }
 
@@ -58,6 +47,7 @@ void huge_memory_note_use(Size bytes) {
     if (bytes < HUGE_MEMORY_BYTES_MIN || start >= Min(bytes + ahead / 2, size)) return;
     Stretch stretch = {start, Min(TYPEALIGN(HUGE_PAGE_BYTES, bytes + ahead), size)};
     if (!pg_atomic_compare_exchange_u64(asked_bytes, &start, stretch.end)) return;
+    BackgroundWorker worker = worker_named("OuroDB huge pages", "ourodb_make_huge");
     memcpy(worker.bgw_extra, &stretch, sizeof stretch);
     RegisterDynamicBackgroundWorker(&worker, NULL);
 }

@@ -24,6 +24,7 @@
  *   activity.c      wraps the function that sends messages to the client         check_messages
  *   logins.c        calls the parsers of pg_hba.conf and pg_ident.conf           check_login_parsers
  *   builtins.c      replaces the heap's function that reads TOAST                itself
+ *   lock_hook.c     replaces a function of the backend's table of locks          itself, at the start
  *   sequences.c     keeps a reservation in the middle of a sequence's page       itself, at each use of the page
  *
  *   public name                   what we take it for                            checked by
@@ -44,6 +45,8 @@
  *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
+ *   launcher.c             a process that is taken from a lock's queue reports a deadlock; a conflict with recovery
+ *                          ends a transaction with 40001
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */
@@ -110,6 +113,13 @@ static const struct {
     BUILTIN(F_NEXTVAL, nextval_oid),
     BUILTIN(F_SETVAL_REGCLASS_INT8, setval_oid),
     BUILTIN(F_SETVAL_REGCLASS_INT8_BOOL, setval3_oid),
+    BUILTIN(F_PG_SEQUENCE_LAST_VALUE, pg_sequence_last_value),
+    BUILTIN(F_PG_GET_SEQUENCE_DATA, pg_get_sequence_data),
+    /* lock_hook.c: the other servers may hold the lock. */
+    BUILTIN(F_PG_TRY_ADVISORY_LOCK_INT8, pg_try_advisory_lock_int8),
+    BUILTIN(F_PG_TRY_ADVISORY_LOCK_INT4_INT4, pg_try_advisory_lock_int4),
+    BUILTIN(F_PG_TRY_ADVISORY_XACT_LOCK_INT8, pg_try_advisory_xact_lock_int8),
+    BUILTIN(F_PG_TRY_ADVISORY_XACT_LOCK_INT4_INT4, pg_try_advisory_xact_lock_int4),
     /* snapshots.c: a snapshot has a moment. */
     BUILTIN(F_PG_EXPORT_SNAPSHOT, pg_export_snapshot),
     BUILTIN(F_PG_CURRENT_SNAPSHOT, pg_current_snapshot),

@@ -16,6 +16,11 @@ typedef enum {
     VERB_LOAD = 8,
     VERB_LEVEL = 9,
     VERB_SIZE = 10,
+    VERB_COUNT = 11,
+    VERB_ROUND = 12,
+    VERB_ADOPT = 13,
+    VERB_WATCH = 14,
+    VERB_STAND_IN = 15,
 } Verb;
 
 typedef enum {
@@ -28,6 +33,8 @@ typedef enum {
     ANSWER_DISK_FULL = 6,
     ANSWER_FAILED = 7,
     ANSWER_STOPPING = 8,
+    ANSWER_DEADLOCK = 9,
+    ANSWER_RELAYED = 10,
 } Status;
 
 enum {
@@ -43,6 +50,7 @@ enum {
     FLAG_IF_PRESENT = 4,
     FLAG_IF_ABSENT = 8,
     FLAG_GIVE_UP = 16,
+    FLAG_IS_OPEN = 32,
 };
 
 enum {
@@ -59,6 +67,8 @@ enum {
     GET_KEYS_MAX = 1024,
     SCAN_KEYS_MAX = 4096,
     TRANSACTION_KEYS_MAX = 1000000,
+    STAND_INS_MAX = 128,
+    DEADLOCK_MS = 1000,
     BLOCK_XIDS = 1048576,
     HISTOGRAM_STEPS = 128,
     SLOW_SLOTS = 100,
@@ -72,6 +82,8 @@ enum {
 #define VALUE_MOVED ((Bytes){"", 0})
 #define FATE_MADE ((Bytes){"m", 1})
 #define FATE_DROPPED ((Bytes){"d", 1})
+#define HEAD_KEY ((Bytes){"\0\0\0\0\0\0", 6})
+#define ENTRIES_PREFIX ((Bytes){"\0\0\0\0\0\0\0\4", 8})
 #define FORMAT_KEY ((Bytes){"\0\0\0\0\0\0\0\1format", 14})
 #define GLIBC_KEY ((Bytes){"\0\0\0\0\0\0\0\1locale", 14})
 #define OID_CEILING_KEY ((Bytes){"\0\0\0\0\0\0\0\3", 8})

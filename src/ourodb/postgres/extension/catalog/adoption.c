@@ -1,18 +1,19 @@
-/* Copies the stored catalog into a new data folder, which is called adoption.
+/* Copies stored rows into the local catalog, which is called adoption.
  *
- * Adoption is one command of one transaction, so PostgreSQL's caches see only the image until all rows are there.
+ * Adoption is one command of one transaction, so PostgreSQL's caches see only the former catalog until all rows are
+ * there.
  */
 
 #include "adoption.h"
 
 #include "../base/internals.h"
+#include "../base/servers.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/descriptors.h"
 #include "libraries.h"
 #include "locales.h"
 #include "sequences.h"
 
-#include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/multixact.h"
 #include "access/table.h"
@@ -20,21 +21,19 @@
 #include "catalog/indexing.h"
 #include "catalog/pg_database.h"
 #include "miscadmin.h"
+#include "storage/lmgr.h"
 #include "storage/smgr.h"
 #include "utils/builtins.h"
 #include "utils/pgstat_internal.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 typedef struct {
     Oid database;
-    List *pairs;   /* All stored ones, in the order of their keys. */
+    List *pairs;   /* In the order of their keys. */
     List *indexed; /* The OIDs of the tables with an index, ascending. */
 } Adoption;
-
-static bool has_run;
-
-bool adoption_has_run(void) { return has_run; }
 
 static int compare_to_pair(const void *key, const void *cell) {
     return bytes_compare(*(const Bytes *)key, ((Pair *)lfirst((const ListCell *)cell))->key);
@@ -48,7 +47,8 @@ static Pair *find_pair(const Adoption *adoption, Bytes key) {
 static List *indexed_tables(List *pairs) {
     List *tables = NIL;
     foreach_ptr(Pair, pair, pairs) {
-        HeapTuple row = catalog_of_key(pair->key) == IndexRelationId ? catalog_row_decode(pair->value) : NULL;
+        bool is_index = catalog_of_key(pair->key) == IndexRelationId && pair->value.data;
+        HeapTuple row = is_index ? catalog_row_decode(pair->value) : NULL;
         if (row) tables = lappend_oid(tables, ((Form_pg_index)GETSTRUCT(row))->indrelid);
     }
     list_sort(tables, list_oid_cmp);
@@ -60,50 +60,52 @@ static bool is_indexed(const Adoption *adoption, Oid table) {
     return tables && bsearch(&table, tables->elements, tables->length, sizeof(ListCell), oid_cmp);
 }
 
-/* A relation of the image keeps the image's file, whatever VACUUM FULL or REINDEX did on another seat. */
-static void keep_file(Pair *pair, Form_pg_class image) {
-    HeapTuple row = catalog_row_decode(pair->value);
-    if (!row) return;
-    Form_pg_class stored = (Form_pg_class)GETSTRUCT(row);
-    stored->relfilenode = image->relfilenode;
-    stored->relfrozenxid = image->relfrozenxid;
-    stored->relminmxid = image->relminmxid;
-    pair->value = (Bytes){(char *)row->t_data, row->t_len};
+static void raise_flags(Form_pg_class relation, Form_pg_class former) {
+    relation->relhasindex |= former->relhasindex;
+    relation->relhasrules |= former->relhasrules;
+    relation->relhastriggers |= former->relhastriggers;
 }
 
-static bool may_replace_image(Relation catalog, List *pairs) {
-    foreach_ptr(Pair, pair, pairs) {
-        HeapTuple row = catalog_row_decode(pair->value);
-        if (!row || catalog_row_may_be_in_image(catalog, row)) return true;
-        heap_freetuple(row);
+/* What only this server knows of a row. A relation of the image keeps its file, whatever VACUUM FULL did elsewhere. */
+static void keep_local_fields(Oid catalog, HeapTuple row, HeapTuple former) {
+    if (catalog == RelationRelationId) {
+        Form_pg_class relation = (Form_pg_class)GETSTRUCT(row), local = (Form_pg_class)GETSTRUCT(former);
+        raise_flags(relation, local);
+        if (relation->oid >= FirstNormalObjectId) return;
+        relation->relfilenode = local->relfilenode;
+        relation->relfrozenxid = local->relfrozenxid;
+        relation->relminmxid = local->relminmxid;
+    } else if (catalog == DatabaseRelationId && IsUnderPostmaster) {
+        Form_pg_database database = (Form_pg_database)GETSTRUCT(row), local = (Form_pg_database)GETSTRUCT(former);
+        database->datfrozenxid = local->datfrozenxid;
+        database->datminmxid = local->datminmxid;
     }
-    return false;
 }
 
-static void delete_replaced_rows(const Adoption *adoption, Relation catalog) {
-    SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
-    for (HeapTuple row; (row = systable_getnext(scan));) {
-        Pair *pair = find_pair(adoption, catalog_row_key(adoption->database, catalog, row));
-        if (!pair) continue;
-        if (RelationGetRelid(catalog) == RelationRelationId) keep_file(pair, (Form_pg_class)GETSTRUCT(row));
-        CatalogTupleDelete(catalog, &row->t_self);
+/* Returns the last that it has deleted, or NULL. A relation's lock keeps changes in place away meanwhile. */
+static HeapTuple delete_former_rows(Relation catalog, Bytes key) {
+    HeapTuple former = NULL;
+    foreach_ptr(HeapTupleData, row, catalog_rows_at(catalog, key)) {
+        bool is_relation = RelationGetRelid(catalog) == RelationRelationId && IsUnderPostmaster;
+        former = is_relation ? SearchSysCacheLockedCopy1(RELOID, ((Form_pg_class)GETSTRUCT(row))->oid) : row;
+        if (!former) elog(ERROR, "a row of pg_class has vanished during its adoption");
+        CatalogTupleDelete(catalog, &former->t_self);
+        if (is_relation) UnlockTuple(catalog, &former->t_self, InplaceUpdateTupleLock);
     }
-    systable_endscan(scan);
+    return former;
 }
 
-/* The file of a table or an index stays empty. */
+/* The file of a table or an index stays empty. An index may take over that of another. */
 static void create_file(const Adoption *adoption, Form_pg_class relation) {
     RelFileLocator locator = {MyDatabaseTableSpace, MyDatabaseId, relation->relfilenode};
     SMgrRelation file = smgropen(locator, INVALID_PROC_NUMBER);
-    smgrcreate(file, MAIN_FORKNUM, false);
-    if (relation->relkind == RELKIND_SEQUENCE) {
+    smgrcreate(file, MAIN_FORKNUM, true);
+    if (relation->relkind == RELKIND_SEQUENCE && smgrnblocks(file, MAIN_FORKNUM) == 0) {
         Pair *state = find_pair(adoption, catalog_key(adoption->database, KEY_SEQUENCE, relation->relfilenode));
         if (!state) elog(ERROR, "the cluster has no value of the sequence \"%s\"", NameStr(relation->relname));
         sequence_adopt(file, state->value);
     }
     smgrclose(file);
-    Pair *descriptor = find_pair(adoption, catalog_key(adoption->database, KEY_DESCRIPTOR, relation->relfilenode));
-    if (descriptor) descriptor_adopt(locator, descriptor->value);
 }
 
 static void adopt_relation(const Adoption *adoption, Form_pg_class relation) {
@@ -117,10 +119,13 @@ static void adopt_relation(const Adoption *adoption, Form_pg_class relation) {
     if (RELKIND_HAS_STORAGE(relation->relkind)) create_file(adoption, relation);
 }
 
-/* No row of the local catalogs is older than this server's first transaction. */
+/* No row of the local catalogs is older than this server's oldest transaction. */
 static void adopt_database(Form_pg_database database) {
+    MultiXactId next;
+    MultiXactOffset offset;
+    Oid owner;
     database->datfrozenxid = TransamVariables->oldestXid;
-    database->datminmxid = FirstMultiXactId;
+    MultiXactGetCheckptMulti(false, &next, &offset, &database->datminmxid, &owner);
 }
 
 /* Autovacuum goes by these counts, once the server runs. */
@@ -132,32 +137,35 @@ static void count_rows(Oid database, Oid catalog, int count) {
     pgstat_unlock_entry(entry);
 }
 
+/* All deletions come first, since two rows may have swapped their names. */
 static void adopt_rows(const Adoption *adoption, Oid oid, List *pairs) {
     Relation catalog = table_open(oid, RowExclusiveLock);
-    if (may_replace_image(catalog, pairs)) delete_replaced_rows(adoption, catalog);
-    CatalogIndexState indexes = CatalogOpenIndexes(catalog);
+    List *rows = NIL;
     foreach_ptr(Pair, pair, pairs) {
-        HeapTuple row = catalog_row_decode(pair->value);
+        HeapTuple row = pair->value.data ? catalog_row_decode(pair->value) : NULL;
+        bool may_replace = IsUnderPostmaster || !row || catalog_row_may_be_in_image(catalog, row);
+        HeapTuple former = may_replace ? delete_former_rows(catalog, pair->key) : NULL;
         if (!row) continue;
         if (oid == RelationRelationId) adopt_relation(adoption, (Form_pg_class)GETSTRUCT(row));
         if (oid == DatabaseRelationId) adopt_database((Form_pg_database)GETSTRUCT(row));
-        CatalogTupleInsertWithInfo(catalog, row, indexes);
-        heap_freetuple(row);
+        if (former) keep_local_fields(oid, row, former);
+        rows = lappend(rows, row);
     }
+    CatalogIndexState indexes = CatalogOpenIndexes(catalog);
+    foreach_ptr(HeapTupleData, row, rows) CatalogTupleInsertWithInfo(catalog, row, indexes);
     CatalogCloseIndexes(indexes);
+    list_free_deep(rows);
     table_close(catalog, NoLock);
-    count_rows(adoption->database, oid, list_length(pairs));
+    if (!IsUnderPostmaster) count_rows(adoption->database, oid, list_length(pairs));
 }
 
-void adopt_catalog(Oid database) {
-    Assert(!IsUnderPostmaster);
-    if (!OidIsValid(database)) internals_check_in_transaction();
-    has_run = true;
-    List *pairs = catalog_read(database);
+void adopt_pairs(Oid database, List *pairs) {
     Adoption adoption = {database, pairs, indexed_tables(pairs)};
-    PushActiveSnapshot(GetTransactionSnapshot());
     List *rows = NIL;
     foreach_ptr(Pair, pair, pairs) {
+        RelFileNumber described = catalog_number_of_key(pair->key, KEY_DESCRIPTOR);
+        if (RelFileNumberIsValid(described) && pair->value.data)
+            descriptor_adopt((RelFileLocator){MyDatabaseTableSpace, MyDatabaseId, described}, pair->value);
         Oid catalog = catalog_of_key(pair->key);
         if (!OidIsValid(catalog)) continue;
         rows = lappend(rows, pair);
@@ -166,6 +174,15 @@ void adopt_catalog(Oid database) {
         adopt_rows(&adoption, catalog, rows);
         rows = NIL;
     }
+}
+
+void adopt_catalog(Oid database) {
+    Assert(!IsUnderPostmaster);
+    if (!OidIsValid(database)) internals_check_in_transaction();
+    is_follower = true;
+    List *pairs = catalog_read(database);
+    PushActiveSnapshot(GetTransactionSnapshot());
+    adopt_pairs(database, pairs);
     if (OidIsValid(database)) {
         CommandCounterIncrement();
         libraries_note();

@@ -1,11 +1,14 @@
-/* Brings the image's catalog up to the store's, in single-user mode. folder.py runs it before any login. */
+/* Brings the local catalog up to the store's: the image's before any login, and later by the entries of the log. */
 
 #pragma once
 
 #include "postgres.h"
 
-/* Makes the current database's catalog that of a stored one. InvalidOid means the shared catalogs. */
+#include "nodes/pg_list.h"
+
+/* Makes the current database's catalog that of a stored one, in single-user mode. InvalidOid means the shared catalogs.
+ */
 void adopt_catalog(Oid database);
 
-/* Then this process's changes of the catalog came from the store. */
-bool adoption_has_run(void);
+/* Writes the rows among some ascending pairs of a database's or the shared catalogs, and makes their files. */
+void adopt_pairs(Oid database, List *pairs);

@@ -10,11 +10,12 @@
 #include "catalog.h"
 
 #include "../base/errors.h"
+#include "../base/servers.h"
 #include "../format/catalog_keys.h"
+#include "../transaction/catalog_log.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
 #include "../transaction/transaction.h"
-#include "adoption.h"
 #include "catalog_changes.h"
 #include "collations.h"
 #include "large_objects.h"
@@ -33,6 +34,7 @@
 #include "catalog/storage.h"
 #include "commands/tablecmds.h"
 #include "miscadmin.h"
+#include "utils/builtins.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -76,10 +78,25 @@ static void add_relation(Relation catalog, Form_pg_class added) {
     if (TransactionIdIsValid(added->relfrozenxid)) clear_oldest_ids(catalog, added);
 }
 
+static Oid oid_of(HeapTuple row) { return *(Oid *)GETSTRUCT(row); }
+
+/* Another server may give out the same number, also that of a temporary object. */
+static void check_new_oids(Relation catalog, CatalogChanges changes) {
+    if (strcmp(NameStr(TupleDescAttr(RelationGetDescr(catalog), 0)->attname), "oid") != 0) return;
+    Oid *former = palloc_array(Oid, list_length(changes.removed));
+    foreach_ptr(HeapTupleData, row, changes.removed) former[foreach_current_index(row)] = oid_of(row);
+    qsort(former, list_length(changes.removed), sizeof(Oid), oid_cmp);
+    foreach_ptr(HeapTupleData, row, changes.added) {
+        if (!bsearch(GETSTRUCT(row), former, list_length(changes.removed), sizeof(Oid), oid_cmp))
+            oids_check_own(oid_of(row));
+    }
+}
+
 /* Returns whether a lasting row has changed. An added row overwrites the removal of its key. */
 static bool publish_rows(HTAB *answers, Oid oid) {
     Relation catalog = table_open(oid, AccessShareLock);
     CatalogChanges changes = changed_rows(catalog);
+    if (all_serve) check_new_oids(catalog, changes);
     bool has_changed = false;
     foreach_ptr(HeapTupleData, row, changes.removed) {
         if (is_local(answers, catalog, row)) continue;
@@ -105,6 +122,9 @@ static void publish_estimates(Oid relation) {
     if (!row || ((Form_pg_class)GETSTRUCT(row))->relpersistence == RELPERSISTENCE_TEMP) return;
     Bytes estimates = {(char *)GETSTRUCT(row) + ESTIMATES_OFFSET, ESTIMATES_BYTES};
     transaction_put(catalog_key(MyDatabaseId, KEY_ESTIMATES, relation), estimates);
+    Form_pg_class form = (Form_pg_class)GETSTRUCT(row);
+    RelationFlags flags = {form->relhasindex, form->relhasrules, form->relhastriggers};
+    catalog_log_note(NOTE_FLAGS, (Bytes){(char *)&relation, sizeof relation}, (Bytes){(char *)&flags, sizeof flags});
 }
 
 /* Each space has an empty local file, which PostgreSQL is about to delete. */
@@ -136,7 +156,7 @@ static void publish_catalogs(List *catalogs) {
 
 void catalog_publish(void) {
     /* A change of the catalog writes to the local log, and a change of our tables does not. */
-    if (XactLastRecEnd == InvalidXLogRecPtr || adoption_has_run()) return;
+    if (XactLastRecEnd == InvalidXLogRecPtr || is_follower) return;
     MemoryContext outer = MemoryContextSwitchTo(TopTransactionContext);
     CommandCounterIncrement();
     List *catalogs = changed_catalogs();

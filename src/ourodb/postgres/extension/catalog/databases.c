@@ -9,18 +9,26 @@
 #include <unistd.h>
 
 #include "../base/errors.h"
+#include "../base/servers.h"
 #include "../format/catalog_keys.h"
+#include "../transaction/catalog_log.h"
 #include "../transaction/oids.h"
+#include "../transaction/rounds.h"
+#include "../transaction/statement.h"
 #include "../transaction/transaction.h"
 #include "collations.h"
 #include "templates.h"
 
+#include "access/htup_details.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_database.h"
 #include "commands/dbcommands.h"
+#include "commands/defrem.h"
 #include "libpq/auth.h"
+#include "miscadmin.h"
 #include "replication/walsender.h"
 #include "utils/builtins.h"
+#include "utils/syscache.h"
 
 static object_access_hook_type next_access_hook;
 static ClientAuthentication_hook_type next_login_hook;
@@ -35,13 +43,37 @@ void database_will_be_created(CreatedbStmt *statement) {
     namestrcpy(&template_name, template ? template : "template1");
 }
 
+/* The database's lock keeps new sessions away. PostgreSQL itself sees to those of this server. */
+static void require_no_sessions(Oid database, WishKind kind) {
+    Oid role = superuser() ? InvalidOid : GetUserId();
+    if (all_serve) rounds_take((Wish){.tag.locktag_field1 = database, .kind = kind, .role = role});
+}
+
+/* PostgreSQL has yet to refuse a template, and the current database. */
+static void prepare_drop(Oid database) {
+    HeapTuple row = SearchSysCacheCopy1(DATABASEOID, ObjectIdGetDatum(database));
+    if (database == MyDatabaseId || !row || ((Form_pg_database)GETSTRUCT(row))->datistemplate) return;
+    bool is_forced = statement_is(T_DropdbStmt) && ((DropdbStmt *)current_statement->utility)->options != NIL;
+    require_no_sessions(database, is_forced ? WISH_END_SESSIONS : WISH_NO_SESSIONS);
+}
+
+static void copy_template(Oid database) {
+    Oid template = get_database_oid(NameStr(template_name), false);
+    require_no_sessions(template, WISH_NO_SESSIONS);
+    catalog_log_note(NOTE_TEMPLATE, (Bytes){(char *)&database, sizeof(Oid)}, (Bytes){(char *)&template, sizeof(Oid)});
+    template_copy(template, database);
+}
+
 static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument) {
     if (next_access_hook) next_access_hook(access, catalog, object, part, argument);
     if (catalog != DatabaseRelationId) return;
     if (access == OAT_POST_CREATE) {
         oids_check_database(object);
-        template_copy(get_database_oid(NameStr(template_name), false), object);
+        copy_template(object);
+    } else if (access == OAT_POST_ALTER && statement_is(T_RenameStmt)) {
+        require_no_sessions(object, WISH_NO_SESSIONS);
     } else if (access == OAT_DROP) {
+        prepare_drop(object);
         transaction_drop_space((Bytes){catalog_space(object).data, sizeof(Oid)});
     }
 }
@@ -62,6 +94,8 @@ static void on_login(Port *port, int status) {
     if (next_login_hook) next_login_hook(port, status);
     if (status != STATUS_OK) return;
     if (am_walsender) refuse("replication connections", "Use ouro backup or pg_dump.");
+    if (all_serve && !servers_were_open_at(MyStartTimestamp))
+        ereport(FATAL, errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("the database system is starting up"));
     gateway_fix_moment(&(Moment){MOMENT_NEW});
     prefault_heap();
 }

@@ -10,6 +10,7 @@
 #include "../base/builtins.h"
 #include "../base/errors.h"
 #include "../base/internals.h"
+#include "../base/servers.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
@@ -57,6 +58,7 @@ static bool includes_objects(List *tables) {
 
 void large_objects_prepare_commit(List *catalogs) {
     if (!includes_objects(catalogs)) return;
+    servers_require_one("changes of large objects");
     LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ExclusiveLock);
     Moment before = MOMENT_NEW;
     int64 row_count = signature_at(&before).row_count;

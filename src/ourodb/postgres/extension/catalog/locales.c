@@ -58,6 +58,12 @@ static bool unpack_stored(const char *name) {
     return packed->len > 0;
 }
 
+static bool is_unpacked(const char *name) {
+    char path[MAXPGPATH];
+    snprintf(path, sizeof path, FOLDER "/%s", name);
+    return access(path, F_OK) == 0;
+}
+
 void locales_adopt(void) {
     folder_make(FOLDER);
     Moment moment = MOMENT_NEW;
@@ -69,7 +75,7 @@ void locales_adopt(void) {
             file_write(VERSION_FILE, first->value);
             continue;
         }
-        unpack_stored(name.data);
+        if (!is_unpacked(name.data)) unpack_stored(name.data);
         span.first = span_under(prefix_of(name.data)).end;
     }
 }
@@ -94,12 +100,6 @@ static void store(const char *name, Bytes packed) {
     }
     gateway_commit(CONNECTION_SIDE, NULL, 0, writes, count);
     locale_unpack(packed, psprintf(FOLDER "/%s", name));
-}
-
-static bool is_unpacked(const char *name) {
-    char path[MAXPGPATH];
-    snprintf(path, sizeof path, FOLDER "/%s", name);
-    return access(path, F_OK) == 0;
 }
 
 static int count_unpacked(void) {

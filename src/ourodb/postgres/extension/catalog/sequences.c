@@ -8,19 +8,27 @@
  *
  * CREATE, ALTER and RESTART give a sequence new storage, and so a new key. No other transaction counts there until the
  * commit, which stores the exact value. A rollback returns to the old storage and its key.
+ *
+ * While all nodes serve, the key's leader counts (counters.c). A backend sets the page so that PostgreSQL gives the
+ * leader's number next, and so that a reader finds the leader's value.
  */
 
 #include "sequences.h"
 
 #include "../base/builtins.h"
 #include "../base/errors.h"
+#include "../base/servers.h"
 #include "../format/catalog_keys.h"
 #include "../format/rows.h"
+#include "../transaction/oids.h"
 #include "../transaction/transaction.h"
+#include "counters.h"
 
 #include "access/htup_details.h"
 #include "access/relation.h"
+#include "access/xact.h"
 #include "catalog/dependency.h"
+#include "catalog/namespace.h"
 #include "catalog/pg_sequence.h"
 #include "catalog/pg_type.h"
 #include "commands/sequence.h"
@@ -32,8 +40,10 @@
 #include "parser/parse_coerce.h"
 #include "storage/bufmgr.h"
 #include "storage/lmgr.h"
+#include "utils/acl.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
+#include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
@@ -65,14 +75,18 @@ static bool has_unused_middle(Page page) {
            *(uint32 *)PageGetSpecialPointer(page) == SEQUENCE_MAGIC;
 }
 
+static Form_pg_sequence_data counter_in(Page page) {
+    if (!has_unused_middle(page)) refuse_server("its page of a sequence differs");
+    HeapTupleData row = {.t_data = (HeapTupleHeader)PageGetItem(page, PageGetItemId(page, FirstOffsetNumber))};
+    return (Form_pg_sequence_data)GETSTRUCT(&row);
+}
+
 /* Returns the state, and replaces the reservation in the same step, unless `replacement` is NULL. */
 static State exchange_state(Relation sequence, const Reservation *replacement) {
     Buffer buffer = ReadBuffer(sequence, 0);
     LockBuffer(buffer, replacement ? BUFFER_LOCK_EXCLUSIVE : BUFFER_LOCK_SHARE);
     Page page = BufferGetPage(buffer);
-    if (!has_unused_middle(page)) refuse_server("its page of a sequence differs");
-    HeapTupleData row = {.t_data = (HeapTupleHeader)PageGetItem(page, PageGetItemId(page, FirstOffsetNumber))};
-    Form_pg_sequence_data counter = (Form_pg_sequence_data)GETSTRUCT(&row);
+    Form_pg_sequence_data counter = counter_in(page);
     Reservation *reservation = (Reservation *)(page + RESERVATION_OFFSET);
     State state = {counter->last_value, counter->is_called, *reservation};
     if (replacement) {
@@ -154,18 +168,113 @@ static void cover(Oid oid) {
     relation_close(sequence, NoLock);
 }
 
+/* With numbers that count as logged, nextval writes nothing to the local log. */
+static void set_page(Relation sequence, SequenceValue value, int64 logged) {
+    Buffer buffer = ReadBuffer(sequence, 0);
+    LockBuffer(buffer, BUFFER_LOCK_EXCLUSIVE);
+    Form_pg_sequence_data counter = counter_in(BufferGetPage(buffer));
+    counter->last_value = value.last_value;
+    counter->is_called = value.is_called;
+    counter->log_cnt = logged;
+    MarkBufferDirty(buffer);
+    UnlockReleaseBuffer(buffer);
+}
+
+static bool is_counted(Relation relation) {
+    return all_serve && relation->rd_rel->relkind == RELKIND_SEQUENCE && is_in_store(relation);
+}
+
+/* PostgreSQL first uses up what it has cached. At the sequence's end it raises its own error. */
+static int64 give_counted(Relation sequence) {
+    int64 next, last;
+    bool has_next = counter_take(sequence, &next);
+    HeapTuple row = SearchSysCache1(SEQRELID, ObjectIdGetDatum(RelationGetRelid(sequence)));
+    if (!row) elog(ERROR, "cache lookup failed for sequence %u", RelationGetRelid(sequence));
+    bool has_last = has_next && !pg_sub_s64_overflow(next, ((Form_pg_sequence)GETSTRUCT(row))->seqincrement, &last);
+    ReleaseSysCache(row);
+    lock_stored_value(sequence);
+    set_page(sequence, has_last ? (SequenceValue){last, true} : (SequenceValue){next, !has_next}, NUMBERS_MIN);
+    while (nextval_internal(RelationGetRelid(sequence), false) != next || !has_next) CHECK_FOR_INTERRUPTS();
+    unlock_stored_value(sequence);
+    return next;
+}
+
+/* PostgreSQL's own call raises the errors. */
+static int64 next_among_servers(Oid oid, bool checks_rights) {
+    Relation sequence = try_relation_open(oid, RowExclusiveLock);
+    bool may_count = sequence && is_counted(sequence) && !XactReadOnly && !IsInParallelMode() &&
+                     (!checks_rights || pg_class_aclcheck(oid, GetUserId(), ACL_USAGE | ACL_UPDATE) == ACLCHECK_OK);
+    int64 value = may_count ? give_counted(sequence) : nextval_internal(oid, checks_rights);
+    if (sequence) relation_close(sequence, NoLock);
+    return value;
+}
+
+void sequence_refresh(Oid oid) {
+    if (!all_serve || get_rel_relkind(oid) != RELKIND_SEQUENCE) return;
+    Relation sequence = RelationIdGetRelation(oid);
+    if (is_counted(sequence)) {
+        SequenceValue value = counter_read(sequence);
+        lock_stored_value(sequence);
+        set_page(sequence, value, 0);
+        unlock_stored_value(sequence);
+    }
+    RelationClose(sequence);
+}
+
+/* pg_dump must not find a number that another backend has just set for itself. */
+static Datum read_value(FunctionCallInfo fcinfo, PGFunction original) {
+    Relation sequence = try_relation_open(PG_GETARG_OID(0), RowExclusiveLock);
+    bool is_locked = sequence && is_counted(sequence);
+    if (is_locked) lock_stored_value(sequence);
+    if (is_locked) sequence_refresh(PG_GETARG_OID(0));
+    Datum result = original(fcinfo);
+    if (is_locked) unlock_stored_value(sequence);
+    if (sequence) relation_close(sequence, NoLock);
+    return result;
+}
+
+static Datum last_value(PG_FUNCTION_ARGS) { return read_value(fcinfo, pg_sequence_last_value); }
+
+static Datum sequence_data(PG_FUNCTION_ARGS) { return read_value(fcinfo, pg_get_sequence_data); }
+
+void sequences_check_copy(CopyStmt *statement) {
+    if (!all_serve || !statement->is_from) return;
+    bool has_defaults = false;
+    foreach_node(DefElem, option, statement->options) has_defaults |= strcmp(option->defname, "default") == 0;
+    Oid oid = statement->attlist || has_defaults ? RangeVarGetRelid(statement->relation, RowExclusiveLock, true) : 0;
+    if (!OidIsValid(oid)) return;
+    Relation table = relation_open(oid, NoLock);
+    for (int i = 0; i < RelationGetNumberOfAttributes(table) && !RelationUsesLocalBuffers(table); i++) {
+        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
+        if (!column->attidentity || column->attisdropped) continue;
+        if (has_defaults || !list_member(statement->attlist, makeString(NameStr(column->attname))))
+            servers_require_one("COPY without the values of an identity column");
+    }
+    relation_close(table, NoLock);
+}
+
 static Datum next_value(PG_FUNCTION_ARGS) {
     Node *call = fcinfo->flinfo->fn_expr;
     bool is_identity = call && IsA(call, FuncExpr) && ((FuncExpr *)call)->funcformat == COERCE_SQL_SYNTAX;
+    if (all_serve) PG_RETURN_INT64(next_among_servers(PG_GETARG_OID(0), !is_identity));
     int64 value = nextval_internal(PG_GETARG_OID(0), !is_identity);
     cover(PG_GETARG_OID(0));
     PG_RETURN_INT64(value);
 }
 
 static Datum set_value(PG_FUNCTION_ARGS) {
+    /* Another backend may be about to take the number that it has put into the page. */
+    if (all_serve) {
+        LockRelationOid(PG_GETARG_OID(0), RowExclusiveLock);
+        LockDatabaseObject(SequenceRelationId, PG_GETARG_OID(0), 0, ExclusiveLock);
+    }
     Datum value = PG_NARGS() == 2 ? setval_oid(fcinfo) : setval3_oid(fcinfo);
+    if (all_serve) UnlockDatabaseObject(SequenceRelationId, PG_GETARG_OID(0), 0, ExclusiveLock);
     Relation sequence = relation_open(PG_GETARG_OID(0), NoLock);
-    if (is_in_store(sequence)) {
+    if (is_counted(sequence)) {
+        counter_forget(sequence);
+        store_value(sequence, PG_GETARG_INT64(1), PG_NARGS() == 2 || PG_GETARG_BOOL(2));
+    } else if (is_in_store(sequence)) {
         lock_stored_value(sequence);
         State state = end_reservation(sequence);
         store_value(sequence, state.last_value, state.is_called);
@@ -201,6 +310,7 @@ static PlannedStmt *plan(Query *query, const char *text, int options, ParamListI
 }
 
 void sequences_cover_identities(Oid oid) {
+    if (all_serve) return;
     Relation table = relation_open(oid, NoLock);
     for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
         Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
@@ -215,6 +325,7 @@ void sequences_cover_identities(Oid oid) {
 void sequence_publish(Oid oid) {
     Relation sequence = RelationIdGetRelation(oid);
     if (relation_has_new_storage(sequence)) {
+        oids_check_own(sequence->rd_locator.relNumber);
         State state = read_state(sequence);
         Pair pair = stored_pair(sequence, state.last_value, state.is_called);
         transaction_put(pair.key, pair.value);
@@ -252,6 +363,10 @@ void sequences_init(void) {
     builtin_replace(F_NEXTVAL, next_value);
     builtin_replace(F_SETVAL_REGCLASS_INT8, set_value);
     builtin_replace(F_SETVAL_REGCLASS_INT8_BOOL, set_value);
+    if (all_serve) {
+        builtin_replace(F_PG_SEQUENCE_LAST_VALUE, last_value);
+        builtin_replace(F_PG_GET_SEQUENCE_DATA, sequence_data);
+    }
     next_planner = planner_hook ? planner_hook : standard_planner;
     planner_hook = plan;
 }

@@ -4,9 +4,16 @@
 
 #include "../base/bytes.h"
 
+#include "nodes/parsenodes.h"
 #include "storage/smgr.h"
 
 void sequences_init(void);
+
+/* While all nodes serve, brings a sequence's page up to date. No other relation is touched, and none is locked. */
+void sequence_refresh(Oid relation);
+
+/* Refuses a COPY FROM that would take numbers from an outdated page. */
+void sequences_check_copy(CopyStmt *statement);
 
 /* COPY FROM takes the numbers of identity columns past all hooks. This reserves them before the statement ends. */
 void sequences_cover_identities(Oid table);

@@ -36,7 +36,7 @@ static void copy_space(Oid template, Oid database, RelFileNumber number) {
         CHECK_FOR_INTERRUPTS();
         MemoryContext caller = MemoryContextSwitchTo(memory);
         Pair *pairs;
-        int count = gateway_scan(CONNECTION_MAIN, &(Moment){MOMENT_NEW}, &span, false, SCAN_PAIRS_MAX, &pairs);
+        int count = gateway_scan(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &span, false, SCAN_PAIRS_MAX, &pairs);
         for (int i = 0; i < count; i++) {
             build_put(bytes_join(target, bytes_from(pairs[i].key, SPACE_BYTES)), pairs[i].value);
             RelFileNumber named = number == 0 ? storage_number(pairs[i]) : InvalidRelFileNumber;

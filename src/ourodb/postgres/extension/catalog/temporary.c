@@ -146,6 +146,13 @@ static bool is_temporary(HTAB *answers, Object object) {
     return answer->is_temporary;
 }
 
+bool temporary_is_object(Oid catalog, Oid object) {
+    HTAB *answers = temporary_answers();
+    bool is_found = is_temporary(answers, (Object){catalog, object});
+    hash_destroy(answers);
+    return is_found;
+}
+
 bool temporary_owns_row(HTAB *answers, Relation catalog, HeapTuple row) {
     return is_temporary(answers, object_of(RelationGetRelid(catalog), row));
 }

@@ -11,6 +11,9 @@
 /* A table for the answers of one commit, in the current memory context. */
 HTAB *temporary_answers(void);
 
+/* Of an object that this backend can see. */
+bool temporary_is_object(Oid catalog, Oid object);
+
 /* Also for a row that this transaction has deleted. */
 bool temporary_owns_row(HTAB *answers, Relation catalog, HeapTuple row);
 

@@ -3,13 +3,18 @@
 #include "catalog_keys.h"
 
 #include "../base/gateway.h"
+#include "../base/servers.h"
 
+#include "access/genam.h"
 #include "access/heaptoast.h"
 #include "access/htup_details.h"
+#include "catalog/pg_depend.h"
 #include "catalog/pg_index.h"
+#include "catalog/pg_shdepend.h"
 #include "catalog/pg_type.h"
 #include "libpq/pqformat.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
@@ -24,13 +29,15 @@ Bytes catalog_key(Oid database, CatalogKeyKind kind, Oid number) {
     return bytes_join(catalog_space(database), (Bytes){tail, sizeof tail});
 }
 
-Oid catalog_of_key(Bytes key) {
+Oid catalog_number_of_key(Bytes key, CatalogKeyKind kind) {
     Assert(key.length > SPACE_BYTES);
-    if (key.data[SPACE_BYTES] != KEY_ROW) return InvalidOid;
-    Oid catalog;
-    memcpy(&catalog, key.data + SPACE_BYTES + 1, sizeof catalog);
-    return pg_ntoh32(catalog);
+    if (key.data[SPACE_BYTES] != (char)kind) return InvalidOid;
+    Oid number;
+    memcpy(&number, key.data + SPACE_BYTES + 1, sizeof number);
+    return pg_ntoh32(number);
 }
+
+Oid catalog_of_key(Bytes key) { return catalog_number_of_key(key, KEY_ROW); }
 
 /* Fills in the numbers of the key's columns, and returns their count. */
 static int key_columns(Relation catalog, AttrNumber columns[INDEX_MAX_KEYS]) {
@@ -66,6 +73,46 @@ Bytes catalog_row_key(Oid database, Relation catalog, HeapTuple row) {
     return bytes_join(catalog_key(owner, KEY_ROW, RelationGetRelid(catalog)), (Bytes){tail.data, tail.len});
 }
 
+static RegProcedure equality_of(Oid type) {
+    switch (type) {
+    case BOOLOID: return F_BOOLEQ;
+    case CHAROID: return F_CHAREQ;
+    case INT2OID: return F_INT2EQ;
+    case INT4OID: return F_INT4EQ;
+    default: return F_OIDEQ;
+    }
+}
+
+static Oid index_by_key(Relation catalog) {
+    if (RelationGetRelid(catalog) == DependRelationId) return DependDependerIndexId;
+    if (RelationGetRelid(catalog) == SharedDependRelationId) return SharedDependDependerIndexId;
+    return RelationGetPrimaryKeyIndex(catalog, false);
+}
+
+List *catalog_rows_at(Relation catalog, Bytes key) {
+    enum { NUMBERS_AT = SPACE_BYTES + 1 + sizeof(Oid), SEARCHED_MAX = 3 };
+    AttrNumber columns[INDEX_MAX_KEYS];
+    int column_count = Min(key_columns(catalog, columns), SEARCHED_MAX);
+    StringInfoData numbers;
+    initReadOnlyStringInfo(&numbers, (char *)key.data + NUMBERS_AT, key.length - NUMBERS_AT);
+    ScanKeyData searched[SEARCHED_MAX];
+    int count = 0;
+    for (; count < column_count; count++) {
+        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(catalog), columns[count] - 1);
+        if (!column->attbyval) break;
+        Datum value = UInt32GetDatum(pq_getmsgint(&numbers, column->attlen));
+        ScanKeyInit(&searched[count], columns[count], BTEqualStrategyNumber, equality_of(column->atttypid), value);
+    }
+    List *rows = NIL;
+    Oid database = bytes_word(key, 0) >> 32;
+    SysScanDesc scan = systable_beginscan(catalog, index_by_key(catalog), true, NULL, count, searched);
+    for (HeapTuple row; (row = systable_getnext(scan));) {
+        if (bytes_equal(catalog_row_key(database, catalog, row), key)) rows = lappend(rows, heap_copytuple(row));
+    }
+    systable_endscan(scan);
+    return rows;
+}
+
 bool catalog_row_may_be_in_image(Relation catalog, HeapTuple row) {
     AttrNumber columns[INDEX_MAX_KEYS];
     int count = key_columns(catalog, columns);
@@ -99,7 +146,7 @@ HeapTuple catalog_row_decode(Bytes value) {
 
 List *catalog_read(Oid database) {
     List *all = NIL;
-    Moment moment = MOMENT_NEW;
+    Moment moment = all_serve ? servers_catalog_moment() : MOMENT_NEW;
     Span span = span_under(catalog_space(database));
     while (!span_is_empty(span)) {
         Pair *pairs;

@@ -50,6 +50,9 @@ Oid catalog_of_key(Bytes key);
 
 Bytes catalog_row_key(Oid database, Relation catalog, HeapTuple row);
 
+/* A copy of each local row with a key. Only pg_depend and pg_shdepend may have several. */
+List *catalog_rows_at(Relation catalog, Bytes key);
+
 /* Whether the row's key has none of the OIDs that users' objects get. */
 bool catalog_row_may_be_in_image(Relation catalog, HeapTuple row);
 
@@ -57,6 +60,9 @@ Bytes catalog_row_encode(Relation catalog, HeapTuple row);
 
 /* NULL for ROW_DELETED. */
 HeapTuple catalog_row_decode(Bytes value);
+
+/* The number in a key of this kind, or InvalidOid. */
+Oid catalog_number_of_key(Bytes key, CatalogKeyKind kind);
 
 /* All stored pairs of a database's catalog, in the order of their keys. */
 List *catalog_read(Oid database);

@@ -13,6 +13,7 @@
 #include "../base/errors.h"
 #include "../base/gateway.h"
 #include "../base/release.h"
+#include "../base/servers.h"
 #include "logins.h"
 
 #include "access/xact.h"
@@ -215,6 +216,7 @@ void alter_system(AlterSystemStmt *statement, bool is_top_level) {
     if (change.value) check_value(change.name, change.value);
     /* An older release would serve without the settings, and so without the rules. */
     require_release_5("ALTER SYSTEM");
+    servers_require_one("ALTER SYSTEM");
     /* Changes take turns, so each trial has all earlier ones. */
     LockSharedObject(ParameterAclRelationId, InvalidOid, 0, ExclusiveLock);
     write_candidate(change);

@@ -8,10 +8,14 @@
 
 #include "../access/scan_plan.h"
 #include "../base/relations.h"
+#include "../base/servers.h"
+#include "../catalog/counters.h"
 #include "../catalog/large_objects.h"
+#include "../catalog/sequences.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/ddl_barrier.h"
 #include "../transaction/rewrites.h"
+#include "../transaction/rounds.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/copying.h"
@@ -19,6 +23,7 @@
 #include "kept_results.h"
 
 #include "access/xact.h"
+#include "commands/defrem.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "storage/sinval.h"
@@ -45,10 +50,12 @@ static void on_start(QueryDesc *query, int flags) {
     if (flags & EXEC_FLAG_EXPLAIN_ONLY) return;
     bool owns_moment = view_begin(view_of(query->estate->es_snapshot));
     large_objects_prepare_query(query);
-    scan_plan_apply(query, owns_moment && !is_opening_cursor());
+    bool needs_moment = scan_plan_apply(query, owns_moment && !is_opening_cursor());
+    if (all_serve && needs_moment) gateway_fix_moment(view_of(query->estate->es_snapshot).moment);
     for (Index i = 0; i < query->estate->es_range_table_size; i++) {
         Relation table = query->estate->es_relations[i];
-        if (!table || !table_is_stored(table)) continue;
+        if (table && table->rd_rel->relkind == RELKIND_SEQUENCE) sequence_refresh(RelationGetRelid(table));
+        if (!table || !table_is_stored(table) || all_serve) continue;
         Bytes space = relation_space(table);
         ddl_barrier_wait(space);
         pfree((char *)space.data);
@@ -84,6 +91,15 @@ static void enter(Statement *statement) {
     statement->earlier_hits = cache_counts.hits;
     GetUserIdAndSecContext(&statement->user, &statement->security_context);
     current_statement = statement;
+}
+
+/* Only the outermost statement has no outer one with memory. */
+static void leave(Statement *statement) {
+    Assert(current_statement == statement && statement->claim_count == 0);
+    current_statement = statement->outer;
+    if (!all_serve) return;
+    if (!current_statement->memory) counters_end_statement();
+    rounds_release();
 }
 
 pg_noreturn static void leave_with_error(Statement *statement) {
@@ -125,8 +141,7 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     }
     PG_END_TRY();
     query->dest = receiver;
-    Assert(current_statement == &statement && statement.claim_count == 0);
-    current_statement = statement.outer;
+    leave(&statement);
 }
 
 static void on_finish(QueryDesc *query) {
@@ -141,6 +156,20 @@ static void on_finish(QueryDesc *query) {
         current_statement = statement.outer;
     }
     PG_END_TRY();
+    if (all_serve && !current_statement->memory) counters_end_statement();
+}
+
+/* The lockers that such a statement waits for between its transactions are those that conflict with this mode. */
+static LOCKMODE concurrent_mode(Node *utility) {
+    if (IsA(utility, IndexStmt)) return ((IndexStmt *)utility)->concurrent ? ShareLock : NoLock;
+    bool is_concurrent = IsA(utility, DropStmt) && ((DropStmt *)utility)->concurrent;
+    foreach_node(DefElem, option, IsA(utility, ReindexStmt) ? ((ReindexStmt *)utility)->params : NIL) {
+        if (strcmp(option->defname, "concurrently") == 0) is_concurrent = defGetBoolean(option);
+    }
+    foreach_node(AlterTableCmd, command, IsA(utility, AlterTableStmt) ? ((AlterTableStmt *)utility)->cmds : NIL) {
+        is_concurrent |= command->subtype == AT_DetachPartition && ((PartitionCmd *)command->def)->concurrent;
+    }
+    return is_concurrent ? AccessExclusiveLock : NoLock;
 }
 
 void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
@@ -150,6 +179,7 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
     Statement statement = {.utility = utility, .kind = nodeTag(utility), .memory = CurrentMemoryContext};
     statement.defers_claims = IsA(utility, CopyStmt);
     if (PlannedStmtRequiresSnapshot(planned)) transaction_begin_moment();
+    if (all_serve && concurrent_mode(utility) != NoLock) rounds_begin_concurrently(concurrent_mode(utility));
     enter(&statement);
     PG_TRY();
     {
@@ -158,14 +188,15 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
         claims_settle();
         if (statement_is(T_AlterTableStmt)) build_after_alter((AlterTableStmt *)utility);
         gateway_await_load();
+        /* The last transaction of such a statement commits after it. */
+        if (!statement.outer->memory) rounds_end_concurrently();
     }
     PG_CATCH();
     {
         leave_with_error(&statement);
     }
     PG_END_TRY();
-    Assert(current_statement == &statement && statement.claim_count == 0);
-    current_statement = statement.outer;
+    leave(&statement);
 }
 
 void executor_hooks_init(void) {

@@ -18,6 +18,7 @@
 #include "../base/cache.h"
 #include "../base/huge_code.h"
 #include "../base/internals.h"
+#include "../base/servers.h"
 #include "../catalog/catalog.h"
 #include "../catalog/databases.h"
 #include "../catalog/large_objects.h"
@@ -26,6 +27,8 @@
 #include "../catalog/sequences.h"
 #include "../format/layouts.h"
 #include "../scan/cursor.h"
+#include "../servers/launcher.h"
+#include "../servers/lock_hook.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/commits.h"
 #include "../transaction/ctids.h"
@@ -33,7 +36,9 @@
 #include "../transaction/descriptors.h"
 #include "../transaction/long_handles.h"
 #include "../transaction/long_reads.h"
+#include "../transaction/oids.h"
 #include "../transaction/rewrites.h"
+#include "../transaction/rounds.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "../transaction/xids.h"
@@ -56,6 +61,7 @@ PG_MODULE_MAGIC;
 /* The store commits at PRE_COMMIT, the last event at which an error still rolls PostgreSQL's transaction back. */
 static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_PRE_COMMIT) {
+        rounds_before_commit();
         claims_settle_put_off();
         catalog_publish();
         ctids_close_file();
@@ -86,10 +92,13 @@ void _PG_init(void) {
     internals_check();
     huge_code_init();
     /* A later hook runs first, and calls the earlier one. Those of extensions.c and utility.c must be the earliest. */
+    servers_init();
     gateway_init();
     cache_init();
     cached_reads_init();
     ddl_barrier_init();
+    rounds_init();
+    oids_init();
     xids_init();
     commits_init();
     rewrites_init();
@@ -120,5 +129,7 @@ void _PG_init(void) {
     index_method_init();
     sizes_init();
     ctid_ranges_init();
+    lock_hook_init();
+    launcher_init();
     if (gateway_is_configured()) activity_init();
 }

@@ -6,6 +6,7 @@
 #include "../base/builtins.h"
 #include "../base/errors.h"
 #include "../base/release.h"
+#include "../base/servers.h"
 #include "../catalog/libraries.h"
 
 #include "access/xact.h"
@@ -36,6 +37,7 @@ void refusals_check_statement(Node *statement) {
     switch (nodeTag(statement)) {
     case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
     case T_CreateSubscriptionStmt: refuse("subscriptions", "Bring the rows with pg_dump and pg_restore.");
+    case T_ListenStmt: servers_require_one("LISTEN"); return;
     case T_CreateExtensionStmt: check_extension(((CreateExtensionStmt *)statement)->extname); return;
     default: return;
     }

@@ -3,9 +3,11 @@
 #include "utility.h"
 
 #include "../base/errors.h"
+#include "../base/servers.h"
 #include "../catalog/adoption.h"
 #include "../catalog/databases.h"
 #include "../catalog/sequences.h"
+#include "../servers/lock_hook.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
 #include "../transaction/snapshots.h"
@@ -129,6 +131,7 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     Node *statement = planned->utilityStmt;
     /* folder.py types this. A function for it would stand in every catalog. */
     if (!IsUnderPostmaster && as_set(statement, "ourodb.adopt")) {
+        if (all_serve) lock_hook_check();
         adopt_catalog(atooid(ExtractSetVariableArgs((VariableSetStmt *)statement)));
         return;
     }
@@ -140,6 +143,8 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     refusals_check_statement(statement);
     choose_methods(statement);
     descriptors_before_statement(statement);
+    if (all_serve && GetCommandLogLevel(statement) == LOGSTMT_DDL) oids_prepare();
+    if (IsA(statement, CopyStmt)) sequences_check_copy((CopyStmt *)statement);
     if (may_make_spaces(statement)) oids_skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);

@@ -23,6 +23,7 @@ typedef struct {
     bool is_only_read;     /* Nothing else reads by the statement's moment. */
     bool is_only_counted;  /* The plan reads no column of the rows. */
     uint64 unread_columns; /* A bit for each of the first 64 that nothing reads. Their long values need no handles. */
+    uint64 checked_entry;  /* The catalog had it when the plan's rights were checked. */
     /* Gets each batch of rows before the plan does; or NULL. */
     void (*lock_ahead)(Cursor *cursor, Row *rows, int count);
 } ScanPlan;
@@ -85,7 +86,9 @@ void cursor_ctid(Cursor *cursor, ItemPointer ctid);
 
 /* Lets a slot point to the current row, until the next step. False: the slot needs a copy. */
 bool cursor_lend(Cursor *cursor, TupleTableSlot *slot);
-/* A step and a loan in one, if the slot has borrowed the current row, and the next is a usual one. False: it did nothing. */
+/* A step and a loan in one, if the slot has borrowed the current row, and the next is a usual one. False: it did
+ * nothing.
+ */
 bool cursor_lend_next(Cursor *cursor, ScanDirection direction, TupleTableSlot *slot);
 
 void cursor_close(Cursor *cursor);

@@ -97,6 +97,11 @@ void buffer_make_space(Bytes prefix) {
     space->serial = ++made_count;
 }
 
+void buffer_check_number(const Space *space) {
+    uint64 numbers = bytes_word(space_prefix(space), 0);
+    if (numbers >> 32 == MyDatabaseId) oids_check_own((Oid)numbers);
+}
+
 void buffer_copies_space(Bytes prefix, Bytes source) {
     Space *copy = buffer_space(prefix);
     Space *original = buffer_space(source);
@@ -225,6 +230,7 @@ static void load_piece(Space *space, const Pair *pairs, int count) {
         if (before.data) pfree((char *)before.data);
     }
     oids_reserve();
+    buffer_check_number(space);
     gateway_load(pairs, count);
 }
 

@@ -75,6 +75,9 @@ List *buffer_spaces(void);
 
 void buffer_make_space(Bytes prefix);
 
+/* As oids_check_own, for a new space. The copy of a template keeps its numbers. */
+void buffer_check_number(const Space *space);
+
 /* Notes that a new space has the same keys and versions as another. */
 void buffer_copies_space(Bytes prefix, Bytes source);
 

@@ -7,6 +7,7 @@
 #include "commits.h"
 
 #include "../base/builtins.h"
+#include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "xids.h"
 
@@ -112,6 +113,7 @@ List *commits_hidden_by(Snapshot snapshot, Moment moment) {
 
 /* Clients ask after a lost connection, which is just when PostgreSQL may have aborted what the store has committed. */
 static Datum status_of(PG_FUNCTION_ARGS) {
+    servers_require_one("pg_xact_status()");
     Datum status = pg_xact_status(fcinfo);
     if (fcinfo->isnull || strcmp(TextDatumGetCString(status), "aborted") != 0) return status;
     TransactionId xid = XidFromFullTransactionId(PG_GETARG_FULLTRANSACTIONID(0));

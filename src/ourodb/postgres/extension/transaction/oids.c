@@ -10,6 +10,8 @@
 
 #include "../base/gateway.h"
 #include "../base/release.h"
+#include "../base/servers.h"
+#include "../base/shared_memory.h"
 #include "../format/catalog_keys.h"
 
 #include "access/transam.h"
@@ -21,6 +23,13 @@ enum { OIDS_LOOKED_AHEAD = 8192 };
 
 /* The counter wraps here, so that no sum below overflows. */
 #define LAST_OID (OID_MAX - OIDS_RESERVED - OIDS_LOOKED_AHEAD)
+
+enum { BLOCK_OIDS = 8192, BLOCKS_KEPT = 1024 };
+
+/* The first number of each of this server's blocks, as a uint64. */
+static Journal *blocks;
+
+void oids_init(void) { blocks = journal_create(sizeof(uint64), BLOCKS_KEPT); }
 
 /* Moves the counter, unless other backends have taken it out of [first, last]. */
 static void move_counter(Oid first, Oid last, Oid to) {
@@ -71,7 +80,44 @@ static Oid move_ceiling(void) {
 
 void oids_reserve(void) {
     static Oid ceiling = InvalidOid;
-    if (!is_reserved(next_oid(), ceiling)) ceiling = move_ceiling();
+    if (!all_serve && !is_reserved(next_oid(), ceiling)) ceiling = move_ceiling();
+}
+
+static bool has_room_in_block(void) {
+    int64 count = journal_count(blocks);
+    uint64 first;
+    return count > 0 && journal_read(blocks, count - 1, &first) && next_oid() - first < BLOCK_OIDS / 2;
+}
+
+void oids_prepare(void) {
+    if (!all_serve || has_room_in_block()) return;
+    has_release_5();
+    Pair pair = {OID_CEILING_KEY, NO_BYTES};
+    gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);
+    if (has_room_in_block()) {
+        gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+        return;
+    }
+    Oid first = pair.value.data ? oid_in(pair.value) : FirstNormalObjectId;
+    if (first > LAST_OID - BLOCK_OIDS) first = FirstNormalObjectId;
+    uint32 stored = pg_hton32(first + BLOCK_OIDS);
+    pair.value = (Bytes){(char *)&stored, sizeof stored};
+    gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
+    *(uint64 *)journal_begin_item(blocks) = first;
+    journal_finish_item(blocks);
+    move_counter(InvalidOid, OID_MAX, first);
+}
+
+void oids_check_own(Oid number) {
+    if (!all_serve || number < FirstNormalObjectId) return;
+    uint64 first;
+    for (int64 at = journal_count(blocks) - 1; at >= 0 && journal_read(blocks, at, &first); at--) {
+        if (number - first < BLOCK_OIDS) return;
+    }
+    oids_prepare();
+    ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+            errmsg("this server has run out of its own OIDs, and %u may be another's", number),
+            errhint("Run the transaction again."));
 }
 
 /* The key of a space's state, or with InvalidOid as `database` that of a whole database's. */
@@ -94,6 +140,7 @@ static Oid last_taken(Oid database, Oid first, int count) {
 
 void oids_skip_taken(Oid database) {
     for (;;) {
+        oids_prepare();
         Oid next = next_oid();
         Oid taken = last_taken(database, next, OIDS_LOOKED_AHEAD);
         if (!OidIsValid(taken)) return;
@@ -108,6 +155,7 @@ pg_noreturn static void report_taken(Oid number) {
 }
 
 void oids_check_database(Oid database) {
+    oids_check_own(database);
     if (OidIsValid(last_taken(InvalidOid, database, 1))) report_taken(database);
 }
 

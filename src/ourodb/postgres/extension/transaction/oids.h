@@ -8,6 +8,14 @@
 
 #include "storage/relfilelocator.h"
 
+void oids_init(void);
+
+/* While all nodes serve, each takes *blocks* of numbers. This leaves the counter in the first half of one. */
+void oids_prepare(void);
+
+/* Raises 40001 for a new number that lies outside this server's blocks. */
+void oids_check_own(Oid number);
+
 /* Makes later seats count on after the numbers that this one has given out. A LOAD needs it beforehand. */
 void oids_reserve(void);
 

@@ -9,6 +9,7 @@
 
 #include "rewrites.h"
 
+#include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "cached_reads.h"
 
@@ -28,12 +29,11 @@ static Journal *made_spaces;
 
 void rewrites_init(void) { made_spaces = journal_create(sizeof(MadeSpace), SPACES_KEPT); }
 
-void rewrites_note(const Space *space, Moment time) {
-    Assert(space_is_private(space));
+void rewrites_note(Bytes prefix, Past past, Bytes source, Moment time) {
     MadeSpace *made = journal_begin_item(made_spaces);
-    *made = (MadeSpace){time, gateway_last_heard(), .past = space->past};
-    memcpy(made->prefix, space->prefix, SPACE_BYTES);
-    memcpy(made->source, space->source, SPACE_BYTES);
+    *made = (MadeSpace){time, all_serve ? servers_last_commit() : gateway_last_heard(), .past = past};
+    memcpy(made->prefix, prefix.data, SPACE_BYTES);
+    memcpy(made->source, source.data, SPACE_BYTES);
     journal_finish_item(made_spaces);
 }
 
@@ -66,6 +66,7 @@ static const char *divert(Bytes key, Moment **moment, MadeSpace *made) {
     if (made->past == PAST_COPIED) return made->source;
     if (made->past == PAST_UNKNOWN || IsolationUsesXactSnapshot()) return NULL;
     gateway_fix_moment(*moment);
+    gateway_catch_up(made->time);
     *moment = &made->time;
     return made->prefix;
 }
@@ -83,6 +84,7 @@ static Span transpose_span(Span span, const char *from, const char *to) {
 
 int rewrites_get_some(Moment *moment, Pair *pairs, int count) {
     Assert(count > 0);
+    if (all_serve) gateway_fix_moment(moment);
     if (!rewrites_exist_after(*moment)) return cached_get_some(moment, pairs, count);
     for (int i = 1; i < count; i++) {
         if (memcmp(pairs[i].key.data, pairs->key.data, SPACE_BYTES) != 0) count = i;
@@ -100,6 +102,7 @@ int rewrites_get_some(Moment *moment, Pair *pairs, int count) {
 int rewrites_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
     MadeSpace made;
     const char *own = span->first.data;
+    if (all_serve) gateway_fix_moment(moment);
     const char *other = divert(span->first, &moment, &made);
     if (!other) return cached_scan(moment, span, is_backward, count_max, pairs);
     Span asked = transpose_span(*span, own, other);

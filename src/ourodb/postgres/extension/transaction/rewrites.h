@@ -7,7 +7,7 @@
 void rewrites_init(void);
 
 /* For each space that a commit has made, before its table locks end. */
-void rewrites_note(const Space *space, Moment time);
+void rewrites_note(Bytes prefix, Past past, Bytes source, Moment time);
 
 bool rewrites_exist_after(Moment moment);
 

@@ -7,6 +7,7 @@
 #include "snapshots.h"
 
 #include "../base/builtins.h"
+#include "../base/servers.h"
 #include "commits.h"
 #include "transaction.h"
 
@@ -97,6 +98,7 @@ static Datum current_snapshot(PG_FUNCTION_ARGS) {
         Moment moment;
         Datum answer;
     } last;
+    servers_require_one("pg_current_snapshot()");
     if (!ActiveSnapshotSet()) return pg_current_snapshot(fcinfo);
     Moment *moment = view_of(GetActiveSnapshot()).moment;
     gateway_fix_moment(moment);

@@ -12,11 +12,14 @@
 #include <unistd.h>
 
 #include "../base/errors.h"
+#include "../base/servers.h"
 #include "../format/keys.h"
 #include "buffer.h"
+#include "catalog_log.h"
 #include "commits.h"
 #include "ddl_barrier.h"
 #include "rewrites.h"
+#include "rounds.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -35,6 +38,7 @@ static struct {
     Moment last_read;
     List *drops;
     bool changes_catalog;
+    bool has_removed_database; /* From this server's folder, which the others go on to use after an abort. */
     uint32 lock_calls;
 } transaction;
 
@@ -64,6 +68,7 @@ void transaction_begin_moment(void) {
     if (!is_latest_marked) GetLatestSnapshot()->speculativeToken = MARK_OF_LATEST;
     is_latest_marked = true;
     view_begin((ReadView){.moment = &transaction.moment});
+    if (all_serve) gateway_fix_moment(&transaction.moment);
 }
 
 static Moment *moment_for(ReadView view, const Space *space) { return space_is_private(space) ? &newest : view.moment; }
@@ -256,8 +261,10 @@ static int list_fates(Pair *fates) {
     foreach_ptr(Space, space, buffer_spaces()) {
         if (is_dropped(space_prefix(space))) buffer_clear(space);
         else if (space_is_private(space)) fates[count++] = (Pair){space_prefix(space), FATE_MADE};
+        if (space_is_private(space)) buffer_check_number(space);
     }
     foreach_ptr(Drop, drop, transaction.drops) {
+        transaction.has_removed_database |= all_serve && drop->prefix.length < SPACE_BYTES;
         if (!space_is_private(buffer_space(drop->prefix))) fates[count++] = (Pair){drop->prefix, FATE_DROPPED};
     }
     return count;
@@ -293,11 +300,16 @@ void transaction_commit(void) {
         if (space_is_private(space) && (space->last_loaded.data || is_large)) buffer_load(space);
     }
     gateway_await_load();
-    if (transaction.changes_catalog) raise_ddl_barriers();
+    if (transaction.changes_catalog && !all_serve) raise_ddl_barriers();
     Pair *writes = palloc_array(Pair, list_writes(NULL));
-    Moment time = commit_in_store(fates, fate_count, writes, list_writes(writes));
+    int write_count = list_writes(writes);
+    uint64 entry = all_serve ? catalog_log_add(fate_count, &writes, &write_count) : 0;
+    transaction.changes_catalog |= entry > 0;
+    Moment time = commit_in_store(fates, fate_count, writes, write_count);
+    rounds_await_entry(entry);
     foreach_ptr(Space, space, buffer_spaces()) {
-        if (space_is_private(space)) rewrites_note(space, time);
+        if (space_is_private(space))
+            rewrites_note(space_prefix(space), space->past, (Bytes){space->source, SPACE_BYTES}, time);
     }
 }
 
@@ -310,8 +322,9 @@ void transaction_roll_back(SubTransactionId first) {
 }
 
 void transaction_end(bool is_committed) {
-    if (commit_end(is_committed) && !is_committed && transaction.changes_catalog) {
-        ereport(LOG, errmsg("the server ends, because its catalog lacks a change that OuroDB has committed"));
+    bool is_in_store = commit_end(is_committed);
+    if (!is_committed && ((is_in_store && transaction.changes_catalog) || transaction.has_removed_database)) {
+        ereport(LOG, errmsg("the server ends, because its catalog differs from what OuroDB has committed"));
         /* The postmaster takes this code for a crash. */
         _exit(2);
     }
@@ -319,5 +332,6 @@ void transaction_end(bool is_committed) {
     if (!is_committed) gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
     gateway_unlock(CONNECTION_REPAIRS, InvalidSubTransactionId);
     buffer_end();
+    catalog_log_end();
     memset(&transaction, 0, sizeof transaction);
 }

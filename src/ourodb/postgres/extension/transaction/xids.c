@@ -1,8 +1,12 @@
-/* Reserves blocks of transaction ids in the store. xids.py takes the server's first block. */
+/* Reserves blocks of transaction ids in the store. xids.py takes the server's first block.
+ *
+ * Many servers can't: a counter never jumps. They only begin far apart.
+ */
 
 #include "xids.h"
 
 #include "../base/gateway.h"
+#include "../base/servers.h"
 #include "../base/shared_memory.h"
 
 #include "access/transam.h"
@@ -20,7 +24,7 @@ void xids_init(void) {
 }
 
 void xids_reserve(void) {
-    if (ReadNextFullTransactionId().value <= pg_atomic_read_u64(ceiling)) return;
+    if (all_serve || ReadNextFullTransactionId().value <= pg_atomic_read_u64(ceiling)) return;
     Pair pair = {.key = XID_CEILING_KEY};
     /* Under this lock the ceiling only rises. */
     gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);

@@ -14,6 +14,7 @@
 #include "../format/keys.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
+#include "../transaction/rounds.h"
 #include "../transaction/statement.h"
 #include "entries.h"
 #include "index_validation.h"
@@ -121,7 +122,8 @@ static void sort_row(Build *build, Row row) {
 static void sort_rows(Build *build) {
     begin_sort(build);
     Cursor *cursor = cursor_over(build->table, relation_space(build->table));
-    /* Without writers any new moment has the newest rows. It may use the cache, and one for each page needs no history. */
+    /* Without writers any new moment has the newest rows. It may use the cache, and one for each page needs no history.
+     */
     bool is_newest = *build->view.moment == MOMENT_NEWEST;
     Moment moment = gateway_propose_moment();
     cursor->view = (ReadView){is_newest ? &moment : build->view.moment, build->view.command};
@@ -241,6 +243,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
         build.counts->heap_tuples = -1;
         return build.counts;
     }
+    if (info->ii_Concurrent) rounds_await_lockers();
     scratch_begin();
     build.allows_duplicates = !info->ii_Unique && !index->rd_index->indisvalid;
     build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
@@ -282,6 +285,8 @@ static void compare_sorted(Build *build, Repairs *repairs) {
 
 void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot snapshot, ValidateIndexState *state) {
     if (!index_is_searchable(index)) return;
+    rounds_await_lockers();
+    rounds_note_validation();
     scratch_begin();
     Build build = {table, index, layout_of_index(index), view_of(SnapshotSelf), .counts = &(IndexBuildResult){0}};
     Repairs *repairs = repairs_create(table, index);

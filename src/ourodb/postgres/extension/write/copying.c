@@ -11,6 +11,7 @@
 #include "copying.h"
 
 #include "../scan/cursor.h"
+#include "../transaction/rounds.h"
 #include "../transaction/statement.h"
 #include "builds.h"
 #include "unique_checks.h"
@@ -18,6 +19,7 @@
 #include "access/genam.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
 
@@ -94,7 +96,9 @@ static void move_if_empty(Oid oid) {
     Relation table = table_open(oid, NoLock);
     Space *space = buffer_space(relation_space(table));
     bool is_large = space && !space_is_private(space) && space->written_bytes >= EMPTY_TABLE_BYTES;
-    if (is_large && table->rd_refcnt == 1 && is_empty_in_store(table) &&
+    LOCKTAG tag;
+    SET_LOCKTAG_RELATION(tag, MyDatabaseId, oid);
+    if (is_large && table->rd_refcnt == 1 && is_empty_in_store(table) && rounds_try(tag, AccessExclusiveLock) &&
         ConditionalLockRelation(table, AccessExclusiveLock))
         move_table(table);
     table_close(table, NoLock);

@@ -3,7 +3,8 @@
 A dead space stays for as long as the keyspace's history, as a truncated table does, so every moment that a read or a
 backup may name has its rows. Only a full disk cuts that short. One entry in each of its ranges then deletes it
 (``replica.clearing``), together with other spaces. Each step may be repeated, also by the next seat. The spaces of a
-range without a majority are put off, so that the other ranges still give their disks back.
+range without a majority are put off, so that the other ranges still give their disks back. Of many seats,
+only the lowest clears dead spaces.
 """
 
 from __future__ import annotations
@@ -17,8 +18,9 @@ from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
-from ourodb.replication.kv.gateway.spaces import ABANDONED, DEAD, Spaces, end_of, state_key
+from ourodb.replication.kv.gateway.spaces import ABANDONED, DEAD, Spaces, state_key
 from ourodb.replication.kv.gateway.transaction import Transactions
+from ourodb.replication.kv.messages.bulletins import end_of
 from ourodb.replication.kv.messages.protocol import OK
 from ourodb.replication.kv.messages.read_messages import DONE, Advance, Answer
 from ourodb.storage.records.pieces import position_of
@@ -80,6 +82,10 @@ class Cleaner:
         dead = self.spaces.take_ended(DEAD, now_us - self._kept_s() * MICROS, most - len(abandoned))
         if dead and self._needs_space():
             self._forget_before(max(dead.values()))
+        if not self._ranges.is_lowest:
+            for each in dead:
+                self.spaces.states.pop(each, None)
+            dead = {}
         spans = {
             each: (position_of(each), position_of(end_of(each)), dead.get(each, 0))
             for each in {**abandoned, **dead}

@@ -1,7 +1,8 @@
 """What a gateway has heard of time.
 
 Its clock is the latest of the wall clock and all times that it has heard, and never falls. Each tick brings it to the
-keeper (``ticks``). So a commit is later than the clock, or has all its intents already: any reading is a moment.
+keeper (``ticks``). So a commit is later than the clock, or has all its intents already: any reading is a moment. While
+all nodes serve, other gateways commit too, and only a tick gives a moment.
 """
 
 from __future__ import annotations

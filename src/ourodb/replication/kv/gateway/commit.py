@@ -10,6 +10,9 @@ commits. Unless it hears of the entry, the gateway asks for the record, which al
 Only then it begins again at 1, or aborts. It asks for as long as the anchor's range lacks a majority, and only the
 commit's own keys wait with it.
 
+While all nodes serve, the tick at 2 carries the commit's bulletin. A commit of the catalog's head has that key as its
+anchor, and gets its final time and posts its bulletin only at 4, so no other server ever waits for its gateway.
+
 Below ``RELEASE_5`` no keeper gives a time, and no leader takes unlogged intents. So the anchor is a made-up key,
 all others get logged intents, and the anchor's leader picks a time after the gateway's clock.
 """
@@ -33,7 +36,7 @@ from ourodb.replication.kv.gateway.step_sender import (
     ignore,
 )
 from ourodb.replication.kv.messages import protocol, read_messages, steps
-from ourodb.replication.kv.messages.protocol import is_of_long_value
+from ourodb.replication.kv.messages.protocol import HEAD_KEY, is_of_long_value
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.keeper import CEILING_KEY
 from ourodb.replication.ranges.client.requests import RETRY_MS
@@ -111,6 +114,8 @@ class Commit:
         """Its share of ``Commits.large_keys``."""
         self._began_ms = self._leaders.peers.now_ms()
         self._prepared_ms = 0
+        self._era = 0
+        """For which the keys that are only locked are good; 0: there are none."""
 
     def begin(self) -> None:
         assert len(self._written) == len(self._values)
@@ -160,7 +165,9 @@ class Commit:
 
     def _choose_anchor(self) -> None:
         handle = self._handle
-        if not self._has_keeper:
+        if self._written[0] == HEAD_KEY:
+            self._anchor = HEAD_KEY
+        elif not self._has_keeper:
             self._anchor += handle.id
             self._keys = sorted([*self._keys, self._anchor])
         elif self._anchor not in handle.writes:
@@ -255,13 +262,15 @@ class Commit:
         elif self._unprepared:
             self._preparing[-1].go_on()
         elif self._has_keeper:
-            self._leaders.ticks.ask(read_messages.NEW_TIME, self._ticked)
+            bulletin = b"" if self._anchor == HEAD_KEY else self._handle.bulletin
+            self._leaders.ticks.ask(read_messages.NEW_TIME, self._ticked, bulletin)
         else:
             self._decide(self._leaders.clock.now_us() + 1, reply)
 
     # The decision
 
     def _ticked(self, tick: read_messages.Answer) -> None:
+        self._era = tick.era if self._only_locked else 0
         if tick.outcome != read_messages.DONE:
             self._abort(Reply(steps.AGAIN))
         elif tick.reason:
@@ -286,6 +295,8 @@ class Commit:
                 steps.COMMIT if self._has_keeper else steps.COMMIT_FROM, self._keys
             )
             request.at_us = self._attempts.at_us = at_us
+            if self._anchor == HEAD_KEY:
+                request.era, request.bulletin = self._era, self._handle.bulletin
             self._prepared_ms = self._prepared_ms or self._leaders.peers.now_ms()
             self._leaders.send(request, self._decided)
 
@@ -326,14 +337,10 @@ class Commit:
         self._undo()
         has_time = self._leaders.peers.now_ms() - self._began_ms < limits.OPEN_PATIENCE_MS
         if self._is_blind and reply.status == steps.LOST and has_time:
+            handle = self._leaders.open()
+            handle.bulletin = self._handle.bulletin
             again = Commit(
-                self._commits,
-                self._leaders.open(),
-                b"",
-                self._written,
-                self._values,
-                self._answer,
-                self._attempts,
+                self._commits, handle, b"", self._written, self._values, self._answer, self._attempts
             )
             again._began_ms = self._began_ms
             again.begin()

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from ourodb.base.ports import Clock
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.servers.servers import Servers
 from ourodb.replication.kv.gateway.sizes import Sizes
 from ourodb.replication.kv.gateway.spaces import Spaces
 from ourodb.replication.kv.gateway.ticks import Ticks
@@ -36,7 +37,7 @@ class Counters:
 
 @dataclass(frozen=True, slots=True)
 class SessionContext:
-    """``SeatGateway`` builds it."""
+    """``SeatGateway`` builds it. It has ``servers`` while all nodes serve."""
 
     ranges: SeatRanges
     ticks: Ticks
@@ -44,3 +45,4 @@ class SessionContext:
     spaces: Spaces
     counters: Counters
     sizes: Sizes
+    servers: Servers | None

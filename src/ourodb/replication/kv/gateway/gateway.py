@@ -15,14 +15,15 @@ from ourodb.replication.kv.gateway.cleaner import Cleaner
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.context import Counters, SeatContext, SessionContext
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
-from ourodb.replication.kv.gateway.reads import Read, SpanRead
+from ourodb.replication.kv.gateway.reads import Stored, read_stored
+from ourodb.replication.kv.gateway.servers.servers import Servers
 from ourodb.replication.kv.gateway.session import Session
 from ourodb.replication.kv.gateway.sizes import Sizes
-from ourodb.replication.kv.gateway.spaces import end_of
 from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.gateway.transaction import Transactions
-from ourodb.replication.kv.messages.protocol import MORE, OK, OWN_SPACE, SPACE_BYTES, decode_cells
-from ourodb.replication.kv.messages.read_messages import DONE, Advance, Answer
+from ourodb.replication.kv.messages.bulletins import end_of
+from ourodb.replication.kv.messages.protocol import OWN_SPACE, SPACE_BYTES
+from ourodb.replication.kv.messages.read_messages import DONE, NEW_TIME, Advance, Answer
 
 
 class SeatGateway:
@@ -30,6 +31,7 @@ class SeatGateway:
 
     Attributes:
         sessions: the open ones, each with what closes its connection.
+        servers: the other ones, while all nodes serve.
     """
 
     def __init__(self, node: SeatContext, seat: int, on_ended: Callable[[str], None]) -> None:
@@ -49,8 +51,11 @@ class SeatGateway:
         transactions = Transactions(node.lock_server, ranges, ticks)
         self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
         spaces = self.cleaner.spaces
+        self.servers = (
+            Servers(ranges, transactions, spaces, self._inherit_spaces) if ranges.all_serve else None
+        )
         self._context = SessionContext(
-            ranges, ticks, transactions, spaces, self.counters, Sizes(ranges, spaces)
+            ranges, ticks, transactions, spaces, self.counters, Sizes(ranges, spaces), self.servers
         )
 
     def open(self, done: Callable[[], None]) -> None:
@@ -64,7 +69,7 @@ class SeatGateway:
                 range_, Advance(0, []), limits.GATEWAY_READ_MS_MAX, partial(self._fenced, range_, done)
             )
         if not unfenced:
-            self._read_states(OWN_SPACE, done)
+            (self._read_states if self.servers is None else self._begin_time)(done)
 
     def _fenced(self, range_: Range, done: Callable[[], None], answer: Answer) -> None:
         if answer.outcome == DONE:
@@ -73,27 +78,47 @@ class SeatGateway:
         if not self._unfenced:
             self._ranges.client.scheduler.soon(partial(self.open, done))
 
-    def _read_states(self, first: bytes, done: Callable[[], None]) -> None:
-        read = Read(self._ranges, self._ranges.clock.now_us(), True, partial(self._have_states, first, done))
-        SpanRead(
-            read, [first, end_of(OWN_SPACE)], limits.GATEWAY_SCAN_KEYS_MAX, False, has_times=True
-        ).start()
+    def _begin_time(self, done: Callable[[], None], tick: Answer | None = None) -> None:
+        """The keeper has to hear the fence's times, which may be those of a backup, or of a seat without a keeper."""
+        if tick is None or tick.outcome != DONE:
+            self._context.ticks.ask(NEW_TIME, partial(self._begin_time, done))
+        else:
+            self._read_states(done)
+
+    def _read_states(self, done: Callable[[], None]) -> None:
+        others = None if self.servers is None else self.servers.others
+        unfenced, last = ([], 0) if others is None else (list(others.all), others.last)
+        noted = partial(
+            self._have_states, lambda seat: others is None or (seat <= last and seat not in unfenced), done
+        )
+        read_stored(self._ranges, OWN_SPACE, end_of(OWN_SPACE), noted)
 
     def _have_states(
-        self, first: bytes, done: Callable[[], None], status: int, body: bytes, flags: int
+        self, is_fenced: Callable[[int], bool], done: Callable[[], None], states: list[Stored]
     ) -> None:
-        scheduler = self._ranges.client.scheduler
-        if status != OK:
-            scheduler.after(limits.GATEWAY_PATIENCE_MS, partial(self._read_states, first, done))
-            return
-        cells = [cell or b"" for cell in decode_cells(body)]
-        for key, value in zip(cells[::2], cells[1::2], strict=False):
-            self._context.spaces.note(key[SPACE_BYTES:], value[:1], int.from_bytes(value[-8:], "big"))
-        if flags & MORE:
-            scheduler.soon(partial(self._read_states, cells[-1], done))
-        else:
-            self._ranges.clock.opened_us = self._ranges.clock.now_us()
+        spaces = self._context.spaces
+        for key, value, at_us in states:
+            if key[SPACE_BYTES:] not in spaces.states and is_fenced(int.from_bytes(value[1:], "big")):
+                spaces.note(key[SPACE_BYTES:], value[:1], at_us)
+        self._ranges.clock.opened_us = self._ranges.clock.now_us()
+        done()
+
+    def _inherit_spaces(self) -> None:
+        """Clear what a fenced seat has left."""
+        if self._ranges.is_lowest and self._ranges.clock.opened_us:
+            self._read_states(lambda: None)
+
+    def when_open(self, done: Callable[[], None]) -> None:
+        """Call ``done`` once the server, which runs, is in step with the others."""
+        if self.servers is None or self.servers.is_open:
             done()
+        else:
+            self.servers.on_open = done
+
+    def view_changed(self) -> None:
+        self.cleaner.view_changed()
+        if self.servers is not None:
+            self.servers.others.view_changed()
 
     def connect(
         self,

@@ -13,9 +13,11 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
+from ourodb.replication.kv.gateway.holders import Holders
 from ourodb.replication.kv.gateway.read_requests import Heard, SeatRanges
 from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.messages import read_messages, steps
+from ourodb.replication.kv.messages.letters import ENDING, GONE, HOLDING
 from ourodb.replication.kv.messages.steps import Reply, decode_reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.peers import RequestClass
@@ -41,7 +43,7 @@ class TransactionHandle:
     Attributes:
         era: in which it began. Its locks are good for that era.
         grants: the name of the grant of each key that it holds.
-        writes, anchor: of a commit: the values by key, and the position of the record.
+        writes, anchor, bulletin: of a commit: the values by key, the position of the record, and what caches hear.
         locked_bytes: of the values that its locks have brought.
         deciding_pieces: how many the entry that decides its commit may take.
         is_decided: its client has the outcome, and only its cleanup is left.
@@ -55,6 +57,7 @@ class TransactionHandle:
         self.grants: dict[bytes, bytes] = {}
         self.writes: dict[bytes, bytes | None] = {}
         self.anchor = b""
+        self.bulletin = b""
         self.locked_bytes = 0
         self.deciding_pieces = 1
         self.is_decided = False
@@ -66,7 +69,7 @@ class TransactionHandle:
         request = RowRequest(step, self.id, self.request_number, keys)
         if step in _WRITING or step in (steps.LOCK, steps.CONFIRM, steps.INTEND):
             request.grants = [self.grants.get(key, b"") for key in keys]
-        if step in _WRITING:
+        if step in _WRITING or step == steps.COUNT:
             request.values = [self.writes.get(key, steps.LOCKED) for key in keys]
             request.anchor = self.anchor
         return request
@@ -98,6 +101,8 @@ class Leaders:
         self.server = server
         self.seat = ranges.seat
         self.ticks = ticks
+        self.all_serve = ranges.all_serve
+        self.holders = Holders(ranges, server.notices)
         self._ranges = ranges
         self._client = server.shared.client
         self._writes = server.shared.writes
@@ -136,7 +141,14 @@ class Leaders:
 
     def is_undecided(self, transaction: bytes) -> bool:
         """If not, a wait for this transaction ends without any client's doing."""
+        if self.holders.is_foreign(transaction):
+            return self.holders.state_of(transaction) == HOLDING
         return transaction in self._listed and not self._listed[transaction].is_decided
+
+    def state_of(self, transaction: bytes) -> int:
+        """Of one of this seat, for another gateway."""
+        handle = self._listed.get(transaction)
+        return GONE if handle is None else ENDING if handle.is_decided or handle.unlocking else HOLDING
 
     def is_unlocking(self, transaction: bytes) -> bool:
         """Whether an undecided transaction may still hold locks that its client has given up."""
@@ -144,8 +156,13 @@ class Leaders:
 
     def is_ending(self, reply: Reply) -> bool:
         """Whether a step waits for a transaction whose cleanup makes progress, however long that takes."""
+        if reply.status == steps.WAITING and self.holders.is_foreign(reply.detail):
+            return self.holders.state_of(reply.detail) == ENDING
         holder = self._listed.get(reply.detail) if reply.status == steps.WAITING else None
         return holder is not None and holder.is_decided
+
+    def other_seats(self) -> list[int]:
+        return [number for number in self._client.range_store.view.seats if number != self.seat]
 
     def _beat(self) -> None:
         if self._ranges.is_closed:

@@ -13,11 +13,11 @@ from ourodb.replication.kv.gateway.spaces import (
     BUILDING,
     DEAD,
     Spaces,
-    end_of,
     state_key,
 )
 from ourodb.replication.kv.gateway.step_sender import Answer
 from ourodb.replication.kv.gateway.transaction import Transactions
+from ourodb.replication.kv.messages.bulletins import end_of
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
     FAILED,
@@ -66,7 +66,8 @@ class Loader:
                 FAILED, 0, [f"the storage number {space.hex()} has rows; run the transaction again".encode()]
             )
         else:
-            self._transactions.begin().commit([state_key(space)], [BUILDING], begun)
+            maker = self._ranges.seat.to_bytes(8, "big") if self._ranges.all_serve else b""
+            self._transactions.begin().commit([state_key(space)], [BUILDING + maker], begun)
 
     def _begun(
         self,

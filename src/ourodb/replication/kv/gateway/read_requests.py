@@ -74,6 +74,7 @@ class SeatRanges:
     """The ranges of the keyspace, as one seat's gateway asks them.
 
     Attributes:
+        all_serve: other seats may stand beside this one.
         end_seat: takes the reason.
         is_draining: the seat is about to end; no client's commit begins.
         is_closed: the seat has ended; no request goes on or reports.
@@ -91,6 +92,7 @@ class SeatRanges:
         self.client = client
         self.server = server
         self.seat = seat
+        self.all_serve: bool = client.range_store.view.all_serve
         self.clock = clock
         self._heard: dict[int, Heard] = {}
         self.end_seat = end_seat
@@ -104,6 +106,10 @@ class SeatRanges:
     @property
     def has_release_5(self) -> bool:
         return self.client.range_store.view.feature_level >= RELEASE_5
+
+    @property
+    def is_lowest(self) -> bool:
+        return self.seat <= min(self.client.range_store.view.seats, default=self.seat)
 
     def heard_of(self, number: int) -> Heard:
         """Of the range with this id."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple
 
 from ourodb.base import limits
 from ourodb.cluster.topology.ranges import Range
@@ -16,6 +16,7 @@ from ourodb.replication.kv.messages.protocol import (
     HISTORY_GONE,
     MORE,
     OK,
+    decode_cells,
     encode_cells,
 )
 from ourodb.replication.kv.messages.read_messages import (
@@ -223,3 +224,48 @@ class OptionalRead:
         if not self._is_answered:
             self._is_answered = True
             self._read.done(status, cells, flags)
+
+
+class Stored(NamedTuple):
+    key: bytes
+    value: bytes
+    at_us: int
+
+
+def read_stored(
+    ranges: SeatRanges, first: bytes, end: bytes, done: Callable[[list[Stored]], None], most: int = 1 << 31
+) -> None:
+    """Read the newest values of the gateway's own keys, or about so many first ones. It tries until the seat ends."""
+    OwnRead(ranges, first, end, done, most).ask()
+
+
+class OwnRead:
+    def __init__(
+        self, ranges: SeatRanges, first: bytes, end: bytes, done: Callable[[list[Stored]], None], most: int
+    ) -> None:
+        self._ranges = ranges
+        self._first = first
+        self._end = end
+        self._done = done
+        self._most = most
+        self._found: list[Stored] = []
+
+    def ask(self) -> None:
+        read = Read(self._ranges, self._ranges.clock.now_us(), True, self._answered)
+        SpanRead(
+            read, [self._first, self._end], min(self._most, limits.GATEWAY_SCAN_KEYS_MAX), False, True
+        ).start()
+
+    def _answered(self, status: int, body: bytes, flags: int) -> None:
+        scheduler = self._ranges.client.scheduler
+        if status != OK:
+            scheduler.after(limits.GATEWAY_PATIENCE_MS, self.ask)
+            return
+        cells = [cell or b"" for cell in decode_cells(body)]
+        for at in range(1, len(cells), 2):
+            self._found.append(Stored(cells[at - 1], cells[at][:-8], int.from_bytes(cells[at][-8:], "big")))
+        if flags & MORE and len(self._found) < self._most:
+            self._first = cells[-1]
+            scheduler.soon(self.ask)
+        else:
+            self._done(self._found)

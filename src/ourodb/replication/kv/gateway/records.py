@@ -1,7 +1,7 @@
 """Has the leaders delete the transaction records that no intent and no gateway will ask for.
 
-A gateway deletes its own once it has heard the outcome, and all intents are resolved. Those of earlier seats go once no
-range has an intent of such a seat.
+A gateway deletes its own once it has heard the outcome, and all intents are resolved. Those of earlier seats that have
+ended go once no range has an intent of such a seat.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ class Records:
         self._handle = TransactionHandle(steps.id_of(leaders.seat, 0))
         self._needless: list[tuple[bytes, bytes]] = []
         self._has_swept = False
+        self._standing = [steps.id_of(seat, 0) for seat in leaders.other_seats()]
 
     def forget(self, key: bytes, transaction: bytes) -> None:
         """Delete the record at a key soon, together with others. The seat's first one also begins the sweep."""
@@ -56,7 +57,7 @@ class Records:
     def _visit(self, step: int, position: bytes) -> None:
         """Take a step of the sweep in the range at a position, and then in all later ones."""
         request = self._handle.request(step, [])
-        request.anchor = position
+        request.anchor, request.grants = position, self._standing
         self._leaders.send(request, partial(self._visited, step, position))
 
     def _visited(self, step: int, position: bytes, reply: Reply) -> None:

@@ -11,6 +11,7 @@ from ourodb.base import limits
 from ourodb.replication.kv.messages.protocol import (
     DROPPED,
     FAILED,
+    HEAD_KEY,
     MADE,
     OWN_SPACE,
     REQUEST,
@@ -135,7 +136,7 @@ def locked_of(cells: list[bytes | None]) -> list[bytes]:
     """Check keys to lock or to write."""
     keys = keys_of(cells)
     for key in keys:
-        if len(key) < SPACE_BYTES or key.startswith(OWN_SPACE):
+        if (len(key) < SPACE_BYTES and key != HEAD_KEY) or key.startswith(OWN_SPACE):
             raise Refused(f"the key {key[:32].hex()} lies in no space of a client")
     if len(keys) > 1 and not _ascend(keys) and len(set(keys)) < len(keys):
         raise Refused("a key is named twice")

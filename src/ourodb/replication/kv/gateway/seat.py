@@ -7,6 +7,8 @@ node that was cut off itself, since it counts only while most voters are up.
 A process uses only a seat that it has claimed itself, and only once: a new gateway knows nothing of the commits that
 an earlier one has in flight. It leaves any other seat that names its node, even if it doesn't stand. So a node passes
 the seat on by taking one in its heir's name: the heir takes the next, and all others keep away unless it is down.
+
+While all nodes serve, each takes a seat of its own, and ends the seats of the nodes that are down.
 """
 
 from __future__ import annotations
@@ -23,6 +25,7 @@ from ourodb.base.ports import Ports
 from ourodb.cluster.metadata import seat_rules
 from ourodb.cluster.metadata.commands import LeaveSeat, TakeSeat
 from ourodb.cluster.metadata.metadata import Metadata
+from ourodb.cluster.metadata.seat_state import Seat
 from ourodb.cluster.raft.leadership import majority
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
@@ -63,13 +66,19 @@ class Candidate:
         self._listener: _Listener | None = None
         self._held: SeatGateway | None = None
         """The gateway, also while it opens."""
-        self._number = metadata.view.seat.number
+        self._number = self._seat.number
         self._claim = 0
         """Of this process's next seat; 0: it has asked for none."""
-        self._silent_ms = self._cut_off_ms = self._vacant_ms = 0
+        self._silent_ms: dict[int, int] = {}
+        """For how long the node of each seat has been down, if it is."""
+        self._cut_off_ms = self._vacant_ms = 0
         self._is_submitting = self._is_stopped = False
         self._ticks = Alarm(ports.scheduler, limits.SEAT_TICK_MS, self._tick)
         self._soon = Alarm(ports.scheduler, 0, self._act)
+
+    @property
+    def _seat(self) -> Seat:
+        return self._metadata.view.seat_for(self._peers.me)
 
     def stand(
         self,
@@ -80,7 +89,7 @@ class Candidate:
         """Take the seat whenever possible. ``on_unseated`` follows each ``on_seated``, once its gateway is closed.
 
         Args:
-            defers: whether to leave a vacant seat to a better node for some seconds.
+            defers: whether to leave a vacant seat to a better node for some seconds; while all serve, to take none.
         """
         self._listener = _Listener(on_seated, on_unseated, defers)
         self._soon.arm()
@@ -103,7 +112,7 @@ class Candidate:
         """Stop standing, and free the seat for another node."""
         self.resign("the node has withdrawn")
         self._listener = None
-        self._claim = self._silent_ms = self._cut_off_ms = 0
+        self._claim, self._silent_ms, self._cut_off_ms = 0, {}, 0
         self._act()
 
     def stop(self) -> None:
@@ -132,13 +141,13 @@ class Candidate:
         return ""
 
     def view_changed(self) -> None:
-        seat = self._metadata.view.seat
+        seat = self._seat
         if seat.number != self._number:
             self.resign(f"node {seat.node} has taken over" if seat.node else "the metadata log has ended it")
             self._number, self.heir = seat.number, NOBODY
-            self._silent_ms = self._vacant_ms = 0
+            self._vacant_ms = 0
         if self._held is not None:
-            self._held.cleaner.view_changed()
+            self._held.view_changed()
         if self._listener is not None or seat.node == self._peers.me:
             self._soon.arm()
 
@@ -148,17 +157,24 @@ class Candidate:
 
     def _tick(self) -> None:
         is_cut_off = not self._hears_most_voters()
-        is_silent = not is_cut_off and not self._peers.up.get(self._metadata.view.seat.node)
-        self._silent_ms = self._silent_ms + limits.SEAT_TICK_MS if is_silent else 0
+        view = self._metadata.view
+        self._silent_ms = {
+            seat.number: self._silent_ms.get(seat.number, 0) + limits.SEAT_TICK_MS
+            for seat in (view.seats.values() if view.all_serve else [view.seat])
+            if not is_cut_off and not self._peers.up.get(seat.node)
+        }
         self._cut_off_ms = self._cut_off_ms + limits.SEAT_TICK_MS if is_cut_off else 0
         is_open = self._is_vacant() and not self.obstacle
         self._vacant_ms = self._vacant_ms + limits.SEAT_TICK_MS if is_open else 0
         if self._cut_off_ms >= limits.SEAT_CUT_OFF_MS:
             self.resign(self.obstacle)
+        for number in view.seats:
+            if self._is_silent(number) and not self._is_submitting:
+                self._submit(LeaveSeat(number))
         self._act()
 
     def _act(self) -> None:
-        seat, me = self._metadata.view.seat, self._peers.me
+        seat, me = self._seat, self._peers.me
         if self._is_stopped or (self._listener is None and seat.node != me):
             return
         self._ticks.arm()
@@ -170,20 +186,26 @@ class Candidate:
             return
         elif seat.node == me and self.heir != me and self._peers.up.get(self.heir):
             self._submit(TakeSeat(self.heir, seat.number, UNCLAIMED, self._ports.clock.wall_us()))
-        elif self._listener is None:
+        elif self._listener is None or (
+            seat.node == me and self._metadata.view.all_serve and self._defers(self._listener)
+        ):
             self._submit(LeaveSeat(seat.number))
         elif seat.node == me or (self._is_vacant() and not self._defers(self._listener)):
             self._claim = self._claim or 1 + self._ports.random.below(CLAIM_MAX)
             self._submit(TakeSeat(me, seat.number, self._claim, self._ports.clock.wall_us()))
 
     def _is_vacant(self) -> bool:
-        return not self._metadata.view.seat.node or self._silent_ms >= limits.SEAT_SILENT_MS
+        return not self._seat.node or self._is_silent(self._seat.number)
+
+    def _is_silent(self, number: int) -> bool:
+        return self._silent_ms.get(number, 0) >= limits.SEAT_SILENT_MS
 
     def _defers(self, listener: _Listener) -> bool:
-        return self._vacant_ms < limits.SEAT_DEFERRED_MS and listener.defers()
+        may_defer = self._vacant_ms < limits.SEAT_DEFERRED_MS or self._metadata.view.all_serve
+        return may_defer and listener.defers()
 
     def _has_won(self) -> bool:
-        seat = self._metadata.view.seat
+        seat = self._seat
         return seat.node == self._peers.me and seat.claim == self._claim
 
     def _submit(self, command: TakeSeat | LeaveSeat) -> None:

@@ -37,14 +37,18 @@ from ourodb.replication.kv.gateway.requests import (
     slices_of,
     writes_of,
 )
+from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.spaces import state_key
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
     BACKWARD,
     COMMIT,
+    COUNT,
+    COUNTING,
     GET,
     GIVE_UP,
+    HEAD_KEY,
     HELLO,
     LEVEL,
     LOAD,
@@ -56,9 +60,11 @@ from ourodb.replication.kv.messages.protocol import (
     OK,
     PROPOSED,
     REQUEST,
+    ROUND,
     SCAN,
     SIZE,
     SPACE_BYTES,
+    STAND_IN,
     STOPPING,
     UNLOCK,
     UPDATE,
@@ -94,6 +100,7 @@ class Session:
         self._transaction: Transaction | None = None
         self._attempts: Attempts | None = None
         """Of the commit in progress."""
+        self._caller: Caller | None = None
         self._is_greeted = False
         self._is_closed = False
         self._is_reading = True
@@ -137,6 +144,8 @@ class Session:
         self._is_closed = True
         self._requests = Requests()
         self._on_closed(self)
+        if self._caller is not None and self._context.servers is not None:
+            self._context.servers.leave(self._caller)
         if self._may_commit:
             self._ranges.end_seat(CLIENT_LEFT)
         elif self._verb != LOAD and self._verb != COMMIT:
@@ -168,7 +177,7 @@ class Session:
                 self._cancel_wait()
             elif self._verb == COMMIT:
                 self._cancel_commit()
-            elif self._verb == SIZE:
+            elif self._verb == SIZE or self._verb >= ROUND:
                 self._verb = IDLE
             # A cancelled client leaves its answer unread, and must not keep its locks for that.
             if self._verb != IDLE or not (self._is_writable or self._requests.waiting[0][VERB_AT] == UNLOCK):
@@ -203,6 +212,8 @@ class Session:
         self._context.counters.requests += 1
         if verb == HELLO and self._moment == self._ranges.seat:
             self._is_greeted, self._verb = True, IDLE
+            if self._context.servers is not None and self._caller is None:
+                self._caller = self._context.servers.greet(self._count, self._open_transaction)
             if not self._flags & NO_WAIT:
                 self._reply(OK, 0, ())
         elif verb == HELLO or not self._is_greeted:
@@ -226,6 +237,14 @@ class Session:
             self._load(request, size)
         elif verb == SIZE:
             self._measure(keys_of(cells_of(request, size)))
+        elif verb == COUNT and self._caller is not None:
+            self._count_numbers(keys_of(cells_of(request, size)))
+        elif ROUND <= verb <= STAND_IN and self._caller is not None and self._context.servers is not None:
+            cells_in = keys_of(cells_of(request, size))
+            call = Call(
+                verb, self._flags, self._count, self._moment, cells_in, partial(self._tell, self._number)
+            )
+            self._context.servers.take(self._caller, call)
         else:
             raise Refused(f"no request has the verb {verb} and the mode {mode}")
 
@@ -246,6 +265,16 @@ class Session:
         self._moment = moment
         self._finish(status, encode_cells(cells), 0)
 
+    def _tell(self, number: int, status: int, moment: int, cells: Sequence[bytes], flags: int) -> None:
+        """Answer a ``Call``, unless another request has cancelled it."""
+        if self._is_closed or self._verb < ROUND or self._number != number:
+            return
+        if self._verb == STAND_IN:
+            self._send(encode_answer(number, status, moment, encode_cells(cells), flags))
+        else:
+            self._moment = moment
+            self._finish(status, encode_cells(cells), flags)
+
     def _finish(self, status: int, body: bytes, flags: int) -> None:
         if not self._is_closed:
             self._verb, self._keys = IDLE, []
@@ -263,12 +292,17 @@ class Session:
 
     def _read(self, cells: list[bytes | None]) -> None:
         self._keys = bounds_of(cells) if self._verb == SCAN else keys_of(cells)
-        if self._moment == NEW or self._moment >= PROPOSED:
+        if self._moment == NEW or self._moment >= PROPOSED or self._lacks_moment():
             self._context.ticks.ask(0, self._ticked)
         elif self._moment > self._ranges.clock.now_us():
             raise Refused("the snapshot is none that this server has taken")
         else:
             self._read_as_of(self._moment)
+
+    def _lacks_moment(self) -> bool:
+        return (
+            self._verb == MOMENT and self._ranges.all_serve and self._moment > self._context.ticks.moment_us
+        )
 
     def _ticked(self, answer: Answer) -> None:
         if answer.outcome != DONE:
@@ -276,7 +310,9 @@ class Session:
         elif not self._is_closed:
             at_us = self._ranges.clock.now_us()
             if self._moment != NEWEST:
-                if self._moment != NEW:
+                if self._ranges.all_serve:
+                    at_us = answer.last_us
+                elif self._moment != NEW:
                     at_us = self._ranges.clock.moment_for(self._moment - PROPOSED)
                 self._moment = at_us
             try:
@@ -286,6 +322,9 @@ class Session:
 
     def _read_as_of(self, at_us: int) -> None:
         """Raises ``Refused``."""
+        if self._verb == MOMENT and self._ranges.all_serve:
+            self._tell_bulletins()
+            return
         if self._verb == MOMENT:
             times = self._ranges.clock.now_us(), self._ranges.clock.least_proposal_us
             self._finish_newest(OK, encode_cells([each.to_bytes(8, "big") for each in times]), 0)
@@ -313,6 +352,16 @@ class Session:
                 SpanRead(read, self._keys, most, is_backward).start()
         else:
             KeysRead(read, keys, len(self._keys)).start()
+
+    def _tell_bulletins(self) -> None:
+        ticks = self._context.ticks
+        cells = [ticks.head.to_bytes(8, "big")]
+        if self._keys:
+            for at_us, bulletin in ticks.bulletins.since(
+                int.from_bytes(self._keys[0], "big"), self._ranges.seat
+            ):
+                cells += [at_us.to_bytes(8, "big"), bulletin]
+        self._reply(OK, ticks.moment_us, cells)
 
     def _finish_newest(self, status: int, body: bytes, flags: int) -> None:
         """The values may be of a commit that still lacks its own answer."""
@@ -357,6 +406,14 @@ class Session:
         if self._transaction is None:
             self._transaction = self._context.transactions.begin()
         return self._transaction
+
+    def _open_transaction(self) -> Transaction | None:
+        return self._transaction
+
+    def _count_numbers(self, cells: list[bytes]) -> None:
+        if len(cells) != 2 or len(cells[1]) != COUNTING.size or not COUNTING.unpack(cells[1])[0]:
+            raise Refused("a count needs the key of a sequence, and its increment and bounds")
+        self._context.transactions.count(locked_of([cells[0]])[0], cells[1], self._reply)
 
     def _locked(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
         if status == WAITING:
@@ -411,12 +468,17 @@ class Session:
         states = self._loader.states_of(fates) if fates else {}
         if states:
             stored = [space for space in states if states[space] or space in self._loader.building]
-            keys = [state_key(space) for space in stored] + keys
-            values = [states[space] for space in stored] + values
+            at = int(keys[:1] == [HEAD_KEY])
+            keys[at:at] = [state_key(space) for space in stored]
+            values[at:at] = [states[space] for space in stored]
+        if keys and keys[0] == HEAD_KEY:
+            if self._context.servers is None:
+                raise Refused("the catalog has a log only while all nodes serve")
+            self._context.servers.log.begin_entry(keys, values, states)
         transaction, self._transaction = self._open(), None
         self._may_commit, self._attempts = bool(keys), transaction.attempts
         self._keys = keys
-        transaction.commit(keys, values, partial(self._committed, states))
+        transaction.commit(keys, values, partial(self._committed, states), states)
 
     def _committed(
         self, states: dict[bytes, bytes | None], status: int, at_us: int, cells: Sequence[bytes | None]

@@ -19,8 +19,9 @@ from ourodb.cql.types.text import BLOB
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Read, SpanRead
 from ourodb.replication.kv.gateway.requests import Refused
-from ourodb.replication.kv.gateway.spaces import Spaces, end_of
+from ourodb.replication.kv.gateway.spaces import Spaces
 from ourodb.replication.kv.gateway.weighing import Page, Scanner, Size, spread, total, weigh
+from ourodb.replication.kv.messages.bulletins import end_of
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
     MORE,
@@ -153,6 +154,9 @@ class Sizes:
 
     def _of_space(self, scan: Scanner, space: bytes) -> SlicedWork[Size]:
         kept = self._kept.get(space) if self._spaces.is_live(space) else None
+        if kept is not None and self._ranges.all_serve:
+            # Other servers may have written any number of keys.
+            kept.written = kept.written or 1
         if kept is not None and (size := kept.current(self._now_ms())) is not None:
             return size
         if kept is None or kept.size is not None:

@@ -10,6 +10,8 @@ A space that isn't live has a *state key*, its prefix behind the gateway's own s
 
 The cleaner clears the last two, and then deletes their keys. A new seat reads all states after its fence, when no
 earlier seat can commit any more, and from then on hears every outcome. So maker and cleaner never race for a space.
+
+While all nodes serve, ``BUILDING`` is followed by the maker's seat (u64), and the catalog's log tells of the others.
 """
 
 from __future__ import annotations
@@ -18,7 +20,6 @@ from collections.abc import Callable
 from heapq import heappop, heappush
 from typing import Final
 
-from ourodb.base import limits
 from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.messages.protocol import ABORTED, HISTORY_GONE, OWN_SPACE, SPACE_BYTES
 
@@ -29,12 +30,6 @@ DEAD: Final = b"d"
 
 def state_key(space: bytes) -> bytes:
     return OWN_SPACE + space
-
-
-def end_of(space: bytes) -> bytes:
-    """Return the first key after all with a prefix."""
-    kept = space.rstrip(b"\xff")
-    return kept[:-1] + bytes([kept[-1] + 1]) if kept else b"\xff" * (limits.GATEWAY_KEY_BYTES_MAX + 1)
 
 
 class Spaces:

@@ -36,6 +36,7 @@ _FAILURES: Final = {
         protocol.TOO_LARGE,
         "a node has no room for more row locks (--postgres-keys); lock fewer rows, or run large transactions in turn",
     ),
+    steps.DEADLOCKED: (protocol.DEADLOCK, "deadlock detected"),
     steps.FULL: (protocol.DISK_FULL, ""),
     steps.BROKEN: (protocol.FAILED, ""),
 }
@@ -127,6 +128,12 @@ class StepSender:
             self.on_piece(piece, reply)
         if self._done is None or not reply.is_final:
             return
+        if (
+            status == steps.WAITING
+            and self._step != steps.LOCK
+            and self._leaders.holders.is_foreign(reply.detail)
+        ):
+            self._leaders.holders.ask(reply.detail)
         may_wait = status == steps.WAITING and (self._step == steps.LOCK or self._leaders.is_ending(reply))
         if status == steps.DONE or may_wait:
             self._progress_ms = now_ms

@@ -2,13 +2,18 @@
 
 One tick is under way at a time, for all who have asked before it left. Its answer also confirms that no later seat has
 opened, since every range logs a seat before that. Below ``RELEASE_5`` a tick confirms only this.
+
+While all nodes serve, a tick takes its commits' bulletins to the keeper, and brings those of the other seats.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from ourodb.base import limits
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.messages.bulletins import Bulletins, joined
 from ourodb.replication.kv.messages.read_messages import (
     DONE,
     Answer,
@@ -21,7 +26,12 @@ from ourodb.replication.ranges.client.requests import RETRY_MS
 
 
 class Ticks:
-    """Those who wait for a tick of one gateway."""
+    """Those who wait for a tick of one gateway.
+
+    Attributes:
+        moment_us, head, bulletins: while all nodes serve: the last moment, and what the keeper has told up to it.
+        on_head: called when the head has risen.
+    """
 
     def __init__(self, ranges: SeatRanges) -> None:
         self._ranges = ranges
@@ -30,22 +40,31 @@ class Ticks:
         self._asking: list[OnAnswer] = []
         self._wishes = self._asked_wishes = 0
         self._asked_ms = 0
+        self._unsent: list[bytes] = []
+        self._sent = b""
+        self.moment_us, self.head = 1, 0
+        self.bulletins = Bulletins(0)
+        self.on_head: Callable[[], None] | None = None
 
-    def ask(self, wishes: int, done: OnAnswer) -> None:
+    def ask(self, wishes: int, done: OnAnswer, bulletin: bytes = b"") -> None:
         """Call ``done`` with the answer to the next tick, which the clock has heard; or with its failure."""
         if not self._waiting and not self._asking:
             self._client.range_store.at_end(self._begin)
         self._waiting.append(done)
         self._wishes |= wishes
+        if bulletin:
+            self._unsent.append(bulletin)
 
     def _begin(self) -> None:
-        self._asked_ms, self._asked_wishes = self._client.peers.now_ms(), 0
+        self._asked_ms, self._asked_wishes, self._sent = self._client.peers.now_ms(), 0, b""
         self._send()
 
     def _send(self) -> None:
         self._asking += self._waiting
         self._asked_wishes |= self._wishes
         self._waiting, self._wishes = [], 0
+        if self._unsent:
+            self._sent, self._unsent = joined([self._sent, *self._unsent]), []
         range_ = self._ranges.at(CEILING_POSITION)
         item = self._tick(range_) if self._ranges.has_release_5 else Confirm()
         self._ranges.ask(range_, item, limits.GATEWAY_PATIENCE_MS, self._answered)
@@ -54,11 +73,14 @@ class Ticks:
         own = self._client.range_store.replicas.get(range_.id)
         may_vouch = own is not None and own.can_give and own.remembers and own.forced == range_.forced
         term = own.term if own is not None and may_vouch else 0
-        return Tick(self._ranges.clock.now_us(), self._asked_wishes, self._client.peers.me, term)
+        now_us, since_us = self._ranges.clock.now_us(), self.moment_us if self._ranges.all_serve else 0
+        return Tick(now_us, self._asked_wishes, self._client.peers.me, term, since_us, self._sent)
 
     def _answered(self, answer: Answer) -> None:
         if answer.outcome == DONE:
             self._ranges.clock.era = answer.era
+            if self._ranges.all_serve:
+                self._note(answer)
         elif self._has_patience():
             self._client.scheduler.after(RETRY_MS, self._send)
             return
@@ -67,6 +89,14 @@ class Ticks:
             self._client.range_store.at_end(self._begin)
         for done in asking:
             done(answer)
+
+    def _note(self, answer: Answer) -> None:
+        assert answer.last_us >= self.moment_us, "the keeper's times rise"
+        for at_us, bulletin in answer.bulletins:
+            self.bulletins.add(at_us, 0, bulletin)
+        is_new, self.head, self.moment_us = answer.head > self.head, answer.head, answer.last_us
+        if is_new and self.on_head is not None:
+            self.on_head()
 
     def _has_patience(self) -> bool:
         most_ms = limits.GATEWAY_READ_MS_MAX

@@ -6,7 +6,7 @@ to a savepoint it sends nothing until the leaders have undone those locks.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from ourodb.base import limits
@@ -23,21 +23,37 @@ from ourodb.replication.kv.gateway.step_sender import (
 )
 from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.messages import protocol, steps
+from ourodb.replication.kv.messages.bulletins import bulletin_of
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
 from ourodb.storage.records.key_values import value_of
+from ourodb.storage.records.record import greatest_timestamp
 
 
 class Transactions:
     """The open transactions of one seat."""
 
     def __init__(self, server: LockServer, ranges: SeatRanges, ticks: Ticks) -> None:
-        self._commits = Commits(Leaders(server, ranges, ticks), ranges.end_seat)
+        self.leaders = Leaders(server, ranges, ticks)
+        self._commits = Commits(self.leaders, ranges.end_seat)
 
     def begin(self) -> Transaction:
         """A transaction, which costs nothing until it locks or writes."""
         return Transaction(self._commits)
+
+    def count(self, key: bytes, counting: bytes, answer: Answer) -> None:
+        """As ``protocol.COUNT``."""
+        handle = TransactionHandle(steps.id_of(self.leaders.seat, 0))
+        handle.writes[key] = counting
+        StepSender(self.leaders, handle, steps.COUNT, [key], partial(_counted, answer)).go_on()
+
+
+def _counted(answer: Answer, reply: Reply) -> None:
+    if reply.status == steps.DONE:
+        answer(protocol.OK, 0, [reply.detail])
+    else:
+        answer_failure(answer, reply)
 
 
 class PendingLock:
@@ -47,6 +63,8 @@ class PendingLock:
         is_batch: the client can do without these locks, and ask for one after the other.
         first_request: the number of its first request.
         told_xid: the last holder that the client has heard.
+        holder, since_us, asked_ms: the transaction that it waits for, since when, and when its gateway was last asked.
+        newest_us: of the values.
     """
 
     def __init__(self, keys: list[bytes], mode: int, flags: int, savepoint: int, answer: Answer) -> None:
@@ -58,6 +76,8 @@ class PendingLock:
         self.answer = answer
         self.values: dict[bytes, bytes | None] = {}
         self.first_request = self.told_xid = self.size = 0
+        self.holder = b""
+        self.since_us = self.asked_ms = self.newest_us = 0
 
 
 class Transaction:
@@ -77,6 +97,15 @@ class Transaction:
         """What waits until the leaders have unlocked."""
         self._failure: Reply | None = None
         self._has_ended = False
+
+    @property
+    def id(self) -> bytes:
+        """Empty until it locks or writes."""
+        return b"" if self._handle is None else self._handle.id
+
+    @property
+    def pending(self) -> PendingLock | None:
+        return None if self._locking is None else self._locking[0]
 
     def _opened(self) -> TransactionHandle:
         if self._handle is None:
@@ -110,6 +139,11 @@ class Transaction:
         if reply.status == steps.WAITING:
             self._waits(pending, reply)
             return
+        pending.holder = b""
+        if self._leaders.all_serve:
+            pending.newest_us = max(
+                pending.newest_us, max(map(greatest_timestamp, filter(None, reply.records)), default=0)
+            )
         for at, record in enumerate(reply.records):
             value = pending.values[keys[at]] = value_of(record)
             pending.size += len(value or b"")
@@ -136,27 +170,57 @@ class Transaction:
 
     def _waits(self, pending: PendingLock, reply: Reply) -> None:
         """For the client, a transaction has no locks once it has ended, though its leaders may not know yet."""
-        if not self._leaders.is_undecided(reply.detail):
+        if reply.detail != pending.holder:
+            pending.holder, pending.since_us, pending.asked_ms = (
+                reply.detail,
+                self._leaders.clock.wall_us(),
+                0,
+            )
+        if self._leaders.holders.is_foreign(reply.detail):
+            self._waits_for_other_seat(pending)
+        elif not self._leaders.is_undecided(reply.detail):
             return
-        if pending.flags & protocol.NO_WAIT:
-            if self._leaders.is_unlocking(reply.detail):
-                return
-            if len(pending.keys) == 1:
-                self._stop_locking()
-            else:
-                self._undo(pending.first_request)
-            pending.answer(protocol.BUSY, 0, [])
+        elif pending.flags & protocol.NO_WAIT:
+            if not self._leaders.is_unlocking(reply.detail):
+                self._answer_busy(pending)
         elif reply.holder_xid and reply.holder_xid != pending.told_xid:
             pending.told_xid = reply.holder_xid
             pending.answer(protocol.WAITING, reply.holder_xid, [])
+
+    def _waits_for_other_seat(self, pending: PendingLock) -> None:
+        holders, now_ms = self._leaders.holders, self._leaders.peers.now_ms()
+        if pending.is_batch:
+            self._answer_busy(pending)
+        elif not pending.flags & protocol.NO_WAIT:
+            pending.told_xid = 0
+            pending.answer(protocol.WAITING, 0, [])
+            if holders.on_wait is not None:
+                holders.on_wait()
+        elif not pending.asked_ms or now_ms - pending.asked_ms >= limits.HOLDER_QUESTION_MS:
+            pending.asked_ms = now_ms
+            holders.ask(pending.holder, partial(self._answer_busy, pending))
+
+    def _answer_busy(self, pending: PendingLock) -> None:
+        if pending is not self.pending:
+            return
+        # A request that is under way may yet get the lock.
+        if len(pending.keys) == 1 and not pending.asked_ms:
+            self._stop_locking()
+        else:
+            self._undo(pending.first_request)
+        pending.answer(protocol.BUSY, 0, [])
+
+    def end_deadlock(self) -> None:
+        """Fail the LOCK under way."""
+        assert self._locking is not None
+        self._locked(self._locking[0], Reply(steps.DEADLOCKED))
 
     def _locked(self, pending: PendingLock, reply: Reply) -> None:
         if reply.status == steps.DONE:
             self._locking = None
             self._opened().locked_bytes += pending.size
-            pending.answer(
-                protocol.OK, self._leaders.clock.now_us(), [pending.values[key] for key in pending.keys]
-            )
+            at_us = pending.newest_us if self._leaders.all_serve else self._leaders.clock.now_us()
+            pending.answer(protocol.OK, at_us, [pending.values[key] for key in pending.keys])
             return
         if reply.status <= steps.DEPOSED:
             self._failure = reply
@@ -237,8 +301,14 @@ class Transaction:
 
     # Writing
 
-    def commit(self, keys: list[bytes], values: list[bytes | None], answer: Answer) -> None:
-        """Write the values of ascending keys, all or none, and end the transaction. The answer is final."""
+    def commit(
+        self, keys: list[bytes], values: list[bytes | None], answer: Answer, spaces: Iterable[bytes] = ()
+    ) -> None:
+        """Write the values of ascending keys, all or none, and end the transaction. The answer is final.
+
+        Args:
+            spaces: those that it makes or drops.
+        """
         assert self._locking is None, "a commit follows the answer to the last lock"
         self._has_ended = True
         self.attempts.began_us = self._leaders.clock.wall_us()
@@ -246,8 +316,10 @@ class Transaction:
             self._roll_back(self._opened())
             answer_failure(answer, self._failure)
         elif self._handle is not None and self._handle.unlocking:
-            self._next = partial(self.commit, keys, values, answer)
+            self._next = partial(self.commit, keys, values, answer, spaces)
         elif keys or self._modes:
+            if self._leaders.all_serve:
+                self._opened().bulletin = bulletin_of(keys, spaces)
             Commit(self._commits, self._opened(), self._anchor(), keys, values, answer, self.attempts).begin()
         else:
             if self._handle is not None:

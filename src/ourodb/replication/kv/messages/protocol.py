@@ -29,11 +29,14 @@ ANSWER: Final = struct.Struct(">IIBxHQ")
 
 HELLO: Final = 1
 """The first request; ``moment`` is the seat's number. The gateway of another seat closes the connection.
-With ``NO_WAIT`` it has no answer.
+With ``NO_WAIT`` it has no answer. ``count`` is the client's process, which may have several connections.
 """
 MOMENT: Final = 2
 """Answers with the moment that a read would get. Two cells (u64) serve clients that have waited for this request: a new
 moment, and the time from which a proposal needs no change.
+
+While all nodes serve, the cell (u64) is the last moment of the client's cache, and a time as ``moment`` asks for any
+moment from then on. The answer has the catalog's head (u64), and then the time (u64) and bytes of each bulletin.
 """
 GET: Final = 3
 """Cells: keys. Answers with the moment, and the value of each key or null; with ``MORE``, only of the first ones."""
@@ -45,7 +48,7 @@ Further cells name later spans of the same space. The answer may then also have 
 LOCK: Final = 5
 """Cells: distinct keys, locked in ``mode``, the least first. ``count`` is the savepoint, and ``moment`` the xid that
 waiters hear. Answers with the newest value of each key, null, or ``MOVED``, and a moment that covers the earlier
-holders; before that perhaps with ``WAITING``.
+holders; before that perhaps with ``WAITING``. While all nodes serve, it has only the latest time of these values.
 """
 UNLOCK: Final = 6
 """Ends a wait, and undoes the locks of the savepoints from ``count`` on; 0 ends the transaction. It has no answer.
@@ -54,6 +57,7 @@ With keys as its cells, it only undoes what the last ``LOCK`` took of these.
 COMMIT: Final = 7
 """Cells: ``count`` pairs of a space and its fate, then pairs of a key and its value, null or ``MOVED``, ascending.
 Ends the transaction whatever the answer, and answers with the commit's time. Loaded spaces that it omits are dropped.
+If the first key is ``HEAD_KEY``, it adds the entry of that number (u64), whose pieces from 1 on are among its keys.
 """
 LOAD: Final = 8
 """Cells: pairs of a distinct key and its value or null, all of one new space. Writes them at once, not atomically."""
@@ -62,6 +66,29 @@ LEVEL: Final = 9
 SIZE: Final = 10
 """Cell: a space, or a shorter prefix for its live spaces without the catalog. Answers in ``moment`` with the bytes of
 their keys and values, those of each space rounded up to a multiple of ``count``. The next request cancels it.
+"""
+COUNT: Final = 11
+"""Cells: the key of a sequence, and a ``COUNTING``. Answers with a ``COUNTED``. This and the following verbs exist only
+while all nodes serve.
+"""
+ROUND: Final = 12
+"""Cells: all locks that the client is to hold on every server, as bytes that only stand-ins read, of which it holds the
+first ``count``. Answers once all servers agree, and have adopted the entry ``moment``. A lock's first ``TAG_BYTES``
+name its object. The next request cancels this one, as it does the following two.
+"""
+ADOPT: Final = 13
+"""The applier has adopted the entry ``moment``. Answers with the time of the next one that isn't this server's own, and
+with its number (u64) and its pieces.
+"""
+WATCH: Final = 14
+"""The launcher has started ``count`` stand-ins. Cells: a ``WAIT`` for each long wait on its server, and for each
+process that blocks it. Answers with a higher count as ``moment``, with cells that name waits to end as deadlocked, or
+with ``MORE`` if the server may take logins and the request lacks ``IS_OPEN``.
+"""
+STAND_IN: Final = 15
+"""A stand-in has carried out the wish ``moment``, or none yet; a cell says why it has failed. It gets an answer for
+each new wish: its number, a cell (u32) with its origin's process if that is on this server, and the locks. After
+``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last lock.
 """
 
 # Moments
@@ -97,6 +124,7 @@ IF_ABSENT: Final = 8
 """A *claim*: wait only for holders in the mode ``UPDATE``, and keep no lock on a key with a value."""
 GIVE_UP: Final = 16
 """Of an ``UNLOCK`` right behind a ``COMMIT``: abort that commit if possible. It still gets its answer."""
+IS_OPEN: Final = 32
 
 # Flags of answers
 
@@ -106,7 +134,7 @@ MORE: Final = 1
 
 OK: Final = 0
 WAITING: Final = 1
-"""``moment`` is the xid of a holder that the lock waits for. Another answer follows."""
+"""``moment`` is the xid of a holder that the lock waits for, or 0 for another server's. Another answer follows."""
 BUSY: Final = 2
 ABORTED: Final = 3
 """Nothing was committed, and a new transaction may succeed."""
@@ -117,6 +145,9 @@ FAILED: Final = 7
 """For another cause; nothing was committed. A commit without an outcome waits, until it has one or the seat ends."""
 STOPPING: Final = 8
 """The seat is about to end, and begins no more commits."""
+DEADLOCK: Final = 9
+RELAYED: Final = 10
+"""The message is that of a stand-in, and begins with its SQLSTATE."""
 
 # Spaces
 
@@ -128,6 +159,23 @@ OWN_SPACE: Final = bytes(SPACE_BYTES)
 """No client writes it. It has the states of spaces."""
 MADE: Final = b"m"
 DROPPED: Final = b"d"
+
+HEAD_KEY: Final = OWN_SPACE[:-2]
+"""The number of the last entry in the catalog's log. It is the lowest key, so the keeper leads its range."""
+ENTRIES: Final = OWN_SPACE[:-1] + b"\x04"
+"""The space of that log. The number of an entry (u64) follows, and that of a piece (u32)."""
+
+# Cells of many servers
+
+TAG_BYTES: Final = 16
+WAIT: Final = struct.Struct(f">IIQ{TAG_BYTES}s")
+"""The waiting process, one that blocks it, since when, and the object."""
+COUNTING: Final = struct.Struct(">qqq?qQq")
+"""The increment, the first and the last value, whether it cycles, and how many numbers are wanted. With a ticket, the
+count that had it gives back all after a value, unless somebody has counted since.
+"""
+COUNTED: Final = struct.Struct(">qq?Q")
+"""The first number and how many there are, or else the last value and whether it was given; and a ticket."""
 
 
 def is_catalog_key(key: bytes) -> bool:

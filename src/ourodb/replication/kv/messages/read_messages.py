@@ -56,12 +56,16 @@ class Tick(msgspec.Struct, array_like=True, gc=False, tag=4):
         heard_us: the gateway's clock.
         wishes: some of the two above.
         voter, term: the sender, and the term of its own replica of the range, which counts towards the majority.
+        since_us: the gateway's last moment, if it wants the other seats' later bulletins.
+        bulletin: of the commits that ask for this time (``bulletins``).
     """
 
     heard_us: int
     wishes: int
     voter: int
     term: int
+    since_us: int = 0
+    bulletin: bytes = b""
 
 
 class Confirm(msgspec.Struct, array_like=True, gc=False, tag=2):
@@ -124,6 +128,7 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
         last_key: where the scan has stopped; None: at the end of its span.
         leader: as far as the replica knows.
         reason: why it is broken.
+        head, bulletins: of a tick: the last entry of the catalog's log, and bulletins with their times.
     """
 
     outcome: int
@@ -137,6 +142,8 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
     leader: int = 0
     reason: str = ""
     era: int = 0
+    head: int = 0
+    bulletins: list[tuple[int, bytes]] = []
 
 
 Item = Get | Scan | Confirm | Advance | Tick

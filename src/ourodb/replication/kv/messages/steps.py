@@ -26,7 +26,9 @@ PREPARE: Final = 5
 INTEND: Final = 14
 """As ``HOLD``, and give the keys unlogged intents, with the stamp ``at_us``. From ``RELEASE_5`` on."""
 COMMIT: Final = 15
-"""Write the values of keys with unlogged intents, and the record, at exactly ``at_us``. From ``RELEASE_5`` on."""
+"""Write the values of keys with unlogged intents, and the record, at exactly ``at_us``. From ``RELEASE_5`` on.
+If the first key is the catalog's head, the leader is the keeper, and gives a later time itself.
+"""
 COMMIT_FROM: Final = 6
 """Below that level: lock as ``PREPARE``, and write at some time from ``at_us`` on. The reply has it."""
 ASK: Final = 7
@@ -38,14 +40,18 @@ RELEASE: Final = 9
 
 # Steps without one
 
+COUNT: Final = 16
+"""Take numbers of the sequence at the only key. The value and the reply are those of ``protocol.COUNT``."""
 RESOLVE: Final = 10
 """Apply the intents as of ``at_us``: with the range's next entry, or at once if ``mode`` is ``AT_ONCE``."""
 FORGET: Final = 11
 """Delete the records of the transactions in ``grants``, which lie between the two keys."""
 SURVEY: Final = 12
-"""``AGAIN`` while the range at ``anchor`` has intents of earlier seats. The reply has the range's end."""
+"""``AGAIN`` while the range at ``anchor`` has intents of earlier seats, but for those whose first ids are in
+``grants``. The reply has the range's end.
+"""
 SWEEP: Final = 13
-"""Delete the records of earlier seats in the range at ``anchor``. The reply has its end, too."""
+"""Delete the records of these seats in the range at ``anchor``. The reply has its end, too."""
 
 AT_ONCE: Final = 8
 
@@ -70,6 +76,8 @@ BROKEN: Final = 7
 """This reply and the one before have the text of the store's error."""
 STUCK: Final = 8
 """No leader says this: a commit has waited too long for an open transaction."""
+DEADLOCKED: Final = 9
+"""Nor this: a lock's wait closes a circle through several servers."""
 
 _ID: Final = struct.Struct(">QQ")
 _HEAD: Final = struct.Struct(">BIQQQ")
@@ -80,7 +88,7 @@ def id_of(seat: int, number: int) -> bytes:
 
 
 def seat_of(transaction: bytes) -> int:
-    seat: int = _ID.unpack(transaction)[0]
+    seat: int = _ID.unpack_from(transaction)[0]
     return seat
 
 

@@ -1,4 +1,4 @@
-"""The keeper, which gives the commits their times, and counts the eras. It hears of no row and no lock.
+"""The keeper, which gives the commits their times, and counts the eras. It hears of no lock and no value.
 
 It is the leader of the first range. Its times stay below a stored *ceiling*, at which its successor starts. So they
 rise whatever the clocks say. A restore replaces the table, and with it the ceiling: the keeper stores another before it
@@ -7,19 +7,27 @@ gives a time. If it dies first, the next seat's fence still tells the gateway of
 A new *era* begins with each keeper, and before a gateway relies on a leader that may lack some locks. So no other
 leader has given a lock or taken a write in the era in which a majority has confirmed a range's leader.
 
+While all nodes serve, it also gives the moments. It keeps each commit's *bulletin* in memory, and a tick's answer has
+those that the gateway lacks. It leads the range of the catalog's *head*, so the head's commit takes its time here.
+Later ticks wait for that one entry, and name the new head.
+
 Source: the timestamp oracle of Peng and Dabek 2010, "Large-scale incremental processing".
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.base.ports import DiskRoom, Ports
+from ourodb.base.ports import DiskRoom, Later, Ports
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import StoreReadOnly
-from ourodb.replication.kv.messages.protocol import OWN_SPACE
+from ourodb.replication.kv.messages.bulletins import Bulletins
+from ourodb.replication.kv.messages.protocol import HEAD_KEY, OWN_SPACE
 from ourodb.replication.kv.messages.read_messages import (
+    DEPOSED,
     DONE,
     ELSEWHERE,
     NEW_ERA,
@@ -31,6 +39,10 @@ from ourodb.replication.kv.messages.read_messages import (
 from ourodb.replication.ranges.replica.pieces import rows_piece
 from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.store import RangeStore
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.key_values import value_of
+from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.pieces import position_of
 
 CEILING_KEY: Final = OWN_SPACE[:-1]
@@ -42,20 +54,23 @@ _ERAS: Final = 1 << 61
 class Keeper:
     """One leader as the keeper, for one term."""
 
-    def __init__(self, replica: RangeReplica, table: int, ports: Ports, ceiling: bytes | None) -> None:
-        """
-        Args:
-            ceiling: the stored value.
-        """
+    def __init__(
+        self, store: RangeStore, replica: RangeReplica, ports: Ports, table: int, ceiling_us: int, head: int
+    ) -> None:
+        self._store = store
         self._replica = replica
         self._term = replica.term
         self._merged = replica.range.merged
         self.table = table
         self._ports = ports
-        self._now_us = self._ceiling_us = int.from_bytes(ceiling or b"", "big")
+        self._now_us = self._ceiling_us = ceiling_us
+        self._head = head
         self._era = self._new_era()
-        self._waiting: list[tuple[Tick, OnAnswer]] | None = None
-        """The ticks that need the ceiling under way; None: none is."""
+        self._bulletins = Bulletins(ceiling_us)
+        self._waiting: list[tuple[int, Tick, OnAnswer]] | None = None
+        """The ticks that need the ceiling under way, with their seats; None: none is."""
+        self._held: list[tuple[int, Tick, OnAnswer]] | None = None
+        """The same for the head."""
         ahead_us = min(self._now_us - ports.clock.wall_us(), limits.KEEPER_CEILING_US)
         self._opens_ns = ports.clock.monotonic_ns() + 1000 * ahead_us
         """It first waits for its clock, only to keep the times from running ahead; 0: it has."""
@@ -66,38 +81,69 @@ class Keeper:
             replica is self._replica and replica.term == self._term and replica.range.merged == self._merged
         )
 
-    def move_to(self, table: int, ceiling: bytes | None) -> None:
+    def move_to(self, table: int, ceiling_us: int, head: int) -> None:
         """Go on in a restored table, whose stored ceiling may lie before the times given, or after them."""
-        self.table = table
-        self._ceiling_us = int.from_bytes(ceiling or b"", "big")
-        self._now_us = max(self._now_us, self._ceiling_us)
+        self.table, self._ceiling_us, self._head = table, ceiling_us, head
+        self._now_us = max(self._now_us, ceiling_us)
 
-    def answer(self, tick: Tick, done: OnAnswer) -> None:
+    def answer(self, seat: int, tick: Tick, done: OnAnswer) -> None:
         """Answer a tick for which a majority has confirmed this leader."""
         if self._opens_ns and self._ports.clock.monotonic_ns() < self._opens_ns:
             done(Answer(ELSEWHERE, leader=self._replica.leader))
             return
         self._opens_ns = 0
-        if tick.wishes & NEW_TIME or self._now_us > self._ceiling_us:
-            self._give_later(tick, done, self._ports.clock.wall_us())
+        if tick.wishes & NEW_TIME or self._now_us > self._ceiling_us or self._lags(tick):
+            self._give_later(seat, tick, done, self._ports.clock.wall_us())
         else:
-            done(self._give(tick, min(max(self._now_us, tick.heard_us), self._ceiling_us)))
+            self._give(seat, tick, done, min(max(self._now_us, tick.heard_us), self._ceiling_us))
 
-    def _give_later(self, tick: Tick, done: OnAnswer, least_us: int) -> None:
+    def _lags(self, tick: Tick) -> bool:
+        """Whether the answer is a moment, and would drift out of the history."""
+        return tick.since_us > 0 and self._ports.clock.wall_us() - self._ceiling_us > limits.MOMENT_LAG_US_MAX
+
+    def _give_later(self, seat: int, tick: Tick, done: OnAnswer, least_us: int) -> None:
         at_us = max(self._now_us, tick.heard_us, least_us)
         if self._waiting is None and self._ceiling_us - at_us <= limits.KEEPER_CEILING_US // 2:
             self._store_ceiling(at_us + limits.KEEPER_CEILING_US)
         if self._waiting is not None and at_us >= self._ceiling_us:
-            self._waiting.append((tick, done))
+            self._waiting.append((seat, tick, done))
         else:
-            done(self._give(tick, at_us + 1))
+            self._give(seat, tick, done, at_us + 1)
 
-    def _give(self, tick: Tick, at_us: int) -> Answer:
+    def _give(self, seat: int, tick: Tick, done: OnAnswer, at_us: int, refusal: str = "") -> None:
         assert at_us == self._now_us or self._now_us < at_us <= self._ceiling_us
+        if self._held is not None:
+            self._held.append((seat, tick, done))
+            return
+        # The other servers may have passed the seat's table locks, while its tick waited here.
+        if self._store.view.seat_has_ended(seat):
+            done(Answer(DEPOSED))
+            return
         self._now_us = at_us
         if tick.wishes & NEW_ERA:
             self._era = self._new_era()
-        return Answer(DONE, last_us=at_us, era=self._era)
+        if tick.bulletin and not refusal:
+            self._bulletins.add(at_us, seat, tick.bulletin)
+        answer = Answer(DONE, last_us=at_us, reason=refusal, era=self._era, head=self._head)
+        if tick.since_us:
+            answer.bulletins = self._bulletins.since(tick.since_us, seat)
+        done(answer)
+
+    def hold(self) -> None:
+        """Give no time after the last, which is that of the head's commit, until ``release``."""
+        assert self._held is None
+        self._held = []
+
+    def release(self, head: bytes | None) -> None:
+        """Go on, with the head's new value if it has one."""
+        held, self._held = self._held or [], None
+        if head is not None:
+            self._head = int.from_bytes(head, "big")
+        for seat, tick, done in held:
+            if self.is_of(self._replica):
+                self.answer(seat, tick, done)
+            else:
+                done(Answer(ELSEWHERE))
 
     def _new_era(self) -> int:
         """Eras need no order, so a random name spares them an entry."""
@@ -114,13 +160,47 @@ class Keeper:
         waiting, self._waiting = self._waiting or [], None
         if error is None and table == self.table:
             self._ceiling_us = ceiling_us
-        for tick, done in waiting:
+        for seat, tick, done in waiting:
             if error is None and self.is_of(self._replica):
                 # On slow disks or links, the wall clock has passed every ceiling by now.
-                self._give_later(tick, done, min(self._ports.clock.wall_us(), ceiling_us - 1))
+                self._give_later(seat, tick, done, min(self._ports.clock.wall_us(), ceiling_us - 1))
             elif isinstance(error, StoreReadOnly):
-                answer = self._give(tick, self._now_us)
-                answer.reason = str(error)
-                done(answer)
+                self._give(seat, tick, done, self._now_us, str(error))
             else:
                 done(Answer(ELSEWHERE))
+
+
+class Keepers:
+    """Has the keeper of one node, for as long as that leads the first range."""
+
+    def __init__(self, store: RangeStore, ports: Ports) -> None:
+        self._store = store
+        self._ports = ports
+        self._keeper: Keeper | None = None
+
+    def _table(self) -> int:
+        return self._store.view.schema.keyspaces[POSTGRES_KEYSPACE].tables[POSTGRES_TABLE].incarnation
+
+    def present(self, replica: RangeReplica) -> Keeper | None:
+        keeper = self._keeper
+        return (
+            keeper if keeper is not None and keeper.is_of(replica) and keeper.table == self._table() else None
+        )
+
+    def begin(
+        self, replica: RangeReplica, fetched: Callable[[bytes | Exception | None], None]
+    ) -> Keeper | None:
+        """Return the keeper of a leader, or call ``fetched`` later. Raises the store's errors."""
+        table, stored = self._table(), []
+        for key in (CEILING_KEY, HEAD_KEY):
+            stored_key = table.to_bytes(4, "big") + position_of(key) + ROW_BYTE
+            record = self._ports.store.get(DATA, stored_key)
+            if isinstance(record, Later):
+                self._ports.store.fetch(DATA, stored_key, fetched)
+                return None
+            stored.append(int.from_bytes(value_of(record) or b"", "big"))
+        if self._keeper is not None and self._keeper.is_of(replica):
+            self._keeper.move_to(table, stored[0], stored[1])
+        else:
+            self._keeper = Keeper(self._store, replica, self._ports, table, stored[0], stored[1])
+        return self._keeper

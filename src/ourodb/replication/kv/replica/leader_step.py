@@ -45,8 +45,8 @@ class LeaderStep:
         self._answer: OnAnswer | None = answer
 
     def is_deposed(self) -> bool:
-        """Whether this node's view has another seat than the request. An earlier one only means that it lags."""
-        return self.store.view.seat.number != self._seat
+        """Whether this node's view lacks the request's seat, which may only mean that it lags."""
+        return not self.store.view.seat_stands(self._seat)
 
     def may_go_on(self) -> bool:
         """Whether the seat stands, and the replica has led all the positions since the request came."""
@@ -77,7 +77,7 @@ class LeaderStep:
     def refuse(self, error: Exception | None = None) -> None:
         """Say why the step can't go on here."""
         answer = self._answer
-        if self.store.view.seat.number > self._seat:
+        if self.store.view.seat_has_ended(self._seat):
             self.reply(Reply(steps.DEPOSED))
         elif isinstance(error, StoreReadOnly):
             self.reply(Reply(steps.FULL, str(error).encode()))

@@ -11,15 +11,17 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
-from ourodb.base.ports import NodeId
+from ourodb.base.ports import NodeId, Random
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.counters import Counters
+from ourodb.replication.kv.replica.keeper import Keepers
 from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.resolution import recover, settle
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowGrant
-from ourodb.replication.ranges.transactions.notices import Notices, SeatHeartbeat
+from ourodb.replication.ranges.transactions.notices import Notices, SeatHeartbeat, SeatLetter
 from ourodb.replication.ranges.transactions.participant import OnAnswer, Participants
 from ourodb.replication.ranges.write_messages import RowRequest
 
@@ -27,24 +29,43 @@ _WORK: Final = (steps.LOCK, steps.PREPARE, steps.INTEND, steps.COMMIT, steps.RES
 """The steps of transactions, without loads and chores."""
 
 
+class Lease:
+    """What a node has heard of one seat's transactions.
+
+    Attributes:
+        last, listed: as the newest ``SeatHeartbeat`` has them.
+    """
+
+    def __init__(self) -> None:
+        self.last = b""
+        self.listed: frozenset[bytes] = frozenset()
+        self.until_ms = 0
+
+    def omits(self, transaction: bytes) -> bool:
+        return transaction <= self.last and transaction not in self.listed
+
+
 class LockServer:
     """The leaders' side of one node. It has no timer while no transaction has a grant here."""
 
-    def __init__(self, shared: Participants, notices: Notices, keys_max: int) -> None:
+    def __init__(
+        self, shared: Participants, notices: Notices, keepers: Keepers, random: Random, keys_max: int
+    ) -> None:
+        self._keepers = keepers
         self._keys_max = keys_max
         self.shared = shared
         self.notices = notices
         self._store = shared.client.range_store
         self._peers = shared.client.peers
         self._waiting: dict[RowGrant, LockingStep] = {}
-        self._last = b""
-        self._listed: frozenset[bytes] = frozenset()
-        """As the newest ``SeatHeartbeat`` has them."""
-        self._lease_ms = 0
+        self._leases: dict[int, Lease] = {}
+        self._counters = Counters(shared.rows.store, random)
         self._size = 0
         """Of all tables at the last tick, and what requests have added since."""
         self._alarm = Alarm(shared.client.scheduler, limits.ROW_LOCK_TICK_MS, self._tick)
         notices.listeners[SeatHeartbeat] = self._on_heartbeat
+        # A gateway takes them, if this node has one.
+        notices.listeners[SeatLetter] = lambda sender, letter: None
         shared.recovery.recover_rows = partial(recover, shared.recovery, self.is_alive)
 
     @property
@@ -64,31 +85,50 @@ class LockServer:
         if not step.may_go_on():
             step.refuse()
             return
-        self._lease_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
-        if step.kind in _WORK:
+        lease = self._lease_of(step.transaction)
+        lease.until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
+        if step.kind in _WORK and not self._store.view.all_serve:
             self._store.affinity.note_step(replica.range.id, self._store.view.seat.node, len(step.positions))
         if steps.RESOLVE <= step.kind <= steps.SWEEP:
             settle(step)
-        elif self._has_ended(step.transaction):
+        elif step.kind == steps.COUNT:
+            self._counters.count(step)
+            self._alarm.arm()
+        elif lease.omits(step.transaction):
             step.reply(Reply(steps.LOST))
         elif step.kind == steps.LOCK and self._is_crowded(replica, step.transaction):
             step.reply(Reply(steps.CROWDED))
         else:
             table = replica.begin_row_locks()
             before = table.size
-            LockingStep(step, table, self.shared.rows.store, self._waiting).begin()
+            LockingStep(step, table, self.shared.rows.store, self._keepers, self._waiting).begin()
             self._size += table.size - before
             self._alarm.arm()
 
     def is_alive(self, transaction: bytes, now_ms: int = 0) -> bool:
+        seat = steps.seat_of(transaction)
+        lease = self._leases.get(seat)
         return (
-            self._lease_ms > (now_ms or self._peers.now_ms())
-            and not self._has_ended(transaction)
-            and steps.seat_of(transaction) == self._store.view.seat.number
+            lease is not None
+            and lease.until_ms > (now_ms or self._peers.now_ms())
+            and not lease.omits(transaction)
+            and self._store.view.seat_stands(seat)
         )
 
-    def _has_ended(self, transaction: bytes) -> bool:
-        return transaction <= self._last and transaction not in self._listed
+    def _lease_of(self, transaction: bytes) -> Lease:
+        seat = steps.seat_of(transaction)
+        lease = self._leases.get(seat)
+        if lease is None:
+            has_ended = self._store.view.seat_has_ended
+            self._leases = {number: each for number, each in self._leases.items() if not has_ended(number)}
+            lease = self._leases[seat] = Lease()
+        return lease
+
+    def _is_lost(self, grant: RowGrant, now_ms: int) -> bool:
+        """Whether its locks are about to end, though its gateway may still commit it."""
+        lease = self._leases.get(steps.seat_of(grant.transaction))
+        is_omitted = lease is not None and lease.omits(grant.transaction)
+        return grant.named_ms >= 0 and not is_omitted and not self.is_alive(grant.transaction, now_ms)
 
     def _is_crowded(self, replica: RangeReplica, transaction: bytes) -> bool:
         """Whether the node has no room for more of a transaction's locks. The last eighth is for small ones."""
@@ -99,9 +139,10 @@ class LockServer:
         return self._size >= most or (grant is not None and len(grant.modes) >= limits.OPEN_PIECE_KEYS_MAX)
 
     def _on_heartbeat(self, sender: NodeId, heartbeat: SeatHeartbeat) -> None:
-        if heartbeat.last >= self._last:
-            self._last, self._listed = heartbeat.last, frozenset(heartbeat.transactions)
-            self._lease_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
+        lease = self._lease_of(heartbeat.last)
+        if heartbeat.last >= lease.last:
+            lease.last, lease.listed = heartbeat.last, frozenset(heartbeat.transactions)
+            lease.until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
 
     def _tick(self) -> None:
         now_ms, size = self._peers.now_ms(), 0
@@ -113,8 +154,7 @@ class LockServer:
             if replica.term > table.term or not replica.can_give:
                 replica.locks.rows = None
                 continue
-            if table.grants and self._lease_ms <= now_ms:
-                # The gateway may still commit the transactions that lose their locks here.
+            if any(self._is_lost(grant, now_ms) for grant in table.grants.values()):
                 table.losses += 1
             table.expire(lambda transaction: self.is_alive(transaction, now_ms))
             if table.grants or table.readers:

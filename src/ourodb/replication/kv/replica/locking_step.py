@@ -6,7 +6,7 @@ in the queue. A lock costs no entry and no message to followers, and a freed one
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
 
@@ -18,6 +18,7 @@ from ourodb.errors import OuroError
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
     CONFLICTS,
+    HEAD_KEY,
     IF_ABSENT,
     IF_PRESENT,
     NO_KEY_UPDATE,
@@ -25,7 +26,9 @@ from ourodb.replication.kv.messages.protocol import (
     UPDATE,
     is_catalog_key,
 )
+from ourodb.replication.kv.messages.read_messages import DONE, NEW_TIME, Answer, Tick
 from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.keeper import Keeper, Keepers
 from ourodb.replication.kv.replica.leader_step import LeaderStep, ledger_of
 from ourodb.replication.kv.replica.resolution import resolve
 from ourodb.replication.messages import NotLeading
@@ -55,7 +58,12 @@ class LockingStep:
     """One such step."""
 
     def __init__(
-        self, step: LeaderStep, table: RowLocks, store: Store, waiting: dict[RowGrant, LockingStep]
+        self,
+        step: LeaderStep,
+        table: RowLocks,
+        store: Store,
+        keepers: Keepers,
+        waiting: dict[RowGrant, LockingStep],
     ) -> None:
         """
         Args:
@@ -64,6 +72,7 @@ class LockingStep:
         self._step = step
         self._table = table
         self._store = store
+        self._keepers = keepers
         self._waiting = waiting
         self._grant = table.grant_of(step.transaction)
         self._ledger = ledger_of(step.replica)
@@ -75,6 +84,7 @@ class LockingStep:
         self._records: list[bytes] = []
         self._record_bytes = 0
         self._keeps_all = True
+        self._at_us: int = step.request.at_us
         self._seen_xid = self._told_xid = 0
 
     def begin(self) -> None:
@@ -160,8 +170,10 @@ class LockingStep:
             step.confirm(step.succeed)
         elif kind == steps.ASK:
             step.confirm(self._tell_outcome)
+        elif kind == steps.COMMIT and step.request.keys[0] == HEAD_KEY:
+            self._take_time()
         else:
-            self._write()
+            self._write(self._written)
 
     # Locking
 
@@ -311,13 +323,36 @@ class LockingStep:
 
     # Writing
 
-    def _write(self) -> None:
+    def _take_time(self) -> None:
+        """The entry confirms the keeper, so a deposed one may give this time."""
+        request, keeper = self._step.request, self._keepers.present(self._step.replica)
+        if keeper is None:
+            self._step.refuse()
+        else:
+            tick = Tick(request.at_us, NEW_TIME, 0, 0, 0, request.bulletin)
+            keeper.answer(steps.seat_of(self._step.transaction), tick, partial(self._has_time, keeper))
+
+    def _has_time(self, keeper: Keeper, tick: Answer) -> None:
+        is_in_era = tick.outcome == DONE and not tick.reason and self._step.request.era in (0, tick.era)
+        if is_in_era and not self._grant.is_writing and not self._is_late():
+            self._at_us = tick.last_us
+            keeper.hold()
+            self._write(partial(self._head_written, keeper))
+        else:
+            self._step.refuse()
+
+    def _head_written(self, keeper: Keeper, change: Change, error: Exception | None) -> None:
+        head = self._step.request.values[0]
+        keeper.release(head if error is None and isinstance(head, bytes) else None)
+        self._written(change, error)
+
+    def _write(self, done: Callable[[Change, Exception | None], None]) -> None:
         step = self._step
         assert not self._grant.is_writing, "a grant has one entry under way"
         self._grant.is_writing = True
-        change = Change((), step.refuse, False, Holder(b"", Intent.GRANTED), step.request.at_us, self._make)
+        change = Change((), step.refuse, False, Holder(b"", Intent.GRANTED), self._at_us, self._make)
         change.space, change.keeps_times = self._space_needed(), step.kind == steps.COMMIT
-        change.done = step.store.loads.timed(partial(self._written, change))
+        change.done = step.store.loads.timed(partial(done, change))
         step.store.lead(step.replica, change, step.positions[0])
 
     def _space_needed(self) -> DiskRoom:
@@ -340,7 +375,7 @@ class LockingStep:
         is_exact = step.kind == steps.COMMIT
         if is_exact and (self._is_closed() or not self._has_intended()):
             raise NotLeading(0)
-        at_us: int = step.request.at_us if is_exact else 1
+        at_us = self._at_us if is_exact else 1
         made = self._intents() if step.kind == steps.PREPARE else self._rows(at_us)
         if is_exact or step.kind == steps.COMMIT_FROM:
             record = ledger_row(Record([]), at_us)
@@ -351,7 +386,7 @@ class LockingStep:
 
     def _is_closed(self) -> bool:
         """Whether a backup may have copied the range as of the commit's time."""
-        return self._step.request.at_us <= self._step.replica.closed_us
+        return self._at_us <= self._step.replica.closed_us
 
     def _has_intended(self) -> bool:
         """Whether no read since the commit's time has passed its keys."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from ourodb.base.ports import DiskRoom, Later, Link, NodeId, Ports
+from ourodb.base.ports import DiskRoom, Link, NodeId, Ports
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
@@ -32,7 +32,7 @@ from ourodb.replication.kv.messages.read_messages import (
     decode_question,
     encode,
 )
-from ourodb.replication.kv.replica.keeper import CEILING_POSITION, Keeper
+from ourodb.replication.kv.replica.keeper import Keepers
 from ourodb.replication.kv.replica.leader_step import ledger_of
 from ourodb.replication.kv.replica.versions import Versions
 from ourodb.replication.messages import NotKept, encode_failure
@@ -43,21 +43,20 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.records.key_values import value_of
-from ourodb.storage.records.keys import ROW_BYTE, next_position
+from ourodb.storage.records.keys import next_position
 from ourodb.storage.rows import TableRows
 
 
 class SeatReadServer:
     """Serves SEAT_READ for all ranges of one node."""
 
-    def __init__(self, client: RangeClient, replica: Replica, ports: Ports) -> None:
+    def __init__(self, client: RangeClient, replica: Replica, ports: Ports, keepers: Keepers) -> None:
         self._peers = client.peers
         self._store = client.range_store
         self._rows = client.fetches.writes.rows
         self._replica = replica
         self._ports = ports
-        self._keeper: Keeper | None = None
+        self._keepers = keepers
 
     def handlers(self) -> dict[int, Handler]:
         """By verb."""
@@ -104,8 +103,8 @@ class SeatReadServer:
             done(_answer_of(replica))
 
     def _is_deposed(self, seat: int) -> bool:
-        """A replica applies a later seat's entries only once its node's view has that seat."""
-        return self._store.view.seat.number > seat
+        """A replica applies a fence only once its node's view has the end of the earlier seat."""
+        return self._store.view.seat_has_ended(seat)
 
     def _has_range(self, replica: RangeReplica, since: int) -> bool:
         """After a restart the rows may be ahead of the view, and so of a later seat."""
@@ -175,23 +174,14 @@ class SeatReadServer:
             self.serve(question, done)
 
     def _tick(self, replica: RangeReplica, question: Question, tick: Tick, done: OnAnswer) -> None:
-        rows = self._table()
-        keeper = self._keeper if self._keeper is not None and self._keeper.is_of(replica) else None
-        if keeper is None or keeper.table != rows.table.incarnation:
-            key = rows.use.incarnation + CEILING_POSITION + ROW_BYTE
+        keeper = self._keepers.present(replica)
+        if keeper is None:
             try:
-                record = rows.store.get(DATA, key)
+                keeper = self._keepers.begin(replica, partial(self._fetched, replica, question, done))
             except OuroError as error:
                 _break(done, error)
-                return
-            if isinstance(record, Later):
-                rows.store.fetch(DATA, key, partial(self._fetched, replica, question, done))
-                return
-            if keeper is None:
-                keeper = self._keeper = Keeper(replica, rows.table.incarnation, self._ports, value_of(record))
-            else:
-                keeper.move_to(rows.table.incarnation, value_of(record))
-        keeper.answer(tick, done)
+        if keeper is not None:
+            keeper.answer(question.seat, tick, done)
 
     def _read(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnAnswer) -> None:
         hidden = self._hidden_span(replica, item) if replica.intents.promises else None

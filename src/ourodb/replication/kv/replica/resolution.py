@@ -150,8 +150,16 @@ def _delete_records(step: LeaderStep, transactions: list[bytes], done: OnCommitt
     replica.lead(Change(deletions, done, True, Holder(b"", Intent.SETTLE)), 0)
 
 
+def _is_old(step: LeaderStep, transaction: bytes) -> bool:
+    """Whether its seat had ended when that of the step began."""
+    return (
+        transaction < step.transaction
+        and steps.id_of(steps.seat_of(transaction), 0) not in step.request.grants
+    )
+
+
 def _survey(step: LeaderStep) -> None:
-    if any(each < step.transaction for each in ledger_of(step.replica).transactions):
+    if any(_is_old(step, each) for each in ledger_of(step.replica).transactions):
         step.refuse()
     else:
         step.succeed(step.replica.range.end or b"")
@@ -161,11 +169,7 @@ def _sweep(step: LeaderStep) -> None:
     """Delete a piece of the old records, and have the gateway ask again until none is left."""
     range_, old, size = step.replica.range, [], 0
     for transaction, record in step.replica.intents.records.items():
-        if (
-            transaction < step.transaction
-            and range_.has(record.position)
-            and size < limits.OPEN_PIECE_BYTES_MAX
-        ):
+        if _is_old(step, transaction) and range_.has(record.position) and size < limits.OPEN_PIECE_BYTES_MAX:
             old.append(transaction)
             size += len(record.position) + len(record.row)
     if old:

@@ -1,0 +1,45 @@
+"""Bounds of what the PostgreSQL servers of many nodes share."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb.base.limits.requests import KIB, MIB
+
+BULLETIN_BYTES_MAX: int = 64 * KIB
+BULLETIN_SPANS_MAX: int = 128
+"""A commit whose keys take more bytes names so many spans around them, and one more for each space."""
+
+BULLETINS_BYTES_MAX: int = 4 * MIB
+"""What the keeper and each gateway keep. A server that falls further behind loses its cache."""
+
+MOMENT_LAG_US_MAX: Final = 1_000_000
+"""How far a moment may lag the keeper's wall clock. Keeping up costs an idle cluster an entry for each tick."""
+
+POSTING_REPEAT_MS: Final = 200
+"""How often a gateway tells another the same, until that acknowledges it."""
+
+HOLDER_QUESTION_MS: Final = 50
+HOLDERS_KEPT_MAX: Final = 4_096
+"""How often a waiter asks another gateway about a lock's holder, and the questions and answers that a gateway keeps."""
+
+CATALOG_ENTRY_SECONDS: int = 600
+"""How long the catalog's log keeps an entry. A server that takes longer to start begins anew."""
+
+STAND_INS_MAX: Final = 128
+"""The sessions of the cluster that may hold strong locks at the same time."""
+STAND_IN_IDLE_MS: Final = 1_000
+"""A stand-in without locks waits so long for its origin's next statement. One that doesn't start is asked for again."""
+
+DEADLOCK_MS: Final = 1_000
+DEADLOCK_REPORT_MS: Final = 250
+"""Waits that last so long are reported to the other servers, and how often."""
+GIVEN_BACK_MAX: Final = 3
+"""A round that has given its lock back so often counts as any other waiter."""
+
+NUMBERS_RESERVED_MIN: int = 32
+NUMBERS_RESERVED_MAX: Final = 32_768
+NUMBERS_BUSY_MS: Final = 1_000
+"""How far a sequence's ceiling lies ahead: twice as far as the last if that lasted less than this time, else half."""
+COUNTERS_MAX: int = 4_096
+"""The sequences that one leader counts. One that it forgets goes on at its ceiling."""

@@ -1,0 +1,38 @@
+/* How far this server has followed the others, while all nodes serve. docs/internals/servers.md has the rules. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "datatype/timestamp.h"
+
+/* It never changes while a server runs. */
+extern bool all_serve;
+
+/* Of a process that only repeats what another server has done. It commits nothing to the store. */
+extern bool is_follower;
+
+void servers_init(void);
+
+/* As of which a new server adopts all catalogs, or 0. */
+uint64 servers_catalog_moment(void);
+
+/* The entries of the catalog's log: the last that a moment of this server covers, and the last in its catalog. */
+void servers_note_head(uint64 entry);
+void servers_note_adopted(uint64 entry);
+uint64 servers_head(void);
+uint64 servers_adopted(void);
+
+void servers_await_entry(uint64 entry);
+/* A follower doesn't wait. */
+void servers_await_head(void);
+
+/* The latest time of a commit that this server has made or adopted. Its last moment may be earlier. */
+void servers_note_commit(uint64 time);
+uint64 servers_last_commit(void);
+
+void servers_open(void);
+bool servers_were_open_at(TimestampTz time);
+
+/* Refuses a feature that works only with one server. */
+void servers_require_one(const char *feature);

@@ -1,0 +1,13 @@
+/* Describes the extension's background workers. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "postmaster/bgworker.h"
+
+/* One that runs an exported function of this library once. It has shared memory, and may connect to a database. */
+BackgroundWorker worker_named(const char *name, const char *function);
+
+/* Connects a worker as the first superuser, without the timeouts and defaults that users have chosen. */
+void worker_connect(Oid database);

@@ -1,0 +1,120 @@
+/* Keeps the numbers that this backend has taken and not used.
+ *
+ * A sequence with CACHE gives blocks of that size, which last as in PostgreSQL. Otherwise a statement that takes many
+ * numbers gets *blocks* of twice the size each. They last only a moment, and the statement gives the rest back. So the
+ * numbers rise over all servers, and a lone client sees no gap.
+ */
+
+#include "counters.h"
+
+#include "../base/gateway.h"
+#include "../format/catalog_keys.h"
+
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "catalog/pg_sequence.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "utils/hsearch.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+#include "utils/timestamp.h"
+
+enum { BLOCK_MS = 100 };
+
+typedef struct {
+    Oid sequence;
+    RelFileNumber storage;
+    FormData_pg_sequence options; /* They change only with the storage. */
+    int64 last;                   /* The last that was used. */
+    int64 left;
+    int64 size;
+    uint64 ticket;
+    TimestampTz statement;
+    TimestampTz time;
+} Block;
+
+typedef struct {
+    SequenceValue value;
+    int64 count;
+} Counted;
+
+static HTAB *blocks;
+static bool has_rest;
+
+static Block *block_of(Relation sequence) {
+    HASHCTL layout = {.keysize = sizeof(Oid), .entrysize = sizeof(Block)};
+    if (!blocks) blocks = hash_create("OuroDB sequences", 16, &layout, HASH_ELEM | HASH_BLOBS);
+    Block *block = hash_search(blocks, &RelationGetRelid(sequence), HASH_FIND, NULL);
+    if (block && block->storage == sequence->rd_locator.relNumber) return block;
+    HeapTuple row = SearchSysCacheCopy1(SEQRELID, ObjectIdGetDatum(RelationGetRelid(sequence)));
+    if (!row) elog(ERROR, "cache lookup failed for sequence %u", RelationGetRelid(sequence));
+    block = hash_search(blocks, &RelationGetRelid(sequence), HASH_ENTER, NULL);
+    *block = (Block){.sequence = RelationGetRelid(sequence), .storage = sequence->rd_locator.relNumber};
+    block->options = *(Form_pg_sequence)GETSTRUCT(row);
+    return block;
+}
+
+static bool is_cached(const Block *block) { return block->options.seqcache > 1; }
+
+/* The request also gives back the rest of a block without CACHE. */
+static Counted ask(Block *block, int64 wanted) {
+    const FormData_pg_sequence *options = &block->options;
+    bool gives_back = block->left > 0 && !is_cached(block);
+    if (gives_back) block->left = 0;
+    StringInfoData request;
+    initStringInfoExt(&request, 64);
+    pq_sendint64(&request, options->seqincrement);
+    pq_sendint64(&request, options->seqincrement > 0 ? options->seqmin : options->seqmax);
+    pq_sendint64(&request, options->seqincrement > 0 ? options->seqmax : options->seqmin);
+    pq_sendbyte(&request, options->seqcycle);
+    pq_sendint64(&request, wanted);
+    pq_sendint64(&request, gives_back ? block->ticket : 0);
+    pq_sendint64(&request, block->last);
+    Bytes key = catalog_key(MyDatabaseId, KEY_SEQUENCE, block->storage);
+    Bytes answer = gateway_count(key, (Bytes){request.data, request.len});
+    Counted counted = {{bytes_word(answer, 0), answer.data[16]}, bytes_word(answer, 8)};
+    if (counted.count > 0) block->ticket = bytes_word(answer, 17);
+    return counted;
+}
+
+bool counter_take(Relation sequence, int64 *next) {
+    Block *block = block_of(sequence);
+    bool is_fresh = block->statement == GetCurrentStatementStartTimestamp() &&
+                    !TimestampDifferenceExceeds(block->time, GetCurrentTimestamp(), BLOCK_MS);
+    if (block->left > 0 && (is_fresh || is_cached(block))) {
+        block->left--;
+        *next = block->last += block->options.seqincrement;
+        return true;
+    }
+    block->size = is_fresh ? Min(2 * block->size, COUNTED_NUMBERS_MAX) : 1;
+    Counted counted = ask(block, is_cached(block) ? block->options.seqcache : block->size);
+    *next = block->last = counted.value.last_value;
+    block->left = Max(counted.count - 1, 0);
+    block->statement = GetCurrentStatementStartTimestamp();
+    block->time = GetCurrentTimestamp();
+    has_rest |= block->left > 0 && !is_cached(block);
+    return counted.count > 0;
+}
+
+SequenceValue counter_read(Relation sequence) { return ask(block_of(sequence), 0).value; }
+
+void counter_forget(Relation sequence) { block_of(sequence)->left = 0; }
+
+/* A rollback has ended the lock of an earlier statement's sequence, which may be gone. Its rest waits for its next use.
+ */
+void counters_end_statement(void) {
+    if (!has_rest) return;
+    has_rest = false;
+    List *rests = NIL;
+    HASH_SEQ_STATUS walk;
+    hash_seq_init(&walk, blocks);
+    for (Block *block; (block = hash_seq_search(&walk));) {
+        bool is_rest = block->left > 0 && !is_cached(block);
+        if (is_rest && block->statement == GetCurrentStatementStartTimestamp()) rests = lappend(rests, block);
+    }
+    foreach_ptr(Block, block, rests) {
+        if (CheckRelationOidLockedByMe(block->sequence, RowExclusiveLock, false)) ask(block, 0);
+    }
+}

@@ -1,0 +1,289 @@
+/* Adopts one entry after the other, each in one transaction.
+ *
+ * A process can't change its database. So the applier connects at its first entry, and ends at one of another database,
+ * or once it is idle, when it would only stand in the way of DROP DATABASE. The launcher then starts the next.
+ *
+ * It locks no table, since the origin's stand-in has done so. The launcher ends whoever makes it wait.
+ */
+
+#include "applier.h"
+
+#include <unistd.h>
+
+#include "../base/servers.h"
+#include "../base/workers.h"
+#include "../catalog/adoption.h"
+#include "../catalog/locales.h"
+#include "../catalog/temporary.h"
+#include "../format/catalog_keys.h"
+#include "../transaction/catalog_log.h"
+#include "../transaction/rewrites.h"
+
+#include "access/genam.h"
+#include "access/htup_details.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/pg_collation.h"
+#include "catalog/pg_database.h"
+#include "catalog/pg_depend.h"
+#include "catalog/pg_tablespace.h"
+#include "miscadmin.h"
+#include "storage/bufmgr.h"
+#include "storage/copydir.h"
+#include "storage/md.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
+#include "tcop/tcopprot.h"
+#include "utils/fmgroids.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
+#include "utils/pgstat_internal.h"
+#include "utils/rel.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+#include "utils/timestamp.h"
+
+/* While it is idle, it keeps the cache up with the bulletins, of which the keeper has only the latest. */
+enum { CONNECTED_MS = 200, IDLE_TICK_MS = 1000 };
+
+typedef struct {
+    Moment time;
+    List *shared; /* These three are lists of pairs. */
+    List *own;
+    List *notes;
+} Entry;
+
+static Oid oid_in(Bytes bytes) {
+    Oid oid;
+    bytes_require(bytes, sizeof oid, "OID");
+    memcpy(&oid, bytes.data, sizeof oid);
+    return oid;
+}
+
+/* The first number of a row's key. */
+static Oid object_of(const Pair *pair) {
+    return pg_ntoh32(oid_in(bytes_from(pair->key, SPACE_BYTES + 1 + sizeof(Oid))));
+}
+
+static bool is_deletion(const Pair *pair) { return !pair->value.data || bytes_equal(pair->value, ROW_DELETED); }
+
+static bool has_rows_of(List *pairs, Oid catalog) {
+    foreach_ptr(Pair, pair, pairs) {
+        if (catalog_of_key(pair->key) == catalog) return true;
+    }
+    return false;
+}
+
+/* This server's copy of the template has the same catalog as the origin's had, and no session. */
+static void copy_folder(Oid template, Oid database) {
+    char *target = GetDatabasePath(database, DEFAULTTABLESPACE_OID);
+    if (access(target, F_OK) == 0) rmtree(target, true);
+    FlushDatabaseBuffers(template);
+    copydir(GetDatabasePath(template, DEFAULTTABLESPACE_OID), target, false);
+}
+
+static void remove_folder(Oid database) {
+    DropDatabaseBuffers(database);
+    ForgetDatabaseSyncRequests(database);
+    EmitProcSignalBarrier(PROCSIGNAL_BARRIER_SMGRRELEASE);
+    rmtree(GetDatabasePath(database, DEFAULTTABLESPACE_OID), true);
+}
+
+/* A commit deletes the descriptor of each file that it drops. */
+static void remove_files(const Entry *entry) {
+    SMgrRelation *files = palloc_array(SMgrRelation, list_length(entry->own));
+    int count = 0;
+    foreach_ptr(Pair, pair, entry->own) {
+        RelFileNumber number = catalog_number_of_key(pair->key, KEY_DESCRIPTOR);
+        if (RelFileNumberIsValid(number) && !pair->value.data)
+            files[count++] =
+                smgropen((RelFileLocator){MyDatabaseTableSpace, MyDatabaseId, number}, INVALID_PROC_NUMBER);
+    }
+    smgrdounlinkall(files, count, false);
+    smgrdestroyall();
+    foreach_ptr(Pair, pair, entry->shared) {
+        if (catalog_of_key(pair->key) == DatabaseRelationId && is_deletion(pair)) remove_folder(object_of(pair));
+    }
+}
+
+static bool is_being_changed(HeapTupleHeader row) {
+    if (row->t_infomask & HEAP_XMAX_INVALID || HEAP_XMAX_IS_LOCKED_ONLY(row->t_infomask)) return false;
+    return TransactionIdIsInProgress(HeapTupleHeaderGetUpdateXid(row));
+}
+
+static void set_in_place(Form_pg_class relation, const Pair *estimates, RelationFlags flags) {
+    if (estimates) memcpy((char *)relation + ESTIMATES_OFFSET, estimates->value.data, ESTIMATES_BYTES);
+    relation->relhasindex |= flags.has_index;
+    relation->relhasrules |= flags.has_rules;
+    relation->relhastriggers |= flags.has_triggers;
+}
+
+/* Mere estimates aren't worth the end of a transaction that is changing the row. */
+static void refresh_relation(Relation classes, Oid oid, const Pair *estimates, RelationFlags flags) {
+    List *rows = catalog_rows_at(classes, bytes_join(catalog_key(MyDatabaseId, KEY_ROW, RelationRelationId),
+                                                     bytes_from(space_of(InvalidOid, oid), sizeof oid)));
+    if (!rows) return;
+    HeapTuple row = linitial(rows);
+    CacheInvalidateRelcacheByTuple(row);
+    HeapTuple wanted = heap_copytuple(row);
+    set_in_place((Form_pg_class)GETSTRUCT(wanted), is_being_changed(row->t_data) ? NULL : estimates, flags);
+    if (memcmp(GETSTRUCT(wanted), GETSTRUCT(row), CLASS_TUPLE_SIZE) == 0) return;
+    ScanKeyData key;
+    ScanKeyInit(&key, Anum_pg_class_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(oid));
+    void *state;
+    systable_inplace_update_begin(classes, ClassOidIndexId, true, NULL, 1, &key, &row, &state);
+    if (!row) return;
+    set_in_place((Form_pg_class)GETSTRUCT(row), estimates, flags);
+    systable_inplace_update_finish(state, row);
+}
+
+/* The origin has noted each relation whose cached description it has outdated. */
+static void refresh_relations(const Entry *entry) {
+    Relation classes = table_open(RelationRelationId, RowExclusiveLock);
+    int at = 0;
+    foreach_ptr(Pair, note, entry->notes) {
+        Bytes object = catalog_log_object(note, NOTE_FLAGS);
+        if (!object.data) continue;
+        Bytes key = catalog_key(MyDatabaseId, KEY_ESTIMATES, oid_in(object));
+        while (at < list_length(entry->own) && bytes_compare(((Pair *)list_nth(entry->own, at))->key, key) < 0) at++;
+        Pair *estimates = at < list_length(entry->own) ? list_nth(entry->own, at) : NULL;
+        if (estimates && (!bytes_equal(estimates->key, key) || estimates->value.length != ESTIMATES_BYTES))
+            estimates = NULL;
+        bytes_require(note->value, sizeof(RelationFlags), "note of a relation");
+        refresh_relation(classes, oid_in(object), estimates, *(const RelationFlags *)note->value.data);
+    }
+    table_close(classes, NoLock);
+}
+
+static bool has_temporary_dependents(Oid catalog, Oid object, int column) {
+    ScanKeyData keys[3];
+    ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(catalog));
+    ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object));
+    ScanKeyInit(&keys[2], Anum_pg_depend_refobjsubid, BTEqualStrategyNumber, F_INT4EQ, Int32GetDatum(column));
+    Relation dependencies = table_open(DependRelationId, AccessShareLock);
+    SysScanDesc scan = systable_beginscan(dependencies, DependReferenceIndexId, true, NULL, column ? 3 : 2, keys);
+    bool is_found = false;
+    for (HeapTuple row; !is_found && (row = systable_getnext(scan));) {
+        Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
+        is_found = temporary_is_object(dependency->classid, dependency->objid);
+    }
+    systable_endscan(scan);
+    table_close(dependencies, AccessShareLock);
+    return is_found;
+}
+
+static bool breaks_temporary_objects(const Pair *pair) {
+    Oid catalog = catalog_of_key(pair->key);
+    if (!OidIsValid(catalog)) return false;
+    if (is_deletion(pair)) return has_temporary_dependents(catalog, object_of(pair), 0);
+    if (catalog != AttributeRelationId) return false;
+    Form_pg_attribute column = (Form_pg_attribute)GETSTRUCT(catalog_row_decode(pair->value));
+    HeapTuple row = SearchSysCacheCopyAttNum(column->attrelid, column->attnum);
+    Form_pg_attribute former = row ? (Form_pg_attribute)GETSTRUCT(row) : column;
+    bool is_same = former->atttypid == column->atttypid && former->atttypmod == column->atttypmod;
+    return !is_same && has_temporary_dependents(RelationRelationId, column->attrelid, column->attnum);
+}
+
+/* The origin couldn't see them, and so has neither refused its statement nor dropped them. */
+static void end_temporary_objects(const Entry *entry) {
+    List *owners = NIL;
+    for (int i = 0; i < MaxBackends; i++) {
+        PGPROC *each = GetPGProcByNumber(i);
+        pid_t pid = each->pid;
+        if (pid != 0 && each->databaseId == MyDatabaseId && OidIsValid(each->tempNamespaceId))
+            owners = lappend_int(owners, pid);
+    }
+    foreach_ptr(Pair, pair, owners ? entry->own : NIL) {
+        if (!breaks_temporary_objects(pair)) continue;
+        ereport(LOG, errmsg("sessions end, because DDL on another server has broken a temporary object"));
+        foreach_int(pid, owners) kill(pid, SIGTERM);
+        return;
+    }
+}
+
+static void drop_statistics(const Entry *entry) {
+    foreach_ptr(Pair, pair, entry->own) {
+        if (catalog_of_key(pair->key) == RelationRelationId && is_deletion(pair))
+            pgstat_drop_transactional(PGSTAT_KIND_RELATION, MyDatabaseId, object_of(pair));
+    }
+    foreach_ptr(Pair, pair, entry->shared) {
+        if (catalog_of_key(pair->key) == DatabaseRelationId && is_deletion(pair)) pgstat_drop_database(object_of(pair));
+    }
+}
+
+static void adopt_entry(const Entry *entry, uint64 number) {
+    MemoryContext caller = CurrentMemoryContext;
+    StartTransactionCommand();
+    PushActiveSnapshot(GetTransactionSnapshot());
+    if (has_rows_of(entry->shared, DatabaseRelationId) || has_rows_of(entry->own, CollationRelationId)) locales_adopt();
+    foreach_ptr(Pair, note, entry->notes) {
+        Bytes database = catalog_log_object(note, NOTE_TEMPLATE);
+        if (database.data) copy_folder(oid_in(note->value), oid_in(database));
+    }
+    end_temporary_objects(entry);
+    adopt_pairs(InvalidOid, entry->shared);
+    adopt_pairs(MyDatabaseId, entry->own);
+    CommandCounterIncrement();
+    refresh_relations(entry);
+    drop_statistics(entry);
+    PopActiveSnapshot();
+    /* The next applier must find all of the entry adopted, or none. */
+    HOLD_INTERRUPTS();
+    servers_note_commit(entry->time);
+    foreach_ptr(Pair, note, entry->notes) {
+        Bytes space = catalog_log_object(note, NOTE_SPACE);
+        if (space.data) rewrites_note(space, note->value.data[0], bytes_from(note->value, 1), entry->time);
+    }
+    CommitTransactionCommand();
+    MemoryContextSwitchTo(caller);
+    servers_note_adopted(number);
+    remove_files(entry);
+    RESUME_INTERRUPTS();
+}
+
+static Entry entry_in(const Reply *reply) {
+    Entry entry = {.time = reply->moment};
+    uint64 shared = bytes_word(catalog_space(InvalidOid), 0);
+    foreach_ptr(Pair, pair, catalog_log_decode(reply->cells + 1, reply->count - 1)) {
+        uint64 space = bytes_word(pair->key, 0);
+        List **pairs = space == shared ? &entry.shared : space >> 32 ? &entry.own : &entry.notes;
+        *pairs = lappend(*pairs, pair);
+    }
+    if (!entry.notes) elog(ERROR, "an entry of the catalog's log names no database");
+    return entry;
+}
+
+/* False: it is to end. */
+static bool await_entry(Reply *reply) {
+    gateway_call(VERB_ADOPT, 0, 0, servers_adopted(), NULL, 0);
+    long patience_ms = OidIsValid(MyDatabaseId) ? CONNECTED_MS : IDLE_TICK_MS;
+    for (TimestampTz since = GetCurrentTimestamp(); !gateway_take_reply(patience_ms, reply);) {
+        if (!TimestampDifferenceExceeds(since, GetCurrentTimestamp(), patience_ms)) continue;
+        if (OidIsValid(MyDatabaseId)) return false;
+        gateway_take_moment();
+        MemoryContextReset(CurrentMemoryContext);
+        since = GetCurrentTimestamp();
+    }
+    return true;
+}
+
+void ourodb_applier(Datum argument) {
+    is_follower = true;
+    pqsignal(SIGTERM, die);
+    BackgroundWorkerUnblockSignals();
+    PGPROC *stand_in = BackendPidGetProc(DatumGetInt32(argument));
+    if (stand_in) BecomeLockGroupMember(stand_in, DatumGetInt32(argument));
+    MemoryContext memory = AllocSetContextCreate(TopMemoryContext, "OuroDB entry", ALLOCSET_DEFAULT_SIZES);
+    MemoryContextSwitchTo(memory);
+    for (Reply reply; await_entry(&reply); MemoryContextReset(memory)) {
+        Entry entry = entry_in(&reply);
+        uint64 number = bytes_word(reply.cells[0], 0);
+        Oid database = oid_in(((Pair *)linitial(entry.notes))->value);
+        if (OidIsValid(MyDatabaseId) && database != MyDatabaseId) return;
+        /* The entries before it may be this server's own, whose backends have yet to commit here. */
+        servers_await_entry(number - 1);
+        if (!OidIsValid(MyDatabaseId)) worker_connect(database);
+        MemoryContextSwitchTo(memory);
+        adopt_entry(&entry, number);
+    }
+}

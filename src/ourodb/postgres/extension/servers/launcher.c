@@ -1,0 +1,188 @@
+/* Does on this server what the gateway asks for (protocol.WATCH), and clears the applier's way.
+ *
+ * All statements wait for the applier. So a transaction that blocks it ends with 40001, as on a standby: it has changed
+ * the same name or catalog row as a commit on another server. If the applier still gets nowhere, the launcher ends, and
+ * with it the seat.
+ */
+
+#include "launcher.h"
+
+#include "../base/gateway.h"
+#include "../base/servers.h"
+#include "../base/workers.h"
+#include "stand_in.h"
+
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "postmaster/interrupt.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
+#include "utils/array.h"
+#include "utils/fmgrprotos.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+#include "utils/timestamp.h"
+
+enum { LOOK_MS = 100, STUCK_MS = 10 * 1000, STARTS_IN_VAIN_MAX = 20 };
+
+static struct {
+    BackgroundWorkerHandle *handle;
+    pid_t group; /* The stand-in whose lock is in its way. */
+    uint64 adopted;
+    int starts; /* Since it has last adopted an entry, or had none to adopt. */
+} applier;
+
+static emit_log_hook_type next_log_hook;
+
+static bool start(const char *name, const char *function, pid_t argument, BackgroundWorkerHandle **handle) {
+    BackgroundWorker worker = worker_named(name, function);
+    worker.bgw_main_arg = Int32GetDatum(argument);
+    worker.bgw_notify_pid = handle ? MyProcPid : 0;
+    return RegisterDynamicBackgroundWorker(&worker, handle);
+}
+
+/* How long it has waited for a lock; 0 if it doesn't wait. */
+static int64 waited_ms(PGPROC *process, TimestampTz *since) {
+    *since = pg_atomic_read_u64(&process->waitStart);
+    return process->waitLock && *since ? TimestampDifferenceMilliseconds(*since, GetCurrentTimestamp()) : 0;
+}
+
+/* The leader stands for a lock group. */
+static List *blockers_of(pid_t pid) {
+    ArrayType *found = DatumGetArrayTypeP(DirectFunctionCall1(pg_blocking_pids, Int32GetDatum(pid)));
+    List *pids = NIL;
+    for (int i = 0; i < ArrayGetNItems(ARR_NDIM(found), ARR_DIMS(found)); i++)
+        pids = list_append_unique_int(pids, ((int32 *)ARR_DATA_PTR(found))[i]);
+    return pids;
+}
+
+static void clear_way(pid_t pid) {
+    PGPROC *process = BackendPidGetProc(pid);
+    TimestampTz since;
+    int64 waited = process ? waited_ms(process, &since) : 0;
+    if (waited > STUCK_MS) ereport(FATAL, errmsg("the server ends, because a lock keeps it from another's DDL"));
+    foreach_int(blocker, waited < LOOK_MS ? NIL : blockers_of(pid)) {
+        const char *kind = GetBackgroundWorkerTypeByPid(blocker);
+        if (kind && strcmp(kind, STAND_IN_NAME) == 0) {
+            applier.group = blocker;
+            TerminateBackgroundWorker(applier.handle);
+        } else {
+            SendProcSignal(blocker, PROCSIG_RECOVERY_CONFLICT_LOCK, INVALID_PROC_NUMBER);
+        }
+    }
+}
+
+static void keep_applier(void) {
+    pid_t pid;
+    BgwHandleStatus status = applier.handle ? GetBackgroundWorkerPid(applier.handle, &pid) : BGWH_STOPPED;
+    if (status == BGWH_STARTED) clear_way(pid);
+    if (status != BGWH_STOPPED) return;
+    if (applier.handle) pfree(applier.handle);
+    applier.handle = NULL;
+    if (applier.adopted < servers_adopted() || servers_head() <= servers_adopted()) applier.starts = 0;
+    if (++applier.starts > STARTS_IN_VAIN_MAX)
+        ereport(FATAL, errmsg("the server ends, because it cannot adopt another's DDL"));
+    applier.adopted = servers_adopted();
+    MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+    start("OuroDB applier", "ourodb_applier", applier.group, &applier.handle);
+    MemoryContextSwitchTo(caller);
+    applier.group = 0;
+}
+
+/* As protocol.WAIT. */
+static Bytes wait_of(pid_t waiter, pid_t blocker, TimestampTz since, LOCKTAG tag) {
+    StringInfoData wait;
+    initStringInfoExt(&wait, 64);
+    pq_sendint32(&wait, waiter);
+    pq_sendint32(&wait, blocker);
+    pq_sendint64(&wait, since - time_t_to_timestamptz(0));
+    pq_sendbytes(&wait, &tag, sizeof tag);
+    return (Bytes){wait.data, wait.len};
+}
+
+/* It reads without a lock. The gateways act only on what two reports show. */
+static int list_waits(Bytes **waits) {
+    int count = 0;
+    *waits = palloc(0);
+    for (int i = 0; i < MaxBackends; i++) {
+        PGPROC *each = GetPGProcByNumber(i), *leader = each->lockGroupLeader;
+        LOCK *lock = each->waitLock;
+        TimestampTz since;
+        if (!lock || waited_ms(each, &since) < DEADLOCK_MS) continue;
+        LOCKTAG tag = lock->tag;
+        foreach_int(blocker, blockers_of(each->pid)) {
+            *waits = repalloc_array(*waits, Bytes, count + 1);
+            (*waits)[count++] = wait_of((leader ? leader : each)->pid, blocker, since, tag);
+        }
+    }
+    return count;
+}
+
+/* As PostgreSQL's own detector does with its victim. */
+static void end_wait(Bytes cell) {
+    StringInfoData wait;
+    initReadOnlyStringInfo(&wait, (char *)cell.data, cell.length);
+    pid_t pid = pq_getmsgint(&wait, 4);
+    pq_getmsgint(&wait, 4);
+    TimestampTz since = pq_getmsgint64(&wait) + time_t_to_timestamptz(0);
+    LOCKTAG tag;
+    pq_copymsgbytes(&wait, &tag, sizeof tag);
+    uint32 hash = LockTagHashCode(&tag);
+    LWLockAcquire(LockHashPartitionLock(hash), LW_EXCLUSIVE);
+    for (int i = 0; i < MaxBackends; i++) {
+        PGPROC *each = GetPGProcByNumber(i), *leader = each->lockGroupLeader;
+        LOCK *lock = each->waitLock;
+        if ((leader ? leader : each)->pid != pid || !lock || memcmp(&lock->tag, &tag, sizeof tag) != 0) continue;
+        if ((TimestampTz)pg_atomic_read_u64(&each->waitStart) != since) continue;
+        RemoveFromWaitQueue(each, hash);
+        SetLatch(&each->procLatch);
+    }
+    LWLockRelease(LockHashPartitionLock(hash));
+}
+
+void ourodb_launcher(Datum argument) {
+    pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
+    /* The postmaster tells of a worker's end by this signal, which only a connected process handles by itself. */
+    pqsignal(SIGUSR1, procsignal_sigusr1_handler);
+    BackgroundWorkerUnblockSignals();
+    MemoryContextSwitchTo(AllocSetContextCreate(TopMemoryContext, "OuroDB launcher", ALLOCSET_DEFAULT_SIZES));
+    uint32 started = 0;
+    bool is_open = false, is_asking = false;
+    for (int count = 0; !ShutdownRequestPending; MemoryContextReset(CurrentMemoryContext)) {
+        keep_applier();
+        Bytes *waits;
+        int former_count = count;
+        count = list_waits(&waits);
+        if (!is_asking || count + former_count > 0)
+            gateway_call(VERB_WATCH, is_open ? FLAG_IS_OPEN : 0, started, 0, waits, count);
+        Reply reply;
+        is_asking = !gateway_take_reply(LOOK_MS, &reply);
+        if (is_asking) continue;
+        /* The gateway asks again for one that finds no slot. */
+        for (; started < reply.moment; started++) start(STAND_IN_NAME, "ourodb_stand_in", 0, NULL);
+        for (int i = 0; i < reply.count; i++) end_wait(reply.cells[i]);
+        if (!is_open && reply.flags & FLAG_MORE) servers_open();
+        is_open |= reply.flags & FLAG_MORE;
+    }
+}
+
+/* No server here is a standby. */
+static void on_log(ErrorData *error) {
+    if (error->message_id && strstr(error->message_id, "due to conflict with recovery")) {
+        error->message = pstrdup("could not serialize access due to DDL on another server");
+        error->detail = pstrdup("It has changed the same name or object as this transaction.");
+        error->hint = pstrdup("Run the transaction again.");
+    }
+    if (next_log_hook) next_log_hook(error);
+}
+
+void launcher_init(void) {
+    if (!all_serve) return;
+    enum { OWN_WORKERS = STAND_INS_MAX + 8 };
+    SetConfigOption("max_worker_processes", psprintf("%d", max_worker_processes + OWN_WORKERS), PGC_POSTMASTER,
+                    PGC_S_OVERRIDE);
+    BackgroundWorker worker = worker_named("OuroDB launcher", "ourodb_launcher");
+    RegisterBackgroundWorker(&worker);
+    next_log_hook = emit_log_hook;
+    emit_log_hook = on_log;
+}

@@ -1,0 +1,9 @@
+/* The background worker that starts the applier and the stand-ins, and watches this server's long waits. */
+
+#pragma once
+
+#include "postgres.h"
+
+void launcher_init(void);
+
+PGDLLEXPORT void ourodb_launcher(Datum argument);

@@ -1,0 +1,180 @@
+/* Hears of each lock before PostgreSQL asks for it.
+ *
+ * PostgreSQL has no such hook, and that of utility statements misses cascades. But LockAcquireExtended first enters a
+ * new lock into the backend's own hash table, and a new entry's last step is to copy its key. This file replaces the
+ * function that copies. It may wait and fail.
+ *
+ * Two weak locks never conflict, so these stay local. So do the locks of autovacuum and of logins, and those on what no
+ * other server can see or change: the catalogs' own relations, and temporary and new objects.
+ */
+
+#include "lock_hook.h"
+
+#include "../base/builtins.h"
+#include "../base/errors.h"
+#include "../base/internals.h"
+#include "../base/servers.h"
+#include "../catalog/sequences.h"
+#include "../catalog/temporary.h"
+#include "../transaction/oids.h"
+#include "../transaction/rounds.h"
+#include "../transaction/statement.h"
+
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "catalog/namespace.h"
+#include "catalog/objectaccess.h"
+#include "catalog/pg_sequence.h"
+#include "common/hashfn.h"
+#include "libpq/auth.h"
+#include "miscadmin.h"
+#include "storage/ipc.h"
+#include "utils/fmgroids.h"
+#include "utils/inval.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/syscache.h"
+
+/* The part of dynahash.c's private HTAB from its hash function to its name, which follows the structure in memory. */
+typedef struct {
+    HashValueFunc hash;
+    HashCompareFunc match;
+    HashCopyFunc keycopy;
+    void *allocate;
+    MemoryContext memory;
+    const char *name;
+} Functions;
+
+enum { TABLE_WORDS = 12, FUNCTIONS_AT = 2 };
+
+typedef struct {
+    Oid catalog;
+    Oid oid;
+} Object;
+
+static HTAB *locks;
+static HTAB *new_objects; /* Of the transaction, or NULL. */
+static object_access_hook_type next_access_hook;
+static ClientAuthentication_hook_type next_login_hook;
+
+/* Only builds with assertions export the table. Its memory context has its name. */
+static Functions *find_functions(void) {
+    for (MemoryContext each = TopMemoryContext->firstchild; each; each = each->nextchild) {
+        if (!each->ident || strcmp(each->ident, "LOCALLOCK hash") != 0) continue;
+        Functions *found = (Functions *)((void **)each->ident - TABLE_WORDS + FUNCTIONS_AT);
+        if (found->hash == tag_hash && found->keycopy && found->memory == each && found->name == each->ident)
+            return found;
+    }
+    refuse_server("its table of a backend's locks differs");
+}
+
+void lock_hook_check(void) { find_functions(); }
+
+static bool is_new(Oid catalog, Oid oid) {
+    return new_objects && hash_search(new_objects, &(Object){catalog, oid}, HASH_FIND, NULL);
+}
+
+/* PostgreSQL locks a new relation before it has a row. */
+static bool is_shared_relation(Oid oid) {
+    if (oid < FirstNormalObjectId || is_new(RelationRelationId, oid)) return false;
+    HeapTuple row = SearchSysCache1(RELOID, ObjectIdGetDatum(oid));
+    if (!row) return false;
+    bool is_lasting = ((Form_pg_class)GETSTRUCT(row))->relpersistence != RELPERSISTENCE_TEMP;
+    ReleaseSysCache(row);
+    return is_lasting;
+}
+
+/* Object 0 stands for no object, and sequences.c has a tag of its own. */
+static bool is_shared_object(Oid catalog, Oid oid) {
+    if (!OidIsValid(oid) || catalog == SequenceRelationId || is_new(catalog, oid)) return false;
+    Oid schema, toast_schema;
+    GetTempNamespaceState(&schema, &toast_schema);
+    return !OidIsValid(schema) || !temporary_is_object(catalog, oid);
+}
+
+static bool goes_round(const LOCKTAG *tag, LOCKMODE mode) {
+    if (!IsNormalProcessingMode() || !IsTransactionState() || proc_exit_inprogress) return false;
+    switch (tag->locktag_type) {
+    case LOCKTAG_RELATION: return is_shared_relation(tag->locktag_field2);
+    case LOCKTAG_OBJECT: return is_shared_object(tag->locktag_field2, tag->locktag_field3);
+    case LOCKTAG_ADVISORY: return mode == ExclusiveLock;
+    default: return false;
+    }
+}
+
+static void take(LOCKTAG tag, LOCKMODE mode) {
+    bool is_relation = tag.locktag_type == LOCKTAG_RELATION;
+    if (!statement_is(T_LockStmt) || !((LockStmt *)current_statement->utility)->nowait || !is_relation)
+        rounds_take((Wish){tag, mode, WISH_LOCK, InvalidOid});
+    else if (!rounds_try(tag, mode))
+        ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE),
+                errmsg("could not obtain lock on relation \"%s\"", get_rel_name(tag.locktag_field2)));
+    /* This mode keeps nextval away, and its statement may copy the sequence's page. */
+    if (is_relation && mode >= ShareRowExclusiveLock) {
+        AcceptInvalidationMessages();
+        sequence_refresh(tag.locktag_field2);
+    }
+}
+
+static void *on_new_lock(void *entry, const void *key, Size size) {
+    LOCALLOCKTAG wish = *(const LOCALLOCKTAG *)key;
+    if (wish.mode < ShareUpdateExclusiveLock) return memcpy(entry, key, size);
+    /* The work below takes other locks, and an exit walks all entries. */
+    memcpy(memset(entry, 0, sizeof(LOCALLOCK)), key, size);
+    PG_TRY();
+    {
+        if (goes_round(&wish.lock, wish.mode)) take(wish.lock, wish.mode);
+    }
+    PG_CATCH();
+    {
+        /* After ROLLBACK TO the next try would find the entry, and pass the hook by. */
+        hash_search(locks, &wish, HASH_REMOVE, NULL);
+        PG_RE_THROW();
+    }
+    PG_END_TRY();
+    return entry;
+}
+
+/* Each backend makes its table after the fork. */
+static void on_login(Port *port, int status) {
+    if (next_login_hook) next_login_hook(port, status);
+    Functions *functions = find_functions();
+    locks = (HTAB *)((void **)functions - FUNCTIONS_AT);
+    functions->keycopy = on_new_lock;
+}
+
+static void on_object_access(ObjectAccessType access, Oid catalog, Oid oid, int column, void *argument) {
+    if (next_access_hook) next_access_hook(access, catalog, oid, column, argument);
+    if (access != OAT_POST_CREATE || column != 0) return;
+    HASHCTL layout = {.keysize = sizeof(Object), .entrysize = sizeof(Object), .hcxt = TopTransactionContext};
+    if (!new_objects) new_objects = hash_create("new objects", 16, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+    hash_search(new_objects, &(Object){catalog, oid}, HASH_ENTER, NULL);
+    oids_prepare();
+}
+
+static void on_transaction(XactEvent event, void *argument) {
+    if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) new_objects = NULL;
+}
+
+/* The hook can't make PostgreSQL's own try fail. */
+static Datum try_advisory_lock(PG_FUNCTION_ARGS) {
+    PGFunction original = internals_original(fcinfo->flinfo->fn_oid);
+    if (!original) refuse("an alias of this function", "Call the built-in function.");
+    LOCKTAG tag;
+    if (PG_NARGS() == 2) SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, PG_GETARG_INT32(0), PG_GETARG_INT32(1), 2);
+    else SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, (uint32)(PG_GETARG_INT64(0) >> 32), (uint32)PG_GETARG_INT64(0), 1);
+    return rounds_try(tag, ExclusiveLock) ? original(fcinfo) : BoolGetDatum(false);
+}
+
+void lock_hook_init(void) {
+    if (!all_serve) return;
+    next_login_hook = ClientAuthentication_hook;
+    ClientAuthentication_hook = on_login;
+    next_access_hook = object_access_hook;
+    object_access_hook = on_object_access;
+    RegisterXactCallback(on_transaction, NULL);
+    builtin_replace(F_PG_TRY_ADVISORY_LOCK_INT8, try_advisory_lock);
+    builtin_replace(F_PG_TRY_ADVISORY_LOCK_INT4_INT4, try_advisory_lock);
+    builtin_replace(F_PG_TRY_ADVISORY_XACT_LOCK_INT8, try_advisory_lock);
+    builtin_replace(F_PG_TRY_ADVISORY_XACT_LOCK_INT4_INT4, try_advisory_lock);
+}

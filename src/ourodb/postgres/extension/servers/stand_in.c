@@ -1,0 +1,201 @@
+/* Carries out the wishes of one *origin*: a backend of any server (kv/gateway/servers/stand_ins.py).
+ *
+ * It holds the locks for its session, and waits for each in a savepoint, since an abort would end them all. A newer
+ * wish raises a signal, which cancels the wait. On the origin's own server it is a member of the origin's lock group.
+ * So all waiting happens here, where it can be given up, and the origin's own lock comes at once.
+ */
+
+#include "stand_in.h"
+
+#include "../base/gateway.h"
+#include "../base/servers.h"
+#include "../base/workers.h"
+#include "../transaction/rounds.h"
+
+#include "access/xact.h"
+#include "catalog/pg_database.h"
+#include "commands/dbcommands.h"
+#include "miscadmin.h"
+#include "storage/ipc.h"
+#include "storage/lmgr.h"
+#include "storage/proc.h"
+#include "storage/procarray.h"
+#include "tcop/tcopprot.h"
+#include "utils/memutils.h"
+#include "utils/resowner.h"
+
+enum { IDLE_MS = 60 * 1000 };
+
+static List *held; /* Of Wish, in the order of the origin's list. */
+static bool is_beside_origin;
+static volatile sig_atomic_t has_news;
+static volatile sig_atomic_t may_cancel;
+
+static void on_news(SIGNAL_ARGS) {
+    has_news = true;
+    if (may_cancel) StatementCancelHandler(postgres_signal_arg);
+}
+
+/* The applier can join only one lock group, so two stand-ins must not share a template's lock. */
+static Wish wish_in(Bytes cell) {
+    Wish wish;
+    bytes_require(cell, sizeof wish, "lock");
+    memcpy(&wish, cell.data, sizeof wish);
+    bool is_database = wish.tag.locktag_type == LOCKTAG_OBJECT && wish.tag.locktag_field2 == DatabaseRelationId;
+    if (is_database && wish.mode == ShareLock) wish.mode = ShareRowExclusiveLock;
+    return wish;
+}
+
+static bool is_held(Wish wish) { return wish.kind == WISH_LOCK && LockHeldByMe(&wish.tag, wish.mode, false); }
+
+static void take_lock(Wish wish, bool is_hasty) {
+    if (LockAcquire(&wish.tag, wish.mode, true, is_hasty) == LOCKACQUIRE_NOT_AVAIL)
+        ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("could not obtain lock"));
+    MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+    held = lappend(held, memcpy(palloc_object(Wish), &wish, sizeof wish));
+    MemoryContextSwitchTo(caller);
+}
+
+/* Whoever gets a lock next must find the origin's commit in the cache and in the catalog. */
+static void release_from(int first, const Bytes *wanted, int count) {
+    gateway_take_moment();
+    servers_await_entry(servers_head());
+    int former_count = list_length(held);
+    HOLD_INTERRUPTS();
+    for (int i = first; i < count; i++) {
+        if (is_held(wish_in(wanted[i]))) take_lock(wish_in(wanted[i]), false);
+    }
+    for (int i = first; i < former_count; i++) {
+        Wish *wish = list_nth(held, i);
+        LockRelease(&wish->tag, wish->mode, true);
+        pfree(wish);
+    }
+    int kept = list_length(held) - former_count;
+    memmove(held->elements + first, held->elements + former_count, kept * sizeof(ListCell));
+    held = list_truncate(held, first + kept);
+    RESUME_INTERRUPTS();
+}
+
+static void await_snapshots(Oid database) {
+    int count;
+    VirtualTransactionId *older = GetCurrentVirtualXIDs(InvalidTransactionId, true, true,
+                                                        PROC_IS_AUTOVACUUM | PROC_IN_VACUUM | PROC_IN_SAFE_IC, &count);
+    for (int i = 0; i < count; i++) {
+        if (GetPGProcByNumber(older[i].procNumber)->databaseId == database) VirtualXactLock(older[i], true);
+    }
+}
+
+static void require_no_sessions(Wish wish) {
+    Oid database = wish.tag.locktag_field1;
+    for (int i = 0; i < MaxBackends && wish.kind == WISH_END_SESSIONS; i++) {
+        PGPROC *each = GetPGProcByNumber(i);
+        pid_t pid = each->pid;
+        if (pid != 0 && each->databaseId == database && (!OidIsValid(wish.role) || each->roleId == wish.role))
+            kill(pid, SIGTERM);
+    }
+    int sessions, prepared;
+    if (CountOtherDBBackends(database, &sessions, &prepared))
+        ereport(ERROR, errcode(ERRCODE_OBJECT_IN_USE),
+                errmsg("database \"%s\" is being accessed by other users", get_database_name(database)));
+}
+
+static void carry_out(const Reply *reply) {
+    const Bytes *wanted = reply->cells + 1;
+    int count = reply->count - 1, same = 0;
+    while (same < Min(count, list_length(held))) {
+        Wish wish = wish_in(wanted[same]);
+        if (memcmp(&wish, list_nth(held, same), sizeof wish) != 0) break;
+        same++;
+    }
+    if (same < list_length(held)) release_from(same, wanted, count);
+    for (int i = same; i < count; i++) {
+        Wish wish = wish_in(wanted[i]);
+        /* PostgreSQL itself waits for the transactions and counts the sessions of the origin's server. */
+        if (is_held(wish) || (wish.kind != WISH_LOCK && is_beside_origin)) continue;
+        if (wish.kind == WISH_LOCK) take_lock(wish, reply->flags & FLAG_NO_WAIT && i == count - 1);
+        else if (wish.kind == WISH_NO_LOCKERS) WaitForLockers(wish.tag, wish.mode, false);
+        else if (wish.kind == WISH_NO_SNAPSHOTS) await_snapshots(wish.tag.locktag_field1);
+        else require_no_sessions(wish);
+    }
+}
+
+/* Returns the error, or NULL. */
+static ErrorData *try_wish(const Reply *reply) {
+    MemoryContext caller = CurrentMemoryContext;
+    ErrorData *volatile error = NULL;
+    StartTransactionCommand();
+    BeginInternalSubTransaction(NULL);
+    PG_TRY();
+    {
+        may_cancel = true;
+        if (has_news) on_news(SIGIO);
+        carry_out(reply);
+        may_cancel = QueryCancelPending = false;
+    }
+    PG_CATCH();
+    {
+        may_cancel = QueryCancelPending = false;
+        MemoryContextSwitchTo(caller);
+        error = CopyErrorData();
+        FlushErrorState();
+    }
+    PG_END_TRY();
+    RollbackAndReleaseCurrentSubTransaction();
+    CommitTransactionCommand();
+    MemoryContextSwitchTo(caller);
+    return error;
+}
+
+/* Returns once it has reported on the newest wish. Without a tick nothing is released, so it goes on trying. */
+static void serve(Reply reply) {
+    for (;;) {
+        has_news = false;
+        while (gateway_take_reply(0, &reply)) continue;
+        if (reply.status == ANSWER_BUSY) proc_exit(0);
+        ErrorData *error = try_wish(&reply);
+        int code = error ? error->sqlerrcode : 0;
+        if (code == ERRCODE_QUERY_CANCELED || code == ERRCODE_T_R_SERIALIZATION_FAILURE) continue;
+        const char *text = error ? psprintf("%s%s", unpack_sql_state(code), error->message) : "";
+        gateway_call(VERB_STAND_IN, 0, 0, reply.moment, &(Bytes){text, strlen(text)}, 1);
+        return;
+    }
+}
+
+static Reply await_wish(void) {
+    Reply reply;
+    while (!gateway_take_reply(IDLE_MS, &reply)) continue;
+    return reply;
+}
+
+/* It runs before PostgreSQL frees the locks. */
+static void on_end(int code, Datum argument) {
+    if (held) gateway_await_end_of_seat();
+}
+
+static void join_origin(Bytes cell) {
+    uint32 pid;
+    memcpy(&pid, cell.data, sizeof pid);
+    is_beside_origin = pid != 0;
+    PGPROC *origin = is_beside_origin ? BackendPidGetProc(pg_ntoh32(pid)) : NULL;
+    if (!origin || !BecomeLockGroupMember(origin, pg_ntoh32(pid))) BecomeLockGroupLeader();
+}
+
+void ourodb_stand_in(Datum argument) {
+    is_follower = true;
+    pqsignal(SIGTERM, die);
+    pqsignal(SIGIO, on_news);
+    BackgroundWorkerUnblockSignals();
+    MemoryContext memory = AllocSetContextCreate(TopMemoryContext, "OuroDB wish", ALLOCSET_DEFAULT_SIZES);
+    MemoryContextSwitchTo(memory);
+    gateway_signal_replies();
+    gateway_call(VERB_STAND_IN, 0, 0, 0, NULL, 0);
+    Reply reply = await_wish();
+    if (reply.status == ANSWER_BUSY) return;
+    join_origin(reply.cells[0]);
+    worker_connect(InvalidOid);
+    before_shmem_exit(on_end, 0);
+    for (MemoryContextSwitchTo(memory);; reply = await_wish()) {
+        serve(reply);
+        MemoryContextReset(memory);
+    }
+}

@@ -1,0 +1,37 @@
+/* The entries of the catalog's log, which bring a commit's DDL to the other servers.
+ *
+ * An entry is a run of pairs, cut into pieces: the commit's own pairs of the catalog, and *notes*. A note's key is
+ * ENTRIES_PREFIX, its kind, and the object.
+ */
+
+#pragma once
+
+#include "buffer.h"
+
+typedef enum {
+    NOTE_DATABASE = 'd', /* No object: the database of the commit. It comes first. */
+    NOTE_FLAGS = 'f',    /* A relation: RelationFlags. */
+    NOTE_SPACE = 'm',    /* A space that it has made: its Past in one byte, and its source. */
+    NOTE_TEMPLATE = 't', /* A database that it has made: the template. */
+} NoteKind;
+
+/* PostgreSQL sets some of these in place, and each server's VACUUM may clear its own. */
+typedef struct {
+    bool has_index;
+    bool has_rules;
+    bool has_triggers;
+} RelationFlags;
+
+/* Adds a note to the transaction's entry, outside any savepoint. OIDs have the byte order of the machine. */
+void catalog_log_note(NoteKind kind, Bytes object, Bytes value);
+
+/* Locks the head, and adds the next entry to the ascending writes of a commit. Returns its number, or 0 without DDL. */
+uint64 catalog_log_add(int fate_count, Pair **writes, int *write_count);
+
+void catalog_log_end(void);
+
+/* The pairs in an entry's pieces. */
+List *catalog_log_decode(const Bytes *pieces, int count);
+
+/* The object of a note of this kind, or NO_BYTES for any other pair. */
+Bytes catalog_log_object(const Pair *pair, NoteKind kind);

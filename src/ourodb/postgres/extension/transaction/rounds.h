@@ -1,0 +1,44 @@
+/* Takes strong locks round all servers, where stand-ins hold them (servers/stand_in.c). */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "storage/lock.h"
+
+typedef enum {
+    WISH_LOCK,
+    WISH_NO_LOCKERS,   /* Wait for the transactions whose locks conflict with the mode. */
+    WISH_NO_SNAPSHOTS, /* Wait for those with a snapshot in the tag's database. */
+    WISH_NO_SESSIONS,  /* Fail if that database has sessions. */
+    WISH_END_SESSIONS, /* End them first: those of one role, or all. */
+} WishKind;
+
+/* It has no padding. */
+typedef struct {
+    LOCKTAG tag;
+    LOCKMODE mode;
+    WishKind kind;
+    Oid role;
+} Wish;
+
+void rounds_init(void);
+
+/* Returns once every server has carried the wish out. This server's own lock then comes without a wait. */
+void rounds_take(Wish wish);
+
+/* The same for a lock, if it is free on all servers. With one server it is true. */
+bool rounds_try(LOCKTAG tag, LOCKMODE mode);
+
+/* Has the stand-ins release what this backend no longer holds. */
+void rounds_release(void);
+
+/* After its own commit, the backend adopts this entry of the catalog's log, and waits until all servers have. */
+void rounds_await_entry(uint64 entry);
+
+/* CONCURRENTLY waits for transactions between its own. These repeat that on the other servers. */
+void rounds_begin_concurrently(LOCKMODE mode);
+void rounds_end_concurrently(void);
+void rounds_await_lockers(void);
+void rounds_note_validation(void);
+void rounds_before_commit(void);

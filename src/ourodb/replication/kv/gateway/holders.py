@@ -1,0 +1,70 @@
+"""Asks other seats' gateways about the transactions that hold locks.
+
+A client hears that its transaction has ended before the leaders do. If it then asks for the same row on another server,
+``NOWAIT`` must not find it busy. So only the holder's own gateway can tell that a lock is held.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ourodb.base import limits
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.letters import (
+    GONE,
+    HOLDING,
+    HolderAnswer,
+    HolderQuestion,
+    Letter,
+    encode_letter,
+)
+from ourodb.replication.ranges.transactions.notices import Notices, SeatLetter
+
+
+def send_letter(ranges: SeatRanges, notices: Notices, seat: int, letter: Letter) -> None:
+    recipient = ranges.client.range_store.view.seats.get(seat)
+    if recipient is not None and not ranges.is_closed:
+        notices.send(recipient.node, SeatLetter(ranges.seat, seat, encode_letter(letter)))
+
+
+class Holders:
+    """The other seats' transactions that one gateway has waited for.
+
+    Attributes:
+        on_wait: called when a lock waits for one.
+    """
+
+    def __init__(self, ranges: SeatRanges, notices: Notices) -> None:
+        self._ranges = ranges
+        self._notices = notices
+        self._number = 0
+        self._asked: dict[int, Callable[[], None]] = {}
+        self._states: dict[bytes, int] = {}
+        self.on_wait: Callable[[], None] | None = None
+
+    def is_foreign(self, transaction: bytes) -> bool:
+        return (
+            self._ranges.all_serve and bool(transaction) and steps.seat_of(transaction) != self._ranges.seat
+        )
+
+    def state_of(self, transaction: bytes) -> int:
+        """As its gateway has last answered."""
+        stands = self._ranges.client.range_store.view.seat_stands(steps.seat_of(transaction))
+        return self._states.get(transaction, HOLDING) if stands else GONE
+
+    def ask(self, transaction: bytes, if_holding: Callable[[], None] | None = None) -> None:
+        self._number += 1
+        if if_holding is not None:
+            self._asked[self._number] = if_holding
+        self._asked.pop(self._number - limits.HOLDERS_KEPT_MAX, None)
+        question = HolderQuestion(self._number, transaction)
+        send_letter(self._ranges, self._notices, steps.seat_of(transaction), question)
+
+    def hear(self, answer: HolderAnswer) -> None:
+        self._states[answer.transaction] = answer.state
+        if len(self._states) > limits.HOLDERS_KEPT_MAX:
+            del self._states[next(iter(self._states))]
+        if_holding = self._asked.pop(answer.number, None)
+        if if_holding is not None and answer.state == HOLDING:
+            if_holding()

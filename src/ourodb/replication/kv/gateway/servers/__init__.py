@@ -1,0 +1,12 @@
+"""What a gateway does for its PostgreSQL server while all nodes run one. ``servers`` puts the parts together.
+
+No seat is primary, and rows need none of this. Each gateway keeps every other up to date with one *posting*
+(``other_seats``), which has all that it has to say at present. So a lost letter only delays.
+
+- **The catalog** changes by entries of a log (``catalog_log``), which each server's applier adopts in their order.
+- **A strong table lock** goes round (``rounds``): on every server a *stand-in* takes it (``stand_ins``).
+- **Deadlocks** over several servers are found from the reports in the postings (``deadlocks``).
+
+A seat that has ended counts until it is *fenced*: the keeper's range has logged its end, so it gets no further time.
+Its earlier commits have all their intents, and any later moment sees them.
+"""

@@ -1,0 +1,29 @@
+"""The connections and requests of a server's processes, as far as they concern the other servers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+from ourodb.replication.kv.gateway.transaction import Transaction
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request (``protocol``). ``tell`` takes the status, the moment, the cells and the flags of its answer."""
+
+    verb: int
+    flags: int
+    count: int
+    moment: int
+    cells: list[bytes]
+    tell: Callable[[int, int, Sequence[bytes], int], None]
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """A connection. No other of its seat has its number."""
+
+    number: int
+    process: int
+    transaction: Callable[[], Transaction | None]

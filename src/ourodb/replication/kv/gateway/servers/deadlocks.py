@@ -1,0 +1,188 @@
+"""Finds the deadlocks that pass through several servers. PostgreSQL finds the others.
+
+Each gateway reports the long waits on its server to all. Every such circle has a member that waits for another server.
+The latest of these fails, at the order of its own gateway. But if an unfinished round blocks a member, that round gives
+its lock back instead. A gateway acts only on a circle that has outlasted a further report of each of its servers, since
+reports of different times may show one that never was.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from typing import NamedTuple
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.servers.calls import Caller
+from ourodb.replication.kv.gateway.servers.other_seats import OtherSeats
+from ourodb.replication.kv.gateway.servers.rounds import Rounds
+from ourodb.replication.kv.gateway.servers.stand_ins import StandIns
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.letters import Edge, Process, Report
+from ourodb.replication.kv.messages.protocol import WAIT
+
+
+class Arc(NamedTuple):
+    """An edge between two processes, and the seat that has reported it. A *soft* one ends if its blocker gives back."""
+
+    waiter: Process
+    blocker: Process
+    since_us: int
+    seat: int
+    is_soft: bool
+
+
+def arcs_of(reports: dict[int, Report]) -> list[Arc]:
+    arcs = []
+    for seat, report in reports.items():
+        for edge in report.edges:
+            blocker = edge.blocker
+            if isinstance(blocker, bytes):
+                owner = steps.seat_of(blocker)
+                blocker = owner, reports.get(owner, Report()).owners.get(blocker, 0)
+            is_soft = edge.tag == reports.get(blocker[0], Report()).rounds.get(blocker[1])
+            if blocker[1] and blocker != edge.waiter:
+                arcs.append(Arc(edge.waiter, blocker, edge.since_us, seat, is_soft))
+    return arcs
+
+
+def circle_through(start: Process, arcs: Iterable[Arc]) -> tuple[Arc, ...]:
+    """A shortest one; empty if there is none."""
+    leaving: dict[Process, list[Arc]] = {}
+    for arc in arcs:
+        leaving.setdefault(arc.waiter, []).append(arc)
+    paths: dict[Process, tuple[Arc, ...]] = {start: ()}
+    reached = [start]
+    for process in reached:
+        for arc in leaving.get(process, ()):
+            if arc.blocker == start:
+                return (*paths[process], arc)
+            if arc.blocker not in paths:
+                paths[arc.blocker] = (*paths[process], arc)
+                reached.append(arc.blocker)
+    return ()
+
+
+class Deadlocks:
+    """One gateway's part. It has no timer while nobody waits for another server.
+
+    Attributes:
+        report: the latest.
+        local_waits: as the launcher has last sent them.
+        victims: those of them that it is to end.
+    """
+
+    def __init__(
+        self,
+        ranges: SeatRanges,
+        others: OtherSeats,
+        rounds: Rounds,
+        stand_ins: StandIns,
+        callers: dict[int, Caller],
+    ) -> None:
+        self.report = Report()
+        self.local_waits: list[bytes] = []
+        self.victims: list[bytes] = []
+        self._ranges = ranges
+        self._others = others
+        self._rounds = rounds
+        self._stand_ins = stand_ins
+        self._callers = callers
+        self._number = 0
+        self._failures: dict[int, Callable[[], None]] = {}
+        """What ends the wait of each process in ``report.far``."""
+        self._seen: dict[tuple[Arc, ...], dict[int, int]] = {}
+        """The circles at the last look, with the numbers of the reports that first showed them."""
+        self.alarm = Alarm(ranges.client.scheduler, limits.DEADLOCK_REPORT_MS, self._look)
+
+    def _look(self) -> None:
+        if self._ranges.is_closed:
+            return
+        reports = {seat: other.posting.report for seat, other in self._others.all.items()}
+        is_needed = any(report.far for report in reports.values())
+        before, self.report = self.report, self._make_report(is_needed)
+        reports[self._ranges.seat] = self.report
+        if is_needed or self._failures:
+            self.alarm.arm()
+        seen, self._seen = self._seen, {}
+        for circle, act in self._circles(reports):
+            first = seen.get(circle) or {arc.seat: reports[arc.seat].number for arc in circle}
+            if all(reports[seat].number > number for seat, number in first.items()):
+                act()
+                break
+            self._seen[circle] = first
+        if before.number or self.report.number:
+            self._others.changed()
+
+    def _circles(self, reports: dict[int, Report]) -> Iterator[tuple[tuple[Arc, ...], Callable[[], None]]]:
+        seat, arcs = self._ranges.seat, arcs_of(reports)
+        for origin in self._rounds.origins.values():
+            own = seat, origin.held.process
+            if origin.tag and (
+                circle := circle_through(own, (a for a in arcs if a.is_soft or a.blocker != own))
+            ):
+                yield circle, partial(self._rounds.give_back, origin)
+        order = {(at, process): since for at, each in reports.items() for process, since in each.far.items()}
+        for process, since_us in self.report.far.items():
+            own = seat, process
+            earlier = (
+                a for a in arcs if (order.get(a.waiter, 0), a.waiter) <= (since_us, own) and not a.is_soft
+            )
+            if circle := circle_through(own, earlier):
+                yield circle, self._failures[process]
+
+    def _make_report(self, is_needed: bool) -> Report:
+        """An empty one, unless some process of the cluster has long waited for another server."""
+        seat, before_us = self._ranges.seat, self._ranges.clock.wall_us() - 1000 * limits.DEADLOCK_MS
+        self._failures = {}
+        far: dict[int, int] = {}
+        edges = [*self._table_waits(far), *self._row_waits(far)]
+        rounds: dict[int, bytes] = {}
+        for origin in self._rounds.origins.values():
+            if origin.wanted is not None:
+                process = origin.held.process
+                far[process], self._failures[process] = (
+                    origin.since_us,
+                    partial(self._rounds.end_deadlock, origin),
+                )
+                rounds |= {process: origin.tag} if origin.tag else {}
+        far = {process: since_us for process, since_us in far.items() if since_us <= before_us}
+        if not far and not is_needed:
+            return Report()
+        edges = [edge for edge in edges if edge.since_us <= before_us]
+        waiting = {*far, *(edge.waiter[1] for edge in edges if edge.waiter[0] == seat)}
+        owners = {
+            transaction.id: caller.process
+            for caller in self._callers.values()
+            if caller.process in waiting and (transaction := caller.transaction()) and transaction.id
+        }
+        self._number += 1
+        return Report(self._number, edges, owners, far, rounds)
+
+    def _table_waits(self, far: dict[int, int]) -> Iterator[Edge]:
+        seat, origins = self._ranges.seat, self._stand_ins.origins()
+        for wait in self.local_waits:
+            waiter, blocker, since_us, tag = WAIT.unpack(wait)
+            if waiter in origins and blocker not in origins:
+                # Two rounds queue at the lowest seat, so the backend's own lock is in the way, and no round.
+                tag = b""
+            elif waiter not in origins and blocker in origins:
+                far[waiter], self._failures[waiter] = since_us, partial(self.victims.append, wait)
+            yield Edge(
+                origins.get(waiter, (seat, waiter)), origins.get(blocker, (seat, blocker)), since_us, tag
+            )
+
+    def _row_waits(self, far: dict[int, int]) -> Iterator[Edge]:
+        seat = self._ranges.seat
+        for caller in self._callers.values():
+            transaction = caller.transaction()
+            pending = None if transaction is None else transaction.pending
+            if transaction is not None and pending is not None and pending.holder:
+                if steps.seat_of(pending.holder) != seat:
+                    far[caller.process], self._failures[caller.process] = (
+                        pending.since_us,
+                        transaction.end_deadlock,
+                    )
+                yield Edge((seat, caller.process), pending.holder, pending.since_us)

@@ -1,0 +1,137 @@
+"""Keeps the postings of all seats in step, and fences the seats that end.
+
+A gateway counts itself among the others, so its own server needs no second way.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.replication.kv.gateway.holders import send_letter
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.messages.letters import Posting, Update
+from ourodb.replication.kv.messages.read_messages import DONE, Advance, Answer
+from ourodb.replication.kv.replica.keeper import CEILING_POSITION
+from ourodb.replication.ranges.transactions.notices import Notices
+
+
+class Other:
+    """A seat that isn't fenced.
+
+    Attributes:
+        posting, heard: its latest, and the version of that.
+        sent, version, acknowledged: the same of ours, and the latest version that it has taken into account.
+        serving_version: the first of ours that says ``is_serving``; 0: none does.
+        is_owed: it waits for an acknowledgement.
+    """
+
+    def __init__(self, seat: int) -> None:
+        self.seat = seat
+        self.posting, self.sent = Posting(), Posting()
+        self.heard = self.version = self.acknowledged = self.serving_version = 0
+        self.is_owed = self.has_ended = False
+
+    @property
+    def knows_us(self) -> bool:
+        """Whether its posting has all its locks for us, and its later rounds will wait for us."""
+        return 0 < self.serving_version <= self.acknowledged
+
+
+class OtherSeats:
+    """The seats that one gateway knows.
+
+    Attributes:
+        all: by their numbers, ascending.
+        last: the highest number that it has seen. Those up to it that ``all`` lacks are fenced.
+    """
+
+    def __init__(
+        self,
+        ranges: SeatRanges,
+        notices: Notices,
+        react: Callable[[], None],
+        posting_for: Callable[[Other], Posting],
+        on_fenced: Callable[[], None],
+    ) -> None:
+        """
+        Args:
+            react: called after any change, before the postings are made anew.
+        """
+        self.all: dict[int, Other] = {}
+        self.last = 0
+        self._ranges = ranges
+        self._notices = notices
+        self._react = react
+        self._posting_for = posting_for
+        self._on_fenced = on_fenced
+        self._is_due = False
+        self._repeat = Alarm(ranges.client.scheduler, limits.POSTING_REPEAT_MS, partial(self._send, True))
+
+    def serving(self) -> list[Other]:
+        return [other for other in self.all.values() if other.posting.is_serving]
+
+    def view_changed(self) -> None:
+        view = self._ranges.client.range_store.view
+        self.last = view.seat.number
+        for number in view.seats:
+            if number not in self.all:
+                self.all[number] = Other(number)
+                self.changed()
+        for other in list(self.all.values()):
+            if not other.has_ended and not view.seat_stands(other.seat):
+                other.has_ended = True
+                self._fence(other)
+
+    def _fence(self, other: Other) -> None:
+        first = self._ranges.at(CEILING_POSITION)
+        self._ranges.ask(first, Advance(0, []), limits.GATEWAY_READ_MS_MAX, partial(self._fenced, other))
+
+    def _fenced(self, other: Other, answer: Answer) -> None:
+        if answer.outcome == DONE:
+            del self.all[other.seat]
+            self._on_fenced()
+            self.changed()
+        else:
+            self._ranges.client.scheduler.after(limits.POSTING_REPEAT_MS, partial(self._fence, other))
+
+    def hear(self, seat: int, update: Update) -> None:
+        other = self.all.get(seat)
+        if other is None:
+            return
+        if update.version > other.heard:
+            other.heard, other.posting = update.version, update.posting
+        other.acknowledged = max(other.acknowledged, update.heard)
+        other.is_owed |= update.is_new
+        self.changed()
+
+    def changed(self) -> None:
+        """React, and tell the others, after this loop pass."""
+        if not self._is_due:
+            self._is_due = True
+            self._ranges.client.scheduler.soon(self._update)
+
+    def _update(self) -> None:
+        self._is_due = False
+        if not self._ranges.is_closed:
+            self._react()
+            self._send(False)
+
+    def _send(self, repeats: bool) -> None:
+        if self._ranges.is_closed:
+            return
+        for other in list(self.all.values()):
+            posting = self._posting_for(other)
+            is_changed = posting != other.sent
+            if is_changed:
+                other.sent, other.version = posting, other.version + 1
+                other.serving_version = other.serving_version or other.version * posting.is_serving
+            is_new = other.acknowledged < other.version and not other.has_ended
+            if is_changed or other.is_owed or (is_new and repeats):
+                other.is_owed = False
+                update = Update(other.version, other.heard, is_new, posting)
+                send_letter(self._ranges, self._notices, other.seat, update)
+            if is_new:
+                self._repeat.arm()

@@ -1,0 +1,152 @@
+"""Takes the strong locks of one server's backends round all servers, and gives them up there.
+
+A new lock goes first to the lowest seat that serves, and then to all others at once. So two rounds for one object queue
+in that server's lock manager. An unfinished round can *give back* its lock, as PostgreSQL would reorder a queue, and
+begin again (``deadlocks``).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from ourodb.base import limits
+from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.servers.calls import Call, Caller
+from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
+from ourodb.replication.kv.messages.letters import Wish
+from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, RELAYED, TAG_BYTES
+
+
+class Origin:
+    """A backend with strong locks.
+
+    Attributes:
+        held: what all servers are to hold.
+        wanted: that and a new lock, for the seats in ``asked``; None: no round is unfinished.
+        call: the request that waits.
+        is_giving_back: the round goes on once all servers have ``held`` again.
+    """
+
+    def __init__(self, held: Wish) -> None:
+        self.held = held
+        self.wanted: Wish | None = None
+        self.asked: dict[int, None] = {}
+        self.call: Call | None = None
+        self.since_us = self.given_back = 0
+        self.is_giving_back = False
+
+    def wish_for(self, seat: int) -> Wish:
+        return self.wanted if self.wanted is not None and seat in self.asked else self.held
+
+    @property
+    def tag(self) -> bytes:
+        """Of the lock that it may give back; else empty."""
+        may = self.wanted is not None and not self.is_giving_back and self.given_back < limits.GIVEN_BACK_MAX
+        return self.wanted.locks[-1][:TAG_BYTES] if may and self.wanted is not None else b""
+
+
+class Rounds:
+    """The origins of one seat.
+
+    Attributes:
+        origins: by the numbers of their connections.
+        head: the last entry that one has waited for.
+    """
+
+    def __init__(self, others: OtherSeats, seat: int, wall_us: Callable[[], int]) -> None:
+        self.origins: dict[int, Origin] = {}
+        self.head = 0
+        self._others = others
+        self._seat = seat
+        self._wall_us = wall_us
+        self._number = 0
+
+    def _wish(self, origin: int, process: int, locks: tuple[bytes, ...], is_hasty: bool = False) -> Wish:
+        self._number += 1
+        return Wish(origin, process, self._number, locks, is_hasty)
+
+    def begin(self, caller: Caller, call: Call) -> None:
+        """Carry out ``protocol.ROUND``. Raises ``Refused``."""
+        locks = tuple(call.cells)
+        if not len(locks) - 1 <= call.count <= len(locks):
+            raise Refused("a round takes one new lock at most")
+        origin = self.origins.get(caller.number)
+        if origin is None:
+            origin = self.origins[caller.number] = Origin(self._wish(caller.number, caller.process, ()))
+        self._hold(origin, locks[: call.count])
+        if call.count < len(locks):
+            origin.wanted = self._wish(caller.number, caller.process, locks, bool(call.flags & NO_WAIT))
+        origin.call, origin.since_us, origin.given_back = call, self._wall_us(), 0
+        self.head = max(self.head, call.moment)
+
+    def _hold(self, origin: Origin, locks: tuple[bytes, ...]) -> None:
+        if origin.asked or locks != origin.held.locks:
+            origin.held = self._wish(origin.held.origin, origin.held.process, locks)
+        origin.wanted, origin.asked, origin.is_giving_back = None, {}, False
+
+    def leave(self, caller: Caller) -> None:
+        if origin := self.origins.get(caller.number):
+            self._hold(origin, ())
+            origin.call = None
+
+    def give_back(self, origin: Origin) -> None:
+        wanted = origin.wanted
+        assert wanted is not None
+        self._hold(origin, origin.held.locks)
+        origin.wanted = self._wish(wanted.origin, wanted.process, wanted.locks, wanted.is_hasty)
+        origin.is_giving_back = True
+        origin.given_back += 1
+
+    def end_deadlock(self, origin: Origin) -> None:
+        self._fail(origin, DEADLOCK, b"deadlock detected")
+
+    def _fail(self, origin: Origin, status: int, message: bytes) -> None:
+        call, origin.call = origin.call, None
+        self._hold(origin, origin.held.locks)
+        if call is not None:
+            call.tell(status, 0, [message], 0)
+
+    def wishes_for(self, other: Other) -> list[Wish]:
+        return (
+            [origin.wish_for(other.seat) for origin in self.origins.values()]
+            if other.posting.is_serving
+            else []
+        )
+
+    def go_on(self) -> None:
+        """Act on the latest postings."""
+        serving = self._others.serving()
+        for number, origin in list(self.origins.items()):
+            if origin.is_giving_back and self._all_agree(origin, serving):
+                origin.is_giving_back = False
+            if origin.wanted is not None and not origin.is_giving_back:
+                self._spread(origin, origin.wanted, serving)
+            if origin.wanted is None and self._all_agree(origin, serving):
+                if origin.call is not None and self._all_have_adopted(origin.call.moment, serving):
+                    call, origin.call = origin.call, None
+                    call.tell(OK, 0, (), 0)
+                if origin.call is None and not origin.held.locks:
+                    del self.origins[number]
+
+    def _spread(self, origin: Origin, wanted: Wish, serving: list[Other]) -> None:
+        for other in serving:
+            result = other.posting.results.get(wanted.origin)
+            if result is not None and result.number == wanted.number and result.error:
+                self._fail(origin, RELAYED, result.error)
+                return
+        if serving:
+            origin.asked[serving[0].seat] = None
+            if self._all_agree(origin, serving[:1]):
+                origin.asked = dict.fromkeys(other.seat for other in serving)
+        if serving and self._all_agree(origin, serving):
+            origin.held, origin.wanted, origin.asked = wanted, None, {}
+
+    def _all_agree(self, origin: Origin, others: list[Other]) -> bool:
+        for other in others:
+            result = other.posting.results.get(origin.held.origin)
+            if result is None or result.number != origin.wish_for(other.seat).number or result.error:
+                return False
+        return True
+
+    def _all_have_adopted(self, entry: int, serving: list[Other]) -> bool:
+        return all(other.posting.adopted >= entry for other in serving if other.seat != self._seat)

@@ -1,0 +1,162 @@
+"""Takes the requests and letters that concern the other servers, and decides when a new server may take logins.
+
+A new server says that it serves once its launcher is there. From then on the others' rounds and DDL wait for it. It
+*opens* when each of them has acknowledged that, its stand-ins hold the locks that they name, and it has adopted the
+head of a later tick.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ourodb.replication.kv.gateway.holders import send_letter
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.servers.calls import Call, Caller
+from ourodb.replication.kv.gateway.servers.catalog_log import CatalogLog
+from ourodb.replication.kv.gateway.servers.deadlocks import Deadlocks
+from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
+from ourodb.replication.kv.gateway.servers.rounds import Rounds
+from ourodb.replication.kv.gateway.servers.stand_ins import StandIns
+from ourodb.replication.kv.gateway.spaces import Spaces
+from ourodb.replication.kv.gateway.transaction import Transaction, Transactions
+from ourodb.replication.kv.messages.letters import (
+    HolderAnswer,
+    HolderQuestion,
+    Posting,
+    decode_letter,
+)
+from ourodb.replication.kv.messages.protocol import ADOPT, IS_OPEN, MORE, OK, ROUND, WAIT, WATCH
+from ourodb.replication.kv.messages.read_messages import DONE, Answer
+from ourodb.replication.ranges.transactions.notices import SeatLetter
+
+LAUNCHER_LEFT: Final = "the process that links its server to the others has ended"
+
+
+class Servers:
+    """The other servers, for one gateway.
+
+    Attributes:
+        is_open: its server takes logins.
+        on_open: called when it begins to.
+    """
+
+    def __init__(
+        self, ranges: SeatRanges, transactions: Transactions, spaces: Spaces, on_fenced: Callable[[], None]
+    ) -> None:
+        self.is_open = False
+        self.on_open: Callable[[], None] | None = None
+        self._ranges = ranges
+        self._leaders = leaders = transactions.leaders
+        self._notices = leaders.server.notices
+        self._callers: dict[int, Caller] = {}
+        self._number = self._launcher = 0
+        self._watch: Call | None = None
+        self._is_catching_up = self._may_open = False
+        self._opening_head: int | None = None
+        self.others = others = OtherSeats(ranges, self._notices, self._react, self._posting_for, on_fenced)
+        self.log = CatalogLog(ranges, leaders.ticks, transactions, spaces, others.changed)
+        self._rounds = Rounds(others, ranges.seat, ranges.clock.wall_us)
+        self._stand_ins = StandIns(ranges, others)
+        self._deadlocks = Deadlocks(ranges, others, self._rounds, self._stand_ins, self._callers)
+        leaders.ticks.on_head, leaders.holders.on_wait = self.log.head_changed, self._deadlocks.alarm.arm
+        self._notices.listeners[SeatLetter] = self._on_letter
+        others.view_changed()
+
+    def greet(self, process: int, transaction: Callable[[], Transaction | None]) -> Caller:
+        self._number += 1
+        caller = self._callers[self._number] = Caller(self._number, process, transaction)
+        return caller
+
+    def leave(self, caller: Caller) -> None:
+        del self._callers[caller.number]
+        if caller.number == self._launcher and not self._ranges.is_draining:
+            self._ranges.end_seat(LAUNCHER_LEFT)
+        self._stand_ins.leave(caller)
+        if caller.number in self._rounds.origins:
+            self._rounds.leave(caller)
+            self.others.changed()
+
+    def take(self, caller: Caller, call: Call) -> None:
+        """Raises ``Refused``."""
+        if call.verb == ROUND:
+            self._rounds.begin(caller, call)
+            self._deadlocks.alarm.arm()
+        elif call.verb == ADOPT:
+            self.log.adopt(call)
+        elif call.verb == WATCH:
+            if any(len(cell) != WAIT.size for cell in call.cells):
+                raise Refused("a wait has another size")
+            self._launcher, self._watch, self.log.is_serving = caller.number, call, True
+            self._deadlocks.local_waits = call.cells
+            was_open, self.is_open = self.is_open, bool(call.flags & IS_OPEN)
+            if self.is_open > was_open and self.on_open is not None:
+                self.on_open()
+            if call.cells:
+                self._deadlocks.alarm.arm()
+        else:
+            self._stand_ins.report(caller, call)
+        self.others.changed()
+
+    def _on_letter(self, node: object, envelope: SeatLetter) -> None:
+        if envelope.recipient != self._ranges.seat or self._ranges.is_closed:
+            return
+        letter = decode_letter(envelope.body)
+        if isinstance(letter, HolderQuestion):
+            answer = HolderAnswer(
+                letter.number, letter.transaction, self._leaders.state_of(letter.transaction)
+            )
+            send_letter(self._ranges, self._notices, envelope.sender, answer)
+        elif isinstance(letter, HolderAnswer):
+            self._leaders.holders.hear(letter)
+        else:
+            self.others.hear(envelope.sender, letter)
+
+    def _react(self) -> None:
+        for other in self.others.all.values():
+            self.log.learn_of(other.posting.head)
+            if other.posting.report.far:
+                self._deadlocks.alarm.arm()
+        self._stand_ins.go_on()
+        self._rounds.go_on()
+        if not self._may_open:
+            self._try_to_open()
+        self._tell_launcher()
+
+    def _posting_for(self, other: Other) -> Posting:
+        return Posting(
+            self.log.is_serving,
+            self._rounds.head,
+            min(max(self.log.adopted, 0), other.posting.head),
+            self._rounds.wishes_for(other),
+            self._stand_ins.results_for(other),
+            self._deadlocks.report,
+        )
+
+    def _try_to_open(self) -> None:
+        if self._opening_head is not None and self.log.adopted >= self._opening_head:
+            self._may_open = True
+        elif (
+            not self._is_catching_up
+            and all(other.knows_us for other in self.others.all.values())
+            and self._stand_ins.hold_all()
+        ):
+            self._is_catching_up = True
+            self._leaders.ticks.ask(0, self._ticked)
+
+    def _ticked(self, answer: Answer) -> None:
+        if answer.outcome == DONE:
+            self._opening_head = answer.head
+        else:
+            self._is_catching_up = False
+        self.others.changed()
+
+    def _tell_launcher(self) -> None:
+        watch, needed, victims = self._watch, self._stand_ins.needed, self._deadlocks.victims
+        if watch is not None and (
+            needed > watch.count or victims or self._may_open > bool(watch.flags & IS_OPEN)
+        ):
+            self._watch = None
+            watch.tell(OK, needed, list(victims), MORE * self._may_open)
+            victims.clear()

@@ -1,0 +1,148 @@
+"""Hands the wishes of all seats to the stand-ins of one server, and collects their results.
+
+Each origin gets a stand-in of its own, which ends soon after its last lock. The wishes of a seat that has ended stand
+until it is fenced. A stand-in that dies with locks ends the seat, since the other servers count on these.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.servers.calls import Call, Caller
+from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
+from ourodb.replication.kv.messages.letters import Process, Result, Wish
+from ourodb.replication.kv.messages.protocol import BUSY, NO_WAIT, OK
+
+TOO_MANY: Final = b"53400too many sessions hold strong locks; OuroDB allows %d in the cluster"
+LOST: Final = "a process that held another session's table locks has ended"
+_WITHDRAWN: Final = 1 << 62
+"""The number of the wish for no lock, once the origin's seat names none."""
+
+
+class StandIn:
+    """What stands in for one origin.
+
+    Attributes:
+        worker, call: its connection and its last request, once it has started.
+        told: the last wish that it has got.
+        since_ms: when it was asked for, or has last reported.
+    """
+
+    def __init__(self, seat: int, wish: Wish, now_ms: int) -> None:
+        self.seat = seat
+        self.wish = wish
+        self.result = Result(0)
+        self.worker: Caller | None = None
+        self.call: Call | None = None
+        self.told = 0
+        self.since_ms = now_ms
+
+    @property
+    def is_idle(self) -> bool:
+        return not self.wish.locks and (self.worker is None or self.result.number == self.wish.number)
+
+
+class StandIns:
+    """Those of one server.
+
+    Attributes:
+        needed: how many the launcher should have started so far.
+    """
+
+    def __init__(self, ranges: SeatRanges, others: OtherSeats) -> None:
+        self.needed = 0
+        self._ranges = ranges
+        self._others = others
+        self._all: dict[tuple[int, int], StandIn] = {}
+        """By the origin's seat and number."""
+        self._working: dict[int, StandIn] = {}
+        """By the number of the worker's connection."""
+        self._alarm = Alarm(ranges.client.scheduler, limits.STAND_IN_IDLE_MS // 2, others.changed)
+
+    def origins(self) -> dict[int, Process]:
+        """By the processes of their stand-ins."""
+        return {
+            each.worker.process: (each.seat, each.wish.process)
+            for each in self._working.values()
+            if each.worker
+        }
+
+    def go_on(self) -> None:
+        """Act on the latest postings."""
+        now_ms = self._ranges.client.peers.now_ms()
+        wishes = {
+            (other.seat, wish.origin): wish
+            for other in self._others.all.values()
+            for wish in other.posting.wishes
+        }
+        for key, wish in wishes.items():
+            if wish.locks and key not in self._all and len(self._all) < limits.STAND_INS_MAX:
+                self._all[key] = StandIn(key[0], wish, now_ms)
+                self.needed += 1
+        for key, each in list(self._all.items()):
+            if key in wishes or each.wish.locks:
+                each.wish = wishes.get(key) or Wish(each.wish.origin, each.wish.process, _WITHDRAWN, ())
+            is_due = now_ms - each.since_ms >= limits.STAND_IN_IDLE_MS
+            if each.is_idle and is_due:
+                self._dismiss(key)
+            elif each.worker is None and is_due:
+                self.needed, each.since_ms = self.needed + 1, now_ms
+            else:
+                self._tell(each)
+            if each.is_idle or each.worker is None:
+                self._alarm.arm()
+
+    def _tell(self, each: StandIn) -> None:
+        wish = each.wish
+        if each.call is not None and each.told != wish.number:
+            each.told = wish.number
+            leader = wish.process if each.seat == self._ranges.seat else 0
+            each.call.tell(OK, wish.number, [leader.to_bytes(4, "big"), *wish.locks], NO_WAIT * wish.is_hasty)
+
+    def _dismiss(self, key: tuple[int, int]) -> None:
+        each = self._all.pop(key)
+        if each.worker is not None and each.call is not None:
+            del self._working[each.worker.number]
+            each.call.tell(BUSY, 0, (), 0)
+
+    def report(self, caller: Caller, call: Call) -> None:
+        """Carry out ``protocol.STAND_IN``."""
+        each = self._working.get(caller.number)
+        if each is None and not call.moment:
+            each = next((one for one in self._all.values() if one.worker is None), None)
+        if each is None:
+            call.tell(BUSY, 0, (), 0)
+            return
+        self._working[caller.number] = each
+        each.worker, each.call, each.since_ms = caller, call, self._ranges.client.peers.now_ms()
+        each.result = Result(call.moment, b"".join(call.cells))
+        # It skips the answers to its earlier requests.
+        each.told = call.moment
+
+    def leave(self, caller: Caller) -> None:
+        each = self._working.pop(caller.number, None)
+        if each is None:
+            return
+        if not each.is_idle:
+            self._ranges.end_seat(LOST)
+        del self._all[each.seat, each.wish.origin]
+
+    def results_for(self, other: Other) -> dict[int, Result]:
+        return {wish.origin: self._result(other.seat, wish) for wish in other.posting.wishes}
+
+    def _result(self, seat: int, wish: Wish) -> Result:
+        each = self._all.get((seat, wish.origin))
+        if each is None:
+            return Result(wish.number, TOO_MANY % limits.STAND_INS_MAX if wish.locks else b"")
+        return Result(wish.number) if each.is_idle and not wish.locks else each.result
+
+    def hold_all(self) -> bool:
+        """Whether the server has every lock that a posting names."""
+        return all(
+            self._result(other.seat, wish) == Result(wish.number)
+            for other in self._others.all.values()
+            for wish in other.posting.wishes
+        )

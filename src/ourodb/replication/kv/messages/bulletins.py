@@ -1,0 +1,78 @@
+"""Bulletins, which tell the other servers' caches what a commit writes.
+
+A bulletin is a piece. A key with a null value stands for itself, and any other pair for the keys from the first cell
+on and before the second. So bulletins can be joined, and only a cache has to read them.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterable
+from typing import Final
+
+from ourodb.base import limits
+from ourodb.replication.kv.messages.protocol import SPACE_BYTES
+from ourodb.storage.records.pieces import encode_cells, encode_piece
+
+ALL_KEYS: Final = encode_cells([b"\0", b"\xff" * (SPACE_BYTES + 1)])
+_ENTRY_BYTES: Final = 128
+
+
+def end_of(space: bytes) -> bytes:
+    """Return the first key after all with a prefix."""
+    kept = space.rstrip(b"\xff")
+    return kept[:-1] + bytes([kept[-1] + 1]) if kept else b"\xff" * (limits.GATEWAY_KEY_BYTES_MAX + 1)
+
+
+def bulletin_of(keys: list[bytes], spaces: Iterable[bytes]) -> bytes:
+    """Of a commit that writes ascending keys, and makes or drops some spaces."""
+    bounds = [bound for space in spaces for bound in (space, end_of(space))]
+    if len(keys) <= limits.BULLETIN_BYTES_MAX // SPACE_BYTES:
+        exact = encode_piece(keys, [None] * len(keys))
+        if len(exact) <= limits.BULLETIN_BYTES_MAX:
+            return exact + encode_cells(bounds)
+    at, each = 0, 1 + len(keys) // limits.BULLETIN_SPANS_MAX
+    while at < len(keys):
+        end = bisect_left(keys, end_of(keys[at][:SPACE_BYTES]), at + 1, min(at + each, len(keys)))
+        bounds += [keys[at], keys[end - 1] + b"\0"]
+        at = end
+    return encode_cells(bounds)
+
+
+def joined(bulletins: list[bytes]) -> bytes:
+    together = b"".join(bulletins)
+    return together if len(together) <= limits.BULLETINS_BYTES_MAX // 2 else ALL_KEYS
+
+
+class Bulletins:
+    """The latest bulletins, by their times."""
+
+    def __init__(self, floor_us: int) -> None:
+        """
+        Args:
+            floor_us: up to this time it lacks some.
+        """
+        self._floor_us = floor_us
+        self._kept: deque[tuple[int, int, bytes]] = deque()
+        self._bytes = 0
+
+    def add(self, at_us: int, seat: int, bulletin: bytes) -> None:
+        self._kept.append((at_us, seat, bulletin))
+        self._bytes += _ENTRY_BYTES + len(bulletin)
+        while self._bytes > limits.BULLETINS_BYTES_MAX:
+            self._floor_us, _, oldest = self._kept.popleft()
+            self._bytes -= _ENTRY_BYTES + len(oldest)
+
+    def since(self, since_us: int, reader: int) -> list[tuple[int, bytes]]:
+        """The later ones, ascending, but for those of the reader's own seat. One of all keys stands for the lost ones."""
+        found: list[tuple[int, bytes]] = []
+        for at_us, seat, bulletin in reversed(self._kept):
+            if at_us <= since_us:
+                break
+            if seat != reader:
+                found.append((at_us, bulletin))
+        if since_us < self._floor_us:
+            found.append((self._floor_us, ALL_KEYS))
+        found.reverse()
+        return found

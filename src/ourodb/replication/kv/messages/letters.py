@@ -1,0 +1,114 @@
+"""What the gateways of many seats tell each other. Any letter may be lost, late or repeated."""
+
+from __future__ import annotations
+
+from typing import Final, TypeAlias
+
+import msgspec
+
+Process: TypeAlias = tuple[int, int]
+"""A seat, and a process of its server."""
+
+
+class Wish(msgspec.Struct, array_like=True, frozen=True):
+    """All locks that one *origin* wants a stand-in to hold.
+
+    Attributes:
+        origin: the number of its connection, which unlike ``process`` never comes again.
+        number: rises with each wish of its seat.
+        is_hasty: the stand-in doesn't wait for the last lock.
+    """
+
+    origin: int
+    process: int
+    number: int
+    locks: tuple[bytes, ...]
+    is_hasty: bool = False
+
+
+class Result(msgspec.Struct, array_like=True, frozen=True):
+    """A stand-in has carried out the wish with this number, or has failed."""
+
+    number: int
+    error: bytes = b""
+
+
+class Edge(msgspec.Struct, array_like=True, frozen=True):
+    """A long wait for a process, or for the transaction with this id. A stand-in counts as its origin."""
+
+    waiter: Process
+    blocker: Process | bytes
+    since_us: int
+    tag: bytes = b""
+
+
+class Report(msgspec.Struct, array_like=True, frozen=True):
+    """The long waits on one server.
+
+    Attributes:
+        number: rises with each report.
+        owners: the process of each open transaction whose process waits.
+        far: since when each process waits for another server.
+        rounds: the object of each process's unfinished round, if that may give it back.
+    """
+
+    number: int = 0
+    edges: list[Edge] = []
+    owners: dict[bytes, int] = {}
+    far: dict[int, int] = {}
+    rounds: dict[int, bytes] = {}
+
+
+class Posting(msgspec.Struct, array_like=True):
+    """All that one seat has to tell another at present.
+
+    Attributes:
+        is_serving: its server can adopt entries and start stand-ins.
+        head: the last entry that one of its clients waits for.
+        adopted: the last that it has adopted, up to the recipient's ``head``.
+        results: of the recipient's wishes, by their origins.
+    """
+
+    is_serving: bool = False
+    head: int = 0
+    adopted: int = 0
+    wishes: list[Wish] = []
+    results: dict[int, Result] = {}
+    report: Report = Report()
+
+
+class Update(msgspec.Struct, array_like=True, tag=0):
+    """
+    Attributes:
+        version: rises with each change of the posting.
+        heard: the recipient's version that the posting takes into account.
+        is_new: the recipient has yet to acknowledge this version.
+    """
+
+    version: int
+    heard: int
+    is_new: bool
+    posting: Posting
+
+
+class HolderQuestion(msgspec.Struct, array_like=True, tag=1):
+    number: int
+    transaction: bytes
+
+
+HOLDING: Final = 0
+ENDING: Final = 1
+"""Its client has given up some or all of its locks, and the leaders are about to hear of it."""
+GONE: Final = 2
+
+
+class HolderAnswer(msgspec.Struct, array_like=True, tag=2):
+    number: int
+    transaction: bytes
+    state: int
+
+
+Letter: TypeAlias = Update | HolderQuestion | HolderAnswer
+
+encode_letter = msgspec.msgpack.Encoder().encode
+decode_letter = msgspec.msgpack.Decoder(Letter).decode

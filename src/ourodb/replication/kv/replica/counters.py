@@ -1,0 +1,214 @@
+"""Counts the numbers of sequences, at the leaders of their keys, so that they rise over all servers.
+
+A key's value is a *ceiling*: the sequence has given no number beyond it. The leader counts below it in memory, and a
+majority confirms the leader before any number leaves. A new term, new bounds or another's write of the key void the
+count, which then goes on at the stored value. The leader stores a ceiling under the key's lock, so that no commit with
+an earlier time comes after it.
+"""
+
+from __future__ import annotations
+
+import struct
+from functools import partial
+from typing import Final, NamedTuple
+
+from ourodb.base import limits
+from ourodb.base.ports import DiskRoom, Later, Random, Store
+from ourodb.cql.schema.names import POSTGRES_TABLE
+from ourodb.errors import OuroError
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.protocol import CONFLICTS, COUNTED, COUNTING, UPDATE
+from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.leader_step import LeaderStep
+from ourodb.replication.messages import NotLeading
+from ourodb.replication.ranges.replica.locks import Holder, Intent
+from ourodb.replication.ranges.replica.pieces import rows_piece
+from ourodb.replication.ranges.replica.queue import Change
+from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.key_values import value_of
+from ourodb.storage.records.keys import ROW_BYTE
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.record import greatest_timestamp
+
+STATE: Final = struct.Struct(">q?")
+"""A stored value: a number, and whether the sequence has given it."""
+_TICKETS: Final = 1 << 61
+
+
+class Counting(NamedTuple):
+    """A request, as ``protocol.COUNTING`` has it."""
+
+    increment: int
+    first: int
+    last: int
+    cycles: bool
+    wanted: int
+    ticket: int
+    kept: int
+
+    def steps_between(self, value: int, bound: int) -> int:
+        """How many numbers lie from a value up to a bound."""
+        return max((bound - value) // self.increment + 1, 0)
+
+
+class Counter:
+    """One sequence at one leader.
+
+    Attributes:
+        origin: what the count rests on: the table of locks, the range's bounds, and the time of the stored value.
+        ceiling: None: the stored value covers no further number.
+        ticket: of the last count.
+        waiting: the steps that need the ceiling under way; None: none is.
+    """
+
+    def __init__(self, origin: tuple[RowLocks, int, int], state: bytes) -> None:
+        self.origin = origin
+        self.value, self.is_given = STATE.unpack_from(state)
+        self.ceiling: int | None = None
+        self.reserved = self.reserved_ms = self.ticket = 0
+        self.waiting: list[LeaderStep] | None = None
+
+    def next_value(self, counting: Counting) -> int | None:
+        value: int = self.value + counting.increment * self.is_given
+        if counting.steps_between(value, counting.last):
+            return value
+        return counting.first if counting.cycles else None
+
+    def covered(self, counting: Counting, value: int) -> int:
+        """How many numbers from a value on the ceiling covers; none of a new cycle."""
+        is_in_cycle = value == self.value + counting.increment * self.is_given
+        return counting.steps_between(value, self.ceiling) if self.ceiling is not None and is_in_cycle else 0
+
+
+class Counters:
+    """The sequences of one node's leaders."""
+
+    def __init__(self, store: Store, random: Random) -> None:
+        self._store = store
+        self._random = random
+        self._counters: dict[bytes, Counter] = {}
+
+    def count(self, step: LeaderStep) -> None:
+        if not step.may_go_on():
+            step.refuse()
+            return
+        try:
+            counter = self._counter_for(step)
+        except OuroError as error:
+            self._fetched(step, error)
+            return
+        if counter is None:
+            return
+        asked = step.request.values[0]
+        assert isinstance(asked, bytes)
+        counting = Counting(*COUNTING.unpack(asked))
+        if counting.ticket == counter.ticket > 0:
+            counter.value, counter.ticket = counting.kept, 0
+        value = counter.next_value(counting) if counting.wanted else None
+        if value is None:
+            self._answer(step, COUNTED.pack(counter.value, 0, counter.is_given, 0))
+            return
+        count = min(counting.wanted, counting.steps_between(value, counting.last))
+        if counter.covered(counting, value) < count:
+            self._reserve(step, counter, counting, value, count)
+            return
+        counter.value, counter.is_given = value + (count - 1) * counting.increment, True
+        counter.ticket = 1 + self._random.below(_TICKETS)
+        self._answer(step, COUNTED.pack(value, count, True, counter.ticket))
+
+    def _answer(self, step: LeaderStep, counted: bytes) -> None:
+        step.confirm(partial(step.succeed, counted))
+
+    def _counter_for(self, step: LeaderStep) -> Counter | None:
+        """None: the step has its reply, or goes on later."""
+        replica, position = step.replica, step.positions[0]
+        table, counter = replica.begin_row_locks(), self._counters.get(position)
+        if counter is not None and counter.waiting is not None and counter.origin[0] is table:
+            counter.waiting.append(step)
+            return None
+        if table.blocker(_grant_of(table, position), position, CONFLICTS[UPDATE]) is not None:
+            replica.put_off.hurry()
+            step.reply(Reply(steps.WAITING))
+            return None
+        key = _incarnation(step).to_bytes(4, "big") + position + ROW_BYTE
+        record = self._store.get(DATA, key)
+        if isinstance(record, Later):
+            self._store.fetch(DATA, key, partial(self._fetched, step))
+            return None
+        state = value_of(record)
+        if not record or not state:
+            step.reply(Reply(steps.BROKEN, b"the cluster has no value of the sequence"))
+            return None
+        origin = table, replica.range.since, greatest_timestamp(record)
+        if counter is None or counter.origin != origin:
+            counter = self._counters[position] = Counter(origin, state)
+            if len(self._counters) > limits.COUNTERS_MAX:
+                del self._counters[next(iter(self._counters))]
+        return counter
+
+    def _fetched(self, step: LeaderStep, value: object) -> None:
+        if isinstance(value, Exception):
+            step.reply(Reply(steps.BROKEN, str(value).encode()))
+        else:
+            self.count(step)
+
+    def _reserve(
+        self, step: LeaderStep, counter: Counter, counting: Counting, value: int, count: int
+    ) -> None:
+        table, position, now_ms = counter.origin[0], step.positions[0], step.replica.locks.now_ms()
+        is_busy = now_ms - counter.reserved_ms < limits.NUMBERS_BUSY_MS
+        reserved = min(
+            counter.reserved * 2 if is_busy else counter.reserved // 2, limits.NUMBERS_RESERVED_MAX
+        )
+        counter.reserved, counter.reserved_ms = max(reserved, limits.NUMBERS_RESERVED_MIN), now_ms
+        ahead = min(count + counter.reserved, counting.steps_between(value, counting.last))
+        ceiling = value + (ahead - 1) * counting.increment
+        counter.waiting = [step]
+        grant = _grant_of(table, position)
+        table.take(grant, position, UPDATE, 0, 0)
+        grant.is_writing = True
+        change = Change(
+            (), step.refuse, False, Holder(b"", Intent.GRANTED), 0, partial(_entry, step, ceiling)
+        )
+        change.done = partial(self._reserved, step, counter, change, value, ceiling)
+        change.space = DiskRoom.CRITICAL
+        step.replica.lead(change, 0)
+
+    def _reserved(
+        self,
+        step: LeaderStep,
+        counter: Counter,
+        change: Change,
+        value: int,
+        ceiling: int,
+        error: Exception | None,
+    ) -> None:
+        table, since, _ = counter.origin
+        grant = _grant_of(table, step.positions[0])
+        grant.is_writing = False
+        waiting, counter.waiting = counter.waiting or [], None
+        if error is None:
+            counter.origin, counter.ceiling = (table, since, change.at_us), ceiling
+            counter.value, counter.is_given, counter.ticket = value, False, 0
+        table.release(grant, step.positions[0])
+        for each in waiting:
+            if error is None:
+                self.count(each)
+            else:
+                each.refuse(error)
+
+
+def _grant_of(table: RowLocks, position: bytes) -> RowGrant:
+    """It belongs to no seat, so it ends by itself."""
+    return table.grant_of(steps.id_of(0, 0) + position)
+
+
+def _incarnation(step: LeaderStep) -> int:
+    return step.store.view.schema.keyspaces[step.replica.range.keyspace].tables[POSTGRES_TABLE].incarnation
+
+
+def _entry(step: LeaderStep, ceiling: int) -> list[Mutation]:
+    if not step.may_go_on():
+        raise NotLeading(0)
+    return [rows_piece(_incarnation(step), [step.request.keys[0]], [STATE.pack(ceiling, True)])]

@@ -1,0 +1,76 @@
+"""Rings whose nodes all serve, and sessions on chosen servers."""
+
+from __future__ import annotations
+
+import subprocess
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from typing import Any
+
+import psycopg2
+from tests.postgres.rings import postgres_ring
+from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
+
+from ourodb.testing.process import until
+from ourodb.testing.ring import Ring
+
+WAITS = """
+    SELECT 1 FROM pg_stat_activity WHERE pid = {} AND wait_event_type IN ('Lock', 'Extension')
+    AND state = 'active' AND query_start < clock_timestamp() - interval '0.4 s'
+"""
+
+
+@contextmanager
+def serving_ring(*options: str, nodes: int = 3) -> Iterator[Ring]:
+    with postgres_ring(*options, nodes=nodes) as ring:
+        ring.nodes[0].status("/servers", {"all_serve": True})
+        until(lambda: all(node.status("/servers")["all_serve"] for node in ring.nodes))
+        ring.wait_for_postgres()
+        yield ring
+
+
+def begun(connection: Any, statement: str) -> Future[Any]:
+    pool = ThreadPoolExecutor(1)
+    future = pool.submit(outcome, connection, statement)
+    pool.shutdown(wait=False)
+    return future
+
+
+def waiting(connection: Any, statement: str) -> Future[Any]:
+    """Start a statement, and return its future outcome once it has waited for a while."""
+    future, question = begun(connection, statement), WAITS.format(connection.get_backend_pid())
+    with closing(psycopg2.connect(connection.dsn)) as observer:
+        observer.autocommit = True
+        until(lambda: future.done() or run(observer, question), lambda: "it doesn't wait", PATIENCE_S)
+    assert not future.done(), future.result()
+    return future
+
+
+def ended(*futures: Future[Any]) -> list[Any]:
+    return [future.result(PATIENCE_S) for future in futures]
+
+
+class Servers:
+    """One database on several servers. ``a``, ``b`` and ``c`` are sessions on the first three."""
+
+    def __init__(self, urls: list[str], connect: Callable[[str], Any]) -> None:
+        self.urls = urls
+        self._connect = connect
+        self.all = [connect(url) for url in urls]
+        self.a, self.b, self.c = self.all[:3]
+
+    def on(self, number: int) -> Any:
+        """A further session."""
+        return self._connect(self.urls[number])
+
+    def everywhere(self, statement: str) -> Any:
+        """The outcome, which has to be the same on all."""
+        first, *others = [outcome(session, statement) for session in self.all]
+        assert others == [first] * len(others)
+        return first
+
+
+def schema_of(programs: Any, url: str) -> str:
+    command = [programs / "pg_dump", "--schema-only", "--restrict-key=k", url]
+    return subprocess.run(command, check=True, capture_output=True, text=True).stdout

@@ -1,0 +1,215 @@
+"""DDL through several servers. If this fails, the servers' catalogs differ, or one misses a change that has returned."""
+
+from __future__ import annotations
+
+import psycopg2
+import pytest
+from tests.postgres.servers.sessions import ended, schema_of, waiting
+from tests.postgres.tables.sessions import outcome, run
+
+MIGRATIONS = """
+CREATE SCHEMA app
+CREATE TYPE app.mood AS ENUM ('sad', 'glad')
+ALTER TYPE app.mood ADD VALUE 'calm' BEFORE 'glad'
+CREATE DOMAIN app.positive AS int CHECK (VALUE > 0)
+CREATE TABLE app.people (id serial PRIMARY KEY, name text UNIQUE, mood app.mood, age app.positive)
+INSERT INTO app.people (name, mood, age) SELECT 'p' || i, 'calm', i FROM generate_series(1, 300) i
+CREATE TABLE app.posts (id bigint GENERATED ALWAYS AS IDENTITY, author int REFERENCES app.people, body text)
+INSERT INTO app.posts (author, body) SELECT id, repeat(md5(name), 200) FROM app.people
+ALTER TABLE app.posts ADD PRIMARY KEY (id), ADD COLUMN score int DEFAULT 7
+CREATE INDEX by_author ON app.posts (author)
+CREATE INDEX CONCURRENTLY by_name ON app.people (lower(name))
+REINDEX INDEX CONCURRENTLY app.by_author
+ALTER TABLE app.posts ALTER score TYPE bigint
+ALTER TABLE app.people ALTER name TYPE varchar
+CREATE FUNCTION app.stamp() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.score = 1; RETURN NEW; END'
+CREATE TRIGGER stamp BEFORE INSERT ON app.posts FOR EACH ROW EXECUTE FUNCTION app.stamp()
+CREATE VIEW app.counts AS SELECT author, count(*) FROM app.posts GROUP BY 1
+CREATE MATERIALIZED VIEW app.kept AS SELECT * FROM app.counts
+CREATE UNIQUE INDEX ON app.kept (author)
+INSERT INTO app.posts (author) VALUES (1)
+REFRESH MATERIALIZED VIEW CONCURRENTLY app.kept
+CREATE TABLE app.events (day int, what text) PARTITION BY RANGE (day)
+CREATE TABLE app.early PARTITION OF app.events FOR VALUES FROM (0) TO (10)
+CREATE TABLE app.late PARTITION OF app.events FOR VALUES FROM (10) TO (20)
+INSERT INTO app.events SELECT i, 'e' FROM generate_series(0, 19) i
+ALTER TABLE app.events DETACH PARTITION app.late CONCURRENTLY
+BEGIN; ALTER TABLE app.early RENAME TO x; ALTER TABLE app.late RENAME TO early; ALTER TABLE app.x RENAME TO late; COMMIT
+CREATE EXTENSION citext
+CREATE STATISTICS app.both ON mood, age FROM app.people
+ANALYZE
+VACUUM FULL app.people
+VACUUM app.posts
+COMMENT ON TABLE app.people IS 'all of them'
+GRANT SELECT ON ALL TABLES IN SCHEMA app TO pg_monitor
+CREATE POLICY own ON app.posts USING (author = 1)
+ALTER TABLE app.posts ENABLE ROW LEVEL SECURITY
+DROP INDEX CONCURRENTLY app.by_name
+TRUNCATE app.early
+ALTER TABLE app.people DROP COLUMN age CASCADE
+DROP DOMAIN app.positive
+""".strip().splitlines()
+CONTENT = """
+    SELECT (SELECT count(*) FROM app.people WHERE mood = 'calm'), (SELECT sum(score) FROM app.posts),
+           (SELECT sum(length(body)) FROM app.posts WHERE author < 9), (SELECT max(count) FROM app.kept),
+           (SELECT count(*) FROM app.events), (SELECT count(*) FROM app.early)
+"""
+
+
+def test_migrations_through_changing_servers_leave_one_schema(servers, plain_url, connect, postgres_programs):
+    plain = connect(plain_url)
+    for number, statement in enumerate(MIGRATIONS):
+        run(servers.all[number % 3], statement)
+        run(plain, statement)
+    assert servers.everywhere(CONTENT) == run(plain, CONTENT)
+    assert servers.everywhere("SELECT reltuples FROM pg_class WHERE relname = 'posts'") == [(301,)]
+    assert servers.everywhere("SELECT n_distinct FROM pg_stats WHERE attname = 'mood'") == [(1,)]
+    dumps = [schema_of(postgres_programs, url) for url in (*servers.urls, plain_url)]
+    assert dumps == dumps[:1] * 4
+
+
+def test_a_prepared_statement_follows_ddl_on_another_server(anywhere):
+    run(anywhere.a, "CREATE TABLE t (id int, n int DEFAULT 1)")
+    run(anywhere.b, "PREPARE p(int) AS INSERT INTO t (id) VALUES ($1) RETURNING n; EXECUTE p(1)")
+    run(anywhere.a, "ALTER TABLE t ALTER n SET DEFAULT 2")
+    assert run(anywhere.b, "EXECUTE p(2)") == [(2,)]
+    run(anywhere.c, "CREATE UNIQUE INDEX ON t (id)")
+    assert outcome(anywhere.b, "EXECUTE p(2)") == "23505"
+
+
+def test_a_trigger_fires_on_a_server_whose_vacuum_had_cleared_the_tables_flag(anywhere):
+    trigger = "CREATE TRIGGER x BEFORE INSERT ON t FOR EACH ROW EXECUTE FUNCTION f()"
+    run(anywhere.a, "CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END'")
+    run(anywhere.a, f"CREATE TABLE t (id int); {trigger}; DROP TRIGGER x ON t")
+    run(anywhere.b, "VACUUM t")
+    run(anywhere.a, trigger)
+    assert anywhere.everywhere("INSERT INTO t VALUES (1)") == 0
+
+
+@pytest.mark.parametrize("grant_ends_first", [True, False])
+def test_a_grant_beside_a_tables_first_index_loses_no_unique_key(servers, grant_ends_first):
+    run(servers.a, "CREATE TABLE t (id int)")
+    steps = [(servers.a, "GRANT SELECT ON t TO pg_monitor"), (servers.b, "CREATE UNIQUE INDEX ON t (id)")]
+    for session, statement in steps:
+        run(session, f"BEGIN; {statement}")
+    for session, _ in steps if grant_ends_first else reversed(steps):
+        try:
+            run(session, "COMMIT")
+        except psycopg2.Error:
+            run(servers.on(2), "CREATE UNIQUE INDEX IF NOT EXISTS t_id_idx ON t (id)")
+    assert [outcome(servers.on(number), "INSERT INTO t VALUES (1)") for number in range(3)] == [
+        1,
+        "23505",
+        "23505",
+    ]
+
+
+def test_of_two_tables_with_one_name_the_first_commit_wins(servers):
+    run(servers.a, "BEGIN; CREATE TABLE t (loser int)")
+    run(servers.b, "CREATE TABLE t (winner int)")
+    with pytest.raises(psycopg2.Error):
+        run(servers.a, "COMMIT")
+    assert run(servers.on(0), "SELECT winner FROM t") == []
+
+
+def test_a_running_statement_that_is_in_the_way_of_ddl_gets_40001(servers):
+    run(servers.c, "CREATE TABLE gate ()")
+    run(servers.c, "BEGIN; LOCK gate")
+    loser = waiting(servers.a, "CREATE TABLE t (loser int); SELECT FROM gate")
+    run(servers.b, "CREATE TABLE t (winner int)")
+    assert ended(loser) == ["40001"]
+    assert run(servers.a, "SELECT winner FROM t") == []
+
+
+def test_a_role_and_its_rights_change_on_all_servers_at_once(servers, connect):
+    run(servers.a, "CREATE ROLE clerk LOGIN; CREATE TABLE t AS SELECT 1 AS n; GRANT SELECT ON t TO clerk")
+    clerk = connect(servers.urls[1].replace("//postgres@", "//clerk@"))
+    assert run(clerk, "SELECT n FROM t") == [(1,)]
+    run(servers.c, "REVOKE SELECT ON t FROM clerk")
+    assert outcome(clerk, "SELECT n FROM t") == "42501"
+    clerk.close()
+    run(servers.a, "DROP ROLE clerk")
+    with pytest.raises(psycopg2.OperationalError, match="clerk"):
+        connect(servers.urls[2].replace("//postgres@", "//clerk@"))
+
+
+def test_an_older_snapshot_reads_a_table_that_another_server_has_rewritten_and_indexed(anywhere):
+    run(anywhere.a, "CREATE TABLE t AS SELECT i AS id FROM generate_series(1, 900) i")
+    run(anywhere.b, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+    for statement in ("DELETE FROM t WHERE id = 5", "CREATE INDEX ON t (id)", "VACUUM (FULL, ANALYZE) t"):
+        run(anywhere.on(0) if "VACUUM" in statement else anywhere.a, statement)
+    assert run(anywhere.b, "SELECT id FROM t WHERE id = 6") == [(6,)]
+
+
+def test_temporary_tables_stay_on_their_server(servers):
+    for number, session in enumerate(servers.all):
+        run(
+            session,
+            f"CREATE TEMP TABLE t AS SELECT {number} AS n; CREATE INDEX ON t (n); TRUNCATE t; DROP TABLE t",
+        )
+        run(session, f"CREATE TEMP TABLE t AS SELECT {number} AS n")
+    assert [run(session, "SELECT n FROM t") for session in servers.all] == [[(0,)], [(1,)], [(2,)]]
+    assert servers.everywhere("SELECT count(*) FROM pg_class WHERE relname = 't'") == [(1,)]
+
+
+def test_a_session_ends_if_another_server_drops_what_its_temporary_view_needs(servers):
+    run(servers.a, "CREATE TABLE t (n int); CREATE TABLE other ()")
+    run(servers.b, "CREATE TEMP VIEW v AS SELECT n FROM t")
+    run(servers.a, "DROP TABLE other")
+    assert run(servers.b, "SELECT n FROM v") == []
+    run(servers.a, "DROP TABLE t")
+    with pytest.raises(psycopg2.OperationalError):
+        run(servers.b, "SELECT pg_sleep(60)")
+    run(servers.on(1), "CREATE TEMP TABLE again ()")
+
+
+def test_a_database_is_copied_renamed_and_dropped_only_without_sessions_anywhere(all_serving, connect):
+    def on(node, database="postgres"):
+        return connect(all_serving.postgres_url(database, node=node))
+
+    a, b = on(0), on(1)
+    run(a, "CREATE DATABASE model")
+    guest = on(2, "model")
+    run(guest, "CREATE TABLE t (id serial PRIMARY KEY); INSERT INTO t SELECT FROM generate_series(1, 3)")
+    assert outcome(b, "CREATE DATABASE copy TEMPLATE model") == "55006"
+    guest.close()
+    run(b, "CREATE DATABASE copy TEMPLATE model")
+    run(a, "ALTER DATABASE copy RENAME TO twin")
+    guests = [on(node, "twin") for node in range(3)]
+    ids = [run(each, "INSERT INTO t DEFAULT VALUES RETURNING id")[0][0] for each in guests]
+    assert (ids[0] > 3, ids) == (True, list(range(ids[0], ids[0] + 3)))
+    for database in ("twin WITH (FORCE)", "model"):
+        run(b, f"DROP DATABASE {database}")
+    with pytest.raises(psycopg2.OperationalError, match="does not exist"):
+        on(2, "twin")
+
+
+def test_a_database_is_made_from_a_session_in_its_template(all_serving, connect):
+    maker = connect(all_serving.postgres_url("template1", node=0))
+    run(maker, "CREATE DATABASE from_within")
+    assert run(connect(all_serving.postgres_url("from_within", node=1)), "SELECT 1") == [(1,)]
+    run(maker, "DROP DATABASE from_within WITH (FORCE)")
+
+
+def test_servers_take_their_oids_from_different_blocks(servers):
+    make = (
+        "DO $$ BEGIN FOR i IN 1..{} LOOP EXECUTE format('CREATE TYPE {}%s AS ENUM ({})', i); END LOOP; END $$"
+    )
+    labels = ", ".join(f"''{number}''" for number in range(100))
+    for name, session in zip("abc", servers.all, strict=True):
+        run(session, make.format(90 if name == "a" else 3, name, labels))
+    assert servers.everywhere("SELECT count(DISTINCT oid) FROM pg_enum") == [(9_600,)]
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "ALTER SYSTEM SET work_mem = '9MB'",
+        "SELECT lo_create(0)",
+        "SELECT pg_current_snapshot()",
+        "SELECT txid_status(3)",
+    ],
+)
+def test_what_needs_one_server_is_refused_by_name(servers, statement):
+    with pytest.raises(psycopg2.errors.FeatureNotSupported, match="while all nodes serve"):
+        run(servers.b, statement)

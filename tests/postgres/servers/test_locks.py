@@ -1,0 +1,145 @@
+"""Table locks and advisory locks through several servers. If this fails, DDL passes a writer, or a wait never ends."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from tests.postgres.servers.sessions import begun, ended, waiting
+from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
+
+from ourodb.testing.process import until
+
+TABLES = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u VALUES (1, 0)"
+
+
+@pytest.mark.parametrize("reader", range(3))
+def test_ddl_waits_for_a_reader_on_any_server_and_later_readers_wait_for_it(anywhere, reader):
+    run(anywhere.a, TABLES)
+    first = anywhere.on(reader)
+    run(first, "BEGIN; SELECT FROM t")
+    change = waiting(anywhere.b, "BEGIN; ALTER TABLE t ADD x int; INSERT INTO t VALUES (1, 1, 5)")
+    run(first, "COMMIT")
+    assert ended(change) == [1]
+    later = [waiting(session, "SELECT * FROM t") for session in (anywhere.a, anywhere.c, anywhere.on(1))]
+    run(anywhere.b, "COMMIT")
+    assert ended(*later) == [[(1, 1, 5)]] * 3
+
+
+def test_an_index_has_the_rows_of_a_writer_that_it_has_waited_for(anywhere):
+    run(anywhere.a, TABLES)
+    run(anywhere.c, "BEGIN; INSERT INTO t VALUES (1, 7), (2, 7)")
+    build = waiting(anywhere.a, "CREATE UNIQUE INDEX ON t (n)")
+    run(anywhere.c, "COMMIT")
+    assert ended(build) == ["23505"]
+
+
+def test_a_concurrent_index_waits_for_writers_and_snapshots_but_lets_others_write(anywhere):
+    run(anywhere.a, TABLES)
+    reader = anywhere.on(2)
+    run(reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM u")
+    run(anywhere.b, "BEGIN; INSERT INTO t VALUES (1, 7)")
+    build = waiting(anywhere.a, "CREATE INDEX CONCURRENTLY i ON t (n)")
+    run(anywhere.c, "INSERT INTO t VALUES (2, 7)")
+    run(anywhere.b, "COMMIT")
+    state = "SELECT indisready, indisvalid FROM pg_index WHERE indexrelid = 'i'::regclass"
+    until(lambda: run(anywhere.c, state) != [(False, False)], lambda: "it isn't built", PATIENCE_S)
+    run(anywhere.c, "SELECT pg_sleep(0.5)")
+    assert run(anywhere.c, state) == [(True, False)]
+    run(reader, "COMMIT")
+    ended(build)
+    assert anywhere.everywhere("SET enable_seqscan = off; SELECT count(*) FROM t WHERE n = 7") == [(2,)]
+
+
+@pytest.mark.parametrize(
+    ("attempt", "code"),
+    [("LOCK t NOWAIT", "55P03"), ("SET lock_timeout = 200; LOCK t", "55P03"), ("TRUNCATE t", "57014")],
+)
+def test_a_round_that_fails_leaves_no_lock_and_can_be_tried_again(anywhere, attempt, code):
+    run(anywhere.a, TABLES)
+    run(anywhere.c, "BEGIN; SELECT FROM t")
+    run(anywhere.b, "BEGIN; SAVEPOINT s; SET statement_timeout = 900")
+    for _ in range(2):
+        assert outcome(anywhere.b, attempt) == code
+        run(anywhere.b, "ROLLBACK TO s; SET statement_timeout = 900")
+        assert outcome(anywhere.a, "BEGIN; LOCK t IN ACCESS SHARE MODE NOWAIT; COMMIT") == -1
+
+
+def test_a_rollback_to_a_savepoint_frees_only_its_own_locks(anywhere):
+    run(anywhere.a, TABLES)
+    run(anywhere.a, "BEGIN; LOCK t; SAVEPOINT s; LOCK u; ROLLBACK TO s")
+    assert outcome(anywhere.b, "BEGIN; LOCK u NOWAIT; COMMIT") == -1
+    assert outcome(anywhere.c, "BEGIN; LOCK t IN ACCESS SHARE MODE NOWAIT") == "55P03"
+
+
+def test_the_locks_of_a_closed_session_end(anywhere):
+    run(anywhere.a, TABLES)
+    run(anywhere.a, "BEGIN; SELECT pg_advisory_lock(1); DROP TABLE u")
+    read = waiting(anywhere.b, "SELECT n, pg_advisory_lock(1) FROM u")
+    anywhere.a.close()
+    assert ended(read) == [[(0, "")]]
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        (("LOCK t", "LOCK u"), ("LOCK u", "LOCK t")),
+        (("LOCK t", "LOCK u"), ("SELECT FROM u", "SELECT FROM t")),
+        (("UPDATE u SET n = 1", "SELECT FROM t"), ("LOCK t", "UPDATE u SET n = 2")),
+        (("SELECT FROM t", "SELECT FROM t"), ("LOCK t", "LOCK t")),
+        (
+            ("SELECT pg_advisory_xact_lock(1)", "UPDATE u SET n = 1"),
+            ("DELETE FROM u", "SELECT pg_advisory_lock(1)"),
+        ),
+    ],
+)
+def test_one_of_two_transactions_in_a_circle_of_locks_fails(anywhere, first, second):
+    run(anywhere.a, TABLES)
+    sessions = anywhere.b, anywhere.c
+    for session, statement in zip(sessions, first, strict=True):
+        run(session, f"BEGIN; {statement}")
+    waits = waiting(sessions[0], f"{second[0]}; COMMIT"), begun(sessions[1], f"{second[1]}; COMMIT")
+    assert sorted(map(str, ended(*waits))) == ["-1", "40P01"]
+
+
+def test_a_round_gives_way_where_postgresql_would_reorder_its_queue(anywhere):
+    run(anywhere.a, TABLES)
+    run(anywhere.c, "BEGIN; SELECT FROM t")
+    run(anywhere.a, "BEGIN; UPDATE u SET n = 1")
+    change = waiting(anywhere.b, "ALTER TABLE t ADD x int")
+    update = waiting(anywhere.c, "UPDATE u SET n = 2; COMMIT")
+    assert outcome(anywhere.a, "SELECT FROM t; COMMIT") == -1
+    assert ended(update, change) == [-1, -1]
+
+
+@pytest.mark.parametrize("lock", ["LOCK u", "SELECT pg_advisory_xact_lock(7)"])
+def test_wishes_for_one_lock_queue_and_each_holder_sees_the_last(anywhere, lock):
+    run(anywhere.a, TABLES)
+
+    def count(number):
+        session = anywhere.on(number % 3)
+        for _ in range(8):
+            [(n,)] = run(session, f"BEGIN; {lock}; SELECT n FROM u")
+            run(session, f"UPDATE u SET n = {n + 1}; COMMIT")
+
+    with ThreadPoolExecutor(6) as pool:
+        list(pool.map(count, range(6)))
+    assert anywhere.everywhere("SELECT n FROM u") == [(48,)]
+
+
+@pytest.mark.parametrize(
+    "release", ["SELECT pg_advisory_unlock({})", "SELECT pg_advisory_unlock_all()", "DISCARD ALL"]
+)
+@pytest.mark.parametrize("key", ["-5000000000", "-1, 2"])
+def test_an_advisory_lock_is_free_elsewhere_once_its_release_has_returned(anywhere, release, key):
+    for holder, other in zip(anywhere.all, anywhere.all[1:] + anywhere.all[:1], strict=True):
+        assert run(holder, f"SELECT pg_try_advisory_lock({key})") == [(True,)]
+        tries = f"SELECT pg_try_advisory_xact_lock({key}), pg_try_advisory_xact_lock_shared({key})"
+        assert run(other, tries) == [(False, False)]
+        run(holder, release.format(key))
+
+
+def test_shared_advisory_locks_keep_only_an_exclusive_one_out(anywhere):
+    assert anywhere.everywhere("SELECT pg_try_advisory_lock_shared(1)") == [(True,)]
+    run(anywhere.a, "SELECT pg_advisory_unlock_all()")
+    assert run(anywhere.a, "SELECT pg_try_advisory_lock(1)") == [(False,)]
