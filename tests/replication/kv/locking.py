@@ -72,10 +72,16 @@ def point_at(ring: Seated, row: bytes, index: int) -> None:
     ring.node(ring.seat_index).open_transactions.client.heard(ring.range_of(row), ring.id(index))
 
 
+def end_leases(ring: Seated, index: int) -> None:
+    """A machine takes all gateways for dead, until it next hears of them."""
+    for lease in ring.node(index).open_transactions.lock_server._leases.values():
+        lease.until_ms = 0
+
+
 def silence(ring: Seated, row: bytes, index: int) -> None:
     """A leader takes the gateway for dead until it has freed all locks."""
     while ring.replica(index, row).row_locks.grants:
-        ring.node(index).open_transactions.lock_server._lease_ms = 0
+        end_leases(ring, index)
         ring.run_for(0.001)
 
 

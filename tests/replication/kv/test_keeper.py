@@ -27,6 +27,7 @@ from tests.replication.kv.locking import (
 from ourodb.backup.load.requests import begin
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom
+from ourodb.cluster.metadata import ranges
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.messages.protocol import (
@@ -146,7 +147,10 @@ def test_commits_rise_though_the_keeper_dies_between_a_restore_and_its_next_tick
 
 
 def test_a_keeper_goes_on_after_that_of_a_range_which_it_has_absorbed(far: Seated) -> None:
-    far.split(CEILING_KEY)
+    """The keeper doesn't count on the metadata log, which refuses this split."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(ranges, "KEEPERS_END", b"")
+        far.split(CEILING_KEY)
     far.lead(CEILING_KEY, 1)
     far.machines[1].jump(AHEAD_US)
     given_us = first_time(far, 1)

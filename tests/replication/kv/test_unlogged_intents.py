@@ -16,6 +16,7 @@ from tests.replication.kv.locking import (
     ask_commit,
     ask_lock,
     depose,
+    end_leases,
     far_ranges,
     held_commit,
     holder,
@@ -225,7 +226,7 @@ def test_a_leader_that_takes_a_commit_for_dead_leaves_no_half_of_it(far: Seated)
     client = far.connect()
     number = held_commit(far, client, {A: NEW, C: NEW}, steps.INTEND)
     for _ in range(600):
-        far.node(2).open_transactions.lock_server._lease_ms = 0
+        end_leases(far, 2)
         far.run_for(0.001)
     far.let_in()
     assert (client.wait(number).status, client.get(A, C)) == (OK, [NEW, NEW])

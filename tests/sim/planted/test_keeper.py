@@ -50,11 +50,11 @@ def given_before_it_is_stored(right: Any, self: Keeper, ceiling_us: int) -> None
     self._ports.scheduler.after(1, partial(right, self, ceiling_us))
 
 
-def joined_to_the_tick_under_way(right: Any, self: Ticks, wishes: int, done: Any) -> None:
+def joined_to_the_tick_under_way(right: Any, self: Ticks, wishes: int, done: Any, *bulletin: bytes) -> None:
     if self._asking and not wishes & ~self._asked_wishes:
         self._asking.append(done)
     else:
-        right(self, wishes, done)
+        right(self, wishes, done, *bulletin)
 
 
 def with_the_first_time(patch: pytest.MonkeyPatch) -> None:
@@ -118,7 +118,7 @@ def answered_in_its_last_era(right: Any, self: SeatReadServer, replica: Any, que
 
 CASES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a keeper begins at its wall clock": (
-        around(Keeper, "__init__", lambda right, *given: right(*given[:-1], None)),
+        around(Keeper, "__init__", lambda right, *given: right(*given[:-2], 0, given[-1])),
         test_keeper.test_each_keeper_goes_on_after_the_last_whatever_the_clocks_say,
     ),
     "a keeper outlasts its term": (

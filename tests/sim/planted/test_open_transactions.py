@@ -42,9 +42,10 @@ from ourodb.replication.kv.gateway.spaces import Spaces
 from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import IF_ABSENT, IF_PRESENT, OWN_SPACE
+from ourodb.replication.kv.messages.protocol import IF_ABSENT, IF_PRESENT
 from ourodb.replication.kv.messages.read_messages import DONE, Answer
 from ourodb.replication.kv.replica import locking_step, read_server
+from ourodb.replication.kv.replica.keeper import Keeper
 from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import LockingStep
@@ -165,8 +166,14 @@ def claimed_without_a_lock(
 
 
 def fenced_once(right: Any, self: SeatGateway, *given: Any) -> None:
-    self.open = partial(self._read_states, OWN_SPACE)
+    self.open = self._read_states
     right(self, *given)
+
+
+def answered_to_any_seat(patch: pytest.MonkeyPatch) -> None:
+    """The keeper checks the seat once more."""
+    always(SeatReadServer, "_is_deposed", False)(patch)
+    around(Keeper, "_give", lambda right, self, seat, *given: right(self, 1 << 60, *given))(patch)
 
 
 def refused_without_history(right: Any, self: Versions, wall_us: int) -> None:
@@ -313,7 +320,7 @@ CASES = {
     "a read ignores the past": Case(always(Versions, "_is_newer", False), INDEX, NAMES, side_effects=STALE),
     # Seats
     "a replica answers an old seat": Case(
-        always(SeatReadServer, "_is_deposed", False),
+        answered_to_any_seat,
         STALE,
         under(BANK, "usurp"),
         with_seats_that_linger,
@@ -355,7 +362,7 @@ CASES = {
         side_effects=(HELD_TWICE, INDEX),
     ),
     "a lost lock is taken again": Case(
-        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=3
+        always(LockingStep, "_has_lost", False), SHARED, under(BANK, "depose"), seconds=1, first=7
     ),
     "an ended transaction keeps its locks": Case(
         always(LockServer, "is_alive", True), STUCK, under(BANK, "resign"), seconds=1
@@ -392,7 +399,7 @@ CASES = {
         with_lost_messages,
         8,
         side_effects=LEFTOVERS,
-        first=6,
+        first=9,
     ),
     "a large commit's intents hide nothing": Case(
         always(SeatReadServer, "_hidden_span"),
@@ -466,7 +473,9 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         around(
             Ticks,
             "ask",
-            lambda right, self, wishes, done: right(self, wishes, done) if wishes else done(Answer(DONE)),
+            lambda right, self, wishes, done, *bulletin: (
+                right(self, wishes, done, *bulletin) if wishes else done(Answer(DONE))
+            ),
         ),
         test_clock.test_a_deposed_seat_gives_no_moment,
     ),
