@@ -18,8 +18,11 @@ from threading import Event
 from typing import NamedTuple
 
 from tests.harness.ring import eventually
+from tests.postgres.faults import residents
 from tests.postgres.faults.audit import audit
 from tests.postgres.faults.load import TABLES, Migrator, Pgbench
+from tests.postgres.faults.residents import Resident
+from tests.postgres.servers.sessions import let_all_serve
 
 from ourodb.base.limits import GOSSIP_ROUND_MS
 from ourodb.testing import cluster
@@ -31,7 +34,9 @@ FAULTS = (
     "stop-seat",
     "cut-seat",
 )
-"""``seat`` is the node that runs PostgreSQL, and ``machine`` that node with all processes of its server."""
+"""``seat`` is the node that runs PostgreSQL, and ``machine`` that node with all processes of its server. While all
+nodes serve, it is any.
+"""
 OPTIONS = (f"--gossip-ms={GOSSIP_ROUND_MS}", "--durability=group", "--range-mb=1")
 SPLIT = ("accounts", "tellers", "branches", "history", "history_delta_idx")
 PATIENCE_S = 180
@@ -39,34 +44,54 @@ BACKEND_PAUSE_S = 6
 
 
 class Outcome(NamedTuple):
-    """``back_s`` has the seconds from each fault until a new client had committed."""
+    """``back_s`` has the seconds from each fault until a new client had committed.
+
+    While all nodes serve, ``paused_s`` has for each fault the longest pause in the writes of the other machines.
+    """
 
     back_s: list[float]
+    paused_s: list[float]
     commits: int
     aborts: int
     migrations: int
     ranges: int
 
 
-def run(programs: Path, folder: Path, faults: Sequence[str], *, rate: int, seed: int) -> Outcome:
+def run(
+    programs: Path, folder: Path, faults: Sequence[str], *, rate: int, seed: int, all_serve: bool = False
+) -> Outcome:
     """Raises AssertionError if something is wrong. The folder gets the logs of clients and nodes."""
-    over, random, back_s = Event(), Random(seed), []
-    with ThreadPoolExecutor() as threads, cluster(postgres=True, options=OPTIONS) as ring, ExitStack() as end:
+    over, random, back_s, paused_s = Event(), Random(seed), [], []
+    with (
+        ThreadPoolExecutor(16) as threads,
+        cluster(postgres=True, options=OPTIONS) as ring,
+        ExitStack() as end,
+    ):
         end.callback(_keep_logs, ring, folder)
         end.callback(over.set)
-        url = ring.postgres_url()
+        url = ring.postgres_url() + "&load_balance_hosts=random" * all_serve
         ring.psql(TABLES)
         split_tables(ring)
         pgbench, migrator = Pgbench(programs, url, folder, rate, seed), Migrator(url)
-        clients = [threads.submit(client.run, over) for client in (pgbench, migrator)]
+        staying = _residents(ring) if all_serve else []
+        others = [Migrator(url), *staying] if all_serve else []
+        clients = [threads.submit(client.run, over) for client in (pgbench, migrator, *others)]
         _next_commit(pgbench)
         for fault in faults:
             with suppress(RingError):
                 split_table(ring, random.choice(SPLIT))
             time.sleep(random.uniform(0, 2))
-            with _struck(ring, fault, random) as began:
+            with _struck(ring, fault, random, all_serve) as (struck, began):
                 back_s.append(_next_commit(pgbench) - began)
-            print(f"{len(back_s):3} {fault:17} clients are back after {back_s[-1]:4.1f} s", flush=True)
+            spared = [one for one in staying if one.node != struck.number]
+            pauses_s = [one.longest_pause_s(began, time.time()) for one in spared[:2]]
+            paused_s += [max(pauses_s)] if pauses_s else []
+            others_s = f"; the others paused for {paused_s[-1]:3.1f} s" if pauses_s else ""
+            print(
+                f"{len(back_s):3} {fault:17} clients are back after {back_s[-1]:4.1f} s{others_s}", flush=True
+            )
+            losses = [error for one in spared for at, error in one.losses if at > began]
+            assert not losses, f"{fault} of {struck} has closed another machine's connections: {losses}"
             eventually(lambda: audit(url, pgbench, migrator), "an audit ends", PATIENCE_S)
             if any(client.done() for client in clients):
                 break
@@ -81,7 +106,26 @@ def run(programs: Path, folder: Path, faults: Sequence[str], *, rate: int, seed:
                     f"PostgreSQL on {node} has crashed; see {folder}"
                 )
         ranges = len(ring.nodes[0].status("/ranges")["ranges"])
-    return Outcome(back_s, len(pgbench.acknowledged), len(pgbench.aborted), migrator.acknowledged, ranges)
+    return Outcome(
+        back_s, paused_s, len(pgbench.acknowledged), len(pgbench.aborted), migrator.acknowledged, ranges
+    )
+
+
+def _residents(ring: Ring) -> list[Resident]:
+    """The first three only write."""
+    ring.psql(residents.TABLES)
+    let_all_serve(ring)
+    steps = [
+        (residents.beat, 0.1, 3),
+        (residents.work, 0.5, 3),
+        (residents.pry, 0.05, 3),
+        (residents.keep_secret, 2, 1),
+    ]
+    return [
+        Resident(ring.postgres_url(node=node), node, step, pause_s)
+        for step, pause_s, count in steps
+        for node in range(count)
+    ]
 
 
 def _keep_logs(ring: Ring, folder: Path) -> None:
@@ -120,10 +164,11 @@ def split_tables(ring: Ring) -> None:
 
 
 @contextmanager
-def _struck(ring: Ring, fault: str, random: Random) -> Iterator[float]:
-    """Yield the wall clock at which the fault began; afterwards make the ring whole."""
+def _struck(ring: Ring, fault: str, random: Random, all_serve: bool) -> Iterator[tuple[RingNode, float]]:
+    """Yield the node and the wall clock at which the fault began; afterwards make the ring whole."""
     how, what = fault.split("-")
     seat = ring.wait_for_postgres()
+    seat = random.choice(ring.nodes) if all_serve else seat
     others = [node for node in ring.nodes if node is not seat]
     node = random.choice(others) if what == "other" else seat
     with ExitStack() as undo:
@@ -141,7 +186,7 @@ def _struck(ring: Ring, fault: str, random: Random) -> Iterator[float]:
         elif fault == "pause-backend":
             time.sleep(BACKEND_PAUSE_S)
             undo.close()
-        yield began
+        yield node, began
     ring.make_whole()
 
 
@@ -152,7 +197,10 @@ def _processes(ring: Ring, seat: RingNode, what: str) -> list[int]:
         "backend": "WHERE application_name = 'pgbench' ORDER BY xact_start LIMIT 1",
         "machine": "WHERE pid <> pg_backend_pid()",
     }
-    return [*postmaster, *map(int, ring.psql(f"SELECT pid FROM pg_stat_activity {which[what]}").split())]
+    pids = ring.psql(
+        f"SELECT pid FROM pg_stat_activity {which[what]}", url=ring.postgres_url(node=seat.number)
+    )
+    return [*postmaster, *map(int, pids.split())]
 
 
 def _signal(pid: int, number: int, undo: ExitStack) -> bool:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 import psycopg2
 import pytest
 from tests.postgres.servers.sessions import ended, schema_of, waiting
 from tests.postgres.tables.sessions import outcome, run
+
+from ourodb.testing.process import until
 
 MIGRATIONS = """
 CREATE SCHEMA app
@@ -201,15 +205,39 @@ def test_servers_take_their_oids_from_different_blocks(servers):
     assert servers.everywhere("SELECT count(DISTINCT oid) FROM pg_enum") == [(9_600,)]
 
 
-@pytest.mark.parametrize(
-    "statement",
-    [
-        "ALTER SYSTEM SET work_mem = '9MB'",
-        "SELECT lo_create(0)",
-        "SELECT pg_current_snapshot()",
-        "SELECT txid_status(3)",
-    ],
-)
+def test_a_setting_and_its_reload_reach_all_servers(servers):
+    run(servers.a, "ALTER SYSTEM SET work_mem = '9MB'")
+    run(servers.b, "ALTER SYSTEM SET temp_file_limit = '7GB'")
+    shown = "SELECT current_setting('work_mem'), current_setting('temp_file_limit')"
+    assert servers.everywhere(shown) == [("4MB", "-1")]
+    for expected in (("9MB", "7GB"), ("4MB", "-1")):
+        run(servers.c, "SELECT pg_reload_conf()")
+        until(lambda expected=expected: all(run(session, shown) == [expected] for session in servers.all))
+        run(servers.c, "ALTER SYSTEM RESET ALL")
+
+
+def test_a_row_never_shows_without_its_large_object(servers):
+    run(servers.a, "CREATE TABLE t (id int PRIMARY KEY, body oid)")
+
+    def write(number):
+        session = servers.on(number)
+        for turn in range(15):
+            run(
+                session,
+                f"INSERT INTO t VALUES ({3 * turn + number}, lo_from_bytea(0, '{3 * turn + number}'))",
+            )
+
+    with ThreadPoolExecutor(2) as pool:
+        writers = [pool.submit(write, number) for number in range(2)]
+        while not all(writer.done() for writer in writers):
+            assert run(servers.c, "SELECT id FROM t WHERE lo_get(body) <> id::text::bytea") == []
+    ended(*writers)
+    assert servers.everywhere("SELECT count(lo_get(body)) FROM t") == [(30,)]
+    run(servers.c, "SELECT lo_unlink(body) FROM t")
+    assert servers.everywhere("SELECT count(*) FROM pg_largeobject") == [(0,)]
+
+
+@pytest.mark.parametrize("statement", ["SELECT pg_current_snapshot()", "SELECT txid_status(3)"])
 def test_what_needs_one_server_is_refused_by_name(servers, statement):
     with pytest.raises(psycopg2.errors.FeatureNotSupported, match="while all nodes serve"):
         run(servers.b, statement)

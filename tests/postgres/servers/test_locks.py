@@ -10,7 +10,7 @@ from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
 
 from ourodb.testing.process import until
 
-TABLES = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE u (LIKE t INCLUDING ALL); INSERT INTO u VALUES (1, 0)"
+TABLES = "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE u AS SELECT 1 AS id, 0 AS n"
 
 
 @pytest.mark.parametrize("reader", range(3))

@@ -37,6 +37,12 @@ DEADLOCK_REPORT_MS: Final = 250
 GIVEN_BACK_MAX: Final = 3
 """A round that has given its lock back so often counts as any other waiter."""
 
+NOTIFICATIONS_BYTES_MAX: int = 64 * MIB
+"""Those that wait for one server, at their sender or at its own gateway. Beyond that its listeners lose their
+connections.
+"""
+POSTED_NOTIFICATIONS_BYTES_MAX: int = 256 * KIB
+
 NUMBERS_RESERVED_MIN: int = 32
 NUMBERS_RESERVED_MAX: Final = 32_768
 NUMBERS_BUSY_MS: Final = 1_000

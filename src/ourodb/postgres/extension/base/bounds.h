@@ -65,6 +65,7 @@ enum {
 enum {
     MEMORY_CHECK_BYTES = BOUND(1 << 20, 1 << 10),
     BLOCK_BYTES_MAX = BOUND(1 << 20, 8 << 10),
+    READ_SPANS_MAX = BOUND(4096, 4), /* A serializable transaction that has read more joins neighbouring ones. */
     LARGE_COMMIT_BYTES = BOUND(4 << 20, 512), /* A larger commit first loads the spaces that it made. */
 };
 
@@ -89,6 +90,7 @@ enum {
     NUMBERS_MIN = BOUND(32, 2), /* Of a sequence's reservation. */
     NUMBERS_MAX = BOUND(32768, 8),
     COUNTED_NUMBERS_MAX = BOUND(1024, 4),      /* Of one request to a sequence's leader. */
+    NOTIFICATIONS_MAX = BOUND(256, 2),         /* Of one message to the other servers. */
     ENTRY_PIECE_BYTES = BOUND(256 << 10, 700), /* Of the catalog's log. */
 };
 

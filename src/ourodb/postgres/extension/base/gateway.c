@@ -33,6 +33,9 @@ StaticAssertDecl((int)LockTupleKeyShare == MODE_KEY_SHARE && (int)LockTupleShare
                      (int)LockTupleNoKeyExclusive == MODE_NO_KEY_UPDATE && (int)LockTupleExclusive == MODE_UPDATE,
                  "requests carry PostgreSQL's numbers of the modes");
 
+#define UNSERIALIZABLE_HINT                                                                                            \
+    "The transaction might succeed if retried. If it keeps failing, use REPEATABLE READ, or first LOCK the tables that it reads IN SHARE MODE."
+
 enum { PATIENCE_MS = 200, LOCK_TIMEOUT_POLL_MS = 10, CONFIRMED_US = 100 * 1000, SQLSTATE_BYTES = 5 };
 
 typedef struct {
@@ -244,7 +247,8 @@ static Answer receive(Line *line) {
 
 static int error_code_of(Status status) {
     switch (status) {
-    case ANSWER_ABORTED: return ERRCODE_T_R_SERIALIZATION_FAILURE;
+    case ANSWER_ABORTED:
+    case ANSWER_UNSERIALIZABLE: return ERRCODE_T_R_SERIALIZATION_FAILURE;
     case ANSWER_HISTORY_GONE: return ERRCODE_SNAPSHOT_TOO_OLD;
     case ANSWER_TOO_LARGE: return ERRCODE_PROGRAM_LIMIT_EXCEEDED;
     case ANSWER_DEADLOCK: return ERRCODE_T_R_DEADLOCK_DETECTED;
@@ -283,7 +287,8 @@ static Answer accepted(Answer answer) {
         code = MAKE_SQLSTATE(message.data[0], message.data[1], message.data[2], message.data[3], message.data[4]);
         message = bytes_from(message, SQLSTATE_BYTES);
     }
-    ereport(ERROR, errcode(code), errmsg("%.*s", message.length, message.data));
+    ereport(ERROR, errcode(code), errmsg("%.*s", message.length, message.data),
+            answer.status == ANSWER_UNSERIALIZABLE ? errhint(UNSERIALIZABLE_HINT) : 0);
 }
 
 /* Raises a failure each time, since an inner savepoint may swallow it. */
@@ -630,6 +635,15 @@ void gateway_load(const Pair *pairs, int count) {
     load.number = line->number;
 }
 
+void gateway_send_reads(Moment moment, const Span *spans, int count) {
+    Line *line = line_of(CONNECTION_MAIN);
+    line->savepoint = Max(line->savepoint, TopSubTransactionId);
+    Request request = {.verb = VERB_READ_SET, .moment = moment};
+    for (int i = 0; i < count; i++) request.cell_bytes += size_of_pairs(&(Pair){spans[i].first, spans[i].end}, 1);
+    add_head(line, request);
+    for (int i = 0; i < count; i++) add_pairs(line, &(Pair){spans[i].first, spans[i].end}, 1);
+}
+
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {
     check_ascending(writes, write_count);
     Line *line = line_of(connection);
@@ -666,6 +680,8 @@ Bytes gateway_count(Bytes key, Bytes counting) {
     Answer answer = accepted(await_answer(line));
     return take_cell(&answer);
 }
+
+void gateway_open(Connection connection) { line_of(connection); }
 
 void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count) {
     Line *line = line_of(CONNECTION_SERVERS);

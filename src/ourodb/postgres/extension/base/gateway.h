@@ -82,6 +82,8 @@ typedef struct {
     int count;
 } Reply;
 
+/* After this a call raises nothing. */
+void gateway_open(Connection connection);
 void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count);
 /* Takes the next answer to the last call. False: the time is up, the latch was set, or another's answer came. */
 bool gateway_take_reply(long timeout_ms, Reply *reply);
@@ -135,6 +137,9 @@ bool gateway_has_locks(Connection connection);
 void gateway_load(const Pair *pairs, int count);
 /* So does this, at a statement's end, so that the error meets the right savepoint. */
 void gateway_await_load(void);
+
+/* Has the next commit of the main connection check that no key of these ascending spans has changed since a moment. */
+void gateway_send_reads(Moment moment, const Span *spans, int count);
 
 /* `fates` pairs spaces with their fates; the keys of `writes` ascend. No interrupt ends the wait for the outcome. */
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count);

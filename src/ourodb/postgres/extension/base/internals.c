@@ -5,9 +5,8 @@
  *   private header                 for                                           checked by
  *   utils/fmgrtab.h                the table of built-in functions (builtins.c)  check_builtins
  *   utils/guc_tables.h             the checks and sources of settings            check_settings
- *   utils/guc_hooks.h              the check of the isolation level              check_settings
  *   utils/pgstat_internal.h        the counts of changed catalog rows            check_statistics
- *   commands/copyfrom_internal.h   the table and line of COPY (statement.c)      check_copy
+ *   commands/copyfrom_internal.h   the table, line and defaults of COPY          check_copy
  *   access/toast_internals.h       a function that compresses (long_values.c)    the linker, which names what it lacks
  *
  *   borrowed field of a snapshot   holds (transaction.c)
@@ -47,6 +46,7 @@
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   launcher.c             a process that is taken from a lock's queue reports a deadlock; a conflict with recovery
  *                          ends a transaction with 40001
+ *   notifications.c        a transaction's notifications get the database that MyDatabaseId names at its commit
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */
@@ -62,6 +62,7 @@
 #include "access/tableam.h"
 #include "access/transam.h"
 #include "catalog/pg_am.h"
+#include "commands/async.h"
 #include "commands/copyfrom_internal.h"
 #include "executor/executor.h"
 #include "libpq/hba.h"
@@ -77,7 +78,6 @@
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/fmgrtab.h"
-#include "utils/guc_hooks.h"
 #include "utils/guc_tables.h"
 #include "utils/inval.h"
 #include "utils/pgstat_internal.h"
@@ -120,6 +120,9 @@ static const struct {
     BUILTIN(F_PG_TRY_ADVISORY_LOCK_INT4_INT4, pg_try_advisory_lock_int4),
     BUILTIN(F_PG_TRY_ADVISORY_XACT_LOCK_INT8, pg_try_advisory_xact_lock_int8),
     BUILTIN(F_PG_TRY_ADVISORY_XACT_LOCK_INT4_INT4, pg_try_advisory_xact_lock_int4),
+    /* notifications.c, settings_file.c: the other servers do the same. */
+    BUILTIN(F_PG_NOTIFY, pg_notify),
+    BUILTIN(F_PG_RELOAD_CONF, pg_reload_conf),
     /* snapshots.c: a snapshot has a moment. */
     BUILTIN(F_PG_EXPORT_SNAPSHOT, pg_export_snapshot),
     BUILTIN(F_PG_CURRENT_SNAPSHOT, pg_current_snapshot),
@@ -176,16 +179,7 @@ static const char *const IMPORTS[] = {
 };
 
 /* refusals.c replaces their checks, and would lose one that it doesn't know. */
-static const struct {
-    const char *name;
-    enum config_type type;
-    pg_funcptr_t check;
-} SETTINGS[] = {
-    {"allow_system_table_mods", PGC_BOOL, NULL},
-    {"default_transaction_isolation", PGC_ENUM, NULL},
-    {"track_counts", PGC_BOOL, NULL},
-    {"transaction_isolation", PGC_ENUM, (pg_funcptr_t)check_transaction_isolation},
-};
+static const char *const SETTINGS[] = {"allow_system_table_mods", "track_counts"};
 
 PGFunction internals_original(Oid function) {
     for (size_t i = 0; i < lengthof(BUILTINS); i++) {
@@ -207,17 +201,12 @@ static void check_builtins(void) {
     }
 }
 
-static pg_funcptr_t check_of(const struct config_generic *setting) {
-    if (setting->vartype == PGC_BOOL) return (pg_funcptr_t)((const struct config_bool *)setting)->check_hook;
-    return (pg_funcptr_t)((const struct config_enum *)setting)->check_hook;
-}
-
 static void check_settings(void) {
     expect(atoi(GetConfigOption("block_size", false, false)) == BLCKSZ, "setting", "block_size");
     for (size_t i = 0; i < lengthof(SETTINGS); i++) {
-        struct config_generic *setting = find_option(SETTINGS[i].name, false, true, DEBUG5);
-        expect(setting && setting->vartype == SETTINGS[i].type && check_of(setting) == SETTINGS[i].check, "setting",
-               SETTINGS[i].name);
+        struct config_generic *setting = find_option(SETTINGS[i], false, true, DEBUG5);
+        expect(setting && setting->vartype == PGC_BOOL && !((struct config_bool *)setting)->check_hook, "setting",
+               SETTINGS[i]);
     }
 }
 
@@ -248,7 +237,7 @@ static void check_copy(void) {
     char **fields;
     int count;
     NextCopyFromRawFields(copy, &fields, &count);
-    expect(copy->rel == table && copy->cur_lineno == 1, "structure", "CopyFromStateData");
+    expect(copy->rel == table && copy->cur_lineno == 1 && copy->num_defaults == 0, "structure", "CopyFromStateData");
     EndCopyFrom(copy);
     table_close(table, AccessShareLock);
 }

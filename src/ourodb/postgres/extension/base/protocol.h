@@ -16,11 +16,14 @@ typedef enum {
     VERB_LOAD = 8,
     VERB_LEVEL = 9,
     VERB_SIZE = 10,
-    VERB_COUNT = 11,
-    VERB_ROUND = 12,
-    VERB_ADOPT = 13,
-    VERB_WATCH = 14,
-    VERB_STAND_IN = 15,
+    VERB_READ_SET = 11,
+    VERB_COUNT = 12,
+    VERB_ROUND = 13,
+    VERB_ADOPT = 14,
+    VERB_WATCH = 15,
+    VERB_NOTIFY = 16,
+    VERB_LISTEN = 17,
+    VERB_STAND_IN = 18,
 } Verb;
 
 typedef enum {
@@ -34,7 +37,8 @@ typedef enum {
     ANSWER_FAILED = 7,
     ANSWER_STOPPING = 8,
     ANSWER_DEADLOCK = 9,
-    ANSWER_RELAYED = 10,
+    ANSWER_UNSERIALIZABLE = 10,
+    ANSWER_RELAYED = 11,
 } Status;
 
 enum {

@@ -30,6 +30,7 @@
 #include "catalog/indexing.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_largeobject_metadata.h"
 #include "catalog/pg_statistic.h"
 #include "catalog/storage.h"
 #include "commands/tablecmds.h"
@@ -82,6 +83,8 @@ static Oid oid_of(HeapTuple row) { return *(Oid *)GETSTRUCT(row); }
 
 /* Another server may give out the same number, also that of a temporary object. */
 static void check_new_oids(Relation catalog, CatalogChanges changes) {
+    /* Clients may choose the numbers of large objects, whose unique index finds a conflict. */
+    if (RelationGetRelid(catalog) == LargeObjectMetadataRelationId) return;
     if (strcmp(NameStr(TupleDescAttr(RelationGetDescr(catalog), 0)->attname), "oid") != 0) return;
     Oid *former = palloc_array(Oid, list_length(changes.removed));
     foreach_ptr(HeapTupleData, row, changes.removed) former[foreach_current_index(row)] = oid_of(row);

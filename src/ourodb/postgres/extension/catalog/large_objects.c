@@ -3,6 +3,7 @@
  * PostgreSQL reads large objects by its own snapshot, which is older than the moment of the tables. A commit between
  * the two would show its rows without its objects. So the writers of objects commit in turn, and each signs one key.
  * The versions of that key tell a reader which writers its moment sees, and the reader adds these to its snapshot.
+ * For another server's writer it adds the transaction of the applier.
  */
 
 #include "large_objects.h"
@@ -11,6 +12,7 @@
 #include "../base/errors.h"
 #include "../base/internals.h"
 #include "../base/servers.h"
+#include "../base/shared_memory.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
@@ -40,6 +42,17 @@ typedef struct {
 } Signature;
 StaticAssertDecl(sizeof(Signature) == 40, "this is a stored format");
 
+/* Another server's signature, and the applier's in its place. */
+typedef struct {
+    TimestampTz server_start;
+    FullTransactionId writer;
+    FullTransactionId applier;
+} Adopted;
+
+enum { ADOPTED_KEPT = 1 << 16 };
+
+static Journal *adopted;
+
 static Bytes signature_key(void) { return catalog_key(MyDatabaseId, KEY_LARGE_OBJECTS, InvalidOid); }
 
 static Signature signature_at(Moment *moment) {
@@ -58,8 +71,8 @@ static bool includes_objects(List *tables) {
 
 void large_objects_prepare_commit(List *catalogs) {
     if (!includes_objects(catalogs)) return;
-    servers_require_one("changes of large objects");
     LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ExclusiveLock);
+    if (all_serve) transaction_lock(signature_key(), LockTupleExclusive, 0);
     Moment before = MOMENT_NEW;
     int64 row_count = signature_at(&before).row_count;
     row_count += gained_rows(LargeObjectRelationId) + gained_rows(LargeObjectMetadataRelationId);
@@ -71,6 +84,32 @@ void large_objects_prepare_commit(List *catalogs) {
     FullTransactionId writer = GetTopFullTransactionId();
     Signature own = {row_count, PgStartTime, writer, ReadNextFullTransactionId(), before};
     transaction_put(signature_key(), (Bytes){(char *)&own, sizeof own});
+}
+
+void large_objects_adopt(const Pair *pair) {
+    if (!bytes_equal(pair->key, signature_key())) return;
+    Signature signature;
+    bytes_require(pair->value, sizeof signature, "count of large objects");
+    memcpy(&signature, pair->value.data, sizeof signature);
+    Adopted one = {signature.server_start, signature.writer, GetTopFullTransactionId()};
+    *(Adopted *)journal_begin_item(adopted) = one;
+    journal_finish_item(adopted);
+}
+
+/* A snapshot has the appliers that ended before it, and all that this server has had from its start. */
+static Signature in_local_terms(Signature signature, Snapshot snapshot) {
+    FullTransactionId oldest = FullTransactionIdFromAllowableAt(ReadNextFullTransactionId(), snapshot->xmin);
+    Adopted one;
+    for (int64 at = journal_count(adopted) - 1; at >= 0 && journal_read(adopted, at, &one); at--) {
+        if (FullTransactionIdPrecedes(one.applier, oldest)) break;
+        if (one.server_start != signature.server_start || !FullTransactionIdEquals(one.writer, signature.writer))
+            continue;
+        signature.server_start = PgStartTime;
+        signature.writer = signature.next = one.applier;
+        FullTransactionIdAdvance(&signature.next);
+        break;
+    }
+    return signature;
 }
 
 static bool sees_writer(Snapshot snapshot, Signature signature) {
@@ -85,7 +124,8 @@ static void catch_up(Snapshot snapshot) {
     LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ShareLock);
     UnlockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ShareLock);
     List *unseen = NIL;
-    for (; !sees_writer(snapshot, signature); signature = signature_at(&signature.before))
+    for (; !sees_writer(snapshot, signature = in_local_terms(signature, snapshot));
+         signature = signature_at(&signature.before))
         unseen = lcons(memcpy(palloc_object(Signature), &signature, sizeof signature), unseen);
     /* The oldest comes first, so that an error leaves no gap. */
     foreach_ptr(Signature, each, unseen) {
@@ -119,5 +159,6 @@ static Datum look_up(PG_FUNCTION_ARGS) {
 }
 
 void large_objects_init(void) {
+    adopted = journal_create(sizeof(Adopted), ADOPTED_KEPT);
     for (size_t i = 0; i < lengthof(LOOKUPS); i++) builtin_replace(LOOKUPS[i], look_up);
 }

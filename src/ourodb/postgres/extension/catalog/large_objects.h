@@ -2,7 +2,7 @@
 
 #pragma once
 
-#include "postgres.h"
+#include "../base/bytes.h"
 
 #include "executor/execdesc.h"
 
@@ -13,3 +13,6 @@ void large_objects_prepare_query(QueryDesc *query);
 
 /* Before a commit that changes these catalogs. */
 void large_objects_prepare_commit(List *catalogs);
+
+/* For each pair of the current database in an entry that the applier adopts. */
+void large_objects_adopt(const Pair *pair);

@@ -28,7 +28,6 @@
 #include "access/relation.h"
 #include "access/xact.h"
 #include "catalog/dependency.h"
-#include "catalog/namespace.h"
 #include "catalog/pg_sequence.h"
 #include "catalog/pg_type.h"
 #include "commands/sequence.h"
@@ -237,22 +236,6 @@ static Datum last_value(PG_FUNCTION_ARGS) { return read_value(fcinfo, pg_sequenc
 
 static Datum sequence_data(PG_FUNCTION_ARGS) { return read_value(fcinfo, pg_get_sequence_data); }
 
-void sequences_check_copy(CopyStmt *statement) {
-    if (!all_serve || !statement->is_from) return;
-    bool has_defaults = false;
-    foreach_node(DefElem, option, statement->options) has_defaults |= strcmp(option->defname, "default") == 0;
-    Oid oid = statement->attlist || has_defaults ? RangeVarGetRelid(statement->relation, RowExclusiveLock, true) : 0;
-    if (!OidIsValid(oid)) return;
-    Relation table = relation_open(oid, NoLock);
-    for (int i = 0; i < RelationGetNumberOfAttributes(table) && !RelationUsesLocalBuffers(table); i++) {
-        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
-        if (!column->attidentity || column->attisdropped) continue;
-        if (has_defaults || !list_member(statement->attlist, makeString(NameStr(column->attname))))
-            servers_require_one("COPY without the values of an identity column");
-    }
-    relation_close(table, NoLock);
-}
-
 static Datum next_value(PG_FUNCTION_ARGS) {
     Node *call = fcinfo->flinfo->fn_expr;
     bool is_identity = call && IsA(call, FuncExpr) && ((FuncExpr *)call)->funcformat == COERCE_SQL_SYNTAX;
@@ -302,6 +285,8 @@ static Node *with_nextval_calls(Node *node, void *context) {
     return coerce_type(NULL, (Node *)call, INT8OID, identity->typeId, -1, COERCION_ASSIGNMENT, COERCE_IMPLICIT_CAST,
                        -1);
 }
+
+Node *sequences_with_calls(Node *expression) { return with_nextval_calls(expression, NULL); }
 
 static PlannedStmt *plan(Query *query, const char *text, int options, ParamListInfo parameters) {
     bool may_write = query->commandType != CMD_SELECT || query->hasModifyingCTE || query->querySource != QSRC_ORIGINAL;

@@ -4,7 +4,7 @@
 
 #include "../base/bytes.h"
 
-#include "nodes/parsenodes.h"
+#include "nodes/nodes.h"
 #include "storage/smgr.h"
 
 void sequences_init(void);
@@ -12,8 +12,8 @@ void sequences_init(void);
 /* While all nodes serve, brings a sequence's page up to date. No other relation is touched, and none is locked. */
 void sequence_refresh(Oid relation);
 
-/* Refuses a COPY FROM that would take numbers from an outdated page. */
-void sequences_check_copy(CopyStmt *statement);
+/* The expression with calls of nextval in place of its identities' own nodes. */
+Node *sequences_with_calls(Node *expression);
 
 /* COPY FROM takes the numbers of identity columns past all hooks. This reserves them before the statement ends. */
 void sequences_cover_identities(Oid table);

@@ -14,29 +14,22 @@
 #include "../base/gateway.h"
 #include "../base/release.h"
 #include "../base/servers.h"
-#include "logins.h"
+#include "../catalog/settings_file.h"
+#include "../transaction/rounds.h"
 
 #include "access/xact.h"
 #include "catalog/pg_parameter_acl.h"
 #include "common/string.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
-#include "storage/lmgr.h"
 #include "utils/acl.h"
 #include "utils/formatting.h"
 #include "utils/guc_tables.h"
 
-#define CANDIDATE_FILE PG_AUTOCONF_FILENAME ".tmp"
 #define PRELOADED "shared_preload_libraries"
 
 /* A value must fit into one argument of a program. */
 enum { SETTING_BYTES_MAX = 64 << 10 };
-
-/* Without a value it is a RESET, and without a name a RESET ALL. */
-typedef struct {
-    const char *name;
-    const char *value;
-} Change;
 
 static char *trial_script;
 static char *fixed_names;
@@ -71,11 +64,6 @@ static Change change_of(VariableSetStmt *set) {
     return (Change){asc_tolower(name, strlen(name)), ExtractSetVariableArgs(set)};
 }
 
-/* As in PostgreSQL, RESET ALL leaves the rules for logins alone. */
-static bool replaces(Change change, const char *name) {
-    return change.name ? pg_strcasecmp(change.name, name) == 0 : !logins_has_setting(name);
-}
-
 static bool is_overridden(Change change) {
     struct config_generic *setting = change.value ? setting_named(change.name) : NULL;
     return setting && setting->reset_source == PGC_S_ARGV && strcmp(change.name, PRELOADED) != 0;
@@ -107,7 +95,7 @@ static void check_value(const char *name, const char *value) {
     if (strcmp(name, PRELOADED) == 0) {
         if (strcmp(value, "pg_stat_statements") != 0)
             refuse("preloading other libraries than pg_stat_statements", "For none, use ALTER SYSTEM RESET.");
-    } else if (!logins_has_setting(name)) {
+    } else if (!setting_has_rules(name)) {
         if (matches(name, useless_names))
             refuse(what, "PostgreSQL's write-ahead log has no rows here. For a copy elsewhere, use ouro backup.");
         if (matches(name, fixed_names))
@@ -121,30 +109,6 @@ static void check_value(const char *name, const char *value) {
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("the value is longer than OuroDB's limit of %d KiB", SETTING_BYTES_MAX >> 10));
     set_config_option(name, value, PGC_POSTMASTER, PGC_S_FILE, GUC_ACTION_SET, false, ERROR, false);
-}
-
-static void write_line(FILE *file, const char *name, const char *value) {
-    fprintf(file, "%s = '", name);
-    for (; *value; value++) {
-        if (strchr("\\'\n", *value)) fputc('\\', file);
-        fputc(*value == '\n' ? 'n' : *value, file);
-    }
-    fputs("'\n", file);
-}
-
-/* It starts from this server's file, so a stored setting that the server has left out stands in no change's way. */
-static void write_candidate(Change change) {
-    ConfigVariable *first = NULL, *last = NULL;
-    ParseConfigFile(PG_AUTOCONF_FILENAME, true, NULL, 0, 0, ERROR, &first, &last);
-    FILE *file = AllocateFile(CANDIDATE_FILE, "w");
-    if (file) {
-        for (ConfigVariable *line = first; line; line = line->next) {
-            if (!replaces(change, line->name)) write_line(file, line->name, line->value);
-        }
-        if (change.value) write_line(file, change.name, change.value);
-    }
-    if (!file || ferror(file) || FreeFile(file) != 0)
-        ereport(ERROR, errcode_for_file_access(), errmsg("could not write file \"%s\": %m", CANDIDATE_FILE));
 }
 
 static void add_word(StringInfo command, const char *word) {
@@ -161,7 +125,7 @@ static const char *trial_command(Change change) {
     appendStringInfoString(command, "CANDIDATE=" CANDIDATE_FILE " /bin/sh");
     add_word(command, trial_script);
     add_word(command, psprintf("--" PRELOADED "=%s", shared_preload_libraries_string));
-    if (change.value && logins_has_setting(change.name)) add_word(command, "--ourodb.check_rules=new");
+    if (change.value && setting_has_rules(change.name)) add_word(command, "--ourodb.check_rules=new");
     if (is_overridden(change)) add_word(command, psprintf("--%s=%s", change.name, change.value));
     /* This server may hold all huge pages of the machine. */
     if (strcmp(GetConfigOption("huge_pages_status", false, false), "on") == 0) add_word(command, "--huge_pages=try");
@@ -201,7 +165,7 @@ static void delete_all(Change change) {
         deletions = repalloc_array(deletions, Pair, count + stored_count);
         for (int i = 0; i < stored_count; i++) {
             Bytes name = bytes_from(stored[i].key, SETTINGS_PREFIX.length);
-            if (replaces(change, pnstrdup(name.data, name.length)))
+            if (change_replaces(change, pnstrdup(name.data, name.length)))
                 deletions[count++] = (Pair){stored[i].key, NO_BYTES};
         }
     }
@@ -216,15 +180,17 @@ void alter_system(AlterSystemStmt *statement, bool is_top_level) {
     if (change.value) check_value(change.name, change.value);
     /* An older release would serve without the settings, and so without the rules. */
     require_release_5("ALTER SYSTEM");
-    servers_require_one("ALTER SYSTEM");
     /* Changes take turns, so each trial has all earlier ones. */
-    LockSharedObject(ParameterAclRelationId, InvalidOid, 0, ExclusiveLock);
-    write_candidate(change);
+    Wish turn = {.mode = ExclusiveLock, .kind = WISH_LOCK};
+    SET_LOCKTAG_OBJECT(turn.tag, InvalidOid, ParameterAclRelationId, InvalidOid, 0);
+    if (all_serve) rounds_take(turn);
+    LockAcquire(&turn.tag, turn.mode, false, false);
+    settings_write_candidate(change);
     try_candidate(change);
     if (change.name) store_one(change);
     else delete_all(change);
-    if (rename(CANDIDATE_FILE, PG_AUTOCONF_FILENAME) != 0)
-        ereport(WARNING, errmsg("the change is stored, but only the next server will have it: %m"));
+    settings_take_candidate();
+    settings_tell_others(change);
     if (is_overridden(change))
         ereport(WARNING, errmsg("the change is stored, but this node's --postgres-settings override %s", change.name),
                 errhint("Start the nodes without that setting."));

@@ -20,6 +20,7 @@
 #include "../write/builds.h"
 #include "../write/copying.h"
 #include "../write/unique_checks.h"
+#include "counted_copy.h"
 #include "kept_results.h"
 
 #include "access/xact.h"
@@ -183,7 +184,9 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
     enter(&statement);
     PG_TRY();
     {
-        standard_ProcessUtility(planned, text, is_read_only, context, parameters, environment, receiver, completion);
+        if (!counted_copy_run(utility, text, completion))
+            standard_ProcessUtility(planned, text, is_read_only, context, parameters, environment, receiver,
+                                    completion);
         if (statement.copied) copying_finish(!IsInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL));
         claims_settle();
         if (statement_is(T_AlterTableStmt)) build_after_alter((AlterTableStmt *)utility);

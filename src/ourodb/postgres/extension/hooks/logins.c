@@ -8,14 +8,14 @@
 
 #include "logins.h"
 
+#include "../catalog/settings_file.h"
+
 #include "libpq/auth.h"
 #include "libpq/hba.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
 #include "utils/guc.h"
 
-#define RULES_SETTING "ourodb.hba"
-#define MAPS_SETTING "ourodb.ident"
 #define RULES_FILE "pg_hba.conf"
 #define MAPS_FILE "pg_ident.conf"
 #define NO_TRUST "the methods trust and ident are refused, since the node has --postgres-password"
@@ -33,10 +33,6 @@ static bool demands_tls;
 static bool demands_certificate;
 static int check;
 static ClientAuthentication_hook_type next_authentication;
-
-bool logins_has_setting(const char *name) {
-    return strcmp(name, RULES_SETTING) == 0 || strcmp(name, MAPS_SETTING) == 0;
-}
 
 /* A reload must not end the postmaster, so there a failure leaves the former rules. */
 static void write_file(const char *path, const char *text) {

@@ -5,6 +5,3 @@
 #include "postgres.h"
 
 void logins_init(void);
-
-/* Whether a setting, named in lower case, is one of these two. */
-bool logins_has_setting(const char *name);

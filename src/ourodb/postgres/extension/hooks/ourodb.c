@@ -25,10 +25,12 @@
 #include "../catalog/libraries.h"
 #include "../catalog/locales.h"
 #include "../catalog/sequences.h"
+#include "../catalog/settings_file.h"
 #include "../format/layouts.h"
 #include "../scan/cursor.h"
 #include "../servers/launcher.h"
 #include "../servers/lock_hook.h"
+#include "../servers/notifications.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/commits.h"
 #include "../transaction/ctids.h"
@@ -129,7 +131,9 @@ void _PG_init(void) {
     index_method_init();
     sizes_init();
     ctid_ranges_init();
+    settings_file_init();
     lock_hook_init();
+    notifications_init();
     launcher_init();
     if (gateway_is_configured()) activity_init();
 }

@@ -6,17 +6,14 @@
 #include "../base/builtins.h"
 #include "../base/errors.h"
 #include "../base/release.h"
-#include "../base/servers.h"
 #include "../catalog/libraries.h"
 
 #include "access/xact.h"
 #include "nodes/parsenodes.h"
 #include "utils/fmgroids.h"
-#include "utils/guc_hooks.h"
 #include "utils/guc_tables.h"
 
 #define COPIES_HINT "The cluster replicates all tables. For a copy elsewhere, use ouro backup or pg_dump."
-#define SERIALIZABLE_HINT "Use REPEATABLE READ, and lock the rows that a decision rests on with SELECT ... FOR UPDATE."
 
 /* Those that a server of 0.3.0 can take over. */
 static const char *const FIRST_EXTENSIONS[] = {
@@ -37,7 +34,6 @@ void refusals_check_statement(Node *statement) {
     switch (nodeTag(statement)) {
     case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
     case T_CreateSubscriptionStmt: refuse("subscriptions", "Bring the rows with pg_dump and pg_restore.");
-    case T_ListenStmt: servers_require_one("LISTEN"); return;
     case T_CreateExtensionStmt: check_extension(((CreateExtensionStmt *)statement)->extname); return;
     default: return;
     }
@@ -64,14 +60,6 @@ static bool refuse_value(const char *what, const char *hint) {
     return false;
 }
 
-static bool check_default_level(int *level, void **extra, GucSource source) {
-    return *level != XACT_SERIALIZABLE || refuse_value("SERIALIZABLE", SERIALIZABLE_HINT);
-}
-
-static bool check_level(int *level, void **extra, GucSource source) {
-    return check_default_level(level, extra, source) && check_transaction_isolation(level, extra, source);
-}
-
 static bool check_counts(bool *is_on, void **extra, GucSource source) {
     return *is_on || refuse_value("track_counts = off", "Leave it on: the counts show which catalogs have changed.");
 }
@@ -82,12 +70,9 @@ static bool check_system_tables(bool *is_on, void **extra, GucSource source) {
 
 static void *setting(const char *name) { return find_option(name, false, false, FATAL); }
 
-/* BEGIN, SET, set_config, a login's options and the settings of roles, databases and functions all pass these checks.
+/* SET, set_config, a login's options and the settings of roles, databases and functions all pass these checks.
  */
 static void guard_settings(void) {
-    if (DefaultXactIsoLevel == XACT_SERIALIZABLE) refuse("SERIALIZABLE", SERIALIZABLE_HINT);
-    ((struct config_enum *)setting("default_transaction_isolation"))->check_hook = check_default_level;
-    ((struct config_enum *)setting("transaction_isolation"))->check_hook = check_level;
     ((struct config_bool *)setting("track_counts"))->check_hook = check_counts;
     ((struct config_bool *)setting("allow_system_table_mods"))->check_hook = check_system_tables;
 }

@@ -8,6 +8,7 @@
 #include "../catalog/databases.h"
 #include "../catalog/sequences.h"
 #include "../servers/lock_hook.h"
+#include "../servers/notifications.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
 #include "../transaction/snapshots.h"
@@ -110,6 +111,7 @@ static VariableSetStmt *as_set(Node *statement, const char *name) {
 
 static void finish_statement(Node *statement) {
     descriptors_after_statement(statement);
+    notifications_note_statement(statement);
     if (IsA(statement, CopyStmt) && ((CopyStmt *)statement)->is_from) {
         sequences_cover_identities(RangeVarGetRelid(((CopyStmt *)statement)->relation, NoLock, false));
     }
@@ -144,7 +146,6 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     choose_methods(statement);
     descriptors_before_statement(statement);
     if (all_serve && GetCommandLogLevel(statement) == LOGSTMT_DDL) oids_prepare();
-    if (IsA(statement, CopyStmt)) sequences_check_copy((CopyStmt *)statement);
     if (may_make_spaces(statement)) oids_skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);

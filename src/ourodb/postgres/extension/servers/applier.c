@@ -13,7 +13,9 @@
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../catalog/adoption.h"
+#include "../catalog/large_objects.h"
 #include "../catalog/locales.h"
+#include "../catalog/settings_file.h"
 #include "../catalog/temporary.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/catalog_log.h"
@@ -219,7 +221,9 @@ static void adopt_entry(const Entry *entry, uint64 number) {
     foreach_ptr(Pair, note, entry->notes) {
         Bytes database = catalog_log_object(note, NOTE_TEMPLATE);
         if (database.data) copy_folder(oid_in(note->value), oid_in(database));
+        settings_adopt(note);
     }
+    foreach_ptr(Pair, pair, entry->own) large_objects_adopt(pair);
     end_temporary_objects(entry);
     adopt_pairs(InvalidOid, entry->shared);
     adopt_pairs(MyDatabaseId, entry->own);

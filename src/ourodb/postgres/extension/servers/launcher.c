@@ -32,13 +32,19 @@ static struct {
     int starts; /* Since it has last adopted an entry, or had none to adopt. */
 } applier;
 
+static BackgroundWorkerHandle *notifier;
 static emit_log_hook_type next_log_hook;
 
-static bool start(const char *name, const char *function, pid_t argument, BackgroundWorkerHandle **handle) {
+/* It replaces the handle, with NULL if no slot is free. */
+static void start(const char *name, const char *function, pid_t argument, BackgroundWorkerHandle **handle) {
     BackgroundWorker worker = worker_named(name, function);
+    if (handle && *handle) pfree(*handle);
+    if (handle) *handle = NULL;
     worker.bgw_main_arg = Int32GetDatum(argument);
     worker.bgw_notify_pid = handle ? MyProcPid : 0;
-    return RegisterDynamicBackgroundWorker(&worker, handle);
+    MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+    RegisterDynamicBackgroundWorker(&worker, handle);
+    MemoryContextSwitchTo(caller);
 }
 
 /* How long it has waited for a lock; 0 if it doesn't wait. */
@@ -77,15 +83,11 @@ static void keep_applier(void) {
     BgwHandleStatus status = applier.handle ? GetBackgroundWorkerPid(applier.handle, &pid) : BGWH_STOPPED;
     if (status == BGWH_STARTED) clear_way(pid);
     if (status != BGWH_STOPPED) return;
-    if (applier.handle) pfree(applier.handle);
-    applier.handle = NULL;
     if (applier.adopted < servers_adopted() || servers_head() <= servers_adopted()) applier.starts = 0;
     if (++applier.starts > STARTS_IN_VAIN_MAX)
         ereport(FATAL, errmsg("the server ends, because it cannot adopt another's DDL"));
     applier.adopted = servers_adopted();
-    MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
     start("OuroDB applier", "ourodb_applier", applier.group, &applier.handle);
-    MemoryContextSwitchTo(caller);
     applier.group = 0;
 }
 
@@ -150,6 +152,8 @@ void ourodb_launcher(Datum argument) {
     bool is_open = false, is_asking = false;
     for (int count = 0; !ShutdownRequestPending; MemoryContextReset(CurrentMemoryContext)) {
         keep_applier();
+        if (!notifier || GetBackgroundWorkerPid(notifier, &(pid_t){0}) == BGWH_STOPPED)
+            start("OuroDB notifier", "ourodb_notifier", 0, &notifier);
         Bytes *waits;
         int former_count = count;
         count = list_waits(&waits);

@@ -1,4 +1,4 @@
-/* The background worker that starts the applier and the stand-ins, and watches this server's long waits. */
+/* The background worker that starts the other ones, and watches this server's long waits. */
 
 #pragma once
 

@@ -15,6 +15,7 @@
 #include "utils/memutils.h"
 
 static StringInfo notes;
+static bool is_required;
 
 static void add_cell(StringInfo entry, Bytes cell) {
     pq_sendint32(entry, cell.data ? cell.length : -1);
@@ -34,7 +35,14 @@ void catalog_log_note(NoteKind kind, Bytes object, Bytes value) {
     MemoryContextSwitchTo(caller);
 }
 
-void catalog_log_end(void) { notes = NULL; }
+void catalog_log_require_entry(void) { is_required = all_serve; }
+
+bool catalog_log_is_required(void) { return is_required; }
+
+void catalog_log_end(void) {
+    notes = NULL;
+    is_required = false;
+}
 
 /* NULL if the commit changes no catalog. */
 static StringInfo entry_of(int fate_count, const Pair *writes, int write_count) {
@@ -48,7 +56,7 @@ static StringInfo entry_of(int fate_count, const Pair *writes, int write_count) 
         add_cell(entry, writes[i].key);
         add_cell(entry, writes[i].value);
     }
-    if (entry->len == empty_bytes && fate_count == 0) return NULL;
+    if (entry->len == empty_bytes && fate_count == 0 && !is_required) return NULL;
     if (notes) appendBinaryStringInfo(entry, notes->data, notes->len);
     foreach_ptr(Space, space, buffer_spaces()) {
         if (!space_is_private(space)) continue;
@@ -64,7 +72,7 @@ static Bytes bytes_of_number(uint64 number, int length) {
 }
 
 static bool may_have_entry(void) {
-    return buffer_space(catalog_space(MyDatabaseId)) || buffer_space(catalog_space(InvalidOid));
+    return is_required || buffer_space(catalog_space(MyDatabaseId)) || buffer_space(catalog_space(InvalidOid));
 }
 
 uint64 catalog_log_add(int fate_count, Pair **writes, int *write_count) {

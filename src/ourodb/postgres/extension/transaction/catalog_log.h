@@ -12,6 +12,8 @@ typedef enum {
     NOTE_DATABASE = 'd', /* No object: the database of the commit. It comes first. */
     NOTE_FLAGS = 'f',    /* A relation: RelationFlags. */
     NOTE_SPACE = 'm',    /* A space that it has made: its Past in one byte, and its source. */
+    NOTE_RELOAD = 'r',   /* No object, and no value. */
+    NOTE_SETTING = 's',  /* A name, or none for all: its value, or none. Each ends with a zero. */
     NOTE_TEMPLATE = 't', /* A database that it has made: the template. */
 } NoteKind;
 
@@ -22,8 +24,12 @@ typedef struct {
     bool has_triggers;
 } RelationFlags;
 
-/* Adds a note to the transaction's entry, outside any savepoint. OIDs have the byte order of the machine. */
+/* Adds a note to the transaction's entry, which no savepoint undoes. OIDs have the byte order of the machine. */
 void catalog_log_note(NoteKind kind, Bytes object, Bytes value);
+
+/* The commit gets an entry even if it has only notes. */
+void catalog_log_require_entry(void);
+bool catalog_log_is_required(void);
 
 /* Locks the head, and adds the next entry to the ascending writes of a commit. Returns its number, or 0 without DDL. */
 uint64 catalog_log_add(int fate_count, Pair **writes, int *write_count);

@@ -11,6 +11,7 @@
 
 #include <unistd.h>
 
+#include "../base/cache.h"
 #include "../base/errors.h"
 #include "../base/servers.h"
 #include "../format/keys.h"
@@ -18,6 +19,7 @@
 #include "catalog_log.h"
 #include "commits.h"
 #include "ddl_barrier.h"
+#include "read_sets.h"
 #include "rewrites.h"
 #include "rounds.h"
 
@@ -83,6 +85,12 @@ static void note_read(ReadView view, Bytes key) {
     if (*view.moment != MOMENT_NEWEST && !key_is_of_long_value(key)) transaction.last_read = *view.moment;
 }
 
+/* The check of a foreign key holds its lock instead. Long values never change, and the catalog has its own locks. */
+static bool is_serializable(Bytes key) {
+    return IsolationIsSerializable() && !InNoForceRLSOperation() && cache_covers(key) && !key_is_of_long_value(key) &&
+           !space_is_private(buffer_space(key));
+}
+
 Moment transaction_last_read(void) { return transaction.last_read; }
 
 static Bytes readable(Bytes value) { return value.length > 0 ? value : NO_BYTES; }
@@ -107,6 +115,8 @@ int transaction_get_some(ReadView view, Pair *pairs, int count) {
     ddl_barrier_wait(asked->key);
     note_read(view, asked->key);
     for (int i = 0; i < filled; i++) pairs[positions[i]].value = asked[i].value;
+    for (int i = 0; i < filled && view.moment == &transaction.moment && is_serializable(asked[i].key); i++)
+        read_set_add_key(asked[i].key);
     return filled < asked_count ? positions[filled] : count;
 }
 
@@ -162,9 +172,10 @@ int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max,
     else span->first = span->end;
     ddl_barrier_wait(covered.first);
     note_read(view, covered.first);
-    if (!space || space->written_bytes == 0) return count;
     if (is_backward) covered.first = span->end;
     else covered.end = span->first;
+    if (view.moment == &transaction.moment && is_serializable(covered.first)) read_set_add(covered);
+    if (!space || space->written_bytes == 0) return count;
     const Pair *stored = *pairs;
     int room = count + Min(count_max, BATCH_KEYS_MAX);
     *pairs = palloc_array(Pair, room);
@@ -197,6 +208,7 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
         Bytes value = asked[i].value;
         if (!(flags & (value.length > 0 ? FLAG_IF_ABSENT : FLAG_IF_PRESENT)))
             buffer_grant(asked[i].key, mode, transaction.lock_calls, value);
+        else if (is_serializable(asked[i].key)) read_set_add_key(asked[i].key);
         pairs[positions[i]].value = value;
     }
     return true;
@@ -291,7 +303,8 @@ static void raise_ddl_barriers(void) {
 
 void transaction_commit(void) {
     Assert(!IsSubTransaction());
-    if (!buffer_spaces() && !transaction.drops && !gateway_has_locks(CONNECTION_MAIN)) return;
+    if (!buffer_spaces() && !transaction.drops && !gateway_has_locks(CONNECTION_MAIN) && !catalog_log_is_required())
+        return;
     Pair *fates = palloc_array(Pair, list_length(buffer_spaces()) + list_length(transaction.drops));
     int fate_count = list_fates(fates);
     foreach_ptr(Space, space, buffer_spaces()) {
@@ -305,6 +318,10 @@ void transaction_commit(void) {
     int write_count = list_writes(writes);
     uint64 entry = all_serve ? catalog_log_add(fate_count, &writes, &write_count) : 0;
     transaction.changes_catalog |= entry > 0;
+    if (IsolationIsSerializable() && write_count > 0) {
+        gateway_fix_moment(&transaction.moment);
+        read_set_send(transaction.moment);
+    }
     Moment time = commit_in_store(fates, fate_count, writes, write_count);
     rounds_await_entry(entry);
     foreach_ptr(Space, space, buffer_spaces()) {
@@ -333,5 +350,6 @@ void transaction_end(bool is_committed) {
     gateway_unlock(CONNECTION_REPAIRS, InvalidSubTransactionId);
     buffer_end();
     catalog_log_end();
+    read_set_end();
     memset(&transaction, 0, sizeof transaction);
 }

@@ -12,7 +12,9 @@
 #include "unique_checks.h"
 
 #include "../base/errors.h"
+#include "../format/keys.h"
 #include "../scan/entry_checks.h"
+#include "../transaction/read_sets.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/statement.h"
 #include "../transaction/transaction.h"
@@ -126,6 +128,19 @@ static void check_free_at_moment(Pair *pairs, List *claims) {
     }
 }
 
+/* Applications that look before they insert expect to run the transaction again, as on PostgreSQL. */
+static void check_seen_absent(const Claim *claim) {
+    Pair pair = {.key = claim->item->key};
+    Relation table = table_open(claim->table, NoLock);
+    bool has_looked = read_set_has(pair.key) || read_set_has(key_after_long_values(relation_space(table)));
+    table_close(table, NoLock);
+    if (has_looked) rewrites_get_some(view_of(GetTransactionSnapshot()).moment, &pair, 1);
+    if (has_looked && !pair.value.data)
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("could not serialize access due to read/write dependencies among transactions"),
+                errhint("The transaction might succeed if retried."));
+}
+
 /* Up to the next stored key of the space, or less. It outlasts the scratch memory. */
 static Span empty_span_from(Bytes key) {
     Span rest = {key, span_under((Bytes){key.data, SPACE_BYTES}).end};
@@ -139,7 +154,8 @@ static bool spans_keys(Span span, Span keys) {
     return span.first.data && bytes_compare(span.first, keys.first) <= 0 && bytes_compare(keys.end, span.end) < 0;
 }
 
-/* A load's keys mostly lie where the store has none, which one short scan shows. `empty` keeps that for later batches. */
+/* A load's keys mostly lie where the store has none, which one short scan shows. `empty` keeps that for later batches.
+ */
 static void read_newest(Pair *pairs, int count, Span *empty) {
     Span span = {0};
     for (int i = 0; i < count; i++) {
@@ -172,6 +188,7 @@ static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table, Sp
         /* A claim keeps no lock on a key with a value, and this one may be left over. */
         if (way == BY_CLAIMING && claim->entry && pair->value.data)
             transaction_lock_stored(pair, 1, LockTupleExclusive, 0);
+        if (way == BY_CLAIMING && IsolationIsSerializable() && pair->value.length > 0) check_seen_absent(claim);
         if (claim->row) judge(claim, pair->value);
     }
     if (way == BY_CLAIMING && IsolationUsesXactSnapshot()) check_free_at_moment(pairs, asked);

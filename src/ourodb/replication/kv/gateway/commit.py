@@ -3,6 +3,7 @@
 1. All written keys get intents. One of them is the *anchor*, and the intents of its piece stay unlogged.
 2. A tick gives the commit its time.
 3. Keys that are only locked need no intents. Their leaders confirm the locks if an era has begun since the first.
+   They also check what a serializable transaction has read (``read_sets``).
 4. One entry has the writes of the anchor's piece and, at the anchor, the record.
 
 That entry needs the anchor's lock, so a leader that has neither lock nor record knows that the transaction never
@@ -27,6 +28,7 @@ from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionHandle
+from ourodb.replication.kv.gateway.read_sets import Check, ReadSet
 from ourodb.replication.kv.gateway.records import Records
 from ourodb.replication.kv.gateway.step_sender import (
     Answer,
@@ -63,6 +65,7 @@ class Attempts:
 
     def __init__(self, clock: SeatClock) -> None:
         self._clock = clock
+        self.reads: ReadSet | None = None
         self.is_given_up = False
         self.began_us = self.at_us = 0
         """The wall clock at the first, and the time of the last deciding entry."""
@@ -276,11 +279,18 @@ class Commit:
         elif tick.reason:
             self._abort(Reply(steps.FULL, tick.reason.encode()))
         elif not self._may_have_lost_locks(tick.era):
-            self._decide(tick.last_us, Reply(steps.DONE))
+            self._check(tick.last_us, Reply(steps.DONE))
         elif self._leaders.is_away(self._only_locked):
             self._abort(Reply(steps.AGAIN))
         else:
-            self._run(steps.CONFIRM, self._only_locked, partial(self._decide, tick.last_us))
+            self._run(steps.CONFIRM, self._only_locked, partial(self._check, tick.last_us))
+
+    def _check(self, at_us: int, locks: Reply) -> None:
+        reads = self._attempts.reads
+        if reads is None or locks.status != steps.DONE:
+            self._decide(at_us, locks)
+        else:
+            Check(reads, self._handle.id, partial(self._decide, at_us)).begin()
 
     def _may_have_lost_locks(self, era: int) -> bool:
         return bool(self._only_locked) and era != self._handle.era

@@ -51,7 +51,13 @@ class LeftScan:
     def covers(self, since: int, item: Scan) -> bool:
         own = self._item
         is_within = own.start <= item.start and item.end <= own.end
-        return is_within and since == self._since and item.at_us == own.at_us and not item.is_newest
+        return (
+            is_within
+            and since == self._since
+            and item.at_us == own.at_us
+            and not item.is_newest
+            and not item.checker
+        )
 
 
 class Heard:

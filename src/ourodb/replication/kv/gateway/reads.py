@@ -53,6 +53,7 @@ class Read:
         self.is_newest = is_newest
         self.done = done
         self.is_optional = False
+        self.checker = b""
 
     def may_retry(self, range_: Range, answer: Answer) -> bool:
         """Whether a range gave no rows only because its bounds have changed; if not, the read fails."""
@@ -176,7 +177,7 @@ class SpanRead:
         item = Scan(
             start, end, read.at_us, read.is_newest, room, self._rows_left, self._is_backward, self._has_times
         )
-        item.is_optional = read.is_optional
+        item.is_optional, item.checker = read.is_optional, read.checker
         if len(spans) > 1:
             item.spans = spans
         read.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._answered, range_, item))

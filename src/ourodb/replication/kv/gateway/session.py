@@ -15,6 +15,7 @@ from ourodb.base.time_slices import SlicedWork
 from ourodb.replication.kv.gateway.commit import Attempts
 from ourodb.replication.kv.gateway.context import SessionContext
 from ourodb.replication.kv.gateway.loading import Loader
+from ourodb.replication.kv.gateway.read_sets import ReadSet
 from ourodb.replication.kv.gateway.reads import (
     NO_MAJORITY,
     KeysRead,
@@ -40,6 +41,7 @@ from ourodb.replication.kv.gateway.requests import (
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.spaces import state_key
 from ourodb.replication.kv.gateway.transaction import Transaction
+from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
     BACKWARD,
@@ -59,6 +61,7 @@ from ourodb.replication.kv.messages.protocol import (
     NO_WAIT,
     OK,
     PROPOSED,
+    READ_SET,
     REQUEST,
     ROUND,
     SCAN,
@@ -74,6 +77,7 @@ from ourodb.replication.kv.messages.protocol import (
     encode_head,
 )
 from ourodb.replication.kv.messages.read_messages import DONE, Answer
+from ourodb.replication.kv.messages.steps import Reply
 
 IDLE: Final = -1
 AFTER_ALL_SAVEPOINTS: Final = 1 << 32
@@ -237,6 +241,8 @@ class Session:
             self._load(request, size)
         elif verb == SIZE:
             self._measure(keys_of(cells_of(request, size)))
+        elif verb == READ_SET:
+            self._note_reads(request, size)
         elif verb == COUNT and self._caller is not None:
             self._count_numbers(keys_of(cells_of(request, size)))
         elif ROUND <= verb <= STAND_IN and self._caller is not None and self._context.servers is not None:
@@ -409,6 +415,19 @@ class Session:
 
     def _open_transaction(self) -> Transaction | None:
         return self._transaction
+
+    def _note_reads(self, request: bytes, size: int) -> None:
+        """The commit gets the refusal, since this request has no answer."""
+        self._verb = IDLE
+        try:
+            bounds = bounds_of(cells_of(request, size))
+            if not self._ranges.has_release_5:
+                raise Refused("a check of reads needs the keeper")
+            for first in bounds[::2]:
+                self._context.spaces.check_moment(first, self._moment)
+            self._open().attempts.reads = ReadSet(self._ranges, bounds, self._moment)
+        except Refused:
+            self._open().fail(Reply(steps.OUTDATED))
 
     def _count_numbers(self, cells: list[bytes]) -> None:
         if len(cells) != 2 or len(cells[1]) != COUNTING.size or not COUNTING.unpack(cells[1])[0]:

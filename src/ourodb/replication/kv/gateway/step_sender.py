@@ -36,6 +36,10 @@ _FAILURES: Final = {
         protocol.TOO_LARGE,
         "a node has no room for more row locks (--postgres-keys); lock fewer rows, or run large transactions in turn",
     ),
+    steps.OUTDATED: (
+        protocol.UNSERIALIZABLE,
+        "could not serialize access due to read/write dependencies among transactions",
+    ),
     steps.DEADLOCKED: (protocol.DEADLOCK, "deadlock detected"),
     steps.FULL: (protocol.DISK_FULL, ""),
     steps.BROKEN: (protocol.FAILED, ""),

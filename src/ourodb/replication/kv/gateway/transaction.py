@@ -210,6 +210,10 @@ class Transaction:
             self._undo(pending.first_request)
         pending.answer(protocol.BUSY, 0, [])
 
+    def fail(self, reply: Reply) -> None:
+        """Have its commit fail."""
+        self._failure = reply
+
     def end_deadlock(self) -> None:
         """Fail the LOCK under way."""
         assert self._locking is not None

@@ -67,6 +67,7 @@ class Posting(msgspec.Struct, array_like=True):
         head: the last entry that one of its clients waits for.
         adopted: the last that it has adopted, up to the recipient's ``head``.
         results: of the recipient's wishes, by their origins.
+        notifications, notified: the first that the recipient lacks, with their numbers; and the last that it has sent.
     """
 
     is_serving: bool = False
@@ -75,6 +76,8 @@ class Posting(msgspec.Struct, array_like=True):
     wishes: list[Wish] = []
     results: dict[int, Result] = {}
     report: Report = Report()
+    notifications: list[tuple[int, list[bytes]]] = []
+    notified: int = 0
 
 
 class Update(msgspec.Struct, array_like=True, tag=0):

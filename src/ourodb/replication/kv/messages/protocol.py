@@ -67,25 +67,33 @@ SIZE: Final = 10
 """Cell: a space, or a shorter prefix for its live spaces without the catalog. Answers in ``moment`` with the bytes of
 their keys and values, those of each space rounded up to a multiple of ``count``. The next request cancels it.
 """
-COUNT: Final = 11
+READ_SET: Final = 11
+"""Cells: the first key and the end of ascending spans, which the transaction has read as of ``moment``. Its commit gets
+``UNSERIALIZABLE`` if another has changed one of their keys since, or is about to. It has no answer.
+"""
+COUNT: Final = 12
 """Cells: the key of a sequence, and a ``COUNTING``. Answers with a ``COUNTED``. This and the following verbs exist only
 while all nodes serve.
 """
-ROUND: Final = 12
+ROUND: Final = 13
 """Cells: all locks that the client is to hold on every server, as bytes that only stand-ins read, of which it holds the
 first ``count``. Answers once all servers agree, and have adopted the entry ``moment``. A lock's first ``TAG_BYTES``
-name its object. The next request cancels this one, as it does the following two.
+name its object. The next request cancels this one, as it does the following ones.
 """
-ADOPT: Final = 13
+ADOPT: Final = 14
 """The applier has adopted the entry ``moment``. Answers with the time of the next one that isn't this server's own, and
 with its number (u64) and its pieces.
 """
-WATCH: Final = 14
+WATCH: Final = 15
 """The launcher has started ``count`` stand-ins. Cells: a ``WAIT`` for each long wait on its server, and for each
 process that blocks it. Answers with a higher count as ``moment``, with cells that name waits to end as deadlocked, or
 with ``MORE`` if the server may take logins and the request lacks ``IS_OPEN``.
 """
-STAND_IN: Final = 15
+NOTIFY: Final = 16
+"""Cells: the notifications of a commit, for the other servers. It has no answer."""
+LISTEN: Final = 17
+"""Answers with another server's next notifications; or without cells once some may have been lost."""
+STAND_IN: Final = 18
 """A stand-in has carried out the wish ``moment``, or none yet; a cell says why it has failed. It gets an answer for
 each new wish: its number, a cell (u32) with its origin's process if that is on this server, and the locks. After
 ``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last lock.
@@ -146,7 +154,8 @@ FAILED: Final = 7
 STOPPING: Final = 8
 """The seat is about to end, and begins no more commits."""
 DEADLOCK: Final = 9
-RELAYED: Final = 10
+UNSERIALIZABLE: Final = 10
+RELAYED: Final = 11
 """The message is that of a stand-in, and begins with its SQLSTATE."""
 
 # Spaces

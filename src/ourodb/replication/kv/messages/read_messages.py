@@ -30,6 +30,8 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
         has_times: each value is followed by the time of its commit (u64).
         spans: the only parts that are needed, in the order of the read. A replica of 0.3.0 reads all.
         is_optional: the answer is ``HIDDEN`` in place of a wait for an intent.
+        checker: the transaction that has read these keys as of the moment. The answer has no rows, and is ``HIDDEN`` if
+            a key has changed since, or has another's intent. Only from ``RELEASE_5`` on.
     """
 
     start: bytes
@@ -42,6 +44,7 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
     has_times: bool
     spans: list[tuple[bytes, bytes]] | None = None
     is_optional: bool = False
+    checker: bytes = b""
 
 
 NEW_TIME: Final = 1

@@ -78,6 +78,8 @@ STUCK: Final = 8
 """No leader says this: a commit has waited too long for an open transaction."""
 DEADLOCKED: Final = 9
 """Nor this: a lock's wait closes a circle through several servers."""
+OUTDATED: Final = 10
+"""Nor this: what a serializable transaction has read has changed."""
 
 _ID: Final = struct.Struct(">QQ")
 _HEAD: Final = struct.Struct(">BIQQQ")

@@ -34,7 +34,7 @@ from ourodb.replication.kv.messages.read_messages import (
 )
 from ourodb.replication.kv.replica.keeper import Keepers
 from ourodb.replication.kv.replica.leader_step import ledger_of
-from ourodb.replication.kv.replica.versions import Versions
+from ourodb.replication.kv.replica.versions import EVER_US, Versions
 from ourodb.replication.messages import NotKept, encode_failure
 from ourodb.replication.ranges.client.requests import RangeClient
 from ourodb.replication.ranges.replica.clearing import clearing
@@ -211,7 +211,10 @@ class SeatReadServer:
             if isinstance(item, Scan):
                 # The store counts the seeks of a pass up to its end.
                 self._ports.arm()
-                versions.scan(item, answer)
+                if not item.checker:
+                    versions.scan(item, answer)
+                elif _has_later_intents(replica, item) or versions.has_changed(item, answer):
+                    answer.outcome = HIDDEN
             elif (wait := versions.get(item, answer)) is not None:
                 self._ports.store.fetch(DATA, wait.key, partial(self._fetched, replica, question, done))
                 return
@@ -226,7 +229,7 @@ class SeatReadServer:
         intents = ledger_of(replica)
         if isinstance(item, Scan):
             for start, end in item.spans or [(item.start, item.end)]:
-                if hidden := intents.hidden(start, end, item.at_us):
+                if hidden := intents.hidden(start, end, item.at_us, item.checker):
                     return hidden[0], next_position(hidden[0])
             return None
         for position in item.positions:
@@ -245,9 +248,21 @@ def _meets_unlogged(table: RowLocks, item: Get | Scan) -> bool:
         return False
     if isinstance(item, Scan):
         return any(
-            table.hides(start, end, item.at_us) for start, end in item.spans or [(item.start, item.end)]
+            table.hides(start, end, item.at_us, item.checker)
+            for start, end in item.spans or [(item.start, item.end)]
         )
     return any(table.hides(position, position + b"\0", item.at_us) for position in item.positions)
+
+
+def _has_later_intents(replica: RangeReplica, item: Scan) -> bool:
+    """A check waits only for those from before its moment, since a later one's owner may be checking too."""
+    table = replica.row_locks
+    for start, end in item.spans or [(item.start, item.end)]:
+        if ledger_of(replica).hidden(start, end, 0, item.checker):
+            return True
+        if table is not None and table.hides(start, end, EVER_US, item.checker):
+            return True
+    return False
 
 
 def _clears_intents(replica: RangeReplica, item: Advance) -> bool:

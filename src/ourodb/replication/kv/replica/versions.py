@@ -27,7 +27,7 @@ from ourodb.storage.rows import TableRows
 from ourodb.storage.write.apply import wait_for
 from ourodb.storage.write.past_groups import EarlierRecords
 
-_EVER_US: Final = 1 << 61
+EVER_US: Final = 1 << 61
 
 
 def is_long(item: Scan) -> bool:
@@ -81,7 +81,7 @@ class Versions:
         room, rows_max, has_times = item.bytes_max, item.rows_max, item.has_times
         rows, keys_left = 0, limits.GATEWAY_SCAN_KEYS_MAX
         cells: list[bytes] = []
-        at_us = self._at_us if self._may_be_newer else _EVER_US
+        at_us = self._at_us if self._may_be_newer else EVER_US
         dead_spans = self._rows.use.dead_spans
         assert dead_spans is not None
         scans = self._scans(item, dead_spans, at_us)
@@ -114,6 +114,22 @@ class Versions:
                     dead_spans.add_lead(stored_key)
                 break
         answer.cells, answer.rows = b"".join(cells), rows
+
+    def has_changed(self, item: Scan, answer: Answer) -> bool:
+        """Whether a key has a later record. If not, the answer may say where the search has stopped."""
+        dead_spans, keys_left = self._rows.use.dead_spans, limits.GATEWAY_SCAN_KEYS_MAX
+        assert dead_spans is not None
+        if not self._may_be_newer:
+            return False
+        for pairs in self._scans(item, dead_spans, self._at_us):
+            for stored_key, record in pairs:
+                if self._is_newer(record):
+                    return True
+                keys_left -= 1
+                if not keys_left:
+                    answer.last_key = key_of(stored_key)
+                    return False
+        return False
 
     def _scans(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[Pairs]:
         store, is_backward = self._rows.store, item.is_backward

@@ -98,11 +98,11 @@ class RowIntents(Intents):
     def hides(self, start: bytes, end: bytes | None, at_us: int) -> bool:
         return bool(self.hidden(start, end, at_us))
 
-    def hidden(self, start: bytes, end: bytes | None, at_us: int) -> list[bytes]:
-        """Return one position for each transaction that ``hides`` some."""
+    def hidden(self, start: bytes, end: bytes | None, at_us: int, reader: bytes = b"") -> list[bytes]:
+        """Return one position for each transaction that ``hides`` some, but for the reader's own."""
         found: list[bytes] = []
         for transaction, promised in self.transactions.items():
-            if not at_us or promised.at_us < at_us:
+            if (not at_us or promised.at_us < at_us) and transaction != reader:
                 for position, intent in self.between(transaction, start, end):
                     if writes(intent):
                         found.append(position)

@@ -179,10 +179,10 @@ class RowLocks:
         grant.intended, grant.intended_us = positions, at_us
         self.intending[grant] = None
 
-    def hides(self, start: bytes, end: bytes, at_us: int) -> bool:
-        """Whether a position in [start, end) has an unlogged intent from before a moment."""
+    def hides(self, start: bytes, end: bytes, at_us: int, reader: bytes = b"") -> bool:
+        """Whether a position in [start, end) has another transaction's unlogged intent from before a moment."""
         for grant in self.intending:
-            if grant.intended_us < at_us:
+            if grant.intended_us < at_us and grant.transaction != reader:
                 for at in range(bisect_left(grant.intended, start), bisect_left(grant.intended, end)):
                     if grant.intended[at] in grant.modes:
                         return True

@@ -16,6 +16,7 @@ from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.catalog_log import CatalogLog
 from ourodb.replication.kv.gateway.servers.deadlocks import Deadlocks
+from ourodb.replication.kv.gateway.servers.notifications import Notifications
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
 from ourodb.replication.kv.gateway.servers.rounds import Rounds
 from ourodb.replication.kv.gateway.servers.stand_ins import StandIns
@@ -27,7 +28,17 @@ from ourodb.replication.kv.messages.letters import (
     Posting,
     decode_letter,
 )
-from ourodb.replication.kv.messages.protocol import ADOPT, IS_OPEN, MORE, OK, ROUND, WAIT, WATCH
+from ourodb.replication.kv.messages.protocol import (
+    ADOPT,
+    IS_OPEN,
+    LISTEN,
+    MORE,
+    NOTIFY,
+    OK,
+    ROUND,
+    WAIT,
+    WATCH,
+)
 from ourodb.replication.kv.messages.read_messages import DONE, Answer
 from ourodb.replication.ranges.transactions.notices import SeatLetter
 
@@ -59,6 +70,7 @@ class Servers:
         self.log = CatalogLog(ranges, leaders.ticks, transactions, spaces, others.changed)
         self._rounds = Rounds(others, ranges.seat, ranges.clock.wall_us)
         self._stand_ins = StandIns(ranges, others)
+        self._notifications = Notifications(others, ranges.seat)
         self._deadlocks = Deadlocks(ranges, others, self._rounds, self._stand_ins, self._callers)
         leaders.ticks.on_head, leaders.holders.on_wait = self.log.head_changed, self._deadlocks.alarm.arm
         self._notices.listeners[SeatLetter] = self._on_letter
@@ -85,6 +97,10 @@ class Servers:
             self._deadlocks.alarm.arm()
         elif call.verb == ADOPT:
             self.log.adopt(call)
+        elif call.verb == NOTIFY:
+            self._notifications.send(call.cells)
+        elif call.verb == LISTEN:
+            self._notifications.listen(call)
         elif call.verb == WATCH:
             if any(len(cell) != WAIT.size for cell in call.cells):
                 raise Refused("a wait has another size")
@@ -120,6 +136,7 @@ class Servers:
                 self._deadlocks.alarm.arm()
         self._stand_ins.go_on()
         self._rounds.go_on()
+        self._notifications.go_on()
         if not self._may_open:
             self._try_to_open()
         self._tell_launcher()
@@ -132,6 +149,8 @@ class Servers:
             self._rounds.wishes_for(other),
             self._stand_ins.results_for(other),
             self._deadlocks.report,
+            self._notifications.due_for(other),
+            self._notifications.heard_of(other),
         )
 
     def _try_to_open(self) -> None:

@@ -1,0 +1,81 @@
+/* Keeps the spans that a serializable transaction has read, within a bound. A wider span only fails more commits. */
+
+#include "read_sets.h"
+
+#include "../base/release.h"
+
+#include "utils/memutils.h"
+
+/* Longer keys count by their first bytes, so that all spans fit one request. */
+enum { BOUND_BYTES_MAX = 256 };
+
+static struct {
+    MemoryContext memory;
+    Span *spans;
+    int count;
+    int room;
+} reads;
+
+static int compare_firsts(const void *left, const void *right) {
+    return bytes_compare(((const Span *)left)->first, ((const Span *)right)->first);
+}
+
+/* Sorts them, and joins those that touch. With `widens`, it also joins every second to the one before in its space. */
+static void join_spans(bool widens) {
+    qsort(reads.spans, reads.count, sizeof(Span), compare_firsts);
+    int kept = 1;
+    for (int i = 1; i < reads.count; i++) {
+        Span *last = &reads.spans[kept - 1], next = reads.spans[i];
+        bool is_near = (widens && i % 2 == 1) || bytes_compare(next.first, last->end) <= 0;
+        if (!is_near || memcmp(next.first.data, last->first.data, SPACE_BYTES) != 0) {
+            reads.spans[kept++] = next;
+            continue;
+        }
+        bool is_longer = bytes_compare(next.end, last->end) > 0;
+        pfree((char *)next.first.data);
+        pfree((char *)(is_longer ? last->end : next.end).data);
+        if (is_longer) last->end = next.end;
+    }
+    reads.count = kept;
+}
+
+static void make_room(void) {
+    if (!reads.memory) {
+        reads.memory = AllocSetContextCreate(TopTransactionContext, "OuroDB reads", ALLOCSET_DEFAULT_SIZES);
+        reads.spans = MemoryContextAlloc(reads.memory, 0);
+    }
+    if (reads.count >= 2 * READ_SPANS_MAX) {
+        join_spans(false);
+        if (reads.count > READ_SPANS_MAX) join_spans(true);
+    }
+    if (reads.count <= reads.room / 2 && reads.room > 0) return;
+    reads.spans = repalloc_array(reads.spans, Span, 2 * reads.count + 4);
+    reads.room = 2 * reads.count + 4;
+}
+
+void read_set_add(Span span) {
+    if (span_is_empty(span)) return;
+    if (reads.count == reads.room) make_room();
+    span.first.length = Min(span.first.length, BOUND_BYTES_MAX);
+    if (span.end.length > BOUND_BYTES_MAX) span.end = span_under((Bytes){span.end.data, BOUND_BYTES_MAX}).end;
+    reads.spans[reads.count] = span_copy(reads.memory, span);
+    reads.count++;
+}
+
+void read_set_add_key(Bytes key) { read_set_add((Span){key, bytes_join(key, (Bytes){"", 1})}); }
+
+bool read_set_has(Bytes key) {
+    for (int i = 0; i < reads.count; i++) {
+        if (span_has(reads.spans[i], key)) return true;
+    }
+    return false;
+}
+
+void read_set_send(Moment moment) {
+    if (reads.count == 0) return;
+    require_release_5("SERIALIZABLE");
+    join_spans(false);
+    gateway_send_reads(moment, reads.spans, reads.count);
+}
+
+void read_set_end(void) { memset(&reads, 0, sizeof reads); }

@@ -1,0 +1,99 @@
+"""Passes the notifications of commits on to the other servers. Nothing is stored.
+
+Each origin numbers them for each recipient, and repeats them until that has them. If one is missing, or a server has
+ended that may have had more, the recipient's listeners lose their connections, as in a crash of PostgreSQL.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from ourodb.base import limits
+from ourodb.replication.kv.gateway.servers.calls import Call
+from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
+from ourodb.replication.kv.messages.protocol import OK
+
+
+class Queue:
+    """Numbered messages. It drops the oldest beyond its bound."""
+
+    def __init__(self) -> None:
+        self.messages: deque[tuple[int, list[bytes]]] = deque()
+        self._last = self._bytes = 0
+
+    def add(self, cells: list[bytes]) -> None:
+        self._last += 1
+        self.messages.append((self._last, cells))
+        self._bytes += _size(cells)
+        while self._bytes > limits.NOTIFICATIONS_BYTES_MAX and len(self.messages) > 1:
+            self.take()
+
+    def take(self) -> tuple[int, list[bytes]]:
+        message = self.messages.popleft()
+        self._bytes -= _size(message[1])
+        return message
+
+
+def _size(cells: list[bytes]) -> int:
+    return sum(map(len, cells)) + 64 * (1 + len(cells))
+
+
+class Notifications:
+    """Those that one gateway sends and gets. A message without cells stands for a loss."""
+
+    def __init__(self, others: OtherSeats, seat: int) -> None:
+        self._others = others
+        self._seat = seat
+        self._outgoing: dict[int, Queue] = {}
+        self._heard: dict[int, int] = {}
+        """The last number of each seat that has served."""
+        self._incoming = Queue()
+        self._delivered = 0
+        self._call: Call | None = None
+
+    def send(self, cells: list[bytes]) -> None:
+        for other in self._others.serving():
+            if other.seat != self._seat:
+                self._outgoing.setdefault(other.seat, Queue()).add(cells)
+
+    def listen(self, call: Call) -> None:
+        self._call = call
+
+    def go_on(self) -> None:
+        """Act on the latest postings."""
+        for seat in [seat for seat in self._heard if seat not in self._others.all]:
+            del self._heard[seat]
+            self._outgoing.pop(seat, None)
+            self._incoming.add([])
+        for other in self._others.serving():
+            self._take(other)
+        if self._call is not None and self._incoming.messages:
+            call, self._call, self._delivered = self._call, None, self._delivered + 1
+            first = self._incoming.messages[0][0]
+            call.tell(OK, 0, self._incoming.take()[1] if first == self._delivered else [], 0)
+            self._delivered = self._delivered if first == self._delivered else first - 1
+
+    def _take(self, other: Other) -> None:
+        heard = self._heard.get(other.seat, 0)
+        for number, cells in other.posting.notifications:
+            if number > heard + 1:
+                self._incoming.add([])
+            if number > heard:
+                self._incoming.add(cells)
+                heard = number
+        self._heard[other.seat] = heard
+        sent = self._outgoing.get(other.seat)
+        while sent is not None and sent.messages and sent.messages[0][0] <= other.posting.notified:
+            sent.take()
+
+    def heard_of(self, other: Other) -> int:
+        return self._heard.get(other.seat, 0)
+
+    def due_for(self, other: Other) -> list[tuple[int, list[bytes]]]:
+        due, room = [], limits.POSTED_NOTIFICATIONS_BYTES_MAX
+        for message in self._outgoing[other.seat].messages if other.seat in self._outgoing else ():
+            due.append(message)
+            room -= _size(message[1])
+            if room <= 0:
+                break
+        return due

@@ -1,0 +1,100 @@
+"""Servers that end, pause and join. If this fails, one machine's fault closes another's sessions, or leaves its locks."""
+
+from __future__ import annotations
+
+import json
+
+import psycopg2
+import pytest
+from tests.backup.commands import ouro_here
+from tests.postgres.rings import postgres_ring
+from tests.postgres.servers.sessions import Servers, ended, schema_of, waiting
+from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
+
+from ourodb.testing.process import until
+
+TABLES = "CREATE TABLE t (id serial PRIMARY KEY, n int); INSERT INTO t (n) VALUES (0); CREATE TABLE u (n int)"
+
+
+def retried(session, statement):
+    """A range may have lost its leader."""
+    return until(
+        lambda: (got := outcome(session, statement)) != "40001" and [got], lambda: statement, PATIENCE_S
+    )[0]
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+def test_a_servers_end_frees_its_locks_and_closes_only_listeners_elsewhere(servers, all_serving, fault):
+    run(servers.a, TABLES)
+    listener = servers.on(2)
+    run(listener, "LISTEN jobs")
+    run(servers.b, "BEGIN; UPDATE t SET n = 1; DROP TABLE u; SELECT pg_advisory_lock(1)")
+    waits = waiting(servers.a, "SELECT count(*) FROM u"), waiting(servers.c, "SELECT pg_advisory_lock(1)")
+    getattr(all_serving.nodes[1], fault)()
+    assert ended(*waits) == [[(0,)], [("",)]]
+    assert retried(servers.c, "UPDATE t SET n = n + 2 RETURNING n") == [(2,)]
+    retried(servers.a, "ALTER TABLE t ADD x int DEFAULT 5")
+    with pytest.raises(psycopg2.OperationalError):
+        run(listener, "SELECT pg_sleep(60)")
+    all_serving.make_whole()
+    with pytest.raises(psycopg2.Error):
+        run(servers.b, "COMMIT")
+    assert run(servers.on(1), "SELECT n, x FROM t") == [(2, 5)]
+
+
+def test_a_new_server_has_the_locks_and_the_ddl_of_the_others(servers, all_serving, postgres_programs):
+    run(servers.a, TABLES)
+    all_serving.nodes[2].stop()
+    run(servers.a, "BEGIN; ALTER TABLE u ADD x int; SELECT pg_advisory_xact_lock(1)")
+    all_serving.nodes[2].launch()
+    all_serving.nodes[2].wait_until_ready()
+    count = 0
+    while len(all_serving.nodes[0].status("/servers")["serving"]) < 3:
+        count += 1
+        retried(servers.b, f"CREATE TABLE made_{count} AS SELECT {count} AS n")
+    joiner = servers.on(2)
+    assert run(joiner, f"SELECT n, pg_try_advisory_lock(1) FROM made_{count}") == [(count, False)]
+    read = waiting(joiner, "SELECT x FROM u")
+    committed = outcome(servers.a, "COMMIT")
+    assert ended(read) == [[] if committed == -1 else "42703"]
+    assert schema_of(postgres_programs, servers.urls[2]) == schema_of(postgres_programs, servers.urls[0])
+
+
+def test_a_stand_in_that_is_ended_takes_its_server_along(servers, all_serving):
+    run(servers.a, TABLES)
+    run(servers.a, "BEGIN; LOCK u")
+    holders = "pg_locks WHERE relation = 'u'::regclass AND granted"
+    writer = waiting(servers.b, "INSERT INTO u VALUES (1)")
+    with pytest.raises(psycopg2.Error):
+        run(servers.on(1), f"SELECT pg_terminate_backend(pid) FROM {holders}; SELECT pg_sleep(60)")
+    assert isinstance(writer.exception(PATIENCE_S), psycopg2.Error)
+    assert run(servers.a, "SELECT count(*) FROM u") == [(0,)]
+
+
+def test_an_operator_goes_from_one_server_to_all_and_back(postgres_programs, connect):
+    def ouro(*words):
+        done = ouro_here(*words, "--data", str(ring.nodes[0].data))
+        return done.returncode, done.stdout or done.stderr
+
+    def insert(session):
+        return run(session, "INSERT INTO t (n) VALUES (1) RETURNING id")[0][0]
+
+    with postgres_ring(nodes=3) as ring:
+        ring.psql(TABLES)
+        until(lambda: len(ring.nodes[0].status()["postgres"]["candidates"]) == 3)
+        assert "One node is to serve PostgreSQL" in ouro("servers")[1]
+        assert json.loads(ouro("servers", "ALL", "--json")[1])["serving"] == [1, 2, 3]
+        until(lambda: ouro("status")[1].count(f":{ring.postgres_port}") >= 6)
+        assert "load_balance_hosts=random" in ring.nodes[0].status()["postgres"]["url"]
+        code, said = ouro("handover")
+        assert (code != 0, "nothing to hand over" in said) == (True, True)
+        servers = Servers([ring.postgres_url(node=node) for node in range(3)], connect)
+        ids = [insert(session) for session in servers.all]
+        run(servers.c, "CREATE INDEX ON t (n)")
+        assert len(json.loads(ouro("servers", "one", "--json")[1])["serving"]) == 1
+        last = connect(ring.postgres_url())
+        ids.append(insert(last))
+        assert ids == sorted(set(ids))
+        assert run(
+            last, "SELECT count(*), (SELECT count(*) FROM pg_indexes WHERE tablename = 't') FROM t"
+        ) == [(5, 2)]
