@@ -142,10 +142,15 @@ class Counters:
             return None
         origin = table, replica.range.since, greatest_timestamp(record)
         if counter is None or counter.origin != origin:
+            if counter is None and len(self._counters) >= limits.COUNTERS_MAX:
+                self._forget_one()
             counter = self._counters[position] = Counter(origin, state)
-            if len(self._counters) > limits.COUNTERS_MAX:
-                del self._counters[next(iter(self._counters))]
         return counter
+
+    def _forget_one(self) -> None:
+        """Not one whose ceiling is under way: its steps would store ceiling after ceiling, and get no number."""
+        idle = (position for position, counter in self._counters.items() if counter.waiting is None)
+        self._counters.pop(next(idle, b""), None)
 
     def _fetched(self, step: LeaderStep, value: object) -> None:
         if isinstance(value, Exception):
