@@ -8,9 +8,10 @@ import pytest
 from tests.harness.variants import sampled
 
 from ourodb.sim.__main__ import judged, main, told
+from ourodb.sim.checkers.servers import Numbers, ServerLog, check_catalog_log, check_numbers
 from ourodb.sim.checkers.transcripts import Hold, Look, Transcript, check_transcripts
 from ourodb.sim.history import Outcome
-from ourodb.sim.profiles import drawn
+from ourodb.sim.profiles import SEATED, drawn
 from ourodb.sim.run import Plan
 from ourodb.sim.workloads.open_transactions import workload
 from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS
@@ -49,13 +50,47 @@ def test_only_compatible_locks_may_overlap(modes: tuple[int, int], conflict: boo
     assert bool(check_transcripts(holders)) == conflict
 
 
+@pytest.mark.parametrize(("all_serve", "is_wrong"), [(False, False), (True, True)])
+def test_a_read_misses_a_later_seats_commit_only_if_that_has_succeeded_its_own(
+    all_serve: bool, is_wrong: bool
+) -> None:
+    writer = Transcript(1, 2, [], [], {KEY: b"v"}, DONE, 10, 20, 100, all_serve)
+    reader = Transcript(2, 1, [Look({KEY: None}, 15, 31, 100)], all_serve=all_serve)
+    assert bool(check_transcripts([writer, reader])) == is_wrong
+
+
+@pytest.mark.parametrize(
+    ("moment", "head", "is_wrong"), [(99, 0, False), (100, 1, False), (99, 1, True), (100, 0, True)]
+)
+def test_a_head_is_the_last_entry_up_to_its_moment(moment: int, head: int, is_wrong: bool) -> None:
+    writer = Transcript(1, 1, outcome=DONE, at_us=100, entry=1)
+    assert bool(check_catalog_log(ServerLog([(moment, head)]), [writer])) == is_wrong
+
+
+@pytest.mark.parametrize(
+    ("other", "problem"),
+    [
+        (Numbers(8, 8, 30, 40), ""),
+        (Numbers(4, 4, 15, 40), ""),
+        (Numbers(7, 8, 15, 40), "given twice"),
+        (Numbers(4, 4, 30, 40), "a lower number"),
+    ],
+)
+def test_numbers_differ_and_rise(other: Numbers, problem: str) -> None:
+    found = check_numbers([Numbers(5, 7, 10, 20), other])
+    assert [problem in each for each in found] == ([True] if problem else [])
+
+
 @pytest.mark.slow
-def test_without_faults_nothing_is_aborted_and_a_run_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("name", SEATED)
+def test_without_faults_nothing_is_aborted_and_a_run_repeats(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     setting = workload.Setting(
         tuple(APPLICATIONS), skews=3, acts=("split",), cache_parts_max=32, nests_one_in=3
     )
     monkeypatch.setattr(workload, "draw_setting", lambda chance: setting)
-    plan = Plan(1, "open", consistency="global", seconds=1, quiet_seconds=0)
+    plan = Plan(1, name, consistency="global", seconds=1, quiet_seconds=0)
     verdict = judged(plan)
     assert verdict.problems == []
     own_doing = ("cancelled", "after the snapshot", "isn't cleared")
@@ -64,9 +99,10 @@ def test_without_faults_nothing_is_aborted_and_a_run_repeats(monkeypatch: pytest
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("name", SEATED)
 @pytest.mark.parametrize("seed", sampled(range(1, 5), gate=[1, 2]))
-def test_seeds(seed: int) -> None:
-    verdict = judged(drawn(seed, workloads=["open"]))
+def test_seeds(seed: int, name: str) -> None:
+    verdict = judged(drawn(seed, workloads=[name]))
     assert verdict.is_ok, "\n".join(told(verdict))
 
 

@@ -43,6 +43,16 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
 }
 """The knobs that only open transactions meet."""
 
+OF_SERVERS: Final[dict[str, tuple[int, ...]]] = {
+    "BULLETIN_BYTES_MAX": (16, 64),
+    "BULLETIN_SPANS_MAX": (1, 2),
+    "BULLETINS_BYTES_MAX": (300, 2_000),
+    "CATALOG_ENTRY_SECONDS": (2, 5),
+    "NUMBERS_RESERVED_MIN": (1, 2),
+    "COUNTERS_MAX": (1,),
+}
+"""And those that they meet only while all nodes serve."""
+
 KNOBS: Final[dict[str, tuple[int, ...]]] = {
     "CHUNK_ROWS_MAX": FEW,
     "CHUNK_KEYS_PER_PASS": (3, 8),
@@ -66,6 +76,7 @@ KNOBS: Final[dict[str, tuple[int, ...]]] = {
     "RAFT_WINDOW_BYTES_MAX": (64, 512),
     "CHAIN_RANGES_MAX": (1, 2),
     **OF_SEAT,
+    **OF_SERVERS,
 }
 """The values that a seed draws from, by the limit's name."""
 

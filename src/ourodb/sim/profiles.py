@@ -23,7 +23,7 @@ from ourodb.base import limits
 from ourodb.cql.schema.model import EVENTUAL, GLOBAL
 from ourodb.sim.chance import Chance
 from ourodb.sim.faults.kinds import FAULTS
-from ourodb.sim.knobs import KNOBS, LOCAL, OF_SEAT, draw_limits, format_limits
+from ourodb.sim.knobs import KNOBS, LOCAL, OF_SEAT, OF_SERVERS, draw_limits, format_limits
 from ourodb.sim.machine import HEAL_AFTER_S
 from ourodb.sim.run import LOCAL_QUORUM, QUORUM, Plan
 from ourodb.sim.workloads import WORKLOADS
@@ -75,7 +75,9 @@ LED: Final = (
     "snapshot",
 )
 """Workloads that set no timestamps, and so can run in a keyspace with leaders."""
-ONLY_LED: Final = ("transaction", "pairs", "pairs-at-one", "namesakes", "open")
+SEATED: Final = ("open", "open-all")
+"""Workloads whose clients ask gateways."""
+ONLY_LED: Final = ("transaction", "pairs", "pairs-at-one", "namesakes", *SEATED)
 """Workloads that need a keyspace with leaders."""
 BUNDLED: Final = ("set", "deletion", "monotonic", "pairs", "feed")
 """Workloads with statements that run in bundles. Only their clients are drawn with several threads."""
@@ -126,7 +128,7 @@ def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
         traits["consistency"] = GLOBAL if is_led or traits["workload"] in ONLY_LED else EVENTUAL
     if said.get("consistency", traits.get("consistency")) == GLOBAL:
         traits |= {"data_centers": 1, "heal_after_s": HEAL_AFTER_S, "sync_period_ms": None}
-        if traits["workload"] == "open":
+        if traits["workload"] in SEATED:
             # Its keyspace is the seat's, which has three replicas and no spans.
             traits |= {"factor": 3, "clients": traits["clients"] + 3}
         else:
@@ -148,8 +150,10 @@ def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
     if "threads" not in said and traits["workload"] in BUNDLED:
         traits["threads"] = profile.child("threads").choice(THREADS)
     among: Collection[str] = LOCAL if traits["data_centers"] > 1 or traits.get("round_trip_ms") else KNOBS
-    if traits["workload"] != "open":
+    if traits["workload"] not in SEATED:
         among = tuple(name for name in among if name not in OF_SEAT)
+    if traits["workload"] != "open-all":
+        among = tuple(name for name in among if name not in OF_SERVERS)
     needed = NEEDED_KNOBS.get(traits["workload"], ())
     traits.setdefault("small_limits", draw_limits(profile.child("limits"), among, needed))
     if traits["consistency"] == EVENTUAL and profile.child("outage").one_in(OUTAGE_ONE_IN):

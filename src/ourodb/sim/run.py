@@ -40,7 +40,7 @@ from ourodb.sim.trace import WORLD, Kind
 from ourodb.sim.workloads import WORKLOADS
 from ourodb.sim.workloads.backup import BackupWorkload
 from ourodb.sim.workloads.feed import FeedWorkload
-from ourodb.sim.workloads.open_transactions.workload import OpenWorkload
+from ourodb.sim.workloads.open_transactions.workload import OpenWorkload, among_many_servers
 from ourodb.sim.workloads.sides import SINGLE
 from ourodb.sim.workloads.stage import NeverDone, Reply, Script, Stage, Workload
 from ourodb.sim.world import FACTOR, World
@@ -80,6 +80,7 @@ IN_SIMULATOR: dict[str, Callable[[Stage, World], Workload]] = {
     "backup": BackupWorkload,
     "feed": FeedWorkload,
     "open": OpenWorkload,
+    "open-all": among_many_servers,
 }
 """The workloads that reach into the nodes, and so run only in the simulator."""
 

@@ -1,10 +1,11 @@
 """Checks open transactions by their transcripts, whatever their values mean.
 
-- A read as of a moment shows exactly the commits up to it, and none of a later seat.
+- A read as of a moment shows exactly the commits up to it, and none of a seat that has succeeded its own.
 - A new moment, a newest read and a lock show every commit that a client knew of before.
 - No read shows a value of a transaction that was refused.
 - Two transactions that commit never hold a key in conflicting modes at once, and commit in the order of their locks.
 - A commit that its client has left doesn't take effect later.
+- While all nodes serve, a server catches up with each value that a lock has brought.
 
 No two transactions write the same value. A commit without an answer has no known time, so any later read may show it.
 """
@@ -37,6 +38,7 @@ class Look:
         span: a scan says that these bounds have no other rows.
         is_lock: it shows a deletion by a move as an empty value.
         hold: the lock that it has kept.
+        caught_up_us: after a lock, the moment of its server; None with one server.
     """
 
     rows: Rows
@@ -46,6 +48,7 @@ class Look:
     span: tuple[bytes, bytes] | None = None
     is_lock: bool = False
     hold: Hold | None = None
+    caught_up_us: int | None = None
 
 
 class Hold(NamedTuple):
@@ -66,6 +69,8 @@ class Transcript:
         holds: those that no rollback has undone.
         committing_ns, ended_ns: when it sent its commit; when it heard the outcome, or lost its connection.
         at_us: the commit's time, if it was told one.
+        all_serve: other seats may stand beside its own.
+        entry, behind: the entry of the catalog's log that it adds, and the open seats that lack it in the end.
     """
 
     number: int
@@ -77,6 +82,13 @@ class Transcript:
     committing_ns: int = NEVER
     ended_ns: int = NEVER
     at_us: int = 0
+    all_serve: bool = False
+    entry: int = 0
+    behind: Sequence[int] = ()
+
+    def precedes(self, other: Transcript) -> bool:
+        """Whether its seat had ended before the other's began."""
+        return self.seat < other.seat and not (self.all_serve and other.all_serve)
 
     @property
     def has_sent_commit(self) -> bool:
@@ -117,7 +129,7 @@ class _Versions:
         where = f"{reader} between {look.asked_ns / 1e9:.6f} and {look.answered_ns / 1e9:.6f}"
         if look.moment:
             known = next((one for one in reversed(self._commits) if self._is_known(one, reader, look)), None)
-            if known is not None and (known.at_us > look.moment or known.seat > reader.seat):
+            if known is not None and (known.at_us > look.moment or reader.precedes(known)):
                 yield f"a moment is before the known {known}: {look.moment} for {where}"
         rows = look.rows
         if look.span is not None:
@@ -130,16 +142,18 @@ class _Versions:
         author = self._authors.get((key, value))
         if author is not None and author.outcome is Outcome.REFUSED:
             return f"a refused transaction has written: {author}"
+        if author is not None and look.caught_up_us is not None and look.caught_up_us < author.at_us:
+            return f"a server is behind its lock: {author}"
         writers = self._writers.get(key, [])
         commits = [one for one in writers if one.outcome is Outcome.DONE]
         if look.moment:
-            due = [one for one in commits if one.at_us <= look.moment and one.seat <= reader.seat]
+            due = [one for one in commits if one.at_us <= look.moment and not reader.precedes(one)]
         else:
             due = [one for one in commits if self._is_known(one, reader, look)]
         last = due[-1] if due else None
         allowed = [None if last is None else last.writes[key]]
         for one in writers:
-            if one.committing_ns > look.answered_ns or (last is not None and one.seat < last.seat):
+            if one.committing_ns > look.answered_ns or (last is not None and one.precedes(last)):
                 continue
             if one.outcome is Outcome.UNKNOWN:
                 if self._is_late(one, reader, look, key, value):
@@ -155,7 +169,8 @@ class _Versions:
     def _is_known(self, writer: Transcript, reader: Transcript, look: Look) -> bool:
         if look.hold is not None and (reader.outcome is not Outcome.DONE or look.hold not in reader.holds):
             # Only the commit proves that neither the seat nor the leader was deposed.
-            return writer.seat <= reader.seat and writer.ended_ns < look.asked_ns
+            is_heard = writer.seat == reader.seat or writer.precedes(reader)
+            return is_heard and writer.ended_ns < look.asked_ns
         return self._known_ns[writer] < look.asked_ns
 
     def _is_late(
@@ -164,7 +179,7 @@ class _Versions:
         """Whether a read after a writer's end shows a value that this writer has replaced."""
         return (
             writer in self._known_ns
-            and (writer.seat, writer.ended_ns) < (reader.seat, look.asked_ns)
+            and (writer.precedes(reader) or (writer.seat == reader.seat and writer.ended_ns < look.asked_ns))
             and any(hold.key == key and hold.value == value for hold in writer.holds if hold.value)
         )
 

@@ -20,11 +20,12 @@ from ourodb.replication.kv.messages.protocol import (
 )
 from ourodb.sim.checkers.constraints import Table, check_bank, check_orphans, check_unique
 from ourodb.sim.checkers.serializability import KIND, check_transactions, check_whole
+from ourodb.sim.checkers.servers import Numbers, check_numbers
 from ourodb.sim.history import History, Operation
 from ourodb.sim.tasks import Script
 from ourodb.sim.workloads.open_transactions.backend import LOADED, Backend, Columns, Failed, key_of
 
-ACCOUNTS, LISTS, USERS, NAMES, ENTRIES, PARENTS, CHILDREN, CATALOG = range(1, 9)
+ACCOUNTS, LISTS, USERS, NAMES, ENTRIES, PARENTS, CHILDREN, CATALOG, SEQUENCES = range(1, 10)
 """The spaces."""
 ROWS: Final = range(4)
 SOME_PARENTS: Final = ((0,), (1,), (0, 1))
@@ -297,6 +298,34 @@ class Rebuilds:
 
     def problems(self, history: History) -> list[str]:
         return self._problems
+
+
+class Sequences:
+    """Sequences, which count only while all nodes serve. A client may give the rest of its numbers back."""
+
+    def __init__(self) -> None:
+        self.borders = [key_of(SEQUENCES), key_of(SEQUENCES, 2)]
+        self.transactions: list[Transaction] = [self.take_numbers]
+        self._counts: dict[bytes, list[Numbers]] = {key_of(SEQUENCES, 1): [], key_of(SEQUENCES, 3): []}
+
+    def create_sequences(self, backend: Backend, operation: Operation) -> Script[None]:
+        for key in self._counts:
+            yield from backend.create_sequence(key)
+
+    def take_numbers(self, backend: Backend, operation: Operation) -> Script[None]:
+        if not backend.connection.all_serve:
+            return
+        random, loop = backend.random, backend.connection.world.loop
+        key, asked_ns = random.choice(list(self._counts)), loop.now_ns
+        first, count, ticket = yield from backend.count(key, random.choice((1, 1, 4, 40)))
+        last = first + random.below(count)
+        self._counts[key].append(Numbers(first, last, asked_ns, loop.now_ns))
+        yield backend.think()
+        if random.one_in(2):
+            yield from backend.count(key, 0, ticket, last)
+
+    def problems(self, history: History) -> list[str]:
+        return [problem for counts in self._counts.values() for problem in check_numbers(counts)]
 
 
 APPLICATIONS: Final[dict[str, Callable[[], Application]]] = {

@@ -11,10 +11,12 @@ from typing import Final
 from ourodb.replication.kv.messages import protocol
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.constraints import Table
+from ourodb.sim.checkers.servers import pieces_of
 from ourodb.sim.checkers.transcripts import Hold, Look, Rows, Transcript
 from ourodb.sim.history import Outcome
 from ourodb.sim.tasks import MS, Promise, Script
 from ourodb.sim.workloads.open_transactions.cache import AFTER_ALL, Cache, Span, span_of
+from ourodb.sim.workloads.open_transactions.peer_server import PeerServer, number_in
 from ourodb.sim.workloads.open_transactions.servers import CLOSED, TIMED_OUT, Answer, Connection
 
 DATABASE: Final = 5
@@ -51,6 +53,18 @@ def columns_of(value: bytes | None) -> Columns | None:
     return tuple(map(int, value.split()[1:])) if value else None
 
 
+def _accepted(answer: Answer) -> Answer:
+    if answer.status != protocol.OK:
+        assert answer.status in FAILURES, f"an error that no fault explains: {answer}"
+        raise Failed(": ".join([FAILURES[answer.status], *[cell.decode() for cell in answer.cells if cell]]))
+    return answer
+
+
+def _await_entry(server: PeerServer, number: int) -> Script[None]:
+    if not (yield from server.await_entry(number)):
+        raise Failed(FAILURES[CLOSED])
+
+
 class Backend:
     """One transaction on a connection. Its scripts raise ``Failed``."""
 
@@ -58,7 +72,11 @@ class Backend:
         self.connection = connection
         self.cache = cache
         self.random = random
-        self.transcript = Transcript(number, connection.seat)
+        self.transcript = Transcript(number, connection.seat, all_serve=connection.all_serve)
+        self.servers: Mapping[int, PeerServer] = {}
+        """By their seats, those that have run while all nodes served."""
+        self.adds_entry = False
+        """Its commit changes the catalog, even without a fate."""
         self.stalls = False
         """Its pauses may outlast an election."""
         self.leaves = False
@@ -71,6 +89,10 @@ class Backend:
         self._confirmed_until_ns = 0
         self._loaded: set[bytes] = set()
 
+    @property
+    def _server(self) -> PeerServer | None:
+        return self.servers.get(self.connection.seat)
+
     def think(self) -> Promise[None]:
         """Pause between two statements."""
         most_ms = 2_000 if self.stalls and self.random.one_in(2) else self.random.choice((1, 1, 5, 20))
@@ -82,20 +104,73 @@ class Backend:
             yield self.think()
 
     def _ask(self, verb: int, cells: Sequence[bytes | None] = (), **fields: int) -> Script[Answer]:
-        answer: Answer = yield self.connection.ask(verb, cells, **fields)
-        if answer.status != protocol.OK:
-            assert answer.status in FAILURES, f"an error that no fault explains: {answer}"
-            raise Failed(
-                ": ".join([FAILURES[answer.status], *[cell.decode() for cell in answer.cells if cell]])
-            )
-        return answer
+        return _accepted((yield self.connection.ask(verb, cells, **fields)))
+
+    # Among many servers
+
+    def log_in(self) -> Script[None]:
+        server = self._server
+        if server is not None and not (yield from server.wait_until(lambda: server.is_open)):
+            raise Failed(FAILURES[CLOSED])
+
+    def _catch_up(self, server: PeerServer, least_us: int) -> Script[None]:
+        if least_us > server.applied_us:
+            _accepted((yield from server.ask_for_bulletins(self.connection, least_us)))
+        yield from _await_entry(server, server.head)
+
+    def _fix_among_servers(self, server: PeerServer) -> Script[None]:
+        if self._loop.now_ns < self._confirmed_until_ns:
+            yield from self._catch_up(server, server.last_commit_us)
+        else:
+            self._moment_ns = self._loop.now_ns
+            _accepted((yield from server.ask_for_bulletins(self.connection, protocol.NEW)))
+        self._moment = server.applied_us
+        yield from _await_entry(server, server.head)
+
+    def _begin_entry(self, server: PeerServer) -> Script[Rows]:
+        """Lock the catalog's head, and return the writes of the next entry."""
+        answer = yield from self._lock(protocol.UPDATE, [protocol.HEAD_KEY])
+        self.transcript.entry = 1 + number_in(answer.cells[0])
+        yield from _await_entry(server, self.transcript.entry - 1)
+        head = self.transcript.entry.to_bytes(8, "big")
+        writes: Rows = {protocol.HEAD_KEY: head}
+        for place, piece in enumerate(pieces_of(self.transcript.number), 1):
+            writes[protocol.ENTRIES + head + place.to_bytes(4, "big")] = piece
+        return writes
+
+    def _end_entry(self, server: PeerServer) -> Script[None]:
+        """Commit locally, and wait for the other servers."""
+        entry = self.transcript.entry
+        server.adopted = max(server.adopted, entry)
+        if (yield self.connection.ask(protocol.ROUND, (), moment=entry)).status == protocol.OK:
+            self.transcript.behind = [
+                seat
+                for seat, other in self.servers.items()
+                if other.is_open and other.adopted < entry and self.connection.seat_stands(seat)
+            ]
+
+    def create_sequence(self, key: bytes) -> Script[None]:
+        """Its key stays out of the transcript, since its leader writes it too."""
+        if not (yield from self._lock(protocol.UPDATE, [key], protocol.IF_ABSENT)).cells[0]:
+            yield from self._ask(protocol.COMMIT, [key, struct.pack(">q?", 1, False)])
+
+    def count(self, key: bytes, wanted: int, ticket: int = 0, kept: int = 0) -> Script[tuple[int, int, int]]:
+        """Return the first number, how many there are, and the ticket."""
+        counting = protocol.COUNTING.pack(1, 1, 1 << 62, False, wanted, ticket, kept)
+        (counted,) = (yield from self._ask(protocol.COUNT, [key, counting])).cells
+        first, count, _, ticket = protocol.COUNTED.unpack(counted or b"")
+        return first, count, ticket
 
     # Reading
 
     def take_moment(self) -> Script[None]:
         """Without this, the first read takes the moment."""
         self._moment_ns = self._loop.now_ns
-        self._moment = (yield from self._ask(protocol.MOMENT)).moment
+        if self._server is None:
+            self._moment = (yield from self._ask(protocol.MOMENT)).moment
+        else:
+            self._confirmed_until_ns = 0
+            yield from self._fix_moment()
         self._note({})
 
     def nest(self) -> Script[None]:
@@ -105,10 +180,13 @@ class Backend:
         yield self.think()
 
     def _heard_us(self) -> int:
-        return self.connection.heard_us.get(self.connection.seat, 0)
+        server = self._server
+        return self.connection.heard_us.get(self.connection.seat, 0) if server is None else server.applied_us
 
     def _fix_moment(self) -> Script[None]:
-        if self._loop.now_ns < self._confirmed_until_ns:
+        if self._server is not None:
+            yield from self._fix_among_servers(self._server)
+        elif self._loop.now_ns < self._confirmed_until_ns:
             self._moment = self._heard_us()
         else:
             yield from self._read(protocol.MOMENT, ())
@@ -123,6 +201,8 @@ class Backend:
         return self.cache.read(spans, self._moment)
 
     def _read(self, verb: int, cells: Sequence[bytes], **fields: int) -> Script[Answer]:
+        if self._moment == protocol.NEW and self._server is not None:
+            yield from self._fix_moment()
         moment = self._moment
         if moment == protocol.NEW:
             self._moment_ns = self._loop.now_ns
@@ -216,16 +296,25 @@ class Backend:
         """Wait for ever, so that a lock which stays stops the run; but cancel a wait that may be in a circle."""
         transcript, asked_ns = self.transcript, self._loop.now_ns
         patience_ms = self.random.choice((1, 20, 200, 700)) if may_deadlock else 0
-        fields = {"mode": mode, "flags": flags, "count": self._savepoint, "moment": transcript.number}
-        answer = yield from self._ask(protocol.LOCK, keys, patience_ms=patience_ms, **fields)
+        answer = yield from self._lock(mode, keys, flags, patience_ms)
         rows = dict(zip(keys, answer.cells, strict=True))
         for key, value in rows.items():
             look = Look({key: value}, asked_ns, self._loop.now_ns, is_lock=True)
+            look.caught_up_us = None if self._server is None else self._server.applied_us
             transcript.looks.append(look)
             if not flags & (protocol.IF_ABSENT if value else protocol.IF_PRESENT):
                 look.hold = Hold(key, mode, self._savepoint, self._loop.now_ns, value)
                 transcript.holds.append(look.hold)
         return list(map(columns_of, answer.cells))
+
+    def _lock(self, mode: int, keys: Sequence[bytes], flags: int = 0, patience_ms: int = 0) -> Script[Answer]:
+        fields = {"mode": mode, "flags": flags, "count": self._savepoint, "moment": self.transcript.number}
+        answer = yield from self._ask(protocol.LOCK, keys, patience_ms=patience_ms, **fields)
+        if self._server is not None:
+            # An earlier holder may have committed elsewhere, without a write here.
+            self._confirmed_until_ns = 0
+            yield from self._catch_up(self._server, answer.moment)
+        return answer
 
     def savepoint(self) -> int:
         self._savepoint += 1
@@ -254,8 +343,10 @@ class Backend:
         )
 
     def commit(self, *fates: tuple[bytes, bytes]) -> Script[None]:
-        transcript = self.transcript
-        cells = list(chain[bytes | None](*fates, *sorted(transcript.writes.items())))
+        transcript, server, writes = self.transcript, self._server, self.transcript.writes
+        if server is not None and (fates or (writes and self.adds_entry)):
+            writes = writes | (yield from self._begin_entry(server))
+        cells = list(chain[bytes | None](*fates, *sorted(writes.items())))
         patience_ms = 1 if self.leaves else 0
         bulletin = self.cache.begin_commit(transcript.writes, [space for space, _ in fates])
         yield from self._lag()
@@ -266,6 +357,8 @@ class Backend:
             if failure.args[0] in ("closed", "cancelled"):
                 transcript.outcome = Outcome.UNKNOWN
                 self.connection.close()
+                if server is not None:
+                    server.crash()
             else:
                 self.cache.end_commit(bulletin, 0)
             raise
@@ -274,3 +367,7 @@ class Backend:
         transcript.outcome, transcript.at_us = Outcome.DONE, answer.moment if transcript.writes else 0
         yield from self._lag()
         self.cache.end_commit(bulletin, answer.moment)
+        if server is not None and writes:
+            server.last_commit_us = max(server.last_commit_us, answer.moment)
+            if transcript.entry:
+                yield from self._end_entry(server)

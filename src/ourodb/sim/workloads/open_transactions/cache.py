@@ -127,6 +127,14 @@ class Cache:
         part.is_known, part.value, part.since_us = False, None, max(part.since_us, at_us)
         return was_earlier
 
+    def forget(self, cells: Sequence[bytes | None], at_us: int) -> None:
+        """Apply the bulletin of another server's commit, as the gateway has sent it."""
+        for first, end in zip(cells[::2], cells[1::2], strict=True):
+            assert first is not None
+            for part in self._cut(span_of(first) if end is None else (first, end)):
+                self._forget(part, at_us)
+        self._make_room()
+
     # The map
 
     def _parts_in(self, span: Span) -> list[Part]:

@@ -8,7 +8,14 @@ from functools import partial
 from typing import Final
 
 from ourodb.cluster.gossip.features import NEWEST
-from ourodb.cluster.metadata.commands import AllKnow, LeadRange, SplitRange, TakeSeat
+from ourodb.cluster.metadata.commands import (
+    AllKnow,
+    ChooseServers,
+    LeadRange,
+    LeaveSeat,
+    SplitRange,
+    TakeSeat,
+)
 from ourodb.cluster.raft.messages import TimeoutNow
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
@@ -73,6 +80,18 @@ class Operator:
     def upgrade(self, machine: Machine, node: Member) -> None:
         node.metadata.submit_member(AllKnow(NEWEST), _ignore)
 
+    def let_all_serve(self, machine: Machine, node: Member) -> None:
+        node.metadata.submit_member(ChooseServers(True), _ignore)
+
+    def switch(self, machine: Machine, node: Member) -> None:
+        """Have one node serve for a while."""
+        node.metadata.submit_member(ChooseServers(False), _ignore)
+        self._world.spawn(self._switch_back())
+
+    def _switch_back(self) -> Script[None]:
+        yield self._world.sleep(self._chance.between(0, 1_000) / 1000)
+        yield from self.act("let_all_serve", 0)
+
     def race_clocks(self) -> Script[None]:
         """Set one clock after another ahead of all, so that a leader often has a time that the gateway hasn't heard."""
         for _ in range(LEAPS):
@@ -87,11 +106,16 @@ class Operator:
     def resign(self, machine: Machine, node: Member) -> None:
         """As when PostgreSQL crashes."""
         for process in self._servers.seated:
-            process.soon(process.machine.program.member.seat.resign)
+            if not node.view.all_serve or process.machine is machine:
+                process.soon(process.machine.program.member.seat.resign)
 
     def usurp(self, machine: Machine, node: Member) -> None:
         """As when a node wrongly takes the seat's node for dead."""
-        command = TakeSeat(node.peers.me, node.view.seat.number, CLAIM, node.ports.clock.wall_us())
+        command: TakeSeat | LeaveSeat
+        if node.view.seats:
+            command = LeaveSeat(min(node.view.seats))
+        else:
+            command = TakeSeat(node.peers.me, node.view.seat.number, CLAIM, node.ports.clock.wall_us())
         node.metadata.submit_member(command, _ignore, spreads=False)
 
     def isolate(self, machine: Machine, node: Member) -> None:

@@ -100,6 +100,7 @@ class Connection:
         self.world = world
         self.heard_us = heard_us
         self.seat = gateway.seat
+        self.all_serve = gateway.servers is not None
         self.is_closed = False
         self._process = process
         self._gateway = gateway
@@ -111,6 +112,10 @@ class Connection:
         self.tell(protocol.HELLO, moment=self.seat)
         process.add_client(self)
         self.is_closed = not process.is_alive
+
+    def seat_stands(self, seat: int) -> bool:
+        """For all that this connection's node knows."""
+        return self._process.is_alive and self._process.machine.program.member.view.seat_stands(seat)
 
     def another(self) -> Connection:
         return Connection(self.world, self._process, self._gateway, self.heard_us)

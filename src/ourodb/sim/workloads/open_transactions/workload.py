@@ -6,19 +6,21 @@ intent, record, or row of a dropped or abandoned space may stay.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
 from ourodb.base.ports import MICROS
 from ourodb.replication.kv.messages.protocol import SPACE_BYTES, UPDATE
 from ourodb.sim.chance import Chance
+from ourodb.sim.checkers.servers import ServerLog, check_catalog_log
 from ourodb.sim.checkers.transcripts import Transcript, check_transcripts
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.tasks import Task, gather
-from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS, CATALOG, Transaction
+from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS, CATALOG, Sequences, Transaction
 from ourodb.sim.workloads.open_transactions.backend import LOADED, Backend, Failed, key_of
 from ourodb.sim.workloads.open_transactions.cache import Cache
 from ourodb.sim.workloads.open_transactions.operator import ACTS, Operator
+from ourodb.sim.workloads.open_transactions.peer_server import PeerServer
 from ourodb.sim.workloads.open_transactions.servers import Connection, Servers
 from ourodb.sim.workloads.stage import TRIES_MAX, NeverDone, Script, Stage
 from ourodb.sim.world import World
@@ -47,6 +49,8 @@ class Setting:
         nests_one_in: so rarely a transaction runs inside a statement that has had its seat confirmed.
         neighbours_one_in: so rarely the misses of a transaction bring their neighbours.
         held_ms: the nodes hold the upgrade until so long after the clients begin; 0: they don't.
+        all_serve: each node has a seat.
+        entries_one_in, counts: then so rarely a commit also changes the catalog, and the clients use sequences.
     """
 
     applications: tuple[str, ...]
@@ -63,6 +67,9 @@ class Setting:
     nests_one_in: int = 0
     neighbours_one_in: int = 0
     held_ms: int = 0
+    all_serve: bool = False
+    entries_one_in: int = 0
+    counts: bool = False
 
 
 def draw_setting(chance: Chance) -> Setting:
@@ -83,6 +90,23 @@ def draw_setting(chance: Chance) -> Setting:
     )
 
 
+def draw_setting_for_all(chance: Chance) -> Setting:
+    setting = draw_setting(chance)
+    return replace(
+        setting,
+        acts=setting.acts + ("switch",) * chance.one_in(6),
+        held_ms=0,
+        all_serve=True,
+        entries_one_in=chance.choice((0, 3, 10)),
+        counts=chance.one_in(2),
+    )
+
+
+def among_many_servers(stage: Stage, world: World) -> OpenWorkload:
+    """The workload ``open-all``."""
+    return OpenWorkload(stage, world, draw_setting_for_all(world.chance.child("setting")))
+
+
 class OpenWorkload:
     """Open transactions."""
 
@@ -93,10 +117,16 @@ class OpenWorkload:
         self._world = world
         self._setting = setting or draw_setting(world.chance.child("setting"))
         self._applications = [APPLICATIONS[name]() for name in self._setting.applications]
+        self._sequences = Sequences()
+        if self._setting.counts:
+            self._applications.append(self._sequences)
         self._borders = [key for each in self._applications for key in each.borders]
         self._servers = Servers(world)
         self._operator = Operator(world, self._servers, self._borders)
         self._caches: dict[int, Cache] = {}
+        self._peer_servers: dict[int, PeerServer] = {}
+        self._server_log = ServerLog()
+        self._is_finished = False
         self._transcripts: list[Transcript] = []
         self._problems: list[str] = []
         for machine in world.machines:
@@ -106,7 +136,11 @@ class OpenWorkload:
         setting = self._setting
         self._world.tell("world", str(setting))
         self._servers.watch()
+        if setting.all_serve:
+            yield from self._let_all_serve()
         yield from self._insist(self.lock_all)
+        if setting.counts:
+            yield from self._insist(self._sequences.create_sequences)
         for act in ("split",) * setting.splits + ("usurp", "lead") + ("skew",) * setting.skews:
             yield from self._operator.act(act, 100 + 3 * self._world.round_trip_ms)
         yield self._world.sleep(1)
@@ -116,6 +150,28 @@ class OpenWorkload:
             self._world.spawn(self._operator.race_clocks())
         if setting.held_ms:
             self._world.spawn(self._finish_upgrade())
+
+    def _let_all_serve(self) -> Script[None]:
+        self._world.spawn(self._start_servers())
+        while not any(machine.program.member.view.all_serve for machine in self._world.ready):
+            yield from self._operator.act("let_all_serve", 200)
+
+    def _start_servers(self) -> Script[None]:
+        """A server runs whether or not it has clients."""
+        while not self._is_finished:
+            for process in self._servers.seated:
+                gateway = self._servers.gateways[process]
+                if gateway.servers is not None and gateway.seat not in self._peer_servers:
+                    self._start_server(self._servers.connect(process))
+            yield self._world.sleep(0.1)
+        for server in self._peer_servers.values():
+            server.idles = False
+
+    def _start_server(self, launcher: Connection) -> None:
+        seat = launcher.seat
+        chance = self._world.chance.child(f"server {seat}")
+        self._peer_servers[seat] = PeerServer(launcher, self._cache_of(seat), self._server_log, chance)
+        self._world.spawn(self._peer_servers[seat].run())
 
     def _finish_upgrade(self) -> Script[None]:
         yield self._world.sleep(self._setting.held_ms / 1000)
@@ -166,10 +222,16 @@ class OpenWorkload:
         backend.leaves = not stage.is_over and stage.random.one_in(self._setting.leaves_one_in)
         backend.stalls = not stage.is_over and stage.random.one_in(self._setting.stalls_one_in)
         backend.reads_neighbours = stage.random.one_in(self._setting.neighbours_one_in)
+        if connection.all_serve:
+            if connection.seat not in self._peer_servers:
+                self._start_server(connection.another())
+            backend.servers = self._peer_servers
+            backend.adds_entry = stage.random.one_in(self._setting.entries_one_in)
         transcript = backend.transcript
         self._transcripts.append(transcript)
         operation = stage.history.invoke(number, transaction.__name__, transcript.number)
         try:
+            yield from backend.log_in()
             if stage.random.one_in(self._setting.nests_one_in):
                 yield from backend.nest()
             yield from transaction(backend, operation)
@@ -214,6 +276,7 @@ class OpenWorkload:
                 yield from self._insist(application.transactions[-1])
         yield from self._world.poll(lambda: not self._leftovers(), TIDY_SECONDS_MAX, 0.25)
         self._problems += self._leftovers()
+        self._is_finished = True
 
     def take_moment(self, backend: Backend, operation: Operation) -> Script[None]:
         yield from backend.take_moment()
@@ -240,4 +303,5 @@ class OpenWorkload:
 
     def problems(self) -> list[str]:
         found = [problem for each in self._applications for problem in each.problems(self._stage.history)[:3]]
+        found += check_catalog_log(self._server_log, self._transcripts)
         return found + check_transcripts(self._transcripts) + self._problems

@@ -1,0 +1,104 @@
+"""A twin of one PostgreSQL server among many: what its backends share, its launcher, and its applier."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Final
+
+from ourodb.replication.kv.messages import protocol
+from ourodb.sim.chance import Chance
+from ourodb.sim.checkers.servers import Adoption, ServerLog
+from ourodb.sim.tasks import Script
+from ourodb.sim.workloads.open_transactions.cache import Cache
+from ourodb.sim.workloads.open_transactions.servers import TIMED_OUT, Answer, Connection
+
+START_MS: Final = (0, 0, 20, 500)
+"""How long a server takes before it copies the catalog, and again before it starts its workers."""
+IDLE_TICK_MS: Final = 1_000
+LOOK_MS_MAX: Final = 100
+
+
+def number_in(cell: bytes | None) -> int:
+    return int.from_bytes(cell or b"", "big")
+
+
+class PeerServer:
+    """The server of one seat, while all nodes serve.
+
+    Attributes:
+        applied_us: the cache has the bulletins up to this moment, the only kind that a backend uses.
+        head, adopted: the last entry of the catalog's log that it has heard of, and the last that it has.
+        last_commit_us: of its own backends, or of its applier.
+        is_open: it takes logins.
+        idles: its applier ticks while it has no entry.
+    """
+
+    def __init__(self, launcher: Connection, cache: Cache, log: ServerLog, chance: Chance) -> None:
+        self.applied_us = self.head = self.adopted = self.last_commit_us = 0
+        self.is_open = False
+        self.idles = True
+        self.log = log
+        self._launcher = launcher
+        self._world = launcher.world
+        self._cache = cache
+        self._chance = chance
+
+    def run(self) -> Script[None]:
+        launcher = self._launcher
+        yield self._world.sleep(self._chance.choice(START_MS) / 1000)
+        while (copy := (yield launcher.ask(protocol.GET, [protocol.HEAD_KEY]))).status != protocol.OK:
+            if launcher.is_closed:
+                return
+            yield self._world.sleep(LOOK_MS_MAX / 1000)
+        self.adopted = number_in(copy.cells[0])
+        self.log.heads.append((copy.moment, self.adopted))
+        yield self._world.sleep(self._chance.choice(START_MS) / 1000)
+        self._world.spawn(self._adopt(launcher.another()))
+        if (yield launcher.ask(protocol.WATCH, ())).flags & protocol.MORE:
+            self.is_open = True
+            launcher.tell(protocol.WATCH, flags=protocol.IS_OPEN)
+
+    def crash(self) -> None:
+        self._launcher.close()
+
+    def wait_until(self, condition: Callable[[], bool]) -> Script[bool]:
+        """Return False if the server has ended first."""
+        pause_ms = 1
+        while not condition() and not self._launcher.is_closed:
+            yield self._world.sleep(pause_ms / 1000)
+            pause_ms = min(2 * pause_ms, LOOK_MS_MAX)
+        return condition()
+
+    def await_entry(self, number: int) -> Script[bool]:
+        return self.wait_until(lambda: self.adopted >= number)
+
+    def ask_for_bulletins(self, connection: Connection, least_us: int) -> Script[Answer]:
+        """Several backends may apply the same bulletins at once."""
+        last = self.applied_us.to_bytes(8, "big")
+        answer: Answer = yield connection.ask(protocol.MOMENT, [last], moment=least_us)
+        if answer.status == protocol.OK:
+            head, *cells = answer.cells
+            self.head = max(self.head, number_in(head))
+            self.log.heads.append((answer.moment, number_in(head)))
+            for at_us, bulletin in zip(cells[::2], cells[1::2], strict=True):
+                if self._cache.parts_max and self._chance.one_in(10):
+                    yield self._world.sleep(self._chance.below(10) / 1000)
+                self._cache.forget(protocol.decode_cells(bulletin or b""), number_in(at_us))
+            self.applied_us = max(self.applied_us, answer.moment)
+        return answer
+
+    def _adopt(self, connection: Connection) -> Script[None]:
+        while not connection.is_closed:
+            patience_ms = IDLE_TICK_MS * self.idles
+            answer: Answer = yield connection.ask(protocol.ADOPT, (), patience_ms, moment=self.adopted)
+            if answer.status == TIMED_OUT and self.idles:
+                yield from self.ask_for_bulletins(connection, protocol.NEW)
+            elif answer.status == protocol.OK:
+                number = number_in(answer.cells[0])
+                self.log.adoptions.append(Adoption(connection.seat, number, answer.moment, answer.cells[1:]))
+                # The entries before it may be this server's own, whose backends have yet to commit here.
+                if not (yield from self.await_entry(number - 1)):
+                    return
+                yield self._world.sleep(self._chance.choice((0, 1, 20)) / 1000)
+                self.last_commit_us = max(self.last_commit_us, answer.moment)
+                self.adopted = max(self.adopted, number)
