@@ -15,7 +15,9 @@ def test_the_manual_keeps_to_its_length() -> None:
     assert words <= WORDS_MAX
 
 
-@pytest.mark.parametrize("page", ["ARCHITECTURE.md", "docs/internals/postgresql.md"])
+@pytest.mark.parametrize(
+    "page", ["ARCHITECTURE.md", "docs/internals/postgresql.md", "docs/internals/servers.md"]
+)
 def test_the_design_names_files_that_are_there(page: str) -> None:
     sources = "".join(f"{path}\n" for path in (ROOT / "src/ourodb").rglob("*"))
     named = re.findall(r"`([\w/]+\.(?:py|c|h))`", text_of(page))

@@ -149,7 +149,7 @@ def test_options_that_promise_too_much_get_warnings(secured):
         ("max_connections = 2", "must be less than"),
         ("session_preload_libraries = missing", "could not access file"),
         ("ssl_ciphers = 'none'", "could not set"),
-        ("default_transaction_isolation = serializable", "SERIALIZABLE"),
+        ("default_transaction_isolation = strict", "invalid value"),
         ("port = 1", "The node sets it"),
         ('"OuroDB".demands_tls = off', "The node sets it"),
         ("pre_auth_delay = 60", "--postgres-settings"),
@@ -253,8 +253,8 @@ def test_settings_return_with_a_backup_and_the_option_ends_a_lockout(tmp_path, c
 
 
 def test_a_node_tries_its_settings_at_its_start(tmp_path):
-    settings = "default_transaction_isolation=serializable"
-    with pytest.raises(ConfigurationProblem, match=r"--postgres-settings: .*SERIALIZABLE"):
+    settings = "max_connections=2"
+    with pytest.raises(ConfigurationProblem, match=r"--postgres-settings: .*must be less than"):
         Installation(Config(postgres=free_port(), data=str(tmp_path), postgres_settings=settings), None)
 
 

@@ -6,17 +6,7 @@ import psycopg2
 import pytest
 from tests.postgres.catalog.servers import new_seat, rows, value
 
-LEVEL = "default_transaction_isolation"
 REFUSED = {
-    "BEGIN ISOLATION LEVEL SERIALIZABLE": "SERIALIZABLE",
-    "BEGIN; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE": "SERIALIZABLE",
-    "BEGIN; SET transaction_isolation = 'Serializable'": "SERIALIZABLE",
-    "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE": "SERIALIZABLE",
-    f"SELECT set_config('{LEVEL}', 'serializable', false)": "SERIALIZABLE",
-    f"ALTER ROLE postgres SET {LEVEL} = serializable": "SERIALIZABLE",
-    f"ALTER DATABASE postgres SET {LEVEL} = serializable": "SERIALIZABLE",
-    f"CREATE FUNCTION f() RETURNS int SET {LEVEL} = serializable RETURN 1": "SERIALIZABLE",
-    "DO 'BEGIN COMMIT; SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; END'": "SERIALIZABLE",
     "BEGIN; PREPARE TRANSACTION 'a'": "PREPARE TRANSACTION",
     "CREATE TABLESPACE s LOCATION ''": "tablespaces",
     "CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false)": "subscriptions",
@@ -68,7 +58,7 @@ def test_statement_is_refused(statement, postgres_node, connect):
     assert said.message_hint
 
 
-@pytest.mark.parametrize("options", [{"options": f"-c {LEVEL}=serializable"}, {"replication": "database"}])
+@pytest.mark.parametrize("options", [{"options": "-c track_counts=off"}, {"replication": "database"}])
 def test_login_is_refused(options, postgres_node):
     with pytest.raises(psycopg2.OperationalError, match="OuroDB does not support"):
         psycopg2.connect(postgres_node.postgres_url(), **options)

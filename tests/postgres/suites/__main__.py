@@ -30,6 +30,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--tiny", action="store_true", help="tiny inner bounds, and short tables for regression"
     )
+    parser.add_argument("--all-serve", action="store_true", help="each connection goes to any node's server")
     given = parser.parse_args()
     if given.tiny and given.url:
         parser.error("--tiny needs nodes of its own, so it can't go with --url")
@@ -42,11 +43,13 @@ def arguments() -> argparse.Namespace:
 
 def holds(name: str, given: argparse.Namespace) -> bool:
     suite = short_regression if given.tiny and name == "regression" else SUITES[name]
-    folder = REPORTS / (name + "-sanitizers" * given.sanitizers + "-tiny" * given.tiny)
+    folder = REPORTS / (
+        name + "-sanitizers" * given.sanitizers + "-tiny" * given.tiny + "-all" * given.all_serve
+    )
     folder.mkdir(parents=True, exist_ok=True)
     plain = suite.baseline(given.only)
     print(f"{name} on OuroDB", flush=True)
-    nodes = own_nodes(given.range_mb, folder, is_tiny=given.tiny)
+    nodes = own_nodes(given.range_mb, folder, is_tiny=given.tiny, all_serve=given.all_serve)
     with nullcontext(Server(given.url)) if given.url else nodes as server:
         ours = suite.run(server, given.only)
         (folder / "outcomes.json").write_text(json.dumps(ours, indent=0))

@@ -18,12 +18,14 @@ import psycopg2
 from tests.harness import conda
 from tests.harness.postgres import Postgres
 from tests.postgres.packages import cached, digest
+from tests.postgres.servers.sessions import let_all_serve, schema_of
 from tests.postgres.suites.verdicts import Outcomes
 from tests.postgres.tiny import tiny_cluster
 
 from ourodb.postgres.folder import INITDB_OPTIONS
 from ourodb.testing import cluster
 from ourodb.testing.process import until
+from ourodb.testing.ring import Ring
 
 PROGRAMS = conda.FOLDER / "postgresql" / "bin"
 RESTART_S = 180
@@ -101,6 +103,7 @@ class Server:
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("PG")}
         parts = psycopg2.extensions.parse_dsn(self.url)
         own = {f"PG{name.upper()}": value for name, value in parts.items() if name != "dbname"}
+        own["PGLOADBALANCEHOSTS"] = own.pop("PGLOAD_BALANCE_HOSTS", "disable")
         return inherited | own | {"LC_ALL": "C.UTF-8", "PYTHONDONTWRITEBYTECODE": ""}
 
     def _notice_crash(self, name: str) -> None:
@@ -133,14 +136,31 @@ def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes], **
     return json.loads((folder / "outcomes.json").read_text())
 
 
+def _differing_schemas(ring: Ring, server: Server, logs: Path) -> Iterator[str]:
+    for (name,) in server.execute("SELECT datname FROM pg_database WHERE datallowconn"):
+        dumps = [schema_of(PROGRAMS, ring.postgres_url(name, node=node.number)) for node in ring.nodes]
+        print(f"  {len(set(dumps))} schema of {name} on {len(dumps)} servers, with {len(dumps[0]):,} letters")
+        if len(set(dumps)) > 1:
+            for number, dump in enumerate(dumps):
+                (logs / f"{name}-{number}.sql").write_text(dump)
+            yield f"the servers' schemas of {name} differ"
+
+
 @contextmanager
-def own_nodes(range_mb: int, logs: Path, *, is_tiny: bool) -> Iterator[Server]:
-    """At the end the nodes' logs are copied to a folder, and searched for crashes. Tiny bounds get one node."""
+def own_nodes(range_mb: int, logs: Path, *, is_tiny: bool, all_serve: bool = False) -> Iterator[Server]:
+    """At the end the nodes' logs are copied to a folder, and searched for crashes. Tiny bounds get one node.
+
+    While all serve, each connection goes to any of them, and all must dump the same schemas in the end.
+    """
     options = [f"--range-mb={range_mb}"]
     with tiny_cluster(1, options) if is_tiny else cluster(nodes=3, postgres=True, options=options) as ring:
         try:
-            server = Server(ring.postgres_url())
+            if all_serve:
+                let_all_serve(ring)
+            server = Server(ring.postgres_url() + "&load_balance_hosts=random" * all_serve)
             yield server
+            if all_serve:
+                server.faults += _differing_schemas(ring, server, logs)
             ranges = ring.nodes[0].status("/ranges", {})["ranges"]
         finally:
             for node in ring.nodes:

@@ -5,6 +5,7 @@ import os
 import unittest
 from pathlib import Path
 
+from django.db import connections
 from django.test.runner import DiscoverRunner
 
 DATABASES = {
@@ -24,6 +25,13 @@ def record(test, outcome):
 
 
 class Result(unittest.TextTestResult):
+    def startTest(self, test):
+        """With a balancer, the next connection reaches another server."""
+        super().startTest(test)
+        for connection in connections.all() if os.environ["PGLOADBALANCEHOSTS"] == "random" else ():
+            if not connection.in_atomic_block:
+                connection.close()
+
     def addSuccess(self, test):
         record(test, "")
 
