@@ -52,7 +52,9 @@ class SeatGateway:
         self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
         spaces = self.cleaner.spaces
         self.servers = (
-            Servers(ranges, transactions, spaces, self._inherit_spaces) if ranges.all_serve else None
+            Servers(ranges, transactions, spaces, self._inherit_spaces, self._renew_states)
+            if ranges.all_serve
+            else None
         )
         self._context = SessionContext(
             ranges, ticks, transactions, spaces, self.counters, Sizes(ranges, spaces), self.servers
@@ -106,7 +108,11 @@ class SeatGateway:
     def _inherit_spaces(self) -> None:
         """Clear what a fenced seat has left."""
         if self._ranges.is_lowest and self._ranges.clock.opened_us:
-            self._read_states(lambda: None)
+            self._renew_states()
+
+    def _renew_states(self) -> None:
+        """Also once the server has copied the catalog, since no applier tells of the entries in that copy."""
+        self._read_states(lambda: None)
 
     def when_open(self, done: Callable[[], None]) -> None:
         """Call ``done`` once the server, which runs, is in step with the others."""

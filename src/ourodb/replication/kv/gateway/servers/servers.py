@@ -54,8 +54,18 @@ class Servers:
     """
 
     def __init__(
-        self, ranges: SeatRanges, transactions: Transactions, spaces: Spaces, on_fenced: Callable[[], None]
+        self,
+        ranges: SeatRanges,
+        transactions: Transactions,
+        spaces: Spaces,
+        on_fenced: Callable[[], None],
+        on_started: Callable[[], None],
     ) -> None:
+        """
+        Args:
+            on_started: called when the applier first names its entry.
+        """
+        self._on_started = on_started
         self.is_open = False
         self.on_open: Callable[[], None] | None = None
         self._ranges = ranges
@@ -96,6 +106,8 @@ class Servers:
             self._rounds.begin(caller, call)
             self._deadlocks.alarm.arm()
         elif call.verb == ADOPT:
+            if self.log.adopted < 0:
+                self._on_started()
             self.log.adopt(call)
         elif call.verb == NOTIFY:
             self._notifications.send(call.cells)
