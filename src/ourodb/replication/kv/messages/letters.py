@@ -85,13 +85,12 @@ class Update(msgspec.Struct, array_like=True, tag=0):
     Attributes:
         version: rises with each change of the posting.
         heard: the recipient's version that the posting takes into account.
-        is_new: the recipient has yet to acknowledge this version.
+        posting: None in a mere acknowledgement, which gets none itself.
     """
 
     version: int
     heard: int
-    is_new: bool
-    posting: Posting
+    posting: Posting | None
 
 
 class HolderQuestion(msgspec.Struct, array_like=True, tag=1):

@@ -101,10 +101,12 @@ class OtherSeats:
         other = self.all.get(seat)
         if other is None:
             return
-        if update.version > other.heard:
+        if update.version > other.heard and update.posting is not None:
             other.heard, other.posting = update.version, update.posting
-        other.acknowledged = max(other.acknowledged, update.heard)
-        other.is_owed |= update.is_new
+        # An acknowledgement counts only with the posting that it has led to.
+        if update.version <= other.heard:
+            other.acknowledged = max(other.acknowledged, update.heard)
+        other.is_owed |= update.posting is not None
         self.changed()
 
     def changed(self) -> None:
@@ -129,9 +131,10 @@ class OtherSeats:
                 other.sent, other.version = posting, other.version + 1
                 other.serving_version = other.serving_version or other.version * posting.is_serving
             is_new = other.acknowledged < other.version and not other.has_ended
-            if is_changed or other.is_owed or (is_new and repeats):
+            is_due = is_changed or (is_new and repeats)
+            if is_due or other.is_owed:
                 other.is_owed = False
-                update = Update(other.version, other.heard, is_new, posting)
+                update = Update(other.version, other.heard, posting if is_due else None)
                 send_letter(self._ranges, self._notices, other.seat, update)
             if is_new:
                 self._repeat.arm()
