@@ -52,6 +52,7 @@ OPTIONS_OF_OTHERS = {
     "--create",
     "--ouro-nodes",
     "--only",
+    "--all-serve",
     "--sizes",
     "--url",
     "--sanitizers",

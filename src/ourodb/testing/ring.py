@@ -312,6 +312,12 @@ class Ring:
             tls |= {"sslcert": trust.cert, "sslkey": trust.key or trust.cert}
         return postgres_url([f"{one.address}:{self.postgres_port}" for one in nodes], database, login, **tls)
 
+    def let_all_serve(self) -> None:
+        """Run a PostgreSQL server on every node, as ``ouro servers all`` does, and wait for them."""
+        self.nodes[0].status("/servers", {"all_serve": True})
+        until(lambda: all(node.status("/servers")["all_serve"] for node in self.nodes))
+        self.wait_for_postgres()
+
     def wait_for_postgres(self) -> RingNode:
         """Wait until a PostgreSQL server takes logins, or all if all nodes serve, and return its node.
 

@@ -22,7 +22,6 @@ from tests.postgres.faults import residents
 from tests.postgres.faults.audit import audit
 from tests.postgres.faults.load import TABLES, Migrator, Pgbench
 from tests.postgres.faults.residents import Resident
-from tests.postgres.servers.sessions import let_all_serve
 
 from ourodb.base.limits import GOSSIP_ROUND_MS
 from ourodb.testing import cluster
@@ -114,7 +113,7 @@ def run(
 def _residents(ring: Ring) -> list[Resident]:
     """The first three only write."""
     ring.psql(residents.TABLES)
-    let_all_serve(ring)
+    ring.let_all_serve()
     steps = [
         (residents.beat, 0.1, 3),
         (residents.work, 0.5, 3),

@@ -21,16 +21,10 @@ WAITS = """
 """
 
 
-def let_all_serve(ring: Ring) -> None:
-    ring.nodes[0].status("/servers", {"all_serve": True})
-    until(lambda: all(node.status("/servers")["all_serve"] for node in ring.nodes))
-    ring.wait_for_postgres()
-
-
 @contextmanager
 def serving_ring(*options: str, nodes: int = 3) -> Iterator[Ring]:
     with postgres_ring(*options, nodes=nodes) as ring:
-        let_all_serve(ring)
+        ring.let_all_serve()
         yield ring
 
 

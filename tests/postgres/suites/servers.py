@@ -18,7 +18,7 @@ import psycopg2
 from tests.harness import conda
 from tests.harness.postgres import Postgres
 from tests.postgres.packages import cached, digest
-from tests.postgres.servers.sessions import let_all_serve, schema_of
+from tests.postgres.servers.sessions import schema_of
 from tests.postgres.suites.verdicts import Outcomes
 from tests.postgres.tiny import tiny_cluster
 
@@ -156,7 +156,7 @@ def own_nodes(range_mb: int, logs: Path, *, is_tiny: bool, all_serve: bool = Fal
     with tiny_cluster(1, options) if is_tiny else cluster(nodes=3, postgres=True, options=options) as ring:
         try:
             if all_serve:
-                let_all_serve(ring)
+                ring.let_all_serve()
             server = Server(ring.postgres_url() + "&load_balance_hosts=random" * all_serve)
             yield server
             if all_serve:

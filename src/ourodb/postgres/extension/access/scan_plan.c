@@ -9,6 +9,7 @@
 #include "../base/relations.h"
 #include "../base/servers.h"
 #include "../transaction/buffer.h"
+#include "../transaction/statement.h"
 #include "methods.h"
 
 #include "access/tableam.h"
@@ -295,7 +296,7 @@ static bool read_by_lock(Cursor *cursor) {
     if (space_is_private(buffer_space(row.key)) || (item && item->write)) return false;
     /* The value of an earlier KEY SHARE may be old in all but its keys, which is all that a foreign key reads. */
     bool checks_foreign_key =
-        InNoForceRLSOperation() && plan->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
+        statement_is_of_foreign_key() && plan->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
     if (item && item->grant && plan->mode == LockTupleKeyShare && !checks_foreign_key) return false;
     uint64 wait_count = gateway_wait_count();
     transaction_lock_stored(&row, 1, plan->mode, FLAG_IF_PRESENT);

@@ -120,6 +120,9 @@ static const struct {
     BUILTIN(F_PG_TRY_ADVISORY_LOCK_INT4_INT4, pg_try_advisory_lock_int4),
     BUILTIN(F_PG_TRY_ADVISORY_XACT_LOCK_INT8, pg_try_advisory_xact_lock_int8),
     BUILTIN(F_PG_TRY_ADVISORY_XACT_LOCK_INT4_INT4, pg_try_advisory_xact_lock_int4),
+    BUILTIN(F_PG_ADVISORY_UNLOCK_INT8, pg_advisory_unlock_int8),
+    BUILTIN(F_PG_ADVISORY_UNLOCK_INT4_INT4, pg_advisory_unlock_int4),
+    BUILTIN(F_PG_ADVISORY_UNLOCK_ALL, pg_advisory_unlock_all),
     /* notifications.c, settings_file.c: the other servers do the same. */
     BUILTIN(F_PG_NOTIFY, pg_notify),
     BUILTIN(F_PG_RELOAD_CONF, pg_reload_conf),

@@ -14,16 +14,21 @@
 #include "locales.h"
 #include "sequences.h"
 
+#include "access/genam.h"
 #include "access/htup_details.h"
 #include "access/multixact.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/indexing.h"
 #include "catalog/pg_database.h"
+#include "catalog/pg_event_trigger.h"
+#include "catalog/pg_rewrite.h"
+#include "catalog/pg_trigger.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "storage/smgr.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/pgstat_internal.h"
 #include "utils/rel.h"
 #include "utils/snapmgr.h"
@@ -31,8 +36,11 @@
 
 typedef struct {
     Oid database;
-    List *pairs;   /* In the order of their keys. */
-    List *indexed; /* The OIDs of the tables with an index, ascending. */
+    List *pairs; /* In the order of their keys. */
+    /* The tables that have such objects. VACUUM clears a table's flags on one server, so a stored row may lack them. */
+    List *indexed;
+    List *ruled;
+    List *triggered;
 } Adoption;
 
 static int compare_to_pair(const void *key, const void *cell) {
@@ -44,19 +52,21 @@ static Pair *find_pair(const Adoption *adoption, Bytes key) {
     return cell ? lfirst(cell) : NULL;
 }
 
-static List *indexed_tables(List *pairs) {
+/* The OIDs, ascending, that the rows of a catalog have at an offset. */
+static List *tables_in(List *pairs, Oid catalog, size_t offset) {
     List *tables = NIL;
     foreach_ptr(Pair, pair, pairs) {
-        bool is_index = catalog_of_key(pair->key) == IndexRelationId && pair->value.data;
-        HeapTuple row = is_index ? catalog_row_decode(pair->value) : NULL;
-        if (row) tables = lappend_oid(tables, ((Form_pg_index)GETSTRUCT(row))->indrelid);
+        HeapTuple row =
+            catalog_of_key(pair->key) == catalog && pair->value.data ? catalog_row_decode(pair->value) : NULL;
+        if (!row) continue;
+        tables = lappend_oid(tables, *(Oid *)((char *)GETSTRUCT(row) + offset));
+        heap_freetuple(row);
     }
     list_sort(tables, list_oid_cmp);
     return tables;
 }
 
-static bool is_indexed(const Adoption *adoption, Oid table) {
-    List *tables = adoption->indexed;
+static bool is_among(List *tables, Oid table) {
     return tables && bsearch(&table, tables->elements, tables->length, sizeof(ListCell), oid_cmp);
 }
 
@@ -79,6 +89,7 @@ static void keep_local_fields(Oid catalog, HeapTuple row, HeapTuple former) {
         Form_pg_database database = (Form_pg_database)GETSTRUCT(row), local = (Form_pg_database)GETSTRUCT(former);
         database->datfrozenxid = local->datfrozenxid;
         database->datminmxid = local->datminmxid;
+        database->dathasloginevt |= local->dathasloginevt;
     }
 }
 
@@ -115,7 +126,9 @@ static void adopt_relation(const Adoption *adoption, Form_pg_class relation) {
         bytes_require(estimates->value, ESTIMATES_BYTES, "size estimate");
         memcpy((char *)relation + ESTIMATES_OFFSET, estimates->value.data, ESTIMATES_BYTES);
     }
-    relation->relhasindex |= is_indexed(adoption, relation->oid);
+    relation->relhasindex |= is_among(adoption->indexed, relation->oid);
+    relation->relhasrules |= is_among(adoption->ruled, relation->oid);
+    relation->relhastriggers |= is_among(adoption->triggered, relation->oid);
     if (RELKIND_HAS_STORAGE(relation->relkind)) create_file(adoption, relation);
 }
 
@@ -160,7 +173,13 @@ static void adopt_rows(const Adoption *adoption, Oid oid, List *pairs) {
 }
 
 void adopt_pairs(Oid database, List *pairs) {
-    Adoption adoption = {database, pairs, indexed_tables(pairs)};
+    Adoption adoption = {
+        database,
+        pairs,
+        tables_in(pairs, IndexRelationId, offsetof(FormData_pg_index, indrelid)),
+        tables_in(pairs, RewriteRelationId, offsetof(FormData_pg_rewrite, ev_class)),
+        tables_in(pairs, TriggerRelationId, offsetof(FormData_pg_trigger, tgrelid)),
+    };
     List *rows = NIL;
     foreach_ptr(Pair, pair, pairs) {
         RelFileNumber described = catalog_number_of_key(pair->key, KEY_DESCRIPTOR);
@@ -176,6 +195,28 @@ void adopt_pairs(Oid database, List *pairs) {
     }
 }
 
+static bool is_login_trigger(const Pair *pair) {
+    if (catalog_of_key(pair->key) != EventTriggerRelationId || !pair->value.data) return false;
+    HeapTuple row = catalog_row_decode(pair->value);
+    return row && namestrcmp(&((Form_pg_event_trigger)GETSTRUCT(row))->evtevent, "login") == 0;
+}
+
+void adopt_login_triggers(List *pairs) {
+    bool is_found = false;
+    foreach_ptr(Pair, pair, pairs) is_found |= is_login_trigger(pair);
+    if (!is_found) return;
+    Relation databases = table_open(DatabaseRelationId, RowExclusiveLock);
+    ScanKeyData key;
+    ScanKeyInit(&key, Anum_pg_database_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(MyDatabaseId));
+    HeapTuple row;
+    void *state;
+    systable_inplace_update_begin(databases, DatabaseOidIndexId, true, NULL, 1, &key, &row, &state);
+    if (!row) elog(ERROR, "the database %u has no row", MyDatabaseId);
+    ((Form_pg_database)GETSTRUCT(row))->dathasloginevt = true;
+    systable_inplace_update_finish(state, row);
+    table_close(databases, NoLock);
+}
+
 void adopt_catalog(Oid database) {
     Assert(!IsUnderPostmaster);
     if (!OidIsValid(database)) internals_check_in_transaction();
@@ -185,6 +226,7 @@ void adopt_catalog(Oid database) {
     adopt_pairs(database, pairs);
     if (OidIsValid(database)) {
         CommandCounterIncrement();
+        adopt_login_triggers(pairs);
         libraries_note();
     } else {
         locales_adopt();

@@ -109,7 +109,10 @@ static bool publish_rows(HTAB *answers, Oid oid) {
         has_changed = true;
     }
     foreach_ptr(HeapTupleData, row, changes.added) {
-        if (is_local(answers, catalog, row)) continue;
+        if (is_local(answers, catalog, row)) {
+            if (all_serve) temporary_check_own_row(answers, oid, row);
+            continue;
+        }
         if (oid == RelationRelationId) add_relation(catalog, (Form_pg_class)GETSTRUCT(row));
         collations_note_row(oid, row);
         if (oid == DependRelationId) temporary_check_dependency(answers, row);

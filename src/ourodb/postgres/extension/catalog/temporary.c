@@ -157,6 +157,16 @@ bool temporary_owns_row(HTAB *answers, Relation catalog, HeapTuple row) {
     return is_temporary(answers, object_of(RelationGetRelid(catalog), row));
 }
 
+void temporary_check_own_row(HTAB *answers, Oid catalog, HeapTuple row) {
+    if (catalog == InheritsRelationId &&
+        !is_temporary(answers, (Object){RelationRelationId, ((Form_pg_inherits)GETSTRUCT(row))->inhparent}))
+        refuse("temporary children of lasting tables while all nodes serve", "Use LIKE in place of INHERITS.");
+    Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
+    if (catalog == DependRelationId && dependency->refclassid == NamespaceRelationId &&
+        !isAnyTempNamespace(dependency->refobjid))
+        refuse("dependents of temporary objects in lasting schemas while all nodes serve", "Create it in pg_temp.");
+}
+
 void temporary_check_dependency(HTAB *answers, HeapTuple row) {
     Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
     if (!is_temporary(answers, (Object){dependency->refclassid, dependency->refobjid})) return;

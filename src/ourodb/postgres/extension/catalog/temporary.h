@@ -19,3 +19,6 @@ bool temporary_owns_row(HTAB *answers, Relation catalog, HeapTuple row);
 
 /* Refuses a lasting object's row of pg_depend that names a temporary object: the next seat would lack that object. */
 void temporary_check_dependency(HTAB *answers, HeapTuple row);
+
+/* Refuses a temporary object's row that other servers would have to know. */
+void temporary_check_own_row(HTAB *answers, Oid catalog, HeapTuple row);

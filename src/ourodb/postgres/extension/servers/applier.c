@@ -28,7 +28,9 @@
 #include "catalog/pg_collation.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_publication.h"
 #include "catalog/pg_tablespace.h"
+#include "catalog/pg_type.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/copydir.h"
@@ -38,6 +40,7 @@
 #include "tcop/tcopprot.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/pgstat_internal.h"
 #include "utils/rel.h"
@@ -157,7 +160,9 @@ static void refresh_relations(const Entry *entry) {
     table_close(classes, NoLock);
 }
 
-static bool has_temporary_dependents(Oid catalog, Oid object, int column) {
+/* With `has_values`, the object is a type, and those that contain it count too. */
+static bool has_temporary_dependents(Oid catalog, Oid object, int column, bool has_values) {
+    check_stack_depth();
     ScanKeyData keys[3];
     ScanKeyInit(&keys[0], Anum_pg_depend_refclassid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(catalog));
     ScanKeyInit(&keys[1], Anum_pg_depend_refobjid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(object));
@@ -168,6 +173,11 @@ static bool has_temporary_dependents(Oid catalog, Oid object, int column) {
     for (HeapTuple row; !is_found && (row = systable_getnext(scan));) {
         Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
         is_found = temporary_is_object(dependency->classid, dependency->objid);
+        if (is_found || !has_values) continue;
+        Oid container = dependency->classid == TypeRelationId ? dependency->objid : InvalidOid;
+        if (dependency->classid == RelationRelationId) container = get_rel_type_id(dependency->objid);
+        is_found = OidIsValid(container) && container != object &&
+                   has_temporary_dependents(TypeRelationId, container, 0, true);
     }
     systable_endscan(scan);
     table_close(dependencies, AccessShareLock);
@@ -177,13 +187,16 @@ static bool has_temporary_dependents(Oid catalog, Oid object, int column) {
 static bool breaks_temporary_objects(const Pair *pair) {
     Oid catalog = catalog_of_key(pair->key);
     if (!OidIsValid(catalog)) return false;
-    if (is_deletion(pair)) return has_temporary_dependents(catalog, object_of(pair), 0);
+    if (is_deletion(pair)) return has_temporary_dependents(catalog, object_of(pair), 0, false);
     if (catalog != AttributeRelationId) return false;
     Form_pg_attribute column = (Form_pg_attribute)GETSTRUCT(catalog_row_decode(pair->value));
     HeapTuple row = SearchSysCacheCopyAttNum(column->attrelid, column->attnum);
     Form_pg_attribute former = row ? (Form_pg_attribute)GETSTRUCT(row) : column;
     bool is_same = former->atttypid == column->atttypid && former->atttypmod == column->atttypmod;
-    return !is_same && has_temporary_dependents(RelationRelationId, column->attrelid, column->attnum);
+    if (is_same) return false;
+    if (has_temporary_dependents(RelationRelationId, column->attrelid, column->attnum, false)) return true;
+    Oid row_type = column->attisdropped ? InvalidOid : get_rel_type_id(column->attrelid);
+    return OidIsValid(row_type) && has_temporary_dependents(TypeRelationId, row_type, 0, true);
 }
 
 /* The origin couldn't see them, and so has neither refused its statement nor dropped them. */
@@ -228,7 +241,9 @@ static void adopt_entry(const Entry *entry, uint64 number) {
     adopt_pairs(InvalidOid, entry->shared);
     adopt_pairs(MyDatabaseId, entry->own);
     CommandCounterIncrement();
+    adopt_login_triggers(entry->own);
     refresh_relations(entry);
+    if (has_rows_of(entry->own, PublicationRelationId)) CacheInvalidateRelcacheAll();
     drop_statistics(entry);
     PopActiveSnapshot();
     /* The next applier must find all of the entry adopted, or none. */
@@ -282,6 +297,8 @@ void ourodb_applier(Datum argument) {
     for (Reply reply; await_entry(&reply); MemoryContextReset(memory)) {
         Entry entry = entry_in(&reply);
         uint64 number = bytes_word(reply.cells[0], 0);
+        /* So the launcher counts the starts that fail at this entry, also on an idle server. */
+        servers_note_head(number);
         Oid database = oid_in(((Pair *)linitial(entry.notes))->value);
         if (OidIsValid(MyDatabaseId) && database != MyDatabaseId) return;
         /* The entries before it may be this server's own, whose backends have yet to commit here. */

@@ -23,7 +23,7 @@
 #include "utils/memutils.h"
 #include "utils/timestamp.h"
 
-enum { LOOK_MS = 100, STUCK_MS = 10 * 1000, STARTS_IN_VAIN_MAX = 20 };
+enum { LOOK_MS = 100, DEAF_MS = 1000, STUCK_MS = 10 * 1000, STARTS_IN_VAIN_MAX = 20 };
 
 static struct {
     BackgroundWorkerHandle *handle;
@@ -72,6 +72,9 @@ static void clear_way(pid_t pid) {
         if (kind && strcmp(kind, STAND_IN_NAME) == 0) {
             applier.group = blocker;
             TerminateBackgroundWorker(applier.handle);
+        } else if (waited > DEAF_MS) {
+            /* It waits for its stand-ins' release, where only its end is heard. They wait for the applier. */
+            kill(blocker, SIGTERM);
         } else {
             SendProcSignal(blocker, PROCSIG_RECOVERY_CONFLICT_LOCK, INVALID_PROC_NUMBER);
         }

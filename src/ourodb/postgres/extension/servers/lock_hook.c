@@ -156,10 +156,22 @@ static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) new_objects = NULL;
 }
 
+static PGFunction original_of(FunctionCallInfo call) {
+    PGFunction original = internals_original(call->flinfo->fn_oid);
+    if (!original) refuse("an alias of this function", "Call the built-in function.");
+    return original;
+}
+
+/* Its statement may run on for long. */
+static Datum advisory_unlock(PG_FUNCTION_ARGS) {
+    Datum result = original_of(fcinfo)(fcinfo);
+    rounds_release();
+    return result;
+}
+
 /* The hook can't make PostgreSQL's own try fail. */
 static Datum try_advisory_lock(PG_FUNCTION_ARGS) {
-    PGFunction original = internals_original(fcinfo->flinfo->fn_oid);
-    if (!original) refuse("an alias of this function", "Call the built-in function.");
+    PGFunction original = original_of(fcinfo);
     LOCKTAG tag;
     if (PG_NARGS() == 2) SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, PG_GETARG_INT32(0), PG_GETARG_INT32(1), 2);
     else SET_LOCKTAG_ADVISORY(tag, MyDatabaseId, (uint32)(PG_GETARG_INT64(0) >> 32), (uint32)PG_GETARG_INT64(0), 1);
@@ -177,4 +189,7 @@ void lock_hook_init(void) {
     builtin_replace(F_PG_TRY_ADVISORY_LOCK_INT4_INT4, try_advisory_lock);
     builtin_replace(F_PG_TRY_ADVISORY_XACT_LOCK_INT8, try_advisory_lock);
     builtin_replace(F_PG_TRY_ADVISORY_XACT_LOCK_INT4_INT4, try_advisory_lock);
+    builtin_replace(F_PG_ADVISORY_UNLOCK_INT8, advisory_unlock);
+    builtin_replace(F_PG_ADVISORY_UNLOCK_INT4_INT4, advisory_unlock);
+    builtin_replace(F_PG_ADVISORY_UNLOCK_ALL, advisory_unlock);
 }

@@ -4,7 +4,9 @@
 
 #include "../base/release.h"
 
+#include "storage/lmgr.h"
 #include "utils/memutils.h"
+#include "utils/relfilenumbermap.h"
 
 /* Longer keys count by their first bytes, so that all spans fit one request. */
 enum { BOUND_BYTES_MAX = 256 };
@@ -69,6 +71,22 @@ bool read_set_has(Bytes key) {
         if (span_has(reads.spans[i], key)) return true;
     }
     return false;
+}
+
+void read_set_lock_relations(bool (*is_own_drop)(Bytes space)) {
+    if (reads.count > 0) join_spans(false);
+    for (int i = 0; i < reads.count; i++) {
+        Bytes space = {reads.spans[i].first.data, SPACE_BYTES};
+        if ((i > 0 && memcmp(space.data, reads.spans[i - 1].first.data, SPACE_BYTES) == 0) || is_own_drop(space))
+            continue;
+        RelFileNumber number = (RelFileNumber)bytes_word(space, 0);
+        Oid relation = RelidByRelfilenumber(InvalidOid, number);
+        if (OidIsValid(relation)) LockRelationOid(relation, AccessShareLock);
+        if (OidIsValid(RelidByRelfilenumber(InvalidOid, number))) continue;
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("could not serialize access, because a table that was read has been emptied or rewritten"),
+                errhint("The transaction might succeed if retried."));
+    }
 }
 
 void read_set_send(Moment moment) {

@@ -10,6 +10,9 @@ void read_set_add_key(Bytes key);
 
 bool read_set_has(Bytes key);
 
+/* After ROLLBACK TO has released table locks. A TRUNCATE changes no key, so only a lock keeps it away. */
+void read_set_lock_relations(bool (*is_own_drop)(Bytes space));
+
 /* Before a commit with writes. */
 void read_set_send(Moment moment);
 

@@ -34,6 +34,7 @@ static struct {
     LocalTransactionId first;
     List *tables; /* Those that its first transaction has locked. */
     LocalTransactionId validation;
+    LocalTransactionId awaited; /* The last one that has taken an exclusive lock. */
 } concurrently;
 
 /* Each wish is carried out once. */
@@ -92,7 +93,15 @@ static void go_round(Wish wish, int flags) {
     gateway_take_moment();
 }
 
-void rounds_take(Wish wish) { go_round(wish, 0); }
+void rounds_take(Wish wish) {
+    /* DETACH CONCURRENTLY has waited for this server's lockers by now, and those of the others may need the partition.
+     */
+    if (wish.kind == WISH_LOCK && wish.mode == AccessExclusiveLock && concurrently.awaited != MyProc->vxid.lxid) {
+        concurrently.awaited = MyProc->vxid.lxid;
+        rounds_await_lockers();
+    }
+    go_round(wish, 0);
+}
 
 bool rounds_try(LOCKTAG tag, LOCKMODE mode) {
     if (!all_serve || !IsUnderPostmaster) return true;

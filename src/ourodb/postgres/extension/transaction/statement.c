@@ -3,9 +3,15 @@
 #include "statement.h"
 
 #include "commands/copyfrom_internal.h"
+#include "miscadmin.h"
 
 static Statement no_statement;
 Statement *current_statement = &no_statement;
+
+bool statement_is_of_foreign_key(void) {
+    const Statement *outer = current_statement->outer;
+    return InNoForceRLSOperation() && !(outer && outer->security_context & SECURITY_NOFORCE_RLS);
+}
 
 /* PostgreSQL passes its state of COPY only to its own callback for errors. */
 static CopyFromState running_copy(void) {

@@ -44,6 +44,9 @@ extern Statement *current_statement;
 
 static inline bool statement_is(NodeTag kind) { return current_statement->kind == kind; }
 
+/* It is PostgreSQL's own query for a foreign key, and no statement of a trigger that this fires. */
+bool statement_is_of_foreign_key(void);
+
 /* The line of input that COPY FROM is storing, or 0 if the current statement is doing something else. */
 uint64 copying_line(void);
 /* The table that this COPY FROM names, or NULL. */

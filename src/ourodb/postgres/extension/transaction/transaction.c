@@ -22,6 +22,7 @@
 #include "read_sets.h"
 #include "rewrites.h"
 #include "rounds.h"
+#include "statement.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
@@ -40,7 +41,8 @@ static struct {
     Moment last_read;
     List *drops;
     bool changes_catalog;
-    bool has_removed_database; /* From this server's folder, which the others go on to use after an abort. */
+    bool drops_database;
+    bool has_rolled_back;
     uint32 lock_calls;
 } transaction;
 
@@ -85,9 +87,9 @@ static void note_read(ReadView view, Bytes key) {
     if (*view.moment != MOMENT_NEWEST && !key_is_of_long_value(key)) transaction.last_read = *view.moment;
 }
 
-/* The check of a foreign key holds its lock instead. Long values never change, and the catalog has its own locks. */
+/* Long values never change, and the catalog has its own locks. */
 static bool is_serializable(Bytes key) {
-    return IsolationIsSerializable() && !InNoForceRLSOperation() && cache_covers(key) && !key_is_of_long_value(key) &&
+    return IsolationIsSerializable() && cache_covers(key) && !key_is_of_long_value(key) &&
            !space_is_private(buffer_space(key));
 }
 
@@ -115,8 +117,10 @@ int transaction_get_some(ReadView view, Pair *pairs, int count) {
     ddl_barrier_wait(asked->key);
     note_read(view, asked->key);
     for (int i = 0; i < filled; i++) pairs[positions[i]].value = asked[i].value;
-    for (int i = 0; i < filled && view.moment == &transaction.moment && is_serializable(asked[i].key); i++)
-        read_set_add_key(asked[i].key);
+    for (int i = 0; i < filled && view.moment == &transaction.moment && is_serializable(asked[i].key); i++) {
+        /* A foreign key locks the row that it finds, and others may change the rest of it. */
+        if (!asked[i].value.data || !statement_is_of_foreign_key()) read_set_add_key(asked[i].key);
+    }
     return filled < asked_count ? positions[filled] : count;
 }
 
@@ -262,6 +266,7 @@ void transaction_drop_space(Bytes prefix) {
     Drop *drop = palloc_object(Drop);
     *drop = (Drop){bytes_copy(TopTransactionContext, prefix), GetCurrentSubTransactionId()};
     transaction.drops = lappend(transaction.drops, drop);
+    transaction.drops_database |= prefix.length < SPACE_BYTES;
     MemoryContextSwitchTo(caller);
 }
 
@@ -276,7 +281,6 @@ static int list_fates(Pair *fates) {
         if (space_is_private(space)) buffer_check_number(space);
     }
     foreach_ptr(Drop, drop, transaction.drops) {
-        transaction.has_removed_database |= all_serve && drop->prefix.length < SPACE_BYTES;
         if (!space_is_private(buffer_space(drop->prefix))) fates[count++] = (Pair){drop->prefix, FATE_DROPPED};
     }
     return count;
@@ -305,6 +309,7 @@ void transaction_commit(void) {
     Assert(!IsSubTransaction());
     if (!buffer_spaces() && !transaction.drops && !gateway_has_locks(CONNECTION_MAIN) && !catalog_log_is_required())
         return;
+    if (transaction.has_rolled_back) read_set_lock_relations(is_dropped);
     Pair *fates = palloc_array(Pair, list_length(buffer_spaces()) + list_length(transaction.drops));
     int fate_count = list_fates(fates);
     foreach_ptr(Space, space, buffer_spaces()) {
@@ -333,6 +338,7 @@ void transaction_commit(void) {
 void transaction_roll_back(SubTransactionId first) {
     while (transaction.drops && ((Drop *)llast(transaction.drops))->subtransaction >= first)
         transaction.drops = list_delete_last(transaction.drops);
+    transaction.has_rolled_back = true;
     buffer_roll_back(first);
     gateway_unlock(CONNECTION_MAIN, first);
     gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
@@ -340,7 +346,9 @@ void transaction_roll_back(SubTransactionId first) {
 
 void transaction_end(bool is_committed) {
     bool is_in_store = commit_end(is_committed);
-    if (!is_committed && ((is_in_store && transaction.changes_catalog) || transaction.has_removed_database)) {
+    /* Past its checks, DROP DATABASE takes an id, and spoils this server's copy. The others go on to use theirs. */
+    bool has_spoiled = all_serve && transaction.drops_database && TransactionIdIsValid(GetTopTransactionIdIfAny());
+    if (!is_committed && ((is_in_store && transaction.changes_catalog) || has_spoiled)) {
         ereport(LOG, errmsg("the server ends, because its catalog differs from what OuroDB has committed"));
         /* The postmaster takes this code for a crash. */
         _exit(2);
