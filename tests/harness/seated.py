@@ -6,7 +6,14 @@ from collections.abc import Callable, Iterable, Mapping
 
 from tests.harness.virtual_ring import Ring
 
-from ourodb.cluster.metadata.commands import LeadRange, PlaceRanges, SplitRange, TakeSeat
+from ourodb.cluster.metadata.commands import (
+    ChooseServers,
+    LeadRange,
+    LeaveSeat,
+    PlaceRanges,
+    SplitRange,
+    TakeSeat,
+)
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.postgres.key_client import Answer
@@ -71,16 +78,17 @@ class Seated(Ring):
         self.seat_index, node, opened = index, self.node(index), []
         # Its candidate would leave a seat that it hasn't claimed.
         node.seat.stop()
-        number = node.view.seat.number + 1
-        self.submit(TakeSeat(self.id(index), number - 1, 0, node.ports.clock.wall_us()))
-        self.until(lambda: node.view.seat.number == number)
+        last = node.view.seat_for(self.id(index)).number
+        self.submit(TakeSeat(self.id(index), last, 0, node.ports.clock.wall_us()))
+        self.until(lambda: node.view.seat_for(self.id(index)).number > last)
+        number = node.view.seat_for(self.id(index)).number
         self.gateway = SeatGateway(node.open_transactions, number, self.ended.append)
         self.soon(index, lambda: self.gateway.open(lambda: opened.append(True)))
         self.until(lambda: opened)
 
-    def connect(self) -> Client:
+    def connect(self, process: int = 0) -> Client:
         client = Client(self)
-        client.ok(protocol.HELLO, moment=self.gateway.seat)
+        client.ok(protocol.HELLO, moment=self.gateway.seat, count=process)
         return client
 
     def range_of(self, key: bytes) -> Range:
@@ -130,6 +138,41 @@ class Seated(Ring):
             machine.jump(seconds * 1_000_000)
 
 
+class Serving(Seated):
+    """A ring that can give each machine a seat. ``at`` picks the gateway that counts as the latest.
+
+    Attributes:
+        gateways: the last one of each machine. It hears of the other seats for as long as its own stands.
+    """
+
+    def __init__(self, nodes: int = 3) -> None:
+        self.gateways: dict[int, SeatGateway] = {}
+        super().__init__(nodes)
+
+    def let_all_serve(self, *indexes: int) -> None:
+        """End the only seat, and give these machines seats in this order."""
+        self.submit(ChooseServers(True))
+        self.until(lambda: all(self.node(each.index).view.all_serve for each in self.machines))
+        for index in indexes:
+            self.take_seat(index)
+        self.at(indexes[0])
+
+    def take_seat(self, index: int) -> None:
+        super().take_seat(index)
+        node, gateway = self.node(index), self.gateway
+        self.gateways[index] = gateway
+        node.seat.view_changed = lambda: node.view.seat_stands(gateway.seat) and gateway.view_changed()
+        self.soon(index, node.seat.view_changed)
+
+    def at(self, index: int) -> Serving:
+        self.gateway, self.seat_index = self.gateways[index], index
+        return self
+
+    def end_seat(self, index: int) -> None:
+        """Through the latest gateway's machine."""
+        self.submit(LeaveSeat(self.gateways[index].seat))
+
+
 class Client:
     """A connection to the latest gateway.
 
@@ -137,12 +180,14 @@ class Client:
         answers: the final ones by their requests' numbers, in the order of their arrival.
         holder_xids: of the answers ``WAITING``.
         readings: what the session has said to ``set_reading``.
+        on_answer: if set, it gets the answers to the last request in place of ``answers``.
     """
 
     def __init__(self, ring: Seated) -> None:
         self.answers: dict[int, Answer] = {}
         self.holder_xids: list[int] = []
         self.readings: list[bool] = []
+        self.on_answer: Callable[[Answer], None] | None = None
         self.is_closed = False
         self.session = ring.gateway.connect(self._take, self._closed, self.readings.append)
         self._ring, self._index, self._number = ring, ring.seat_index, 0
@@ -155,12 +200,13 @@ class Client:
             self._head = data
             return
         assert (size, self.is_closed, number in self.answers) == (len(data), False, False)
+        answer = Answer(status, flags, moment, protocol.decode_cells(data, protocol.ANSWER.size))
         if status == protocol.WAITING:
             self.holder_xids.append(moment)
-        else:
-            self.answers[number] = Answer(
-                status, flags, moment, protocol.decode_cells(data, protocol.ANSWER.size)
-            )
+        elif self.on_answer is None:
+            self.answers[number] = answer
+        elif number == self._number:
+            self.on_answer(answer)
 
     def _closed(self) -> None:
         self.is_closed = True

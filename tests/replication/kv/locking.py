@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 import pytest
-from tests.harness.seated import Client, Seated, cells_of, key, space
+from tests.harness.seated import Client, Seated, Serving, cells_of, key, space
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, Message, everything_passes
 
 from ourodb.cluster.gossip import common_time
@@ -39,7 +39,20 @@ def two_ranges(*, holds_upgrade: bool = False) -> Seated:
 def far_ranges(*, holds_upgrade: bool = False) -> Seated:
     """As ``two_ranges``, but machine 0 has no replica, and 3 is the keeper, in a range without rows."""
     ring = Seated(4, holds_upgrade=holds_upgrade)
-    for index in range(4):
+    _spread(ring)
+    return ring
+
+
+def many_ranges() -> Serving:
+    """As ``far_ranges``, but all nodes serve. Machine 0 has the lower seat, and 4, without a replica too, the other."""
+    ring = Serving(5)
+    _spread(ring)
+    ring.let_all_serve(0, 4)
+    return ring
+
+
+def _spread(ring: Seated) -> None:
+    for index in range(len(ring.machines)):
         # The balancer would give machine 0 its share.
         ring.node(index).metadata.range_placer._is_submitting = True
     ring.move(A, 1, 2, 3)
@@ -49,7 +62,6 @@ def far_ranges(*, holds_upgrade: bool = False) -> Seated:
         ring.lead(each, index)
     ring.connect().commit({A: OLD, C: OLD})
     ring.until(lambda: is_clean(ring))
-    return ring
 
 
 def depose(ring: Seated, row: bytes, old: int, new: int) -> None:

@@ -22,7 +22,7 @@ from tests.replication.kv import (
     test_reads,
     test_seat,
 )
-from tests.replication.kv.locking import far_ranges, trust_own_clocks, two_ranges
+from tests.replication.kv.locking import far_ranges, many_ranges, trust_own_clocks, two_ranges
 from tests.sim.planted.hunt import Mistake, Words, hunt
 
 from ourodb.base import limits
@@ -575,7 +575,12 @@ def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> 
 
 def fail_schedule(mistake: Mistake, schedule: Callable[..., None], monkeypatch: pytest.MonkeyPatch) -> None:
     trust_own_clocks(monkeypatch)
-    rings = {"ring": two_ranges, "far": far_ranges, "held": partial(far_ranges, holds_upgrade=True)}
+    rings = {
+        "ring": two_ranges,
+        "far": far_ranges,
+        "held": partial(far_ranges, holds_upgrade=True),
+        "many": many_ranges,
+    }
     for fixture in rings.keys() & signature(schedule).parameters:
         schedule = partial(schedule, rings[fixture]())
     mistake(monkeypatch)

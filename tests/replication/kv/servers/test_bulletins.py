@@ -1,0 +1,195 @@
+"""Bulletins. If this fails, a server's cache keeps a row that another server has changed, or a tick grows too large."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+from tests.harness.seated import Client, Serving, key, space
+from tests.harness.virtual_ring import LOSE, PASS, Message, everything_passes
+from tests.replication.kv.locking import (
+    NEW,
+    OLD,
+    A,
+    B,
+    C,
+    ask_commit,
+    ask_lock,
+    held_commit,
+    holder,
+    is_tick,
+    lock,
+    once,
+    silence,
+)
+from tests.replication.kv.servers.serving import commit_fates, names, told
+
+from ourodb.base import limits
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.kv.messages import bulletins, steps
+from ourodb.replication.kv.messages.protocol import DROPPED
+from ourodb.replication.kv.replica.keeper import CEILING_KEY
+
+pytestmark = pytest.mark.slow
+
+BEHIND_US = -10_000_000
+
+
+def reader_at(ring: Serving) -> tuple[Client, int]:
+    """A client of the higher seat, and its moment. The lower seat becomes the latest."""
+    reader = ring.at(4).connect()
+    ring.at(0)
+    return reader, reader.moment()
+
+
+def lose_an_answer_to(ring: Serving, index: int) -> None:
+    def first(message: Message) -> str:
+        if (message.verb, message.is_reply, message.sender, message.receiver) != (
+            Verb.SEAT_READ,
+            True,
+            3,
+            index,
+        ):
+            return PASS
+        ring.fate = everything_passes
+        return LOSE
+
+    ring.fate = first
+
+
+def test_only_the_other_seats_hear_what_a_commit_writes_and_drops(many: Serving) -> None:
+    reader, since_us = reader_at(many)
+    writer = holder(many, C)
+    own_us = writer.moment()
+    written_us = writer.commit({A: NEW})
+    dropped_us = commit_fates(writer, {space(2): DROPPED})
+    heard = told(reader, since_us)
+    assert [heard.time_of(each) for each in (A, B, C, key(1, 2))] == [written_us, 0, 0, dropped_us]
+    assert told(reader, written_us).time_of(A) == 0
+    assert told(reader, heard.moment).bulletins == told(writer, own_us).bulletins == []
+
+
+def test_a_lost_answer_loses_no_bulletin(many: Serving) -> None:
+    reader, since_us = reader_at(many)
+    at_us = many.connect().commit({A: NEW})
+    lose_an_answer_to(many, 4)
+    assert told(reader, since_us).time_of(A) == at_us
+
+
+def lose_tick(ring: Serving, writer: Client) -> int:
+    lose_an_answer_to(ring, 0)
+    return ask_commit(writer, {A: NEW})
+
+
+def lose_entry(ring: Serving, writer: Client) -> int:
+    once(ring, steps.COMMIT, LOSE)
+    return ask_commit(writer, {A: NEW})
+
+
+def lose_locks(ring: Serving, writer: Client) -> int:
+    number = held_commit(ring, writer, {A: NEW})
+    silence(ring, A, 1)
+    ring.let_in()
+    return number
+
+
+@pytest.mark.parametrize("lose", [lose_tick, lose_entry, lose_locks])
+def test_a_commit_that_takes_a_new_time_repeats_its_bulletin(
+    many: Serving, lose: Callable[[Serving, Client], int]
+) -> None:
+    reader, _ = reader_at(many)
+    writer = many.connect()
+    writer.commit({A: OLD})
+    since_us = reader.moment()
+    at_us = writer.wait(lose(many, writer)).moment
+    heard = told(reader, since_us)
+    assert len(heard.bulletins) > 1
+    assert heard.time_of(A) == at_us
+
+
+def test_a_bulletin_follows_its_intents(many: Serving) -> None:
+    """Otherwise the reader would fill in the old row for ever."""
+    reader, since_us = reader_at(many)
+    writer = holder(many, A)
+    number = held_commit(many, writer, {A: NEW, C: NEW}, steps.PREPARE)
+    many.run_for(0.1)
+    filled_us = told(reader, since_us).moment
+    assert reader.get(C, moment=filled_us) == [OLD]
+    many.let_in()
+    at_us = writer.wait(number).moment
+    assert told(reader, filled_us).time_of(C) == at_us > filled_us
+
+
+def test_a_commit_is_later_than_another_seats_moment_though_time_stands(many: Serving) -> None:
+    reader, _ = reader_at(many)
+    writer = many.connect()
+    writer.commit({A: OLD})
+    for machine in many.machines:
+        machine.jump(BEHIND_US)
+    lock(writer, A)
+    writer.moment()
+    since_us = reader.moment()
+    at_us = writer.commit({A: NEW})
+    assert told(reader, since_us).time_of(A) == at_us > since_us
+
+
+def test_a_new_keeper_names_all_keys_once(many: Serving) -> None:
+    reader, since_us = reader_at(many)
+    at_us = many.connect().commit({A: NEW})
+    many.lead(CEILING_KEY, 1)
+    heard = told(reader, since_us)
+    assert heard.moment >= heard.time_of(A) == heard.time_of(key(9, 9)) >= at_us
+    assert told(reader, heard.moment).bulletins == []
+
+
+@pytest.mark.parametrize("forgetful", ["keeper", "gateway"])
+def test_all_keys_stand_for_the_bulletins_that_are_forgotten(many: Serving, forgetful: str) -> None:
+    reader, since_us = reader_at(many)
+    writer, times = many.connect(), []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(limits, "BULLETINS_BYTES_MAX", 500)
+        for number in range(10):
+            times.append(writer.commit({key(number): NEW}))
+            if forgetful == "gateway":
+                assert told(reader, reader.moment()).bulletins == []
+    heard = told(reader, since_us)
+    assert len(heard.bulletins) < len(times)
+    assert all(heard.time_of(key(number)) >= at_us for number, at_us in enumerate(times))
+    assert told(reader, times[-2]).time_of(key(0)) == 0
+
+
+@pytest.mark.parametrize("more", [0, 1, 100_000])
+def test_a_large_bulletin_names_spans(more: int) -> None:
+    count = limits.BULLETIN_BYTES_MAX // len(bulletins.bulletin_of([A], [])) + more
+    keys = sorted(key(2 * number, 1 + 2 * (number % 2)) for number in range(count))
+    bulletin = bulletins.bulletin_of(keys, [space(7)])
+    assert len(bulletin) <= limits.BULLETIN_BYTES_MAX + 64
+    last_of_space = keys[(count - 1) // 2]
+    assert all(names(bulletin, each) for each in [*keys[:: count // 50], last_of_space, keys[-1], key(5, 7)])
+    assert (names(bulletin, key(1)), names(bulletin, key(0, 2))) == (more > 0, False)
+
+
+@pytest.mark.parametrize("more", [0, 1])
+def test_a_tick_with_too_many_bulletins_names_all_keys(more: int) -> None:
+    one = bulletins.bulletin_of([key(number) for number in range(1_000)], [])
+    together = bulletins.joined([one] * (limits.BULLETINS_BYTES_MAX // 2 // len(one) + more))
+    assert (together == bulletins.ALL_KEYS) == bool(more)
+    assert names(together, A)
+
+
+def test_a_server_catches_up_with_a_lock_and_ticks_only_if_it_must(many: Serving) -> None:
+    reader, since_us = reader_at(many)
+    at_us = many.connect().commit({A: None})
+    assert reader.wait(ask_lock(reader, A, C)).moment == at_us
+    assert told(reader, since_us, at_us).time_of(A) == at_us
+    at_us = many.connect().commit({B: NEW})
+    assert told(reader, since_us, reader.wait(ask_lock(reader, B)).moment).time_of(B) == at_us
+    many.seen.clear()
+    assert told(reader, since_us, at_us).time_of(B) == at_us
+    assert not any(map(is_tick, many.seen))
+
+
+def test_the_moments_of_an_idle_cluster_stay_in_the_history(many: Serving) -> None:
+    reader, since_us = reader_at(many)
+    many.let_pass(7_200)
+    assert reader.moment() > since_us + 7_199_000_000

@@ -1,0 +1,166 @@
+"""Row locks of two seats. If this fails, an orphan stays, a free row is busy, or two transactions wait for ever."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+from tests.harness.seated import Seated, Serving, key
+from tests.harness.virtual_ring import LOSE, everything_passes
+from tests.replication.kv.locking import (
+    NEW,
+    OLD,
+    A,
+    B,
+    C,
+    D,
+    ask_commit,
+    ask_lock,
+    end_leases,
+    has_step,
+    held_commit,
+    holder,
+    lock,
+    point_at,
+    waits,
+)
+from tests.replication.kv.servers.serving import befall, is_notice
+from tests.replication.kv.test_eras import elect, expire, merge, with_parent
+
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.protocol import ABORTED, BUSY, DEADLOCK, GET, NO_WAIT, OK, UNLOCK
+
+pytestmark = pytest.mark.slow
+
+AHEAD_US = 10_000_000
+
+
+def meet_leaders(ring: Serving) -> None:
+    """A gateway's first lock at a leader begins an era."""
+    for index in (0, 4):
+        with_parent(ring.at(index)).commit({})
+
+
+@pytest.mark.parametrize("lose", [elect, merge, expire])
+def test_no_child_commits_after_another_seat_has_deleted_its_parent(
+    many: Serving, lose: Callable[[Seated], None]
+) -> None:
+    many.split(key(100))
+    many.connect().commit({A: NEW, key(100): NEW})
+    meet_leaders(many)
+    client = with_parent(many.at(0))
+    lose(many.at(4))
+    other = holder(many, C)
+    assert other.get(B) == [None]
+    other.commit({C: None})
+    assert client.wait(ask_commit(client, {B: NEW})).status == ABORTED
+
+
+def test_the_next_holder_of_a_parent_finds_the_child_of_a_fast_seat(many: Serving) -> None:
+    meet_leaders(many)
+    many.machines[0].jump(AHEAD_US)
+    client = with_parent(many.at(0))
+    other = many.at(4).connect()
+    locking = ask_lock(other, C)
+    client.commit({B: NEW})
+    other.wait(locking)
+    assert other.get(B) == [NEW]
+
+
+def test_a_deposed_leader_answers_no_read_after_another_seats_commit(many: Serving) -> None:
+    reader = many.connect()
+    reader.get(C)
+    elect(many.at(4))
+    many.connect().commit({C: NEW})
+    point_at(many.at(0), C, 2)
+    number = reader.send(GET, [C], moment=reader.moment())
+    assert waits(many, reader, number)
+    many.fate = everything_passes
+    assert reader.wait(number).cells == [NEW]
+
+
+def test_a_deposed_leader_hides_the_keys_of_an_entry_that_its_successor_commits(many: Serving) -> None:
+    writer, reader = holder(many, C), many.at(4).connect()
+    reader.get(C)
+    held_commit(many, writer, {C: NEW})
+    at_us, number = reader.moment(), many.range_of(C).id.to_bytes(4, "big")
+    befall(many, LOSE, lambda each: (each.verb, each.receiver, each.body[:4]) == (Verb.COPY, 2, number))
+    many.let_in()
+    many.run_for(0.05)
+    elect(many)
+    for _ in range(150):
+        end_leases(many, 2)
+        many.run_for(0.001)
+    point_at(many, C, 2)
+    assert reader.get(C, moment=at_us) == [NEW]
+
+
+def test_a_seats_heartbeat_ends_no_lock_of_another(many: Serving) -> None:
+    client = holder(many, A)
+    holder(many.at(4), B)
+    many.run_for(2)
+    assert client.wait(ask_commit(client, {A: NEW})).status == OK
+
+
+@pytest.mark.parametrize("keys", [[A], [A, B]], ids=["one", "batch"])
+def test_a_row_that_another_seat_holds_is_busy(many: Serving, keys: list[bytes]) -> None:
+    client, other = holder(many, A), many.at(4).connect()
+    number = ask_lock(other, *keys, flags=NO_WAIT)
+    assert not waits(many, other, number)
+    assert other.answers[number].status == BUSY
+    client.send(UNLOCK)
+    assert lock(many.at(0).connect(), A, B) == [OLD, None]
+
+
+@pytest.mark.parametrize("savepoint", [0, 1], ids=["rollback", "savepoint"])
+def test_a_row_is_not_busy_once_its_holder_has_given_it_up(many: Serving, savepoint: int) -> None:
+    client, other = holder(many, A), many.at(4).connect()
+    befall(many, LOSE, lambda each: has_step(each, steps.UNLOCK) or (is_notice(each) and each.receiver == 1))
+    client.send(UNLOCK, count=savepoint)
+    number = ask_lock(other, A, flags=NO_WAIT)
+    assert waits(many, other, number, 0.5)
+    many.fate = everything_passes
+    assert other.wait(number).cells == [OLD]
+
+
+def test_of_two_commits_that_wait_for_each_other_one_aborts(many: Serving) -> None:
+    clients = holder(many, A), holder(many.at(4), C)
+    numbers = [ask_commit(client, {A: NEW, C: NEW}) for client in clients]
+    many.run_for(10)
+    assert all(number in client.answers for client, number in zip(clients, numbers, strict=True))
+    assert [client.answers[number].status for client, number in zip(clients, numbers, strict=True)] == [
+        OK,
+        ABORTED,
+    ]
+
+
+@pytest.mark.parametrize("latest", [0, 4])
+def test_the_latest_waiter_of_a_circle_fails(many: Serving, latest: int) -> None:
+    first, second, third = many.at(4 - latest).connect(10), many.at(latest).connect(20), many.connect(30)
+    lock(first, A, D)
+    lock(second, C)
+    waiting = ask_lock(first, C)
+    assert waits(many, first, waiting, 3)
+    closing = ask_lock(second, A)
+    many.run_for(0.1)
+    beside = ask_lock(third, D)
+    assert not waits(many, second, closing, 4)
+    assert (second.answers[closing].status, waiting in first.answers, beside in third.answers) == (
+        DEADLOCK,
+        False,
+        False,
+    )
+    second.send(UNLOCK)
+    assert first.wait(waiting).cells == [OLD]
+
+
+def test_an_old_report_makes_no_circle(many: Serving) -> None:
+    first, second = many.at(4).connect(10), many.at(0).connect(20)
+    lock(first, A)
+    lock(second, C)
+    ask_lock(first, C, savepoint=2)
+    many.run_for(3)
+    befall(many, LOSE, lambda each: is_notice(each) and (each.sender, each.receiver) == (4, 0))
+    first.send(UNLOCK, count=2)
+    assert waits(many, second, ask_lock(second, A), 5)

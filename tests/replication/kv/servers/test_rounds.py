@@ -1,0 +1,222 @@
+"""Strong locks on all servers. If this fails, DDL waits for ever, or runs without its lock on some server."""
+
+from __future__ import annotations
+
+import pytest
+from tests.harness.seated import Serving
+from tests.harness.virtual_ring import HOLD, LOSE, TWICE, everything_passes
+from tests.replication.kv.locking import A, ask_lock, holder, lock, waits
+from tests.replication.kv.servers.serving import (
+    NOT_AVAILABLE,
+    Server,
+    ask_round,
+    befall,
+    is_notice,
+    next_entry,
+    open_servers,
+)
+
+from ourodb.replication.kv.gateway.servers.servers import LAUNCHER_LEFT
+from ourodb.replication.kv.gateway.servers.stand_ins import LOST
+from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, RELAYED, TAG_BYTES, UNLOCK
+
+pytestmark = pytest.mark.slow
+
+T, U = b"t" * TAG_BYTES, b"u" * TAG_BYTES
+ORIGIN, READER, WRITER = 10, 20, 30
+"""Processes."""
+
+
+def test_a_round_ends_once_all_servers_have_its_lock(many: Serving) -> None:
+    low, high = open_servers(many)
+    high.take(READER, T)
+    origin = many.at(0).connect(ORIGIN)
+    number = ask_round(origin, T)
+    assert waits(many, origin, number, 3)
+    high.free(T)
+    assert origin.wait(number).status == OK
+    origin.wait(ask_round(origin, T, U, held=1))
+    assert all(server.stands_in(each) for server in (low, high) for each in (T, U))
+    origin.wait(ask_round(origin, U, held=1))
+    assert list(low.holders) == list(high.holders) == [U]
+    origin.close()
+    many.run_for(3)
+    assert (low.holders, high.holders, many.ended) == ({}, {}, [])
+    assert [each.is_closed for each in low.stand_ins + high.stand_ins] == [True, True]
+
+
+def test_two_rounds_queue_at_the_lowest_seat(many: Serving) -> None:
+    low, high = open_servers(many)
+    low.take(READER, T)
+    first, second = many.at(0).connect(ORIGIN), many.at(4).connect(ORIGIN)
+    leading = ask_round(first, T)
+    many.run_for(0.1)
+    following = ask_round(second, T)
+    many.run_for(0.1)
+    assert not high.holders
+    low.free(T)
+    assert (first.wait(leading).status, waits(many, second, following, 3)) == (OK, True)
+    ask_round(first)
+    assert second.wait(following).status == OK
+
+
+def test_a_stand_ins_error_undoes_only_the_new_lock(many: Serving) -> None:
+    low, high = open_servers(many)
+    high.take(READER, U)
+    origin = many.at(0).connect(ORIGIN)
+    origin.wait(ask_round(origin, T))
+    answer = origin.wait(ask_round(origin, T, U, held=1, flags=NO_WAIT))
+    assert (answer.status, answer.cells) == (RELAYED, [NOT_AVAILABLE])
+    many.run_for(0.1)
+    assert (list(low.holders), high.stands_in(T)) == ([T], True)
+
+
+def test_lost_and_doubled_letters_only_delay(many: Serving) -> None:
+    _, high = open_servers(many)
+    origin = many.at(0).connect(ORIGIN)
+    befall(many, LOSE, is_notice)
+    number = ask_round(origin, T)
+    many.run_for(0.3)
+    befall(many, TWICE, is_notice)
+    assert not waits(many, origin, number, 0.5)
+    assert high.stands_in(T)
+
+
+def test_a_late_letter_takes_no_lock_back(many: Serving) -> None:
+    _, high = open_servers(many)
+    origin = many.at(0).connect(ORIGIN)
+    befall(many, HOLD, is_notice)
+    number = ask_round(origin, T)
+    many.run_for(0.1)
+    many.fate = everything_passes
+    origin.wait(number)
+    origin.wait(ask_round(origin, T, U, held=1))
+    many.let_in()
+    many.run_for(0.1)
+    assert high.stands_in(U)
+
+
+def test_letters_do_not_multiply_on_a_far_link(many: Serving) -> None:
+    """Reports of a long wait change the postings faster than the acknowledgements come."""
+    holder(many, A)
+    ask_lock(many.at(4).connect(WRITER), A)
+    many.run_for(2)
+    befall(many, HOLD, lambda each: is_notice(each) and {each.sender, each.receiver} == {0, 4})
+    link, counts = [[] for _ in range(30)], []
+    for _ in range(600):
+        many.run_for(0.01)
+        counts.append(len(many.held))
+        link.append(many.held)
+        many.held = link.pop(0)
+        many.let_in()
+    assert 0 < sum(counts[500:]) <= 1.5 * sum(counts[100:200])
+
+
+@pytest.mark.parametrize("reason", [LOST, LAUNCHER_LEFT], ids=["stand-in", "launcher"])
+def test_a_seat_ends_with_a_worker_that_others_count_on(many: Serving, reason: str) -> None:
+    _, high = open_servers(many)
+    origin = many.at(0).connect(ORIGIN)
+    origin.wait(ask_round(origin, T))
+    (high.stand_ins[0] if reason == LOST else high.launcher).close()
+    assert many.ended == [reason]
+
+
+@pytest.mark.parametrize("dead", [0, 4])
+def test_a_round_waits_for_a_dead_server_until_its_seat_is_fenced(many: Serving, dead: int) -> None:
+    open_servers(many)
+    origin = many.at(4 - dead).connect(ORIGIN)
+    many.machines[dead].pause()
+    number = ask_round(origin, T)
+    assert waits(many, origin, number, 8)
+    many.end_seat(dead)
+    assert not waits(many, origin, number, 1)
+
+
+def test_a_new_server_opens_with_the_locks_of_finished_rounds(many: Serving) -> None:
+    open_servers(many)
+    origin = many.at(0).connect(ORIGIN)
+    origin.wait(ask_round(origin, T))
+    many.take_seat(1)
+    origin.wait(ask_round(origin, T, U, held=1))
+    joiner = Server(many, 1)
+    joiner.take(READER, U)
+    many.run_for(1)
+    assert not joiner.is_open
+    joiner.free(U)
+    many.run_for(0.1)
+    assert (joiner.is_open, joiner.stands_in(T), joiner.stands_in(U)) == (True, True, True)
+
+
+@pytest.mark.parametrize("end", ["answer", "fence"])
+def test_a_new_server_opens_once_all_seats_know_it(many: Serving, end: str) -> None:
+    open_servers(many)
+    many.take_seat(1)
+    many.run_for(1)
+    befall(many, LOSE, lambda each: is_notice(each) and (each.sender, each.receiver) == (1, 4))
+    joiner = Server(many, 1)
+    many.run_for(1)
+    assert not joiner.is_open
+    if end == "answer":
+        many.fate = everything_passes
+    else:
+        many.end_seat(4)
+    many.run_for(1)
+    assert joiner.is_open
+
+
+def test_a_new_server_opens_with_the_entries_that_nobody_waited_for(many: Serving) -> None:
+    origin = many.connect()
+    origin.commit(next_entry(origin))
+    joiner = Server(many, 4, adopts=False)
+    many.run_for(1)
+    assert (joiner.is_open, len(joiner.entries)) == (False, 1)
+    joiner.adopt(1)
+    many.run_for(0.1)
+    assert joiner.is_open
+
+
+def test_a_round_that_blocks_a_circle_gives_its_lock_back(many: Serving) -> None:
+    low, high = open_servers(many)
+    origin, writer, reader = many.at(0).connect(ORIGIN), many.connect(WRITER), many.at(4).connect(READER)
+    high.take(READER, T)
+    lock(writer, A)
+    number = ask_round(origin, T)
+    many.run_for(0.1)
+    low.take(WRITER, T)
+    locking = ask_lock(reader, A)
+    many.run_for(4)
+    assert (low.holders[T], low.victims, number in origin.answers, locking in reader.answers) == (
+        WRITER,
+        [],
+        False,
+        False,
+    )
+    writer.send(UNLOCK)
+    reader.wait(locking)
+    high.free(T)
+    assert waits(many, origin, number)
+    low.free(T)
+    assert (origin.wait(number).status, low.stands_in(T), high.stands_in(T)) == (OK, True, True)
+
+
+def test_a_round_that_blocks_nobody_fails_as_the_latest_waiter(many: Serving) -> None:
+    low, high = open_servers(many)
+    origin, reader = many.at(0).connect(ORIGIN), many.at(4).connect(READER)
+    lock(origin, A)
+    high.take(READER, T)
+    locking = ask_lock(reader, A)
+    many.run_for(1)
+    number = ask_round(origin, T)
+    assert not waits(many, origin, number, 2.5)
+    assert (origin.answers[number].status, locking in reader.answers, low.holders) == (DEADLOCK, False, {})
+
+
+def test_a_backend_behind_a_finished_round_fails_as_the_latest_waiter(many: Serving) -> None:
+    _, high = open_servers(many)
+    origin, writer = many.at(0).connect(ORIGIN), many.at(4).connect(WRITER)
+    origin.wait(ask_round(origin, T))
+    lock(writer, A)
+    locking = ask_lock(origin, A)
+    many.run_for(1)
+    high.take(WRITER, T)
+    assert (waits(many, origin, locking, 4), high.victims) == (True, [WRITER])

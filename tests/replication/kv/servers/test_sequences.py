@@ -1,0 +1,115 @@
+"""Sequences at their keys' leaders. If this fails, a number comes twice, or out of order, or ``setval`` is lost."""
+
+from __future__ import annotations
+
+import pytest
+from tests.harness.seated import Client, Serving
+from tests.harness.virtual_ring import everything_passes
+from tests.replication.kv.locking import C, D, held_commit, point_at, waits
+from tests.replication.kv.test_eras import elect
+
+from ourodb.base import limits
+from ourodb.replication.kv.messages.protocol import COUNT, COUNTED, COUNTING, FAILED
+from ourodb.replication.kv.replica.counters import STATE
+
+pytestmark = pytest.mark.slow
+
+AHEAD_US = 10_000_000
+RISING = (1, 1, 1 << 62, False)
+"""The increment, the first and the last value, and whether it cycles."""
+
+
+def ask_count(
+    client: Client, wanted: int = 1, ticket: int = 0, kept: int = 0, *, kind: tuple = RISING, at: bytes = C
+) -> int:
+    return client.send(COUNT, [at, COUNTING.pack(*kind, wanted, ticket, kept)])
+
+
+def counted(client: Client, number: int) -> tuple[int, int, bool, int]:
+    return COUNTED.unpack(client.wait(number).cells[0])
+
+
+def next_value(client: Client) -> int:
+    return counted(client, ask_count(client))[0]
+
+
+def two_clients(ring: Serving, first: int = 1) -> tuple[Client, Client]:
+    """Of both seats. C is a new sequence."""
+    other, client = ring.at(4).connect(), ring.at(0).connect()
+    client.commit({C: STATE.pack(first, False)})
+    return client, other
+
+
+def test_numbers_rise_over_all_seats_and_few_cost_an_entry(many: Serving) -> None:
+    clients = two_clients(many)
+    before = many.replica(2, C).applied
+    assert [next_value(clients[at % 2]) for at in range(200)] == list(range(1, 201))
+    assert many.replica(2, C).applied - before < 10
+
+
+@pytest.mark.parametrize("increment", [3, -3])
+@pytest.mark.parametrize("cycles", [False, True])
+def test_a_sequence_ends_or_cycles_at_its_bound(many: Serving, increment: int, cycles: bool) -> None:
+    client, _ = two_clients(many, increment)
+    kind = increment, 0, 3 * increment + increment // 3, cycles
+    found = [counted(client, ask_count(client, 2, kind=kind))[:2] for _ in range(3)]
+    assert found == [(increment, 2), (3 * increment, 1), (0, 2) if cycles else (3 * increment, 0)]
+
+
+def test_a_key_without_a_sequence_gives_an_error(many: Serving) -> None:
+    client = many.connect()
+    assert client.wait(ask_count(client, at=D)).status == FAILED
+
+
+def test_a_block_goes_back_only_if_nobody_has_counted_since(many: Serving) -> None:
+    client, other = two_clients(many)
+    first, count, _, ticket = counted(client, ask_count(client, 8))
+    client.wait(ask_count(client, 0, ticket, 5))
+    assert (first, count, next_value(other)) == (1, 8, 6)
+    client.wait(ask_count(client, 0, ticket, 5))
+    assert next_value(other) == 7
+
+
+def test_a_new_leader_goes_on_at_the_ceiling_and_the_old_one_gives_no_number(many: Serving) -> None:
+    client, other = two_clients(many)
+    given = next_value(client)
+    elect(many.at(4))
+    assert given < (given := next_value(other))
+    point_at(many.at(0), C, 2)
+    number = ask_count(client)
+    many.run_for(0.1)
+    many.fate = everything_passes
+    assert counted(client, number)[0] > given
+
+
+@pytest.mark.parametrize("is_split_off", [False, True])
+def test_a_write_of_the_key_voids_the_count(many: Serving, is_split_off: bool) -> None:
+    client, other = two_clients(many)
+    next_value(client)
+    if is_split_off:
+        many.split(C)
+        many.lead(C, 3)
+    other.commit({C: STATE.pack(1_000, True)})
+    if is_split_off:
+        many.merge(C)
+    assert next_value(client) == 1_001
+
+
+def test_no_ceiling_passes_a_setval_that_has_its_time(many: Serving) -> None:
+    client, other = two_clients(many)
+    committing = held_commit(many, other, {C: STATE.pack(1_000, True)})
+    many.machines[2].jump(AHEAD_US)
+    number = ask_count(client)
+    assert waits(many, client, number)
+    many.let_in()
+    assert (other.wait(committing).moment > 0, counted(client, number)[0]) == (True, 1_001)
+
+
+def test_sequences_beyond_a_leaders_room_get_their_numbers(many: Serving) -> None:
+    client, other = two_clients(many)
+    other.commit({D: STATE.pack(1, False)})
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(limits, "COUNTERS_MAX", 1)
+        numbers = ask_count(client), ask_count(other, at=D)
+        many.run_for(0.1)
+    assert (numbers[0] in client.answers, numbers[1] in other.answers) == (True, True)

@@ -1,0 +1,609 @@
+"""One mistake for each rule of many seats, which a schedule has to find, or the workload ``open-all``.
+
+If this fails, that schedule or the workload no longer meets the situation that its rule is for.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import msgspec
+import pytest
+from tests.replication.kv import test_eras
+from tests.replication.kv.servers import test_bulletins as bulletin
+from tests.replication.kv.servers import test_catalog_log as catalog
+from tests.replication.kv.servers import test_holders as holding
+from tests.replication.kv.servers import test_remains as remains
+from tests.replication.kv.servers import test_rounds as rounds
+from tests.replication.kv.servers import test_seats as seats
+from tests.replication.kv.servers import test_sequences as sequence
+from tests.sim.planted.hunt import Mistake, hunt
+from tests.sim.planted.test_keeper import fixed, ticked_beside_the_intents
+from tests.sim.planted.test_open_transactions import (
+    BANK,
+    FAMILIES,
+    LISTS,
+    LOADED,
+    MONEY,
+    PLAN,
+    SPACES,
+    STALE,
+    Case,
+    always,
+    around,
+    fail_schedule,
+    prepared,
+    setting_first,
+    under,
+    with_short_delays,
+)
+
+from ourodb.cluster.gossip.features import RELEASE_5
+from ourodb.cluster.metadata import ranges, seat_rules, snapshot
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.replication.kv.gateway.commit import Commit
+from ourodb.replication.kv.gateway.gateway import SeatGateway
+from ourodb.replication.kv.gateway.holders import Holders
+from ourodb.replication.kv.gateway.leaders import Leaders
+from ourodb.replication.kv.gateway.records import Records
+from ourodb.replication.kv.gateway.seat import Candidate
+from ourodb.replication.kv.gateway.servers import deadlocks
+from ourodb.replication.kv.gateway.servers.catalog_log import CatalogLog
+from ourodb.replication.kv.gateway.servers.deadlocks import Deadlocks
+from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
+from ourodb.replication.kv.gateway.servers.rounds import Origin, Rounds
+from ourodb.replication.kv.gateway.servers.servers import Servers
+from ourodb.replication.kv.gateway.servers.stand_ins import StandIn, StandIns
+from ourodb.replication.kv.gateway.session import Session
+from ourodb.replication.kv.gateway.ticks import Ticks
+from ourodb.replication.kv.gateway.transaction import PendingLock, Transaction
+from ourodb.replication.kv.messages import bulletins, steps
+from ourodb.replication.kv.messages.bulletins import Bulletins
+from ourodb.replication.kv.messages.letters import GONE, HOLDING
+from ourodb.replication.kv.messages.read_messages import DONE, NEW_ERA, NEW_TIME, Answer
+from ourodb.replication.kv.replica import counters
+from ourodb.replication.kv.replica.counters import Counter, Counters
+from ourodb.replication.kv.replica.keeper import Keeper
+from ourodb.replication.kv.replica.lock_server import LockServer
+from ourodb.replication.kv.replica.locking_step import LockingStep
+from ourodb.replication.kv.replica.read_server import SeatReadServer
+from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
+from ourodb.sim.workloads.open_transactions import workload
+from ourodb.sim.workloads.open_transactions.backend import Backend
+from ourodb.sim.workloads.open_transactions.cache import Cache
+
+pytestmark = pytest.mark.thorough
+
+
+def told_only_once(right: Any, self: Bulletins, since_us: int, reader: int) -> Any:
+    told = vars(self).setdefault("told", {})
+    found = right(self, max(since_us, told.get(reader, 0)), reader)
+    if found and any(seat for _, seat, _ in self._kept):
+        told[reader] = found[-1][0]
+    return found
+
+
+def sent_only_once(right: Any, self: Commit, *given: Any) -> None:
+    self._handle.bulletin = b""
+    right(self, *given)
+
+
+def forgotten_silently(right: Any, self: Bulletins, *given: Any) -> None:
+    floor_us = self._floor_us
+    right(self, *given)
+    self._floor_us = floor_us
+
+
+def given_at_the_last_time(right: Any, self: Keeper, seat: int, tick: Any, done: Any, at_us: int) -> None:
+    right(self, seat, tick, done, at_us - 1 if tick.wishes & NEW_TIME else at_us)
+
+
+def only_own_eras(right: Any, self: Ticks, answer: Answer) -> None:
+    if not self._asked_wishes & NEW_ERA:
+        answer.era = self._ranges.clock.era or answer.era
+    right(self, answer)
+
+
+def held_from_the_origins_tick_on(right: Any, self: Keeper, seat: int, tick: Any, *given: Any) -> None:
+    right(self, seat, tick, *given)
+    if tick.wishes & NEW_TIME and tick.since_us and not tick.bulletin:
+        self.hold()
+
+
+def passed_by_ceilings(right: Any, self: RowLocks, grant: RowGrant, *given: Any) -> Any:
+    return right(self, grant, *given) if steps.seat_of(grant.transaction) else None
+
+
+def in_any_era(right: Any, self: LockingStep) -> None:
+    self._step.request.era = 0
+    right(self)
+
+
+def shared_by_all_seats(right: Any, self: LockServer, transaction: bytes) -> Any:
+    lease = right(self, transaction)
+    self._leases = dict.fromkeys(self._leases, lease)
+    return lease
+
+
+def acted_on_at_once(right: Any, self: Deadlocks, reports: Any) -> Any:
+    for _, act in right(self, reports):
+        act()
+    return ()
+
+
+def asked_at_all_seats(right: Any, self: Rounds, origin: Origin, wanted: Any, serving: Any) -> None:
+    origin.asked = dict.fromkeys(other.seat for other in serving)
+    right(self, origin, wanted, serving)
+
+
+def believed_whenever_it_comes(right: Any, self: OtherSeats, seat: int, update: Any) -> None:
+    right(self, seat, update)
+    if seat in self.all and update.posting is not None:
+        self.all[seat].posting = update.posting
+
+
+def counted_on(right: Any, self: Counters, step: Any) -> Any:
+    counter = self._counters.get(step.positions[0])
+    found = right(self, step)
+    is_kept = found is not None and counter is not None and counter.origin[0] is found.origin[0]
+    return counter if is_kept else found
+
+
+def with_any_ticket(right: Any, *given: Any) -> Any:
+    counting = right(*given)
+    return counting._replace(ticket=min(counting.ticket, 1))
+
+
+def any_ticket_will_do(patch: pytest.MonkeyPatch) -> None:
+    around(counters, "Counting", with_any_ticket)(patch)
+    fixed(Counter, "ticket", lambda self: 1)(patch)
+
+
+def entries_without_states(right: Any, self: CatalogLog, keys: Any, values: Any, states: Any) -> None:
+    right(self, keys, values, {})
+
+
+NO_FLOOR = around(Bulletins, "__init__", lambda right, self, floor_us: right(self, 0))
+NO_BULLETINS = always(Bulletins, "add")
+NO_HOLD = always(Keeper, "hold")
+OLD_HEAD = around(Keeper, "release", lambda right, self, head: right(self, None))
+NO_WAIT_FOR_ADOPTION = always(Rounds, "_all_have_adopted", True)
+NO_TIME_OF_LOCKS = fixed(PendingLock, "newest_us", lambda self: 0)
+NO_STATES = around(CatalogLog, "begin_entry", entries_without_states)
+
+SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
+    # Seats
+    "seats outlast a choice": (
+        around(seat_rules, "chosen", lambda right, view, command: replace(view, all_serve=command.all_serve)),
+        seats.test_a_choice_ends_all_seats_unless_it_changes_nothing,
+    ),
+    "the same choice ends the seats": (
+        around(seat_rules, "chosen", lambda right, view, command: right(seat_rules.ended(view), command)),
+        seats.test_a_choice_ends_all_seats_unless_it_changes_nothing,
+    ),
+    "a snapshot lacks the seats": (
+        around(snapshot, "encode_view", lambda right, view: right(replace(view, seats={}))),
+        seats.test_a_snapshot_has_the_choice_and_the_seats,
+    ),
+    "a seat ends all others": (
+        around(seat_rules, "left", lambda right, view, command: seat_rules.ended(view)),
+        seats.test_a_server_that_ends_takes_a_new_seat_and_leaves_the_others,
+    ),
+    "a silent node keeps its seat": (
+        always(Candidate, "_is_silent", False),
+        partial(seats.test_the_others_end_the_seat_of_a_silent_node, "pause"),
+    ),
+    "seats outlast a forced range": (
+        always(seat_rules, "_has_forced_since", False),
+        seats.test_the_log_ends_and_refuses_seats,
+    ),
+    "a split parts the head from its entries": (
+        lambda patch: patch.setattr(ranges, "KEEPERS_END", b""),
+        seats.test_the_log_ends_and_refuses_seats,
+    ),
+    "all serve during an upgrade": (
+        around(
+            seat_rules,
+            "chosen",
+            lambda right, view, command: right(replace(view, feature_level=RELEASE_5), command),
+        ),
+        seats.test_all_serve_only_after_the_upgrade,
+    ),
+    "an ended seat stands": (
+        always(ClusterView, "seat_stands", True),
+        seats.test_an_ended_seat_commits_nothing_and_loses_its_locks,
+    ),
+    "a seat needs no fence": (
+        around(OtherSeats, "_fence", lambda right, self, other: self._fenced(other, Answer(DONE))),
+        seats.test_the_locks_of_an_ended_seat_stand_until_its_fence,
+    ),
+    "the keeper checks a seat only as its tick arrives": (
+        around(Keeper, "_give", lambda right, self, seat, *given: right(self, 1 << 60, *given)),
+        seats.test_a_tick_that_waits_at_the_keeper_gives_an_ended_seat_no_moment,
+    ),
+    # Bulletins
+    "a seat hears its own bulletins": (
+        around(Bulletins, "since", lambda right, self, since_us, reader: right(self, since_us, -1)),
+        bulletin.test_only_the_other_seats_hear_what_a_commit_writes_and_drops,
+    ),
+    "a bulletin lacks the dropped spaces": (
+        around(Transaction, "commit", lambda right, *given: right(*given[:4])),
+        bulletin.test_only_the_other_seats_hear_what_a_commit_writes_and_drops,
+    ),
+    "the keeper counts its bulletins as told": (
+        around(Bulletins, "since", told_only_once),
+        bulletin.test_a_lost_answer_loses_no_bulletin,
+    ),
+    **{
+        name: (mistake, partial(bulletin.test_a_commit_that_takes_a_new_time_repeats_its_bulletin, lose=lose))
+        for name, mistake, lose in (
+            (
+                "a repeated tick lacks the bulletin",
+                setting_first(Ticks, "_send", _sent=b""),
+                bulletin.lose_tick,
+            ),
+            (
+                "a second try lacks the bulletin",
+                around(Commit, "_ticked", sent_only_once),
+                bulletin.lose_entry,
+            ),
+            (
+                "a commit begins anew without it",
+                around(Commit, "_abort", sent_only_once),
+                bulletin.lose_locks,
+            ),
+        )
+    },
+    "a tick leaves beside the intents": (
+        around(Commit, "_prepare", ticked_beside_the_intents),
+        bulletin.test_a_bulletin_follows_its_intents,
+    ),
+    "a commit gets the time of another seat's moment": (
+        around(Keeper, "_give", given_at_the_last_time),
+        bulletin.test_a_commit_is_later_than_another_seats_moment_though_time_stands,
+    ),
+    "a new keeper lacks no bulletin": (NO_FLOOR, bulletin.test_a_new_keeper_names_all_keys_once),
+    **{
+        f"the {who} forgets bulletins silently": (
+            around(Bulletins, "add", forgotten_silently),
+            partial(bulletin.test_all_keys_stand_for_the_bulletins_that_are_forgotten, forgetful=who),
+        )
+        for who in ("keeper", "gateway")
+    },
+    "a large bulletin lacks keys": (
+        around(bulletins, "encode_piece", lambda right, keys, values: right(keys[:1], values[:1])),
+        partial(bulletin.test_a_large_bulletin_names_spans, 1),
+    ),
+    "a tick takes any number of bulletins": (
+        around(bulletins, "joined", lambda right, each: b"".join(each)),
+        partial(bulletin.test_a_tick_with_too_many_bulletins_names_all_keys, 1),
+    ),
+    "a lock lacks its values' time": (
+        NO_TIME_OF_LOCKS,
+        bulletin.test_a_server_catches_up_with_a_lock_and_ticks_only_if_it_must,
+    ),
+    "a gateway doesn't tick to catch up": (
+        always(Session, "_lacks_moment", False),
+        bulletin.test_a_server_catches_up_with_a_lock_and_ticks_only_if_it_must,
+    ),
+    "moments stay at the ceiling": (
+        always(Keeper, "_lags", False),
+        bulletin.test_the_moments_of_an_idle_cluster_stay_in_the_history,
+    ),
+    # Eras and holders
+    "another seat's new leader begins no era": (
+        always(Leaders, "_needs_era", False),
+        partial(
+            holding.test_no_child_commits_after_another_seat_has_deleted_its_parent, lose=test_eras.elect
+        ),
+    ),
+    "a commit knows only its own seat's eras": (
+        around(Ticks, "_answered", only_own_eras),
+        partial(
+            holding.test_no_child_commits_after_another_seat_has_deleted_its_parent, lose=test_eras.expire
+        ),
+    ),
+    "a read knows only its own seat's eras": (
+        around(Ticks, "_answered", only_own_eras),
+        holding.test_a_deposed_leader_answers_no_read_after_another_seats_commit,
+    ),
+    "a leader reads in any seat's era": (
+        around(SeatReadServer, "_may_answer", lambda right, self, replica, *given: replica.may_grant),
+        holding.test_a_deposed_leader_answers_no_read_after_another_seats_commit,
+    ),
+    "a deposed leader forgets an entry in flight": (
+        fixed(RowGrant, "is_writing", lambda self: False),
+        holding.test_a_deposed_leader_hides_the_keys_of_an_entry_that_its_successor_commits,
+    ),
+    "a moment needs no tick": (
+        around(
+            Session,
+            "_read",
+            lambda right, self, cells: (
+                setattr(self, "_moment", self._moment or self._context.ticks.moment_us) or right(self, cells)
+            ),
+        ),
+        holding.test_the_next_holder_of_a_parent_finds_the_child_of_a_fast_seat,
+    ),
+    "a heartbeat counts for all seats": (
+        around(LockServer, "_lease_of", shared_by_all_seats),
+        holding.test_a_seats_heartbeat_ends_no_lock_of_another,
+    ),
+    "nobody asks the holder's gateway": (
+        around(Transaction, "_waits_for_other_seat", lambda right, self, pending: self._answer_busy(pending)),
+        partial(holding.test_a_row_is_not_busy_once_its_holder_has_given_it_up, savepoint=0),
+    ),
+    "a holder holds what it has rolled back": (
+        around(Leaders, "state_of", lambda right, self, id: HOLDING if id in self._listed else GONE),
+        partial(holding.test_a_row_is_not_busy_once_its_holder_has_given_it_up, savepoint=1),
+    ),
+    "another seat's row is never busy": (
+        always(Holders, "hear"),
+        partial(holding.test_a_row_that_another_seat_holds_is_busy, keys=[holding.A]),
+    ),
+    "no commit yields to another seat's": (
+        always(Holders, "state_of", GONE),
+        holding.test_of_two_commits_that_wait_for_each_other_one_aborts,
+    ),
+    # The catalog's log
+    "ticks pass the head's entry": (NO_HOLD, catalog.test_ticks_wait_for_the_heads_entry_and_name_it),
+    "ticks name the old head": (OLD_HEAD, catalog.test_ticks_wait_for_the_heads_entry_and_name_it),
+    "a new keeper lacks the head": (
+        around(Keeper, "__init__", lambda right, *given: right(*given[:-1], 0)),
+        catalog.test_a_new_keeper_names_the_stored_head,
+    ),
+    "ticks wait for the origin": (
+        around(Keeper, "_give", held_from_the_origins_tick_on),
+        catalog.test_a_paused_origin_holds_up_no_other_server,
+    ),
+    "the head gets the time of the origin's tick": (
+        around(
+            LockingStep,
+            "_take_time",
+            lambda right, self: self._write(
+                partial(self._head_written, self._keepers.present(self._step.replica))
+            ),
+        ),
+        catalog.test_a_paused_origin_holds_up_no_other_server,
+    ),
+    "the head commits in any era": (
+        around(LockingStep, "_take_time", in_any_era),
+        partial(catalog.test_the_keeper_refuses_the_era_of_locks_that_may_be_lost, is_lost=True),
+    ),
+    "an applier gets its own server's entries": (
+        setting_first(CatalogLog, "begin_entry", is_serving=False),
+        catalog.test_an_applier_gets_the_entries_of_other_seats_in_order,
+    ),
+    "an origin waits for no adoption": (
+        NO_WAIT_FOR_ADOPTION,
+        partial(catalog.test_an_origin_waits_until_the_other_servers_have_its_entry, end="adoption"),
+    ),
+    "an idle server hears of no entry": (
+        always(CatalogLog, "learn_of"),
+        partial(catalog.test_an_origin_waits_until_the_other_servers_have_its_entry, end="adoption"),
+    ),
+    "entries stay": (
+        always(CatalogLog, "_trim"),
+        catalog.test_old_entries_go_and_a_server_that_needs_one_ends,
+    ),
+    # Sequences
+    "any ticket gives numbers back": (
+        any_ticket_will_do,
+        sequence.test_a_block_goes_back_only_if_nobody_has_counted_since,
+    ),
+    "a count needs no confirmation": (
+        around(Counters, "_answer", lambda right, self, step, counted: step.succeed(counted)),
+        sequence.test_a_new_leader_goes_on_at_the_ceiling_and_the_old_one_gives_no_number,
+    ),
+    "a count passes its ceiling": (
+        always(Counter, "covered", 1 << 60),
+        sequence.test_a_new_leader_goes_on_at_the_ceiling_and_the_old_one_gives_no_number,
+    ),
+    **{
+        name: (
+            around(Counters, "_counter_for", counted_on),
+            partial(sequence.test_a_write_of_the_key_voids_the_count, is_split_off=is_split_off),
+        )
+        for name, is_split_off in (("a count outlasts a write", False), ("a count outlasts a merge", True))
+    },
+    "a ceiling needs no lock": (
+        around(RowLocks, "blocker", passed_by_ceilings),
+        sequence.test_no_ceiling_passes_a_setval_that_has_its_time,
+    ),
+    "a leader forgets a counter that waits": (
+        around(Counters, "_forget_one", lambda right, self: self._counters.clear()),
+        sequence.test_sequences_beyond_a_leaders_room_get_their_numbers,
+    ),
+    # Rounds
+    "a round waits for no stand-in": (
+        always(Rounds, "_all_agree", True),
+        rounds.test_a_round_ends_once_all_servers_have_its_lock,
+    ),
+    "locks outlast their origin": (
+        always(Rounds, "leave"),
+        rounds.test_a_round_ends_once_all_servers_have_its_lock,
+    ),
+    "a round asks all seats at once": (
+        around(Rounds, "_spread", asked_at_all_seats),
+        rounds.test_two_rounds_queue_at_the_lowest_seat,
+    ),
+    "a failed round keeps its lock": (
+        around(
+            Rounds,
+            "_fail",
+            lambda right, self, origin, *given: (
+                setattr(origin, "held", origin.wanted) or right(self, origin, *given)
+            ),
+        ),
+        rounds.test_a_stand_ins_error_undoes_only_the_new_lock,
+    ),
+    "no letter is repeated": (
+        around(
+            OtherSeats, "_send", lambda right, self, repeats: right(self, repeats) or self._repeat.cancel()
+        ),
+        rounds.test_lost_and_doubled_letters_only_delay,
+    ),
+    "a late letter counts": (
+        around(OtherSeats, "hear", believed_whenever_it_comes),
+        rounds.test_a_late_letter_takes_no_lock_back,
+    ),
+    "an acknowledgement asks for another": (
+        around(OtherSeats, "_send", lambda right, self, repeats: right(self, True)),
+        rounds.test_letters_do_not_multiply_on_a_far_link,
+    ),
+    "a seat outlasts a stand-in": (
+        fixed(StandIn, "is_idle", lambda self: self.result.number == self.wish.number),
+        partial(rounds.test_a_seat_ends_with_a_worker_that_others_count_on, reason=rounds.LOST),
+    ),
+    "a seat outlasts its launcher": (
+        setting_first(Servers, "leave", _launcher=0),
+        partial(rounds.test_a_seat_ends_with_a_worker_that_others_count_on, reason=rounds.LAUNCHER_LEFT),
+    ),
+    "a round waits for a fenced seat": (
+        always(OtherSeats, "_fence"),
+        partial(rounds.test_a_round_waits_for_a_dead_server_until_its_seat_is_fenced, dead=0),
+    ),
+    "a server opens without the locks": (
+        always(StandIns, "hold_all", True),
+        rounds.test_a_new_server_opens_with_the_locks_of_finished_rounds,
+    ),
+    "a server opens before all know it": (
+        fixed(Other, "knows_us", lambda self: self.serving_version > 0),
+        partial(rounds.test_a_new_server_opens_once_all_seats_know_it, end="answer"),
+    ),
+    "a server opens with an old catalog": (
+        around(
+            Servers,
+            "_ticked",
+            lambda right, self, answer: right(self, msgspec.structs.replace(answer, head=0)),
+        ),
+        rounds.test_a_new_server_opens_with_the_entries_that_nobody_waited_for,
+    ),
+    # Deadlocks
+    "no circle is found": (
+        always(deadlocks, "circle_through", ()),
+        partial(holding.test_the_latest_waiter_of_a_circle_fails, latest=4),
+    ),
+    "an old report makes a circle": (
+        around(Deadlocks, "_circles", acted_on_at_once),
+        holding.test_an_old_report_makes_no_circle,
+    ),
+    "no round gives back": (
+        fixed(Origin, "tag", lambda self: b""),
+        rounds.test_a_round_that_blocks_a_circle_gives_its_lock_back,
+    ),
+    "a round gives back in vain": (
+        around(
+            deadlocks,
+            "arcs_of",
+            lambda right, reports: [arc._replace(is_soft=True) for arc in right(reports)],
+        ),
+        rounds.test_a_round_that_blocks_nobody_fails_as_the_latest_waiter,
+    ),
+    "a stand-in doesn't count as its origin": (
+        always(StandIns, "origins", {}),
+        rounds.test_a_backend_behind_a_finished_round_fails_as_the_latest_waiter,
+    ),
+    # Spaces and records
+    "a seat clears what another builds": (
+        around(
+            SeatGateway,
+            "_have_states",
+            lambda right, self, is_fenced, *given: right(self, lambda seat: True, *given),
+        ),
+        remains.test_a_space_under_construction_is_cleared_only_once_its_seat_is_fenced,
+    ),
+    "nobody inherits an ended seat's spaces": (
+        always(SeatGateway, "_read_states"),
+        partial(remains.test_the_lowest_seat_clears_a_space_that_another_has_dropped, hears_by="fence"),
+    ),
+    "a new server misses the states in its copy": (
+        always(SeatGateway, "_read_states"),
+        partial(remains.test_the_lowest_seat_clears_a_space_that_another_has_dropped, hears_by="copy"),
+    ),
+    "an entry lacks the states": (
+        NO_STATES,
+        remains.test_an_old_moment_does_not_read_the_new_space_of_another_seat,
+    ),
+    "a sweep takes the records of all lower seats": (
+        setting_first(Records, "_visit", _standing=[]),
+        remains.test_a_sweep_leaves_the_records_of_a_seat_that_stands,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", SCHEDULES)
+def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    mistake, schedule = SCHEDULES[name]
+    fail_schedule(mistake, schedule, monkeypatch)
+
+
+def confirmed_after_a_lock(right: Any, self: Backend, *given: Any) -> Any:
+    until_ns = self._confirmed_until_ns
+    answer = yield from right(self, *given)
+    self._confirmed_until_ns = until_ns
+    return answer
+
+
+def of_all(**fields: object) -> Mistake:
+    """The circumstance that sets these fields of the setting, while all nodes serve."""
+
+    def prepare(patch: pytest.MonkeyPatch) -> None:
+        with_short_delays(patch)
+        patch.setattr(
+            workload,
+            "draw_setting_for_all",
+            lambda chance: replace(workload.draw_setting(chance), all_serve=True, **fields),
+        )
+
+    return prepare
+
+
+CACHED = of_all(cache_parts_max=32)
+CHANGING = of_all(entries_one_in=1)
+COUNTING = of_all(counts=True)
+HEAD = "a head is not of its moment"
+
+CASES = {
+    "the keeper keeps no bulletin": Case(
+        NO_BULLETINS, STALE, LISTS, CACHED, side_effects="before themselves"
+    ),
+    "a cache takes a bulletin without its time": Case(
+        around(Cache, "forget", lambda right, self, cells, at_us: right(self, cells, 0)),
+        STALE,
+        BANK,
+        CACHED,
+        1,
+        side_effects=MONEY,
+    ),
+    "a new keeper lacks no bulletin": Case(NO_FLOOR, STALE, under(LISTS, "depose"), CACHED, 2, first=1),
+    "a lock lacks its values' time": Case(NO_TIME_OF_LOCKS, "behind its lock", BANK, CACHED),
+    "a nested query needs no tick after a lock": Case(
+        around(Backend, "_lock", confirmed_after_a_lock), "an orphan", FAMILIES, of_all(nests_one_in=1), 1
+    ),
+    "ticks pass the head's entry": Case(NO_HOLD, HEAD, BANK, CHANGING),
+    "an origin waits for no adoption": Case(NO_WAIT_FOR_ADOPTION, "lack an entry", BANK, CHANGING),
+    "an entry lacks the states": Case(NO_STATES, (LOADED, "isn't cleared"), SPACES, of_all()),
+    "any ticket gives numbers back": Case(any_ticket_will_do, "given twice", BANK, COUNTING),
+    "a count passes its ceiling": Case(
+        always(Counter, "covered", 1 << 60), "given twice", under(BANK, "depose"), COUNTING, 1
+    ),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_seeds_find_mistakes(name: str) -> None:
+    case = CASES[name]
+    hunt(
+        case.mistake,
+        case.telling,
+        "open-all",
+        circumstances=prepared(case.setting, case.circumstances),
+        side_effects=case.side_effects,
+        first=case.first,
+        seconds=case.seconds,
+        **PLAN,
+    )
