@@ -64,6 +64,8 @@ def status(
         # A node of 0.3.0 refuses.
         with suppress(AdminError):
             report["postgres"]["old_format"] = client.ask("/old-tables")
+            if report["postgres"].get("all_serve"):
+                report["postgres"]["servers"] = client.ask("/overview")["postgres"].get("servers", [])
     return print_report(report, partial(rendered, names=names(admin, data)), as_json=as_json)
 
 
@@ -97,6 +99,7 @@ def rendered(
         head,
         _tables(report, columns, names or {}),
         _postgres(report),
+        _servers(report, columns),
         [sentence(text) for text in told_of_old_tables(report)],
         [sentence(text) for text in going_on if text],
         [sentence(text) for text in told_of_locations(report)],
@@ -130,6 +133,20 @@ def _postgres(report: Mapping[str, Any]) -> list[RenderableType]:
     if (postgres := report.get("postgres")) is None:
         return []
     return [sentence(postgres["text"]), Text(postgres["url"], "bold", no_wrap=True, overflow="ignore")]
+
+
+def _servers(report: Mapping[str, Any], columns: int) -> list[RenderableType]:
+    rows = [
+        {
+            "server": Text(str(one["node"])),
+            "clients": Text(f"{one['clients']:,}"),
+            "commits/s": Text(f"{one['commits_per_s']:,.0f}"),
+            "aborts/s": Text(f"{one['aborts_per_s']:,.0f}"),
+            "cache hits": Text("" if one["hit_percent"] is None else f"{one['hit_percent']:.1f}%"),
+        }
+        for one in report.get("postgres", {}).get("servers", ())
+    ]
+    return [fitted(rows, columns, less_needed=list(rows[0])[:1:-1], right=tuple(rows[0]))] if rows else []
 
 
 def told_of_old_tables(report: Mapping[str, Any]) -> list[str]:

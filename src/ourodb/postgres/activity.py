@@ -26,11 +26,12 @@ class Activity:
     Attributes:
         counts: as of the last ``refresh``.
         blocked: the backends that then waited for another transaction's row.
+        clients: those that were then logged in.
     """
 
     def __init__(self, node: Member) -> None:
         self.counts: Counts = Counter()
-        self.blocked = 0
+        self.blocked = self.clients = 0
         self._node = node
         self._file: ActivityFile | None = None
         self._of_former: Counts = Counter()
@@ -47,12 +48,12 @@ class Activity:
                 yield
             finally:
                 self.refresh()
-                self._file, self._of_former, self.blocked = None, self.counts, 0
+                self._file, self._of_former, self.blocked, self.clients = None, self.counts, 0, 0
 
     def refresh(self) -> None:
         if self._file is None:
             return
-        counts, self.blocked, slow = self._file.read()
+        counts, self.blocked, self.clients, slow = self._file.read()
         self.counts = self._of_former + counts
         for entry in slow:
             self._node.processor.journal.keep_slow(entry, ("database", "pid"))
@@ -81,7 +82,10 @@ class Activity:
             return round(total_us / count / 1000, 3) if count else None
 
         statements = sum(new["steps", step] for step in range(STEPS))
+        hits, misses = new["cache", "hit"], new["cache", "miss"]
         return {
+            "clients": self.clients,
+            "hit_percent": round(100 * hits / (hits + misses), 1) if hits + misses else None,
             "statements_per_s": rate(statements),
             "statement_ms": mean_ms(new["statements_us", ""], statements),
             "commits_per_s": rate(new["transactions", "commit"]),

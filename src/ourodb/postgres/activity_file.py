@@ -25,11 +25,13 @@ ERRORS: Final = (
     "other",
 )
 WAITS: Final = ("read", "lock", "transaction", "commit", "load")
+LOOKUPS: Final = ("hit", "miss")
 OUTCOMES: Final = ("commit", "abort")
 
 Counts = Counter[tuple[str, str | int]]
 """By the names in ``COUNTERS``."""
 COUNTERS: Final[list[tuple[str, str | int]]] = [
+    *(("cache", lookup) for lookup in LOOKUPS),
     *(("transactions", outcome) for outcome in OUTCOMES),
     ("statements_us", ""),
     *(("statements", command) for command in COMMANDS),
@@ -37,7 +39,7 @@ COUNTERS: Final[list[tuple[str, str | int]]] = [
     *((group, cause) for group in ("waits", "waits_us") for cause in WAITS),
     *(("steps", step) for step in range(STEPS)),
 ]
-HEAD: Final = struct.Struct(f"=16x2Q{len(COUNTERS)}Q")
+HEAD: Final = struct.Struct(f"=16x3Q{len(COUNTERS)}Q")
 SLOW: Final = struct.Struct("=Q3q8s64s64s64s2048s")
 SLOW_SLOTS: Final = 100
 
@@ -55,12 +57,12 @@ class ActivityFile:
         self._slow_written = 0
         self._numbers = [0] * SLOW_SLOTS
 
-    def read(self) -> tuple[Counts, int, list[dict[str, Any]]]:
-        """Return the counts, the backends that wait for another's row, and the new slow statements, oldest first."""
-        written, blocked, *counts = HEAD.unpack(self._bytes_at(0, HEAD.size))
+    def read(self) -> tuple[Counts, int, int, list[dict[str, Any]]]:
+        """Return the counts, the backends that wait for a row, the clients, and new slow statements, oldest first."""
+        written, blocked, clients, *counts = HEAD.unpack(self._bytes_at(0, HEAD.size))
         slow = self._new_slow() if written != self._slow_written else []
         self._slow_written = written
-        return Counter(dict(zip(COUNTERS, counts, strict=True))), blocked, slow
+        return Counter(dict(zip(COUNTERS, counts, strict=True))), blocked, clients, slow
 
     def _bytes_at(self, offset: int, size: int) -> bytes:
         return os.pread(self._descriptor, size, offset).ljust(size, b"\0")

@@ -24,7 +24,7 @@ from ourodb.base.ports import MICROS, MS_NS, NodeId
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
-from ourodb.postgres.activity_file import COMMANDS, ERRORS, OUTCOMES, WAITS
+from ourodb.postgres.activity_file import COMMANDS, ERRORS, LOOKUPS, OUTCOMES, WAITS
 from ourodb.postgres.status import LocalServer, candidates
 from ourodb.replication.detours import broken_links
 from ourodb.server.admin.backups import is_overdue
@@ -358,6 +358,7 @@ def _activity(activity: Activity) -> list[Family]:
         counted("statements", "Statements of PostgreSQL's clients that succeeded.", "command", COMMANDS),
         counted("errors", "Statements of PostgreSQL's clients that failed.", "error", ERRORS),
         counted("transactions", "Commits and aborts of PostgreSQL's clients.", "outcome", OUTCOMES),
+        counted("cache", "Keys and spans that PostgreSQL's sessions sought in its cache.", "lookup", LOOKUPS),
         counted("waits", "Ended waits of PostgreSQL's sessions for the store.", "cause", WAITS),
         Family("counter", "ouro_postgres_wait_seconds", "Time of the ended waits.", ("cause",), waited),
         _gauge(

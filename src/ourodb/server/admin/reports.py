@@ -11,12 +11,14 @@ from typing import Any, Final
 
 from ourodb.backup.calls import Calls
 from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.relations import Relations
+from ourodb.postgres.status import SERVING
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import no_table
 from ourodb.server.admin.overview import Overview, distinct_slow
@@ -101,14 +103,18 @@ class Reports:
     async def overview(self, asked: bodies.Extras) -> Report:
         self._activity.refresh()
         node, report = self._node, self._overview.report(asked)
-        if serving := report.get("postgres", {}).get("node"):
+        if postgres := report.get("postgres"):
+            serving = [one["id"] for one in postgres["candidates"] if one["state"] == SERVING]
             node.ports.arm()
-            with suppress(OuroError, TimeoutError):
-                async with asyncio.timeout(limits.POSTGRES_PAGE_SECONDS_MAX):
-                    told: Report = await answered(self._calls.ask, serving, ACTIVITY, None, dict)
-                report["postgres"]["activity"] = told["rates"]
-                if asked.keyspaces and serving != node.peers.me:
-                    report["slow"] = sorted(report["slow"] + told["slow"], key=lambda one: -one["time_us"])
+            answers = zip(serving, await asyncio.gather(*map(self._activity_of, serving)), strict=True)
+            told = {id: answer for id, answer in answers if answer}
+            if postgres["all_serve"]:
+                postgres["servers"] = [{"node": id, **told[id]["rates"]} for id in sorted(told)]
+            elif postgres["node"] in told:
+                postgres["activity"] = told[postgres["node"]]["rates"]
+            if asked.keyspaces:
+                others = [one for id in told if id != node.peers.me for one in told[id]["slow"]]
+                report["slow"] = sorted(report["slow"] + others, key=lambda one: -one["time_us"])
         if asked.keyspaces and POSTGRES_KEYSPACE in node.view.schema.keyspaces:
             report["relations_problem"] = await self._relations.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
             relations = self._relations.report()
@@ -117,6 +123,14 @@ class Reports:
                 "relation_count": len(relations),
             }
         return report
+
+    async def _activity_of(self, id: NodeId) -> Report:
+        """Empty if the node doesn't answer soon."""
+        with suppress(OuroError, TimeoutError):
+            async with asyncio.timeout(limits.POSTGRES_PAGE_SECONDS_MAX):
+                told: Report = await answered(self._calls.ask, id, ACTIVITY, None, dict)
+                return told
+        return {}
 
     def _own_activity(self, _: None) -> Report:
         rates = self._activity.rates()

@@ -24,6 +24,7 @@
 #include "libpq/protocol.h"
 #include "miscadmin.h"
 #include "port/atomics.h"
+#include "storage/ipc.h"
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/timestamp.h"
@@ -53,6 +54,9 @@ static struct {
     Counter slow_begun;
     Counter slow_written;
     Counter blocked; /* The backends in a WAIT_TRANSACTION. */
+    Counter clients;
+    Counter hits;
+    Counter misses;
     Counter commits;
     Counter aborts;
     Counter total_us;
@@ -72,6 +76,8 @@ static struct {
     TimestampTz commit_at; /* Of a commit that began after the last message. */
     char text[TEXT_BYTES];
 } statement;
+
+CacheCounts cache_counts;
 
 static bool has_client;
 static TimestampTz timed_until;
@@ -167,8 +173,22 @@ static const char *sqlstate_in(const char *fields) {
     return *fields ? fields + 1 : "XX000";
 }
 
+static void on_exit_of_client(int code, Datum argument) { add(&shared->clients, -1); }
+
+static void note_ready(void) {
+    static CacheCounts counted;
+    if (!has_client) {
+        add(&shared->clients, 1);
+        on_proc_exit(on_exit_of_client, 0);
+    }
+    has_client = true;
+    if (cache_counts.hits > counted.hits) add(&shared->hits, cache_counts.hits - counted.hits);
+    if (cache_counts.misses > counted.misses) add(&shared->misses, cache_counts.misses - counted.misses);
+    counted = cache_counts;
+}
+
 static int on_message(char type, const char *body, size_t length) {
-    has_client |= type == PqMsg_ReadyForQuery;
+    if (type == PqMsg_ReadyForQuery) note_ready();
     switch (has_client ? type : 0) {
     case PqMsg_ParseComplete:
     case PqMsg_BindComplete: end_step(); break;

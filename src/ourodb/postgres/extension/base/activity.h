@@ -13,3 +13,11 @@ void activity_wait(Wait cause);
 
 /* An abort ends a wait, too. */
 void activity_end_wait(void);
+
+/* The keys and spans that this backend has found in the cache, and those that it has missed. */
+typedef struct {
+    uint64 hits;
+    uint64 misses;
+} CacheCounts;
+
+extern CacheCounts cache_counts;

@@ -7,6 +7,7 @@
 #include "executor_hooks.h"
 
 #include "../access/scan_plan.h"
+#include "../base/activity.h"
 #include "../base/relations.h"
 #include "../base/servers.h"
 #include "../catalog/counters.h"

@@ -4,6 +4,7 @@
 
 #include "explain.h"
 
+#include "../base/activity.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/statement.h"
 

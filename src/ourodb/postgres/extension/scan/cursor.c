@@ -7,6 +7,7 @@
 
 #include "cursor.h"
 
+#include "../base/activity.h"
 #include "../transaction/buffer.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/long_handles.h"

@@ -1,11 +1,12 @@
 /* Joins the cache's rows with the gateway's answer for its holes, and fills these.
  *
- * A hit counts only under a moment that was closed before the look: a commit that begins afterwards is then later. A read
- * that finds nothing lets its request close the moment.
+ * A hit counts only under a moment that was closed before the look: a commit that begins afterwards is then later. A
+ * read that finds nothing lets its request close the moment.
  */
 
 #include "cached_reads.h"
 
+#include "../base/activity.h"
 #include "../base/cache.h"
 #include "neighbours.h"
 
@@ -13,8 +14,6 @@
 #include "utils/guc.h"
 
 enum { SHARES = 4, WARM_HITS = BOUND(8, 1) };
-
-CacheCounts cache_counts;
 
 static bool uses_cache;
 static TimestampTz filling_statement;

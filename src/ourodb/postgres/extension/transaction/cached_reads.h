@@ -11,15 +11,9 @@ bool cached_reads_serve(Moment moment, Bytes key);
 /* Lets the statement fill its share of the cache once more, for rows that it will read again at once. */
 void cached_reads_renew_share(void);
 
-/* Like gateway_get_some, gateway_scan and gateway_scan_spans. The last needs the cache, and gives no row outside the spans. */
+/* Like gateway_get_some, gateway_scan and gateway_scan_spans. The last needs the cache, and gives no row outside the
+ * spans.
+ */
 int cached_get_some(Moment *moment, Pair *pairs, int count);
 int cached_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs);
 Scanned cached_scan_spans(Moment *moment, const Span *spans, int count, bool is_backward, int count_max);
-
-/* The keys and spans that this backend has found in the cache, and those that it has missed. */
-typedef struct {
-    uint64 hits;
-    uint64 misses;
-} CacheCounts;
-
-extern CacheCounts cache_counts;

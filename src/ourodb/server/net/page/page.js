@@ -235,6 +235,25 @@ function showPostgres(postgres) {
   const text = `psql '${postgres.url}'`;
   if (command.textContent !== text) command.textContent = text;
   showActivity(postgres.activity);
+  showServers(postgres.servers ?? []);
+}
+
+const cell = (text, className = "number") => make("td", { className, textContent: text });
+
+function showServers(servers) {
+  $("servers").hidden = !servers.length;
+  const rows = servers.map((one) =>
+    make(
+      "tr",
+      {},
+      cell(`node ${one.node}`, ""),
+      cell(numbers.format(one.clients)),
+      cell(numbers.format(one.commits_per_s)),
+      cell(numbers.format(one.aborts_per_s), "number spare"),
+      cell(one.hit_percent == null ? "" : `${one.hit_percent} %`),
+    ),
+  );
+  fill($("servers").querySelector("tbody"), ...rows);
 }
 
 const WAITS = { read: "reads", lock: "row locks", transaction: "other transactions", commit: "commits", load: "loads" };
@@ -269,7 +288,6 @@ function showRelations({ relations, relation_count: count, relations_problem: pr
     problem ? `Some may be missing or outdated: ${problem}.` : "",
   ];
   fill($("relations").querySelector("p"), ...withCommands(notes.join(" ")));
-  const cell = (text, className = "number") => make("td", { className, textContent: text });
   const rows = relations.filter((one) => !liesInTable(one)).map((one) =>
     make(
       "tr",
@@ -312,7 +330,6 @@ function showNodes(nodes) {
     button.setAttribute("aria-label", `Node ${node.id}`);
     const isUp = node.state === "UP";
     const state = [isUp ? "up" : "down", ...(node.movement ? [MOVEMENTS[node.movement] ?? node.movement] : [])].join(", ");
-    const cell = (text, className = "number") => make("td", { className, textContent: text });
     return make(
       "tr",
       {},
@@ -551,7 +568,6 @@ function showKeyspaces() {
     keyspaces.flatMap((one) => one.tables.map((table) => option(JSON.stringify([one.name, table.name]), `${one.name}.${table.name}`))),
   );
   showColumns();
-  const cell = (text, className = "number") => make("td", { className, textContent: text });
   const bodies = keyspaces.map((one) =>
     make(
       "tbody",
