@@ -57,10 +57,10 @@ class Turn(NamedTuple):
 
 
 @contextmanager
-def production_ring(*options: str) -> Iterator[Ring]:
-    """Three nodes with the settings of production."""
+def production_ring(*options: str, nodes: int = 3) -> Iterator[Ring]:
+    """Nodes with the settings of production."""
     os.environ[SMALL_VARIABLE] = ""
-    with closing(Ring(3, postgres=True, options=["--durability=group"])) as ring:
+    with closing(Ring(nodes, postgres=True, options=["--durability=group"])) as ring:
         kept = [option for option in ring.plan.options if not option.startswith(FOR_TESTS)]
         ring.plan = replace(ring.plan, options=(*kept, *options))
         ring.start()

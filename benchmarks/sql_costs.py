@@ -51,7 +51,7 @@ from applications.meter import rest
 from applications.result import Result
 from applications.rounds import measure
 from applications.runs import Run, beyond_memory, in_memory
-from applications.servers import both_sides
+from applications.servers import our_side, plain_side
 from figures import ROOT, commit_of
 
 import ourodb
@@ -65,7 +65,7 @@ COMPACTIONS_S_MAX: Final = 300.0
 FIRST_REST_S: Final = 4.5
 
 
-def results_of(run: Run) -> Iterator[Result]:
+def results_of(run: Run, all_serve: bool) -> Iterator[Result]:
     began = time.monotonic()
 
     def progress(text: str) -> None:
@@ -73,7 +73,8 @@ def results_of(run: Run) -> Iterator[Result]:
 
     schemas = list(dict.fromkeys(load.schema for load in run.loads))
     progress("starting the servers")
-    with both_sides(run) as sides:
+    with plain_side(run) as plain, our_side(run, all_serve=all_serve) as ours:
+        sides = plain, ours
         for side in sides:
             for schema in schemas:
                 progress(f"{side.name}: filling {schema.name}")
@@ -93,7 +94,7 @@ def results_of(run: Run) -> Iterator[Result]:
 
 
 def is_trial(arguments: argparse.Namespace) -> bool:
-    return bool(arguments.only) or arguments.scale != 1
+    return bool(arguments.only) or arguments.all_serve or arguments.scale != 1
 
 
 def write(arguments: argparse.Namespace, run: Run, results: Sequence[Result]) -> None:
@@ -101,6 +102,7 @@ def write(arguments: argparse.Namespace, run: Run, results: Sequence[Result]) ->
     command = "PYTHONPATH=build/compiled python benchmarks/sql_costs.py" + " --beyond-memory" * run.evicts
     if is_trial(arguments):
         reports = pages = reports / "trial"
+        command += " --all-serve" * arguments.all_serve
         command += f" --scale {run.scale:g}" + f" --only {arguments.only}" * bool(arguments.only)
     machine = "{cores_usable} cores of {cpu}, {memory_mib:,} MiB".format(**environment())
     setup = {"command": command, "machine": f"Commit {commit_of(BUILD)}, on {machine}"}
@@ -112,6 +114,7 @@ def parser() -> argparse.ArgumentParser:
     made = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = made.add_argument
     add("--beyond-memory", action="store_true", help="the run whose table outgrows the servers' memory")
+    add("--all-serve", action="store_true", help="deal the clients out to a server on each node")
     add("--only", metavar="NAME,NAME", help="these loads alone")
     add("--scale", type=float, default=1.0, help="share of the rows and operations, for a trial")
     add("--json", action="store_true", help="an object a line, instead of the table")
@@ -150,7 +153,7 @@ def main() -> int | str:
         print(f"sql_costs: {advice}", file=sys.stderr)
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     results: list[Result] = []
-    for result in results_of(run):
+    for result in results_of(run, arguments.all_serve):
         if not results and not arguments.json:
             print(report.HEADING)
         print(json.dumps(asdict(result)) if arguments.json else report.line(result), flush=True)

@@ -6,6 +6,7 @@ import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from functools import partial
 from itertools import zip_longest
 from operator import attrgetter, sub
 from random import Random
@@ -23,7 +24,7 @@ from applications.session import Session
 from applications.tables import play_prologue
 from ourodb.cli.bench.options import BenchError
 
-ATTEMPTS_MAX: Final = 10
+ATTEMPTS_MAX: Final = 100
 AFTERMATH_S: Final = 1.5
 EVICTED_BYTES_MIN: Final = 1 << 20
 """Syncing the catalogs' thousands of small files would take seconds a turn."""
@@ -74,28 +75,29 @@ class Rounds:
                 evict(folder, bytes_min=EVICTED_BYTES_MIN)
         start = side.meter.read_when_quiet()
         with ThreadPoolExecutor(clients) as threads:
-            self.retries += sum(threads.map(self._operate, sessions, shares))
+            self.retries += sum(threads.map(partial(operate, self._load), sessions, shares))
         elapsed_s = time.monotonic() - start.clock_s
         end = side.meter.read_when_quiet()
         loop_s = max(map(sub, end.main_threads_s, start.main_threads_s))
         return Turn(*(total / len(serials) for total in (side.meter.work_s(start, end), elapsed_s, loop_s)))
 
-    def _operate(self, session: Session, serials: range) -> int:
-        """Do one client's operations, and return the number of retries."""
-        retries = 0
-        for serial in serials:
-            for _ in range(ATTEMPTS_MAX):
-                mark = len(session.transcript)
-                try:
-                    self._load.operation(session, serial, Random(f"{serial}/{self._load.name}"))
-                    break
-                except (DeadlockDetected, SerializationFailure):
-                    session.roll_back()
-                    session.transcript[mark:] = []
-                    retries += 1
-            else:
-                raise BenchError(f"{self._load.name}: every attempt at operation {serial} met a conflict")
-        return retries
+
+def operate(load: Load, session: Session, serials: range) -> int:
+    """Do one client's operations, and return the number of retries."""
+    retries = 0
+    for serial in serials:
+        for _ in range(ATTEMPTS_MAX):
+            mark = len(session.transcript)
+            try:
+                load.operation(session, serial, Random(f"{serial}/{load.name}"))
+                break
+            except (DeadlockDetected, SerializationFailure):
+                session.roll_back()
+                session.transcript[mark:] = []
+                retries += 1
+        else:
+            raise BenchError(f"{load.name}: every attempt at operation {serial} met a conflict")
+    return retries
 
 
 def measure(run: Run, load: Load, plain: Plain, nodes: Nodes) -> Result:

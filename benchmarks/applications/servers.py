@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 import postgres_cluster
 from postgresql import production_ring
@@ -29,7 +29,12 @@ SETTINGS: Final = (
 )
 PLAIN_SETTINGS: Final = ("timezone=UTC", "checkpoint_timeout=1h", "wal_keep_size=4GB")
 """The primary keeps its log for a standby that falls behind while the big table fills."""
+HALVED_KEYS_MIN: Final = 16
 LOCALE: Final = [option for option in INITDB_OPTIONS if re.search("locale|lc-|encoding", option)]
+
+
+def _is_in_place(report: dict[str, Any]) -> bool:
+    return not report["moves_to"] and report["leader"] == report["should_lead"]
 
 
 class Plain:
@@ -39,12 +44,16 @@ class Plain:
         self.programs, self.urls, self.folders = programs, [url], folders
         self.meter = Meter(postgres_cluster.postmasters(folders))
 
+    @property
+    def machines(self) -> list[int]:
+        return postgres_cluster.postmasters(self.folders)
+
     def restart(self) -> None:
         for folder in self.folders:
             postgres_cluster.run(
                 self.programs / "pg_ctl", "-D", folder, "-l", folder / "log", "-t", 600, "restart"
             )
-        self.meter = Meter(postgres_cluster.postmasters(self.folders))
+        self.meter = Meter(self.machines)
         streaming = "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'"
         with connected(self, "public") as session:
             until(
@@ -61,6 +70,10 @@ class Nodes:
         self._ring = ring
         self._find_servers()
 
+    @property
+    def machines(self) -> list[int]:
+        return [node.pid for node in self._ring.nodes]
+
     def restart(self) -> None:
         # The active server stops second: it still has a majority, and no other node can take over.
         active = self._ring.wait_for_postgres()
@@ -71,14 +84,40 @@ class Nodes:
         self._find_servers()
 
     def begin_range_at(self, database: int, filenode: int) -> None:
-        node, space = self._ring.nodes[0], f"0x{database:08x}{filenode:08x}"
+        space = f"0x{database:08x}{filenode:08x}"
         start, number = max(
-            (start, each["id"])
-            for each in node.status("/ranges")["ranges"]
-            if each["keyspace"] == POSTGRES_KEYSPACE and (start := each["from"] or "") <= space
+            (start, each["id"]) for each in self._ranges() if (start := each["from"] or "") <= space
         )
         if start != space:
-            node.status("/split", {"range": number, "at": space})
+            self._split(number, space)
+
+    def halve_ranges(self) -> None:
+        """Split each range that has enough rows, and wait until replicas and leaders are in their places."""
+        for each in self._ranges():
+            if each["from"] and each["keys"] >= HALVED_KEYS_MIN:
+                self._split(each["id"], None)
+        until(lambda: all(map(_is_in_place, self._ranges())), lambda: "the ranges still move")
+
+    def _split(self, number: int, at: str | None) -> None:
+        """The cluster may begin to move the range at any time, and then refuses."""
+        refusals: list[RingError] = []
+
+        def is_split() -> bool:
+            (found,) = self._ring.nodes[0].status("/ranges", {"range": number})["ranges"]
+            try:
+                self._ring.nodes[found["should_lead"] - 1].status("/split", {"range": number, "at": at})
+            except RingError as refusal:
+                refusals.append(refusal)
+                return False
+            return True
+
+        until(is_split, lambda: str(refusals[-1]), pause_s=0.2)
+
+    def _ranges(self) -> list[dict[str, Any]]:
+        ranges: list[dict[str, Any]] = self._ring.nodes[0].status("/ranges", {"keyspace": POSTGRES_KEYSPACE})[
+            "ranges"
+        ]
+        return ranges
 
     def counter(self, metric: str) -> float:
         """The sum over all nodes."""
@@ -89,7 +128,7 @@ class Nodes:
         return total
 
     def _find_servers(self) -> None:
-        self.meter = Meter([node.pid for node in self._ring.nodes])
+        self.meter = Meter(self.machines)
         self.urls: list[str] = []
         for node in self._ring.nodes:
             with suppress(RingError):
@@ -108,11 +147,21 @@ def connected(side: Side, schema: str, client: int = 0, prepares: bool = False) 
     return closing(Session(side.programs, side.urls[client % len(side.urls)], schema, prepares))
 
 
+def _settings(run: Run) -> tuple[str, ...]:
+    return (*SETTINGS, f"shared_buffers={run.buffers_mib}MB")
+
+
 @contextmanager
-def both_sides(run: Run) -> Iterator[tuple[Plain, Nodes]]:
-    programs, settings = find_programs(), (*SETTINGS, f"shared_buffers={run.buffers_mib}MB")
-    with (
-        postgres_cluster.replicated(programs, (*settings, *PLAIN_SETTINGS), LOCALE) as (url, folders),
-        production_ring(f"--memory-mb={run.node_mib}", f"--postgres-settings={' '.join(settings)}") as ring,
-    ):
-        yield Plain(programs, url, folders), Nodes(programs, ring)
+def plain_side(run: Run) -> Iterator[Plain]:
+    programs, settings = find_programs(), (*_settings(run), *PLAIN_SETTINGS)
+    with postgres_cluster.replicated(programs, settings, LOCALE) as (url, folders):
+        yield Plain(programs, url, folders)
+
+
+@contextmanager
+def our_side(run: Run, nodes: int = 3, all_serve: bool = False) -> Iterator[Nodes]:
+    settings = f"--postgres-settings={' '.join(_settings(run))}"
+    with production_ring(f"--memory-mb={run.node_mib}", settings, nodes=nodes) as ring:
+        if all_serve:
+            ring.let_all_serve()
+        yield Nodes(find_programs(), ring)

@@ -10,7 +10,6 @@ from typing import Final
 from applications.load import CLIENTS, Load, Schema, checksum, scaled, scattered
 from applications.session import Session
 
-WAREHOUSES: Final = 4
 DISTRICTS: Final = 10
 MIX: Final = "NPNPNPSNPNPNPNDPNPNPNPLNP"
 """New-order and payment have 44 % each; order-status, delivery and stock-level 4 % each."""
@@ -57,12 +56,9 @@ def nurand(dice: Random, bits: int, count: int) -> int:
     return 1 + (dice.getrandbits(bits) | dice.randrange(count)) % count
 
 
-def remote(warehouse: int, dice: Random) -> int:
-    return dice.choice([other for other in range(1, WAREHOUSES + 1) if other != warehouse])
-
-
 class Wholesale:
-    def __init__(self, scale: float) -> None:
+    def __init__(self, scale: float, warehouses: int = 4) -> None:
+        self._warehouses = warehouses
         self._customers = scaled(100, scale, least=12)
         self._surnames = self._customers // 3
         self._items = scaled(4_000, scale, least=50)
@@ -87,7 +83,7 @@ class Wholesale:
     def _create(self, session: Session) -> None:
         session.ask(f"""{TABLES};
             INSERT INTO warehouses SELECT i, 300000, 0.08, 'depot ' || i, rpad('quay', 64, md5('w' || i))
-                FROM generate_series(1, {WAREHOUSES}) i;
+                FROM generate_series(1, {self._warehouses}) i;
             INSERT INTO districts SELECT warehouse, i, {self._customers + 1}, 30000, 0.02, 'area ' || i, street
                 FROM warehouses CROSS JOIN generate_series(1, {DISTRICTS}) i ORDER BY warehouse, i;
             INSERT INTO customers SELECT warehouse, district, i, 'family' || 1 + i % {self._surnames},
@@ -114,7 +110,7 @@ class Wholesale:
 
     def _transaction(self, session: Session, serial: int, dice: Random) -> None:
         # No two clients sell in the same district, so sales get the same numbers on both sides.
-        place = dice.randrange(serial % CLIENTS, WAREHOUSES * DISTRICTS, CLIENTS)
+        place = dice.randrange(serial % CLIENTS, self._warehouses * DISTRICTS, CLIENTS)
         body = {
             "N": self._new_order,
             "P": self._payment,
@@ -123,14 +119,17 @@ class Wholesale:
             "L": self._stock_level,
         }[MIX[serial % len(MIX)]]
         session.ask("BEGIN")
-        body(session, (1 + place % WAREHOUSES, 1 + place // WAREHOUSES), dice)
+        body(session, (1 + place % self._warehouses, 1 + place // self._warehouses), dice)
         is_cancelled = body == self._new_order and dice.randrange(100) == 0
         session.ask("ROLLBACK" if is_cancelled else "COMMIT")
+
+    def _remote(self, warehouse: int, dice: Random) -> int:
+        return dice.choice([other for other in range(1, self._warehouses + 1) if other != warehouse])
 
     def _new_order(self, session: Session, here: District, dice: Random) -> None:
         warehouse, customer = here[0], nurand(dice, 5, self._customers)
         sources = {
-            nurand(dice, 8, self._items): warehouse if dice.randrange(100) else remote(warehouse, dice)
+            nurand(dice, 8, self._items): warehouse if dice.randrange(100) else self._remote(warehouse, dice)
             for _ in range(5 + dice.randrange(11))
         }
         session.ask(
@@ -172,7 +171,7 @@ class Wholesale:
         session.ask(book.format("warehouses", "warehouse = %s"), amount, here[0])
         session.ask(book.format("districts", IN_DISTRICT), amount, *here)
         is_visitor = dice.randrange(100) < 15
-        home = (remote(here[0], dice), 1 + dice.randrange(DISTRICTS)) if is_visitor else here
+        home = (self._remote(here[0], dice), 1 + dice.randrange(DISTRICTS)) if is_visitor else here
         customer = self._customer(session, home, dice)
         session.ask(
             "UPDATE customers SET payments = payments + 1, paid = paid + %s, balance = balance - %s,"
