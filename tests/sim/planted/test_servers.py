@@ -50,7 +50,7 @@ from ourodb.replication.kv.gateway.holders import Holders
 from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.records import Records
 from ourodb.replication.kv.gateway.seat import Candidate
-from ourodb.replication.kv.gateway.servers import deadlocks
+from ourodb.replication.kv.gateway.servers import catalog_log, deadlocks
 from ourodb.replication.kv.gateway.servers.catalog_log import CatalogLog
 from ourodb.replication.kv.gateway.servers.deadlocks import Deadlocks
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
@@ -388,6 +388,10 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "entries stay": (
         always(CatalogLog, "_trim"),
         catalog.test_old_entries_go_and_a_server_that_needs_one_ends,
+    ),
+    "an entry needs only its first piece": (
+        around(catalog_log, "_is_whole", lambda right, pieces: bool(pieces)),
+        catalog.test_an_applier_gets_no_part_of_an_entry,
     ),
     # Sequences
     "any ticket gives numbers back": (

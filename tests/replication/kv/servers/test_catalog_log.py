@@ -122,3 +122,14 @@ def test_old_entries_go_and_a_server_that_needs_one_ends(many: Serving) -> None:
     Server(many, 0)
     many.run_for(1)
     assert MISSING in many.ended
+
+
+def test_an_applier_gets_no_part_of_an_entry(many: Serving) -> None:
+    """It looks the same if the entry is deleted between two requests of the gateway's read."""
+    client = many.connect()
+    writes = next_entry(client)
+    client.commit(writes)
+    client.commit({max(writes): None})
+    server = Server(many, 4)
+    many.run_for(1)
+    assert (server.entries, many.ended) == ([], [MISSING])

@@ -1,7 +1,8 @@
 """The catalog's log, as one gateway writes, reads and trims it.
 
 A commit of DDL holds the lock of the *head*, and adds the next entry. The gateway writes that entry's piece 0: its
-seat, and the states that the commit gives to spaces. Only the servers read the further pieces.
+seat, the count of the further pieces, and the states that the commit gives to spaces. Only the servers read the pieces
+after it.
 """
 
 from __future__ import annotations
@@ -28,6 +29,13 @@ MISSING: Final = "its server has fallen behind the catalog's log"
 
 def entry_prefix(number: int) -> bytes:
     return ENTRIES + number.to_bytes(8, "big")
+
+
+def _is_whole(pieces: list[Stored]) -> bool:
+    """A read may take several requests, and the entry may be deleted between them."""
+    if not pieces or not pieces[0].key.endswith(bytes(4)):
+        return False
+    return len(pieces) == 1 + int.from_bytes(decode_cells(pieces[0].value)[1] or b"", "big")
 
 
 class CatalogLog:
@@ -63,13 +71,14 @@ class CatalogLog:
         self, keys: list[bytes], values: list[bytes | None], states: dict[bytes, bytes | None]
     ) -> None:
         """Add piece 0 to the writes of a commit, which begin with the head."""
-        cells: list[bytes | None] = [(self._ranges.seat * self.is_serving).to_bytes(8, "big")]
+        prefix = entry_prefix(int.from_bytes(values[0] or b"", "big"))
+        at = bisect_left(keys, prefix)
+        seat, count = self._ranges.seat * self.is_serving, bisect_left(keys, end_of(prefix), at) - at
+        cells: list[bytes | None] = [seat.to_bytes(8, "big"), count.to_bytes(4, "big")]
         for space, state in states.items():
             if state != ABANDONED:
                 cells += [space, state]
-        key = entry_prefix(int.from_bytes(values[0] or b"", "big")) + bytes(4)
-        at = bisect_left(keys, key)
-        keys.insert(at, key)
+        keys.insert(at, prefix + bytes(4))
         values.insert(at, encode_cells(cells))
 
     def adopt(self, call: Call) -> None:
@@ -100,10 +109,10 @@ class CatalogLog:
 
     def _have_entry(self, number: int, pieces: list[Stored]) -> None:
         self._is_reading = False
-        if not pieces or not pieces[0].key.endswith(bytes(4)):
+        if not _is_whole(pieces):
             self._ranges.end_seat(MISSING)
             return
-        seat, *states = decode_cells(pieces[0].value)
+        seat, _, *states = decode_cells(pieces[0].value)
         if number == self._wanted and int.from_bytes(seat or b"", "big") == self._ranges.seat:
             self._wanted += 1
         elif number == self._wanted and self._call is not None:
@@ -121,7 +130,6 @@ class CatalogLog:
             read_stored(self._ranges, ENTRIES, end_of(ENTRIES), self._delete_old, limits.OPEN_PIECE_KEYS_MAX)
 
     def _delete_old(self, pieces: list[Stored]) -> None:
-        """In the order of the keys, so an entry that lacks a piece lacks piece 0."""
         before_us = self._ranges.clock.now_us() - limits.CATALOG_ENTRY_SECONDS * MICROS
         old = [piece.key for piece in pieces if piece.at_us < before_us]
         if old:
