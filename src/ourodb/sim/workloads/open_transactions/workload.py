@@ -31,6 +31,7 @@ BURST: Final = 3
 BRISK_OPERATIONS: Final = 300
 """After so many the clients slow down, since a run may wait for minutes until a node has left."""
 PAST_HISTORY_US: Final = 2 * 3_600 * MICROS
+SWEEP_SECONDS: Final = 10
 TIDY_SECONDS_MAX: Final = 60
 
 
@@ -274,9 +275,20 @@ class OpenWorkload:
             yield from self._insist(self.find_garbage)
             for application in self._applications:
                 yield from self._insist(application.transactions[-1])
+        if self._setting.all_serve:
+            yield from self._sweep_records()
         yield from self._world.poll(lambda: not self._leftovers(), TIDY_SECONDS_MAX, 0.25)
         self._problems += self._leftovers()
         self._is_finished = True
+
+    def _sweep_records(self) -> Script[None]:
+        """Only a later seat deletes those of one that has ended, and a node that is gone takes none."""
+        yield from self._world.poll(lambda: not self._leftovers(), SWEEP_SECONDS, 0.25)
+        if self._leftovers():
+            for process in self._servers.seated[-1:]:
+                process.soon(process.machine.program.member.seat.resign)
+            yield self._world.sleep(SWEEP_SECONDS)
+            yield from self._insist(self.lock_all)
 
     def take_moment(self, backend: Backend, operation: Operation) -> Script[None]:
         yield from backend.take_moment()
