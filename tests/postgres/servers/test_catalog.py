@@ -1,4 +1,4 @@
-"""DDL through several servers. If this fails, the servers' catalogs differ, or one misses a change that has returned."""
+"""DDL through many servers. If this fails, the servers' catalogs differ, or one misses a change that has returned."""
 
 from __future__ import annotations
 

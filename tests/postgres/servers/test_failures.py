@@ -1,4 +1,4 @@
-"""Servers that end, pause and join. If this fails, one machine's fault closes another's sessions, or leaves its locks."""
+"""Servers that end, pause and join. If this fails, a fault closes others' sessions, or leaves its locks."""
 
 from __future__ import annotations
 

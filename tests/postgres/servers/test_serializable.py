@@ -1,4 +1,4 @@
-"""SERIALIZABLE on one server and on several. If this fails, two transactions have no serial order, or a lone one fails."""
+"""SERIALIZABLE on one server and on many. If this fails, transactions have no serial order, or a lone one fails."""
 
 from __future__ import annotations
 

@@ -106,7 +106,7 @@ def ended(view: ClusterView, above: int = 0) -> ClusterView:
 
 
 def followed(view: ClusterView) -> ClusterView:
-    """The view after any command: without the seats of nodes that are gone, and without any if it has forced a range."""
+    """The view after any command: without the seats of former nodes, and without any if it has forced a range."""
     for seat in (view.seat, *view.seats.values()):
         if seat.node and (seat.node not in view.members or _has_forced_since(view, seat.epoch)):
             view = left(view, LeaveSeat(seat.number))

@@ -5,15 +5,9 @@
 #pragma once
 
 #include "../format/rows.h"
+#include "statement.h"
 
 #include "lib/ilist.h"
-
-typedef enum {
-    KEEP_NONE,         /* The ctid lasts while its row is borrowed. */
-    KEEP_ROW,          /* It lasts for the transaction. */
-    KEEP_IDENTITY,     /* And the same version always gets the same ctid, which costs memory for each row. */
-    KEEP_FOR_TRIGGERS, /* The same without a limit, as PostgreSQL's own queue of their events has none. */
-} Keeping;
 
 /* Rows that have a ctid without being kept: the current one of a scan, or a batch of COPY. */
 typedef struct {

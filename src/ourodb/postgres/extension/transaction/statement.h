@@ -2,9 +2,17 @@
 
 #pragma once
 
-#include "ctids.h"
+#include "../format/rows.h"
 
 #include "utils/snapshot.h"
+
+/* Of the rows that a scan returns (ctids.h). */
+typedef enum {
+    KEEP_NONE,         /* The ctid lasts while its row is borrowed. */
+    KEEP_ROW,          /* It lasts for the transaction. */
+    KEEP_IDENTITY,     /* And the same version always gets the same ctid, which costs memory for each row. */
+    KEEP_FOR_TRIGGERS, /* The same without a limit, as PostgreSQL's own queue of their events has none. */
+} Keeping;
 
 typedef struct Statement {
     struct Statement *outer;

@@ -65,7 +65,7 @@ class Bulletins:
             self._bytes -= _ENTRY_BYTES + len(oldest)
 
     def since(self, since_us: int, reader: int) -> list[tuple[int, bytes]]:
-        """The later ones, ascending, but for those of the reader's own seat. One of all keys stands for the lost ones."""
+        """The later ones, ascending, but for the reader's own. One of all keys stands for the lost ones."""
         found: list[tuple[int, bytes]] = []
         for at_us, seat, bulletin in reversed(self._kept):
             if at_us <= since_us:
