@@ -148,6 +148,7 @@ tests-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 seeds-compiled: $(VENV)/.stamp-dev build/compiled/.stamp
 	@nice $(ALL_OF) sweep BUILD=compiled SEEDS=$(SEEDS_COMPARED)
 	@nice $(ALL_OF) sweep BUILD=compiled SEEDS="1..2 --workload open"
+	@nice $(ALL_OF) sweep BUILD=compiled SEEDS="1..2 --workload open-all"
 	PYTHONPATH=build/compiled nice $(BIN)/python -m ourodb.sim --seeds $(SEEDS_THOROUGH)
 
 # Compiled code has to do the same as the sources, to the byte: then the last line, with the hash of all that happened, is
@@ -183,6 +184,7 @@ soak-hours: $(VENV)/.stamp-dev build/compiled/.stamp
 
 soak-postgres: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload open --fresh 500 --keep-going
+	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload open-all --fresh 500 --keep-going
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/postgres-$(shell date +%Y%m%d-%H%M%S) \
 	  --seed $(or $(OURO_SEED),$(shell date +%s))
 
