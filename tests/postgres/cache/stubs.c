@@ -10,11 +10,13 @@ static TimestampTz statement_time;
 static jmp_buf on_error;
 
 MemoryContext CurrentMemoryContext, TopMemoryContext, TopTransactionContext;
-int MaxBackends, MyProcNumber, NBuffers = 1;
+int MaxBackends, MyProcNumber, MyProcPid, NBuffers = 1;
 bool ExitOnAnyError, IsUnderPostmaster;
 volatile uint32 InterruptHoldoffCount;
 volatile sig_atomic_t InterruptPending, postmaster_possibly_dead;
 uint32 *my_wait_event_info = &(uint32){0};
+bool all_serve;
+CacheCounts cache_counts;
 
 void *palloc(Size bytes) { return malloc(bytes); }
 void *palloc_mul(Size bytes, Size count) { return malloc(bytes * count); }
@@ -89,3 +91,7 @@ void activity_wait(Wait wait) {}
 void activity_end_wait(void) {}
 bool termination_is_due(void) { return false; }
 void termination_tell_client(bool is_main) {}
+void servers_note_head(uint64 entry) { abort(); }
+void servers_await_head(void) { abort(); }
+void servers_note_commit(uint64 time) { abort(); }
+uint64 servers_last_commit(void) { abort(); }
