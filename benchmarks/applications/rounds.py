@@ -25,6 +25,8 @@ from applications.tables import play_prologue
 from ourodb.cli.bench.options import BenchError
 
 ATTEMPTS_MAX: Final = 100
+PAUSE_S: Final = 0.01
+"""Each further conflict adds this to the pause, or a long transaction may never pass."""
 AFTERMATH_S: Final = 1.5
 EVICTED_BYTES_MIN: Final = 1 << 20
 """Syncing the catalogs' thousands of small files would take seconds a turn."""
@@ -86,7 +88,7 @@ def operate(load: Load, session: Session, serials: range) -> int:
     """Do one client's operations, and return the number of retries."""
     retries = 0
     for serial in serials:
-        for _ in range(ATTEMPTS_MAX):
+        for attempt in range(ATTEMPTS_MAX):
             mark = len(session.transcript)
             try:
                 load.operation(session, serial, Random(f"{serial}/{load.name}"))
@@ -95,6 +97,7 @@ def operate(load: Load, session: Session, serials: range) -> int:
                 session.roll_back()
                 session.transcript[mark:] = []
                 retries += 1
+                time.sleep(attempt * PAUSE_S)
         else:
             raise BenchError(f"{load.name}: every attempt at operation {serial} met a conflict")
     return retries
