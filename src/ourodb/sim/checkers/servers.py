@@ -3,7 +3,7 @@
 - The entries of the catalog's log have the order of their times, and a moment's head is the last one up to it.
 - An applier gets exactly what another seat has committed.
 - A commit of an entry returns only once all open servers have it.
-- A sequence gives no number twice, and a higher one to whoever asks later.
+- A sequence gives no number twice, and a higher one to a client that asks later.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
  * A process can't change its database. So the applier connects at its first entry, and ends at one of another database,
  * or once it is idle, when it would only stand in the way of DROP DATABASE. The launcher then starts the next.
  *
- * It locks no table, since the origin's stand-in has done so. The launcher ends whoever makes it wait.
+ * It locks no table, since the origin's stand-in has done so. The launcher ends each backend that blocks it.
  */
 
 #include "applier.h"

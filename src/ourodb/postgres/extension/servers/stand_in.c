@@ -56,7 +56,7 @@ static void take_lock(Wish wish, bool is_hasty) {
     MemoryContextSwitchTo(caller);
 }
 
-/* Whoever gets a lock next must find the origin's commit in the cache and in the catalog. */
+/* The lock's next holder must find the origin's commit in the cache and in the catalog. */
 static void release_from(int first, const Bytes *wanted, int count) {
     gateway_take_moment();
     servers_await_entry(servers_head());

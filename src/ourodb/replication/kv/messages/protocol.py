@@ -181,7 +181,7 @@ WAIT: Final = struct.Struct(f">IIQ{TAG_BYTES}s")
 """The waiting process, one that blocks it, since when, and the object."""
 COUNTING: Final = struct.Struct(">qqq?qQq")
 """The increment, the first and the last value, whether it cycles, and how many numbers are wanted. With a ticket, the
-count that had it gives back all after a value, unless somebody has counted since.
+count that had it gives back all after a value, unless a client has counted since.
 """
 COUNTED: Final = struct.Struct(">qq?Q")
 """The first number and how many there are, or else the last value and whether it was given; and a ticket."""
