@@ -184,18 +184,15 @@ class LockingStep:
         flags: int = request.flags
         number: int = request.request_number
         holder_xid: int = request.holder_xid
-        prefix = self._incarnation.to_bytes(4, "big")
         # A claim waits for a holder that may delete the value.
         without_lock = 1 << UPDATE if flags & IF_ABSENT else 0
-        is_long = not self._at and len(positions) >= limits.UNREAD_PIECE_KEYS_MIN
-        read = dense_records(self._store, [prefix + each + ROW_BYTE for each in positions]) if is_long else []
+        read: Sequence[bytes | None | Later] = ()
+        first = end = self._at
         while self._at < len(positions) and self._record_bytes < limits.OPEN_PIECE_BYTES_MAX:
-            position = positions[self._at]
-            record = (
-                read[self._at]
-                if self._at < len(read)
-                else self._store.get(DATA, prefix + position + ROW_BYTE)
-            )
+            if self._at == end:
+                read = self._read_ahead()
+                first, end = end, end + len(read)
+            position, record = positions[self._at], read[self._at - first]
             if isinstance(record, Later):
                 self._fetch()
                 return False
@@ -210,6 +207,16 @@ class LockingStep:
             self._record_bytes += len(record or b"")
             self._at += 1
         return True
+
+    def _read_ahead(self) -> Sequence[bytes | None | Later]:
+        """Return the next records: about as many as the answer takes, if they are as large as those so far."""
+        positions, at = self._step.positions, self._at
+        if not at and len(positions) >= limits.UNREAD_PIECE_KEYS_MIN:
+            dense = dense_records(self._store, self._stored_keys(positions))
+            if dense:
+                return dense
+        count = min(1 + at * limits.OPEN_PIECE_BYTES_MAX // (self._record_bytes + 1), limits.MULTI_GET_KEYS_MAX)
+        return self._store.get_all(DATA, self._stored_keys(positions[at : at + count]), limits.ANY_BYTES)
 
     def _lock_for_writes(self) -> bool:
         """The same for the written keys that the transaction doesn't hold strongly enough."""
@@ -255,8 +262,9 @@ class LockingStep:
         if self._grant.intended:
             self._table.wake_readers()
 
-    def _stored_key(self, position: bytes) -> bytes:
-        return self._incarnation.to_bytes(4, "big") + position + ROW_BYTE
+    def _stored_keys(self, positions: list[bytes]) -> list[bytes]:
+        prefix = self._incarnation.to_bytes(4, "big")
+        return [prefix + position + ROW_BYTE for position in positions]
 
     # Waiting
 
@@ -298,8 +306,7 @@ class LockingStep:
 
     def _fetch(self) -> None:
         """Read the next keys from the disk, of which the first isn't in memory."""
-        positions = self._step.positions[self._at : self._at + limits.FETCHES_AT_ONCE_MAX]
-        keys = [self._stored_key(position) for position in positions]
+        keys = self._stored_keys(self._step.positions[self._at : self._at + limits.FETCHES_AT_ONCE_MAX])
         cold = [key for key in keys[1:] if isinstance(self._store.get(DATA, key), Later)]
         self._table.leave(self._grant)
         self._waiting[self._grant] = self
