@@ -1,10 +1,13 @@
 """``ouro servers``: shows or chooses whether one node runs PostgreSQL, or all."""
 
+import sys
 import time
+from collections.abc import Mapping
 from enum import StrEnum
-from typing import Annotated, Any
+from typing import Annotated, Any, Final
 
 import typer
+from rich.text import Text
 
 from ourodb.cli.admin import client_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
@@ -12,6 +15,9 @@ from ourodb.cli.console import console
 from ourodb.cli.handover import SECONDS_MAX
 from ourodb.cli.output import refuse, say_result
 from ourodb.client.admin import POLL_SECONDS, AdminClient
+
+GRACE_SECONDS: Final = 10
+"""How long the command waits for a node that is down, or whose server has failed to start."""
 
 
 class Choice(StrEnum):
@@ -37,18 +43,29 @@ def servers(
         report = client.poll("/servers")
     else:
         report = client.change("/servers", {"all_serve": choice is Choice.ALL})
-        if wait and not (report := _await_servers(client))["is_settled"]:
-            return refuse("ouro servers: not all servers have started; ouro status says why", 1)
-    nodes = ", ".join(f"node {node}" for node in report["serving"]) or "no node yet"
-    text = f"{'All nodes are' if report['all_serve'] else 'One node is'} to serve PostgreSQL. It serves on {nodes}"
-    say_result(report, text, as_json=as_json)
+        if wait and (report := await_servers(client))["missing"]:
+            return refuse(f"ouro servers: {_told(report)}", 1)
+    say_result(report, _told(report), as_json=as_json)
     return 0
 
 
-def _await_servers(client: AdminClient) -> Any:
-    until_s = time.monotonic() + SECONDS_MAX
-    with console().status("PostgreSQL starts") as progress:
-        while not (report := client.poll("/servers"))["is_settled"] and time.monotonic() < until_s:
-            progress.update(f"PostgreSQL starts, and serves on {len(report['serving'])} so far")
+def await_servers(client: AdminClient) -> Any:
+    """Return the report once no server is missing, or once none of the missing ones is likely to come."""
+    began_s = time.monotonic()
+    with console(sys.stderr).status("PostgreSQL starts") as progress:
+        while (report := client.poll("/servers"))["missing"]:
+            if time.monotonic() - began_s > (GRACE_SECONDS if report["is_settled"] else SECONDS_MAX):
+                break
+            progress.update(Text(f"PostgreSQL serves on {len(report['serving'])} so far; {causes(report)}"))
             time.sleep(POLL_SECONDS)
     return report
+
+
+def causes(report: Mapping[str, Any]) -> str:
+    return "; ".join(f"node {one['node']} {one['cause']}" for one in report["missing"])
+
+
+def _told(report: Mapping[str, Any]) -> str:
+    nodes = ", ".join(f"node {node}" for node in report["serving"]) or "no node yet"
+    text = f"{'All nodes are' if report['all_serve'] else 'One node is'} to serve PostgreSQL. It serves on {nodes}"
+    return f"{text}; {causes(report)}" if report["missing"] else text

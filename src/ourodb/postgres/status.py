@@ -127,7 +127,8 @@ def warnings_of_postgres(node: Member) -> tuple[list[str], str]:
     """Return the warnings, and their remedy."""
     found = candidates(node)
     texts = [f"node {one.id} couldn't start PostgreSQL: {one.problem}" for one in found if one.problem]
-    remedy = "Its log has more. It tries again whenever no other node runs PostgreSQL." if texts else ""
+    when = "within a minute" if node.view.all_serve else "whenever no other node runs PostgreSQL"
+    remedy = f"Its log has more. It tries again {when}." if texts else ""
     if troubles := [text for one in found if one.state != DOWN for text in _troubles_of(one)]:
         texts += troubles
         remedy = remedy or "That node's log has the cause. `ouro handover NODE` moves PostgreSQL."

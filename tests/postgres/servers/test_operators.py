@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from dataclasses import replace
 
 import pytest
 from tests.backup.commands import ouro_here
+from tests.postgres.rings import postgres_ring
 from tests.postgres.servers.sessions import serving_ring
 from tests.postgres.tables.sessions import outcome, run
 from tests.server.admin.browser import PROGRAM, Browser
@@ -46,6 +48,25 @@ def test_the_page_lists_the_servers(all_serving):
             assert browser.problems == []
 
     asyncio.run(look())
+
+
+def test_servers_all_names_the_node_that_does_not_serve(postgres_programs, monkeypatch):
+    def ouro(*words):
+        done = ouro_here("servers", *words, f"--data={ring.nodes[0].data}")
+        return done.returncode, " ".join((done.stdout + done.stderr).split())
+
+    monkeypatch.setattr("ourodb.cli.servers.GRACE_SECONDS", 0)
+    with postgres_ring(nodes=3) as ring:
+        until(lambda: len(ring.nodes[0].status()["postgres"]["candidates"]) == 3)
+        with socket.create_server((ring.nodes[2].address, ring.postgres_port)):
+            code, said = ouro("all")
+        assert (code, "on node 1, node 2; node 3 couldn't start PostgreSQL: " in said) == (1, True), said
+        until(lambda: ouro("all")[0] == 0)
+        ring.nodes[2].kill()
+        code, said = ouro("all")
+        assert (code, said.endswith("on node 1, node 2; node 3 is down")) == (1, True), said
+        assert ouro() == (0, said.removeprefix("ouro servers: "))
+        assert ouro("one")[0] == 0
 
 
 def test_a_read_only_server_follows_ddl_and_libpq_tells_it_apart(postgres_programs, connect):

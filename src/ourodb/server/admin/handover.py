@@ -13,17 +13,19 @@ from ourodb.backup.calls import Calls
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.state import POSTGRES_TROUBLES
+from ourodb.cluster.metadata import seat_rules
 from ourodb.cluster.metadata.commands import ChooseServers
 from ourodb.cluster.metadata.seat_state import Seat
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
-from ourodb.postgres.heirs import HAND_OVER, STATE
+from ourodb.postgres.heirs import HAND_OVER, STATE, is_leaving
 from ourodb.postgres.status import DOWN, FAILED, SERVING, STOPPING, candidates
 from ourodb.server.admin import bodies
 from ourodb.server.net.admin import answered
 
 POLL_S: Final = 0.1
+STILL_STARTING: Final = "is still starting PostgreSQL"
 
 
 class Handovers:
@@ -66,14 +68,34 @@ class Handovers:
         return await self.report_servers()
 
     async def report_servers(self) -> dict[str, Any]:
-        """Return the nodes whose servers take logins, and whether no further one is to come."""
+        """Return the nodes whose servers take logins, why others lack one, and whether no further one is to come."""
         view = self._node.view
         seats = [seat for seat in (view.seat, *view.seats.values()) if seat.node]
         states = await asyncio.gather(*map(self._state, seats))
         serving = sorted(seat.node for seat, state in zip(seats, states, strict=True) if state == SERVING)
-        able = [one.id for one in candidates(self._node) if one.state not in (DOWN, FAILED)]
-        is_settled = bool(serving) and (not view.all_serve or all(node in serving for node in able))
-        return {"all_serve": view.all_serve, "serving": serving, "is_settled": is_settled}
+        missing = self._missing(serving) if view.all_serve or not serving else []
+        is_settled = not any(one["is_starting"] for one in missing)
+        return {"all_serve": view.all_serve, "serving": serving, "is_settled": is_settled, "missing": missing}
+
+    def _missing(self, serving: list[NodeId]) -> list[dict[str, Any]]:
+        """The members that could serve and don't. One that is down may be among them, unless gossip says otherwise."""
+        node, found = self._node, []
+        known = {one.id: one for one in candidates(node)}
+        obstacle = node.seat.obstacle_to_next or seat_rules.obstacle(node.view)
+        for id in sorted(node.view.members):
+            one, is_up = known.get(id), node.peers.up.get(id)
+            if id in serving or is_leaving(node, id) or (one is None and (is_up or id in node.gossip.states)):
+                continue
+            if one is None or not is_up:
+                cause = "is down"
+            elif one.state == FAILED:
+                cause = f"couldn't start PostgreSQL: {one.problem}"
+            elif obstacle:
+                cause = f"can't start PostgreSQL: {obstacle}"
+            else:
+                cause = STILL_STARTING
+            found.append({"node": id, "cause": cause, "is_starting": cause == STILL_STARTING})
+        return found
 
     async def wait_for_commits(self) -> None:
         """Wait while another node's server stops: when all nodes stop at once, its last commits need their replicas."""
