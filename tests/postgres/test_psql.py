@@ -49,7 +49,11 @@ def test_the_tour_answers_after_the_kill(run: Run) -> None:
         "SELECT count(*) AS sold FROM orders;",
     ]
     said = run(f"printf '%s\\n' {shlex.join(keys)} | PGDATABASE=other PGSSLMODE=require ouro demo --postgres")
-    story = r"Killed node.*taken over.*Amy +\| lamp.*Shop +\| +4300.*dead already.*2 up.*is over.*sold\W+5\n"
+    kept = r"acknowledged [\d,]+ sales: [^\n]* on node {}\.\nEach of them is in"
+    story = (
+        rf"hottest table.*public\.sales.*{kept.format(3)}.*Node 4 has joined.*{kept.format(4)}.*Killed node"
+        rf".*{kept.format(4)}.*Amy +\| lamp.*Shop +\| +4300.*dead already.*3 up.*is over.*sold\W+5\n"
+    )
     assert re.search(story, said, re.DOTALL), said
     assert not re.search("error|fatal|lost", said, re.IGNORECASE), said
     run('while [ -n "$(ls -A $TMPDIR)" ]; do sleep 0.1; done')

@@ -1,7 +1,7 @@
 """``ouro demo --postgres``: the demo at the prompt of a stock psql.
 
 The prompt's commands are variables of psql, and each reads a script in the demo's folder. Those that act on nodes run
-this module as a program. A connection ends with its server, so ``:kill`` waits for the next one and connects again.
+this module as a program. A connection ends with its server, so after ``:kill`` psql connects again.
 """
 
 from __future__ import annotations
@@ -20,11 +20,13 @@ from ourodb.base.children import child_command
 from ourodb.cli.admin import client_of
 from ourodb.cli.console import console
 from ourodb.cli.demo.cleanup import temporary_folder
+from ourodb.cli.demo.load import Load
 from ourodb.cli.demo.nodes import await_detection, free_layout
 from ourodb.cli.demo.sql_shop import SETUP, TOUR
 from ourodb.cli.output import refuse, say
 from ourodb.cli.postgres_setup import START_SECONDS_MAX, await_server, build_extension, obtain_programs
 from ourodb.cli.ring_options import config_of
+from ourodb.cli.servers import await_servers, causes
 from ourodb.cli.status import status
 from ourodb.cli.up import DOWN_SECONDS_MAX, UpError, bring_up
 from ourodb.client.admin import POLL_SECONDS, AdminClient, AdminError
@@ -32,10 +34,13 @@ from ourodb.client.local.layout import LayoutError
 from ourodb.client.local.ring import LocalRing, data_option
 
 SETUP_TRIES: Final = 3
+COPIES: Final = 3
+LOAD_SECONDS: Final = 5.0
+NODES_MAX: Final = 6
 
 WELCOME: Final = """\
 Three nodes are up, after {seconds:.1f} s. They and their data vanish when you leave.
-Node {serving} runs PostgreSQL, and all three keep products, orders and accounts.
+Each runs PostgreSQL, and reads and writes the same products, orders and accounts.
 
   In a browser      http://{admin}/
   Another terminal  ouro psql{data}
@@ -44,12 +49,14 @@ Node {serving} runs PostgreSQL, and all three keep products, orders and accounts
 This is psql. Type any SQL, or:
 
   :next      run the next step of the tour
-  :kill      kill the node that runs PostgreSQL, and connect to the next
+  :load      let customers buy on all servers, and look for each sale
+  :add       add a machine under that load
+  :kill      kill this session's node under that load, and connect to another
   :status    see which nodes are up
   :restart   start the killed node again
   \\q         leave
 """
-END: Final = "The tour is over. For a cluster that stays: ouro up --postgres"
+END: Final = "The tour is over. For a cluster that stays: ouro up --postgres, then ouro servers all"
 
 
 def demo_at_psql(*, yes: bool) -> int:
@@ -62,7 +69,10 @@ def demo_at_psql(*, yes: bool) -> int:
     with free_layout(postgres=True) as plan, temporary_folder() as folder:
         ring = LocalRing(folder, plan)
         bring_up(ring)
-        serving = await_server(client_of(None, str(folder)), len(ring.nodes))["node"]
+        client = client_of(None, str(folder))
+        await_server(client, len(ring.nodes))
+        client.change("/servers", {"all_serve": True})
+        _await_all(ring)
         psql = child_command(["psql", f"--data={folder}"], signal.SIGHUP)
         _fill_shop(psql)
         for name, script in _scripts():
@@ -71,10 +81,11 @@ def demo_at_psql(*, yes: bool) -> int:
         hosts = [format_address(node.address, config.postgres) for node in ring.nodes]
         welcome = WELCOME.format(
             seconds=time.monotonic() - started_s,
-            serving=serving,
             admin=ring.nodes[-1].admin,
             data=data_option(folder),
-            url=postgres_url(hosts, login=f"postgres:{config.postgres_password}"),
+            url=postgres_url(
+                hosts, login=f"postgres:{config.postgres_password}", load_balance_hosts="random"
+            ),
         )
         print(welcome, flush=True)
         variables = {
@@ -108,7 +119,7 @@ def _scripts() -> Iterator[tuple[str, str]]:
 
     for name in COMMANDS:
         run = rf'\! "$OURODB_PYTHON" -P -m {__name__} {name} "$OURODB_DEMO"'
-        yield name, f"{run}\n\\connect" if name == "kill" else run
+        yield name, f"\\setenv OURODB_HOST :HOST\n{run}\n\\connect" if name == "kill" else run
     offers = [*(rf"\echo 'Type :next to {what}.'" for what, _ in TOUR), rf"\echo '{END}'"]
     bindings = [bind("next", 0), *(bind(name, name) for name in COMMANDS)]
     yield "start", "\n".join([r"\getenv demo OURODB_DEMO", *bindings, offers[0]])
@@ -118,51 +129,83 @@ def _scripts() -> Iterator[tuple[str, str]]:
     yield str(len(TOUR)), offers[-1]
 
 
+def _await_all(ring: LocalRing) -> None:
+    """Wait until each node's server takes logins."""
+    client = client_of(None, str(ring.folder))
+    await_server(client, len(ring.nodes))
+    if (report := await_servers(client))["missing"]:
+        raise UpError(causes(report))
+
+
+def _load(ring: LocalRing) -> None:
+    with (load := Load(ring)).running():
+        load.await_sales(LOAD_SECONDS)
+        status(keys=True, data=str(ring.folder))
+        print()
+
+
+def _add(ring: LocalRing) -> None:
+    if not all(map(ring.pid, ring.nodes)):
+        say("A node is dead. Type :restart first.")
+    elif len(ring.nodes) >= NODES_MAX:
+        say(f"{NODES_MAX} nodes are enough for one machine.")
+    else:
+        with (load := Load(ring)).running():
+            began_s = time.monotonic()
+            ring.plan = ring.plan.grown(1)
+            bring_up(ring)
+            _await_all(ring)
+            number = ring.number(ring.nodes[-1])
+            say(f"Node {number} has joined, and serves after {time.monotonic() - began_s:.1f} s.")
+            load.await_sales()
+
+
 def _kill(ring: LocalRing) -> None:
     if not all(map(ring.pid, ring.nodes)):
-        say("A node is dead already, and one alone would be no majority. Type :restart first.")
+        say("A node is dead already, and one copy of three would be no majority. Type :restart first.")
         return
-    client = client_of(None, str(ring.folder))
-    _await_copies(client, len(ring.nodes))
-    serving = await_server(client)["node"]
-    (node,) = (one for one in ring.nodes if ring.number(one) == serving)
-    killed_s = time.monotonic()
-    ring.stop([node], kill=True, timeout_s=DOWN_SECONDS_MAX)
-    say(f"Killed node {serving} with SIGKILL, and its PostgreSQL with it.")
-    await_detection(node, [one for one in ring.nodes if one != node])
-    heir = await_server(client)["node"]
-    say(
-        f"Node {heir} has taken over after {time.monotonic() - killed_s:.1f} s, with every commit."
-        " psql connects again, as an application's pool would."
-    )
+    _await_copies(client_of(None, str(ring.folder)))
+    node = next((one for one in ring.nodes if one.address == os.environ.get("OURODB_HOST")), ring.nodes[0])
+    with (load := Load(ring)).running():
+        ring.stop([node], kill=True, timeout_s=DOWN_SECONDS_MAX)
+        say(f"Killed node {ring.number(node)} with SIGKILL, and its PostgreSQL with it.")
+        await_detection(node, [one for one in ring.nodes if one != node])
+        load.await_sales()
+        say("The other servers go on selling.")
+    say("psql connects to one of them, as an application's pool would.")
 
 
-def _await_copies(client: AdminClient, count: int) -> None:
-    """A new cluster's metadata log and ranges may begin on fewer nodes than a takeover needs."""
+def _await_copies(client: AdminClient) -> None:
+    """A new cluster's metadata log and ranges may begin on too few nodes to lose one."""
     until = time.monotonic() + START_SECONDS_MAX
-    with console().status("Waiting until all nodes have their copies"):
-        while not _has_copies(client, count):
+    with console().status("Waiting until the nodes have their copies"):
+        while not _has_copies(client):
             if time.monotonic() > until:
                 raise UpError("not all nodes have their copies yet, so none was killed; see :status")
             time.sleep(POLL_SECONDS)
 
 
-def _has_copies(client: AdminClient, count: int) -> bool:
-    return len(client.ask("/metadata")["voters"]) == count and all(
-        len(one["copies"]) == count and not one["moves_to"] for one in client.ask("/ranges")["ranges"]
+def _has_copies(client: AdminClient) -> bool:
+    return (
+        len(client.ask("/metadata")["voters"]) >= COPIES
+        and not client.ask("/status")["move"]
+        and all(
+            len(one["copies"]) >= COPIES and not one["moves_to"] for one in client.ask("/ranges")["ranges"]
+        )
     )
 
 
 def _restart(ring: LocalRing) -> None:
     bring_up(ring)
-    say("All nodes are up. A node that was down gets the writes that it missed.")
+    _await_all(ring)
+    say("All nodes are up, and serve. A node that was down gets the writes that it missed.")
 
 
 def _status(ring: LocalRing) -> None:
     status(data=str(ring.folder))
 
 
-COMMANDS: Final = {"kill": _kill, "restart": _restart, "status": _status}
+COMMANDS: Final = {"load": _load, "add": _add, "kill": _kill, "restart": _restart, "status": _status}
 
 
 def main() -> int:

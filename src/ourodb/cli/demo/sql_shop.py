@@ -4,7 +4,7 @@ from typing import Final
 
 SETUP: Final = """
 SET client_min_messages = warning;
-DROP TABLE IF EXISTS orders, products, accounts;
+DROP TABLE IF EXISTS orders, products, accounts, sales, counters;
 CREATE TABLE products (name text PRIMARY KEY, cents bigint NOT NULL);
 CREATE TABLE accounts (name text PRIMARY KEY, cents bigint NOT NULL CHECK (cents >= 0));
 CREATE TABLE orders (
@@ -15,8 +15,19 @@ CREATE TABLE orders (
 INSERT INTO products VALUES ('lamp', 2500), ('kettle', 1800), ('mug', 450);
 INSERT INTO accounts VALUES ('Amy', 10000), ('Zoe', 2000), ('Shop', 0);
 INSERT INTO orders (customer, product) VALUES ('Amy', 'kettle'), ('Zoe', 'mug'), ('Amy', 'mug');
+CREATE TABLE sales (id uuid PRIMARY KEY, product text NOT NULL);
+CREATE TABLE counters (product text PRIMARY KEY, sold bigint NOT NULL);
+INSERT INTO counters SELECT name, 0 FROM products;
 """
 """One transaction, which the demo may repeat while the new cluster moves its leaders."""
+
+PRODUCTS: Final = ("lamp", "kettle", "mug")
+PURCHASE: Final = """\
+WITH counted AS (UPDATE counters SET sold = sold + 1 WHERE product = '{product}' RETURNING product)
+INSERT INTO sales SELECT '{id}', product FROM counted RETURNING id;"""
+"""What the load's customers run."""
+SALES: Final = "SELECT id FROM sales;"
+UNMATCHED: Final = "SELECT (SELECT sum(sold) FROM counters) - (SELECT count(*) FROM sales);"
 
 _ORDERS: Final = "SELECT customer, product, cents\n  FROM orders JOIN products ON name = product ORDER BY id;"
 _SALE: Final = """\
@@ -30,8 +41,10 @@ SELECT * FROM accounts;"""
 TOUR: Final = (
     ("list the orders with their prices", _ORDERS),
     ("sell Amy a lamp, in one transaction", _SALE.format(customer="Amy", product="lamp", cents=2500)),
-    ("kill the node that runs PostgreSQL", ":kill"),
-    ("look for the lamp on the node that has taken over", _ORDERS),
+    ("let customers buy on all servers", ":load"),
+    ("add a machine while they buy", ":add"),
+    ("kill the node of this session while they buy", ":kill"),
+    ("look for the lamp on another server", _ORDERS),
     ("sell Zoe a kettle, with one node dead", _SALE.format(customer="Zoe", product="kettle", cents=1800)),
     ("bring the dead node back", ":restart"),
 )
