@@ -1,5 +1,6 @@
-# Three nodes that find each other by name. First make the secret that they share, once:
-#   echo "OURO_SECRET=$(openssl rand -hex 32)" > ouro.env
+# Three nodes that find each other by name, and all serve PostgreSQL at postgres:5432.
+# First make the secret that they share, and the password of the user postgres, once:
+#   printf 'OURO_SECRET=%s\nOURO_POSTGRES_PASSWORD=%s\n' $(openssl rand -hex 32) $(openssl rand -hex 16) > ouro.env
 name: ouro
 
 x-node: &node
@@ -11,6 +12,8 @@ x-node: &node
     OURO_BOOTSTRAP: "on"
     OURO_REJOIN: "on"
     OURO_SECRET: ${OURO_SECRET:?put it into ouro.env}
+    OURO_POSTGRES: "5432"
+    OURO_POSTGRES_PASSWORD: ${OURO_POSTGRES_PASSWORD:?put it into ouro.env}
 
 services:
   ouro-0:
@@ -25,6 +28,18 @@ services:
     <<: *node
     hostname: ouro-2
     volumes: ["data-2:/var/lib/ourodb"]
+  # It ends once all nodes serve. The cluster keeps that choice.
+  servers:
+    image: ourodb
+    restart: on-failure
+    command: [ouro, servers, all, --admin, "ouro-0:7070"]
+    healthcheck: {disable: true}
+    environment:
+      OURO_SECRET: ${OURO_SECRET:?put it into ouro.env}
+  postgres:
+    image: haproxy:lts
+    restart: on-failure
+    volumes: ["./haproxy.cfg:/usr/local/etc/haproxy/haproxy.cfg:ro"]
 
 volumes:
   data-0:

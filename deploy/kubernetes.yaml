@@ -1,5 +1,7 @@
-# Three nodes that find each other by name. First make the secret that they share, once:
-#   kubectl create secret generic ouro --from-literal=secret="$(openssl rand -hex 32)"
+# Three nodes that find each other by name, and all serve PostgreSQL at ouro-postgres:5432.
+# First make the secret that they share, and the password of the user postgres, once:
+#   kubectl create secret generic ouro --from-literal=secret="$(openssl rand -hex 32)" \
+#     --from-literal=postgres-password="$(openssl rand -hex 16)"
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,6 +15,20 @@ spec:
     - {name: cql, port: 9042}
     - {name: peers, port: 7000}
     - {name: admin, port: 7070}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: ouro-postgres
+spec:
+  # A cancel comes on a connection of its own, and has to reach the same server.
+  sessionAffinity: ClientIP
+  # The longest that Kubernetes allows. It counts from the client's last new connection.
+  sessionAffinityConfig:
+    clientIP: {timeoutSeconds: 86400}
+  selector: {app: ouro}
+  ports:
+    - {name: postgres, port: 5432}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -65,7 +81,12 @@ spec:
               valueFrom: {fieldRef: {fieldPath: status.podIP}}
             - name: OURO_SECRET
               valueFrom: {secretKeyRef: {name: ouro, key: secret}}
+            - name: OURO_POSTGRES
+              value: "5432"
+            - name: OURO_POSTGRES_PASSWORD
+              valueFrom: {secretKeyRef: {name: ouro, key: postgres-password}}
           ports:
+            - {name: postgres, containerPort: 5432}
             - {name: cql, containerPort: 9042}
             - {name: admin, containerPort: 7070}
           readinessProbe:
@@ -80,3 +101,25 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 100Gi}
+---
+# It ends once all nodes serve. The cluster keeps that choice, also for later pods.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: ouro-servers
+spec:
+  backoffLimit: 100
+  # A finished Job would refuse a manifest with another image.
+  ttlSecondsAfterFinished: 600
+  template:
+    spec:
+      restartPolicy: OnFailure
+      enableServiceLinks: false
+      securityContext: {runAsNonRoot: true, runAsUser: 7070}
+      containers:
+        - name: servers
+          image: ourodb
+          command: [ouro, servers, all, --admin, "ouro-0.ouro:7070"]
+          env:
+            - name: OURO_SECRET
+              valueFrom: {secretKeyRef: {name: ouro, key: secret}}

@@ -21,12 +21,14 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
+import psycopg2
 import pytest
-from tests.harness import fork
+from tests.harness import conda, fork
 from tests.harness.guard import GUARD
 from tests.harness.hosts import HostsFile
 from tests.harness.namespaces import Network, need_namespaces
 from tests.harness.ring import eventually, loopback_hosts
+from tests.postgres.servers.sessions import begun
 
 from ourodb.cli.rejoin import EMPTYING, finish_emptying
 from ourodb.client.admin import call
@@ -134,13 +136,72 @@ def test_container(start: Start, tmp_path: Path) -> None:
 
 @pytest.mark.thorough
 def test_compose(start: Start, tmp_path: Path) -> None:
+    """Each client of the balancer keeps its server, so its cancel arrives, until that server's node stops."""
+    if os.geteuid() or not shutil.which("haproxy"):
+        pytest.skip("it takes root, and the package haproxy")
     services = pytest.importorskip("yaml").safe_load((DEPLOY / "compose.yaml").read_text())["services"]
-    names, hosts = HostsFile(tmp_path), loopback_hosts(3)
+    choosing, _ = services.pop("servers"), services.pop("postgres")
+    names, (front, *hosts) = HostsFile(tmp_path), loopback_hosts(4)
     names.write(zip(services, hosts, strict=True))
-    for name, service in services.items():
-        own = {"HOSTNAME": service["hostname"], "OURO_DATA": str(tmp_path / name), "OURO_SECRET": "of these"}
-        start(names.around(container_command()), service["environment"] | own)
+    given = {"OURO_SECRET": "of these", "OURO_POSTGRES_PASSWORD": "sesame"}
+    nodes = {}
+    for host, (name, service) in zip(hosts, services.items(), strict=True):
+        own = {"HOSTNAME": service["hostname"], "OURO_DATA": str(tmp_path / name)}
+        own["OURO_POSTGRES_BIN"] = str(conda.programs("postgresql"))
+        nodes[host] = start(names.around(container_command()), service["environment"] | given | own)
     eventually(lambda: all(count_up(host) == 3 for host in hosts), "they form one cluster", 180)
+    assert choosing["restart"] == "on-failure"
+    given["OURO_DATA"] = str(tmp_path / "none")
+    eventually(lambda: start(names.around(choosing["command"]), given).wait() == 0, "it succeeds", 180)
+    eventually(lambda: ask(hosts[0], "/servers")["serving"] == [1, 2, 3], "all serve", 180)
+    subprocess.run(names.around(["haproxy", "-c", "-f", str(DEPLOY / "haproxy.cfg")]), check=True)
+    # Docker's name server isn't here, and the test listens only on its own address.
+    text = (
+        (DEPLOY / "haproxy.cfg")
+        .read_text()
+        .replace(" resolvers docker", "")
+        .replace("bind :", f"bind {front}:")
+    )
+    (tmp_path / "haproxy.cfg").write_text(text[text.index("listen postgres") :])
+    start(names.around(["haproxy", "-db", "-f", str(tmp_path / "haproxy.cfg")]), {})
+
+    def session() -> Any:
+        return closing(psycopg2.connect(host=front, user="postgres", password="sesame"))
+
+    def server() -> str:
+        with suppress(psycopg2.OperationalError), session() as one, one.cursor() as cursor:
+            cursor.execute("SELECT host(inet_server_addr())")
+            return str(cursor.fetchone()[0])
+        return ""
+
+    eventually(server, "the balancer listens")
+    (chosen,) = {server() for _ in range(6)}
+    with session() as sleeping:
+        outcome = begun(sleeping, "SELECT pg_sleep(100)")
+        eventually(lambda: sleeping.cancel() or outcome.done(), "the cancel arrives")
+        assert outcome.result() == "57014"
+    stop(nodes.pop(chosen))
+    eventually(lambda: server() in nodes, "another server takes the client")
+    for node in nodes.values():
+        stop(node)
+
+
+def test_the_manifest_serves_postgres_as_the_compose_file_does() -> None:
+    """So ``test_compose`` speaks for its variables and its Job, too."""
+    yaml = pytest.importorskip("yaml")
+    services = yaml.safe_load((DEPLOY / "compose.yaml").read_text())["services"]
+    specs = {
+        (one["kind"], one["metadata"]["name"]): one["spec"]
+        for one in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())
+    }
+    pod, service = specs["StatefulSet", "ouro"]["template"], specs["Service", "ouro-postgres"]
+    variables = {one["name"]: one.get("value") for one in pod["spec"]["containers"][0]["env"]}
+    port = services["ouro-0"]["environment"]["OURO_POSTGRES"]
+    assert variables["OURO_POSTGRES"] == port == str(service["ports"][0]["port"])
+    assert "OURO_POSTGRES_PASSWORD" in variables
+    assert (service["selector"], service["sessionAffinity"]) == (pod["metadata"]["labels"], "ClientIP")
+    (job,) = specs["Job", "ouro-servers"]["template"]["spec"]["containers"]
+    assert job["command"] == [word.replace(":", ".ouro:") for word in services["servers"]["command"]]
 
 
 def serve(folder: Path, number: int, host: str, join: str = "") -> list[str]:
