@@ -56,6 +56,7 @@ def header() -> str:
         "BLOCK_XIDS": xids.BLOCK,
         "HISTOGRAM_STEPS": STEPS,
         "SLOW_SLOTS": activity_file.SLOW_SLOTS,
+        "TABLE_SLOTS": activity_file.TABLE_SLOTS,
         "RELEASE_5": RELEASE_5,
     }
     strings = {

@@ -13,8 +13,11 @@ def quoted(name: str) -> str:
     """As in SQL, with escapes for the characters that a terminal would obey."""
     if re.fullmatch(r"[a-z_][a-z0-9_]*", name):
         return name
-    shown = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in name)
-    return '"' + shown.replace('"', '""') + '"'
+    return '"' + printable(name).replace('"', '""') + '"'
+
+
+def printable(text: str) -> str:
+    return "".join(each if each.isprintable() else ascii(each)[1:-1] for each in text)
 
 
 def parts_of_name(text: str) -> list[str]:

@@ -15,7 +15,7 @@ from ourodb.cli.admin import client_of, names
 from ourodb.cli.arguments import Admin, AsJson, Data
 from ourodb.cli.console import ago, fitted, known, news, print_report, room_for, sentence, size
 from ourodb.cli.output import INDENT, nodes_are
-from ourodb.cli.relations import full_name, quoted
+from ourodb.cli.relations import full_name, printable, quoted
 from ourodb.client.admin import AdminError
 
 MOVEMENTS: Final = {
@@ -44,6 +44,8 @@ SHARED: Final = {
 }
 """Columns that a narrow terminal replaces with one sentence, if all nodes have the same value."""
 
+OF_OVERVIEW: Final = ("servers", "hot_tables", "hot_rows")
+
 LOCATIONS_SHOWN: Final = 5
 OLD_TABLES_SHOWN: Final = 10
 FEEDS_SHOWN: Final = 5
@@ -52,6 +54,12 @@ FEEDS_SHOWN: Final = 5
 
 def status(
     keyspace: Annotated[str | None, typer.Argument(help="Show each node's share of this keyspace.")] = None,
+    keys: Annotated[
+        bool,
+        typer.Option(
+            "--keys", help="Name PostgreSQL's hot rows; needs a superuser, or the cluster's secret."
+        ),
+    ] = False,
     admin: Admin = None,
     data: Data = None,
     as_json: AsJson = False,
@@ -64,8 +72,10 @@ def status(
         # A node of 0.3.0 refuses.
         with suppress(AdminError):
             report["postgres"]["old_format"] = client.ask("/old-tables")
-            if report["postgres"].get("all_serve"):
-                report["postgres"]["servers"] = client.ask("/overview")["postgres"].get("servers", [])
+            live = client.ask("/overview").get("postgres", {})
+            report["postgres"] |= {name: live[name] for name in OF_OVERVIEW if name in live}
+        if keys:
+            report["postgres"] |= client.ask("/hot-rows")
     return print_report(report, partial(rendered, names=names(admin, data)), as_json=as_json)
 
 
@@ -100,6 +110,8 @@ def rendered(
         _tables(report, columns, names or {}),
         _postgres(report),
         _servers(report, columns),
+        _hot_tables(report, columns),
+        _hot_rows(report, columns),
         [sentence(text) for text in told_of_old_tables(report)],
         [sentence(text) for text in going_on if text],
         [sentence(text) for text in told_of_locations(report)],
@@ -147,6 +159,36 @@ def _servers(report: Mapping[str, Any], columns: int) -> list[RenderableType]:
         for one in report.get("postgres", {}).get("servers", ())
     ]
     return [fitted(rows, columns, less_needed=list(rows[0])[:1:-1], right=tuple(rows[0]))] if rows else []
+
+
+def _hot_tables(report: Mapping[str, Any], columns: int) -> list[RenderableType]:
+    rows = [
+        {
+            "hottest table": Text(full_name(one)),
+            "rows read/s": Text(f"{one['read_per_s']:,.1f}"),
+            "rows written/s": Text(f"{one['written_per_s']:,.1f}"),
+        }
+        for one in report.get("postgres", {}).get("hot_tables", ())
+    ]
+    return [fitted(rows, columns, less_needed=(), right=tuple(rows[0])[1:])] if rows else []
+
+
+def _hot_rows(report: Mapping[str, Any], columns: int) -> list[RenderableType]:
+    rows = [
+        {
+            "hottest row in": Text(
+                full_name(one) + (f", index {quoted(one['index'])}" if one["index"] else "")
+            ),
+            "waiting": Text(f"{one['waiting']:,.1f}"),
+            "leader": Text(str(one["node"])),
+            **({"key": Text(printable(one["key"]), overflow="fold")} if "key" in one else {}),
+        }
+        for one in report.get("postgres", {}).get("hot_rows", ())
+    ]
+    if not rows:
+        return []
+    table = fitted(rows, columns, less_needed=("key",), right=("waiting", "leader"))
+    return [table] if "key" in rows[0] else [table, sentence("ouro status --keys names these rows")]
 
 
 def told_of_old_tables(report: Mapping[str, Any]) -> list[str]:

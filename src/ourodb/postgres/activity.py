@@ -11,9 +11,11 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Final
 
+from ourodb.base import limits
 from ourodb.base.observe.metrics import STEPS, Tally
 from ourodb.node.member import Member
-from ourodb.postgres.activity_file import ERRORS, WAITS, ActivityFile, Counts
+from ourodb.postgres.activity_file import ERRORS, WAITS, ActivityFile, Counts, rows_between
+from ourodb.replication.kv.messages.protocol import SPACE_BYTES
 
 RATE_SAMPLES: Final = 5
 SAMPLE_MS: Final = 900
@@ -36,6 +38,8 @@ class Activity:
         self._file: ActivityFile | None = None
         self._of_former: Counts = Counter()
         self._samples = deque([(node.peers.now_ms(), self.counts)], maxlen=RATE_SAMPLES)
+        self._table_samples: deque[tuple[int, bytes]] = deque(maxlen=RATE_SAMPLES)
+        """Of the present server."""
         if node.config.postgres:
             node.request_rate.of_postgres = self.tally
 
@@ -44,11 +48,13 @@ class Activity:
         """Read a server's file while that server runs."""
         with path.open("rb") as file:
             self._file = ActivityFile(file.fileno())
+            self._table_samples.append((self._node.peers.now_ms(), self._file.tables()))
             try:
                 yield
             finally:
                 self.refresh()
                 self._file, self._of_former, self.blocked, self.clients = None, self.counts, 0, 0
+                self._table_samples.clear()
 
     def refresh(self) -> None:
         if self._file is None:
@@ -60,6 +66,19 @@ class Activity:
         now_ms = self._node.peers.now_ms()
         if now_ms - self._samples[-1][0] >= SAMPLE_MS:
             self._samples.append((now_ms, self.counts))
+            self._table_samples.append((now_ms, self._file.tables()))
+
+    def hottest_tables(self) -> list[tuple[str, float, float]]:
+        """Spaces in hex, each with the rows that were lately read and written there in a second."""
+        if self._file is None:
+            return []
+        since_ms, before = self._table_samples[0]
+        seconds = max(self._node.peers.now_ms() - since_ms, SAMPLE_MS) / 1000
+        found = sorted(rows_between(before, self._file.tables()).items(), key=lambda one: -sum(one[1]))
+        return [
+            (space.to_bytes(SPACE_BYTES).hex(), read / seconds, written / seconds)
+            for space, (read, written) in found[: limits.HOT_SPOTS_TOLD]
+        ]
 
     def tally(self) -> Tally:
         """Refresh, and return the times of all statements."""

@@ -42,11 +42,26 @@ COUNTERS: Final[list[tuple[str, str | int]]] = [
 HEAD: Final = struct.Struct(f"=16x3Q{len(COUNTERS)}Q")
 SLOW: Final = struct.Struct("=Q3q8s64s64s64s2048s")
 SLOW_SLOTS: Final = 100
+TABLE: Final = struct.Struct("=Q8x2Q")
+"""A space, and the rows that were read and written in this slot."""
+TABLE_SLOTS: Final = 2048
+TABLES_AT: Final = HEAD.size + SLOW_SLOTS * SLOW.size
+TABLES_BYTES: Final = TABLE_SLOTS * TABLE.size
 
 
 def initial_content(slow_ms: int) -> bytes:
     """All of it is written, since a backend would crash at a hole that a full disk can't fill."""
-    return struct.pack("=q", slow_ms * 1000).ljust(HEAD.size + SLOW_SLOTS * SLOW.size, b"\0")
+    return struct.pack("=q", slow_ms * 1000).ljust(TABLES_AT + TABLES_BYTES, b"\0")
+
+
+def rows_between(before: bytes, after: bytes) -> dict[int, tuple[int, int]]:
+    """The rows that were read and written in each space between two results of ``ActivityFile.tables``."""
+    found: dict[int, tuple[int, int]] = {}
+    for old, new in zip(TABLE.iter_unpack(before), TABLE.iter_unpack(after), strict=True):
+        if old != new:
+            read, written = found.get(new[0], (0, 0))
+            found[new[0]] = read + new[1] - old[1], written + new[2] - old[2]
+    return found
 
 
 class ActivityFile:
@@ -63,6 +78,9 @@ class ActivityFile:
         slow = self._new_slow() if written != self._slow_written else []
         self._slow_written = written
         return Counter(dict(zip(COUNTERS, counts, strict=True))), blocked, clients, slow
+
+    def tables(self) -> bytes:
+        return self._bytes_at(TABLES_AT, TABLES_BYTES)
 
     def _bytes_at(self, offset: int, size: int) -> bytes:
         return os.pread(self._descriptor, size, offset).ljust(size, b"\0")

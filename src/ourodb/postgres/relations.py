@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -16,7 +17,7 @@ from typing import Any, Final
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.node.member import Member
-from ourodb.postgres.stored_names import Relation, read_databases, read_relations
+from ourodb.postgres.stored_names import Relation, read_databases, read_relations, read_types
 from ourodb.replication.consistency import quorum
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
@@ -41,6 +42,7 @@ class Measured:
         whole = total(self.sizes.values()) if self.sizes else None
         size = whole if in_range is None else self.sizes.get(in_range)
         names = self.relation._asdict()
+        del names["oid"]
         first_key = f"0x{names.pop('space').hex()}"
         return names | {"first_key": first_key} | (size._asdict() if size else dict.fromkeys(Size._fields))
 
@@ -95,8 +97,38 @@ class Relations:
             number: sorted(parts, key=lambda one: -(one["bytes"] or 0)) for number, parts in found.items()
         }
 
+    def by_space(self) -> dict[bytes, Relation]:
+        return {one.relation.space: one.relation for each in self.databases.values() for one in each}
+
+    async def key_types(self, space: bytes, seconds_max: float) -> list[int]:
+        """The types of the primary key of the table with this space; none if it lacks one, or they can't be read."""
+        known = self.by_space()
+        table, found, ended = known.get(space), [], asyncio.Event()
+        for index in known.values():
+            if table and index.kind == "primary key" and (*index[:2], index.table) == table[:3]:
+                break
+        else:
+            return []
+
+        def reading() -> SlicedWork[None]:
+            found.extend((yield from read_types(partial(self._scan, ranges), index)))
+            ended.set()
+
+        ranges = self._ranges(ended.set)
+        self._node.slicer.add(reading(), lambda _: ended.set())
+        self._node.ports.arm()
+        with suppress(TimeoutError):
+            await asyncio.wait_for(ended.wait(), seconds_max)
+        ranges.is_closed = True
+        return found
+
+    def _ranges(self, on_takeover: Callable[[], None]) -> SeatRanges:
+        view, context = self._node.view, self._node.open_transactions
+        clock, seat = SeatClock(context.clock.wall_us), view.seat.number + view.all_serve
+        return SeatRanges(context.client, context.read_server, seat, clock, lambda _: on_takeover())
+
     def _begin(self) -> asyncio.Event:
-        node, context = self._node, self._node.open_transactions
+        node = self._node
         self._survey_ended = ended = asyncio.Event()
         self._problem, began_ms = None, node.peers.now_ms()
 
@@ -118,8 +150,7 @@ class Relations:
                 yield from self._weigh(ranges, scan)
             end()
 
-        clock, seat = SeatClock(context.clock.wall_us), node.view.seat.number + node.view.all_serve
-        ranges = SeatRanges(context.client, context.read_server, seat, clock, lambda _: end(TAKEN_OVER))
+        ranges = self._ranges(partial(end, TAKEN_OVER))
         node.slicer.add(surveying(), end)
         return ended
 

@@ -1,6 +1,6 @@
 """Reads the names of tables and indexes from the stored catalog (``catalog_keys.h``), without a server.
 
-It needs only the first columns of four catalogs, which have fixed places in PostgreSQL 18's heap tuples. The scans are
+It needs only the first columns of five catalogs, which have fixed places in PostgreSQL 18's heap tuples. The scans are
 of no single moment, so it leaves out a relation whose schema or table it hasn't seen.
 """
 
@@ -25,6 +25,7 @@ INITIAL_DATABASES: Final = {1: b"template1", 4: b"template0", 5: b"postgres"}
 HEADER_LENGTH_AT: Final = 22
 """In a heap tuple. After the header, a row of pg_database has its OID and its name."""
 
+PG_ATTRIBUTE: Final = 1249
 PG_CLASS: Final = 1259
 PG_INDEX: Final = 2610
 PG_NAMESPACE: Final = 2615
@@ -34,6 +35,8 @@ CLASS: Final = struct.Struct("=4x64sI16xI27xc")
 """relname, relnamespace, relfilenode and relkind."""
 INDEX: Final = struct.Struct("=4xI6x?")
 """indrelid and indisprimary."""
+ATTRIBUTE: Final = struct.Struct("=68xI")
+"""atttypid."""
 
 FORMAT_APART: Final = 3
 """The first byte of a table's descriptor (``descriptors.h``), if long values lie apart from its rows."""
@@ -52,6 +55,7 @@ class Relation(NamedTuple):
     table: str
     space: bytes
     has_old_format: bool
+    oid: int
 
 
 def read_databases(scan: Scanner) -> SlicedWork[dict[int, str]]:
@@ -74,9 +78,15 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
             called = "primary key" if is_primary else KINDS[kind]
             is_old = kind != b"i" and formats.get(storage, 0) < FORMAT_APART
             space = prefix[:4] + storage.to_bytes(4)
-            found.append(Relation(*names, called, _text(classes[table][0]), space, is_old))
+            found.append(Relation(*names, called, _text(classes[table][0]), space, is_old, oid))
         yield 1
     return found
+
+
+def read_types(scan: Scanner, index: Relation) -> SlicedWork[list[int]]:
+    """The OIDs of the types of an index's columns."""
+    prefix = index.space[:4] + bytes(4) + b"r" + PG_ATTRIBUTE.to_bytes(4) + index.oid.to_bytes(4)
+    return [oid for (oid,) in (yield from _rows(scan, prefix, ATTRIBUTE, {})).values()]
 
 
 def _names(scan: Scanner, prefix: bytes, of_image: dict[int, bytes]) -> SlicedWork[dict[int, str]]:

@@ -79,6 +79,7 @@ ROUTES: Mapping[str, list[str]] = {
     "POST /restore/keyspace": RESTORES,
     "POST /restore/rows": RESTORES,
     "POST /user": RULES,
+    "GET /hot-rows": RULES,
     "POST /backup/begin": RULES,
     "POST /backup/cut": RULES,
     "POST /backup/job": RULES,

@@ -113,4 +113,11 @@ RELATIONS_RANGES_SECONDS_MAX: Final = 5
 POSTGRES_PAGE_SECONDS_MAX: Final = 1
 """How long ``ouro tables``, ``ouro ranges`` and the page wait for it; the page also for the server's rates."""
 
+HOT_SPOTS_SHOWN: Final = 5
+HOT_SPOTS_TOLD: Final = 20
+"""Of PostgreSQL's hottest tables, and of its hottest rows: in a report, and from each node for that report."""
+
+HOT_NAMES_KEPT_MS: Final = 15_000
+"""How long that report may show a table's former name."""
+
 RELATIONS_ON_PAGE_MAX: Final = 300

@@ -1,4 +1,4 @@
-"""Answers ``/tables``, ``/ranges``, ``/overview`` and ``/slow``: this node's own report, and PostgreSQL's part of it.
+"""Answers ``/tables``, ``/ranges``, ``/overview``, ``/slow`` and ``/hot-rows``, with PostgreSQL's part of each.
 
 That part comes from other nodes, so each wait for it is bounded, and the report goes out without what is late.
 """
@@ -17,6 +17,7 @@ from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
+from ourodb.postgres.hot_spots import HotSpots, LockWaits
 from ourodb.postgres.relations import Relations
 from ourodb.postgres.status import SERVING
 from ourodb.server.admin import bodies
@@ -27,7 +28,7 @@ from ourodb.server.admin.tables import Tables
 from ourodb.server.net.admin import answered
 
 ACTIVITY: Final = "postgres_activity"
-"""The call that returns a server's ``rates`` and its ``slow`` statements. A node of 0.3.0 refuses it."""
+"""The call that returns a node's ``rates``, ``slow`` statements, and hot ``tables`` and ``rows``. 0.3.0 refuses it."""
 
 Report = dict[str, Any]
 
@@ -43,6 +44,8 @@ class Reports:
         self._activity = activity
         self._relations = Relations(node)
         self._names = Relations(node, weighs=False)
+        self._waits = LockWaits(node)
+        self._hot = HotSpots(node, self._names)
         calls.serve(ACTIVITY, type(None), self._own_activity)
 
     def slow(self) -> Report:
@@ -105,9 +108,9 @@ class Reports:
         node, report = self._node, self._overview.report(asked)
         if postgres := report.get("postgres"):
             serving = [one["id"] for one in postgres["candidates"] if one["state"] == SERVING]
-            node.ports.arm()
-            answers = zip(serving, await asyncio.gather(*map(self._activity_of, serving)), strict=True)
-            told = {id: answer for id, answer in answers if answer}
+            told = await self._activities() if serving else {}
+            postgres |= await self._hot.report(told)
+            told = {id: told[id] for id in serving if id in told}
             if postgres["all_serve"]:
                 postgres["servers"] = [{"node": id, **told[id]["rates"]} for id in sorted(told)]
             elif postgres["node"] in told:
@@ -124,6 +127,17 @@ class Reports:
             }
         return report
 
+    async def hot_rows(self) -> Report:
+        return await self._hot.with_keys(await self._activities())
+
+    async def _activities(self) -> dict[NodeId, Report]:
+        """Also a node without a server may lead rows."""
+        node = self._node
+        up = [id for id in node.view.members if node.peers.up.get(id)]
+        node.ports.arm()
+        answers = zip(up, await asyncio.gather(*map(self._activity_of, up)), strict=True)
+        return {id: answer for id, answer in answers if answer}
+
     async def _activity_of(self, id: NodeId) -> Report:
         """Empty if the node doesn't answer soon."""
         with suppress(OuroError, TimeoutError):
@@ -136,6 +150,8 @@ class Reports:
         rates = self._activity.rates()
         return {
             "rates": rates,
+            "tables": self._activity.hottest_tables(),
+            "rows": self._waits.worst(),
             "slow": distinct_slow([one for one in self._node.processor.journal.slow if "database" in one]),
         }
 

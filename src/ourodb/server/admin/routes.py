@@ -90,6 +90,8 @@ def route_table(
         Route("POST", "/snapshot", OPERATE, bodies.Snapshot, snapshots.take),
         Route("POST", "/snapshots/delete", OPERATE, bodies.Snapshot, snapshots.delete),
         Route("POST", "/user", SUPERUSER, bodies.User, _awaited(operations.add_user, node)),
+        # No permission of CQL covers PostgreSQL's rows.
+        Route("GET", "/hot-rows", SUPERUSER, None, reports.hot_rows),
         # A backup is the right to read everything.
         Route("POST", "/backup/begin", SUPERUSER, NewRun, backups.begin),
         Route("POST", "/backup/cut", SUPERUSER, CutRequest, backups.cut),

@@ -20,6 +20,7 @@
 #include "protocol.h"
 
 #include "access/xact.h"
+#include "common/hashfn.h"
 #include "libpq/libpq.h"
 #include "libpq/protocol.h"
 #include "miscadmin.h"
@@ -27,13 +28,14 @@
 #include "storage/ipc.h"
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
+#include "utils/rel.h"
 #include "utils/timestamp.h"
 
 /* The starts of command tags and of SQLSTATEs, as in activity_file.py. The first that fits counts. */
 static const char *const COMMANDS[] = {"SELECT", "INSERT", "UPDATE", "DELETE", ""};
 static const char *const ERRORS[] = {"40001", "40P01", "55P03", "57014", "23", "53", "54", ""};
 
-enum { TEXT_BYTES = 2048 };
+enum { TEXT_BYTES = 2048, TABLE_PROBES = 8, TABLE_IDLE_S = 10 };
 
 typedef pg_atomic_uint64 Counter;
 
@@ -48,6 +50,13 @@ typedef struct {
     char client[64];
     char text[TEXT_BYTES];
 } Slow;
+
+/* A table takes over a slot that has been idle for longer than the node's rates look back, so the counts only rise. */
+typedef struct {
+    Counter space; /* The database in the upper half, and the storage's number in the lower. */
+    Counter used_s;
+    Counter rows[ROW_USES];
+} TableSlot;
 
 static struct {
     int64 slow_us; /* From the node; 0: no statement is slow. */
@@ -66,6 +75,7 @@ static struct {
     Counter waits_us[WAIT_NONE];
     Counter steps[HISTOGRAM_STEPS]; /* By the bit length of the squared nanoseconds. */
     Slow slow[SLOW_SLOTS];
+    TableSlot tables[TABLE_SLOTS];
 } *shared;
 
 /* A statement is counted only at the next message, since its commit may follow its CommandComplete. */
@@ -108,6 +118,24 @@ void activity_end_wait(void) {
     add(&shared->waits[wait_cause], 1);
     add(&shared->waits_us[wait_cause], TimestampDifferenceMicroseconds(wait_since, GetCurrentTimestamp()));
     wait_cause = WAIT_NONE;
+}
+
+/* While other tables keep all its slots busy, a table isn't counted. The node sums one that has several. */
+void activity_count_rows(Relation table, RowUse use, int count) {
+    if (!has_client) return;
+    uint64 space = (uint64)table->rd_locator.dbOid << 32 | table->rd_locator.relNumber;
+    int64 now_s = GetCurrentStatementStartTimestamp() / USECS_PER_SEC;
+    uint64 first = murmurhash64(space);
+    for (int i = 0; i < TABLE_PROBES; i++) {
+        TableSlot *slot = &shared->tables[(first + i) % TABLE_SLOTS];
+        uint64 owner = pg_atomic_read_u64(&slot->space);
+        int64 idle_s = now_s - (int64)pg_atomic_read_u64(&slot->used_s);
+        if (owner != space && (idle_s <= TABLE_IDLE_S || !pg_atomic_compare_exchange_u64(&slot->space, &owner, space)))
+            continue;
+        if (idle_s > 0) pg_atomic_write_u64(&slot->used_s, now_s);
+        add(&slot->rows[use], count);
+        return;
+    }
 }
 
 static void note_slow(const char *sqlstate) {

@@ -2,6 +2,10 @@
 
 #pragma once
 
+#include "postgres.h"
+
+#include "utils/relcache.h"
+
 /* WAIT_TRANSACTION is a WAIT_LOCK that has met the row's holder. */
 typedef enum { WAIT_READ, WAIT_LOCK, WAIT_TRANSACTION, WAIT_COMMIT, WAIT_LOAD, WAIT_NONE } Wait;
 
@@ -13,6 +17,11 @@ void activity_wait(Wait cause);
 
 /* An abort ends a wait, too. */
 void activity_end_wait(void);
+
+typedef enum { ROWS_READ, ROWS_WRITTEN, ROW_USES } RowUse;
+
+/* Counts rows for the list of the hottest tables. */
+void activity_count_rows(Relation table, RowUse use, int count);
 
 /* The keys and spans that this backend has found in the cache, and those that it has missed. */
 typedef struct {

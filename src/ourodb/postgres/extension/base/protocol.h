@@ -76,6 +76,7 @@ enum {
     BLOCK_XIDS = 1048576,
     HISTOGRAM_STEPS = 128,
     SLOW_SLOTS = 100,
+    TABLE_SLOTS = 2048,
     RELEASE_5 = 15,
 };
 

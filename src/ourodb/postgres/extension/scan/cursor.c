@@ -81,6 +81,7 @@ void cursor_answer(Cursor *cursor, Row row) {
     cursor->page = cursor->rows = palloc_object(Row);
     cursor->rows[0] = row;
     cursor->count = cursor->fetched = 1;
+    activity_count_rows(cursor->table, ROWS_READ, 1);
 }
 
 static bool has_span(const Cursor *cursor) { return cursor->span >= 0 && cursor->span < cursor->search.count; }
@@ -205,6 +206,7 @@ static void fetch_rows(Cursor *cursor) {
     cursor->pace.has_missed |= cache_counts.misses != misses;
     cursor->kept_from = cursor->fetched;
     cursor->fetched += count;
+    activity_count_rows(cursor->table, ROWS_READ, count);
     cursor_expect(cursor, (Rows){rows, count});
     if (cursor->plan.lock_ahead) cursor->plan.lock_ahead(cursor, rows, count);
     MemoryContextSwitchTo(cursor->page_memory);

@@ -6,6 +6,7 @@
 
 #include "modify.h"
 
+#include "../base/activity.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
 #include "../transaction/long_handles.h"
@@ -165,12 +166,14 @@ static Row insert_row(Relation table, TupleTableSlot *slot, CommandId command) {
     IndexLayout *primary = layout_of_table(table)->primary;
     Bytes key = primary ? primary_key_of(primary, slot) : key_hidden(table);
     pgstat_count_heap_insert(table, 1);
+    activity_count_rows(table, ROWS_WRITTEN, 1);
     return row_in(put_row(table, key, row_new_head(), slot, command, NO_BYTES));
 }
 
 /* It joins the buffer with its first entry. Before, it could hide a stored row from the checks of earlier rows. */
 static Row pending_row(Relation table, TupleTableSlot *slot, CommandId command) {
     pgstat_count_heap_insert(table, 1);
+    activity_count_rows(table, ROWS_WRITTEN, 1);
     Bytes value =
         long_values_store(table, row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), command, NO_BYTES);
     return (Row){primary_key_of(layout_of_table(table)->primary, slot), value};
@@ -238,6 +241,7 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
         long_values_give_up(table, row.value);
         last_to_end_a_row = MyProc->vxid.lxid;
         pgstat_count_heap_delete(table);
+        activity_count_rows(table, ROWS_WRITTEN, 1);
     }
     scratch_end();
     return result;
@@ -282,6 +286,7 @@ TM_Result modify_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, 
         if (entries_update(table, old, before, new, slot, command, renews_entries)) *indexes = TU_All;
         stamp(table, slot, ctid_keep(table, new, KEEP_IDENTITY), command, ctid_was_locked(old));
         pgstat_count_heap_update(table, *indexes == TU_None, false);
+        activity_count_rows(table, ROWS_WRITTEN, 1);
     }
     scratch_end();
     return result;

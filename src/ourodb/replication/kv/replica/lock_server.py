@@ -73,6 +73,10 @@ class LockServer:
         """The keys of one transaction for which this node has the memory."""
         return self._keys_max or limits.OPEN_KEYS_MAX
 
+    def awaited(self) -> list[bytes]:
+        """The position of each step that waits for a lock."""
+        return [grant.awaited for grant in self._waiting if grant.awaited]
+
     def serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None:
         if request.step == steps.LOAD and getattr(self.shared.rows.store, "is_behind", False):
             later = partial(self._serve, replica, request, answer)

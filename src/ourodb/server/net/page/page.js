@@ -236,6 +236,7 @@ function showPostgres(postgres) {
   if (command.textContent !== text) command.textContent = text;
   showActivity(postgres.activity);
   showServers(postgres.servers ?? []);
+  showHotSpots(postgres);
 }
 
 const cell = (text, className = "number") => make("td", { className, textContent: text });
@@ -254,6 +255,15 @@ function showServers(servers) {
     ),
   );
   fill($("servers").querySelector("tbody"), ...rows);
+}
+
+function showHotSpots({ hot_tables: tables, hot_rows: rows }) {
+  const list = (id, items, cellsOf) => {
+    $(id).hidden = !items.length;
+    fill($(id).querySelector("tbody"), ...items.map((one) => make("tr", {}, ...cellsOf(one))));
+  };
+  list("hot-tables", tables, (one) => [cell(fullName(one), ""), cell(numbers.format(one.read_per_s)), cell(numbers.format(one.written_per_s))]);
+  list("hot-rows", rows, (one) => [cell(`${fullName(one)}${one.index ? `, index ${one.index}` : ""}`, ""), cell(numbers.format(one.waiting)), cell(`node ${one.node}`)]);
 }
 
 const WAITS = { read: "reads", lock: "row locks", transaction: "other transactions", commit: "commits", load: "loads" };

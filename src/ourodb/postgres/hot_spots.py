@@ -1,0 +1,127 @@
+"""Finds PostgreSQL's hottest tables and rows, over all nodes.
+
+A table is hot if servers read and write many of its rows, which their backends count (``activity``). A row is hot if
+transactions wait for its lock. Its leader's node samples these waits, so a lock costs nothing more.
+
+A row's key has its values, so only ``HotSpots.with_keys`` tells it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter, deque
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
+from ourodb.cql.types.text import BLOB
+from ourodb.node.member import Member
+from ourodb.postgres.key_text import key_text
+from ourodb.postgres.relations import Relations
+from ourodb.postgres.stored_names import Relation
+from ourodb.replication.kv.messages.protocol import SPACE_BYTES, is_catalog_key
+
+SAMPLE_S: Final = 0.1
+SAMPLES: Final = 50
+IDLE_S: Final = 1.0
+"""How often a node looks whether a server has come."""
+WAITING_MIN: Final = 0.1
+"""A row for which fewer transactions wait on average isn't hot."""
+
+Report = dict[str, Any]
+_Row = tuple[float, NodeId, bytes]
+"""The waiting transactions, the leader, and the key."""
+
+
+class LockWaits:
+    """Samples the transactions that wait for rows which this node leads."""
+
+    def __init__(self, node: Member) -> None:
+        self._node = node
+        self._samples: deque[list[tuple[bytes, int]]] = deque(maxlen=SAMPLES)
+        self._sample()
+
+    def worst(self) -> list[tuple[str, float]]:
+        """Keys in hex, each with the mean count of its waiters over the last seconds."""
+        sums: Counter[bytes] = Counter()
+        for sample in self._samples:
+            sums.update(dict(sample))
+        return [
+            (BLOB.decode_ordered(position, 0)[0].hex(), count / SAMPLES)
+            for position, count in sums.most_common(limits.HOT_SPOTS_TOLD)
+        ]
+
+    def _sample(self) -> None:
+        view = self._node.view
+        has_servers = bool(view.seats or view.seat.node)
+        asyncio.get_running_loop().call_later(SAMPLE_S if has_servers else IDLE_S, self._sample)
+        if has_servers:
+            self._samples.append(Counter(self._node.lock_server.awaited()).most_common(limits.HOT_SPOTS_TOLD))
+        else:
+            self._samples.clear()
+
+
+class HotSpots:
+    """Sums what the nodes have told, and names it. It leaves out a table that it doesn't find in the catalog."""
+
+    def __init__(self, node: Member, names: Relations) -> None:
+        self._node = node
+        self._names = names
+        self._known: dict[bytes, Relation] = {}
+        self._named_ms = 0
+
+    async def report(self, told: Mapping[NodeId, Report]) -> Report:
+        """``told`` has each node's "tables" and "rows"."""
+        tables, rows = await self._hottest(told)
+        return {"hot_tables": tables, "hot_rows": [self._row_report(row) for row in rows]}
+
+    async def with_keys(self, told: Mapping[NodeId, Report]) -> Report:
+        """The hot rows, each with its "key"."""
+        found = []
+        rows = (await self._hottest(told))[1]
+        for report, (_, _, key) in [(self._row_report(row), row) for row in rows]:
+            types = await self._names.key_types(key[:SPACE_BYTES], limits.POSTGRES_PAGE_SECONDS_MAX)
+            found.append(report | {"key": key_text(key[SPACE_BYTES:], types)})
+        return {"hot_rows": found}
+
+    async def _hottest(self, told: Mapping[NodeId, Report]) -> tuple[list[Report], list[_Row]]:
+        rates: dict[bytes, tuple[float, float]] = {}
+        rows: list[_Row] = []
+        for id, answer in told.items():
+            for text, read, written in answer.get("tables", ()):
+                before = rates.get(space := bytes.fromhex(text), (0.0, 0.0))
+                rates[space] = before[0] + read, before[1] + written
+            rows += [(waiting, id, bytes.fromhex(text)) for text, waiting in answer.get("rows", ())]
+        rows = [
+            row for row in sorted(rows, reverse=True) if row[0] >= WAITING_MIN and not is_catalog_key(row[2])
+        ]
+        await self._learn([*rates, *(key[:SPACE_BYTES] for _, _, key in rows)])
+        tables = [
+            {
+                **_names_of(self._known[space]),
+                "read_per_s": round(read, 1),
+                "written_per_s": round(written, 1),
+            }
+            for space, (read, written) in sorted(rates.items(), key=lambda one: -sum(one[1]))
+            if space in self._known
+        ]
+        rows = [row for row in rows if row[2][:SPACE_BYTES] in self._known]
+        return tables[: limits.HOT_SPOTS_SHOWN], rows[: limits.HOT_SPOTS_SHOWN]
+
+    async def _learn(self, spaces: Sequence[bytes]) -> None:
+        now_ms = self._node.peers.now_ms()
+        is_old = now_ms - self._named_ms > limits.HOT_NAMES_KEPT_MS
+        if any(is_old or space not in self._known for space in spaces):
+            await self._names.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
+            self._known, self._named_ms = self._names.by_space(), now_ms
+
+    def _row_report(self, row: _Row) -> Report:
+        waiting, leader, key = row
+        relation = self._known[key[:SPACE_BYTES]]
+        index = None if relation.name == relation.table else relation.name
+        return {**_names_of(relation), "index": index, "node": leader, "waiting": round(waiting, 1)}
+
+
+def _names_of(relation: Relation) -> Report:
+    return {"database": relation.database, "schema": relation.schema, "name": relation.table}
