@@ -50,6 +50,8 @@ OF_SERVERS: Final[dict[str, tuple[int, ...]]] = {
     "CATALOG_ENTRY_SECONDS": (2, 5),
     "NUMBERS_RESERVED_MIN": (1, 2),
     "COUNTERS_MAX": (1,),
+    "HEARTBEAT_NODES_MIN": (1, 2),
+    "FORGET_RANGES_MIN": (1, 2),
 }
 """And those that they meet only while all nodes serve."""
 

@@ -16,6 +16,17 @@ BULLETINS_BYTES_MAX: int = 4 * MIB
 MOMENT_LAG_US_MAX: Final = 1_000_000
 """How far a moment may lag the keeper's wall clock. Keeping up costs an idle cluster an entry for each tick."""
 
+HEARTBEAT_NODES_MIN: int = 6
+HEARTBEAT_TURNS_MAX: Final = 12
+HEARTBEAT_TRANSACTIONS: Final = 8
+"""A seat's heartbeat goes to so many nodes, in turns. It goes to more if a node would wait for more beats, of which
+three rounds must fit into ``OPEN_LEASE_MS``; and to one for so many new transactions, whose grants stay until then.
+"""
+
+FORGET_RANGES_MIN: int = 6
+FORGET_RECORDS: Final = 32
+"""A seat deletes its records in so many ranges at a time, or in one for so many records."""
+
 POSTING_REPEAT_MS: Final = 200
 """How often a gateway tells another the same, until that acknowledges it."""
 

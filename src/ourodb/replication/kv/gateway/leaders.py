@@ -107,7 +107,10 @@ class Leaders:
         self._client = server.shared.client
         self._writes = server.shared.writes
         self._notices = server.notices
-        self._last = 0
+        self._last = self._last_at_beat = 0
+        self._turn = self._told = 0
+        """Which node gets the next heartbeat, and how many have got one since a transaction last ended."""
+        self._tells_all = False
         self._listed: dict[bytes, TransactionHandle] = {}
         self._alarm = Alarm(self._client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._beat)
 
@@ -138,6 +141,9 @@ class Leaders:
     def end(self, handle: TransactionHandle) -> None:
         """Stop listing a transaction. Its leaders then clean up whatever it has left."""
         self._listed.pop(handle.id, None)
+        self._told = 0
+        # Only a heartbeat frees the locks of a large rollback.
+        self._tells_all |= len(handle.grants) > limits.OPEN_PIECE_KEYS_MAX
 
     def is_undecided(self, transaction: bytes) -> bool:
         """If not, a wait for this transaction ends without any client's doing."""
@@ -167,14 +173,26 @@ class Leaders:
     def _beat(self) -> None:
         if self._ranges.is_closed:
             return
-        if self._listed:
+        ranges = self._client.range_store.view.ranges.values()
+        nodes = sorted(
+            {node for each in ranges if each.keyspace == POSTGRES_KEYSPACE for node in each.holders}
+        )
+        count, first = self._nodes_per_beat(len(nodes)), self._turn
+        self._turn, self._told = (first + count) % max(len(nodes), 1), self._told + count
+        self._last_at_beat, self._tells_all = self._last, False
+        if self._listed or self._told < len(nodes):
             self._alarm.arm()
         heartbeat = SeatHeartbeat(steps.id_of(self.seat, self._last), list(self._listed))
-        ranges = self._client.range_store.view.ranges.values()
-        for node in sorted(
-            {node for each in ranges if each.keyspace == POSTGRES_KEYSPACE for node in each.holders}
-        ):
-            self._notices.send(node, heartbeat)
+        for turn in range(first, first + count):
+            self._notices.send(nodes[turn % len(nodes)], heartbeat)
+
+    def _nodes_per_beat(self, nodes: int) -> int:
+        """Many seats tell the nodes in turns, or their heartbeats would grow with the square of the cluster."""
+        if self._tells_all or not self.all_serve:
+            return nodes
+        for_leases = -(-nodes // limits.HEARTBEAT_TURNS_MAX)
+        for_grants = (self._last - self._last_at_beat) // limits.HEARTBEAT_TRANSACTIONS
+        return min(nodes, max(limits.HEARTBEAT_NODES_MIN, for_leases, for_grants))
 
     # Ranges
 

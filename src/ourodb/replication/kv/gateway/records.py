@@ -6,9 +6,11 @@ ended go once no range has an intent of such a seat.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from functools import partial
 from typing import Final
 
+from ourodb.base import limits
 from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.steps import Reply
@@ -27,6 +29,7 @@ class Records:
         self._leaders = leaders
         self._handle = TransactionHandle(steps.id_of(leaders.seat, 0))
         self._needless: list[tuple[bytes, bytes]] = []
+        self._next_key = b""
         self._has_swept = False
         self._standing = [steps.id_of(seat, 0) for seat in leaders.other_seats()]
 
@@ -41,6 +44,8 @@ class Records:
 
     def _delete(self) -> None:
         needless, self._needless = sorted(self._needless), []
+        if self._leaders.all_serve:
+            needless = self._in_turn(needless)
         keys, start = [key for key, _ in needless], 0
         while start < len(keys):
             end = self._handle.piece_end(keys, start, self._leaders.range_end(keys, start, len(keys)))
@@ -48,6 +53,18 @@ class Records:
             request.grants = [transaction for _, transaction in needless[start:end]]
             self._leaders.send(request, partial(self._deleted, needless[start:end]))
             start = end
+
+    def _in_turn(self, records: list[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+        """Those of the next few ranges; the others wait. Else each seat would cost each range an entry each time."""
+        keys = [key for key, _ in records]
+        start = end = bisect_left(keys, self._next_key) % len(keys)
+        for _ in range(max(limits.FORGET_RANGES_MIN, len(keys) // limits.FORGET_RECORDS)):
+            if end < len(keys):
+                end = self._leaders.range_end(keys, end, len(keys))
+        self._next_key = keys[end] if end < len(keys) else b""
+        for key, transaction in records[:start] + records[end:]:
+            self.forget(key, transaction)
+        return records[start:end]
 
     def _deleted(self, records: list[tuple[bytes, bytes]], reply: Reply) -> None:
         if reply.status not in (steps.DONE, steps.DEPOSED):
