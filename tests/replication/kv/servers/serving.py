@@ -83,7 +83,7 @@ def is_from_keeper_to_follower(ring: Serving, message: Message) -> bool:
 
 
 def ask_round(client: Client, *locks: bytes, held: int = 0, flags: int = 0) -> int:
-    return client.send(protocol.ROUND, locks, count=held, flags=flags)
+    return client.send(protocol.ROUND, [bytes(4), *locks], count=held, flags=flags)
 
 
 class Server:
@@ -104,6 +104,7 @@ class Server:
         self.is_open = False
         self._ring, self._index = ring, index
         self._waits: dict[int, tuple[bytes, int, Callable[[], None]]] = {}
+        self._wanted: dict[int, list[bytes]] = {}
         self._applier = self._connect(APPLIER, self._have_entry)
         self.launcher = self._connect(LAUNCHER, self._watched)
         self.adopt(adopted)
@@ -164,7 +165,11 @@ class Server:
         self._watch()
 
     def _carry_out(self, process: int, wish: Answer) -> None:
-        client, locks = self.stand_ins[process - FIRST_STAND_IN], wish.cells[1:]
+        client, kept = (
+            self.stand_ins[process - FIRST_STAND_IN],
+            int.from_bytes(b"".join(wish.cells[1:2]), "big"),
+        )
+        locks = self._wanted[process] = self._wanted.get(process, [])[:kept] + wish.cells[2:]
         if self._waits.pop(process, None):
             self._watch()
         for each in [

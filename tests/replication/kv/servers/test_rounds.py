@@ -18,11 +18,11 @@ from tests.replication.kv.servers.serving import (
 
 from ourodb.replication.kv.gateway.servers.servers import LAUNCHER_LEFT
 from ourodb.replication.kv.gateway.servers.stand_ins import LOST
-from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, RELAYED, TAG_BYTES, UNLOCK
+from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, RELAYED, ROUND, TAG_BYTES, UNLOCK
 
 pytestmark = pytest.mark.slow
 
-T, U = b"t" * TAG_BYTES, b"u" * TAG_BYTES
+T, U, V = b"t" * TAG_BYTES, b"u" * TAG_BYTES, b"v" * TAG_BYTES
 ORIGIN, READER, WRITER = 10, 20, 30
 """Processes."""
 
@@ -94,6 +94,33 @@ def test_a_late_letter_takes_no_lock_back(many: Serving) -> None:
     many.let_in()
     many.run_for(0.1)
     assert high.stands_in(U)
+
+
+def test_a_round_sends_only_its_new_lock(many: Serving) -> None:
+    _, high = open_servers(many)
+    origin, locks = many.at(0).connect(ORIGIN), [b"%016d" % number for number in range(20)]
+    for held, each in enumerate(locks):
+        many.seen.clear()
+        origin.ok(ROUND, [held.to_bytes(4, "big"), each], count=held)
+    assert list(high.holders) == locks
+    sent = b"".join(each.body for each in many.seen if is_notice(each))
+    assert [each for each in locks if each in sent] == locks[-1:]
+
+
+def test_a_server_that_misses_a_wish_gets_the_right_locks(many: Serving) -> None:
+    """The lost letter has a shorter list, and the next one begins as that does."""
+    _, high = open_servers(many)
+    origin = many.at(0).connect(ORIGIN)
+    origin.wait(ask_round(origin, T))
+    origin.wait(ask_round(origin, T, U, held=1))
+    befall(many, LOSE, is_notice)
+    ask_round(origin, U, held=1)
+    many.run_for(0.1)
+    number = ask_round(origin, U, V, held=1)
+    many.run_for(0.1)
+    many.fate = everything_passes
+    origin.wait(number)
+    assert list(high.holders) == [U, V]
 
 
 def test_letters_do_not_multiply_on_a_far_link(many: Serving) -> None:

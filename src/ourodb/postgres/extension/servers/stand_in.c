@@ -26,7 +26,8 @@
 
 enum { IDLE_MS = 60 * 1000 };
 
-static List *held; /* Of Wish, in the order of the origin's list. */
+static List *wanted; /* Of Wish: the origin's list. */
+static List *held;   /* The same, of those that it holds. */
 static bool is_beside_origin;
 static volatile sig_atomic_t has_news;
 static volatile sig_atomic_t may_cancel;
@@ -46,24 +47,44 @@ static Wish wish_in(Bytes cell) {
     return wish;
 }
 
+static uint32 number_in(Bytes cell) {
+    uint32 number;
+    bytes_require(cell, sizeof number, "number");
+    memcpy(&number, cell.data, sizeof number);
+    return pg_ntoh32(number);
+}
+
+static void append(List **list, Wish wish) {
+    MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
+    *list = lappend(*list, memcpy(palloc_object(Wish), &wish, sizeof wish));
+    MemoryContextSwitchTo(caller);
+}
+
+static void note_list(const Reply *reply) {
+    int kept = number_in(reply->cells[1]);
+    if (kept > list_length(wanted)) elog(ERROR, "a wish keeps locks that the stand-in has not heard of");
+    for (; list_length(wanted) > kept; wanted = list_delete_last(wanted)) pfree(llast(wanted));
+    for (int i = 2; i < reply->count; i++) append(&wanted, wish_in(reply->cells[i]));
+}
+
+static Wish wanted_at(int place) { return *(Wish *)list_nth(wanted, place); }
+
 static bool is_held(Wish wish) { return wish.kind == WISH_LOCK && LockHeldByMe(&wish.tag, wish.mode, false); }
 
 static void take_lock(Wish wish, bool is_hasty) {
     if (LockAcquire(&wish.tag, wish.mode, true, is_hasty) == LOCKACQUIRE_NOT_AVAIL)
         ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("could not obtain lock"));
-    MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
-    held = lappend(held, memcpy(palloc_object(Wish), &wish, sizeof wish));
-    MemoryContextSwitchTo(caller);
+    append(&held, wish);
 }
 
 /* The lock's next holder must find the origin's commit in the cache and in the catalog. */
-static void release_from(int first, const Bytes *wanted, int count) {
+static void release_from(int first) {
     gateway_take_moment();
     servers_await_entry(servers_head());
     int former_count = list_length(held);
     HOLD_INTERRUPTS();
-    for (int i = first; i < count; i++) {
-        if (is_held(wish_in(wanted[i]))) take_lock(wish_in(wanted[i]), false);
+    for (int i = first; i < list_length(wanted); i++) {
+        if (is_held(wanted_at(i))) take_lock(wanted_at(i), false);
     }
     for (int i = first; i < former_count; i++) {
         Wish *wish = list_nth(held, i);
@@ -100,16 +121,14 @@ static void require_no_sessions(Wish wish) {
 }
 
 static void carry_out(const Reply *reply) {
-    const Bytes *wanted = reply->cells + 1;
-    int count = reply->count - 1, same = 0;
+    int count = list_length(wanted), same = 0;
     while (same < Min(count, list_length(held))) {
-        Wish wish = wish_in(wanted[same]);
-        if (memcmp(&wish, list_nth(held, same), sizeof wish) != 0) break;
+        if (memcmp(list_nth(wanted, same), list_nth(held, same), sizeof(Wish)) != 0) break;
         same++;
     }
-    if (same < list_length(held)) release_from(same, wanted, count);
+    if (same < list_length(held)) release_from(same);
     for (int i = same; i < count; i++) {
-        Wish wish = wish_in(wanted[i]);
+        Wish wish = wanted_at(i);
         /* PostgreSQL itself waits for the transactions and counts the sessions of the origin's server. */
         if (is_held(wish) || (wish.kind != WISH_LOCK && is_beside_origin)) continue;
         if (wish.kind == WISH_LOCK) take_lock(wish, reply->flags & FLAG_NO_WAIT && i == count - 1);
@@ -152,6 +171,7 @@ static void serve(Reply reply) {
         has_news = false;
         while (gateway_take_reply(0, &reply)) continue;
         if (reply.status == ANSWER_BUSY) proc_exit(0);
+        note_list(&reply);
         ErrorData *error = try_wish(&reply);
         int code = error ? error->sqlerrcode : 0;
         if (code == ERRCODE_QUERY_CANCELED || code == ERRCODE_T_R_SERIALIZATION_FAILURE) continue;
@@ -172,12 +192,10 @@ static void on_end(int code, Datum argument) {
     if (held) gateway_await_end_of_seat();
 }
 
-static void join_origin(Bytes cell) {
-    uint32 pid;
-    memcpy(&pid, cell.data, sizeof pid);
+static void join_origin(pid_t pid) {
     is_beside_origin = pid != 0;
-    PGPROC *origin = is_beside_origin ? BackendPidGetProc(pg_ntoh32(pid)) : NULL;
-    if (!origin || !BecomeLockGroupMember(origin, pg_ntoh32(pid))) BecomeLockGroupLeader();
+    PGPROC *origin = is_beside_origin ? BackendPidGetProc(pid) : NULL;
+    if (!origin || !BecomeLockGroupMember(origin, pid)) BecomeLockGroupLeader();
 }
 
 void ourodb_stand_in(Datum argument) {
@@ -191,7 +209,7 @@ void ourodb_stand_in(Datum argument) {
     gateway_call(VERB_STAND_IN, 0, 0, 0, NULL, 0);
     Reply reply = await_wish();
     if (reply.status == ANSWER_BUSY) return;
-    join_origin(reply.cells[0]);
+    join_origin(number_in(reply.cells[0]));
     worker_connect(InvalidOid);
     before_shmem_exit(on_end, 0);
     for (MemoryContextSwitchTo(memory);; reply = await_wish()) {

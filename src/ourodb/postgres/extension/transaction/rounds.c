@@ -11,6 +11,7 @@
 
 #include "access/xact.h"
 #include "miscadmin.h"
+#include "port/pg_bswap.h"
 #include "storage/ipc.h"
 #include "storage/proc.h"
 #include "utils/memutils.h"
@@ -24,6 +25,7 @@ static struct {
     Wish *wishes;
     Bytes *cells;
     int count;
+    int known;         /* The gateway has so many first ones. */
     int room;
     bool is_unsettled; /* The gateway may have another list. */
     uint64 entry;      /* Or 0. */
@@ -44,20 +46,25 @@ static void drop_released(void) {
     int kept = 0;
     for (int i = 0; i < held.count; i++) {
         if (is_due(held.wishes[i])) held.wishes[kept++] = held.wishes[i];
+        else held.known = Min(held.known, kept);
     }
     held.is_unsettled |= kept < held.count;
     held.count = kept;
 }
 
 static void send_list(int count, int flags, uint64 entry) {
-    for (int i = 0; i < count; i++) held.cells[i] = (Bytes){(char *)&held.wishes[i], sizeof(Wish)};
-    gateway_call(VERB_ROUND, flags, held.count, entry, held.cells, count);
+    uint32 known = pg_hton32(held.known);
+    Bytes first = {(char *)&known, sizeof known}, *cells = held.cells ? held.cells : &first;
+    cells[0] = first;
+    for (int i = held.known; i < count; i++) cells[1 + i - held.known] = (Bytes){(char *)&held.wishes[i], sizeof(Wish)};
+    gateway_call(VERB_ROUND, flags, held.count, entry, cells, 1 + count - held.known);
+    held.known = held.count;
 }
 
 static void make_room(void) {
     if (held.count < held.room) return;
     int room = Max(16, 2 * held.room);
-    Wish *wishes = MemoryContextAlloc(TopMemoryContext, room * (sizeof(Bytes) + sizeof(Wish)));
+    Wish *wishes = MemoryContextAlloc(TopMemoryContext, room * sizeof(Wish) + (1 + room) * sizeof(Bytes));
     if (held.wishes) {
         memcpy(wishes, held.wishes, held.count * sizeof(Wish));
         pfree(held.wishes);
@@ -87,7 +94,7 @@ static void go_round(Wish wish, int flags) {
     for (Reply reply; !gateway_take_reply(LockTimeout > 0 ? LOCK_TIMEOUT_POLL_MS : POLL_MS, &reply);) {
         if (!(flags & FLAG_NO_WAIT)) gateway_check_lock_timeout(since);
     }
-    held.count++;
+    held.known = ++held.count;
     held.is_unsettled = false;
     /* The lock's earlier holders may have committed on other servers. */
     gateway_take_moment();

@@ -17,6 +17,7 @@ class Wish(msgspec.Struct, array_like=True, frozen=True):
         origin: the number of its connection, which unlike ``process`` never comes again.
         number: rises with each wish of its seat.
         is_hasty: the stand-in doesn't wait for the last lock.
+        kept: on its way, it leaves out so many first locks, which the recipient has from the wish before.
     """
 
     origin: int
@@ -24,6 +25,7 @@ class Wish(msgspec.Struct, array_like=True, frozen=True):
     number: int
     locks: tuple[bytes, ...]
     is_hasty: bool = False
+    kept: int = 0
 
 
 class Result(msgspec.Struct, array_like=True, frozen=True):

@@ -76,9 +76,10 @@ COUNT: Final = 12
 while all nodes serve.
 """
 ROUND: Final = 13
-"""Cells: all locks that the client is to hold on every server, as bytes that only stand-ins read, of which it holds the
-first ``count``. Answers once all servers agree, and have adopted the entry ``moment``. A lock's first ``TAG_BYTES``
-name its object. The next request cancels this one, as it does the following ones.
+"""Cells: the list of all locks that the client is to hold on every server, of which it holds the first ``count``. A
+list is the number (u32) of first locks that stay from the last one, and then the others. Answers once all servers agree,
+and have adopted the entry ``moment``. Only stand-ins read a lock, but its first ``TAG_BYTES`` name its object. The next
+request cancels this one, as it does the following ones.
 """
 ADOPT: Final = 14
 """The applier has adopted the entry ``moment``. Answers with the time of the next one that isn't this server's own, and
@@ -90,13 +91,15 @@ process that blocks it. Answers with a higher count as ``moment``, with cells th
 with ``MORE`` if the server may take logins and the request lacks ``IS_OPEN``.
 """
 NOTIFY: Final = 16
-"""Cells: the notifications of a commit, for the other servers. It has no answer."""
+"""Cells: notifications of a commit, for the other servers; with ``MORE`` others follow. The first request comes before
+the commit, has no cells, and alone gets an answer. After an abort the last has none either.
+"""
 LISTEN: Final = 17
 """Answers with another server's next notifications; or without cells once some may have been lost."""
 STAND_IN: Final = 18
 """A stand-in has carried out the wish ``moment``, or none yet; a cell says why it has failed. It gets an answer for
-each new wish: its number, a cell (u32) with its origin's process if that is on this server, and the locks. After
-``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last lock.
+each new wish: its number, a cell (u32) with its origin's process if that is on this server, and a list as of
+``ROUND``. After ``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last lock.
 """
 
 # Moments

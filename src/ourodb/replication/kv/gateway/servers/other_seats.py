@@ -12,6 +12,7 @@ from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.replication.kv.gateway.holders import send_letter
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.servers.abridged_wishes import completed
 from ourodb.replication.kv.messages.letters import Posting, Update
 from ourodb.replication.kv.messages.read_messages import DONE, Advance, Answer
 from ourodb.replication.kv.replica.keeper import CEILING_POSITION
@@ -102,6 +103,7 @@ class OtherSeats:
         if other is None:
             return
         if update.version > other.heard and update.posting is not None:
+            update.posting.wishes = completed(update.posting.wishes, other.posting.wishes)
             other.heard, other.posting = update.version, update.posting
         # An acknowledgement counts only with the posting that it has led to.
         if update.version <= other.heard:

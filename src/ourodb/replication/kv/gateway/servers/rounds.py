@@ -7,10 +7,12 @@ begin again (``deadlocks``).
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable
 
 from ourodb.base import limits
 from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.servers.abridged_wishes import Abridger
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
 from ourodb.replication.kv.messages.letters import Wish
@@ -34,9 +36,14 @@ class Origin:
         self.call: Call | None = None
         self.since_us = self.given_back = 0
         self.is_giving_back = False
+        self._abridgers: defaultdict[int, Abridger] = defaultdict(Abridger)
 
     def wish_for(self, seat: int) -> Wish:
         return self.wanted if self.wanted is not None and seat in self.asked else self.held
+
+    def abridged_for(self, other: Other) -> Wish:
+        result = other.posting.results.get(self.held.origin)
+        return self._abridgers[other.seat].abridge(self.wish_for(other.seat), result.number if result else 0)
 
     @property
     def tag(self) -> bytes:
@@ -67,10 +74,14 @@ class Rounds:
 
     def begin(self, caller: Caller, call: Call) -> None:
         """Carry out ``protocol.ROUND``. Raises ``Refused``."""
-        locks = tuple(call.cells)
-        if not len(locks) - 1 <= call.count <= len(locks):
-            raise Refused("a round takes one new lock at most")
         origin = self.origins.get(caller.number)
+        held, kept = (
+            () if origin is None else origin.held.locks,
+            int.from_bytes(b"".join(call.cells[:1]), "big"),
+        )
+        locks = held[:kept] + tuple(call.cells[1:])
+        if kept > len(held) or not len(locks) - 1 <= call.count <= len(locks):
+            raise Refused("a round keeps only locks that it holds, and takes one new lock at most")
         if origin is None:
             origin = self.origins[caller.number] = Origin(self._wish(caller.number, caller.process, ()))
         self._hold(origin, locks[: call.count])
@@ -108,7 +119,7 @@ class Rounds:
 
     def wishes_for(self, other: Other) -> list[Wish]:
         return (
-            [origin.wish_for(other.seat) for origin in self.origins.values()]
+            [origin.abridged_for(other) for origin in self.origins.values()]
             if other.posting.is_serving
             else []
         )

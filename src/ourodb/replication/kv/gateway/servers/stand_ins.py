@@ -11,6 +11,7 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.servers.abridged_wishes import Abridger
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
 from ourodb.replication.kv.messages.letters import Process, Result, Wish
@@ -38,6 +39,7 @@ class StandIn:
         self.worker: Caller | None = None
         self.call: Call | None = None
         self.told = 0
+        self.abridger = Abridger()
         self.since_ms = now_ms
 
     @property
@@ -100,7 +102,9 @@ class StandIns:
         if each.call is not None and each.told != wish.number:
             each.told = wish.number
             leader = wish.process if each.seat == self._ranges.seat else 0
-            each.call.tell(OK, wish.number, [leader.to_bytes(4, "big"), *wish.locks], NO_WAIT * wish.is_hasty)
+            wish = each.abridger.abridge(wish, each.result.number)
+            cells = [leader.to_bytes(4, "big"), wish.kept.to_bytes(4, "big"), *wish.locks]
+            each.call.tell(OK, wish.number, cells, NO_WAIT * wish.is_hasty)
 
     def _dismiss(self, key: tuple[int, int]) -> None:
         each = self._all.pop(key)
