@@ -115,9 +115,20 @@ class Server:
             return
         if has_commits:
             log.warning("PostgreSQL stops although commits lack their outcome; their clients get 08007")
+        await self._finish_notifications()
         self._order(watchdog.END_SESSIONS)
         await asyncio.sleep(limits.POSTGRES_SHUTDOWN_SECONDS)
         self.end()
+
+    async def _finish_notifications(self) -> None:
+        """A server that doesn't hear of it closes its listeners."""
+        servers = self.socket.gateway.servers
+        if servers is not None:
+            servers.notifications.finish()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(limits.POSTGRES_FAREWELL_SECONDS):
+                    while not servers.notifications.has_finished:  # noqa: ASYNC110
+                        await asyncio.sleep(POLL_S)
 
     def _order(self, order: bytes) -> None:
         if self._orders is not None and not self._orders.is_closing():

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+import itertools
 import select
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
+import psycopg2
 import pytest
-from tests.postgres.tables.sessions import PATIENCE_S, run
+from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
+
+from ourodb.testing.process import until
 
 
 def heard_until_end(listener):
@@ -52,3 +58,33 @@ def test_a_notification_stays_in_its_database(servers, all_serving, connect):
     run(connect(all_serving.postgres_url(node=0)), "NOTIFY jobs, 'astray'")
     run(servers.a, "NOTIFY jobs, 'end'")
     assert heard_until_end(servers.c) == []
+
+
+def test_listeners_outlast_the_stop_of_another_server_and_hear_all_its_commits(servers, all_serving):
+    """The stop also ends the stand-in of the listener's lock."""
+
+    def notify_until_the_end():
+        with suppress(psycopg2.Error):
+            for number in itertools.count():
+                run(servers.b, f"NOTIFY jobs, '{number}'")
+                acknowledged.append(("jobs", str(number)))
+
+    acknowledged = []
+    run(servers.c, "LISTEN jobs; SELECT pg_advisory_lock(1); CREATE TABLE t (n int)")
+    aborted = servers.on(1)
+    run(
+        aborted,
+        "BEGIN ISOLATION LEVEL SERIALIZABLE; INSERT INTO t SELECT count(*) FROM t; NOTIFY jobs, 'undone'",
+    )
+    run(servers.a, "INSERT INTO t VALUES (1)")
+    assert outcome(aborted, "COMMIT") == "40001"
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(notify_until_the_end)
+        until(lambda: acknowledged)
+        all_serving.nodes[1].stop()
+    # A round ends only once the seat is fenced.
+    run(servers.c, "SELECT pg_advisory_lock(2)")
+    run(servers.a, "NOTIFY jobs, 'end'")
+    heard = heard_until_end(servers.c)
+    all_serving.make_whole()
+    assert heard[: len(acknowledged)] == acknowledged

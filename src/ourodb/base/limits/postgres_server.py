@@ -39,6 +39,9 @@ POSTGRES_RETRY_SECONDS: Final = (2, 5, 10, 30, 60)
 POSTGRES_DRAIN_SECONDS: Final = 20
 """How long a handover waits for the commits in flight."""
 
+POSTGRES_FAREWELL_SECONDS: Final = 1
+"""How long it then waits for the other servers to take its last notifications."""
+
 POSTGRES_SHUTDOWN_SECONDS: Final = 4
 """How long it then waits for the backends to tell their clients, and to exit."""
 

@@ -681,8 +681,6 @@ Bytes gateway_count(Bytes key, Bytes counting) {
     return take_cell(&answer);
 }
 
-void gateway_open(Connection connection) { line_of(connection); }
-
 void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count) {
     Line *line = line_of(CONNECTION_SERVERS);
     Request request = {.verb = verb, .flags = flags, .count = number, .moment = moment};

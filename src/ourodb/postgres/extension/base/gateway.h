@@ -82,8 +82,7 @@ typedef struct {
     int count;
 } Reply;
 
-/* After this a call raises nothing. */
-void gateway_open(Connection connection);
+/* Only the first call of a process may raise an error. */
 void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count);
 /* Takes the next answer to the last call. False: the time is up, the latch was set, or another's answer came. */
 bool gateway_take_reply(long timeout_ms, Reply *reply);

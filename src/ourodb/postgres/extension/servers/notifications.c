@@ -60,22 +60,28 @@ void notifications_note_statement(Node *statement) {
     listeners[MyProcNumber] = MyDatabaseId;
 }
 
-/* What can fail happens before the commit. */
+/* What can fail happens before the commit. A gateway that stops refuses the announcement, or else waits for the rest. */
 static void on_transaction(XactEvent event, void *argument) {
     static Bytes *cells;
+    static bool is_announced;
     if (!pending) return;
     if (event == XACT_EVENT_PRE_COMMIT) {
         cells = MemoryContextAlloc(TopTransactionContext, (1 + 2 * list_length(pending)) * sizeof(Bytes));
         cells[0] = (Bytes){(char *)&MyDatabaseId, sizeof MyDatabaseId};
         foreach_ptr(Notification, one, pending)
             memcpy(cells + 1 + 2 * foreach_current_index(one), one->texts, sizeof one->texts);
-        gateway_open(CONNECTION_SERVERS);
+        gateway_call(VERB_NOTIFY, FLAG_MORE, 0, 0, NULL, 0);
+        is_announced = true;
+        for (Reply reply; !gateway_take_reply(IDLE_MS, &reply);) continue;
         return;
     }
+    if (event == XACT_EVENT_ABORT && is_announced) gateway_call(VERB_NOTIFY, 0, 0, 0, NULL, 0);
+    is_announced = false;
     /* The parts of a long list share the first cell, for which each makes room. */
     for (int at = 0, count = list_length(pending); event == XACT_EVENT_COMMIT && at < count; at += NOTIFICATIONS_MAX) {
         cells[2 * at] = cells[0];
-        gateway_call(VERB_NOTIFY, 0, 0, 0, cells + 2 * at, 1 + 2 * Min(count - at, NOTIFICATIONS_MAX));
+        int flags = at + NOTIFICATIONS_MAX < count ? FLAG_MORE : 0;
+        gateway_call(VERB_NOTIFY, flags, 0, 0, cells + 2 * at, 1 + 2 * Min(count - at, NOTIFICATIONS_MAX));
     }
     pending = NIL;
 }

@@ -25,7 +25,7 @@ static struct {
     Wish *wishes;
     Bytes *cells;
     int count;
-    int known;         /* The gateway has so many first ones. */
+    int known; /* The gateway has so many first ones. */
     int room;
     bool is_unsettled; /* The gateway may have another list. */
     uint64 entry;      /* Or 0. */

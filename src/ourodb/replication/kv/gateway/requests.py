@@ -24,6 +24,8 @@ from ourodb.storage.records.pieces import cut_piece, encode_piece, is_ordered
 HEADER_BYTES: Final[int] = REQUEST.size
 VERB_AT: Final = 8
 
+SHUTDOWN: Final = "terminating connection due to administrator command"
+
 
 class Refused(Exception):
     """A request that the gateway doesn't carry out, with the status of its answer."""

@@ -25,6 +25,7 @@ from ourodb.replication.kv.gateway.reads import (
 )
 from ourodb.replication.kv.gateway.requests import (
     HEADER_BYTES,
+    SHUTDOWN,
     VERB_AT,
     Refused,
     Requests,
@@ -483,7 +484,7 @@ class Session:
 
     def _commit(self, fates: dict[bytes, bytes], keys: list[bytes], values: list[bytes | None]) -> None:
         if self._ranges.is_draining:
-            raise Refused("terminating connection due to administrator command", STOPPING)
+            raise Refused(SHUTDOWN, STOPPING)
         states = self._loader.states_of(fates) if fates else {}
         if states:
             stored = [space for space in states if states[space] or space in self._loader.building]

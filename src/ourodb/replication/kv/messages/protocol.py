@@ -77,9 +77,9 @@ while all nodes serve.
 """
 ROUND: Final = 13
 """Cells: the list of all locks that the client is to hold on every server, of which it holds the first ``count``. A
-list is the number (u32) of first locks that stay from the last one, and then the others. Answers once all servers agree,
-and have adopted the entry ``moment``. Only stand-ins read a lock, but its first ``TAG_BYTES`` name its object. The next
-request cancels this one, as it does the following ones.
+list is the number (u32) of first locks that stay from the last one, and then the others. Answers once all servers
+agree, and have adopted the entry ``moment``. Only stand-ins read a lock, but its first ``TAG_BYTES`` name its object.
+The next request cancels this one, as it does the following ones.
 """
 ADOPT: Final = 14
 """The applier has adopted the entry ``moment``. Answers with the time of the next one that isn't this server's own, and

@@ -1,4 +1,4 @@
-"""Leaves out of a wish the locks that its recipient already knows, so a round costs the same whatever its origin holds."""
+"""Leaves out of a wish the locks that its recipient knows, so a round costs the same whatever its origin holds."""
 
 from __future__ import annotations
 

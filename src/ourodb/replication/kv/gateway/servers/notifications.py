@@ -2,16 +2,22 @@
 
 Each origin numbers them for each recipient, and repeats them until that has them. If one is missing, or a server has
 ended that may have had more, the recipient's listeners lose their connections, as in a crash of PostgreSQL.
+
+So a server that stops by plan sends a *farewell* as its last message. A backend announces its notifications before it
+commits, and the farewell waits for these.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from typing import Final
 
 from ourodb.base import limits
-from ourodb.replication.kv.gateway.servers.calls import Call
+from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
-from ourodb.replication.kv.messages.protocol import OK
+from ourodb.replication.kv.messages.protocol import MORE, OK
+
+FAREWELL: Final = [b""]
 
 
 class Queue:
@@ -47,11 +53,43 @@ class Notifications:
         self._outgoing: dict[int, Queue] = {}
         self._heard: dict[int, int] = {}
         """The last number of each seat that has served."""
+        self._finished: dict[int, None] = {}
+        """The seats that have sent their farewell."""
+        self._announced: dict[int, None] = {}
+        """The connections that have yet to send the rest of a commit's."""
+        self._is_finishing = False
         self._incoming = Queue()
         self._delivered = 0
         self._call: Call | None = None
 
-    def send(self, cells: list[bytes]) -> None:
+    def notify(self, caller: Caller, call: Call) -> None:
+        """Carry out ``protocol.NOTIFY``."""
+        if call.cells:
+            self._send(call.cells)
+        if not call.flags & MORE:
+            self._announced.pop(caller.number, None)
+        elif not call.cells:
+            self._announced[caller.number] = None
+            call.tell(OK, 0, (), 0)
+
+    def leave(self, caller: Caller) -> None:
+        """Its commit may have taken place."""
+        if caller.number in self._announced:
+            del self._announced[caller.number]
+            self._send([])
+            self._others.changed()
+
+    def finish(self) -> None:
+        """Send the farewell, after those that are announced. No backend may announce more."""
+        self._is_finishing = True
+        self._others.changed()
+
+    @property
+    def has_finished(self) -> bool:
+        """Whether all other servers have the farewell."""
+        return self._seat in self._finished and not any(queue.messages for queue in self._outgoing.values())
+
+    def _send(self, cells: list[bytes]) -> None:
         for other in self._others.serving():
             if other.seat != self._seat:
                 self._outgoing.setdefault(other.seat, Queue()).add(cells)
@@ -64,7 +102,13 @@ class Notifications:
         for seat in [seat for seat in self._heard if seat not in self._others.all]:
             del self._heard[seat]
             self._outgoing.pop(seat, None)
-            self._incoming.add([])
+            if seat in self._finished:
+                del self._finished[seat]
+            else:
+                self._incoming.add([])
+        if self._is_finishing and not self._announced and self._seat not in self._finished:
+            self._finished[self._seat] = None
+            self._send(FAREWELL)
         for other in self._others.serving():
             self._take(other)
         if self._call is not None and self._incoming.messages:
@@ -78,9 +122,11 @@ class Notifications:
         for number, cells in other.posting.notifications:
             if number > heard + 1:
                 self._incoming.add([])
-            if number > heard:
+            if cells == FAREWELL:
+                self._finished[other.seat] = None
+            elif number > heard:
                 self._incoming.add(cells)
-                heard = number
+            heard = max(heard, number)
         self._heard[other.seat] = heard
         sent = self._outgoing.get(other.seat)
         while sent is not None and sent.messages and sent.messages[0][0] <= other.posting.notified:

@@ -12,7 +12,7 @@ from typing import Final
 
 from ourodb.replication.kv.gateway.holders import send_letter
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
-from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.requests import SHUTDOWN, Refused
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.catalog_log import CatalogLog
 from ourodb.replication.kv.gateway.servers.deadlocks import Deadlocks
@@ -36,6 +36,7 @@ from ourodb.replication.kv.messages.protocol import (
     NOTIFY,
     OK,
     ROUND,
+    STOPPING,
     WAIT,
     WATCH,
 )
@@ -80,7 +81,7 @@ class Servers:
         self.log = CatalogLog(ranges, leaders.ticks, transactions, spaces, others.changed)
         self._rounds = Rounds(others, ranges.seat, ranges.clock.wall_us)
         self._stand_ins = StandIns(ranges, others)
-        self._notifications = Notifications(others, ranges.seat)
+        self.notifications = Notifications(others, ranges.seat)
         self._deadlocks = Deadlocks(ranges, others, self._rounds, self._stand_ins, self._callers)
         leaders.ticks.on_head, leaders.holders.on_wait = self.log.head_changed, self._deadlocks.alarm.arm
         self._notices.listeners[SeatLetter] = self._on_letter
@@ -96,6 +97,7 @@ class Servers:
         if caller.number == self._launcher and not self._ranges.is_draining:
             self._ranges.end_seat(LAUNCHER_LEFT)
         self._stand_ins.leave(caller)
+        self.notifications.leave(caller)
         if caller.number in self._rounds.origins:
             self._rounds.leave(caller)
             self.others.changed()
@@ -110,9 +112,11 @@ class Servers:
                 self._on_started()
             self.log.adopt(call)
         elif call.verb == NOTIFY:
-            self._notifications.send(call.cells)
+            if self._ranges.is_draining and call.flags & MORE and not call.cells:
+                raise Refused(SHUTDOWN, STOPPING)
+            self.notifications.notify(caller, call)
         elif call.verb == LISTEN:
-            self._notifications.listen(call)
+            self.notifications.listen(call)
         elif call.verb == WATCH:
             if any(len(cell) != WAIT.size for cell in call.cells):
                 raise Refused("a wait has another size")
@@ -148,7 +152,7 @@ class Servers:
                 self._deadlocks.alarm.arm()
         self._stand_ins.go_on()
         self._rounds.go_on()
-        self._notifications.go_on()
+        self.notifications.go_on()
         if not self._may_open:
             self._try_to_open()
         self._tell_launcher()
@@ -161,8 +165,8 @@ class Servers:
             self._rounds.wishes_for(other),
             self._stand_ins.results_for(other),
             self._deadlocks.report,
-            self._notifications.due_for(other),
-            self._notifications.heard_of(other),
+            self.notifications.due_for(other),
+            self.notifications.heard_of(other),
         )
 
     def _try_to_open(self) -> None:
