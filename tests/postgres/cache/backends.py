@@ -18,6 +18,7 @@ from typing import Any
 from tests.postgres.differential.mistakes import SETTING
 
 from ourodb.replication.kv.messages import protocol
+from ourodb.replication.kv.messages.bulletins import bulletin_of
 from ourodb.replication.kv.messages.protocol import COMMIT, GET, NEW, NEWEST, OK, PROPOSED, REQUEST, SCAN
 
 PAUSED, DONE, SHARES_TICK = 100, 101, 102
@@ -67,6 +68,8 @@ class Store:
         reads_between: a scan also gives the rows between its spans, as a replica of 0.3.0 does.
         neighbours_status: of the answers to scans with ``NO_WAIT``.
         neighbours_asked: the count of these scans.
+        all_serve, bulletins: other servers may commit; and the time and the bulletin of each such commit.
+        moments: those that reads have had. While all serve, only these are fit to be used again.
     """
 
     def __init__(self) -> None:
@@ -78,6 +81,9 @@ class Store:
         self.reads_between = False
         self.neighbours_status = protocol.BUSY
         self.neighbours_asked = 0
+        self.all_serve = False
+        self.bulletins: list[tuple[int, bytes]] = []
+        self.moments = [NEW]
 
     def at(self, moment: int) -> dict[bytes, bytes]:
         return self.states[bisect_right(self.times, moment) - 1]
@@ -94,6 +100,13 @@ class Store:
         self.states.append({key: value for key, value in {**kept, **writes}.items() if value})
         return self.now_us
 
+    def commit_elsewhere(self, writes: Rows, emptied: tuple[bytes, ...] = (), bulletin: bytes = b"") -> None:
+        """A bulletin may name more keys than it must."""
+        assert self.all_serve
+        self.bulletins.append(
+            (self.commit(writes, emptied), bulletin or bulletin_of(sorted(writes), emptied))
+        )
+
     def closed(self, moment: int) -> int:
         """The latest time that may stand for a moment."""
         if moment & PROPOSED:
@@ -105,6 +118,10 @@ class Store:
     ) -> tuple[int, bytes, int]:
         """The answer's moment, cells and flags."""
         moment = self.now_us if moment == NEWEST else self.closed(moment)
+        if verb == protocol.MOMENT and self.all_serve:
+            since_us = int.from_bytes(cells[0], "big")
+            later = [(at_us.to_bytes(8, "big"), each) for at_us, each in self.bulletins if at_us > since_us]
+            return self.now_us, protocol.encode_cells(chain([bytes(8)], *later)), 0
         if verb == protocol.MOMENT:
             times = [each.to_bytes(8, "big") for each in (self.now_us, self.given_up_us)]
             return moment, protocol.encode_cells(times), 0
@@ -178,6 +195,8 @@ class Backend:
         self, verb: int, pairs: Iterable[Any], moment: int, count: int = 0, flags: int = 0
     ) -> Operation:
         store, known_us = self.store, max(self.store.acknowledged_us, self.store.given_up_us)
+        begun_us = self.statement_us or store.now_us
+        known_us = max([known_us, *(at_us for at_us, _ in store.bulletins if at_us <= begun_us)])
         self._order(verb, pairs, moment, count, flags)
         while (request := (yield from self._receive()))[1] != DONE:
             self.asked.append(request[1])
@@ -196,12 +215,17 @@ class Backend:
             expect(min(known_us, latest) <= closed <= latest, "the moment", known_us, closed, latest)
         else:
             assert closed == moment
+        store.moments.append(closed)
         return closed, pairs_of(cells[:-1]), cells[-1]
 
     def _order(self, verb: int, pairs: Iterable[Any], moment: int, count: int, flags: int = 0) -> None:
         self.store.now_us += 1
         head = struct.pack(
-            ">QQ?", self.store.now_us, self.statement_us or self.store.now_us, self.shares_tick
+            ">QQ??",
+            self.store.now_us,
+            self.statement_us or self.store.now_us,
+            self.shares_tick,
+            self.store.all_serve,
         )
         body = head + protocol.encode_cells(chain(*pairs))
         self._line.sendall(protocol.encode_answer(count, verb, moment, body, flags))

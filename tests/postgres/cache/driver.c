@@ -80,12 +80,13 @@ static void share_tick(void (*ask)(uint64 *), uint64 *moment) {
     receive(&orders);
 }
 
-/* An order has its verb as its status, and its count as its number. Two times and a flag precede its pairs. */
+/* An order has its verb as its status, and its count as its number. Two times and two flags precede its pairs. */
 static void obey(Answer order) {
     alarm(HANG_SECONDS);
     wall_time = pq_getmsgint64(&order.cells);
     statement_time = pq_getmsgint64(&order.cells);
     shares_tick = pq_getmsgint(&order.cells, 1);
+    all_serve = pq_getmsgint(&order.cells, 1);
     Pair pairs[PAIRS_MAX];
     int count = 0;
     for (; has_cells(&order); count++) {
@@ -120,6 +121,7 @@ int main(int count, char **arguments) {
     last_heard = shared_memory(sizeof *last_heard);
     least_proposal = shared_memory(sizeof *least_proposal);
     lead_us = shared_memory(sizeof *lead_us);
+    last_commit = shared_memory(sizeof *last_commit);
     ticks_init();
     neighbours_init();
     on_startup();

@@ -128,7 +128,7 @@ MISTAKES = (
         "fate_makes_no_hole",
         schedules.space_is_made_anew,
         CACHE,
-        "map_forget_span(",
+        "map_forget_span(map, span_under(",
         "if (!PLANTED || time > 0) @",
     ),
     Mistake(
@@ -260,5 +260,26 @@ MISTAKES = (
         GATEWAY,
         "< CONFIRMED_US",
         "@ * (PLANTED ? 1000 : 1)",
+    ),
+    Mistake(
+        "moment_precedes_bulletins",
+        schedules.commit_elsewhere,
+        GATEWAY,
+        "while (has_cells(&answer)) apply_bulletin(&answer);",
+        "if (PLANTED) pg_atomic_monotonic_advance_u64(last_heard, answer.moment);\n@",
+    ),
+    Mistake(
+        "bulletin_leaves_no_time",
+        schedules.racing_miss_of_a_commit_elsewhere,
+        GATEWAY,
+        "cache_forget(pairs, count, ",
+        "@PLANTED ? 0 : ",
+    ),
+    Mistake(
+        "bulletin_lacks_spans",
+        schedules.wide_bulletin_from_elsewhere,
+        CACHE,
+        "if (bulletin[i].value.data)",
+        "if (!PLANTED && bulletin[i].value.data)",
     ),
 )

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tests.harness.seated import key, space
 from tests.postgres.cache.backends import ANSWERED, ASKED, AT_LOCK, AT_TICK, Backend, expect, finish, hold
 
-from ourodb.replication.kv.messages.protocol import NEWEST, OK, PROPOSED
+from ourodb.replication.kv.messages.protocol import NEWEST, OK, PROPOSED, encode_cells
 
 A, B, C = key(1), key(2), key(3)
 OLD, NEW, TOO_LONG = b"old", b"new", bytes(400)
@@ -262,3 +262,38 @@ def shared_tick_after_a_client_gave_up(asker: Backend, sharer: Backend, _: Backe
         finish(asker.get(A))
         finish(read)
     assert not sharer.asked
+
+
+def commit_elsewhere(asker: Backend, sharer: Backend, _: Backend) -> None:
+    """The sharer reads at each pause of the tick that brings the bulletin, and after it."""
+    store = asker.store
+    store.all_serve, sharer.statement_us = True, store.now_us
+    finish(sharer.get(A))
+    store.commit_elsewhere({A: NEW})
+    for _pause in asker.get(C):
+        finish(sharer.get(A))
+    finish(sharer.get(A))
+
+
+def racing_miss_of_a_commit_elsewhere(asker: Backend, reader: Backend, third: Backend) -> None:
+    """A backend that has asked for the tick is stopped, and holds nobody up."""
+    asker.store.all_serve = True
+    stopped = hold(third.get(C), ASKED)
+    read = hold(hold(reader.get(A), ANSWERED), ANSWERED)
+    asker.store.commit_elsewhere({A: NEW})
+    finish(asker.get(C))
+    finish(read)
+    finish(asker.get(A))
+    finish(stopped)
+
+
+def wide_bulletin_from_elsewhere(reader: Backend, *_: Backend) -> None:
+    """It names a whole cached table, which an old snapshot then reads again."""
+    store, keys = reader.store, [key(at) for at in range(12)]
+    store.all_serve = True
+    store.states[0].update(dict.fromkeys(keys, OLD))
+    finish(reader.scan(TABLE))
+    store.commit_elsewhere(dict.fromkeys(keys, NEW), bulletin=encode_cells(TABLE))
+    finish(reader.get(key(0, in_space=2)))
+    finish(reader.get(*keys, moment=store.moments[1]))
+    finish(reader.scan(TABLE))

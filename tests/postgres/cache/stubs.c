@@ -8,6 +8,7 @@
 static TimestampTz wall_time;
 static TimestampTz statement_time;
 static jmp_buf on_error;
+static pg_atomic_uint64 *last_commit;
 
 MemoryContext CurrentMemoryContext, TopMemoryContext, TopTransactionContext;
 int MaxBackends, MyProcNumber, MyProcPid, NBuffers = 1;
@@ -91,7 +92,7 @@ void activity_wait(Wait wait) {}
 void activity_end_wait(void) {}
 bool termination_is_due(void) { return false; }
 void termination_tell_client(bool is_main) {}
-void servers_note_head(uint64 entry) { abort(); }
-void servers_await_head(void) { abort(); }
-void servers_note_commit(uint64 time) { abort(); }
-uint64 servers_last_commit(void) { abort(); }
+void servers_note_head(uint64 entry) {}
+void servers_await_head(void) {}
+void servers_note_commit(uint64 time) { pg_atomic_monotonic_advance_u64(last_commit, time); }
+uint64 servers_last_commit(void) { return pg_atomic_read_u64(last_commit); }

@@ -8,11 +8,22 @@ from pathlib import Path
 
 import pytest
 from tests.harness.seated import key, space
-from tests.postgres.cache.backends import Backend, Operation, Rows, Span, WrongRead, finish, pairs_of, started
+from tests.postgres.cache.backends import (
+    Backend,
+    Operation,
+    Rows,
+    Span,
+    Store,
+    WrongRead,
+    finish,
+    pairs_of,
+    started,
+)
 from tests.postgres.cache.mistakes import MISTAKES, Mistake
 from tests.postgres.cache.schedules import ROWS, TABLE, crowd
 
-from ourodb.replication.kv.messages.protocol import BUSY, HISTORY_GONE, MOVED, NEW, OK, PROPOSED
+from ourodb.replication.kv.messages.bulletins import ALL_KEYS
+from ourodb.replication.kv.messages.protocol import BUSY, HISTORY_GONE, MOVED, NEW, OK, PROPOSED, encode_cells
 
 pytestmark = pytest.mark.slow
 
@@ -62,6 +73,14 @@ class Load:
             fates[space(0)[:4]] = {}
         return backend.commit(self.writes(*SPACES), fates, is_refused=chance.random() < 0.15)
 
+    def commit_elsewhere(self, store: Store) -> None:
+        chance, writes = self.chance, self.writes(*SPACES)
+        emptied = tuple(prefix for prefix in SPACES if chance.random() < 0.02)
+        wide = (
+            ALL_KEYS if emptied or chance.random() < 0.1 else encode_cells([min(writes), max(writes) + b"\0"])
+        )
+        store.commit_elsewhere(writes, emptied, wide if chance.random() < 0.2 else b"")
+
     def operation(self, backend: Backend) -> Operation:
         chance, store = self.chance, backend.store
         store.rows_max, store.reads_between = chance.choice((1, 3, 100)), chance.random() < 0.2
@@ -69,6 +88,8 @@ class Load:
         backend.statement_us = chance.choice((backend.statement_us, store.now_us))
         earlier = max(1, chance.choice(store.times[-10:]) - chance.randrange(2))
         moment = chance.choice((NEW, PROPOSED + store.now_us, store.now_us, earlier))
+        if store.all_serve:
+            moment = chance.choice((NEW, chance.choice(store.moments[-10:])))
         if (kind := chance.random()) < 0.25:
             return self.commit(backend)
         if kind < 0.5:
@@ -80,15 +101,19 @@ class Load:
         running = [self.operation(backend) for backend in backends]
         places = range(len(backends))
         for at in self.chance.choices(places, [3**at for at in places], k=steps):
+            if backends[at].store.all_serve and self.chance.random() < 0.02:
+                self.commit_elsewhere(backends[at].store)
             if next(running[at], None) is None:
                 running[at] = self.operation(backends[at])
         for operation in running:
             finish(operation)
 
 
+@pytest.mark.parametrize("all_serve", [False, True], ids=["one server", "many"])
 @pytest.mark.parametrize("seed", SEEDS)
-def test_racing_reads_equal_the_history(cache_driver: Path, seed: int) -> None:
+def test_racing_reads_equal_the_history(cache_driver: Path, seed: int, all_serve: bool) -> None:
     with started(cache_driver, 4) as backends:
+        backends[0].store.all_serve = all_serve
         Load(seed).race(backends[:-1], 5000)
 
 

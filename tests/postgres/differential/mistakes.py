@@ -125,8 +125,31 @@ WARM_REVOKE = Mistake(
 )
 """No script has the wait between a plan's check of its rights and its moment, so this needs a schedule."""
 
+OF_SERVERS = {
+    name: Mistake(name, None, file, right, wrong)
+    for name, file, right, wrong in (
+        ("moment_precedes_entry", "base/servers.c", "!is_follower", "!PLANTED && @"),
+        ("commit_precedes_entry", "base/servers.c", "servers_adopted() >= entry", "PLANTED || @"),
+        ("round_takes_no_moment", "transaction/rounds.c", "gateway_take_moment();", "if (!PLANTED) @"),
+        ("release_precedes_entry", "servers/stand_in.c", "servers_await_entry(", "if (!PLANTED) @"),
+        (
+            "header_of_the_next",
+            "transaction/transaction.c",
+            '"../base/cache.h"',
+            '@\n#include "../base/activity.h"',
+        ),
+        (
+            "hit_is_no_read",
+            "transaction/transaction.c",
+            "is_serializable(asked[i].key); i++",
+            "!(PLANTED && cache_counts.misses == 0) && @",
+        ),
+    )
+}
+"""servers/test_planted.py has their schedules."""
 
-def plant(folder: Path, mistakes: Iterable[Any] = (*MISTAKES, WARM_REVOKE)) -> Path:
+
+def plant(folder: Path, mistakes: Iterable[Any] = (*MISTAKES, WARM_REVOKE, *OF_SERVERS.values())) -> Path:
     """Copy the sources there, with all mistakes."""
     shutil.copytree(SOURCES, folder, dirs_exist_ok=True)
     for mistake in mistakes:

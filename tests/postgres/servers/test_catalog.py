@@ -205,6 +205,19 @@ def test_servers_take_their_oids_from_different_blocks(servers):
     assert servers.everywhere("SELECT count(DISTINCT oid) FROM pg_enum") == [(9_600,)]
 
 
+def test_a_rewrite_takes_no_number_beyond_its_servers_block(servers):
+    """Each long value takes an OID, and so carries the counter into what another server may be loading."""
+    use_up = "INSERT INTO long SELECT repeat('x', 2100) FROM generate_series(1, 9000)"
+    for session, table in (servers.a, "t"), (servers.b, "next_block"):
+        run(session, "CREATE TEMP TABLE long (body text STORAGE EXTERNAL)")
+        run(session, f"{use_up}; CREATE TABLE {table} ()")
+    run(servers.a, f"{use_up}; TRUNCATE t")
+    blocks = (
+        "SELECT pg_relation_filenode('t')::int8 / 8192 - pg_relation_filenode('next_block')::int8 / 8192 > 0"
+    )
+    assert servers.everywhere(blocks) == [(True,)]
+
+
 def test_a_setting_and_its_reload_reach_all_servers(servers):
     run(servers.a, "ALTER SYSTEM SET work_mem = '9MB'")
     run(servers.b, "ALTER SYSTEM SET temp_file_limit = '7GB'")

@@ -85,6 +85,7 @@ def test_the_locks_of_a_closed_session_end(anywhere):
     [
         (("LOCK t", "LOCK u"), ("LOCK u", "LOCK t")),
         (("LOCK t", "LOCK u"), ("SELECT FROM u", "SELECT FROM t")),
+        (("LOCK t", "SELECT FROM u"), ("LOCK u", "SELECT FROM t")),
         (("UPDATE u SET n = 1", "SELECT FROM t"), ("LOCK t", "UPDATE u SET n = 2")),
         (("SELECT FROM t", "SELECT FROM t"), ("LOCK t", "LOCK t")),
         (
@@ -100,6 +101,25 @@ def test_one_of_two_transactions_in_a_circle_of_locks_fails(anywhere, first, sec
         run(session, f"BEGIN; {statement}")
     waits = waiting(sessions[0], f"{second[0]}; COMMIT"), begun(sessions[1], f"{second[1]}; COMMIT")
     assert sorted(map(str, ended(*waits))) == ["-1", "40P01"]
+
+
+def test_a_notification_takes_no_round_but_a_built_in_schema_does(servers):
+    stand_ins = "SELECT FROM pg_stat_activity WHERE backend_type = 'OuroDB stand-in'"
+    until(lambda: not run(servers.c, stand_ins))
+    run(servers.a, "NOTIFY jobs")
+    assert not run(servers.c, stand_ins)
+    run(servers.b, "BEGIN; CREATE TABLE t ()")
+    drop = waiting(servers.a, "DROP SCHEMA public")
+    assert run(servers.c, stand_ins)
+    run(servers.b, "COMMIT")
+    assert ended(drop) == ["2BP01"]
+
+
+def test_more_stand_ins_than_postgresql_has_workers_leave_room_for_an_applier(servers):
+    for number in range(9):
+        run(servers.on(number % 3), f"SELECT pg_advisory_lock({number})")
+    run(servers.a, TABLES)
+    assert servers.everywhere("SELECT n FROM u") == [(0,)]
 
 
 def test_a_round_gives_way_where_postgresql_would_reorder_its_queue(anywhere):

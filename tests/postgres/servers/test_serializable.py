@@ -65,6 +65,14 @@ def test_the_second_of_two_that_change_what_the_other_has_read_fails(each_way):
         run(each_way.b, "ROLLBACK")
 
 
+def test_rows_from_the_cache_count_as_read(servers):
+    both = "SELECT FROM t WHERE id = 1; SELECT FROM t WHERE id = 2"
+    run(servers.a, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 1), (2, 1)")
+    run(servers.on(1), both)
+    writes = [(both, f"UPDATE t SET n = 0 WHERE id = {row}") for row in (1, 2)]
+    assert crossed(servers, *writes) == [-1, "40001"]
+
+
 def test_transactions_on_their_own_rows_and_mere_readers_succeed(each_way):
     run(each_way.a, f"{TABLE}; CREATE TABLE child (id int REFERENCES t)")
     run(each_way.c, f"{BEGIN}; SELECT sum(n) FROM t")

@@ -16,6 +16,8 @@ from tests.replication.kv import test_eras
 from tests.replication.kv.servers import test_bulletins as bulletin
 from tests.replication.kv.servers import test_catalog_log as catalog
 from tests.replication.kv.servers import test_holders as holding
+from tests.replication.kv.servers import test_notifications as notifying
+from tests.replication.kv.servers import test_read_sets as checks
 from tests.replication.kv.servers import test_remains as remains
 from tests.replication.kv.servers import test_rounds as rounds
 from tests.replication.kv.servers import test_seats as seats
@@ -51,8 +53,10 @@ from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.records import Records
 from ourodb.replication.kv.gateway.seat import Candidate
 from ourodb.replication.kv.gateway.servers import catalog_log, deadlocks
+from ourodb.replication.kv.gateway.servers.abridged_wishes import Abridger
 from ourodb.replication.kv.gateway.servers.catalog_log import CatalogLog
 from ourodb.replication.kv.gateway.servers.deadlocks import Deadlocks
+from ourodb.replication.kv.gateway.servers.notifications import Notifications
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
 from ourodb.replication.kv.gateway.servers.rounds import Origin, Rounds
 from ourodb.replication.kv.gateway.servers.servers import Servers
@@ -64,12 +68,13 @@ from ourodb.replication.kv.messages import bulletins, steps
 from ourodb.replication.kv.messages.bulletins import Bulletins
 from ourodb.replication.kv.messages.letters import GONE, HOLDING
 from ourodb.replication.kv.messages.read_messages import DONE, NEW_ERA, NEW_TIME, Answer
-from ourodb.replication.kv.replica import counters
+from ourodb.replication.kv.replica import counters, read_server
 from ourodb.replication.kv.replica.counters import Counter, Counters
 from ourodb.replication.kv.replica.keeper import Keeper
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.read_server import SeatReadServer
+from ourodb.replication.kv.replica.versions import Versions
 from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 from ourodb.sim.workloads.open_transactions import workload
 from ourodb.sim.workloads.open_transactions.backend import Backend
@@ -164,6 +169,26 @@ def any_ticket_will_do(patch: pytest.MonkeyPatch) -> None:
 
 def entries_without_states(right: Any, self: CatalogLog, keys: Any, values: Any, states: Any) -> None:
     right(self, keys, values, {})
+
+
+def past_all_intents(patch: pytest.MonkeyPatch) -> None:
+    always(read_server, "_has_later_intents", False)(patch)
+    always(read_server, "_meets_unlogged", False)(patch)
+
+
+def ticked_after_the_check(right: Any, self: Commit, at_us: int, locks: Any) -> None:
+    self._leaders.ticks.ask(NEW_TIME, lambda tick: right(self, tick.last_us, locks))
+
+
+def serving_elsewhere(right: Any, self: OtherSeats) -> Any:
+    return [other for other in right(self) if other.seat != self._ranges.seat]
+
+
+def without_its_own_stand_in(patch: pytest.MonkeyPatch) -> None:
+    around(OtherSeats, "serving", serving_elsewhere)(patch)
+    around(Rounds, "wishes_for", lambda right, self, other: right(self, other) * (other.seat != self._seat))(
+        patch
+    )
 
 
 NO_FLOOR = around(Bulletins, "__init__", lambda right, self, floor_us: right(self, 0))
@@ -348,6 +373,20 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         always(Holders, "state_of", GONE),
         holding.test_of_two_commits_that_wait_for_each_other_one_aborts,
     ),
+    "heartbeats take no turns": (
+        fixed(Leaders, "_turn", lambda self: 0),
+        holding.test_heartbeats_in_turns_keep_old_locks_and_end_forgotten_ones,
+    ),
+    # SERIALIZABLE
+    "a check sees no commit": (
+        always(Versions, "has_changed", False),
+        partial(checks.test_a_later_commit_fails_the_check, value=None),
+    ),
+    "a check passes intents": (past_all_intents, checks.test_an_intent_fails_the_check),
+    "a commit is later than its check": (
+        around(Commit, "_decide", ticked_after_the_check),
+        checks.test_a_commit_precedes_what_has_changed_after_its_check,
+    ),
     # The catalog's log
     "ticks pass the head's entry": (NO_HOLD, catalog.test_ticks_wait_for_the_heads_entry_and_name_it),
     "ticks name the old head": (OLD_HEAD, catalog.test_ticks_wait_for_the_heads_entry_and_name_it),
@@ -425,6 +464,20 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a round waits for no stand-in": (
         always(Rounds, "_all_agree", True),
         rounds.test_a_round_ends_once_all_servers_have_its_lock,
+    ),
+    "a round leaves out its own server": (
+        without_its_own_stand_in,
+        rounds.test_a_round_ends_once_all_servers_have_its_lock,
+    ),
+    "a round passes an ended seat at once": (
+        around(
+            OtherSeats, "serving", lambda right, self: [each for each in right(self) if not each.has_ended]
+        ),
+        seats.test_a_round_passes_an_ended_seat_only_after_its_fence,
+    ),
+    "every wish counts as heard": (
+        around(Abridger, "abridge", lambda right, self, wish, heard: right(self, wish, self._whole.number)),
+        rounds.test_a_server_that_misses_a_wish_gets_the_right_locks,
     ),
     "locks outlast their origin": (
         always(Rounds, "leave"),
@@ -511,7 +564,20 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         always(StandIns, "origins", {}),
         rounds.test_a_backend_behind_a_finished_round_fails_as_the_latest_waiter,
     ),
+    # Notifications
+    "a farewell overtakes a notification": (
+        setting_first(Notifications, "finish", _announced={}),
+        notifying.test_a_seat_that_stops_first_delivers_what_was_announced,
+    ),
+    "any seat's end counts as planned": (
+        around(Notifications, "go_on", lambda right, self: self._finished.update(self._heard) or right(self)),
+        partial(notifying.test_listeners_hear_of_a_loss_if_a_sender_dies, dying="seat"),
+    ),
     # Spaces and records
+    "records take no turns": (
+        setting_first(Records, "_in_turn", _next_key=b""),
+        remains.test_records_that_go_in_turns_all_go,
+    ),
     "a seat clears what another builds": (
         around(
             SeatGateway,

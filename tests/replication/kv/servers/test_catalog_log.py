@@ -6,7 +6,7 @@ from functools import partial
 
 import pytest
 from tests.harness.seated import Serving
-from tests.harness.virtual_ring import HOLD, everything_passes
+from tests.harness.virtual_ring import HOLD, LOSE, everything_passes
 from tests.replication.kv.locking import NEW, A, B, C, ask_commit, held_commit, holder, waits
 from tests.replication.kv.servers.serving import (
     Server,
@@ -21,6 +21,7 @@ from tests.replication.kv.servers.serving import (
 from tests.replication.kv.test_eras import expire, with_parent
 
 from ourodb.base import limits
+from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.gateway.servers.catalog_log import MISSING
 from ourodb.replication.kv.messages.bulletins import end_of
 from ourodb.replication.kv.messages.protocol import ABORTED, ENTRIES, MOMENT, OK, ROUND
@@ -90,6 +91,17 @@ def test_an_applier_gets_the_entries_of_other_seats_in_order(many: Serving) -> N
     for server, numbers in (low, [2]), (high, [1, 3, 4]):
         expected = [(times[number - 1], [word(number), b"%d" % number]) for number in numbers]
         assert [(entry.moment, entry.cells) for entry in server.entries] == expected
+
+
+def test_an_applier_needs_no_range_but_the_keepers(many: Serving) -> None:
+    _, high = open_servers(many)
+    origin = many.at(0).connect()
+    origin.commit({**next_entry(origin), A: NEW})
+    befall(
+        many, LOSE, lambda each: each.verb in (Verb.SEAT_READ, Verb.RANGE_WRITE) and each.receiver in (1, 2)
+    )
+    assert not waits(many, origin, origin.send(ROUND, moment=1), 1)
+    assert (len(high.entries), many.ended) == (1, [])
 
 
 @pytest.mark.parametrize("end", ["adoption", "fence"])

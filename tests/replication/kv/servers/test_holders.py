@@ -20,6 +20,7 @@ from tests.replication.kv.locking import (
     has_step,
     held_commit,
     holder,
+    is_clean,
     lock,
     point_at,
     waits,
@@ -27,9 +28,11 @@ from tests.replication.kv.locking import (
 from tests.replication.kv.servers.serving import befall, is_notice
 from tests.replication.kv.test_eras import elect, expire, merge, with_parent
 
+from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import ABORTED, BUSY, DEADLOCK, GET, NO_WAIT, OK, UNLOCK
+from ourodb.sim.knobs import applied
 
 pytestmark = pytest.mark.slow
 
@@ -101,6 +104,17 @@ def test_a_seats_heartbeat_ends_no_lock_of_another(many: Serving) -> None:
     holder(many.at(4), B)
     many.run_for(2)
     assert client.wait(ask_commit(client, {A: NEW})).status == OK
+
+
+def test_heartbeats_in_turns_keep_old_locks_and_end_forgotten_ones(many: Serving) -> None:
+    with applied((("HEARTBEAT_NODES_MIN", 1),)):
+        client = holder(many, A, C)
+        many.run_for(limits.OPEN_LEASE_MS / 1000 + 1)
+        assert all(many.replica(index, row).row_locks.count for index, row in ((1, A), (2, C)))
+        befall(many, LOSE, lambda each: has_step(each, steps.UNLOCK))
+        client.send(UNLOCK)
+        many.run_for(1)
+        assert is_clean(many)
 
 
 @pytest.mark.parametrize("keys", [[A], [A, B]], ids=["one", "batch"])

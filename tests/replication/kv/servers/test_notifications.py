@@ -23,6 +23,7 @@ def test_a_seat_that_stops_first_delivers_what_was_announced(many: Serving) -> N
     gateway.set_draining(True)
     many.soon(4, notifications.finish)
     assert many.connect().ask(NOTIFY, flags=MORE).status == STOPPING
+    many.run_for(0.1)
     assert not notifications.has_finished
     befall(many, LOSE, is_notice)
     origin.send(NOTIFY, JOB)

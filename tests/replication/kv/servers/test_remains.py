@@ -11,6 +11,7 @@ from tests.replication.kv.test_spaces import HISTORY_S, clean, rows
 
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import ABORTED, DROPPED, GET, MADE, OK
+from ourodb.sim.knobs import applied
 
 pytestmark = pytest.mark.slow
 
@@ -69,6 +70,19 @@ def test_a_sweep_leaves_the_records_of_a_seat_that_stands(many: Serving) -> None
     assert many.replica(1, A).intents.records
     many.fate = everything_passes
     assert client.wait(number).status == OK
+
+
+def test_records_that_go_in_turns_all_go(many: Serving) -> None:
+    """The first range always has new ones."""
+    with applied((("FORGET_RANGES_MIN", 1),)):
+        client = many.connect()
+        client.commit({C: NEW})
+        for _ in range(12):
+            client.commit({A: NEW})
+            many.run_for(0.1)
+        assert not many.replica(2, C).intents.records
+        many.run_for(1)
+        assert is_clean(many)
 
 
 def test_the_commit_of_a_dead_seat_is_completed_and_a_later_seat_sweeps_its_record(many: Serving) -> None:

@@ -169,6 +169,19 @@ def test_the_locks_of_an_ended_seat_stand_until_its_fence(many: Serving) -> None
     assert not high.holders
 
 
+def test_a_round_passes_an_ended_seat_only_after_its_fence(many: Serving) -> None:
+    """Until then that server's holder may commit."""
+    _, high = open_servers(many)
+    high.take(20, TABLE)
+    befall(many, LOSE, is_fence)
+    many.at(0).end_seat(4)
+    origin = many.connect(10)
+    number = ask_round(origin, TABLE)
+    assert waits(many, origin, number, 3)
+    many.fate = everything_passes
+    assert not waits(many, origin, number, 5)
+
+
 def test_a_tick_that_waits_at_the_keeper_gives_an_ended_seat_no_moment(many: Serving) -> None:
     """Its own replica confirms the keeper, which has to store a ceiling."""
     many.take_seat(1)

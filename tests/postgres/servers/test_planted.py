@@ -1,0 +1,83 @@
+"""The rules of many servers that lie in the extension, each with a mistake against it.
+
+In most schedules the second server's applier is stopped. If this fails, a statement there goes on with an old catalog.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from concurrent.futures import wait
+
+import pytest
+from tests.postgres.differential.mistakes import OF_SERVERS, SETTING, plant
+from tests.postgres.servers import test_serializable
+from tests.postgres.servers.sessions import Servers, begun, ended, waiting
+from tests.postgres.tables.sessions import PATIENCE_S, run
+from tests.postgres.tiny import tiny_cluster
+
+from ourodb.testing.process import until
+
+APPLIER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'OuroDB applier'"
+SCHEDULES = {
+    "moment_precedes_entry": ("INSERT INTO t VALUES (1)", "", "SELECT n FROM t"),
+    "round_takes_no_moment": ("SELECT FROM t", "BEGIN; LOCK t", ""),
+    "release_precedes_entry": ("LOCK t", "BEGIN; LOCK t IN ROW EXCLUSIVE MODE", ""),
+    "commit_precedes_entry": ("", "", "COMMIT"),
+}
+"""What the first server does beside its DDL. What the second waits in before that commits, or else asks afterwards."""
+
+
+def passes_the_entry(servers: Servers, name: str, patience_s: float) -> bool:
+    beside, early, late = SCHEDULES[name]
+    run(servers.a, "CREATE TABLE t (n int)")
+    if late == "COMMIT":
+        run(servers.b, "BEGIN; CREATE TABLE other ()")
+    run(servers.a, f"BEGIN; CREATE TABLE entry (); {beside}")
+    [(applier,)] = run(servers.on(1), APPLIER)
+    statement = waiting(servers.b, early) if early else None
+    os.kill(applier, signal.SIGSTOP)
+    try:
+        commit, observer = begun(servers.a, "COMMIT"), servers.on(0)
+        # The origin's own server goes on meanwhile.
+        until(lambda: run(observer, "SELECT FROM pg_class WHERE relname = 'entry'"))
+        statement = statement or begun(servers.b, late)
+        has_passed = bool(wait([statement], patience_s).done)
+    finally:
+        os.kill(applier, signal.SIGCONT)
+    assert not [each for each in ended(commit, statement) if isinstance(each, str)]
+    return has_passed
+
+
+@pytest.mark.parametrize("name", SCHEDULES)
+def test_a_server_waits_for_its_applier(servers, name):
+    assert not passes_the_entry(servers, name, 0.3)
+
+
+@pytest.fixture(scope="module")
+def planted_ring(postgres_programs, tmp_path_factory):
+    """A stand-in has no session's setting, so it always makes its mistake."""
+    options = ["--postgres-settings", f"{SETTING}=release_precedes_entry"]
+    with tiny_cluster(2, options, plant(tmp_path_factory.mktemp("planted"))) as ring:
+        ring.let_all_serve()
+        yield ring
+
+
+@pytest.fixture
+def planted(planted_ring, connect, name):
+    """The second server's sessions make the mistake. The ring's end drops the database."""
+    run(connect(planted_ring.postgres_url(node=0)), f"CREATE DATABASE {name}")
+    right, wrong = (planted_ring.postgres_url(name, node=node) for node in range(2))
+    return Servers([right, OF_SERVERS[name].url(wrong), right], connect)
+
+
+@pytest.mark.parametrize("name", ["hit_is_no_read"])
+def test_write_skew_finds_its_mistake(planted):
+    with pytest.raises(AssertionError, match=r"\[-1, -1\] =="):
+        test_serializable.test_rows_from_the_cache_count_as_read(planted)
+
+
+@pytest.mark.parametrize("name", SCHEDULES)
+def test_a_stopped_applier_finds_the_mistake(planted, name):
+    """The last one leaves a wrong catalog."""
+    assert passes_the_entry(planted, name, PATIENCE_S)

@@ -1,0 +1,48 @@
+"""The check of SERIALIZABLE. If this fails, two seats commit a write skew, or readers see them in another order."""
+
+from __future__ import annotations
+
+import pytest
+from tests.harness.seated import Client, Serving
+from tests.harness.virtual_ring import HOLD, everything_passes
+from tests.replication.kv.locking import NEW, A, C, ask_commit, held_commit, holder
+from tests.replication.kv.servers.serving import befall
+
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.kv.messages.protocol import OK, READ_SET, UNSERIALIZABLE
+
+pytestmark = pytest.mark.slow
+
+
+def reader_of(ring: Serving, read: bytes, locked: bytes) -> Client:
+    client = holder(ring, locked)
+    client.send(READ_SET, [read, read + b"\0"], moment=client.moment())
+    return client
+
+
+@pytest.mark.parametrize("value", [NEW, None], ids=["update", "deletion"])
+def test_a_later_commit_fails_the_check(many: Serving, value: bytes | None) -> None:
+    first, second = reader_of(many.at(0), C, A), reader_of(many.at(4), A, C)
+    first.commit({A: value})
+    assert second.wait(ask_commit(second, {C: value})).status == UNSERIALIZABLE
+
+
+def test_an_intent_fails_the_check(many: Serving) -> None:
+    first, second = reader_of(many.at(0), C, A), reader_of(many.at(4), A, C)
+    number = held_commit(many, first, {A: NEW})
+    other = ask_commit(second, {C: NEW})
+    many.run_for(0.1)
+    many.let_in()
+    assert (first.wait(number).status, second.wait(other).status) == (OK, UNSERIALIZABLE)
+
+
+def test_a_commit_precedes_what_has_changed_after_its_check(many: Serving) -> None:
+    """The check's answer is late."""
+    first, second = reader_of(many.at(0), C, A), holder(many.at(4), C)
+    befall(many, HOLD, lambda each: (each.verb, each.sender, each.receiver) == (Verb.SEAT_READ, 2, 0))
+    number = ask_commit(first, {A: NEW})
+    many.until(lambda: many.held)
+    many.fate = everything_passes
+    changed_us = second.commit({C: NEW})
+    many.let_in()
+    assert 0 < first.wait(number).moment < changed_us
