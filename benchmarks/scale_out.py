@@ -3,9 +3,9 @@
     PYTHONPATH=build/compiled python benchmarks/scale_out.py
     PYTHONPATH=build/compiled python benchmarks/scale_out.py --machines 3 9 --only shop --json
 
-A machine is a node with its PostgreSQL server, and has eight clients. All run on this host, so no rate shows what
-they could do apart. The busiest one's processor time does, if each had as many cores, and could use them all. The
-peer is a plain PostgreSQL 18 with two standbys, whose busiest machine is the primary. A row has:
+A machine is a node with its PostgreSQL server, and has 32 clients, as a database under load does. All run on this host,
+so no rate shows what they could do apart. The busiest one's processor time does, if each had as many cores, and could
+use them all. The peer is a plain PostgreSQL 18 with two standbys, whose busiest machine is the primary. A row has:
 
     busiest    operations for a processor second of the busiest machine, less its idling, in the best of three rounds
     primaries  the same, as a multiple of the plain PostgreSQL's
@@ -51,7 +51,6 @@ from ourodb.cli.bench.options import BenchError
 from ourodb.errors import ConfigurationProblem
 from ourodb.testing.ring import RingError
 
-CLIENTS_EACH: Final = 8
 HALVINGS: Final = 2
 REST_S: Final = 3.0
 COLUMNS: Final = ("load", "machines", "busiest", "primaries", "even", "loop", "aborts")
@@ -76,13 +75,13 @@ def play(load: Load, sessions: Sequence[Session], serials: range) -> int:
     return aborts
 
 
-def costs_of(side: Side, load: Load, operations: int, isolation: str) -> Costs:
+def costs_of(side: Side, load: Load, operations: int, clients: int, isolation: str) -> Costs:
     rounds = [range(start, start + operations) for start in range(0, (2 + ROUNDS) * operations, operations)]
     tables.fill(side, load.schema)
     with ExitStack() as stack:
         sessions = [
             stack.enter_context(connected(side, load.schema.name, client, load.prepares))
-            for client in range(CLIENTS_EACH * len(side.machines))
+            for client in range(clients * len(side.machines))
         ]
         for session in sessions:
             session.ask("SELECT set_config('default_transaction_isolation', %s, false)", isolation)
@@ -123,15 +122,15 @@ def row_of(load: Load, machines: int | str, costs: Costs, plain: Costs) -> dict[
     return dict(zip(COLUMNS, values, strict=True))
 
 
-def rows(run: Run, counts: Sequence[int], isolation: str) -> Iterator[dict[str, object]]:
+def rows(run: Run, counts: Sequence[int], clients: int, isolation: str) -> Iterator[dict[str, object]]:
     for load in run.loads:
-        operations = scaled(load.together, run.scale, least=CLIENTS_EACH * max(counts))
+        operations = scaled(load.together, run.scale, least=clients * max(counts))
         with plain_side(run) as side:
-            plain = costs_of(side, load, operations, isolation)
+            plain = costs_of(side, load, operations, clients, isolation)
         yield row_of(load, side.name, plain, plain)
         for count in counts:
             with our_side(run, count, all_serve=True) as nodes:
-                costs = costs_of(nodes, load, operations, isolation)
+                costs = costs_of(nodes, load, operations, clients, isolation)
             yield row_of(load, count, costs, plain)
 
 
@@ -139,6 +138,7 @@ def parser() -> argparse.ArgumentParser:
     made = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     add = made.add_argument
     add("--machines", type=int, nargs="+", default=[3, 5, 6, 9], choices=range(3, 13), metavar="N")
+    add("--clients", type=int, default=32, choices=range(1, 65), metavar="N", help="of each machine")
     add("--only", choices=["shop", "tpcc"], help="this load alone")
     add(
         "--isolation", choices=["read committed", "repeatable read", "serializable"], default="read committed"
@@ -157,7 +157,7 @@ def main() -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     if not arguments.json:
         print(*(f"{name:>10}" for name in COLUMNS))
-    for row in rows(run, arguments.machines, arguments.isolation):
+    for row in rows(run, arguments.machines, arguments.clients, arguments.isolation):
         line = " ".join(f"{'' if value is None else value:>10}" for value in row.values())
         print(json.dumps(row) if arguments.json else line, flush=True)
 
