@@ -74,12 +74,12 @@ class Seated(Ring):
         self.until(lambda: outcomes)
         assert not isinstance(outcomes[0], Exception), outcomes
 
-    def take_seat(self, index: int) -> None:
+    def take_seat(self, index: int, server: int = 0) -> None:
         self.seat_index, node, opened = index, self.node(index), []
         # Its candidate would leave a seat that it hasn't claimed.
         node.seat.stop()
         last = node.view.seat_for(self.id(index)).number
-        self.submit(TakeSeat(self.id(index), last, 0, node.ports.clock.wall_us()))
+        self.submit(TakeSeat(self.id(index), last, 0, node.ports.clock.wall_us(), server))
         self.until(lambda: node.view.seat_for(self.id(index)).number > last)
         number = node.view.seat_for(self.id(index)).number
         self.gateway = SeatGateway(node.open_transactions, number, self.ended.append)
@@ -88,7 +88,9 @@ class Seated(Ring):
 
     def connect(self, process: int = 0) -> Client:
         client = Client(self)
-        client.ok(protocol.HELLO, moment=self.gateway.seat, count=process)
+        client.ok(
+            protocol.HELLO, moment=self.node(self.seat_index).view.server_of(self.gateway.seat), count=process
+        )
         return client
 
     def range_of(self, key: bytes) -> Range:
@@ -157,8 +159,8 @@ class Serving(Seated):
             self.take_seat(index)
         self.at(indexes[0])
 
-    def take_seat(self, index: int) -> None:
-        super().take_seat(index)
+    def take_seat(self, index: int, server: int = 0) -> None:
+        super().take_seat(index, server)
         node, gateway = self.node(index), self.gateway
         self.gateways[index] = gateway
         node.seat.view_changed = lambda: node.view.seat_stands(gateway.seat) and gateway.view_changed()

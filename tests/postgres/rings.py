@@ -51,3 +51,8 @@ def _programs() -> Path:
 def postgres_ring(*options: str, nodes: int = 1, **more: bool) -> AbstractContextManager[Ring]:
     """Like ``cluster(postgres=True)``."""
     return cluster(nodes, postgres=True, options=[f"--postgres-bin={_programs()}", *options], **more)
+
+
+def unstarted_ring(*options: str, nodes: int) -> Ring:
+    """For nodes with options of their own."""
+    return Ring(nodes, postgres=True, options=[f"--postgres-bin={_programs()}", *options])

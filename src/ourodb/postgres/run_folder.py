@@ -23,6 +23,7 @@ class RunFolder:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.socket = path / "gateway"
+        self.extra_sockets = path / "gateway.d"
         self.activity = path / "gateway.activity"
         self.library = path / "ourodb.so"
         self.defaults = path / "postgresql.conf"
@@ -45,6 +46,8 @@ class RunFolder:
                         cls(path).remove()
         folder = cls(Path(tempfile.mkdtemp(prefix=prefix, dir=parent)))
         folder.home.mkdir()
+        folder.extra_sockets.mkdir()
+        folder.extra_sockets.chmod(0o755)
         account.give(folder.home, 0o700)
         folder.path.chmod(0o700 if account.is_shared else 0o711)
         return folder

@@ -17,6 +17,7 @@ from ourodb.base.children import child_command
 from ourodb.postgres import watchdog
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import initial_content
+from ourodb.postgres.extra_gateways import Extras
 from ourodb.postgres.gateway_socket import GatewaySocket
 from ourodb.postgres.installation import Installation, Pems
 from ourodb.postgres.run_folder import RunFolder
@@ -42,6 +43,7 @@ class Server:
         seat: int,
         socket: GatewaySocket,
         activity: Activity,
+        extras: Extras,
         *,
         is_password_agreed: bool,
     ) -> None:
@@ -55,6 +57,7 @@ class Server:
         self._is_password_agreed = is_password_agreed
         self._installation = installation
         self._activity = activity
+        self._extras = extras
         self._tls = installation.tls
         self._pems: Pems | None = None
         self._orders: asyncio.StreamWriter | None = None
@@ -103,7 +106,8 @@ class Server:
         loop, gateway = asyncio.get_running_loop(), self.socket.gateway
         until_s = loop.time() + limits.POSTGRES_DRAIN_SECONDS
         while True:
-            has_commits = gateway.has_commits
+            self._extras.tell(is_draining=True)
+            has_commits = gateway.has_commits or self._extras.may_commit
             # In the last pause the backends pass their outcomes on.
             await asyncio.sleep(POLL_S)
             if not has_commits or loop.time() > until_s or is_range_away():
@@ -162,6 +166,8 @@ class Server:
         launch = msgspec.structs.replace(launch, all_serve=self.socket.gateway.servers is not None)
         self._renew_certificates(folder)
         await self.socket.listen(folder.socket)
+        self._extras.folder = str(folder.path)
+        self._extras.tell(is_draining=False)
         process = await self._start_watchdog()
         assert process.stdin and process.stdout and process.stderr  # noqa: PT018
         self._orders = process.stdin
@@ -194,6 +200,7 @@ class Server:
         assert orders is not None
         while not orders.is_closing():
             orders.write(watchdog.BEAT)
+            self._extras.tell(is_draining=self.is_stopping)
             if self.pid is None:
                 idle_beats = 0 if self.socket.is_used else idle_beats + 1
                 self.socket.is_used = False

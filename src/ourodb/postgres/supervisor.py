@@ -25,6 +25,7 @@ from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
+from ourodb.postgres.extra_gateways import Extras
 from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
 from ourodb.postgres.heirs import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 from ourodb.postgres.installation import Installation
@@ -61,6 +62,7 @@ class Supervisor:
     ) -> None:
         self._node = node
         self._installation = installation
+        self._calls = calls
         self._activity = activity
         self._passes = passes
         config = installation.config
@@ -116,6 +118,7 @@ class Supervisor:
             gateway.seat,
             socket,
             self._activity,
+            Extras(self._node, self._calls, gateway.seat),
             is_password_agreed=passwords_agree(self._node),
         )
         self._announce(STARTING)

@@ -49,6 +49,7 @@ from ourodb.errors import ConfigurationProblem, OuroError, YetToHandOver
 from ourodb.node.member import Member
 from ourodb.node.node import Node
 from ourodb.postgres.activity import Activity
+from ourodb.postgres.extra_gateways import ExtraGateway
 from ourodb.query.session.access.logins import password_of_nodes
 from ourodb.replication.peer_admission import REMOVED
 from ourodb.server.admin import vitals
@@ -164,6 +165,7 @@ class Daemon:
         self._handovers: Handovers | None = None
         self._load_heap = LoadHeap()
         self._postgres: Supervisor | None = None
+        self._extra_gateway: ExtraGateway | None = None
         if config.postgres:
             from ourodb.postgres.installation import Installation
 
@@ -286,6 +288,10 @@ class Daemon:
         self._postgres = Supervisor(self.member, self._installation, self.calls, self._activity, self.passes)
         self._postgres.start().add_done_callback(on_done)
 
+    def offer_gateway(self) -> None:
+        """Work for the PostgreSQL server of this machine, once one asks."""
+        self._extra_gateway = ExtraGateway(self.member, self.calls, self.passes)
+
     def _build_node(self) -> Node:
         config = self.config
         address = config.advertise or config.listen
@@ -370,6 +376,8 @@ class Daemon:
             self._watching.cancel()
         if self._postgres is not None:
             await self._postgres.stop()
+        if self._extra_gateway is not None:
+            await self._extra_gateway.stop()
         if self._handovers is not None:
             await self._handovers.wait_for_commits()
         if self._node is not None:
@@ -556,6 +564,8 @@ class Daemon:
     def on_leaving(self) -> None:
         if self._postgres is not None:
             self.loop.call_soon(self._postgres.retire)
+        if self._extra_gateway is not None:
+            self.loop.call_soon(self._extra_gateway.retire)
         self._drain_clients()
 
     def on_caught_up(self) -> None:
@@ -614,6 +624,12 @@ class Daemon:
         report = status_report(self.member, asked.keyspace)
         if self._postgres is not None:
             report["postgres"] |= asdict(self._postgres.local())
+        elif (
+            self._extra_gateway is not None
+            and (socket := self._extra_gateway.socket)
+            and "postgres" in report
+        ):
+            report["postgres"]["connections"] = len(socket.connections)
         return {
             **report,
             "warnings": [
@@ -730,6 +746,8 @@ async def _serve(config: Config) -> int:
         log.info("memory", **{name: getattr(daemon.config, name) for name in (*SHARES, "joins_mb")})
         if config.postgres:
             daemon.start_postgres()
+        else:
+            daemon.offer_gateway()
         daemon.admin.start(daemon.routes, daemon.gate)
         await asyncio.wait((waiting, daemon.ended), return_when=asyncio.FIRST_COMPLETED)
         if daemon.ended.done():

@@ -335,8 +335,11 @@ class Ring:
         def serving() -> RingNode | None:
             awake = [node for node in self.nodes if node.is_running and not node.is_paused]
             reports = {node: node.status().get("postgres", {}) for node in awake}
+            reports = {
+                node: report for node, report in reports.items() if "--postgres=0" not in node.extra_options
+            }
             for node, report in reports.items():
-                if report.get("all_serve") and len(node.status("/servers")["serving"]) < len(awake):
+                if report.get("all_serve") and len(node.status("/servers")["serving"]) < len(reports):
                     break
                 if report.get("pid"):
                     self._postgres_programs = Path(report["programs"])

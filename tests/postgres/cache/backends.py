@@ -121,7 +121,7 @@ class Store:
         if verb == protocol.MOMENT and self.all_serve:
             since_us = int.from_bytes(cells[0], "big")
             later = [(at_us.to_bytes(8, "big"), each) for at_us, each in self.bulletins if at_us > since_us]
-            return self.now_us, protocol.encode_cells(chain([bytes(8)], *later)), 0
+            return self.now_us, protocol.encode_cells(chain([bytes(protocol.HEAD_AND_ERA.size)], *later)), 0
         if verb == protocol.MOMENT:
             times = [each.to_bytes(8, "big") for each in (self.now_us, self.given_up_us)]
             return moment, protocol.encode_cells(times), 0

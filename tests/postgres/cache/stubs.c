@@ -1,4 +1,5 @@
-/* What driver.c needs of PostgreSQL, and of the rest of the extension. The linker drops the functions that need more. */
+/* What driver.c needs of PostgreSQL, and of the rest of the extension. The linker drops the functions that need more.
+ */
 
 #include <sys/mman.h>
 
@@ -85,14 +86,18 @@ unsigned pq_getmsgint(StringInfo text, int bytes) { return take_number(text, byt
 int64 pq_getmsgint64(StringInfo text) { return take_number(text, sizeof(int64)); }
 
 void ProcessInterrupts(void) {}
-void ReserveExternalFD(void) {}
 bool PostmasterIsAliveInternal(void) { return true; }
-size_t strlcpy(char *to, const char *from, size_t bytes) { abort(); }
 void activity_wait(Wait wait) {}
 void activity_end_wait(void) {}
 bool termination_is_due(void) { return false; }
 void termination_tell_client(bool is_main) {}
 void servers_note_head(uint64 entry) {}
 void servers_await_head(void) {}
+uint64 servers_head(void) { return 0; }
+uint64 servers_adopted(void) { return 0; }
+void servers_note_tick(Tick tick) {}
+Tick servers_last_tick(void) { abort(); }
+pgsocket sockets_connect(const char *path) { abort(); }
+pgsocket sockets_connect_extra(const char *first_path) { abort(); }
 void servers_note_commit(uint64 time) { pg_atomic_monotonic_advance_u64(last_commit, time); }
 uint64 servers_last_commit(void) { return pg_atomic_read_u64(last_commit); }

@@ -6,10 +6,11 @@ import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from dataclasses import replace
 from typing import Any
 
 import psycopg2
-from tests.postgres.rings import postgres_ring
+from tests.postgres.rings import postgres_ring, unstarted_ring
 from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
 
 from ourodb.testing.process import until
@@ -26,6 +27,24 @@ def serving_ring(*options: str, nodes: int = 3) -> Iterator[Ring]:
     with postgres_ring(*options, nodes=nodes) as ring:
         ring.let_all_serve()
         yield ring
+
+
+@contextmanager
+def ring_with_extra_gateways(*options: str) -> Iterator[Ring]:
+    """Three nodes serve. The fourth lies on the first one's machine, and the fifth on the second one's."""
+    with closing(unstarted_ring(*options, nodes=5)) as ring:
+        for first, extra in zip(ring.nodes[:2], ring.nodes[3:], strict=True):
+            extra.plan = replace(extra.plan, host_id=first.plan.host_id)
+            extra.extra_options = ["--postgres=0"]
+        ring.start()
+        ring.let_all_serve()
+        until(lambda: all(extra_connections(ring, node) is not None for node in (3, 4)), seconds=30)
+        yield ring
+
+
+def extra_connections(ring: Ring, node: int) -> int | None:
+    """None: the node has no extra gateway."""
+    return ring.nodes[node].status()["postgres"].get("connections")
 
 
 def begun(connection: Any, statement: str) -> Future[Any]:

@@ -15,6 +15,7 @@ import pytest
 from tests.replication.kv import test_eras
 from tests.replication.kv.servers import test_bulletins as bulletin
 from tests.replication.kv.servers import test_catalog_log as catalog
+from tests.replication.kv.servers import test_extra_gateways as extra
 from tests.replication.kv.servers import test_holders as holding
 from tests.replication.kv.servers import test_notifications as notifying
 from tests.replication.kv.servers import test_read_sets as checks
@@ -591,7 +592,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         partial(remains.test_the_lowest_seat_clears_a_space_that_another_has_dropped, hears_by="fence"),
     ),
     "a new server misses the states in its copy": (
-        always(SeatGateway, "_read_states"),
+        always(CatalogLog, "_follow"),
         partial(remains.test_the_lowest_seat_clears_a_space_that_another_has_dropped, hears_by="copy"),
     ),
     "an entry lacks the states": (
@@ -601,6 +602,27 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a sweep takes the records of all lower seats": (
         setting_first(Records, "_visit", _standing=[]),
         remains.test_a_sweep_leaves_the_records_of_a_seat_that_stands,
+    ),
+    # Extra gateways
+    "an extra gateway keeps its own era": (
+        around(Ticks, "hear", lambda right, self, at_us, era: right(self, at_us, self._ranges.clock.era)),
+        extra.test_an_extra_gateway_reads_past_a_deposed_leader,
+    ),
+    "a request doesn't wait for the named head": (
+        around(CatalogLog, "when_followed", lambda right, self, head, then: then()),
+        partial(extra.test_a_gateway_knows_the_spaces_up_to_the_named_head, maker=4, reader=extra.EXTRA),
+    ),
+    "an idle extra gateway doesn't tick": (
+        always(CatalogLog, "_keep_up"),
+        extra.test_an_idle_extra_gateway_follows_an_entry_before_that_is_deleted,
+    ),
+    "an extra seat outlives its server": (
+        around(
+            seat_rules,
+            "_of_other_servers",
+            lambda right, view, number: [seat for seat in view.seats.values() if seat.number != number],
+        ),
+        partial(extra.test_the_seats_of_a_server_end_together, ended=0),
     ),
 }
 

@@ -352,12 +352,14 @@ class TakeSeat(_Command, frozen=True, tag="take_seat"):
 
     Attributes:
         after: the number of the seat that it succeeds.
+        server: as ``Seat`` has it. Only while all serve.
     """
 
     node: int
     after: int
     claim: int
     at_us: int
+    server: int = 0
 
 
 class LeaveSeat(_Command, frozen=True, tag="leave_seat"):

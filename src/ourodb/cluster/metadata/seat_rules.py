@@ -1,9 +1,9 @@
 """The part of the metadata state machine that gives out the seats, and creates their keyspace.
 
 A node names the seat that it succeeds, so of several that ask at once one wins. While all serve, it succeeds only
-its own. The log ends a seat by itself in the entry that may take back what its gateway has heard: one that forces a
-range of the keyspace, or begins its restore. Stored keys have seat numbers in them, so a restore also lifts the
-number above the backup's.
+its own, and a server's seat and its extra seats end together. The log ends a seat by itself in the entry that may take
+back what its gateway has heard: one that forces a range of the keyspace, or begins its restore. Stored keys have seat
+numbers in them, so a restore also lifts the number above the backup's.
 """
 
 from __future__ import annotations
@@ -75,11 +75,15 @@ def taken(view: ClusterView, command: TakeSeat) -> ClusterView:
         raise InvalidRequest(reason)
     if command.after != view.seat_for(NodeId(command.node)).number or command.node not in view.members:
         raise InvalidRequest("another node has taken over, or the members have changed")
-    seat = Seat(view.seat.number + 1, NodeId(command.node), view.epoch + 1, command.claim)
-    if not view.all_serve:
-        return replace(view, seat=seat)
-    others = [each for each in view.seats.values() if each.node != seat.node]
-    return _with_seats(ended(view), [*others, seat])
+    seat = Seat(view.seat.number + 1, NodeId(command.node), view.epoch + 1, command.claim, command.server)
+    others = _of_other_servers(view, command.after)
+    if seat.server and not any(each.number == seat.server and not each.server for each in others):
+        raise InvalidRequest("the PostgreSQL server has ended")
+    return _with_seats(ended(view), [*others, seat]) if view.all_serve else replace(view, seat=seat)
+
+
+def _of_other_servers(view: ClusterView, number: int) -> list[Seat]:
+    return [seat for seat in view.seats.values() if view.server_of(seat.number) != view.server_of(number)]
 
 
 def _with_seats(view: ClusterView, seats: Iterable[Seat]) -> ClusterView:
@@ -89,7 +93,7 @@ def _with_seats(view: ClusterView, seats: Iterable[Seat]) -> ClusterView:
 def left(view: ClusterView, command: LeaveSeat) -> ClusterView:
     """The view without a seat; unchanged if that has ended already."""
     if command.number in view.seats:
-        return _with_seats(view, [seat for seat in view.seats.values() if seat.number != command.number])
+        return _with_seats(view, _of_other_servers(view, command.number))
     return ended(view) if view.seat.node and view.seat.number == command.number else view
 
 

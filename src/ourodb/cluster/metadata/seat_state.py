@@ -16,9 +16,11 @@ class Seat(msgspec.Struct, frozen=True, omit_defaults=True):
         node: 0 while the seat is free.
         epoch: of the entry that gave it this number.
         claim: the random number by which a process tells its own seat from that of an earlier process of its node.
+        server: of an *extra* seat: the number of the seat whose PostgreSQL server its gateway works for; else 0.
     """
 
     number: int = 0
     node: NodeId = NOBODY
     epoch: int = 0
     claim: int = 0
+    server: int = 0

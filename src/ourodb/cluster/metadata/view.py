@@ -110,6 +110,11 @@ class ClusterView:
     def seat_has_ended(self, number: int) -> bool:
         return number <= self.seat.number and not self.seat_stands(number)
 
+    def server_of(self, number: int) -> int:
+        """The seat of the server that a seat works for: another one only if it is an extra seat that stands."""
+        seat = self.seats.get(number)
+        return number if seat is None else seat.server or number
+
     def seat_for(self, node: NodeId) -> Seat:
         """The seat that a node would succeed: the only one, or while all serve its own."""
         if not self.all_serve:

@@ -70,7 +70,7 @@ class Handovers:
     async def report_servers(self) -> dict[str, Any]:
         """Return the nodes whose servers take logins, why others lack one, and whether no further one is to come."""
         view = self._node.view
-        seats = [seat for seat in (view.seat, *view.seats.values()) if seat.node]
+        seats = [seat for seat in (view.seat, *view.seats.values()) if seat.node and not seat.server]
         states = await asyncio.gather(*map(self._state, seats))
         serving = sorted(seat.node for seat, state in zip(seats, states, strict=True) if state == SERVING)
         missing = self._missing(serving) if view.all_serve or not serving else []

@@ -45,9 +45,11 @@ class Told(NamedTuple):
 
 
 def told_in(answer: Answer) -> Told:
-    head, *cells = answer.cells
+    first, *cells = answer.cells
     times = [int.from_bytes(cell, "big") for cell in cells[::2]]
-    return Told(answer.moment, int.from_bytes(head, "big"), list(zip(times, cells[1::2], strict=True)))
+    return Told(
+        answer.moment, protocol.HEAD_AND_ERA.unpack(first)[0], list(zip(times, cells[1::2], strict=True))
+    )
 
 
 def told(client: Client, since_us: int = 0, least_us: int = protocol.NEW) -> Told:

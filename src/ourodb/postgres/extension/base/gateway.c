@@ -2,15 +2,16 @@
 
 #include "gateway.h"
 
+#include <fcntl.h>
 #include <poll.h>
 #include <sys/socket.h>
-#include <sys/un.h>
 #include <unistd.h>
 
 #include "activity.h"
 #include "cache.h"
 #include "servers.h"
 #include "shared_memory.h"
+#include "sockets.h"
 #include "termination.h"
 #include "ticks.h"
 
@@ -18,7 +19,6 @@
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
-#include "storage/fd.h"
 #include "storage/latch.h"
 #include "storage/lmgr.h"
 #include "storage/pmsignal.h"
@@ -43,6 +43,10 @@ typedef struct {
     bool is_open;
     bool is_broken;
     bool is_committing;
+    bool is_extra;       /* It leads to another process of the machine than the server's node. */
+    Moment named_moment; /* As the last VERB_HEARD had them. */
+    uint64 named_head;
+    uint32 named_count;
     uint32 number;              /* Of the last request. */
     Verb verb;                  /* The same. */
     SubTransactionId savepoint; /* The highest that has locked or loaded, if one has. */
@@ -304,25 +308,40 @@ void gateway_await_load(void) {
     memset(&load, 0, sizeof load);
 }
 
-static Line *line_of(Connection connection) {
+static Line *open_line(Connection connection) {
     Line *line = &lines[connection];
-    if (connection == CONNECTION_MAIN) gateway_await_load();
     if (line->is_open) return line;
     MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
     initStringInfoExt(&line->outbox, 3 * CHUNK_BYTES);
     initStringInfo(&line->inbox);
     MemoryContextSwitchTo(caller);
-    struct sockaddr_un address = {.sun_family = AF_UNIX};
-    strlcpy(address.sun_path, socket_path, sizeof address.sun_path);
-    ReserveExternalFD();
-    line->socket = socket(AF_UNIX, SOCK_STREAM, 0);
-    if (line->socket < 0 || fcntl(line->socket, F_SETFD, FD_CLOEXEC) < 0 ||
-        connect(line->socket, (struct sockaddr *)&address, sizeof address) < 0)
-        ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server cannot reach its OuroDB node: %m"));
+    line->socket = connection == CONNECTION_MAIN ? sockets_connect_extra(socket_path) : PGINVALID_SOCKET;
+    line->is_extra = line->socket != PGINVALID_SOCKET;
+    if (!line->is_extra) line->socket = sockets_connect(socket_path);
     line->is_open = true;
     /* The gateway refuses by closing, so an answer would only wake the backend. */
     Request hello = {.verb = VERB_HELLO, .flags = FLAG_NO_WAIT, .count = MyProcPid, .moment = strtou64(seat, NULL, 10)};
     add_head(line, hello);
+    return line;
+}
+
+/* Another gateway may have taken the server's last moment, or have committed its last DDL. */
+static void name_last_tick(Line *line) {
+    Tick tick = line->is_extra ? servers_last_tick() : (Tick){0};
+    uint64 head = Max(servers_head(), servers_adopted());
+    if (tick.moment == line->named_moment && head == line->named_head) return;
+    uint64 cell[] = {pg_hton64(head), pg_hton64(tick.era)};
+    Request request = {.verb = VERB_HEARD, .moment = tick.moment};
+    add_request_of_keys(line, request, &(Pair){.key = {(char *)cell, sizeof cell}}, 1);
+    line->named_moment = tick.moment;
+    line->named_head = head;
+    line->named_count++;
+}
+
+static Line *line_of(Connection connection) {
+    if (connection == CONNECTION_MAIN) gateway_await_load();
+    Line *line = open_line(connection);
+    if (all_serve && connection != CONNECTION_SERVERS) name_last_tick(line);
     return line;
 }
 
@@ -416,12 +435,15 @@ static void apply_bulletin(Answer *answer) {
 
 /* Several backends may apply the same bulletins at once. Whichever ends first has applied all. */
 static void ask_for_bulletins(Moment *least) {
-    Line *line = line_of(CONNECTION_MAIN);
+    gateway_await_load();
+    Line *line = open_line(open_line(CONNECTION_MAIN)->is_extra ? CONNECTION_SIDE : CONNECTION_MAIN);
     uint64 last = pg_hton64(gateway_last_heard());
     Pair cell = {.key = {(char *)&last, sizeof last}};
     add_request_of_keys(line, (Request){.verb = VERB_MOMENT, .moment = *least}, &cell, 1);
     Answer answer = accepted(await_answer(line));
-    servers_note_head(bytes_word(take_cell(&answer), 0));
+    Bytes head_and_era = take_cell(&answer);
+    servers_note_head(bytes_word(head_and_era, 0));
+    servers_note_tick((Tick){answer.moment, bytes_word(head_and_era, sizeof(uint64))});
     while (has_cells(&answer)) apply_bulletin(&answer);
     pg_atomic_monotonic_advance_u64(last_heard, answer.moment);
     pfree(answer.cells.data);
@@ -429,6 +451,8 @@ static void ask_for_bulletins(Moment *least) {
 
 void gateway_take_moment(void) {
     gateway_await_load();
+    /* An extra gateway refuses moments from before its start. */
+    open_line(CONNECTION_MAIN);
     ticks_share(ask_for_bulletins, &(Moment){MOMENT_NEW});
     servers_await_head();
     note_confirmed(0);
@@ -540,7 +564,7 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
                         pairs);
 }
 
-uint32 gateway_request_count(void) { return lines[CONNECTION_MAIN].number; }
+uint32 gateway_request_count(void) { return lines[CONNECTION_MAIN].number - lines[CONNECTION_MAIN].named_count; }
 
 /* XactLockTableWait goes from a released savepoint straight to the whole transaction. It would sleep through a rollback
  * between the two, which hands this backend the row.
@@ -600,7 +624,8 @@ uint64 gateway_wait_count(void) { return wait_count; }
 
 void gateway_give_back(const Pair *pairs, int count) {
     Assert(count > 0 && gateway_has_locks(CONNECTION_MAIN));
-    Line *line = line_of(CONNECTION_MAIN);
+    gateway_await_load();
+    Line *line = &lines[CONNECTION_MAIN];
     add_request_of_keys(line, (Request){.verb = VERB_UNLOCK}, pairs, count);
     send_outbox(line);
 }
@@ -610,7 +635,7 @@ bool gateway_has_locks(Connection connection) { return lines[connection].savepoi
 void gateway_unlock(Connection connection, SubTransactionId first) {
     Line *line = &lines[connection];
     /* The seat may go on, and the cache would never hear of this commit. The postmaster takes this code for a crash. */
-    if (line->is_committing && !line->is_broken) _exit(2);
+    if (line->is_committing && (!line->is_broken || all_serve)) _exit(2);
     if (connection == CONNECTION_MAIN && load.subtransaction >= first) memset(&load, 0, sizeof load);
     if (!gateway_has_locks(connection) || line->savepoint < first) return;
     add_head(line, (Request){.verb = VERB_UNLOCK, .count = first});
@@ -733,10 +758,12 @@ void gateway_signal_replies(void) {
         elog(ERROR, "could not ask for signals from the gateway's socket: %m");
 }
 
-void gateway_await_end_of_seat(void) {
+void gateway_end_server(void) {
     Line *line = &lines[CONNECTION_SERVERS];
     shutdown(line->socket, SHUT_WR);
     for (ssize_t count; (count = recv(line->socket, line->outbox.data, CHUNK_BYTES, 0)) != 0;) {
-        if (count < 0 && errno != EINTR) return;
+        if (count < 0 && errno != EINTR) break;
     }
+    /* An extra gateway may take commits for a little longer, so the locks must stay. */
+    _exit(2);
 }

@@ -91,7 +91,7 @@ void gateway_pass_reply(void);
 /* From now on each answer raises SIGIO. */
 void gateway_signal_replies(void);
 /* For a stand-in with locks, whose end the gateway takes for that of the seat. */
-void gateway_await_end_of_seat(void);
+pg_noreturn void gateway_end_server(void);
 
 /* Raises 55P03 once lock_timeout has passed. */
 void gateway_check_lock_timeout(TimestampTz since);

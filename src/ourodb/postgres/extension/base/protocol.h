@@ -17,13 +17,14 @@ typedef enum {
     VERB_LEVEL = 9,
     VERB_SIZE = 10,
     VERB_READ_SET = 11,
-    VERB_COUNT = 12,
-    VERB_ROUND = 13,
-    VERB_ADOPT = 14,
-    VERB_WATCH = 15,
-    VERB_NOTIFY = 16,
-    VERB_LISTEN = 17,
-    VERB_STAND_IN = 18,
+    VERB_HEARD = 12,
+    VERB_COUNT = 13,
+    VERB_ROUND = 14,
+    VERB_ADOPT = 15,
+    VERB_WATCH = 16,
+    VERB_NOTIFY = 17,
+    VERB_LISTEN = 18,
+    VERB_STAND_IN = 19,
 } Verb;
 
 typedef enum {

@@ -8,6 +8,7 @@
 #include "miscadmin.h"
 #include "port/atomics.h"
 #include "storage/condition_variable.h"
+#include "storage/spin.h"
 #include "utils/guc.h"
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
@@ -23,6 +24,8 @@ static struct {
     pg_atomic_uint64 last_commit;
     pg_atomic_uint64 opened; /* A TimestampTz, or 0. */
     ConditionVariable adoption;
+    slock_t tick_lock;
+    Tick tick;
 } *shared;
 
 void servers_init(void) {
@@ -36,11 +39,25 @@ void servers_init(void) {
     shared = shared_memory(sizeof *shared);
     pg_atomic_init_u64(&shared->adopted, strtou64(first_entry, NULL, 10));
     ConditionVariableInit(&shared->adoption);
+    SpinLockInit(&shared->tick_lock);
 }
 
 uint64 servers_catalog_moment(void) { return strtou64(catalog_moment, NULL, 10); }
 
 void servers_note_head(uint64 entry) { pg_atomic_monotonic_advance_u64(&shared->head, entry); }
+
+void servers_note_tick(Tick tick) {
+    SpinLockAcquire(&shared->tick_lock);
+    if (tick.moment > shared->tick.moment) shared->tick = tick;
+    SpinLockRelease(&shared->tick_lock);
+}
+
+Tick servers_last_tick(void) {
+    SpinLockAcquire(&shared->tick_lock);
+    Tick tick = shared->tick;
+    SpinLockRelease(&shared->tick_lock);
+    return tick;
+}
 
 void servers_note_adopted(uint64 entry) {
     pg_atomic_monotonic_advance_u64(&shared->adopted, entry);

@@ -23,6 +23,15 @@ void servers_note_adopted(uint64 entry);
 uint64 servers_head(void);
 uint64 servers_adopted(void);
 
+/* The latest one. The server's last moment is never later. */
+typedef struct {
+    uint64 moment;
+    uint64 era;
+} Tick;
+
+void servers_note_tick(Tick tick);
+Tick servers_last_tick(void);
+
 void servers_await_entry(uint64 entry);
 /* A follower doesn't wait. */
 void servers_await_head(void);

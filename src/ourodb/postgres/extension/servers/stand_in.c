@@ -189,7 +189,7 @@ static Reply await_wish(void) {
 
 /* It runs before PostgreSQL frees the locks. */
 static void on_end(int code, Datum argument) {
-    if (held) gateway_await_end_of_seat();
+    if (held) gateway_end_server();
 }
 
 static void join_origin(pid_t pid) {

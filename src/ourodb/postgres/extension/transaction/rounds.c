@@ -142,7 +142,11 @@ void rounds_release(void) {
     if (held.count > 0 || held.is_unsettled) settle(0);
 }
 
-void rounds_await_entry(uint64 entry) { held.entry = entry; }
+void rounds_await_entry(uint64 entry) {
+    held.entry = entry;
+    /* A backend that sees the new catalog must name this head to its gateway. */
+    servers_note_head(entry);
+}
 
 /* By now a commit has announced its changes of the catalog to the other backends. */
 static void on_release(ResourceReleasePhase phase, bool is_commit, bool is_top_level, void *argument) {

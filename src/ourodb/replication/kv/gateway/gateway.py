@@ -52,9 +52,7 @@ class SeatGateway:
         self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
         spaces = self.cleaner.spaces
         self.servers = (
-            Servers(ranges, transactions, spaces, self._inherit_spaces, self._renew_states)
-            if ranges.all_serve
-            else None
+            Servers(ranges, transactions, spaces, self._inherit_spaces) if ranges.all_serve else None
         )
         self._context = SessionContext(
             ranges, ticks, transactions, spaces, self.counters, Sizes(ranges, spaces), self.servers
@@ -84,8 +82,11 @@ class SeatGateway:
         """The keeper has to hear the fence's times, which may be those of a backup, or of a seat without a keeper."""
         if tick is None or tick.outcome != DONE:
             self._context.ticks.ask(NEW_TIME, partial(self._begin_time, done))
-        else:
-            self._read_states(done)
+            return
+        assert self.servers is not None
+        self.servers.log.follow_from(tick.head)
+        self._context.spaces.opened_us = tick.last_us if self._ranges.is_extra else 0
+        self._read_states(done)
 
     def _read_states(self, done: Callable[[], None]) -> None:
         others = None if self.servers is None else self.servers.others
@@ -108,11 +109,7 @@ class SeatGateway:
     def _inherit_spaces(self) -> None:
         """Clear what a fenced seat has left."""
         if self._ranges.is_lowest and self._ranges.clock.opened_us:
-            self._renew_states()
-
-    def _renew_states(self) -> None:
-        """Also once the server has copied the catalog, since no applier tells of the entries in that copy."""
-        self._read_states(lambda: None)
+            self._read_states(lambda: None)
 
     def when_open(self, done: Callable[[], None]) -> None:
         """Call ``done`` once the server, which runs, is in step with the others."""

@@ -48,6 +48,14 @@ class Holders:
             self._ranges.all_serve and bool(transaction) and steps.seat_of(transaction) != self._ranges.seat
         )
 
+    def is_far(self, transaction: bytes) -> bool:
+        """Whether it is another server's. PostgreSQL sees the waits for all others."""
+        view = self._ranges.client.range_store.view
+        return (
+            self.is_foreign(transaction)
+            and view.server_of(steps.seat_of(transaction)) != self._ranges.server_seat
+        )
+
     def state_of(self, transaction: bytes) -> int:
         """As its gateway has last answered."""
         stands = self._ranges.client.range_store.view.seat_stands(steps.seat_of(transaction))

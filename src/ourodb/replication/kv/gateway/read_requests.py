@@ -81,6 +81,7 @@ class SeatRanges:
 
     Attributes:
         all_serve: other seats may stand beside this one.
+        server_seat, is_extra: the seat of its clients' server, and whether that is another one.
         end_seat: takes the reason.
         is_draining: the seat is about to end; no client's commit begins.
         is_closed: the seat has ended; no request goes on or reports.
@@ -99,6 +100,8 @@ class SeatRanges:
         self.server = server
         self.seat = seat
         self.all_serve: bool = client.range_store.view.all_serve
+        self.server_seat: int = client.range_store.view.server_of(seat)
+        self.is_extra = self.server_seat != seat
         self.clock = clock
         self._heard: dict[int, Heard] = {}
         self.end_seat = end_seat

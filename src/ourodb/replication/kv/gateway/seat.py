@@ -8,7 +8,8 @@ A process uses only a seat that it has claimed itself, and only once: a new gate
 an earlier one has in flight. It leaves any other seat that names its node, even if it doesn't stand. So a node passes
 the seat on by taking one in its heir's name: the heir takes the next, and all others keep away unless it is down.
 
-While all nodes serve, each takes a seat of its own, and ends the seats of the nodes that are down.
+While all nodes serve, each takes a seat of its own, and ends the seats of the nodes that are down. A node without a
+server may take an *extra* seat, for a further gateway of another node's server.
 """
 
 from __future__ import annotations
@@ -44,6 +45,7 @@ class _Listener(NamedTuple):
     on_seated: Callable[[SeatGateway], None]
     on_unseated: Callable[[], None]
     defers: Callable[[], bool]
+    server: int
 
 
 class Candidate:
@@ -85,13 +87,15 @@ class Candidate:
         on_seated: Callable[[SeatGateway], None],
         on_unseated: Callable[[], None],
         defers: Callable[[], bool] = bool,
+        server: int = 0,
     ) -> None:
         """Take the seat whenever possible. ``on_unseated`` follows each ``on_seated``, once its gateway is closed.
 
         Args:
             defers: whether to leave a vacant seat to a better node for some seconds; while all serve, to take none.
+            server: stand only for one extra seat, of the server with this seat.
         """
-        self._listener = _Listener(on_seated, on_unseated, defers)
+        self._listener = _Listener(on_seated, on_unseated, defers, server)
         self._soon.arm()
 
     def resign(self, reason: str = "its server has ended") -> None:
@@ -148,6 +152,9 @@ class Candidate:
             self._vacant_ms = 0
         if self._held is not None:
             self._held.view_changed()
+        server = 0 if self._listener is None else self._listener.server
+        if server and self._metadata.view.seat_has_ended(server):
+            self._listener = None
         if self._listener is not None or seat.node == self._peers.me:
             self._soon.arm()
 
@@ -187,12 +194,16 @@ class Candidate:
         elif seat.node == me and self.heir != me and self._peers.up.get(self.heir):
             self._submit(TakeSeat(self.heir, seat.number, UNCLAIMED, self._ports.clock.wall_us()))
         elif self._listener is None or (
-            seat.node == me and self._metadata.view.all_serve and self._defers(self._listener)
+            seat.node == me
+            and self._metadata.view.all_serve
+            and (seat.server or self._defers(self._listener))
         ):
             self._submit(LeaveSeat(seat.number))
         elif seat.node == me or (self._is_vacant() and not self._defers(self._listener)):
             self._claim = self._claim or 1 + self._ports.random.below(CLAIM_MAX)
-            self._submit(TakeSeat(me, seat.number, self._claim, self._ports.clock.wall_us()))
+            self._submit(
+                TakeSeat(me, seat.number, self._claim, self._ports.clock.wall_us(), self._listener.server)
+            )
 
     def _is_vacant(self) -> bool:
         return not self._seat.node or self._is_silent(self._seat.number)
@@ -227,7 +238,10 @@ class Candidate:
 
     def _opened(self, gateway: SeatGateway) -> None:
         if gateway is self._held and self._listener is not None:
-            log.info("this node runs PostgreSQL", seat=self._number)
+            event = (
+                "this node is a gateway of PostgreSQL" if self._seat.server else "this node runs PostgreSQL"
+            )
+            log.info(event, seat=self._number)
             self.gateway = gateway
             self._listener.on_seated(gateway)
 

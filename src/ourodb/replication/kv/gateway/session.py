@@ -40,6 +40,7 @@ from ourodb.replication.kv.gateway.requests import (
     writes_of,
 )
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
+from ourodb.replication.kv.gateway.servers.servers import Servers
 from ourodb.replication.kv.gateway.spaces import state_key
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages import steps
@@ -51,7 +52,9 @@ from ourodb.replication.kv.messages.protocol import (
     COUNTING,
     GET,
     GIVE_UP,
+    HEAD_AND_ERA,
     HEAD_KEY,
+    HEARD,
     HELLO,
     LEVEL,
     LOAD,
@@ -215,7 +218,7 @@ class Session:
         )
         verb = self._verb
         self._context.counters.requests += 1
-        if verb == HELLO and self._moment == self._ranges.seat:
+        if verb == HELLO and self._moment == self._ranges.server_seat:
             self._is_greeted, self._verb = True, IDLE
             if self._context.servers is not None and self._caller is None:
                 self._caller = self._context.servers.greet(self._count, self._open_transaction)
@@ -244,6 +247,8 @@ class Session:
             self._measure(keys_of(cells_of(request, size)))
         elif verb == READ_SET:
             self._note_reads(request, size)
+        elif verb == HEARD and self._context.servers is not None:
+            self._hear(self._context.servers, keys_of(cells_of(request, size)))
         elif verb == COUNT and self._caller is not None:
             self._count_numbers(keys_of(cells_of(request, size)))
         elif ROUND <= verb <= STAND_IN and self._caller is not None and self._context.servers is not None:
@@ -297,8 +302,23 @@ class Session:
 
     # Reads
 
+    def _hear(self, servers: Servers, cells: list[bytes]) -> None:
+        if len(cells) != 1 or len(cells[0]) != HEAD_AND_ERA.size:
+            self.close()
+            return
+        head, era = HEAD_AND_ERA.unpack(cells[0])
+        self._context.ticks.hear(self._moment, era)
+        servers.log.when_followed(head, self._followed)
+
+    def _followed(self) -> None:
+        self._verb = IDLE
+        if not self._is_beginning:
+            self._ranges.client.scheduler.soon(self._go_on)
+
     def _read(self, cells: list[bytes | None]) -> None:
         self._keys = bounds_of(cells) if self._verb == SCAN else keys_of(cells)
+        if self._ranges.is_extra and self._verb == MOMENT:
+            raise Refused("only a server's first gateway gives moments")
         if self._moment == NEW or self._moment >= PROPOSED or self._lacks_moment():
             self._context.ticks.ask(0, self._ticked)
         elif self._moment > self._ranges.clock.now_us():
@@ -362,7 +382,7 @@ class Session:
 
     def _tell_bulletins(self) -> None:
         ticks = self._context.ticks
-        cells = [ticks.head.to_bytes(8, "big")]
+        cells = [HEAD_AND_ERA.pack(ticks.head, self._ranges.clock.era)]
         if self._keys:
             for at_us, bulletin in ticks.bulletins.since(
                 int.from_bytes(self._keys[0], "big"), self._ranges.seat

@@ -40,6 +40,7 @@ class Spaces:
         orphans: those that the store has as building, and whose makers have ended.
         forgotten_us: earlier moments lack their history, though the retention covers them. A replica that has fetched
             its rows since can't tell, and would miss the rows whose tombstones were purged.
+        opened_us: of an extra gateway: it doesn't know which spaces were made between an earlier moment and this one.
     """
 
     def __init__(self, on_garbage: Callable[[], None]) -> None:
@@ -49,7 +50,7 @@ class Spaces:
         """
         self.states: dict[bytes, bytes] = {}
         self.orphans: list[bytes] = []
-        self.forgotten_us = 0
+        self.forgotten_us = self.opened_us = 0
         self._on_garbage = on_garbage
         self._made_us: dict[bytes, int] = {}
         """When this seat committed its live spaces. Those of earlier seats are older than all its moments."""
@@ -69,6 +70,8 @@ class Spaces:
         if at_us < self.forgotten_us:
             text = "the snapshot is older than the history, which a full disk may cut short; run the transaction again"
             raise Refused(text, HISTORY_GONE)
+        if at_us < self.opened_us:
+            raise Refused("the snapshot is older than this connection's gateway; export a new one", ABORTED)
         if self._made_us.get(key[:SPACE_BYTES], 0) > at_us:
             text = "a table or index was created or rewritten after the snapshot was taken; run the transaction again"
             raise Refused(text, ABORTED)

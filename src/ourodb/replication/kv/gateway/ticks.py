@@ -3,7 +3,8 @@
 One tick is under way at a time, for all who have asked before it left. Its answer also confirms that no later seat has
 opened, since every range logs a seat before that. Below ``RELEASE_5`` a tick confirms only this.
 
-While all nodes serve, a tick takes its commits' bulletins to the keeper, and brings those of the other seats.
+While all nodes serve, a tick takes its commits' bulletins to the keeper, and brings those of the other servers.
+An extra gateway asks for none, since only its server's first gateway gives moments.
 """
 
 from __future__ import annotations
@@ -55,6 +56,15 @@ class Ticks:
         if bulletin:
             self._unsent.append(bulletin)
 
+    def hear(self, moment_us: int, era: int) -> None:
+        """Take over a tick of the server's first gateway, since a read needs the era of a tick as late as its moment.
+
+        Eras have no order, and must never go back. So only a later time brings an extra gateway another.
+        """
+        if self._ranges.is_extra and moment_us > self.moment_us:
+            self._ranges.clock.hear(moment_us)
+            self.moment_us, self._ranges.clock.era = moment_us, era
+
     def _begin(self) -> None:
         self._asked_ms, self._asked_wishes, self._sent = self._client.peers.now_ms(), 0, b""
         self._send()
@@ -73,12 +83,15 @@ class Ticks:
         own = self._client.range_store.replicas.get(range_.id)
         may_vouch = own is not None and own.can_give and own.remembers and own.forced == range_.forced
         term = own.term if own is not None and may_vouch else 0
-        now_us, since_us = self._ranges.clock.now_us(), self.moment_us if self._ranges.all_serve else 0
-        return Tick(now_us, self._asked_wishes, self._client.peers.me, term, since_us, self._sent)
+        since_us = self.moment_us if self._ranges.all_serve and not self._ranges.is_extra else 0
+        return Tick(
+            self._ranges.clock.now_us(), self._asked_wishes, self._client.peers.me, term, since_us, self._sent
+        )
 
     def _answered(self, answer: Answer) -> None:
         if answer.outcome == DONE:
-            self._ranges.clock.era = answer.era
+            if not self._ranges.is_extra or answer.last_us > self.moment_us:
+                self._ranges.clock.era = answer.era
             if self._ranges.all_serve:
                 self._note(answer)
         elif self._has_patience():
@@ -91,10 +104,11 @@ class Ticks:
             done(answer)
 
     def _note(self, answer: Answer) -> None:
-        assert answer.last_us >= self.moment_us, "the keeper's times rise"
+        assert answer.last_us >= self.moment_us or self._ranges.is_extra, "the keeper's times rise"
         for at_us, bulletin in answer.bulletins:
             self.bulletins.add(at_us, 0, bulletin)
-        is_new, self.head, self.moment_us = answer.head > self.head, answer.head, answer.last_us
+        is_new, self.head = answer.head > self.head, answer.head
+        self.moment_us = max(self.moment_us, answer.last_us)
         if is_new and self.on_head is not None:
             self.on_head()
 

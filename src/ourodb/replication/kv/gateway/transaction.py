@@ -176,9 +176,11 @@ class Transaction:
                 self._leaders.clock.wall_us(),
                 0,
             )
-        if self._leaders.holders.is_foreign(reply.detail):
+        holders = self._leaders.holders
+        is_foreign = holders.is_foreign(reply.detail)
+        if is_foreign and (pending.flags & protocol.NO_WAIT or holders.is_far(reply.detail)):
             self._waits_for_other_seat(pending)
-        elif not self._leaders.is_undecided(reply.detail):
+        elif not is_foreign and not self._leaders.is_undecided(reply.detail):
             return
         elif pending.flags & protocol.NO_WAIT:
             if not self._leaders.is_unlocking(reply.detail):

@@ -52,6 +52,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
         owners: the process of each open transaction whose process waits.
         far: since when each process waits for another server.
         rounds: the object of each process's unfinished round, if that may give it back.
+        server: in the report of an extra seat, the seat of its processes.
     """
 
     number: int = 0
@@ -59,6 +60,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     owners: dict[bytes, int] = {}
     far: dict[int, int] = {}
     rounds: dict[int, bytes] = {}
+    server: int = 0
 
 
 class Posting(msgspec.Struct, array_like=True):

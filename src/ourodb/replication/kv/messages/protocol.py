@@ -28,7 +28,7 @@ ANSWER: Final = struct.Struct(">IIBxHQ")
 # Verbs
 
 HELLO: Final = 1
-"""The first request; ``moment`` is the seat's number. The gateway of another seat closes the connection.
+"""The first request; ``moment`` is the number of the server's seat. A gateway of another server closes the connection.
 With ``NO_WAIT`` it has no answer. ``count`` is the client's process, which may have several connections.
 """
 MOMENT: Final = 2
@@ -36,7 +36,8 @@ MOMENT: Final = 2
 moment, and the time from which a proposal needs no change.
 
 While all nodes serve, the cell (u64) is the last moment of the client's cache, and a time as ``moment`` asks for any
-moment from then on. The answer has the catalog's head (u64), and then the time (u64) and bytes of each bulletin.
+moment from then on. The answer has a cell with the catalog's head and the era (u64 each), and then the time (u64) and
+bytes of each bulletin.
 """
 GET: Final = 3
 """Cells: keys. Answers with the moment, and the value of each key or null; with ``MORE``, only of the first ones."""
@@ -71,32 +72,36 @@ READ_SET: Final = 11
 """Cells: the first key and the end of ascending spans, which the transaction has read as of ``moment``. Its commit gets
 ``UNSERIALIZABLE`` if another has changed one of their keys since, or is about to. It has no answer.
 """
-COUNT: Final = 12
+HEARD: Final = 12
+"""While all nodes serve: the server's last ``moment``, and a cell with its head and that moment's era (u64 each). The
+next request waits until the gateway knows the spaces of the entries up to that head. It has no answer.
+"""
+COUNT: Final = 13
 """Cells: the key of a sequence, and a ``COUNTING``. Answers with a ``COUNTED``. This and the following verbs exist only
 while all nodes serve.
 """
-ROUND: Final = 13
+ROUND: Final = 14
 """Cells: the list of all locks that the client is to hold on every server, of which it holds the first ``count``. A
 list is the number (u32) of first locks that stay from the last one, and then the others. Answers once all servers
 agree, and have adopted the entry ``moment``. Only stand-ins read a lock, but its first ``TAG_BYTES`` name its object.
 The next request cancels this one, as it does the following ones.
 """
-ADOPT: Final = 14
+ADOPT: Final = 15
 """The applier has adopted the entry ``moment``. Answers with the time of the next one that isn't this server's own, and
 with its number (u64) and its pieces.
 """
-WATCH: Final = 15
+WATCH: Final = 16
 """The launcher has started ``count`` stand-ins. Cells: a ``WAIT`` for each long wait on its server, and for each
 process that blocks it. Answers with a higher count as ``moment``, with cells that name waits to end as deadlocked, or
 with ``MORE`` if the server may take logins and the request lacks ``IS_OPEN``.
 """
-NOTIFY: Final = 16
+NOTIFY: Final = 17
 """Cells: notifications of a commit, for the other servers; with ``MORE`` others follow. The first request comes before
 the commit, has no cells, and alone gets an answer. After an abort the last has none either.
 """
-LISTEN: Final = 17
+LISTEN: Final = 18
 """Answers with another server's next notifications; or without cells once some may have been lost."""
-STAND_IN: Final = 18
+STAND_IN: Final = 19
 """A stand-in has carried out the wish ``moment``, or none yet; a cell says why it has failed. It gets an answer for
 each new wish: its number, a cell (u32) with its origin's process if that is on this server, and a list as of
 ``ROUND``. After ``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last lock.
@@ -179,6 +184,7 @@ ENTRIES: Final = OWN_SPACE[:-1] + b"\x04"
 
 # Cells of many servers
 
+HEAD_AND_ERA: Final = struct.Struct(">QQ")
 TAG_BYTES: Final = 16
 WAIT: Final = struct.Struct(f">IIQ{TAG_BYTES}s")
 """The waiting process, one that blocks it, since when, and the object."""

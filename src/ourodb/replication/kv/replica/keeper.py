@@ -123,7 +123,7 @@ class Keeper:
         if tick.wishes & NEW_ERA:
             self._era = self._new_era()
         if tick.bulletin and not refusal:
-            self._bulletins.add(at_us, seat, tick.bulletin)
+            self._bulletins.add(at_us, self._store.view.server_of(seat), tick.bulletin)
         answer = Answer(DONE, last_us=at_us, reason=refusal, era=self._era, head=self._head)
         if tick.since_us:
             answer.bulletins = self._bulletins.since(tick.since_us, seat)

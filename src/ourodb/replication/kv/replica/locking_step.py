@@ -215,7 +215,9 @@ class LockingStep:
             dense = dense_records(self._store, self._stored_keys(positions))
             if dense:
                 return dense
-        count = min(1 + at * limits.OPEN_PIECE_BYTES_MAX // (self._record_bytes + 1), limits.MULTI_GET_KEYS_MAX)
+        count = min(
+            1 + at * limits.OPEN_PIECE_BYTES_MAX // (self._record_bytes + 1), limits.MULTI_GET_KEYS_MAX
+        )
         return self._store.get_all(DATA, self._stored_keys(positions[at : at + count]), limits.ANY_BYTES)
 
     def _lock_for_writes(self) -> bool:

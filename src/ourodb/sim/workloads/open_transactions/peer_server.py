@@ -77,9 +77,10 @@ class PeerServer:
         last = self.applied_us.to_bytes(8, "big")
         answer: Answer = yield connection.ask(protocol.MOMENT, [last], moment=least_us)
         if answer.status == protocol.OK:
-            head, *cells = answer.cells
-            self.head = max(self.head, number_in(head))
-            self.log.heads.append((answer.moment, number_in(head)))
+            first, *cells = answer.cells
+            head, _ = protocol.HEAD_AND_ERA.unpack(first or b"")
+            self.head = max(self.head, head)
+            self.log.heads.append((answer.moment, head))
             for at_us, bulletin in zip(cells[::2], cells[1::2], strict=True):
                 if self._cache.parts_max and self._chance.one_in(10):
                     yield self._world.sleep(self._chance.below(10) / 1000)

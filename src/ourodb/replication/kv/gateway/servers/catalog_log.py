@@ -1,8 +1,8 @@
 """The catalog's log, as one gateway writes, reads and trims it.
 
 A commit of DDL holds the lock of the *head*, and adds the next entry. The gateway writes that entry's piece 0: its
-seat, the count of the further pieces, and the states that the commit gives to spaces. Only the servers read the pieces
-after it.
+server's seat, the count of the further pieces, its own seat, and the states that the commit gives to spaces. Each
+gateway *follows* these states. Only the servers read the pieces after it.
 """
 
 from __future__ import annotations
@@ -62,9 +62,13 @@ class CatalogLog:
         self._spaces = spaces
         self._on_adopted = on_adopted
         self._call: Call | None = None
-        self._wanted = self._noted = 0
-        """The next entry that may be another's, and the last whose states the gateway has."""
-        self._is_reading = self._is_ticking = False
+        self._wanted = 0
+        """The next entry that may be another server's."""
+        self._followed = -1
+        """The last whose states the gateway has, once it follows."""
+        self._behind: list[tuple[int, Callable[[], None]]] = []
+        """What waits until it has those of an entry."""
+        self._is_reading = self._is_following = self._is_ticking = False
         self._trimming = Alarm(ranges.client.scheduler, 1000 * limits.CATALOG_ENTRY_SECONDS, self._trim)
 
     def begin_entry(
@@ -73,13 +77,61 @@ class CatalogLog:
         """Add piece 0 to the writes of a commit, which begin with the head."""
         prefix = entry_prefix(int.from_bytes(values[0] or b"", "big"))
         at = bisect_left(keys, prefix)
-        seat, count = self._ranges.seat * self.is_serving, bisect_left(keys, end_of(prefix), at) - at
-        cells: list[bytes | None] = [seat.to_bytes(8, "big"), count.to_bytes(4, "big")]
+        server = self._ranges.server_seat if self.is_serving or self._ranges.is_extra else 0
+        count = bisect_left(keys, end_of(prefix), at) - at
+        cells: list[bytes | None] = [server.to_bytes(8, "big"), count.to_bytes(4, "big"), self._own_seat()]
         for space, state in states.items():
             if state != ABANDONED:
                 cells += [space, state]
         keys.insert(at, prefix + bytes(4))
         values.insert(at, encode_cells(cells))
+
+    def _own_seat(self) -> bytes:
+        return self._ranges.seat.to_bytes(8, "big")
+
+    def follow_from(self, head: int) -> None:
+        """Note the states of the entries after this one. The gateway is about to read all earlier states."""
+        self._followed = head
+        self._follow()
+        if self._ranges.is_extra:
+            self._keep_up()
+
+    def _keep_up(self) -> None:
+        """An extra gateway has no applier that ticks, and must follow each entry before that is deleted."""
+        if not self._ranges.is_closed:
+            self.learn_of(self._ticks.head + 1)
+            self._ranges.client.scheduler.after(1000 * limits.CATALOG_ENTRY_SECONDS // 4, self._keep_up)
+
+    def when_followed(self, head: int, then: Callable[[], None]) -> None:
+        if head <= self._followed:
+            then()
+        else:
+            self._behind.append((head, then))
+            self.learn_of(head)
+
+    def _follow(self) -> None:
+        if not self._is_following and 0 <= self._followed < self._ticks.head:
+            self._is_following, key = True, entry_prefix(self._followed + 1) + bytes(4)
+            read_stored(self._ranges, key, key + b"\0", self._have_states)
+
+    def _have_states(self, pieces: list[Stored]) -> None:
+        if not pieces:
+            self._ranges.end_seat(MISSING)
+            return
+        _, _, seat, *states = decode_cells(pieces[0].value)
+        for space, state in zip(states[::2], states[1::2], strict=True):
+            if seat != self._own_seat() and space is not None:
+                self._spaces.note(space, state, pieces[0].at_us)
+        self._is_following = False
+        self._followed += 1
+        self._follow()
+        self._read()
+        self._go_on()
+
+    def _go_on(self) -> None:
+        behind, self._behind = self._behind, []
+        for head, then in behind:
+            self.when_followed(head, then)
 
     def adopt(self, call: Call) -> None:
         """Carry out ``protocol.ADOPT``."""
@@ -89,7 +141,7 @@ class CatalogLog:
         self._read()
 
     def learn_of(self, head: int) -> None:
-        """Another seat waits until this one has an entry."""
+        """Another seat or a backend waits until this one has an entry."""
         if head > self._ticks.head and not self._is_ticking:
             self._is_ticking = True
             self._ticks.ask(0, self._ticked)
@@ -97,13 +149,14 @@ class CatalogLog:
     def _ticked(self, answer: object) -> None:
         self._is_ticking = False
         self._on_adopted()
+        self._go_on()
 
     def head_changed(self) -> None:
         self._trimming.arm()
-        self._read()
+        self._follow()
 
     def _read(self) -> None:
-        if self._call is not None and not self._is_reading and self._wanted <= self._ticks.head:
+        if self._call is not None and not self._is_reading and self._wanted <= self._followed:
             self._is_reading, prefix = True, entry_prefix(self._wanted)
             read_stored(self._ranges, prefix, end_of(prefix), partial(self._have_entry, self._wanted))
 
@@ -112,14 +165,10 @@ class CatalogLog:
         if not _is_whole(pieces):
             self._ranges.end_seat(MISSING)
             return
-        seat, _, *states = decode_cells(pieces[0].value)
-        if number == self._wanted and int.from_bytes(seat or b"", "big") == self._ranges.seat:
+        if number == self._wanted and decode_cells(pieces[0].value)[0] == self._own_seat():
             self._wanted += 1
         elif number == self._wanted and self._call is not None:
-            for space, state in zip(states[::2], states[1::2], strict=True):
-                if number > self._noted and space is not None:
-                    self._spaces.note(space, state, pieces[0].at_us)
-            call, self._call, self._noted = self._call, None, number
+            call, self._call = self._call, None
             call.tell(
                 OK, pieces[0].at_us, [number.to_bytes(8, "big"), *[each.value for each in pieces[1:]]], 0
             )

@@ -41,7 +41,8 @@ def arcs_of(reports: dict[int, Report]) -> list[Arc]:
             blocker = edge.blocker
             if isinstance(blocker, bytes):
                 owner = steps.seat_of(blocker)
-                blocker = owner, reports.get(owner, Report()).owners.get(blocker, 0)
+                of_owner = reports.get(owner, Report())
+                blocker = of_owner.server or owner, of_owner.owners.get(blocker, 0)
             is_soft = edge.tag == reports.get(blocker[0], Report()).rounds.get(blocker[1])
             if blocker[1] and blocker != edge.waiter:
                 arcs.append(Arc(edge.waiter, blocker, edge.since_us, seat, is_soft))
@@ -117,14 +118,18 @@ class Deadlocks:
             self._others.changed()
 
     def _circles(self, reports: dict[int, Report]) -> Iterator[tuple[tuple[Arc, ...], Callable[[], None]]]:
-        seat, arcs = self._ranges.seat, arcs_of(reports)
+        seat, arcs = self._ranges.server_seat, arcs_of(reports)
         for origin in self._rounds.origins.values():
             own = seat, origin.held.process
             if origin.tag and (
                 circle := circle_through(own, (a for a in arcs if a.is_soft or a.blocker != own))
             ):
                 yield circle, partial(self._rounds.give_back, origin)
-        order = {(at, process): since for at, each in reports.items() for process, since in each.far.items()}
+        order = {
+            (each.server or at, process): since
+            for at, each in reports.items()
+            for process, since in each.far.items()
+        }
         for process, since_us in self.report.far.items():
             own = seat, process
             earlier = (
@@ -153,13 +158,17 @@ class Deadlocks:
             return Report()
         edges = [edge for edge in edges if edge.since_us <= before_us]
         waiting = {*far, *(edge.waiter[1] for edge in edges if edge.waiter[0] == seat)}
+        # An extra gateway doesn't hear of its backends' other waits.
+        is_extra = self._ranges.is_extra
         owners = {
             transaction.id: caller.process
             for caller in self._callers.values()
-            if caller.process in waiting and (transaction := caller.transaction()) and transaction.id
+            if (is_extra or caller.process in waiting)
+            and (transaction := caller.transaction())
+            and transaction.id
         }
         self._number += 1
-        return Report(self._number, edges, owners, far, rounds)
+        return Report(self._number, edges, owners, far, rounds, self._ranges.server_seat * is_extra)
 
     def _table_waits(self, far: dict[int, int]) -> Iterator[Edge]:
         seat, origins = self._ranges.seat, self._stand_ins.origins()
@@ -175,12 +184,12 @@ class Deadlocks:
             )
 
     def _row_waits(self, far: dict[int, int]) -> Iterator[Edge]:
-        seat = self._ranges.seat
+        seat, view = self._ranges.server_seat, self._ranges.client.range_store.view
         for caller in self._callers.values():
             transaction = caller.transaction()
             pending = None if transaction is None else transaction.pending
             if transaction is not None and pending is not None and pending.holder:
-                if steps.seat_of(pending.holder) != seat:
+                if view.server_of(steps.seat_of(pending.holder)) != seat:
                     far[caller.process], self._failures[caller.process] = (
                         pending.since_us,
                         transaction.end_deadlock,

@@ -60,13 +60,7 @@ class Servers:
         transactions: Transactions,
         spaces: Spaces,
         on_fenced: Callable[[], None],
-        on_started: Callable[[], None],
     ) -> None:
-        """
-        Args:
-            on_started: called when the applier first names its entry.
-        """
-        self._on_started = on_started
         self.is_open = False
         self.on_open: Callable[[], None] | None = None
         self._ranges = ranges
@@ -108,8 +102,6 @@ class Servers:
             self._rounds.begin(caller, call)
             self._deadlocks.alarm.arm()
         elif call.verb == ADOPT:
-            if self.log.adopted < 0:
-                self._on_started()
             self.log.adopt(call)
         elif call.verb == NOTIFY:
             if self._ranges.is_draining and call.flags & MORE and not call.cells:

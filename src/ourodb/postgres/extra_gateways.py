@@ -1,0 +1,159 @@
+"""Lets all processes of a machine be gateways of its PostgreSQL server, while all nodes serve.
+
+One gateway's loop feeds only a few cores of backends. So the server's node *invites* the other members of its machine
+that run no PostgreSQL. Each takes an extra seat, and listens in the server's folder. The invitation is repeated with
+each beat, and also says whether the server drains.
+
+The end of any of these seats ends the server. So a node that stops first asks for a restart in order.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+from typing import Final, NamedTuple
+
+import structlog
+
+from ourodb import __version__
+from ourodb.backup.calls import Calls
+from ourodb.base import limits
+from ourodb.base.ports import NodeId
+from ourodb.node.member import Member
+from ourodb.postgres.account import Account
+from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
+from ourodb.postgres.heirs import HAND_OVER, is_leaving
+from ourodb.postgres.run_folder import RunFolder
+from ourodb.postgres.status import candidates
+from ourodb.replication.kv.gateway.gateway import SeatGateway
+
+log = structlog.get_logger()
+
+INVITE: Final = "postgres_invite"
+"""The call that takes an ``Invitation``, and returns whether the node drains and has no commit in flight."""
+
+
+class Invitation(NamedTuple):
+    """A node of another version ignores it, since its gateway may speak another protocol."""
+
+    seat: int
+    folder: str
+    version: str
+    is_draining: bool
+
+
+class Extras:
+    """The extra gateways of one server, as its node sees them.
+
+    Attributes:
+        folder: the server's, once it has its socket.
+    """
+
+    def __init__(self, node: Member, calls: Calls, seat: int) -> None:
+        self.folder = ""
+        self._node = node
+        self._calls = calls
+        self._seat = seat
+        self._is_drained: dict[NodeId, bool] = {}
+
+    @property
+    def may_commit(self) -> bool:
+        seats = self._node.view.seats.values()
+        return any(seat.server == self._seat and not self._is_drained.get(seat.node) for seat in seats)
+
+    def tell(self, *, is_draining: bool) -> None:
+        node, members = self._node, self._node.view.members
+        if not self.folder or not node.view.all_serve or node.peers.me not in members:
+            return
+        host = members[node.peers.me].host
+        near = [id for id, member in members.items() if member.host == host and id != node.peers.me]
+        with_server = {one.id for one in candidates(node)} if near else set()
+        invitation = Invitation(self._seat, self.folder, __version__, is_draining)
+        for id in near:
+            if id not in with_server and node.peers.up.get(id):
+                self._calls.ask(id, INVITE, invitation, bool, partial(self._answered, id))
+                node.ports.arm()
+
+    def _answered(self, id: NodeId, is_drained: object) -> None:
+        self._is_drained[id] = is_drained is True
+
+
+class ExtraGateway:
+    """The part of a node without PostgreSQL. It does nothing until it is invited.
+
+    Attributes:
+        socket: of its gateway, while it has a seat.
+    """
+
+    def __init__(self, node: Member, calls: Calls, passes: LoopPasses) -> None:
+        self._node = node
+        self._calls = calls
+        self._passes = passes
+        self._server = 0
+        """The seat that it stands for, or has last stood for."""
+        self.socket: GatewaySocket | None = None
+        self._listening: asyncio.Task[None] | None = None
+        self._unseated = asyncio.Event()
+        self._is_retired = False
+        calls.serve(INVITE, Invitation, self._on_invitation)
+
+    def _on_invitation(self, invitation: Invitation) -> bool:
+        node, gateway = self._node, self._node.seat.gateway
+        if invitation.seat == self._server and gateway is not None:
+            gateway.set_draining(invitation.is_draining)
+            return invitation.is_draining and not gateway.has_commits
+        is_new = invitation.seat > self._server and invitation.seat in node.view.seats
+        is_willing = not (self._is_retired or invitation.is_draining or is_leaving(node, node.peers.me))
+        if is_new and is_willing and invitation.version == __version__:
+            self._stand(invitation.seat, RunFolder(Path(invitation.folder)))
+        return invitation.is_draining
+
+    def _stand(self, server: int, folder: RunFolder) -> None:
+        self._server = server
+        try:
+            is_ours, first = folder.extra_sockets.lstat().st_uid == os.geteuid(), folder.socket.lstat()
+        except OSError:
+            # Members in containers of one machine share no files.
+            return
+        if is_ours:
+            seated = partial(self._on_seated, folder, Account("", first.st_uid, first.st_gid))
+            self._node.seat.stand(seated, self._on_unseated, server=server)
+
+    def _on_seated(self, folder: RunFolder, account: Account, gateway: SeatGateway) -> None:
+        self._unseated.clear()
+        self.socket = GatewaySocket(gateway, account, self._passes)
+        self._listening = asyncio.create_task(self._listen(self.socket, folder))
+
+    async def _listen(self, socket: GatewaySocket, folder: RunFolder) -> None:
+        try:
+            await socket.listen(folder.extra_sockets / str(socket.gateway.seat))
+        except OSError as error:
+            log.warning("PostgreSQL's backends can't reach this node's gateway", reason=str(error))
+        if socket is not self.socket:
+            socket.close()
+
+    def _on_unseated(self) -> None:
+        socket, self.socket = self.socket, None
+        if socket is not None:
+            socket.close()
+        self._unseated.set()
+
+    def retire(self) -> None:
+        """Take no further seat, and have the present one's server restart."""
+        self._is_retired = True
+        server = self._node.view.seats.get(self._server)
+        if server is not None and self.socket is not None:
+            self._calls.ask(server.node, HAND_OVER, server.node, tuple[int, int], lambda outcome: None)
+        elif self._server:
+            self._node.seat.withdraw()
+        self._passes.arm()
+
+    async def stop(self) -> None:
+        self.retire()
+        if self.socket is not None:
+            with suppress(TimeoutError):
+                patience_s = limits.POSTGRES_DRAIN_SECONDS + limits.POSTGRES_SHUTDOWN_SECONDS
+                await asyncio.wait_for(self._unseated.wait(), patience_s)

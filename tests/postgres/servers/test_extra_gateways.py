@@ -1,0 +1,132 @@
+"""Servers with a gateway in a second process. If this fails, it matters to a client which gateway its backend has."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+from itertools import count
+from typing import Any, NamedTuple
+
+import psycopg2
+import pytest
+from tests.postgres.servers.sessions import begun, ended, extra_connections, ring_with_extra_gateways, waiting
+from tests.postgres.tables.sessions import outcome, run
+
+from ourodb.testing.process import until
+
+pytestmark = pytest.mark.slow
+
+EXTRA = 3
+
+
+class Sessions(NamedTuple):
+    """Two on the first server, by their gateways, and one on the third."""
+
+    first: Any
+    extra: Any
+    far: Any
+
+
+@pytest.fixture(scope="module")
+def ring(postgres_programs):
+    with ring_with_extra_gateways() as ring:
+        yield ring
+
+
+@pytest.fixture
+def on(ring, connect):
+    with ring.postgres_database() as url:
+        name = url.partition("?")[0].rpartition("/")[2]
+        far = connect(ring.postgres_url(name, node=2))
+        run(far, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0), (3, 0)")
+        until(lambda: extra_connections(ring, EXTRA) == 0)
+        by_gateway = {}
+        while len(by_gateway) < 2:
+            before, session = extra_connections(ring, EXTRA), connect(ring.postgres_url(name, node=0))
+            run(session, "SELECT * FROM t WHERE id = 1 FOR UPDATE")
+            by_gateway[extra_connections(ring, EXTRA) - before] = session
+        yield Sessions(by_gateway[0], by_gateway[1], far)
+
+
+def test_each_gateway_reads_the_others_commits_at_once(on):
+    for n in range(1, 31):
+        run(on[n % 3], f"UPDATE t SET n = n + 1 WHERE id = 1; INSERT INTO t VALUES ({n + 3}, 0)")
+        assert [run(each, "SELECT sum(n), count(*) FROM t") for each in on] == [[(n, n + 3)]] * 3
+
+
+def test_a_commit_through_an_extra_gateway_fills_its_servers_cache(on):
+    run(on.first, "SELECT * FROM t")
+    run(on.extra, "UPDATE t SET n = 7 WHERE id = 2")
+    plan = str(run(on.first, "EXPLAIN (ANALYZE, FORMAT JSON) SELECT * FROM t"))
+    assert "'Cache Hits': 3" in plan, plan
+
+
+def test_ddl_and_loads_go_through_any_gateway(on):
+    for n, session in enumerate(on):
+        run(
+            session,
+            f"CREATE TABLE u{n} AS SELECT i FROM generate_series(1, 50000) i; ALTER TABLE u{n} ADD UNIQUE (i)",
+        )
+        assert [run(each, f"SELECT count(*) FROM u{n} WHERE i > 49990") for each in on] == [[(10,)]] * 3
+        assert [outcome(each, f"INSERT INTO u{n} VALUES (5)") for each in on] == ["23505"] * 3
+
+
+@pytest.mark.parametrize(("reader", "maker"), [("extra", "first"), ("first", "extra"), ("extra", "far")])
+def test_an_old_snapshot_never_finds_a_rewritten_table_empty(on, reader, maker):
+    reader, maker = getattr(on, reader), getattr(on, maker)
+    run(maker, "CREATE TABLE other (id int)")
+    run(reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT * FROM other")
+    run(maker, "ALTER TABLE t ALTER n TYPE bigint")
+    assert outcome(reader, "SELECT count(*) FROM t") == "40001"
+    run(reader, "ROLLBACK")
+
+
+def test_postgresql_sees_a_wait_between_two_of_its_gateways(on):
+    run(on.extra, "BEGIN; UPDATE t SET n = 1 WHERE id = 1")
+    assert outcome(on.first, "SELECT * FROM t WHERE id = 1 FOR UPDATE NOWAIT") == "55P03"
+    waiter = waiting(on.first, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n")
+    blockers = f"SELECT pg_blocking_pids({on.first.get_backend_pid()})"
+    until(lambda: run(on.extra, blockers) == [([on.extra.get_backend_pid()],)])
+    run(on.extra, "COMMIT")
+    assert ended(waiter) == [[(2,)]]
+
+
+@pytest.mark.parametrize("other", ["first", "far"])
+@pytest.mark.parametrize(
+    "awaited", ["SELECT id FROM t WHERE id = 2 FOR UPDATE", "SELECT pg_advisory_xact_lock(5)"]
+)
+def test_a_deadlock_through_an_extra_gateway_has_one_victim(on, other, awaited):
+    other, own = getattr(on, other), "SELECT id FROM t WHERE id = 1 FOR UPDATE"
+    run(on.extra, f"BEGIN; {own}")
+    run(other, f"BEGIN; {awaited}")
+    outcomes = ended(waiting(on.extra, awaited), begun(other, own))
+    assert outcomes.count("40P01") == 1, outcomes
+    for session in on:
+        run(session, "ROLLBACK")
+
+
+def insert_until_lost(session) -> tuple[list[int], str | None]:
+    acknowledged = []
+    for id in count(100):
+        try:
+            session.cursor().execute(f"INSERT INTO t VALUES ({id}, 0)")
+        except psycopg2.Error as error:
+            return acknowledged, error.pgcode
+        acknowledged.append(id)
+    raise AssertionError
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause", "stop"])
+def test_the_end_of_an_extra_gateway_restarts_only_its_server(ring, on, fault):
+    node, pid = ring.nodes[EXTRA], ring.nodes[0].postgres_pid
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(insert_until_lost, on.extra)
+        until(lambda: run(on.far, "SELECT 1 FROM t WHERE id = 120"))
+        getattr(node, fault)()
+        acknowledged, code = ended(writer)[0]
+    until(lambda: ring.nodes[0].postgres_pid not in (None, pid))
+    stored = [id for (id,) in run(on.far, "SELECT id FROM t WHERE id >= 100 ORDER BY id")]
+    assert acknowledged in (stored, stored[:-1])
+    if fault == "stop":
+        assert acknowledged == stored, code
+    ring.make_whole()
+    until(lambda: extra_connections(ring, EXTRA) == 0)
