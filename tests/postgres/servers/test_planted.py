@@ -7,7 +7,10 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from concurrent.futures import wait
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
 from tests.postgres.differential.mistakes import OF_SERVERS, SETTING, plant
@@ -18,7 +21,7 @@ from tests.postgres.tiny import tiny_cluster
 
 from ourodb.testing.process import until
 
-APPLIER = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'OuroDB applier'"
+CONNECTED = "SELECT FROM pg_stat_activity WHERE backend_type = 'OuroDB applier' AND datid IS NOT NULL"
 SCHEDULES = {
     "moment_precedes_entry": ("INSERT INTO t VALUES (1)", "", "SELECT n FROM t"),
     "round_takes_no_moment": ("SELECT FROM t", "BEGIN; LOCK t", ""),
@@ -28,14 +31,29 @@ SCHEDULES = {
 """What the first server does beside its DDL. What the second waits in before that commits, or else asks afterwards."""
 
 
+def idle_applier(session) -> int | None:
+    """One that has a database ends soon, and its successor shows only in the list of processes."""
+    if not run(session, CONNECTED):
+        postmaster = Path(f"/proc/{session.get_backend_pid()}/stat").read_text().split()[3]
+        for pid in Path(f"/proc/{postmaster}/task/{postmaster}/children").read_text().split():
+            with suppress(OSError):
+                if b"OuroDB applier" in Path(f"/proc/{pid}/cmdline").read_bytes():
+                    return int(pid)
+    return None
+
+
 def passes_the_entry(servers: Servers, name: str, patience_s: float) -> bool:
     beside, early, late = SCHEDULES[name]
     run(servers.a, "CREATE TABLE t (n int)")
     if late == "COMMIT":
         run(servers.b, "BEGIN; CREATE TABLE other ()")
     run(servers.a, f"BEGIN; CREATE TABLE entry (); {beside}")
-    [(applier,)] = run(servers.on(1), APPLIER)
     statement = waiting(servers.b, early) if early else None
+    searcher = servers.on(1)
+    until(lambda: idle_applier(searcher))
+    # The first may have been about to exit.
+    time.sleep(0.1)
+    applier = until(lambda: idle_applier(searcher))
     os.kill(applier, signal.SIGSTOP)
     try:
         commit, observer = begun(servers.a, "COMMIT"), servers.on(0)
