@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from itertools import count
+from statistics import mean
 
 import pytest
 
@@ -44,7 +45,8 @@ class Cluster:
     """Each node has replicas of three ranges, and one client. No cache spares a read.
 
     Attributes:
-        messages, transactions: all that the nodes have got from each other, by verb, and all that have succeeded.
+        messages: those between nodes, by verb, but for gossip, pings and the metadata log; ``test_scale`` has gossip.
+        transactions: how many have succeeded.
     """
 
     def __init__(self, world: World, size: int) -> None:
@@ -68,7 +70,8 @@ class Cluster:
         self._until(lambda: all(server.is_open for server in self._peer_servers.values()))
 
     def _receive(self, receive: Callable[[Link, bytes], None], link: Link, message: bytes) -> None:
-        self.messages[Verb(message[0]).name] += 1
+        if not Verb.GOSSIP <= message[0] <= Verb.PING:
+            self.messages[Verb(message[0]).name] += 1
         receive(link, message)
 
     def _until(self, condition: Callable[[], bool]) -> None:
@@ -145,8 +148,8 @@ class Cluster:
         return {verb: number / self.transactions for verb, number in self.messages.items()}
 
 
-def messages_of(size: int, writes_one_in: int) -> dict[str, float]:
-    world = World(1)
+def messages_of(size: int, writes_one_in: int = 4, seed: int = 1) -> dict[str, float]:
+    world = World(seed)
     with captured(world) as bugs:
         found = Cluster(world, size).measure(writes_one_in)
     assert not bugs
@@ -154,5 +157,6 @@ def messages_of(size: int, writes_one_in: int) -> dict[str, float]:
 
 
 def test_from_6_to_48_nodes_a_transactions_messages_grow_by_at_most_a_fifth() -> None:
-    few, many = (messages_of(size, writes_one_in=4) for size in (6, 48))
-    assert sum(many.values()) <= 1.2 * sum(few.values()), (few, many)
+    """The small cluster has few transactions, so it takes several seeds."""
+    few, many = [messages_of(6, seed=seed) for seed in range(4)], messages_of(48)
+    assert sum(many.values()) <= 1.2 * mean(sum(each.values()) for each in few), (few, many)
