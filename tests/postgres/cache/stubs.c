@@ -89,6 +89,7 @@ void ProcessInterrupts(void) {}
 bool PostmasterIsAliveInternal(void) { return true; }
 void activity_wait(Wait wait) {}
 void activity_end_wait(void) {}
+uint32 activity_wait_event(void) { return 0; }
 bool termination_is_due(void) { return false; }
 void termination_tell_client(bool is_main) {}
 void servers_note_head(uint64 entry) {}

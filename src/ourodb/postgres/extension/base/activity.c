@@ -26,10 +26,12 @@
 #include "miscadmin.h"
 #include "port/atomics.h"
 #include "storage/ipc.h"
+#include "storage/lock.h"
 #include "tcop/tcopprot.h"
 #include "utils/guc.h"
 #include "utils/rel.h"
 #include "utils/timestamp.h"
+#include "utils/wait_event.h"
 
 /* The starts of command tags and of SQLSTATEs, as in activity_file.py. The first that fits counts. */
 static const char *const COMMANDS[] = {"SELECT", "INSERT", "UPDATE", "DELETE", ""};
@@ -110,6 +112,10 @@ void activity_wait(Wait cause) {
     if (wait_cause == WAIT_NONE) wait_since = GetCurrentTimestamp();
     if (cause == WAIT_TRANSACTION) add(&shared->blocked, 1);
     wait_cause = cause;
+}
+
+uint32 activity_wait_event(void) {
+    return wait_cause == WAIT_TRANSACTION ? PG_WAIT_LOCK | LOCKTAG_TRANSACTION : PG_WAIT_EXTENSION;
 }
 
 void activity_end_wait(void) {

@@ -15,6 +15,9 @@ void activity_init(void);
 /* Begins a wait, or gives the present one another cause. */
 void activity_wait(Wait cause);
 
+/* For pg_stat_activity. The wait for a row's holder is one for a lock, also if the holder is on another server. */
+uint32 activity_wait_event(void);
+
 /* An abort ends a wait, too. */
 void activity_end_wait(void);
 

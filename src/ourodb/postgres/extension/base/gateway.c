@@ -205,7 +205,7 @@ static void give_up_commit(Line *line) {
  */
 static int read_some(Line *line, char *into, int room, int patience_ms) {
     if (line->is_broken) report_loss(line);
-    pgstat_report_wait_start(PG_WAIT_EXTENSION);
+    pgstat_report_wait_start(activity_wait_event());
     poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, patience_ms);
     pgstat_report_wait_end();
     ssize_t count = recv(line->socket, into, room, MSG_DONTWAIT);

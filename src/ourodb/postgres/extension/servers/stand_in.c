@@ -21,6 +21,7 @@
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "tcop/tcopprot.h"
+#include "utils/backend_status.h"
 #include "utils/memutils.h"
 #include "utils/resowner.h"
 
@@ -209,8 +210,10 @@ void ourodb_stand_in(Datum argument) {
     gateway_call(VERB_STAND_IN, 0, 0, 0, NULL, 0);
     Reply reply = await_wish();
     if (reply.status == ANSWER_BUSY) return;
-    join_origin(number_in(reply.cells[0]));
+    Bytes name = bytes_from(reply.cells[0], sizeof(uint32));
+    join_origin(number_in((Bytes){reply.cells[0].data, sizeof(uint32)}));
     worker_connect(InvalidOid);
+    pgstat_report_appname(pnstrdup(name.data, name.length));
     before_shmem_exit(on_end, 0);
     for (MemoryContextSwitchTo(memory);; reply = await_wish()) {
         serve(reply);

@@ -18,6 +18,7 @@ from ourodb.replication.kv.messages.letters import Process, Result, Wish
 from ourodb.replication.kv.messages.protocol import BUSY, NO_WAIT, OK
 
 TOO_MANY: Final = b"53400too many sessions hold strong locks; OuroDB allows %d in the cluster"
+NAME: Final = b"for process %d of node %d"
 LOST: Final = "a process that held another session's table locks has ended"
 _WITHDRAWN: Final = 1 << 62
 """The number of the wish for no lock, once the origin's seat names none."""
@@ -102,8 +103,10 @@ class StandIns:
         if each.call is not None and each.told != wish.number:
             each.told = wish.number
             leader = wish.process if each.seat == self._ranges.seat else 0
+            seat = self._ranges.client.range_store.view.seats.get(each.seat)
+            origin = leader.to_bytes(4, "big") + NAME % (wish.process, seat.node if seat else 0)
             wish = each.abridger.abridge(wish, each.result.number)
-            cells = [leader.to_bytes(4, "big"), wish.kept.to_bytes(4, "big"), *wish.locks]
+            cells = [origin, wish.kept.to_bytes(4, "big"), *wish.locks]
             each.call.tell(OK, wish.number, cells, NO_WAIT * wish.is_hasty)
 
     def _dismiss(self, key: tuple[int, int]) -> None:
