@@ -122,6 +122,18 @@ def test_more_stand_ins_than_postgresql_has_workers_leave_room_for_an_applier(se
     assert servers.everywhere("SELECT n FROM u") == [(0,)]
 
 
+def test_each_server_shows_who_waits_for_a_lock(servers):
+    run(servers.a, TABLES)
+    run(servers.a, "BEGIN; UPDATE u SET n = 1; SELECT FROM t")
+    waits = waiting(servers.b, "UPDATE u SET n = 2"), waiting(servers.c, "TRUNCATE t")
+    shown = "SELECT application_name, wait_event FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+    name = f"for process {servers.c.get_backend_pid()} of node 3"
+    for observer, rows in ((servers.on(0), [(name, "relation")]), (servers.on(1), [("", "transactionid")])):
+        until(lambda: run(observer, shown) == rows, lambda: str(run(observer, shown)), PATIENCE_S)  # noqa: B023
+    run(servers.a, "COMMIT")
+    assert ended(*waits) == [1, -1]
+
+
 def test_a_round_gives_way_where_postgresql_would_reorder_its_queue(anywhere):
     run(anywhere.a, TABLES)
     run(anywhere.c, "BEGIN; SELECT FROM t")
@@ -130,6 +142,17 @@ def test_a_round_gives_way_where_postgresql_would_reorder_its_queue(anywhere):
     update = waiting(anywhere.c, "UPDATE u SET n = 2; COMMIT")
     assert outcome(anywhere.a, "SELECT FROM t; COMMIT") == -1
     assert ended(update, change) == [-1, -1]
+
+
+@pytest.mark.parametrize("turn", range(3))
+def test_a_round_on_any_server_gives_way_to_a_weaker_one(anywhere, turn):
+    run(anywhere.a, TABLES)
+    holder, reader, changer = (anywhere.all[(turn + number) % 3] for number in range(3))
+    run(holder, "BEGIN; LOCK t IN SHARE MODE")
+    run(reader, "BEGIN; SELECT FROM u")
+    waits = waiting(reader, "DELETE FROM t; COMMIT"), waiting(changer, "TRUNCATE u")
+    assert outcome(holder, "LOCK u IN SHARE MODE; COMMIT") == -1
+    assert ended(*waits) == [-1, -1]
 
 
 @pytest.mark.parametrize("lock", ["LOCK u", "SELECT pg_advisory_xact_lock(7)"])

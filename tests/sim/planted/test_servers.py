@@ -550,7 +550,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         holding.test_an_old_report_makes_no_circle,
     ),
     "no round gives back": (
-        fixed(Origin, "tag", lambda self: b""),
+        fixed(Origin, "new_lock", lambda self: b""),
         rounds.test_a_round_that_blocks_a_circle_gives_its_lock_back,
     ),
     "a round gives back in vain": (

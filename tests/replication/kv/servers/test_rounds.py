@@ -18,7 +18,16 @@ from tests.replication.kv.servers.serving import (
 
 from ourodb.replication.kv.gateway.servers.servers import LAUNCHER_LEFT
 from ourodb.replication.kv.gateway.servers.stand_ins import LOST
-from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, RELAYED, ROUND, TAG_BYTES, UNLOCK
+from ourodb.replication.kv.messages.protocol import (
+    DEADLOCK,
+    NO_WAIT,
+    OK,
+    RELAYED,
+    ROUND,
+    TAG_BYTES,
+    UNLOCK,
+    UPGRADE,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -236,6 +245,17 @@ def test_a_round_that_blocks_nobody_fails_as_the_latest_waiter(many: Serving) ->
     number = ask_round(origin, T)
     assert not waits(many, origin, number, 2.5)
     assert (origin.answers[number].status, locking in reader.answers, low.holders) == (DEADLOCK, False, {})
+
+
+def test_the_later_of_two_upgrades_fails_and_neither_gives_way_to_the_other(many: Serving) -> None:
+    _, high = open_servers(many)
+    first, second = many.at(0).connect(ORIGIN), many.at(4).connect(READER)
+    high.take(READER, T)
+    earlier = ask_round(first, T, flags=UPGRADE)
+    many.run_for(1)
+    later = ask_round(second, T, flags=UPGRADE)
+    assert not waits(many, second, later, 2.5)
+    assert (second.answers[later].status, earlier in first.answers) == (DEADLOCK, False)
 
 
 def test_a_backend_behind_a_finished_round_fails_as_the_latest_waiter(many: Serving) -> None:

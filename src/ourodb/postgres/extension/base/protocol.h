@@ -56,6 +56,7 @@ enum {
     FLAG_IF_ABSENT = 8,
     FLAG_GIVE_UP = 16,
     FLAG_IS_OPEN = 32,
+    FLAG_UPGRADE = 64,
 };
 
 enum {

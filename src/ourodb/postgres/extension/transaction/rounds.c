@@ -81,6 +81,13 @@ static bool is_listed(Wish wish) {
     return false;
 }
 
+static bool is_upgrade(Wish wish) {
+    for (LOCKMODE mode = AccessShareLock; mode <= MaxLockMode && wish.kind == WISH_LOCK; mode++) {
+        if (DoLockModesConflict(mode, wish.mode) && LockHeldByMe(&wish.tag, mode, false)) return true;
+    }
+    return false;
+}
+
 /* The stand-in on this server joins the backend's lock group. */
 static void go_round(Wish wish, int flags) {
     if (wish.kind == WISH_LOCK && is_listed(wish)) return;
@@ -89,7 +96,7 @@ static void go_round(Wish wish, int flags) {
     BecomeLockGroupLeader();
     held.wishes[held.count] = wish;
     held.is_unsettled = true;
-    send_list(held.count + 1, flags, 0);
+    send_list(held.count + 1, flags | (is_upgrade(wish) ? FLAG_UPGRADE : 0), 0);
     TimestampTz since = GetCurrentTimestamp();
     for (Reply reply; !gateway_take_reply(LockTimeout > 0 ? LOCK_TIMEOUT_POLL_MS : POLL_MS, &reply);) {
         if (!(flags & FLAG_NO_WAIT)) gateway_check_lock_timeout(since);

@@ -51,7 +51,8 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
         number: rises with each report.
         owners: the process of each open transaction whose process waits.
         far: since when each process waits for another server.
-        rounds: the object of each process's unfinished round, if that may give it back.
+        rounds: the new lock of each process's unfinished round, if that may give it back.
+        upgrades: the processes among these that hold a lock in conflict with their new one.
         server: in the report of an extra seat, the seat of its processes.
     """
 
@@ -60,6 +61,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     owners: dict[bytes, int] = {}
     far: dict[int, int] = {}
     rounds: dict[int, bytes] = {}
+    upgrades: list[int] = []
     server: int = 0
 
 

@@ -103,8 +103,9 @@ LISTEN: Final = 18
 """Answers with another server's next notifications; or without cells once some may have been lost."""
 STAND_IN: Final = 19
 """A stand-in has carried out the wish ``moment``, or none yet; a cell says why it has failed. It gets an answer for
-each new wish: its number, a cell (u32) with its origin's process if that is on this server, and a list as of
-``ROUND``. After ``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last lock.
+each new wish: its number, a cell, and a list as of ``ROUND``. That cell has its origin's process if that is on this
+server (u32), and its ``application_name``. After ``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last
+lock.
 """
 
 # Moments
@@ -141,6 +142,8 @@ IF_ABSENT: Final = 8
 GIVE_UP: Final = 16
 """Of an ``UNLOCK`` right behind a ``COMMIT``: abort that commit if possible. It still gets its answer."""
 IS_OPEN: Final = 32
+UPGRADE: Final = 64
+"""Of a ``ROUND``: the backend holds a lock that keeps others from taking the new one."""
 
 # Flags of answers
 

@@ -21,7 +21,7 @@ from ourodb.replication.kv.gateway.servers.rounds import Rounds
 from ourodb.replication.kv.gateway.servers.stand_ins import StandIns
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.letters import Edge, Process, Report
-from ourodb.replication.kv.messages.protocol import WAIT
+from ourodb.replication.kv.messages.protocol import TAG_BYTES, WAIT
 
 
 class Arc(NamedTuple):
@@ -34,6 +34,15 @@ class Arc(NamedTuple):
     is_soft: bool
 
 
+def _is_soft(edge: Edge, blocker: Process, reports: dict[int, Report]) -> bool:
+    """Behind an upgrade, a round for the same lock would only go on to wait for the lock that is held."""
+    theirs, waiters = reports.get(blocker[0], Report()), reports.get(edge.waiter[0], Report())
+    lock = theirs.rounds.get(blocker[1])
+    if lock is None or lock[:TAG_BYTES] != edge.tag:
+        return False
+    return blocker[1] not in theirs.upgrades or waiters.rounds.get(edge.waiter[1]) != lock
+
+
 def arcs_of(reports: dict[int, Report]) -> list[Arc]:
     arcs = []
     for seat, report in reports.items():
@@ -43,8 +52,8 @@ def arcs_of(reports: dict[int, Report]) -> list[Arc]:
                 owner = steps.seat_of(blocker)
                 of_owner = reports.get(owner, Report())
                 blocker = of_owner.server or owner, of_owner.owners.get(blocker, 0)
-            is_soft = edge.tag == reports.get(blocker[0], Report()).rounds.get(blocker[1])
             if blocker[1] and blocker != edge.waiter:
+                is_soft = _is_soft(edge, blocker, reports)
                 arcs.append(Arc(edge.waiter, blocker, edge.since_us, seat, is_soft))
     return arcs
 
@@ -121,7 +130,7 @@ class Deadlocks:
         seat, arcs = self._ranges.server_seat, arcs_of(reports)
         for origin in self._rounds.origins.values():
             own = seat, origin.held.process
-            if origin.tag and (
+            if origin.new_lock and (
                 circle := circle_through(own, (a for a in arcs if a.is_soft or a.blocker != own))
             ):
                 yield circle, partial(self._rounds.give_back, origin)
@@ -152,7 +161,7 @@ class Deadlocks:
                     origin.since_us,
                     partial(self._rounds.end_deadlock, origin),
                 )
-                rounds |= {process: origin.tag} if origin.tag else {}
+                rounds |= {process: origin.new_lock} if origin.new_lock else {}
         far = {process: since_us for process, since_us in far.items() if since_us <= before_us}
         if not far and not is_needed:
             return Report()
@@ -167,15 +176,20 @@ class Deadlocks:
             and (transaction := caller.transaction())
             and transaction.id
         }
+        upgrades = [
+            each.held.process for each in self._rounds.origins.values() if each.is_upgrade and each.new_lock
+        ]
         self._number += 1
-        return Report(self._number, edges, owners, far, rounds, self._ranges.server_seat * is_extra)
+        return Report(self._number, edges, owners, far, rounds, upgrades, self._ranges.server_seat * is_extra)
 
     def _table_waits(self, far: dict[int, int]) -> Iterator[Edge]:
         seat, origins = self._ranges.seat, self._stand_ins.origins()
+        # A stand-in beside its origin is in that one's lock group, so the launcher names the origin for both.
+        rounds_here = {each.held.process for each in self._rounds.origins.values() if seat in each.asked}
         for wait in self.local_waits:
             waiter, blocker, since_us, tag = WAIT.unpack(wait)
-            if waiter in origins and blocker not in origins:
-                # Two rounds queue at the lowest seat, so the backend's own lock is in the way, and no round.
+            if waiter in origins and blocker not in origins and blocker not in rounds_here:
+                # The backend's own lock is in the way, and no round.
                 tag = b""
             elif waiter not in origins and blocker in origins:
                 far[waiter], self._failures[waiter] = since_us, partial(self.victims.append, wait)

@@ -16,7 +16,7 @@ from ourodb.replication.kv.gateway.servers.abridged_wishes import Abridger
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
 from ourodb.replication.kv.messages.letters import Wish
-from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, RELAYED, TAG_BYTES
+from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, RELAYED, UPGRADE
 
 
 class Origin:
@@ -26,6 +26,7 @@ class Origin:
         held: what all servers are to hold.
         wanted: that and a new lock, for the seats in ``asked``; None: no round is unfinished.
         call: the request that waits.
+        is_upgrade: as ``protocol.UPGRADE`` says.
         is_giving_back: the round goes on once all servers have ``held`` again.
     """
 
@@ -35,7 +36,7 @@ class Origin:
         self.asked: dict[int, None] = {}
         self.call: Call | None = None
         self.since_us = self.given_back = 0
-        self.is_giving_back = False
+        self.is_upgrade = self.is_giving_back = False
         self._abridgers: defaultdict[int, Abridger] = defaultdict(Abridger)
 
     def wish_for(self, seat: int) -> Wish:
@@ -46,10 +47,10 @@ class Origin:
         return self._abridgers[other.seat].abridge(self.wish_for(other.seat), result.number if result else 0)
 
     @property
-    def tag(self) -> bytes:
-        """Of the lock that it may give back; else empty."""
+    def new_lock(self) -> bytes:
+        """The one that it may give back; else empty."""
         may = self.wanted is not None and not self.is_giving_back and self.given_back < limits.GIVEN_BACK_MAX
-        return self.wanted.locks[-1][:TAG_BYTES] if may and self.wanted is not None else b""
+        return self.wanted.locks[-1] if may and self.wanted is not None else b""
 
 
 class Rounds:
@@ -88,6 +89,7 @@ class Rounds:
         if call.count < len(locks):
             origin.wanted = self._wish(caller.number, caller.process, locks, bool(call.flags & NO_WAIT))
         origin.call, origin.since_us, origin.given_back = call, self._wall_us(), 0
+        origin.is_upgrade = bool(call.flags & UPGRADE)
         self.head = max(self.head, call.moment)
 
     def _hold(self, origin: Origin, locks: tuple[bytes, ...]) -> None:
