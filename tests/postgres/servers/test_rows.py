@@ -42,6 +42,16 @@ def test_a_commit_on_either_side_of_a_bulletins_size_outdates_all_its_rows(serve
     assert servers.everywhere("SELECT count(*), sum(n) FROM t") == [(rows + 3, rows + 3)]
 
 
+def test_at_repeatable_read_a_child_that_has_waited_for_its_parents_deletion_may_be_retried(anywhere):
+    run(anywhere.a, "CREATE TABLE p (id int PRIMARY KEY) PARTITION BY LIST (id)")
+    run(anywhere.a, "CREATE TABLE p1 PARTITION OF p DEFAULT; CREATE TABLE c (id int REFERENCES p)")
+    run(anywhere.a, "INSERT INTO p VALUES (1)")
+    run(anywhere.a, "BEGIN; DELETE FROM p")
+    insert = waiting(anywhere.b, "BEGIN ISOLATION LEVEL REPEATABLE READ; INSERT INTO c VALUES (1)")
+    run(anywhere.a, "COMMIT")
+    assert ended(insert) == ["40001"]
+
+
 def test_repeatable_read_keeps_the_moment_of_its_first_statement(anywhere):
     run(anywhere.a, TABLE)
     run(anywhere.b, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")

@@ -53,6 +53,8 @@ static void on_start(QueryDesc *query, int flags) {
     bool owns_moment = view_begin(view_of(query->estate->es_snapshot));
     large_objects_prepare_query(query);
     bool needs_moment = scan_plan_apply(query, owns_moment && !is_opening_cursor());
+    /* At REPEATABLE READ, a foreign key's check must find the row whose deletion it has waited for, and then fail. */
+    needs_moment |= IsolationUsesXactSnapshot();
     if (all_serve && needs_moment) gateway_fix_moment(view_of(query->estate->es_snapshot).moment);
     for (Index i = 0; i < query->estate->es_range_table_size; i++) {
         Relation table = query->estate->es_relations[i];
