@@ -34,7 +34,10 @@ def _run_labels(server: Server, name: str, labels: Sequence[str]) -> Outcomes:
     with tempfile.NamedTemporaryFile("r", prefix="ouro-django-") as records:
         paths = [python_clients(), Path(__file__).with_name("django_settings")]
         variables = {"PYTHONPATH": os.pathsep.join(map(str, paths)), "OUTCOMES": records.name}
-        printed = server.client(name, [*command, *labels], variables, RUN_S, folder=tests)
+        printed = server.client(name, [*command, "--keepdb", *labels], variables, RUN_S, folder=tests)
+        for (database,) in server.execute("SELECT datname FROM pg_database WHERE datname ^@ 'test_django_'"):
+            server.compare_schemas(database)
+            server.execute(f"DROP DATABASE {database}")
         return dict(map(json.loads, records)) or {name: printed}
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import difflib
 import json
 import os
 import re
@@ -15,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg2
+from psycopg2.extensions import make_dsn
 from tests.harness import conda
 from tests.harness.postgres import Postgres
 from tests.postgres.packages import cached, digest
@@ -25,11 +27,11 @@ from tests.postgres.tiny import tiny_cluster
 from ourodb.postgres.folder import INITDB_OPTIONS
 from ourodb.testing import cluster
 from ourodb.testing.process import until
-from ourodb.testing.ring import Ring
 
 PROGRAMS = conda.FOLDER / "postgresql" / "bin"
 RESTART_S = 180
 PLAIN_SETTINGS = {"wal_level": "replica", "max_prepared_transactions": "0", "shared_buffers": "128MB"}
+PLAIN_OPTIONS = [option for option in INITDB_OPTIONS if re.match("--(user|enc|.*locale|lc|no-sync)", option)]
 SANITIZING_COMPILER = "gcc -O1 -g -fsanitize=address,undefined -DUSE_ASSERT_CHECKING"
 CRASH = re.compile(
     r"was terminated by signal|PANIC: |ERROR: \w+Sanitizer|runtime error: |Traceback \(most recent"
@@ -40,30 +42,53 @@ class Server:
     """A superuser's access to a server.
 
     Attributes:
+        urls: one for each server, while all nodes serve; else only ``url``.
         faults: crashes, and whatever else fails a run beside its figures.
     """
 
-    def __init__(self, url: str) -> None:
+    def __init__(self, url: str, urls: Sequence[str] = ()) -> None:
         self.url = url
+        self.urls = urls or [url]
         self.faults: list[str] = []
         self._witness = self._wait_for_connection()
 
-    def _connect(self, database: str = "postgres") -> Any:
-        connection = psycopg2.connect(self.url, dbname=database)
+    def connect(self, database: str = "postgres", number: int | None = None) -> Any:
+        """Successive numbers lead to successive servers, and None to any."""
+        url = self.url if number is None else self.urls[number % len(self.urls)]
+        connection = psycopg2.connect(url, dbname=database)
         connection.autocommit = True
         return connection
+
+    def addresses(self) -> list[tuple[str, int]]:
+        """Of each server."""
+        found = []
+        for number in range(len(self.urls)):
+            with closing(self.connect(number=number)) as connection:
+                found.append((connection.info.host, connection.info.port))
+        return found
 
     def _wait_for_connection(self) -> Any:
         def connection() -> Any:
             with suppress(psycopg2.OperationalError):
-                return self._connect()
+                return self.connect()
 
         return until(connection, lambda: f"the server takes no login {self.faults}", RESTART_S, pause_s_max=1)
 
     def execute(self, statement: str, database: str = "postgres") -> list[tuple[Any, ...]]:
-        with closing(self._connect(database)) as connection, connection.cursor() as cursor:
+        with closing(self.connect(database)) as connection, connection.cursor() as cursor:
             cursor.execute(statement)
             return cursor.fetchall() if cursor.description else []
+
+    def compare_schemas(self, database: str) -> None:
+        """Note a fault unless all servers dump the same schema."""
+        if len(self.urls) == 1:
+            return
+        first, *others = [schema_of(PROGRAMS, make_dsn(url, dbname=database)) for url in self.urls]
+        for other in set(others) - {first}:
+            lines = difflib.unified_diff(first.splitlines(), other.splitlines(), lineterm="")
+            self.faults.append("\n".join([f"the servers' schemas of {database} differ", *lines]))
+        count = first.count("\n-- Name: ")
+        print(f"  compared {count:,} objects of {database} on {len(self.urls)} servers", flush=True)
 
     def renew(self, database: str) -> None:
         """Make an empty database, and drop the roles that PostgreSQL's tests have left."""
@@ -110,63 +135,61 @@ class Server:
         """A crash of any backend ends all connections, also the idle witness."""
         try:
             self._witness.cursor().execute("SELECT 1")
-            self._connect().close()
+            self.connect().close()
         except psycopg2.Error:
             self.faults.append(f"the server went down in {name}")
             print(f"  {self.faults[-1]}", flush=True)
             self._witness = self._wait_for_connection()
 
 
+@contextmanager
+def plain_server(**settings: str) -> Iterator[Server]:
+    """A plain PostgreSQL with OuroDB's locale."""
+    plain = Postgres(programs=PROGRAMS, **PLAIN_SETTINGS | settings)
+    plain.initdb_options = PLAIN_OPTIONS
+    with plain:
+        yield Server(plain.url())
+
+
 def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes], **settings: str) -> Outcomes:
-    """The outcomes on a plain PostgreSQL with OuroDB's locale; a selection of tests runs there only once."""
+    """The outcomes on a plain PostgreSQL; a selection of tests runs there only once."""
     settings = PLAIN_SETTINGS | settings
-    options = [option for option in INITDB_OPTIONS if re.match("--(user|enc|.*locale|lc|no-sync)", option)]
 
     def fill(folder: Path) -> None:
         print(f"{name} on a plain PostgreSQL", flush=True)
-        plain = Postgres(programs=PROGRAMS, **settings)
-        plain.initdb_options = options
-        with plain:
-            server = Server(plain.url())
+        with plain_server(**settings) as server:
             (folder / "outcomes.json").write_text(json.dumps(run(server)))
         assert not server.faults, server.faults
 
     build = (PROGRAMS / "postgres").stat().st_mtime
-    folder = cached(f"plain-{name}-{digest(selection, options, settings, build)}", fill)
+    folder = cached(f"plain-{name}-{digest(selection, PLAIN_OPTIONS, settings, build)}", fill)
     return json.loads((folder / "outcomes.json").read_text())
 
 
-def _differing_schemas(ring: Ring, server: Server, logs: Path) -> Iterator[str]:
-    for (name,) in server.execute("SELECT datname FROM pg_database WHERE datallowconn"):
-        dumps = [schema_of(PROGRAMS, ring.postgres_url(name, node=node.number)) for node in ring.nodes]
-        print(f"  {len(set(dumps))} schema of {name} on {len(dumps)} servers, with {len(dumps[0]):,} letters")
-        if len(set(dumps)) > 1:
-            for number, dump in enumerate(dumps):
-                (logs / f"{name}-{number}.sql").write_text(dump)
-            yield f"the servers' schemas of {name} differ"
-
-
 @contextmanager
-def own_nodes(range_mb: int, logs: Path, *, is_tiny: bool, all_serve: bool = False) -> Iterator[Server]:
+def own_nodes(
+    range_mb: int | None, logs: Path, *, is_tiny: bool, all_serve: bool = False
+) -> Iterator[Server]:
     """At the end the nodes' logs are copied to a folder, and searched for crashes. Tiny bounds get one node.
 
     While all serve, each connection goes to any of them, and all must dump the same schemas in the end.
     """
-    options = [f"--range-mb={range_mb}"]
+    options = [f"--range-mb={range_mb}"] if range_mb else []
     with tiny_cluster(1, options) if is_tiny else cluster(nodes=3, postgres=True, options=options) as ring:
         try:
             if all_serve:
                 ring.let_all_serve()
-            server = Server(ring.postgres_url() + "&load_balance_hosts=random" * all_serve)
+            urls = [ring.postgres_url(node=node.number) for node in ring.nodes if all_serve]
+            server = Server(ring.postgres_url() + "&load_balance_hosts=random" * all_serve, urls)
             yield server
-            if all_serve:
-                server.faults += _differing_schemas(ring, server, logs)
+            for (name,) in server.execute("SELECT datname FROM pg_database WHERE datallowconn"):
+                server.compare_schemas(name)
             ranges = ring.nodes[0].status("/ranges", {})["ranges"]
         finally:
             for node in ring.nodes:
                 shutil.copy(node.log_path, logs)
         print(f"  {len(ranges)} ranges at the end")
-        if len(ranges) < 2:
+        if range_mb and len(ranges) < 2:
             server.faults.append("no range has split: lower --range-mb")
         for node in ring.nodes:
             server.faults += dict.fromkeys(line for line in node.log.splitlines() if CRASH.search(line))
