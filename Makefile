@@ -173,6 +173,7 @@ soak-suites: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --sanitizers
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression --tiny
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites isolation serializable django --all-serve
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 2000
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 1000 --tiny
 
@@ -187,6 +188,9 @@ soak-postgres: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload open-all --fresh 500 --keep-going
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/postgres-$(shell date +%Y%m%d-%H%M%S) \
 	  --seed $(or $(OURO_SEED),$(shell date +%s))
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/servers-$(shell date +%Y%m%d-%H%M%S) \
+	  --seed $(or $(OURO_SEED),$(shell date +%s)) --all-serve
+	PYTHONPATH=build/compiled $(BIN)/python benchmarks/keeper_loss.py
 
 EXTENSION := $(wildcard src/ourodb/postgres/extension/*/*.[ch])
 

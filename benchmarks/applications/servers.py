@@ -98,6 +98,10 @@ class Nodes:
                 self._split(each["id"], None)
         until(lambda: all(map(_is_in_place, self._ranges())), lambda: "the ranges still move")
 
+    def kill_keeper(self) -> None:
+        first = min(self._ranges(), key=lambda each: each["from"] or "")
+        self._ring.nodes[first["leader"] - 1].kill()
+
     def _split(self, number: int, at: str | None) -> None:
         """The cluster may begin to move the range at any time, and then refuses."""
         refusals: list[RingError] = []

@@ -10,6 +10,7 @@ from tests.harness import conda
 from tests.postgres.faults.run import FAULTS, run
 
 BACK_S_MAX = 15
+PAUSED_S_MAX = 5
 
 parser = argparse.ArgumentParser(prog="python -m tests.postgres.faults", description=__doc__)
 parser.add_argument("folder", type=Path, help="a new folder for the logs")
@@ -31,10 +32,15 @@ outcome = run(
     all_serve=options.all_serve,
 )
 print(
-    f"{len(faults)} faults, {outcome.commits} commits, {outcome.aborts} aborts, {outcome.migrations} migrations,"
-    f" {outcome.ranges} ranges: nothing is lost, and clients were back within {max(outcome.back_s):.1f} s"
+    f"{len(faults)} faults, {outcome.commits} commits, {outcome.aborts} aborts, {outcome.migrations} migrations"
+    f" ({outcome.migrations_met} tried twice at once), {outcome.ranges} ranges: nothing is lost, and clients were back"
+    f" within {max(outcome.back_s):.1f} s"
 )
 if outcome.paused_s:
-    print(f"the writes of the other machines paused for {max(outcome.paused_s):.1f} s at most")
+    print(
+        f"{outcome.work}; the writes of the other machines paused for {max(outcome.paused_s):.1f} s at most"
+    )
 if max(outcome.back_s) > BACK_S_MAX:
-    sys.exit(f"that is more than {BACK_S_MAX} s")
+    sys.exit(f"clients must be back within {BACK_S_MAX} s")
+if max(outcome.paused_s, default=0) > PAUSED_S_MAX:
+    sys.exit(f"the other machines' writes must go on within {PAUSED_S_MAX} s")

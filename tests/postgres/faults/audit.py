@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
 from tests.postgres.faults.load import INTERRUPTIONS, Migrator, Pgbench, Transfer, transaction
@@ -9,13 +10,19 @@ from tests.postgres.faults.load import INTERRUPTIONS, Migrator, Pgbench, Transfe
 INDEXES = """
 SELECT indexrelid::regclass::text, indrelid::regclass::text, attname
 FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = indkey[0]
-WHERE indrelid::regclass::text IN ('accounts', 'tellers', 'history') AND NOT indisprimary
+WHERE indrelid::regclass::text IN ('accounts', 'tellers', 'history', 'owners', 'pets') AND NOT indisprimary
 """
+BREACHES = {
+    "a unique key is there twice": "SELECT id FROM history GROUP BY id HAVING count(*) > 1",
+    "a row lacks its parent": "SELECT tid FROM history EXCEPT SELECT tid FROM tellers",
+    "a migration has run twice": "SELECT turn FROM migrations GROUP BY turn HAVING count(*) > 1",
+}
+"""Queries that must find nothing."""
 
 
-def audit(url: str, pgbench: Pgbench, migrator: Migrator) -> bool:
+def audit(url: str, pgbench: Pgbench, *migrators: Migrator, breaches: Mapping[str, str] = BREACHES) -> bool:
     """Check one moment; False if that was interrupted. Raises AssertionError."""
-    acknowledged, version = set(pgbench.acknowledged.copy()), migrator.acknowledged
+    acknowledged, version = set(pgbench.acknowledged.copy()), max(one.acknowledged for one in migrators)
     try:
         with transaction(url) as cursor:
             cursor.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
@@ -23,6 +30,8 @@ def audit(url: str, pgbench: Pgbench, migrator: Migrator) -> bool:
             _check_transfers(cursor, acknowledged, pgbench.aborted.copy())
             _check_sums(cursor)
             assert len(_rows(cursor, "TABLE migrations")) >= version, f"migration {version} is lost"
+            for breach, query in breaches.items():
+                assert not (rows := _rows(cursor, query)), f"{breach}: {rows}"
             for index, table, column in _rows(cursor, INDEXES):
                 _check_index(cursor, index, table, column)
     except INTERRUPTIONS:

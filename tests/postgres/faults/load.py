@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
@@ -18,7 +19,7 @@ CREATE TABLE branches (bid int PRIMARY KEY, balance int NOT NULL);
 CREATE TABLE tellers (tid int PRIMARY KEY, bid int NOT NULL REFERENCES branches, balance int NOT NULL);
 CREATE TABLE accounts (aid int PRIMARY KEY, balance int NOT NULL, filler char(84) DEFAULT '');
 CREATE TABLE history (id bigserial, run int, client int, number int, tid int REFERENCES tellers, delta int);
-CREATE TABLE migrations (version int PRIMARY KEY);
+CREATE TABLE migrations (version int PRIMARY KEY, turn bigint);
 INSERT INTO branches SELECT n, 0 FROM generate_series(0, 1) n;
 INSERT INTO tellers SELECT n, n % 2, 0 FROM generate_series(0, 9) n;
 INSERT INTO accounts SELECT n, 0 FROM generate_series(1, {ACCOUNTS}) n;
@@ -48,6 +49,7 @@ MIGRATIONS = (
     "DROP INDEX by_balance",
 )
 """A cycle. If a migration and its row in ``migrations`` weren't one commit, a later one would fail."""
+MIGRATION_S = 3
 RUN_SECONDS = 2
 RUNS_AT_ONCE_MAX = 20
 INTERRUPTIONS = (psycopg2.OperationalError, psycopg2.InterfaceError)
@@ -148,29 +150,33 @@ class Pgbench:
 
 
 class Migrator:
-    """Applies the next migration every few seconds, as a framework does.
+    """Applies the next migration every few seconds, as a framework does. All migrators begin a turn at the same time.
 
     Attributes:
         acknowledged: the last version that was.
+        met: the turns whose migration another one had applied.
     """
 
     def __init__(self, url: str) -> None:
-        self.acknowledged = 0
+        self.acknowledged = self.met = 0
         self._url = url
 
     def run(self, over: Event) -> None:
-        while not over.wait(3):
+        while not over.wait(MIGRATION_S - time.time() % MIGRATION_S):
             try:
-                self._migrate()
+                self._migrate(round(time.time() / MIGRATION_S))
             except INTERRUPTIONS:
                 continue
 
-    def _migrate(self) -> None:
+    def _migrate(self, turn: int) -> None:
         with transaction(self._url) as cursor:
             cursor.execute("LOCK TABLE migrations IN EXCLUSIVE MODE")
-            cursor.execute("SELECT count(*) FROM migrations")
-            (version,) = cursor.fetchone()
+            cursor.execute("SELECT count(*), coalesce(max(turn), 0) FROM migrations")
+            version, last_turn = cursor.fetchone()
             assert version >= self.acknowledged, f"migration {self.acknowledged} is lost"
+            if last_turn >= turn:
+                self.met += 1
+                return
             cursor.execute(MIGRATIONS[version % len(MIGRATIONS)])
-            cursor.execute("INSERT INTO migrations VALUES (%s)", (version + 1,))
+            cursor.execute("INSERT INTO migrations VALUES (%s, %s)", (version + 1, turn))
         self.acknowledged = version + 1

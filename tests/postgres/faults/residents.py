@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import pairwise
 from threading import Event
 from typing import Any
@@ -14,11 +14,25 @@ from tests.postgres.faults.load import INTERRUPTIONS
 
 TABLES = """
 CREATE TABLE jobs (id bigserial PRIMARY KEY);
-CREATE TABLE done (id bigint PRIMARY KEY);
+CREATE TABLE done (id bigint);
+CREATE TABLE owners (id bigserial PRIMARY KEY, badge int UNIQUE);
+CREATE TABLE pets (owner bigint REFERENCES owners ON DELETE CASCADE);
+CREATE INDEX ON pets (owner);
 CREATE TABLE beats (node int PRIMARY KEY, n int);
 INSERT INTO beats SELECT n, 0 FROM generate_series(0, 2) n;
 CREATE TABLE secrets (turn int PRIMARY KEY);
 CREATE ROLE guest;
+"""
+BREACHES = {
+    "a job has run twice": "SELECT id FROM done GROUP BY id HAVING count(*) > 1",
+    "a job that has run is still there": "SELECT id FROM done INTERSECT SELECT id FROM jobs",
+    "two owners have one badge": "SELECT badge FROM owners GROUP BY badge HAVING count(*) > 1",
+    "a pet lacks its owner": "SELECT owner FROM pets EXCEPT SELECT id FROM owners",
+}
+"""Queries that must find nothing."""
+WORK = """
+SELECT format('%s jobs, %s owners, %s pets, %s revoked rights', (SELECT count(*) FROM done),
+    (SELECT count(*) FROM owners), (SELECT count(*) FROM pets), (SELECT count(*) - 1 FROM secrets))
 """
 
 
@@ -26,13 +40,13 @@ class Resident:
     """Repeats a step on one node's server.
 
     Attributes:
-        losses: the wall clock at each loss of its connection, with the error.
+        losses: the error at each loss of its connection.
         steps: the wall clock after each step.
     """
 
     def __init__(self, url: str, node: int, step: Callable[[Any, int], None], pause_s: float) -> None:
         self.node = node
-        self.losses: list[tuple[float, str]] = []
+        self.losses: list[str] = []
         self.steps: list[float] = []
         self._url = url
         self._step = step
@@ -55,7 +69,7 @@ class Resident:
             self.steps.append(time.time())
         except psycopg2.Error as error:
             if connection.closed:
-                self.losses.append((time.time(), str(error)))
+                self.losses.append(str(error))
             elif not isinstance(error, INTERRUPTIONS):
                 raise
 
@@ -69,18 +83,46 @@ def beat(cursor: Any, node: int) -> None:
 
 
 def work(cursor: Any, node: int) -> None:
-    """A job that runs twice breaks the key of ``done``. Only the advisory lock keeps the workers apart."""
+    """Only the advisory lock keeps the workers apart. Each takes long enough for the others to come."""
     cursor.execute("INSERT INTO jobs DEFAULT VALUES")
     cursor.execute(
         """
-        DO $$ DECLARE job bigint = (SELECT min(id) FROM jobs); BEGIN
+        DO $$ DECLARE job bigint = (SELECT min(id) FROM jobs WHERE id > 0); BEGIN
             IF pg_try_advisory_xact_lock(job) THEN
                 INSERT INTO done SELECT id FROM jobs WHERE id = job;
+                PERFORM pg_sleep(0.1);
                 DELETE FROM jobs WHERE id = job;
             END IF;
         END $$
         """
     )
+
+
+def work_unlocked_rows(cursor: Any, node: int) -> None:
+    """The same through SKIP LOCKED, on the jobs with negative numbers."""
+    cursor.execute("INSERT INTO jobs VALUES (-nextval('jobs_id_seq'))")
+    cursor.execute(
+        """
+        DO $$ DECLARE job bigint = (SELECT id FROM jobs WHERE id < 0 ORDER BY id DESC LIMIT 1 FOR UPDATE SKIP LOCKED);
+        BEGIN
+            INSERT INTO done SELECT job WHERE job IS NOT NULL;
+            PERFORM pg_sleep(0.1);
+            DELETE FROM jobs WHERE id = job;
+        END $$
+        """
+    )
+
+
+def adopt(cursor: Any, node: int) -> None:
+    """Only the constraints keep apart those who take the same badge, or give a pet to an owner who leaves."""
+    badge = int(time.time())
+    for statement in (
+        f"INSERT INTO owners (badge) VALUES ({badge})",
+        f"INSERT INTO pets SELECT id FROM owners WHERE badge >= {badge - 1}",
+        f"DELETE FROM owners WHERE badge = {badge - 1} AND badge % 2 = 0",
+    ):
+        with suppress(psycopg2.errors.UniqueViolation, psycopg2.errors.ForeignKeyViolation):
+            cursor.execute(f"{statement}; SELECT pg_sleep(0.05)")
 
 
 def keep_secret(cursor: Any, node: int) -> None:

@@ -10,8 +10,9 @@ import os
 import signal
 import time
 from collections.abc import Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
 from threading import Event
@@ -19,7 +20,7 @@ from typing import NamedTuple
 
 from tests.harness.ring import eventually
 from tests.postgres.faults import residents
-from tests.postgres.faults.audit import audit
+from tests.postgres.faults.audit import BREACHES, audit
 from tests.postgres.faults.load import TABLES, Migrator, Pgbench
 from tests.postgres.faults.residents import Resident
 
@@ -45,7 +46,8 @@ BACKEND_PAUSE_S = 6
 class Outcome(NamedTuple):
     """``back_s`` has the seconds from each fault until a new client had committed.
 
-    While all nodes serve, ``paused_s`` has for each fault the longest pause in the writes of the other machines.
+    While all nodes serve, ``paused_s`` has for each fault the longest pause in the writes of the other machines, and
+    ``work`` tells what the residents have done. Both migrators have tried ``migrations_met`` of the migrations.
     """
 
     back_s: list[float]
@@ -53,7 +55,9 @@ class Outcome(NamedTuple):
     commits: int
     aborts: int
     migrations: int
+    migrations_met: int
     ranges: int
+    work: str
 
 
 def run(
@@ -62,7 +66,7 @@ def run(
     """Raises AssertionError if something is wrong. The folder gets the logs of clients and nodes."""
     over, random, back_s, paused_s = Event(), Random(seed), [], []
     with (
-        ThreadPoolExecutor(16) as threads,
+        ThreadPoolExecutor(32) as threads,
         cluster(postgres=True, options=OPTIONS) as ring,
         ExitStack() as end,
     ):
@@ -71,10 +75,11 @@ def run(
         url = ring.postgres_url() + "&load_balance_hosts=random" * all_serve
         ring.psql(TABLES)
         split_tables(ring)
-        pgbench, migrator = Pgbench(programs, url, folder, rate, seed), Migrator(url)
+        pgbench, migrators = Pgbench(programs, url, folder, rate, seed), [Migrator(url), Migrator(url)]
         staying = _residents(ring) if all_serve else []
-        others = [Migrator(url), *staying] if all_serve else []
-        clients = [threads.submit(client.run, over) for client in (pgbench, migrator, *others)]
+        breaches = BREACHES | residents.BREACHES if all_serve else BREACHES
+        is_audited = partial(audit, url, pgbench, *migrators, breaches=breaches)
+        clients = [threads.submit(client.run, over) for client in (pgbench, *migrators, *staying)]
         _next_commit(pgbench)
         for fault in faults:
             with suppress(RingError):
@@ -82,6 +87,7 @@ def run(
             time.sleep(random.uniform(0, 2))
             with _struck(ring, fault, random, all_serve) as (struck, began):
                 back_s.append(_next_commit(pgbench) - began)
+            _await_steps(staying, clients)
             spared = [one for one in staying if one.node != struck.number]
             pauses_s = [one.longest_pause_s(began, time.time()) for one in spared[:2]]
             paused_s += [max(pauses_s)] if pauses_s else []
@@ -89,15 +95,18 @@ def run(
             print(
                 f"{len(back_s):3} {fault:17} clients are back after {back_s[-1]:4.1f} s{others_s}", flush=True
             )
-            losses = [error for one in spared for at, error in one.losses if at > began]
+            losses = [error for one in spared for error in one.losses]
             assert not losses, f"{fault} of {struck} has closed another machine's connections: {losses}"
-            eventually(lambda: audit(url, pgbench, migrator), "an audit ends", PATIENCE_S)
+            for one in staying:
+                one.losses.clear()
+            eventually(is_audited, "an audit ends", PATIENCE_S)
             if any(client.done() for client in clients):
                 break
         over.set()
         for client in clients:
             client.result(PATIENCE_S)
-        eventually(lambda: audit(url, pgbench, migrator), "an audit ends", PATIENCE_S)
+        eventually(is_audited, "an audit ends", PATIENCE_S)
+        work = ring.psql(residents.WORK) if all_serve else ""
         for node in ring.nodes:
             assert "Traceback" not in node.log, f"{node} has raised an exception; its log is in {folder}"
             for crash in (signal.SIGSEGV, signal.SIGABRT):
@@ -105,8 +114,20 @@ def run(
                     f"PostgreSQL on {node} has crashed; see {folder}"
                 )
         ranges = len(ring.nodes[0].status("/ranges")["ranges"])
-    return Outcome(
-        back_s, paused_s, len(pgbench.acknowledged), len(pgbench.aborted), migrator.acknowledged, ranges
+    migrations, met = max(one.acknowledged for one in migrators), sum(one.met for one in migrators)
+    commits, aborts = len(pgbench.acknowledged), len(pgbench.aborted)
+    return Outcome(back_s, paused_s, commits, aborts, migrations, met, ranges, work)
+
+
+def _await_steps(staying: Sequence[Resident], clients: Sequence[Future[None]]) -> None:
+    """Each resident works again, so it has noticed the loss of its connection. A client that has ended has failed."""
+    counts = {one: len(one.steps) + 1 for one in staying}
+    eventually(
+        lambda: (
+            all(len(one.steps) > count for one, count in counts.items()) or any(map(Future.done, clients))
+        ),
+        "the clients of all servers work",
+        PATIENCE_S,
     )
 
 
@@ -117,6 +138,8 @@ def _residents(ring: Ring) -> list[Resident]:
     steps = [
         (residents.beat, 0.1, 3),
         (residents.work, 0.5, 3),
+        (residents.work_unlocked_rows, 0.5, 3),
+        (residents.adopt, 0.5, 3),
         (residents.pry, 0.05, 3),
         (residents.keep_secret, 2, 1),
     ]
