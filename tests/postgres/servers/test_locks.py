@@ -155,6 +155,15 @@ def test_a_round_on_any_server_gives_way_to_a_weaker_one(anywhere, turn):
     assert ended(*waits) == [-1, -1]
 
 
+def test_a_circle_through_two_rounds_ends_without_a_victim(anywhere):
+    run(anywhere.a, TABLES)
+    run(anywhere.b, "BEGIN; SELECT FROM t")
+    run(anywhere.c, "BEGIN; SELECT FROM u")
+    rounds = waiting(anywhere.a, "TRUNCATE t"), waiting(anywhere.on(1), "TRUNCATE u")
+    readers = begun(anywhere.b, "SELECT FROM u; COMMIT"), begun(anywhere.c, "SELECT FROM t; COMMIT")
+    assert ended(*rounds, *readers) == [-1] * 4
+
+
 @pytest.mark.parametrize("lock", ["LOCK u", "SELECT pg_advisory_xact_lock(7)"])
 def test_wishes_for_one_lock_queue_and_each_holder_sees_the_last(anywhere, lock):
     run(anywhere.a, TABLES)
