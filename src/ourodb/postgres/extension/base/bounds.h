@@ -100,6 +100,7 @@ _Static_assert((int)CHUNK_BYTES >= 2 * REQUEST_HEAD_BYTES, "the outbox holds a r
 /* Shared ticks. After a turn for a crowd, the next one waits a little for more. */
 enum {
     TICK_PATIENCE_US = BOUND(10 * 1000, 500),
+    TICK_SLOW_US = BOUND(100 * 1000, 800),
     TICK_CROWD_MIN = BOUND(2, 1),
     TICK_CROWD_MAX = BOUND(16, 3),
     TICK_GATHERING_US = BOUND(800, 50),

@@ -1,7 +1,8 @@
 /* Backends take turns to ask for a tick, since the gateway's request costs more than a short query.
  *
  * One backend asks for all that have come before it left. No lock is held, and nobody waits for long: if that backend is
- * stopped or fails, the others ask by themselves. So does a backend whose last request was slow, as over a far link.
+ * stopped or fails, the others ask by themselves. Their patience follows the last turn's time, since an overloaded
+ * gateway must not get more requests. A backend whose last request outlasted any patience takes no turns.
  */
 
 #include "ticks.h"
@@ -25,7 +26,7 @@ static struct {
     pg_atomic_uint32 state;
     pg_atomic_uint32 answered; /* The turn after the last that has had its answer. */
     pg_atomic_uint32 served;   /* How many have waited for that one. */
-    pg_atomic_uint32 rest_us;
+    pg_atomic_uint32 took_us;  /* Its request. */
 } *turns;
 static bool was_slow;
 
@@ -59,23 +60,21 @@ static int64 ask_alone(void (*ask)(uint64 *), uint64 *moment) {
     int64 began_us = monotonic_us();
     ask(moment);
     int64 took_us = monotonic_us() - began_us;
-    was_slow = took_us > TICK_PATIENCE_US;
-    return took_us;
+    was_slow = took_us > TICK_SLOW_US;
+    return Min(took_us, TICK_SLOW_US);
 }
 
 /* A large crowd rests for as long as its request takes. That halves the requests, and adds a third to a wait. */
 static void gather(void) {
     uint32 served = pg_atomic_read_u32(&turns->served);
-    if (served >= TICK_CROWD_MAX) usleep(pg_atomic_read_u32(&turns->rest_us));
+    if (served >= TICK_CROWD_MAX) usleep(Min(pg_atomic_read_u32(&turns->took_us), TICK_PATIENCE_US / 4));
     else if (served >= TICK_CROWD_MIN) usleep(TICK_GATHERING_US);
 }
 
 static void ask_for_all(uint32 turn, void (*ask)(uint64 *), uint64 *moment) {
     gather();
     move(turn + GATHERING, turn + ASKING);
-    int64 took_us = ask_alone(ask, moment);
-    /* A latecomer waits for two requests and a rest, and must not lose patience. */
-    pg_atomic_write_u32(&turns->rest_us, Max(0, Min(took_us, TICK_PATIENCE_US * 3 / 4 - 2 * took_us)));
+    pg_atomic_write_u32(&turns->took_us, ask_alone(ask, moment));
     if (pg_atomic_read_u32(&turns->state) == turn + ASKING)
         pg_atomic_write_membarrier_u32(&turns->answered, turn + TURN);
     end_turn(turn + ASKING);
@@ -97,7 +96,8 @@ void ticks_share(void (*ask)(uint64 *), uint64 *moment) {
     choose_policy();
     uint32 state = pg_atomic_read_membarrier_u32(&turns->state);
     uint32 needed = turn_of(state) + (state % TURN == ASKING ? TURN : 0);
-    int64 until_us = monotonic_us() + TICK_PATIENCE_US;
+    /* A latecomer waits for two requests and a rest. */
+    int64 until_us = monotonic_us() + TICK_PATIENCE_US + 4 * pg_atomic_read_u32(&turns->took_us);
     struct timespec until = {until_us / USECS_PER_SEC, until_us % USECS_PER_SEC * 1000};
     while (!was_slow) {
         state = pg_atomic_read_membarrier_u32(&turns->state);
