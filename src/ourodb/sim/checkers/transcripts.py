@@ -71,6 +71,7 @@ class Transcript:
         at_us: the commit's time, if it was told one.
         all_serve: other seats may stand beside its own.
         entry, behind: the entry of the catalog's log that it adds, and the open seats that lack it in the end.
+        extra_seat: its gateway's, if that isn't its server's ``seat``.
     """
 
     number: int
@@ -85,6 +86,7 @@ class Transcript:
     all_serve: bool = False
     entry: int = 0
     behind: Sequence[int] = ()
+    extra_seat: int = 0
 
     def precedes(self, other: Transcript) -> bool:
         """Whether its seat had ended before the other's began."""
@@ -98,7 +100,8 @@ class Transcript:
         told = self.outcome.value
         if self.has_sent_commit:
             told += f" at {self.ended_ns / 1e9:.6f}, time {self.at_us}"
-        return f"transaction {self.number} (seat {self.seat}, {told})"
+        through = f" through {self.extra_seat}" if self.extra_seat else ""
+        return f"transaction {self.number} (seat {self.seat}{through}, {told})"
 
 
 def check_transcripts(transcripts: Sequence[Transcript]) -> list[str]:
@@ -169,7 +172,8 @@ class _Versions:
     def _is_known(self, writer: Transcript, reader: Transcript, look: Look) -> bool:
         if look.hold is not None and (reader.outcome is not Outcome.DONE or look.hold not in reader.holds):
             # Only the commit proves that neither the seat nor the leader was deposed.
-            is_heard = writer.seat == reader.seat or writer.precedes(reader)
+            is_own = (writer.seat, writer.extra_seat) == (reader.seat, reader.extra_seat)
+            is_heard = is_own or writer.precedes(reader)
             return is_heard and writer.ended_ns < look.asked_ns
         return self._known_ns[writer] < look.asked_ns
 

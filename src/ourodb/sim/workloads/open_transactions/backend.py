@@ -73,6 +73,7 @@ class Backend:
         self.cache = cache
         self.random = random
         self.transcript = Transcript(number, connection.seat, all_serve=connection.all_serve)
+        self.transcript.extra_seat = connection.extra_seat
         self.servers: Mapping[int, PeerServer] = {}
         """By their seats, those that have run while all nodes served."""
         self.adds_entry = False
@@ -104,6 +105,8 @@ class Backend:
             yield self.think()
 
     def _ask(self, verb: int, cells: Sequence[bytes | None] = (), **fields: int) -> Script[Answer]:
+        if self._server is not None:
+            self._server.name_last_tick(self.connection)
         return _accepted((yield self.connection.ask(verb, cells, **fields)))
 
     # Among many servers
@@ -142,11 +145,11 @@ class Backend:
         """Commit locally, and wait for the other servers."""
         entry = self.transcript.entry
         server.adopted = max(server.adopted, entry)
-        if (yield self.connection.ask(protocol.ROUND, (), moment=entry)).status == protocol.OK:
+        if (yield self.connection.first.ask(protocol.ROUND, (), moment=entry)).status == protocol.OK:
             self.transcript.behind = [
                 seat
                 for seat, other in self.servers.items()
-                if other.is_open and other.adopted < entry and self.connection.seat_stands(seat)
+                if other.is_open and other.adopted < entry and self.connection.first.seat_stands(seat)
             ]
 
     def create_sequence(self, key: bytes) -> Script[None]:

@@ -105,7 +105,7 @@ class Operator:
 
     def resign(self, machine: Machine, node: Member) -> None:
         """As when PostgreSQL crashes."""
-        for process in self._servers.seated:
+        for process in [*self._servers.seated, *self._servers.extras]:
             if not node.view.all_serve or process.machine is machine:
                 process.soon(process.machine.program.member.seat.resign)
 

@@ -42,6 +42,9 @@ class PeerServer:
         self._world = launcher.world
         self._cache = cache
         self._chance = chance
+        self._last_tick = 0, 0
+        """Its moment and its era."""
+        self._has_crashed = False
 
     def run(self) -> Script[None]:
         launcher = self._launcher
@@ -59,7 +62,19 @@ class PeerServer:
             launcher.tell(protocol.WATCH, flags=protocol.IS_OPEN)
 
     def crash(self) -> None:
+        self._has_crashed = True
         self._launcher.close()
+
+    def name_last_tick(self, connection: Connection) -> None:
+        """Before each request of a transaction."""
+        if self._has_crashed and connection.extra_seat:
+            # The backend is dead, though this gateway has yet to hear of its seat's end.
+            connection.close()
+        moment, era = self._last_tick if connection.extra_seat else (0, 0)
+        head = max(self.head, self.adopted)
+        if connection.named != (moment, head):
+            connection.named = moment, head
+            connection.tell(protocol.HEARD, [protocol.HEAD_AND_ERA.pack(head, era)], moment=moment)
 
     def wait_until(self, condition: Callable[[], bool]) -> Script[bool]:
         """Return False if the server has ended first."""
@@ -75,11 +90,13 @@ class PeerServer:
     def ask_for_bulletins(self, connection: Connection, least_us: int) -> Script[Answer]:
         """Several backends may apply the same bulletins at once."""
         last = self.applied_us.to_bytes(8, "big")
-        answer: Answer = yield connection.ask(protocol.MOMENT, [last], moment=least_us)
+        answer: Answer = yield connection.first.ask(protocol.MOMENT, [last], moment=least_us)
         if answer.status == protocol.OK:
             first, *cells = answer.cells
-            head, _ = protocol.HEAD_AND_ERA.unpack(first or b"")
+            head, era = protocol.HEAD_AND_ERA.unpack(first or b"")
             self.head = max(self.head, head)
+            if answer.moment > self._last_tick[0]:
+                self._last_tick = answer.moment, era
             self.log.heads.append((answer.moment, head))
             for at_us, bulletin in zip(cells[::2], cells[1::2], strict=True):
                 if self._cache.parts_max and self._chance.one_in(10):

@@ -38,25 +38,32 @@ class Servers:
     """The servers of all nodes.
 
     Attributes:
-        gateways: the open ones, by their processes.
+        gateways: the open ones of servers, by their processes.
+        extras: the open extra gateways, each with its server's seat.
         heard_us: for each seat, the latest time in any answer, which its clients share.
         late_one_in: so rarely a message between a gateway and a range is overtaken, as on a detour; 0: never.
     """
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, extras_one_in: int = 0) -> None:
+        """
+        Args:
+            extras_one_in: so rarely a process stands for extra seats, and runs no server unless all others lack one.
+        """
         self.gateways: dict[Process, SeatGateway] = {}
+        self.extras: dict[Process, tuple[int, SeatGateway]] = {}
         self.heard_us: dict[int, int] = {}
         self.late_one_in = 0
         self._world = world
         self._chance = world.chance.child("servers")
-        self._standing: dict[Process, None] = {}
+        self._extras_one_in = extras_one_in
+        self._has_server: dict[Process | None, bool] = {}
 
     def watch(self, _: object = None) -> None:
         """Have each new process stand, from now on."""
         for machine in self._world.ready:
             process = machine.process
-            if process is not None and process not in self._standing:
-                self._standing[process] = None
+            if process is not None and process not in self._has_server:
+                self._has_server[process] = not self._chance.one_in(self._extras_one_in)
                 process.soon(partial(self._stand, process))
         self._world.loop.after(LOOK_NS, self.watch)
 
@@ -64,8 +71,28 @@ class Servers:
         program = process.machine.program
         program.receive = partial(self._receive, process, program.receive)
         if program.is_ready:
-            seated = partial(self.gateways.__setitem__, process)
-            program.member.seat.stand(seated, partial(self.gateways.pop, process))
+            self._choose_seat(process, 0)
+
+    def _choose_seat(self, process: Process, server: int) -> None:
+        """A process without a server works for another's until that ends, as if it were invited."""
+        node = process.machine.program.member
+        if not server or node.view.seat_has_ended(server):
+            if self._has_server[process] or not any(
+                self._has_server.get(m.process) for m in self._world.ready
+            ):
+                self._has_server[process] = True
+                node.seat.stand(
+                    partial(self.gateways.__setitem__, process), partial(self.gateways.pop, process)
+                )
+                return
+            if seats := [seat.number for seat in node.view.seats.values() if not seat.server]:
+                server = self._chance.choice(seats)
+                node.seat.stand(
+                    lambda gateway: self.extras.update({process: (server, gateway)}),
+                    partial(self.extras.pop, process),
+                    server=server,
+                )
+        process.after(LOOK_NS // MS, partial(self._choose_seat, process, server))
 
     def _receive(
         self, process: Process, receive: Callable[[Link, bytes], None], link: Link, message: bytes
@@ -87,19 +114,41 @@ class Servers:
     def connect(self, process: Process) -> Connection:
         return Connection(self._world, process, self.gateways[process], self.heard_us)
 
+    def pick_gateway(self, first: Connection) -> Connection:
+        """A backend's main connection: this one to its server's first gateway, or a further one to an extra gateway."""
+        extras = [each for each, (seat, _) in self.extras.items() if seat == first.seat and each.is_alive]
+        process = self._chance.choice([None, *extras]) if extras else None
+        if process is None:
+            return first
+        return Connection(self._world, process, self.extras[process][1], self.heard_us, first)
+
     def serves(self, seat: int) -> bool:
         return any(self.gateways[process].seat == seat for process in self.seated)
 
 
 class Connection:
-    """A client's socket, on the gateway's machine. Implements ``machine.Client``."""
+    """A client's socket, on the gateway's machine. Implements ``machine.Client``.
+
+    Attributes:
+        seat, extra_seat: its server's, and its gateway's if that is another one; else 0.
+        first: the same client's connection to the server's first gateway, which may be this one.
+        named: the moment and the head of its last ``HEARD``.
+    """
 
     def __init__(
-        self, world: World, process: Process, gateway: SeatGateway, heard_us: dict[int, int]
+        self,
+        world: World,
+        process: Process,
+        gateway: SeatGateway,
+        heard_us: dict[int, int],
+        first: Connection | None = None,
     ) -> None:
         self.world = world
         self.heard_us = heard_us
-        self.seat = gateway.seat
+        self.first: Connection = first or self
+        self.seat: int = first.seat if first else gateway.seat
+        self.extra_seat = gateway.seat if first else 0
+        self.named = 0, 0
         self.all_serve = gateway.servers is not None
         self.is_closed = False
         self._process = process
@@ -118,7 +167,8 @@ class Connection:
         return self._process.is_alive and self._process.machine.program.member.view.seat_stands(seat)
 
     def another(self) -> Connection:
-        return Connection(self.world, self._process, self._gateway, self.heard_us)
+        """To the first gateway."""
+        return Connection(self.world, self.first._process, self.first._gateway, self.heard_us)
 
     def tell(self, verb: int, cells: Sequence[bytes | None] = (), **fields: int) -> None:
         """Send a request, and skip the answers to all before it."""
@@ -141,6 +191,8 @@ class Connection:
     def close(self, _: object = None) -> None:
         self._in_process(self._end_session)
         self.is_closed = True
+        if self.extra_seat:
+            self.first.close()
         self._give(self._number, Answer(CLOSED))
 
     def _in_process(self, action: Callable[[], None], data: bytes = b"") -> None:

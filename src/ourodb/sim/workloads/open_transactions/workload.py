@@ -52,6 +52,7 @@ class Setting:
         held_ms: the nodes hold the upgrade until so long after the clients begin; 0: they don't.
         all_serve: each node has a seat.
         entries_one_in, counts: then so rarely a commit also changes the catalog, and the clients use sequences.
+        extras_one_in: see ``Servers``.
     """
 
     applications: tuple[str, ...]
@@ -71,6 +72,7 @@ class Setting:
     all_serve: bool = False
     entries_one_in: int = 0
     counts: bool = False
+    extras_one_in: int = 0
 
 
 def draw_setting(chance: Chance) -> Setting:
@@ -100,6 +102,7 @@ def draw_setting_for_all(chance: Chance) -> Setting:
         all_serve=True,
         entries_one_in=chance.choice((0, 3, 10)),
         counts=chance.one_in(2),
+        extras_one_in=chance.choice((0, 0, 1, 2)),
     )
 
 
@@ -122,7 +125,7 @@ class OpenWorkload:
         if self._setting.counts:
             self._applications.append(self._sequences)
         self._borders = [key for each in self._applications for key in each.borders]
-        self._servers = Servers(world)
+        self._servers = Servers(world, self._setting.extras_one_in)
         self._operator = Operator(world, self._servers, self._borders)
         self._caches: dict[int, Cache] = {}
         self._peer_servers: dict[int, PeerServer] = {}
@@ -200,6 +203,7 @@ class OpenWorkload:
     def _work(self, number: int, connection: Connection) -> Script[None]:
         """The first client only takes moments, and the second only reads, so these go on while the others wait."""
         stage, random = self._stage, self._stage.random
+        connection = self._servers.pick_gateway(connection)
         while not stage.is_over and self._servers.serves(connection.seat):
             transactions = random.choice(self._applications).transactions
             if number < 2:
@@ -210,7 +214,7 @@ class OpenWorkload:
                     break
             if connection.is_closed or random.one_in(4):
                 connection.close()
-                connection = connection.another()
+                connection = self._servers.pick_gateway(connection.another())
             slowness = (1 + len(stage.history) // BRISK_OPERATIONS) ** 3
             yield stage.sleep(random.between(1, self._setting.pause_ms_max) * slowness / 1000)
 
@@ -255,7 +259,7 @@ class OpenWorkload:
         error = "no node has the seat"
         for _ in range(TRIES_MAX):
             for process in self._servers.seated[-1:]:
-                connection = self._servers.connect(process)
+                connection = self._servers.pick_gateway(self._servers.connect(process))
                 error = yield from self._run(0, connection, transaction)
                 connection.close()
             if not error:
