@@ -199,6 +199,7 @@ OLD_HEAD = around(Keeper, "release", lambda right, self, head: right(self, None)
 NO_WAIT_FOR_ADOPTION = always(Rounds, "_all_have_adopted", True)
 NO_TIME_OF_LOCKS = fixed(PendingLock, "newest_us", lambda self: 0)
 NO_STATES = around(CatalogLog, "begin_entry", entries_without_states)
+NO_WAIT_FOR_HEAD = around(CatalogLog, "when_followed", lambda right, self, head, then: then())
 
 SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     # Seats
@@ -609,7 +610,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         extra.test_an_extra_gateway_reads_past_a_deposed_leader,
     ),
     "a request doesn't wait for the named head": (
-        around(CatalogLog, "when_followed", lambda right, self, head, then: then()),
+        NO_WAIT_FOR_HEAD,
         partial(extra.test_a_gateway_knows_the_spaces_up_to_the_named_head, maker=4, reader=extra.EXTRA),
     ),
     "an idle extra gateway doesn't tick": (
@@ -682,6 +683,9 @@ CASES = {
     "any ticket gives numbers back": Case(any_ticket_will_do, "given twice", BANK, COUNTING),
     "a count passes its ceiling": Case(
         always(Counter, "covered", 1 << 60), "given twice", under(BANK, "depose"), COUNTING, 1
+    ),
+    "a request doesn't wait for the named head": Case(
+        NO_WAIT_FOR_HEAD, LOADED, SPACES, of_all(extras_one_in=1)
     ),
 }
 

@@ -1,5 +1,5 @@
 """The workload ``open``: open transactions, in the bytes that PostgreSQL's extension sends to the seat's gateway.
-In ``open-all`` all nodes serve.
+In ``open-all`` all nodes serve, or some run extra gateways for the servers of the others.
 
 ``servers``       stands for the seat on every node, and connects clients to gateways, deposed ones too
 ``backend``       a transaction's requests, and its transcript for ``checkers.transcripts``
