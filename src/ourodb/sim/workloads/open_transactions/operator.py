@@ -106,7 +106,7 @@ class Operator:
     def resign(self, machine: Machine, node: Member) -> None:
         """As when PostgreSQL crashes."""
         for process in [*self._servers.seated, *self._servers.extras]:
-            if not node.view.all_serve or process.machine is machine:
+            if process.is_alive and (not node.view.all_serve or process.machine is machine):
                 process.soon(process.machine.program.member.seat.resign)
 
     def usurp(self, machine: Machine, node: Member) -> None:
