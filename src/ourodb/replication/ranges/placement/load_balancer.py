@@ -4,7 +4,8 @@ A busy node periodically asks the other replicas of its ranges for their load. O
 time: it has another replica lead one of its ranges. If no such transfer helps, it splits its hottest range where the
 requests divide in half. A partition is never split, however hot it is.
 
-A range whose steps come from one replica's node goes to that node, and stays there (``affinity``).
+A range whose steps come from one replica's node goes to that node, and stays there (``affinity``). While all nodes
+serve PostgreSQL, its first range is only split, since a new leader of it empties every server's cache.
 
 A leadership stays near its clients: it goes only to a node of the same data centre, or to one a short round trip away,
 and never out of the data centre that the range prefers.
@@ -12,7 +13,7 @@ and never out of the data centre that the range prefers.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
 from typing import Any, Final, NamedTuple
 
@@ -31,6 +32,7 @@ from ourodb.replication.ranges.placement.replica_changes import Submit
 from ourodb.replication.ranges.placement.sampled_keys import SampledKeys, bound_between
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.storage.tokens import FIRST_BOUND
 
 log = structlog.get_logger()
 
@@ -74,6 +76,7 @@ def next_step(
     loads: Mapping[NodeId, float],
     uncut: Mapping[int, int],
     sizes: Mapping[NodeId, float] | None = None,
+    kept: Container[int] = (),
 ) -> Step | None:
     """Return the step that this node should take, if it is the busiest for its size.
 
@@ -83,6 +86,7 @@ def next_step(
         loads: requests a second of each of those nodes.
         uncut: ranges that can't be split.
         sizes: of those nodes, as multiples of this one's; None: all are alike.
+        kept: ranges that it goes on leading.
     """
     mine = sum(rates.values())
     sizes = sizes or dict.fromkeys(loads, 1.0)
@@ -94,7 +98,7 @@ def next_step(
         (max(mine - rate, (loads[node] + rate) / sizes[node]), number, node)
         for number, rate in rates.items()
         for node in replicas[number]
-        if rate
+        if rate and number not in kept
     ]
     if moves:
         most, number, node = min(moves)
@@ -218,7 +222,7 @@ class LoadBalancer:
         replicas = {number: [node for node in self._heirs(number) if node in loads] for number in rates}
         sites = self._view().sites()
         sizes = {node: sites.size(node) / sites.size(self._peers.me) for node in loads}
-        step = next_step(rates, replicas, loads, self._uncut, sizes)
+        step = next_step(rates, replicas, loads, self._uncut, sizes, self._kept())
         self._steady = 0 if step is None else self._steady + 1
         if step is None or self._steady < STEADY:
             return
@@ -227,6 +231,13 @@ class LoadBalancer:
             self._take(LeadRange(step.range, step.heir))
         else:
             self._asked.listen(step.range, lambda positions: self._cut(step.range, positions))
+
+    def _kept(self) -> list[int]:
+        view = self._view()
+        ranges = view.ranges.values() if view.all_serve else ()
+        return [
+            each.id for each in ranges if each.keyspace == POSTGRES_KEYSPACE and each.start == FIRST_BOUND
+        ]
 
     def _is_busy_gateway(self, node: NodeId, told: Sequence[CopyState]) -> bool:
         """Such a node may be the busiest and give nothing away, so the others balance among themselves."""
