@@ -13,6 +13,7 @@ use them all. The peer is a plain PostgreSQL 18 with two standbys, whose busiest
     loop       operations for a second of the busiest node's main thread, which limits the rate on any number of cores
     aborts     attempts that met a conflict and were repeated, for 100 operations
 
+The servers of both sides run at the lowest priority, so that requests queue at them, and not in this process.
 Each table and index has ranges of its own, four if it is large. TPC-C has 16 warehouses.
 """
 
@@ -20,11 +21,12 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import signal
 import sys
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -39,7 +41,7 @@ sys.path.append(str(python_clients()))
 
 from applications import tables
 from applications.load import ROUNDS, Load, scaled
-from applications.meter import Meter, rest
+from applications.meter import Meter, family, rest
 from applications.rounds import operate
 from applications.runs import Run
 from applications.servers import Nodes, Side, connected, our_side, plain_side
@@ -52,6 +54,7 @@ from ourodb.errors import ConfigurationProblem
 from ourodb.testing.ring import RingError
 
 HALVINGS: Final = 2
+NICENESS: Final = 19
 REST_S: Final = 3.0
 COLUMNS: Final = ("load", "machines", "busiest", "primaries", "even", "loop", "aborts")
 
@@ -75,6 +78,15 @@ def play(load: Load, sessions: Sequence[Session], serials: range) -> int:
     return aborts
 
 
+def step_back(side: Side) -> None:
+    """Linux may give each session a share of its own, which only root can lower for many processes at once."""
+    for pid in (member for machine in side.machines for member in family(machine)):
+        with suppress(OSError):
+            for thread in Path(f"/proc/{pid}/task").iterdir():
+                os.setpriority(os.PRIO_PROCESS, int(thread.name), NICENESS)
+            Path(f"/proc/{pid}/autogroup").write_text(str(NICENESS))
+
+
 def costs_of(side: Side, load: Load, operations: int, clients: int, isolation: str) -> Costs:
     rounds = [range(start, start + operations) for start in range(0, (2 + ROUNDS) * operations, operations)]
     tables.fill(side, load.schema)
@@ -90,6 +102,7 @@ def costs_of(side: Side, load: Load, operations: int, clients: int, isolation: s
         for _ in range(HALVINGS if isinstance(side, Nodes) else 0):
             side.halve_ranges()
         tables.read_through(side, load.schema)
+        step_back(side)
         play(load, sessions, rounds.pop(0))
         meters, found = [Meter([pid]) for pid in side.machines], []
         rest(meters, REST_S)
