@@ -25,7 +25,7 @@ from ourodb.base.ports import NodeId
 from ourodb.node.member import Member
 from ourodb.postgres.account import Account
 from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
-from ourodb.postgres.heirs import HAND_OVER, is_leaving
+from ourodb.postgres.heirs import is_leaving
 from ourodb.postgres.run_folder import RunFolder
 from ourodb.postgres.status import candidates
 from ourodb.replication.kv.gateway.gateway import SeatGateway
@@ -34,6 +34,8 @@ log = structlog.get_logger()
 
 INVITE: Final = "postgres_invite"
 """The call that takes an ``Invitation``, and returns whether the node drains and has no commit in flight."""
+RESTART: Final = "postgres_restart"
+"""The call that takes a server's seat, and stops that server in order. Its node then starts the next."""
 
 
 class Invitation(NamedTuple):
@@ -105,20 +107,21 @@ class ExtraGateway:
         if invitation.seat == self._server and gateway is not None:
             gateway.set_draining(invitation.is_draining)
             return invitation.is_draining and not gateway.has_commits
-        is_new = invitation.seat > self._server and invitation.seat in node.view.seats
+        # Of several servers on its machine, it stays with the first that has invited it.
+        is_new = self._server not in node.view.seats and invitation.seat in node.view.seats
         is_willing = not (self._is_retired or invitation.is_draining or is_leaving(node, node.peers.me))
         if is_new and is_willing and invitation.version == __version__:
             self._stand(invitation.seat, RunFolder(Path(invitation.folder)))
         return invitation.is_draining
 
     def _stand(self, server: int, folder: RunFolder) -> None:
-        self._server = server
         try:
             is_ours, first = folder.extra_sockets.lstat().st_uid == os.geteuid(), folder.socket.lstat()
         except OSError:
             # Members in containers of one machine share no files.
             return
         if is_ours:
+            self._server = server
             seated = partial(self._on_seated, folder, Account("", first.st_uid, first.st_gid))
             self._node.seat.stand(seated, self._on_unseated, server=server)
 
@@ -146,7 +149,7 @@ class ExtraGateway:
         self._is_retired = True
         server = self._node.view.seats.get(self._server)
         if server is not None and self.socket is not None:
-            self._calls.ask(server.node, HAND_OVER, server.node, tuple[int, int], lambda outcome: None)
+            self._calls.ask(server.node, RESTART, server.number, type(None), lambda outcome: None)
         elif self._server:
             self._node.seat.withdraw()
         self._passes.arm()

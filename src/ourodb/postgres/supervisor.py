@@ -25,7 +25,7 @@ from ourodb.cluster.topology.placement import NOBODY
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
-from ourodb.postgres.extra_gateways import Extras
+from ourodb.postgres.extra_gateways import RESTART, Extras
 from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
 from ourodb.postgres.heirs import HAND_OVER, STATE, best_heir, checked_heir, is_leaving
 from ourodb.postgres.installation import Installation
@@ -78,6 +78,7 @@ class Supervisor:
         self._fingerprint = installation.password_fingerprint(node.view.cluster_id.bytes)
         self._troubles = Troubles()
         calls.serve(HAND_OVER, int, self._on_request)
+        calls.serve(RESTART, int, self._restart)
         calls.serve(STATE, int, self._state_of)
 
     def start(self) -> asyncio.Task[None]:
@@ -204,7 +205,7 @@ class Supervisor:
         self._stand()
 
     def _hand_over(self, heir: NodeId, reason: str) -> None:
-        """Only a node that stops has no heir."""
+        """Without an heir, the handover can't be called off."""
         seat = self._node.seat
         if self._server is not None:
             log.info("PostgreSQL is handed over", to=heir or None, reason=reason)
@@ -223,6 +224,10 @@ class Supervisor:
             raise InvalidRequest("PostgreSQL is changing its node already; see ouro status")
         self._hand_over(heir, "an operator has asked for it")
         return heir, self._server.seat
+
+    def _restart(self, seat: int) -> None:
+        if self._state_of(seat) in (STARTING, SERVING):
+            self._hand_over(NOBODY, "the node of one of its extra gateways stops or leaves")
 
     def _state_of(self, seat: int) -> str:
         return self._state if self._server is not None and self._server.seat == seat else STANDBY

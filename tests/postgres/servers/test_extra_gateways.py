@@ -2,16 +2,23 @@
 
 from __future__ import annotations
 
+import os
+import re
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import replace
 from itertools import count
 from typing import Any, NamedTuple
 
 import psycopg2
 import pytest
+from tests.backup.commands import answer, home, ouro_here
+from tests.postgres.rings import unstarted_ring
 from tests.postgres.servers.sessions import begun, ended, extra_connections, ring_with_extra_gateways, waiting
 from tests.postgres.tables.sessions import outcome, run
 
-from ourodb.testing.process import until
+from ourodb.testing.places import free_network, free_postgres_port
+from ourodb.testing.process import start_node, until
 
 pytestmark = pytest.mark.slow
 
@@ -58,6 +65,13 @@ def test_a_commit_through_an_extra_gateway_fills_its_servers_cache(on):
     run(on.extra, "UPDATE t SET n = 7 WHERE id = 2")
     plan = str(run(on.first, "EXPLAIN (ANALYZE, FORMAT JSON) SELECT * FROM t"))
     assert "'Cache Hits': 3" in plan, plan
+
+
+def test_explain_counts_a_tick_whichever_gateway_the_backend_has(on):
+    def requests():
+        return [run(each, "EXPLAIN (ANALYZE, FORMAT JSON) TABLE t")[0][0][0]["Store Requests"] for each in on]
+
+    until(lambda: requests() == [1, 1, 1], lambda: str(requests()))
 
 
 def test_ddl_and_loads_go_through_any_gateway(on):
@@ -130,3 +144,54 @@ def test_the_end_of_an_extra_gateway_restarts_only_its_server(ring, on, fault):
         assert acknowledged == stored, code
     ring.make_whole()
     until(lambda: extra_connections(ring, EXTRA) == 0)
+
+
+def test_a_server_goes_on_without_an_extra_gateway_that_has_left_the_cluster(ring, on, connect):
+    pid = ring.nodes[0].postgres_pid
+    run(on.extra, "UPDATE t SET n = 1; COMMIT; BEGIN; UPDATE t SET n = 10")
+    answer(ouro_here("decommission", ring.nodes[EXTRA].address, *home(ring), "--json"))
+    until(lambda: ring.nodes[0].postgres_pid not in (None, pid))
+    ring.nodes[EXTRA].stop()
+    ring.wait_for_postgres()
+    run(connect(on.first.dsn), "UPDATE t SET n = n + 1")
+    assert run(on.far, "SELECT sum(n) FROM t") == [(6,)]
+
+
+def test_an_extra_gateway_stays_with_one_of_two_servers_on_its_machine(postgres_programs):
+    with closing(unstarted_ring(nodes=3)) as ring:
+        own, other, extra = ring.nodes
+        for node in ring.nodes:
+            node.plan = replace(node.plan, host_id=extra.plan.host_id)
+        extra.extra_options = ["--postgres=0"]
+        ring.start()
+        ring.let_all_serve()
+        other.stop()
+        until(lambda: extra_connections(ring, 2) is not None, extra.last_words)
+        ring.make_whole()
+        pids = own.postgres_pid, other.postgres_pid
+        assert extra.stop() == 0
+        until(lambda: own.postgres_pid != pids[0])
+        assert other.postgres_pid == pids[1]
+
+
+def test_the_cores_of_a_machine_share_the_backends_and_stop_in_order(tmp_path, postgres_programs, connect):
+    address, (cql, peer, admin) = free_network(1)
+    port, log, data = free_postgres_port([address]), tmp_path / "log", f"--data={tmp_path}/data"
+    places = [f"--listen={address}", f"--cql-port={cql}", f"--peer-port={peer}", f"--admin-port={admin}"]
+    process = start_node(["serve", "--cores=2", f"--postgres={port}", data, *places], log, os.environ)
+    try:
+        until(lambda: process.poll() is not None or "clients connect to" in log.read_text(), log.read_text)
+        assert answer(ouro_here("servers", "all", data, "--json"))["missing"] == []
+        until(lambda: "is a gateway of PostgreSQL" in log.read_text(), log.read_text)
+        sessions = [connect(f"postgresql://postgres@{address}:{port}/postgres") for _ in range(4)]
+        run(sessions[0], "CREATE TABLE t (id serial PRIMARY KEY)")
+        ids = [run(each, "INSERT INTO t DEFAULT VALUES RETURNING id") for each in sessions]
+        assert ids == [[(1,)], [(2,)], [(3,)], [(4,)]]
+        second = answer(ouro_here("status", f"--admin={address}:{admin + 1}", "--json"))
+        assert 0 < second["postgres"]["connections"] < 4
+    finally:
+        process.terminate()
+        assert process.wait() == 0
+    said = log.read_text()
+    assert "database system is shut down" in said.rpartition("its node stops")[2], said
+    assert not re.search(r"core2 .* (runs|running) PostgreSQL|an operator has asked", said), said

@@ -80,6 +80,7 @@ static pg_atomic_uint64 *last_heard;
 static pg_atomic_uint64 *least_proposal; /* The gateway may move an earlier one. */
 static pg_atomic_uint64 *lead_us;        /* Of this machine's clock over the gateway's, which follows the cluster's. */
 static uint64 wait_count;
+static uint32 side_tick_count;
 
 /* The last moment that the gateway has closed for this backend. */
 static struct {
@@ -437,6 +438,7 @@ static void apply_bulletin(Answer *answer) {
 static void ask_for_bulletins(Moment *least) {
     gateway_await_load();
     Line *line = open_line(open_line(CONNECTION_MAIN)->is_extra ? CONNECTION_SIDE : CONNECTION_MAIN);
+    side_tick_count += line != &lines[CONNECTION_MAIN];
     uint64 last = pg_hton64(gateway_last_heard());
     Pair cell = {.key = {(char *)&last, sizeof last}};
     add_request_of_keys(line, (Request){.verb = VERB_MOMENT, .moment = *least}, &cell, 1);
@@ -564,7 +566,9 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
                         pairs);
 }
 
-uint32 gateway_request_count(void) { return lines[CONNECTION_MAIN].number - lines[CONNECTION_MAIN].named_count; }
+uint32 gateway_request_count(void) {
+    return lines[CONNECTION_MAIN].number - lines[CONNECTION_MAIN].named_count + side_tick_count;
+}
 
 /* XactLockTableWait goes from a released savepoint straight to the whole transaction. It would sleep through a rollback
  * between the two, which hands this backend the row.

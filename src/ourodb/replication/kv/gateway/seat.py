@@ -105,9 +105,12 @@ class Candidate:
             return
         self._held = self.gateway = None
         self.ending = reason
-        log.info("this node has stopped running PostgreSQL", seat=self._number, reason=reason)
-        self._soon.arm()
         listener = self._listener
+        if listener is not None and listener.server:
+            log.info("this node is no longer a gateway of PostgreSQL", seat=self._number, reason=reason)
+        else:
+            log.info("this node has stopped running PostgreSQL", seat=self._number, reason=reason)
+        self._soon.arm()
         held.close()
         if was_open and listener is not None:
             listener.on_unseated()
