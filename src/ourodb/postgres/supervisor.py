@@ -14,6 +14,7 @@ import sys
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from typing import Final
 
 import structlog
 
@@ -46,9 +47,18 @@ from ourodb.postgres.status import (
 )
 from ourodb.postgres.troubles import Troubles
 from ourodb.replication.kv.gateway.gateway import SeatGateway
+from ourodb.replication.kv.gateway.servers.servers import LAUNCHER_LEFT
+from ourodb.replication.kv.gateway.servers.stand_ins import LOST
 from ourodb.replication.kv.gateway.session import CLIENT_LEFT
 
 log = structlog.get_logger()
+
+CRASHES: Final = {
+    CLIENT_LEFT: "a backend has ended in the middle of a commit",
+    LAUNCHER_LEFT: LAUNCHER_LEFT,
+    LOST: LOST,
+}
+"""The ends of a seat that the death of a server's process causes, and what the log calls them."""
 
 
 class Supervisor:
@@ -129,8 +139,8 @@ class Supervisor:
         server, self._server = self._server, None
         if server is not None:
             # The gateway may notice a backend's death before the watchdog does.
-            if self._node.seat.ending == CLIENT_LEFT and server.pid and not server.is_stopping:
-                self._note_crash(server, "a backend has ended in the middle of a commit")
+            if self._node.seat.ending in CRASHES and server.pid and not server.is_stopping:
+                self._note_crash(server, CRASHES[self._node.seat.ending])
             server.end()
             self._announce(FAILED if self._problem else STANDBY)
 

@@ -61,6 +61,10 @@ def test_a_new_server_has_the_locks_and_the_ddl_of_the_others(servers, all_servi
 
 
 def test_a_stand_in_that_is_ended_takes_its_server_along(servers, all_serving):
+    def crashes():
+        return sum(one["crashes"] for one in all_serving.nodes[1].status()["postgres"]["candidates"])
+
+    before = crashes()
     run(servers.a, TABLES)
     run(servers.a, "BEGIN; LOCK u")
     holders = "pg_locks WHERE relation = 'u'::regclass AND granted"
@@ -69,6 +73,7 @@ def test_a_stand_in_that_is_ended_takes_its_server_along(servers, all_serving):
         run(servers.on(1), f"SELECT pg_terminate_backend(pid) FROM {holders}; SELECT pg_sleep(60)")
     assert isinstance(writer.exception(PATIENCE_S), psycopg2.Error)
     assert run(servers.a, "SELECT count(*) FROM u") == [(0,)]
+    until(lambda: crashes() > before)
 
 
 def test_an_operator_goes_from_one_server_to_all_and_back(postgres_programs, connect):
