@@ -8,8 +8,7 @@ A row's key has its values, so only ``HotSpots.with_keys`` tells it.
 
 from __future__ import annotations
 
-import asyncio
-from collections import Counter, deque
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
@@ -22,10 +21,6 @@ from ourodb.postgres.relations import Relations
 from ourodb.postgres.stored_names import Relation
 from ourodb.replication.kv.messages.protocol import SPACE_BYTES, is_catalog_key
 
-SAMPLE_S: Final = 0.1
-SAMPLES: Final = 50
-IDLE_S: Final = 1.0
-"""How often a node looks whether a server has come."""
 WAITING_MIN: Final = 0.1
 """A row for which fewer transactions wait on average isn't hot."""
 
@@ -34,32 +29,13 @@ _Row = tuple[float, NodeId, bytes]
 """The waiting transactions, the leader, and the key."""
 
 
-class LockWaits:
-    """Samples the transactions that wait for rows which this node leads."""
-
-    def __init__(self, node: Member) -> None:
-        self._node = node
-        self._samples: deque[list[tuple[bytes, int]]] = deque(maxlen=SAMPLES)
-        self._sample()
-
-    def worst(self) -> list[tuple[str, float]]:
-        """Keys in hex, each with the mean count of its waiters over the last seconds."""
-        sums: Counter[bytes] = Counter()
-        for sample in self._samples:
-            sums.update(dict(sample))
-        return [
-            (BLOB.decode_ordered(position, 0)[0].hex(), count / SAMPLES)
-            for position, count in sums.most_common(limits.HOT_SPOTS_TOLD)
-        ]
-
-    def _sample(self) -> None:
-        view = self._node.view
-        has_servers = bool(view.seats or view.seat.node)
-        asyncio.get_running_loop().call_later(SAMPLE_S if has_servers else IDLE_S, self._sample)
-        if has_servers:
-            self._samples.append(Counter(self._node.lock_server.awaited()).most_common(limits.HOT_SPOTS_TOLD))
-        else:
-            self._samples.clear()
+def awaited_rows(node: Member) -> list[tuple[str, float]]:
+    """Keys in hex that this node leads, each with the mean count of its waiters over the last seconds."""
+    samples = limits.HOT_ROWS_MS / limits.ROW_LOCK_TICK_MS
+    return [
+        (BLOB.decode_ordered(position, 0)[0].hex(), count / samples)
+        for position, count in Counter(node.lock_server.awaited()).most_common(limits.HOT_SPOTS_TOLD)
+    ]
 
 
 class HotSpots:

@@ -117,6 +117,8 @@ HOT_SPOTS_SHOWN: Final = 5
 HOT_SPOTS_TOLD: Final = 20
 """Of PostgreSQL's hottest tables, and of its hottest rows: in a report, and from each node for that report."""
 
+HOT_ROWS_MS: Final = 5_000
+"""For so long a leader remembers the waits for its rows."""
 HOT_NAMES_KEPT_MS: Final = 15_000
 """How long that report may show a table's former name."""
 

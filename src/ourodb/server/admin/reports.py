@@ -17,7 +17,7 @@ from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
-from ourodb.postgres.hot_spots import HotSpots, LockWaits
+from ourodb.postgres.hot_spots import HotSpots, awaited_rows
 from ourodb.postgres.relations import Relations
 from ourodb.postgres.status import SERVING
 from ourodb.server.admin import bodies
@@ -44,7 +44,6 @@ class Reports:
         self._activity = activity
         self._relations = Relations(node)
         self._names = Relations(node, weighs=False)
-        self._waits = LockWaits(node)
         self._hot = HotSpots(node, self._names)
         calls.serve(ACTIVITY, type(None), self._own_activity)
 
@@ -151,7 +150,7 @@ class Reports:
         return {
             "rates": rates,
             "tables": self._activity.hottest_tables(),
-            "rows": self._waits.worst(),
+            "rows": awaited_rows(self._node),
             "slow": distinct_slow([one for one in self._node.processor.journal.slow if "database" in one]),
         }
 

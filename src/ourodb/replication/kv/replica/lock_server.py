@@ -6,6 +6,7 @@ silent for ``limits.OPEN_LEASE_MS``. That decides only who waits: a transaction 
 
 from __future__ import annotations
 
+from collections import deque
 from functools import partial
 from typing import Final
 
@@ -58,6 +59,9 @@ class LockServer:
         self._store = shared.client.range_store
         self._peers = shared.client.peers
         self._waiting: dict[RowGrant, LockingStep] = {}
+        self._samples: deque[tuple[int, list[bytes]]] = deque(
+            maxlen=limits.HOT_ROWS_MS // limits.ROW_LOCK_TICK_MS
+        )
         self._leases: dict[int, Lease] = {}
         self._counters = Counters(shared.rows.store, random)
         self._size = 0
@@ -74,8 +78,9 @@ class LockServer:
         return self._keys_max or limits.OPEN_KEYS_MAX
 
     def awaited(self) -> list[bytes]:
-        """The position of each step that waits for a lock."""
-        return [grant.awaited for grant in self._waiting if grant.awaited]
+        """The position of each step that has waited for a lock, at each tick of the last ``HOT_ROWS_MS``."""
+        since_ms = self._peers.now_ms() - limits.HOT_ROWS_MS
+        return [position for at_ms, positions in self._samples if at_ms > since_ms for position in positions]
 
     def serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None:
         if request.step == steps.LOAD and getattr(self.shared.rows.store, "is_behind", False):
@@ -165,5 +170,7 @@ class LockServer:
                 self._alarm.arm()
             size += table.size
         self._size = size
+        if self._waiting:
+            self._samples.append((now_ms, [grant.awaited for grant in self._waiting if grant.awaited]))
         for waiter in list(self._waiting.values()):
             waiter.tick(now_ms)
