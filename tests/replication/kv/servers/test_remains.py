@@ -48,7 +48,8 @@ def test_the_lowest_seat_clears_a_space_that_another_has_dropped(many: Serving, 
     if hears_by == "entry":
         open_servers(many)
     commit_fates(dropper, {space(2): DROPPED})
-    told(many.at(0).connect())
+    if hears_by != "fence":
+        told(many.at(0).connect())
     if hears_by == "copy":
         Server(many, 0, adopted=1)
     clean(many, HISTORY_S // 2)
