@@ -41,13 +41,14 @@ sys.path.append(str(python_clients()))
 
 from applications import tables
 from applications.load import ROUNDS, Load, scaled
-from applications.meter import Meter, family, rest
+from applications.meter import Meter, rest
 from applications.rounds import operate
 from applications.runs import Run
 from applications.servers import Nodes, Side, connected, our_side, plain_side
 from applications.session import Session
 from applications.shop import shop
 from applications.wholesale import Wholesale
+from postgresql import with_descendants
 
 from ourodb.cli.bench.options import BenchError
 from ourodb.errors import ConfigurationProblem
@@ -80,7 +81,7 @@ def play(load: Load, sessions: Sequence[Session], serials: range) -> int:
 
 def step_back(side: Side) -> None:
     """Linux may give each session a share of its own, which only root can lower for many processes at once."""
-    for pid in (member for machine in side.machines for member in family(machine)):
+    for pid in with_descendants(side.machines):
         with suppress(OSError):
             for thread in Path(f"/proc/{pid}/task").iterdir():
                 os.setpriority(os.PRIO_PROCESS, int(thread.name), NICENESS)

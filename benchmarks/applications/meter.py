@@ -41,7 +41,7 @@ class Meter:
         for _ in range(READINGS_MAX):
             # When a process ends during the reading, its time moves to its parent. So the reading starts over.
             with suppress(OSError):
-                family = [member for pid in self._pids for member in family(pid)]
+                family = [member for pid in self._pids for member in _family(pid)]
                 used_s = sum(map(_ended_children_s, family)) + processor_s(family)
                 return Reading(time.monotonic(), used_s, list(map(_main_thread_s, self._pids)))
         raise BenchError(f"one of the servers {self._pids} is gone")
@@ -69,12 +69,12 @@ def rest(meters: Sequence[Meter], seconds: float) -> None:
             meter.idle_cores = min(meter.idle_cores, max(0, meter.read().cores_since(start)))
 
 
-def family(pid: int) -> Iterator[int]:
+def _family(pid: int) -> Iterator[int]:
     """``postgresql.with_descendants`` reads every process of the machine, which takes too long between glances."""
     yield pid
     for thread in Path(f"/proc/{pid}/task").iterdir():
         for child in thread.joinpath("children").read_text().split():
-            yield from family(int(child))
+            yield from _family(int(child))
 
 
 def _ended_children_s(pid: int) -> float:
