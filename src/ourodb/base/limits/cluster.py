@@ -188,10 +188,12 @@ REFILL_RETRY_MS: Final = 250
 SCRUB_ROUND_MS: Final = 24 * 3_600 * 1_000
 """Period in which a node compares all rows of the ranges that it leads with their other replicas."""
 
-SCRUB_GAP_MS_FIRST: Final = 5_000
+SCRUB_GUESS_FACTOR: Final = 4
+"""A round of unknown length is paced as if it had so many times the slices that it has had."""
+
 SCRUB_GAP_MS_MIN: Final = 1_000
 SCRUB_GAP_MS_MAX: Final = 60_000
-"""Pause between two slices: in the first round, when their number is unknown; the least; the most."""
+"""The least and the most pause between two slices."""
 
 SCRUB_KEYS_MAX: int = 4_096
 SCRUB_BYTES_MAX: Final = MIB

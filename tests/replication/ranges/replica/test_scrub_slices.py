@@ -18,6 +18,7 @@ from tests.storage.test_chunk import world
 from tests.storage.test_chunk_meaning import at_one_time, live
 
 from ourodb.base import limits
+from ourodb.replication.ranges.replica.scrub import gap_ms
 from ourodb.replication.ranges.replica.scrub_slices import AtIndex, Paced, Place, Slice, T, cutting, digesting
 from ourodb.storage.records.keys import LAST
 
@@ -134,3 +135,14 @@ def test_what_is_applied_again_after_a_restart_is_in_the_rows_before() -> None:
     assert told_of(at_index, 7, 2, (7, 2)) == [False]
     assert told_of(at_index, 8, 2, (7, 2)) == [False]
     assert told_of(at_index, 9, 2, (9, 2)) == [True]
+
+
+def hours_of_round(slices: int, last_round: int) -> float:
+    return sum(min(gap_ms(done, last_round), limits.SCRUB_GAP_MS_MAX) for done in range(slices)) / 3_600_000
+
+
+def test_a_round_takes_about_a_day_and_a_small_one_is_never_hurried() -> None:
+    assert hours_of_round(300, 0) == hours_of_round(300, 300) == 5
+    assert 23.9 < hours_of_round(20_000, 20_000) <= 24
+    assert 24 < hours_of_round(20_000, 0) < 31
+    assert 24 < hours_of_round(20_000, 1_000) < 36

@@ -120,6 +120,12 @@ class Unequal:
     found_ms: int
 
 
+def gap_ms(compared: int, last_round: int) -> int:
+    """The pause after so many slices. A round that proves longer than the last one, as the first does, speeds up."""
+    expected = last_round if compared <= last_round else limits.SCRUB_GUESS_FACTOR * compared
+    return max(limits.SCRUB_ROUND_MS // max(expected, 1), limits.SCRUB_GAP_MS_MIN)
+
+
 class Scrub:
     """Scrubs the ranges that one node leads, and answers the scrubs of other leaders.
 
@@ -147,10 +153,9 @@ class Scrub:
         self._rows = bulk.rows
         self._peers = bulk.peers
         self._ports = bulk.ports
-        self._gap_ms = limits.SCRUB_GAP_MS_FIRST
         self._due_ms: int | None = None
-        self._round = 0
-        """Slices compared in this pass over all ranges."""
+        self._round = self._last_round = 0
+        """Slices compared in this pass over all ranges, and in the last one."""
         self._range: int | None = None
         """The range being scrubbed; None: this node hasn't begun yet."""
         self._tables: list[int] = []
@@ -191,7 +196,7 @@ class Scrub:
             self._ask(self._comparison)
         elif self._choose():
             self._cut()
-        self._due_ms = now_ms + min(self._gap_ms, self.gap_ms_max)
+        self._due_ms = now_ms + min(gap_ms(self._round, self._last_round), self.gap_ms_max)
 
     # Choosing the next slice
 
@@ -211,8 +216,7 @@ class Scrub:
         else:
             later = [number for number in led if number > self._range]
             if not later:
-                self._gap_ms = max(limits.SCRUB_ROUND_MS // max(self._round, 1), limits.SCRUB_GAP_MS_MIN)
-                self._round = 0
+                self._round, self._last_round = 0, self._round
             self._range = (later or led)[0]
         range_ = self._replicas[self._range].range
         tables = self._view().schema.keyspaces[range_.keyspace].tables.values()
