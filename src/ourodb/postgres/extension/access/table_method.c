@@ -28,14 +28,22 @@
 #include "storage/smgr.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
 static const TupleTableSlotOps *slot_callbacks(Relation table) { return &TTSOpsHeapTuple; }
 
+/* PostgreSQL drops the mark when the table changes. */
+static void check_format(Relation table) {
+    if (table->rd_amcache) return;
+    descriptor_check(table);
+    table->rd_amcache = MemoryContextAlloc(CacheMemoryContext, 1);
+}
+
 static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count, ScanKey keys,
                                 ParallelTableScanDesc parallel, uint32 flags) {
     if (key_count > 0) refuse("scan keys without an index", "Read the table with SQL.");
-    descriptor_check(table);
+    check_format(table);
     RelationIncrementReferenceCount(table);
     TableScan *scan = palloc_object(TableScan);
     *scan =
