@@ -88,7 +88,9 @@ def step_back(side: Side) -> None:
             Path(f"/proc/{pid}/autogroup").write_text(str(NICENESS))
 
 
-def costs_of(side: Side, load: Load, operations: int, clients: int, isolation: str) -> Costs:
+def costs_of(side: Side, load: Load, share: int, clients: int, isolation: str) -> Costs:
+    """Each machine gets the same share of operations, so that a backend's first ones weigh alike."""
+    operations = share * len(side.machines)
     rounds = [range(start, start + operations) for start in range(0, (2 + ROUNDS) * operations, operations)]
     tables.fill(side, load.schema)
     with ExitStack() as stack:
@@ -138,13 +140,13 @@ def row_of(load: Load, machines: int | str, costs: Costs, plain: Costs) -> dict[
 
 def rows(run: Run, counts: Sequence[int], clients: int, isolation: str) -> Iterator[dict[str, object]]:
     for load in run.loads:
-        operations = scaled(load.together, run.scale, least=clients * max(counts))
+        share = scaled(load.together // 3, run.scale, least=clients)
         with plain_side(run) as side:
-            plain = costs_of(side, load, operations, clients, isolation)
+            plain = costs_of(side, load, share, clients, isolation)
         yield row_of(load, side.name, plain, plain)
         for count in counts:
             with our_side(run, count, all_serve=True) as nodes:
-                costs = costs_of(nodes, load, operations, clients, isolation)
+                costs = costs_of(nodes, load, share, clients, isolation)
             yield row_of(load, count, costs, plain)
 
 
