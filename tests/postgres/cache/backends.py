@@ -18,7 +18,7 @@ from typing import Any
 from tests.postgres.differential.mistakes import SETTING
 
 from ourodb.replication.kv.messages import protocol
-from ourodb.replication.kv.messages.bulletins import bulletin_of
+from ourodb.replication.kv.messages.bulletins import bulletin_of, values_of
 from ourodb.replication.kv.messages.protocol import COMMIT, GET, NEW, NEWEST, OK, PROPOSED, REQUEST, SCAN
 
 PAUSED, DONE, SHARES_TICK = 100, 101, 102
@@ -106,6 +106,11 @@ class Store:
         self.bulletins.append(
             (self.commit(writes, emptied), bulletin or bulletin_of(sorted(writes), emptied))
         )
+
+    def send_values(self, at_us: int, writes: Rows) -> None:
+        """Of an earlier commit elsewhere."""
+        keys = sorted(writes)
+        self.bulletins.append((self.commit({}), values_of(at_us, keys, [writes[key] for key in keys])))
 
     def closed(self, moment: int) -> int:
         """The latest time that may stand for a moment."""

@@ -287,6 +287,20 @@ def racing_miss_of_a_commit_elsewhere(asker: Backend, reader: Backend, third: Ba
     finish(stopped)
 
 
+def late_values_from_elsewhere(reader: Backend, *_: Backend) -> None:
+    """They fill their commit's holes, but not the one that a later commit has made."""
+    store = reader.store
+    store.all_serve = True
+    store.commit_elsewhere({A: NEW, C: NEW})
+    first_us = store.now_us
+    store.commit_elsewhere({A: OLD})
+    store.send_values(first_us, {A: NEW, C: NEW})
+    finish(reader.get(A))
+    reader.asked.clear()
+    finish(reader.get(C, moment=store.moments[-1]))
+    assert not reader.asked
+
+
 def wide_bulletin_from_elsewhere(reader: Backend, *_: Backend) -> None:
     """It names a whole cached table, which an old snapshot then reads again."""
     store, keys = reader.store, [key(at) for at in range(12)]

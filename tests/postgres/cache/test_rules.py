@@ -41,6 +41,7 @@ class Load:
 
     def __init__(self, seed: int, fits: bool = False) -> None:
         self.chance = chance = random.Random(seed)
+        self.untold: list[tuple[int, Rows]] = []
         pieces = PIECES if fits else PIECES + LONG_PIECES[: seed % 3]
         self.sizes = VALUE_BYTES[: 3 if fits or seed % 2 else None]
         count = 10 if fits else chance.choice((8, 25, 60))
@@ -80,6 +81,9 @@ class Load:
             ALL_KEYS if emptied or chance.random() < 0.1 else encode_cells([min(writes), max(writes) + b"\0"])
         )
         store.commit_elsewhere(writes, emptied, wide if chance.random() < 0.2 else b"")
+        self.untold += [] if emptied else [(store.now_us, writes)]
+        while self.untold and chance.random() < 0.6:
+            store.send_values(*self.untold.pop(chance.randrange(len(self.untold))))
 
     def operation(self, backend: Backend) -> Operation:
         chance, store = self.chance, backend.store

@@ -33,6 +33,16 @@ def test_a_server_keeps_its_cached_rows_through_the_writes_of_others(servers):
     assert run(servers.b, "SELECT sum(n) FROM t") == [(1,)]
 
 
+def test_the_values_of_a_small_commit_spare_the_other_servers_their_misses(servers):
+    run(servers.a, "CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (1, 0), (2, 0)")
+    assert servers.everywhere("SELECT sum(n) FROM t") == [(0,)]
+    run(servers.a, "UPDATE t SET n = 1 WHERE id = 1; DELETE FROM t WHERE id = 2; INSERT INTO t VALUES (3, 4)")
+    assert run(servers.a, "SELECT sum(n) FROM t") == [(5,)]
+    [([report],)] = run(servers.b, "EXPLAIN (ANALYZE, FORMAT JSON) SELECT sum(n) FROM t")
+    assert (report["Cache Hits"], report["Store Requests"]) == (2, 1)
+    assert servers.everywhere("SELECT sum(n) FROM t") == [(5,)]
+
+
 @pytest.mark.parametrize("rows", [1_500, 6_000])
 def test_a_commit_on_either_side_of_a_bulletins_size_outdates_all_its_rows(servers, rows):
     run(servers.a, "CREATE TABLE t (id bigint PRIMARY KEY, n int)")

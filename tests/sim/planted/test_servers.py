@@ -97,6 +97,15 @@ def sent_only_once(right: Any, self: Commit, *given: Any) -> None:
     right(self, *given)
 
 
+def told_before_the_outcome(right: Any, self: Commit, tick: Answer) -> None:
+    self._tell_values(tick.last_us)
+    right(self, tick)
+
+
+def filled_as_of_now(right: Any, self: Cache, cells: Any, at_us: int) -> None:
+    right(self, cells, max(part.since_us for part in self._parts))
+
+
 def forgotten_silently(right: Any, self: Bulletins, *given: Any) -> None:
     floor_us = self._floor_us
     right(self, *given)
@@ -259,6 +268,14 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a bulletin lacks the dropped spaces": (
         around(Transaction, "commit", lambda right, *given: right(*given[:4])),
         bulletin.test_only_the_other_seats_hear_what_a_commit_writes_and_drops,
+    ),
+    "values leave with the commit's time": (
+        around(Commit, "_ticked", told_before_the_outcome),
+        bulletin.test_a_commit_that_fails_after_its_tick_sends_no_values,
+    ),
+    "a new server takes earlier values": (
+        setting_first(Ticks, "_note", moment_us=2),
+        bulletin.test_a_new_server_takes_no_values_that_a_lone_server_has_outdated,
     ),
     "the keeper counts its bulletins as told": (
         around(Bulletins, "since", told_only_once),
@@ -671,6 +688,14 @@ CASES = {
         CACHED,
         1,
         side_effects=MONEY,
+    ),
+    "values fill a later commit's hole": Case(
+        around(Cache, "_take_values", filled_as_of_now),
+        STALE,
+        LISTS,
+        CACHED,
+        1,
+        side_effects="before themselves",
     ),
     "a new keeper lacks no bulletin": Case(NO_FLOOR, STALE, under(LISTS, "depose"), CACHED, 2, first=1),
     "a lock lacks its values' time": Case(NO_TIME_OF_LOCKS, "behind its lock", BANK, CACHED),

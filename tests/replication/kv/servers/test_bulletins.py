@@ -25,9 +25,10 @@ from tests.replication.kv.locking import (
 from tests.replication.kv.servers.serving import commit_fates, names, told
 
 from ourodb.base import limits
+from ourodb.cluster.metadata.commands import ChooseServers
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import bulletins, steps
-from ourodb.replication.kv.messages.protocol import DROPPED
+from ourodb.replication.kv.messages.protocol import ABORTED, DROPPED
 from ourodb.replication.kv.replica.keeper import CEILING_KEY
 
 pytestmark = pytest.mark.slow
@@ -158,6 +159,70 @@ def test_all_keys_stand_for_the_bulletins_that_are_forgotten(many: Serving, forg
     assert told(reader, times[-2]).time_of(key(0)) == 0
 
 
+def test_values_follow_a_commit_with_its_gateways_next_tick(many: Serving) -> None:
+    """The reader has had the keeper's last time, so they need another."""
+    reader, _ = reader_at(many)
+    writer = many.connect()
+    at_us = writer.commit({A: NEW, B: None})
+    since_us = reader.moment()
+    assert told(writer, at_us).bulletins == []
+    heard = told(reader, since_us)
+    assert (heard.values(), heard.time_of(A)) == ([(at_us, {A: NEW, B: None})], 0)
+
+
+def test_a_commit_that_fails_after_its_tick_sends_no_values(many: Serving) -> None:
+    reader, since_us = reader_at(many)
+    writer = holder(many, A)
+    assert writer.wait(lose_locks(many, writer)).status == ABORTED
+    writer.moment()
+    heard = told(reader, since_us)
+    assert heard.time_of(A) > since_us
+    assert heard.values() == []
+
+
+@pytest.mark.parametrize("more", [0, 1])
+def test_a_large_commit_sends_no_values(many: Serving, more: int) -> None:
+    reader, since_us = reader_at(many)
+    writer = many.connect()
+    writer.commit({A: bytes(limits.BULLETIN_VALUES_BYTES_MAX - len(A) + more)})
+    writer.moment()
+    assert len(told(reader, since_us).values()) == 1 - more
+
+
+def test_a_new_server_takes_no_values_that_a_lone_server_has_outdated(many: Serving) -> None:
+    writer = many.connect()
+    writer.commit({A: OLD})
+    writer.moment()
+    many.submit(ChooseServers(False))
+    many.take_seat(0)
+    at_us = many.connect().commit({A: NEW})
+    many.let_all_serve(4, 0)
+    heard = told(many.connect())
+    assert heard.values() == []
+    assert heard.time_of(A) >= at_us
+
+
+def test_beyond_its_allowance_a_gateway_names_only_its_busy_spaces_whole() -> None:
+    allowance = bulletins.Allowance(seats=48, servers=48)
+    size = limits.KEEPER_BYTES_PER_SECOND // 48**2
+    assert allowance.take_values(1_000)
+    sent = [allowance.take_bulletin([key(number)], []) for number in range(20_000)]
+    assert size - 1_000 < len(bulletins.joined(sent)) < 1.02 * size
+    assert all(names(bulletin, key(number)) for number, bulletin in enumerate(sent))
+    assert not names(sent[0], key(1))
+    mixed = allowance.take_bulletin([key(1), key(1, 2)], [space(3)])
+    named = [names(mixed, each) for each in (key(2), key(1, 2), key(2, 2), key(2, 3))]
+    assert named == [True, True, False, True]
+    assert not allowance.take_values(1)
+
+
+@pytest.mark.parametrize("seats", [3, 48])
+def test_the_values_of_a_second_leave_the_keeper_most_of_its_memory(seats: int) -> None:
+    allowance = bulletins.Allowance(seats, servers=3)
+    taken = sum(allowance.take_values(1_000) for _ in range(2_000))
+    assert 0.2 < seats * taken * 1_000 / limits.BULLETINS_BYTES_MAX <= 0.25
+
+
 @pytest.mark.parametrize("more", [0, 1, 100_000])
 def test_a_large_bulletin_names_spans(more: int) -> None:
     count = limits.BULLETIN_BYTES_MAX // len(bulletins.bulletin_of([A], [])) + more
@@ -171,8 +236,10 @@ def test_a_large_bulletin_names_spans(more: int) -> None:
 
 @pytest.mark.parametrize("more", [0, 1])
 def test_a_tick_with_too_many_bulletins_names_all_keys(more: int) -> None:
-    one = bulletins.bulletin_of([key(number) for number in range(1_000)], [])
-    together = bulletins.joined([one] * (limits.BULLETINS_BYTES_MAX // 2 // len(one) + more))
+    def one(last: int) -> bytes:
+        return bulletins.bulletin_of([*map(key, range(1_000)), key(1_000 + last)], [])
+
+    together = bulletins.joined(list(map(one, range(limits.BULLETINS_BYTES_MAX // 2 // len(one(0)) + more))))
     assert (together == bulletins.ALL_KEYS) == bool(more)
     assert names(together, A)
 

@@ -167,7 +167,7 @@ int cache_close_holes(uint64 moment, Span span, const Pair *ascending, int count
     return Max(closed, 0);
 }
 
-void cache_forget(const Pair *bulletin, int count, uint64 time) {
+void cache_forget(uint64 time, const Pair *bulletin, int count) {
     LWLockAcquire(lock, LW_EXCLUSIVE);
     for (int i = 0; i < count; i++) {
         if (bulletin[i].value.data) map_forget_span(map, (Span){bulletin[i].key, bulletin[i].value}, time);

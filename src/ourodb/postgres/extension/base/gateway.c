@@ -418,19 +418,20 @@ static Moment as_heard(const Moment *moment) {
     return Min(moment_time(*moment), heard);
 }
 
-static void apply_bulletin(Answer *answer) {
-    Moment time = bytes_word(take_cell(answer), 0);
-    Bytes bulletin = take_cell(answer);
+/* Takes a bulletin, or the values of an earlier commit that one brings. */
+static void apply_piece(Moment time, Bytes piece, void (*apply)(uint64, const Pair *, int)) {
     Answer keys;
-    initReadOnlyStringInfo(&keys.cells, (char *)bulletin.data, bulletin.length);
+    initReadOnlyStringInfo(&keys.cells, (char *)piece.data, piece.length);
     while (has_cells(&keys)) {
         Pair pairs[BATCH_KEYS_MAX];
         int count = 0;
-        for (; count < BATCH_KEYS_MAX && has_cells(&keys); count++) {
-            pairs[count].key = take_cell(&keys);
-            pairs[count].value = take_cell(&keys);
+        while (count < BATCH_KEYS_MAX && has_cells(&keys)) {
+            Bytes key = take_cell(&keys);
+            Bytes value = take_cell(&keys);
+            if (key.length > 0) pairs[count++] = (Pair){key, value};
+            else apply_piece(bytes_word(value, 0), bytes_from(value, sizeof(Moment)), cache_fill_keys);
         }
-        cache_forget(pairs, count, time);
+        apply(time, pairs, count);
     }
 }
 
@@ -446,7 +447,10 @@ static void ask_for_bulletins(Moment *least) {
     Bytes head_and_era = take_cell(&answer);
     servers_note_head(bytes_word(head_and_era, 0));
     servers_note_tick((Tick){answer.moment, bytes_word(head_and_era, sizeof(uint64))});
-    while (has_cells(&answer)) apply_bulletin(&answer);
+    while (has_cells(&answer)) {
+        Moment time = bytes_word(take_cell(&answer), 0);
+        apply_piece(time, take_cell(&answer), cache_forget);
+    }
     pg_atomic_monotonic_advance_u64(last_heard, answer.moment);
     pfree(answer.cells.data);
 }

@@ -13,6 +13,7 @@ commit's own keys wait with it.
 
 While all nodes serve, the tick at 2 carries the commit's bulletin. A commit of the catalog's head has that key as its
 anchor, and gets its final time and posts its bulletin only at 4, so no other server ever waits for its gateway.
+Any other small commit lets its values follow, once it has taken place.
 
 Below ``RELEASE_5`` no keeper gives a time, and no leader takes unlogged intents. So the anchor is a made-up key,
 all others get logged intents, and the anchor's leader picks a time after the gateway's clock.
@@ -38,6 +39,7 @@ from ourodb.replication.kv.gateway.step_sender import (
     ignore,
 )
 from ourodb.replication.kv.messages import protocol, read_messages, steps
+from ourodb.replication.kv.messages.bulletins import values_of
 from ourodb.replication.kv.messages.protocol import HEAD_KEY, is_of_long_value
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.keeper import CEILING_KEY
@@ -66,7 +68,7 @@ class Attempts:
     def __init__(self, clock: SeatClock) -> None:
         self._clock = clock
         self.reads: ReadSet | None = None
-        self.is_given_up = False
+        self.is_given_up = self.tells_values = False
         self.began_us = self.at_us = 0
         """The wall clock at the first, and the time of the last deciding entry."""
 
@@ -340,7 +342,17 @@ class Commit:
         if self._only_locked:
             self._run(steps.UNLOCK, self._only_locked, ignore)
         self._resolve(at_us)
+        self._tell_values(at_us)
         self._answer(protocol.OK, at_us, [])
+
+    def _tell_values(self, at_us: int) -> None:
+        ticks = self._leaders.ticks
+        if (
+            self._attempts.tells_values
+            and self._anchor != HEAD_KEY
+            and ticks.allowance().take_values(self._bytes)
+        ):
+            ticks.tell(values_of(at_us, self._written, self._values))
 
     def _abort(self, reply: Reply) -> None:
         """Answer that nothing is committed. A transaction without locks of its own begins anew instead."""

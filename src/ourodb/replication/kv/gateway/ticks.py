@@ -14,7 +14,7 @@ from collections.abc import Callable
 from ourodb.base import limits
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
-from ourodb.replication.kv.messages.bulletins import Bulletins, joined
+from ourodb.replication.kv.messages.bulletins import Allowance, Bulletins, joined
 from ourodb.replication.kv.messages.read_messages import (
     DONE,
     Answer,
@@ -43,6 +43,7 @@ class Ticks:
         self._asked_ms = 0
         self._unsent: list[bytes] = []
         self._sent = b""
+        self._allowance, self._renewed_s = Allowance(1, 1), -1
         self.moment_us, self.head = 1, 0
         self.bulletins = Bulletins(0)
         self.on_head: Callable[[], None] | None = None
@@ -55,6 +56,18 @@ class Ticks:
         self._wishes |= wishes
         if bulletin:
             self._unsent.append(bulletin)
+
+    def tell(self, values: bytes) -> None:
+        """Let a commit's values ride on the next tick."""
+        self._unsent.append(values)
+
+    def allowance(self) -> Allowance:
+        now_s = self._client.peers.now_ms() // 1000
+        if now_s != self._renewed_s:
+            seats = self._client.range_store.view.seats
+            servers = sum(not seat.server for seat in seats.values())
+            self._allowance, self._renewed_s = Allowance(max(len(seats), 1), max(servers, 1)), now_s
+        return self._allowance
 
     def hear(self, moment_us: int, era: int) -> None:
         """Take over a tick of the server's first gateway, since a read needs the era of a tick as late as its moment.
@@ -105,8 +118,12 @@ class Ticks:
 
     def _note(self, answer: Answer) -> None:
         assert answer.last_us >= self.moment_us or self._ranges.is_extra, "the keeper's times rise"
-        for at_us, bulletin in answer.bulletins:
-            self.bulletins.add(at_us, 0, bulletin)
+        if self.moment_us == 1:
+            # Earlier values may be outdated by what has no bulletin: a restore, or the commits of a lone server.
+            self.bulletins = Bulletins(answer.last_us)
+        else:
+            for at_us, bulletin in answer.bulletins:
+                self.bulletins.add(at_us, 0, bulletin)
         is_new, self.head = answer.head > self.head, answer.head
         self.moment_us = max(self.moment_us, answer.last_us)
         if is_new and self.on_head is not None:

@@ -6,7 +6,7 @@ to a savepoint it sends nothing until the leaders have undone those locks.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection
 from functools import partial
 
 from ourodb.base import limits
@@ -23,7 +23,6 @@ from ourodb.replication.kv.gateway.step_sender import (
 )
 from ourodb.replication.kv.gateway.ticks import Ticks
 from ourodb.replication.kv.messages import protocol, steps
-from ourodb.replication.kv.messages.bulletins import bulletin_of
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
@@ -308,7 +307,7 @@ class Transaction:
     # Writing
 
     def commit(
-        self, keys: list[bytes], values: list[bytes | None], answer: Answer, spaces: Iterable[bytes] = ()
+        self, keys: list[bytes], values: list[bytes | None], answer: Answer, spaces: Collection[bytes] = ()
     ) -> None:
         """Write the values of ascending keys, all or none, and end the transaction. The answer is final.
 
@@ -325,7 +324,8 @@ class Transaction:
             self._next = partial(self.commit, keys, values, answer, spaces)
         elif keys or self._modes:
             if self._leaders.all_serve:
-                self._opened().bulletin = bulletin_of(keys, spaces)
+                self._opened().bulletin = self._leaders.ticks.allowance().take_bulletin(keys, spaces)
+                self.attempts.tells_values = not spaces
             Commit(self._commits, self._opened(), self._anchor(), keys, values, answer, self.attempts).begin()
         else:
             if self._handle is not None:

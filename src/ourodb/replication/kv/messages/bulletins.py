@@ -2,13 +2,15 @@
 
 A bulletin is a piece. A key with a null value stands for itself, and any other pair for the keys from the first cell
 on and before the second. So bulletins can be joined, and only a cache has to read them.
+
+A pair whose first cell is empty brings the *values* of an earlier commit: its time (u64), and its writes as a piece.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Final
 
 from ourodb.base import limits
@@ -17,6 +19,7 @@ from ourodb.storage.records.pieces import encode_cells, encode_piece
 
 ALL_KEYS: Final = encode_cells([b"\0", b"\xff" * (SPACE_BYTES + 1)])
 _ENTRY_BYTES: Final = 128
+_PAIR_BYTES: Final = 8
 
 
 def end_of(space: bytes) -> bytes:
@@ -40,9 +43,54 @@ def bulletin_of(keys: list[bytes], spaces: Iterable[bytes]) -> bytes:
     return encode_cells(bounds)
 
 
+def values_of(at_us: int, keys: list[bytes], values: list[bytes | None]) -> bytes:
+    return encode_cells([b"", at_us.to_bytes(8, "big") + encode_piece(keys, values)])
+
+
 def joined(bulletins: list[bytes]) -> bytes:
-    together = b"".join(bulletins)
+    together = b"".join(dict.fromkeys(bulletins))
     return together if len(together) <= limits.BULLETINS_BYTES_MAX // 2 else ALL_KEYS
+
+
+class Allowance:
+    """The bytes that one gateway may send in a second, since the keeper repeats each to all servers.
+
+    Beyond these, each space has a small ration, and is then named as a whole. Values get at most the first half, and
+    never push a bulletin out of the keeper's memory before an idle server has asked for it.
+    """
+
+    def __init__(self, seats: int, servers: int) -> None:
+        self._size = self._left = min(
+            limits.KEEPER_BYTES_PER_SECOND // (seats * servers), limits.BULLETIN_BYTES_PER_SECOND_MAX
+        )
+        self._for_keys = self._size - min(self._size // 2, limits.BULLETINS_BYTES_MAX // (4 * seats))
+        self._rationed: dict[bytes, int] = {}
+
+    def take_bulletin(self, keys: list[bytes], spaces: Collection[bytes]) -> bytes:
+        """As ``bulletin_of``."""
+        bulletin = bulletin_of(keys, spaces)
+        self._left -= len(bulletin)
+        if self._left >= 0:
+            return bulletin
+        exact: list[bytes] = []
+        at, whole = 0, list(spaces)
+        while at < len(keys):
+            space = keys[at][:SPACE_BYTES]
+            end = bisect_left(keys, end_of(space), at + 1)
+            self._rationed[space] = self._rationed.get(space, 0) + (end - at) * (len(keys[at]) + _PAIR_BYTES)
+            if self._rationed[space] <= self._size // limits.BULLETIN_RATIONS:
+                exact += keys[at:end]
+            else:
+                whole.append(space)
+            at = end
+        return bulletin_of(exact, whole)
+
+    def take_values(self, size: int) -> bool:
+        """Whether a commit with so many bytes sends its values."""
+        if size > min(limits.BULLETIN_VALUES_BYTES_MAX, self._left - self._for_keys):
+            return False
+        self._left -= size
+        return True
 
 
 class Bulletins:

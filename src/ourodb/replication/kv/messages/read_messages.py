@@ -60,7 +60,7 @@ class Tick(msgspec.Struct, array_like=True, gc=False, tag=4):
         wishes: some of the two above.
         voter, term: the sender, and the term of its own replica of the range, which counts towards the majority.
         since_us: the gateway's last moment, if it wants the other seats' later bulletins.
-        bulletin: of the commits that ask for this time (``bulletins``).
+        bulletin: of the commits that ask for this time, with the values of earlier ones (``bulletins``).
     """
 
     heard_us: int

@@ -95,7 +95,8 @@ class Keeper:
         if tick.wishes & NEW_TIME or self._now_us > self._ceiling_us or self._lags(tick):
             self._give_later(seat, tick, done, self._ports.clock.wall_us())
         else:
-            self._give(seat, tick, done, min(max(self._now_us, tick.heard_us), self._ceiling_us))
+            at_us = max(self._now_us + bool(tick.bulletin), tick.heard_us)
+            self._give(seat, tick, done, min(at_us, self._ceiling_us))
 
     def _lags(self, tick: Tick) -> bool:
         """Whether the answer is a moment, and would drift out of the history."""
@@ -119,11 +120,12 @@ class Keeper:
         if self._store.view.seat_has_ended(seat):
             done(Answer(DEPOSED))
             return
+        # Without a new time it has only values, or its commits are refused.
+        if tick.bulletin and at_us > self._now_us:
+            self._bulletins.add(at_us, self._store.view.server_of(seat), tick.bulletin)
         self._now_us = at_us
         if tick.wishes & NEW_ERA:
             self._era = self._new_era()
-        if tick.bulletin and not refusal:
-            self._bulletins.add(at_us, self._store.view.server_of(seat), tick.bulletin)
         answer = Answer(DONE, last_us=at_us, reason=refusal, era=self._era, head=self._head)
         if tick.since_us:
             answer.bulletins = self._bulletins.since(tick.since_us, seat)

@@ -14,6 +14,7 @@ from typing import Final
 
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.transcripts import Rows
+from ourodb.storage.records.pieces import decode_cells
 
 AFTER_ALL: Final = b"\xff"
 """No number in the workload's keys begins with this byte."""
@@ -131,9 +132,17 @@ class Cache:
         """Apply the bulletin of another server's commit, as the gateway has sent it."""
         for first, end in zip(cells[::2], cells[1::2], strict=True):
             assert first is not None
-            for part in self._cut(span_of(first) if end is None else (first, end)):
-                self._forget(part, at_us)
+            if first:
+                for part in self._cut(span_of(first) if end is None else (first, end)):
+                    self._forget(part, at_us)
+            elif end:
+                self._take_values(decode_cells(end, 8), int.from_bytes(end[:8], "big"))
         self._make_room()
+
+    def _take_values(self, cells: Sequence[bytes | None], at_us: int) -> None:
+        for key, value in zip(cells[::2], cells[1::2], strict=True):
+            assert key
+            self._fill_part(self._cut(span_of(key))[0], value, at_us)
 
     # The map
 
