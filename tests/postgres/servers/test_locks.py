@@ -65,6 +65,26 @@ def test_a_round_that_fails_leaves_no_lock_and_can_be_tried_again(anywhere, atte
         assert outcome(anywhere.a, "BEGIN; LOCK t IN ACCESS SHARE MODE NOWAIT; COMMIT") == -1
 
 
+@pytest.mark.parametrize(
+    ("lock", "statement"),
+    [
+        ("LOCK t IN SHARE MODE", "VACUUM (SKIP_LOCKED, ANALYZE) t, u"),
+        ("LOCK t IN SHARE MODE", "ANALYZE (SKIP_LOCKED)"),
+        ("LOCK t IN SHARE MODE", "BEGIN; ANALYZE (SKIP_LOCKED) t, u; COMMIT"),
+        ("SELECT FROM t", "VACUUM (SKIP_LOCKED, FULL, ANALYZE) t, u"),
+    ],
+)
+def test_skip_locked_passes_over_a_table_that_is_locked_on_another_server(anywhere, lock, statement):
+    run(anywhere.a, f"{TABLES}; INSERT INTO t VALUES (1, 1)")
+    run(anywhere.c, f"BEGIN; {lock}")
+    assert ended(begun(anywhere.b, statement)) == [-1]
+    warnings = ['"t" --- lock not available' in each for each in anywhere.b.notices]
+    assert warnings == [True] * ("t, u" in statement)
+    analyzed = "SELECT DISTINCT tablename FROM pg_stats WHERE schemaname = 'public'"
+    assert anywhere.everywhere(analyzed) == [("u",)]
+    assert outcome(anywhere.c, "LOCK t, u NOWAIT") == -1
+
+
 def test_a_rollback_to_a_savepoint_frees_only_its_own_locks(anywhere):
     run(anywhere.a, TABLES)
     run(anywhere.a, "BEGIN; LOCK t; SAVEPOINT s; LOCK u; ROLLBACK TO s")

@@ -31,6 +31,7 @@
 #include "storage/sinval.h"
 #include "tcop/pquery.h"
 #include "utils/inval.h"
+#include "utils/snapmgr.h"
 
 static ExecutorStart_hook_type next_start;
 static ExecutorRun_hook_type next_run;
@@ -203,6 +204,12 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
     }
     PG_END_TRY();
     leave(&statement);
+}
+
+void statement_next_transaction(void) {
+    if (ActiveSnapshotSet()) PopActiveSnapshot();
+    CommitTransactionCommand();
+    StartTransactionCommand();
 }
 
 void executor_hooks_init(void) {

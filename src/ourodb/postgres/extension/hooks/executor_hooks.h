@@ -12,3 +12,6 @@ void executor_hooks_init(void);
 void statement_run_utility(PlannedStmt *statement, const char *text, bool is_read_only, ProcessUtilityContext context,
                            ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
                            QueryCompletion *completion);
+
+/* Commits between two parts of a statement that runs outside a transaction block. No snapshot is active then. */
+void statement_next_transaction(void);

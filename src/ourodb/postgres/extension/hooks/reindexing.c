@@ -147,12 +147,6 @@ static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     statement_run_utility(&planned, text, false, PROCESS_UTILITY_TOPLEVEL, NULL, NULL, None_Receiver, NULL);
 }
 
-static void begin_next_transaction(void) {
-    if (ActiveSnapshotSet()) PopActiveSnapshot();
-    CommitTransactionCommand();
-    StartTransactionCommand();
-}
-
 bool reindex_one_by_one(PlannedStmt *planned, const char *text, ProcessUtilityContext context) {
     ReindexStmt *statement = castNode(ReindexStmt, planned->utilityStmt);
     if (!is_concurrent(statement) || statement->kind == REINDEX_OBJECT_SYSTEM) return false;
@@ -172,10 +166,10 @@ bool reindex_one_by_one(PlannedStmt *planned, const char *text, ProcessUtilityCo
         check_owner(DatabaseRelationId, MyDatabaseId, OBJECT_DATABASE, database);
     }
     foreach_oid(index, indexes_of(relations, schema)) {
-        begin_next_transaction();
+        statement_next_transaction();
         PushActiveSnapshot(GetTransactionSnapshot());
         reindex(index, *planned, text);
     }
-    begin_next_transaction();
+    statement_next_transaction();
     return true;
 }

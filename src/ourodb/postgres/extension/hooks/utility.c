@@ -18,6 +18,7 @@
 #include "logins.h"
 #include "refusals.h"
 #include "reindexing.h"
+#include "skip_locked.h"
 
 #include "access/tableam.h"
 #include "access/xact.h"
@@ -148,6 +149,7 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     if (all_serve && GetCommandLogLevel(statement) == LOGSTMT_DDL) oids_prepare();
     if (may_make_spaces(statement)) oids_skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
+    if (IsA(statement, VacuumStmt) && skip_locked_run(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);
     statement_run_utility(planned, text, false, context, parameters, environment, receiver, completion);
     finish_statement(statement);

@@ -92,7 +92,7 @@ static bool is_shared_object(Oid catalog, Oid oid) {
     return !OidIsValid(schema) || !temporary_is_object(catalog, oid);
 }
 
-static bool goes_round(const LOCKTAG *tag, LOCKMODE mode) {
+bool lock_hook_goes_round(const LOCKTAG *tag, LOCKMODE mode) {
     if (!IsNormalProcessingMode() || !IsTransactionState() || proc_exit_inprogress) return false;
     switch (tag->locktag_type) {
     case LOCKTAG_RELATION: return is_shared_relation(tag->locktag_field2);
@@ -123,7 +123,7 @@ static void *on_new_lock(void *entry, const void *key, Size size) {
     memcpy(memset(entry, 0, sizeof(LOCALLOCK)), key, size);
     PG_TRY();
     {
-        if (goes_round(&wish.lock, wish.mode)) take(wish.lock, wish.mode);
+        if (lock_hook_goes_round(&wish.lock, wish.mode)) take(wish.lock, wish.mode);
     }
     PG_CATCH();
     {
