@@ -198,6 +198,21 @@ def test_a_temporary_object_that_other_servers_would_have_to_know_is_refused(ser
     )
 
 
+def test_a_function_that_takes_a_temporary_row_lasts_as_long_as_its_table_and_its_schema(servers):
+    function = "CREATE FUNCTION app.f({}) RETURNS int LANGUAGE sql AS 'SELECT {}'"
+    run(servers.a, f"CREATE SCHEMA app; {function.format('int', 0)}")
+    owners = [servers.on(number) for number in range(2)]
+    for number, owner in enumerate(owners):
+        run(owner, f"CREATE TEMP TABLE mine AS SELECT 1 AS n; {function.format('mine', number)}")
+    assert [run(owner, "SELECT app.f(mine) FROM mine") for owner in owners] == [[(0,)], [(1,)]]
+    run(owners[0], "DISCARD TEMP")
+    run(servers.c, "DROP SCHEMA app CASCADE")
+    with pytest.raises(psycopg2.OperationalError):
+        run(owners[1], "SELECT pg_sleep(60)")
+    until(lambda: not any(run(each, "SELECT FROM pg_proc WHERE proname = 'f'") for each in servers.all))
+    assert run(owners[0], "SELECT 1") == [(1,)]
+
+
 def test_an_advisory_lock_that_an_expression_releases_is_free(anywhere):
     run(anywhere.a, "SELECT pg_advisory_lock(1)")
     run(anywhere.b, "SELECT pg_advisory_lock(2)")

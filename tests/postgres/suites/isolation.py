@@ -26,7 +26,6 @@ NOT_SPREAD = {
     "intra-grant-inplace": "waits for another session's lock on a catalog row",
     "intra-grant-inplace-db": "waits for another session's lock on a catalog row",
     "partition-drop-index-locking": "reads other sessions' rows of pg_locks",
-    "temp-schema-cleanup": "lets lasting objects depend on temporary ones",
 }
 """These meet a difference that the manual lists for many servers. They don't run there, and don't count."""
 

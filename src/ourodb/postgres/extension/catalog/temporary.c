@@ -115,14 +115,14 @@ static bool has_temporary_container(HTAB *answers, Object object) {
 }
 
 /* PostgreSQL drops such a function with the session, and no statement can change these types. */
-static bool has_temporary_signature(HTAB *answers, Oid function) {
+static bool has_temporary_signature(HTAB *answers, Oid function, bool with_result) {
     ScanKeyData key;
     ScanKeyInit(&key, Anum_pg_proc_oid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(function));
     Relation functions = table_open(ProcedureRelationId, AccessShareLock);
     SysScanDesc scan = systable_beginscan(functions, ProcedureOidIndexId, true, SnapshotAny, 1, &key);
     HeapTuple row = next_live_or_just_deleted(scan);
     Form_pg_proc form = row ? (Form_pg_proc)GETSTRUCT(row) : NULL;
-    bool is_found = form && is_temporary(answers, (Object){TypeRelationId, form->prorettype});
+    bool is_found = form && with_result && is_temporary(answers, (Object){TypeRelationId, form->prorettype});
     for (int i = 0; form && i < form->pronargs; i++) {
         is_found |= is_temporary(answers, (Object){TypeRelationId, form->proargtypes.values[i]});
     }
@@ -140,8 +140,9 @@ static bool is_temporary(HTAB *answers, Object object) {
         check_stack_depth();
         /* The search may come back here: a column of a partition key is a part of its own table. */
         answer->is_temporary = false;
-        answer->is_temporary = has_temporary_container(answers, object) ||
-                               (object.catalog == ProcedureRelationId && has_temporary_signature(answers, object.oid));
+        answer->is_temporary =
+            has_temporary_container(answers, object) ||
+            (object.catalog == ProcedureRelationId && has_temporary_signature(answers, object.oid, true));
     }
     return answer->is_temporary;
 }
@@ -162,8 +163,11 @@ void temporary_check_own_row(HTAB *answers, Oid catalog, HeapTuple row) {
         !is_temporary(answers, (Object){RelationRelationId, ((Form_pg_inherits)GETSTRUCT(row))->inhparent}))
         refuse("temporary children of lasting tables while all nodes serve", "Use LIKE in place of INHERITS.");
     Form_pg_depend dependency = (Form_pg_depend)GETSTRUCT(row);
-    if (catalog == DependRelationId && dependency->refclassid == NamespaceRelationId &&
-        !isAnyTempNamespace(dependency->refobjid))
+    if (catalog != DependRelationId || dependency->refclassid != NamespaceRelationId) return;
+    /* A function's arguments are a part of its name, so no other server can make one with the same. */
+    if (dependency->classid == ProcedureRelationId && has_temporary_signature(answers, dependency->objid, false))
+        return;
+    if (!isAnyTempNamespace(dependency->refobjid))
         refuse("dependents of temporary objects in lasting schemas while all nodes serve", "Create it in pg_temp.");
 }
 
