@@ -36,6 +36,8 @@ def test_listeners_everywhere_hear_what_is_committed_once_and_in_order(anywhere)
         run(anywhere.b, statement)
     expected = [("jobs", ""), ("jobs", "a"), ("Größe", "it's"), ("jobs", ""), ("jobs", "a")]
     assert [heard_until_end(listener) for listener in listeners] == [expected] * 3
+    senders = {each.pid for listener in listeners for each in listener.notifies}
+    assert senders == {anywhere.b.get_backend_pid()}
 
 
 @pytest.mark.parametrize("count", [256, 257, 1_000])

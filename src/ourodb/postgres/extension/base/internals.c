@@ -46,7 +46,7 @@
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   launcher.c             a process that is taken from a lock's queue reports a deadlock; a conflict with recovery
  *                          ends a transaction with 40001
- *   notifications.c        a transaction's notifications get the database that MyDatabaseId names at its commit
+ *   notifications.c        a transaction's notifications get the MyDatabaseId and MyProcPid of its commit
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */

@@ -1,7 +1,7 @@
 /* Sends a transaction's notifications at its commit, and repeats those of other servers in the *notifier*.
  *
  * PostgreSQL keeps its own list to itself, so this file keeps another. It sends it while PostgreSQL holds the lock that
- * orders the notifying commits. A message is the database's OID, and then channels and payloads in turn.
+ * orders the notifying commits. A message is its Sender, and then channels and payloads in turn.
  */
 
 #include "notifications.h"
@@ -13,10 +13,13 @@
 #include "../base/workers.h"
 
 #include "access/xact.h"
+#include "catalog/pg_database.h"
 #include "commands/async.h"
 #include "miscadmin.h"
 #include "storage/ipc.h"
+#include "storage/lmgr.h"
 #include "storage/proc.h"
+#include "storage/procarray.h"
 #include "tcop/tcopprot.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -28,6 +31,11 @@ typedef struct {
     SubTransactionId subtransaction;
     Bytes texts[2]; /* With their zeros. */
 } Notification;
+
+typedef struct {
+    Oid database;
+    pid_t pid;
+} Sender;
 
 static List *pending;
 
@@ -63,11 +71,13 @@ void notifications_note_statement(Node *statement) {
 /* What can fail happens before the commit. A gateway that stops refuses the announcement, or else waits for the rest. */
 static void on_transaction(XactEvent event, void *argument) {
     static Bytes *cells;
+    static Sender sender;
     static bool is_announced;
     if (!pending) return;
     if (event == XACT_EVENT_PRE_COMMIT) {
         cells = MemoryContextAlloc(TopTransactionContext, (1 + 2 * list_length(pending)) * sizeof(Bytes));
-        cells[0] = (Bytes){(char *)&MyDatabaseId, sizeof MyDatabaseId};
+        sender = (Sender){MyDatabaseId, MyProcPid};
+        cells[0] = (Bytes){(char *)&sender, sizeof sender};
         foreach_ptr(Notification, one, pending)
             memcpy(cells + 1 + 2 * foreach_current_index(one), one->texts, sizeof one->texts);
         gateway_call(VERB_NOTIFY, FLAG_MORE, 0, 0, NULL, 0);
@@ -107,19 +117,38 @@ static void end_listeners(void) {
     }
 }
 
-/* One worker serves all databases, so it connects to none. The sender's commit may have changed the catalog. */
+/* One worker serves all databases, so it connects to none. A session here may have the sender's process id, and would
+ * take the notifications for its own; they then name the notifier.
+ */
+static void commit_as(Sender sender) {
+    /* The commit takes this lock, and only the owner of a latch can wait. */
+    LockSharedObject(DatabaseRelationId, InvalidOid, 0, AccessExclusiveLock);
+    pid_t own = MyProcPid;
+    MyDatabaseId = sender.database;
+    if (!BackendPidGetProc(sender.pid)) MyProcPid = sender.pid;
+    PG_TRY();
+    {
+        CommitTransactionCommand();
+    }
+    PG_FINALLY();
+    {
+        MyDatabaseId = InvalidOid;
+        MyProcPid = own;
+    }
+    PG_END_TRY();
+}
+
+/* The sender's commit may have changed the catalog. */
 static void deliver(const Reply *reply) {
-    Oid database;
-    bytes_require(reply->cells[0], sizeof database, "OID");
-    memcpy(&database, reply->cells[0].data, sizeof database);
-    if (!has_listeners(database)) return;
+    Sender sender;
+    bytes_require(reply->cells[0], sizeof sender, "sender");
+    memcpy(&sender, reply->cells[0].data, sizeof sender);
+    if (!has_listeners(sender.database)) return;
     gateway_take_moment();
     servers_await_entry(servers_head());
     StartTransactionCommand();
     for (int i = 1; i + 1 < reply->count; i += 2) Async_Notify(reply->cells[i].data, reply->cells[i + 1].data);
-    MyDatabaseId = database;
-    CommitTransactionCommand();
-    MyDatabaseId = InvalidOid;
+    commit_as(sender);
 }
 
 /* The last notifier may have ended with a message in hand. */
