@@ -248,14 +248,35 @@ def test_a_round_that_blocks_nobody_fails_as_the_latest_waiter(many: Serving) ->
 
 
 def test_the_later_of_two_upgrades_fails_and_neither_gives_way_to_the_other(many: Serving) -> None:
+    """Its gateway has not heard of the earlier one when it begins."""
     _, high = open_servers(many)
     first, second = many.at(0).connect(ORIGIN), many.at(4).connect(READER)
     high.take(READER, T)
+    befall(many, HOLD, is_notice)
     earlier = ask_round(first, T, flags=UPGRADE)
-    many.run_for(1)
+    many.run_for(0.1)
     later = ask_round(second, T, flags=UPGRADE)
+    assert waits(many, second, later, 0.1)
+    many.fate = everything_passes
+    many.let_in()
     assert not waits(many, second, later, 2.5)
     assert (second.answers[later].status, earlier in first.answers) == (DEADLOCK, False)
+
+
+@pytest.mark.parametrize(
+    ("early", "late", "fails"), [(UPGRADE, UPGRADE, True), (0, UPGRADE, False), (UPGRADE, 0, False)]
+)
+def test_only_an_upgrade_behind_another_fails_without_a_wait(
+    many: Serving, early: int, late: int, fails: bool
+) -> None:
+    _, high = open_servers(many)
+    first, second = many.at(0).connect(ORIGIN), many.at(4).connect(READER)
+    high.take(READER, T)
+    ask_round(first, T, flags=early)
+    many.run_for(0.1)
+    later = ask_round(second, T, flags=late)
+    many.run_for(0.1)
+    assert (later in second.answers and second.answers[later].status == DEADLOCK) == fails
 
 
 def test_a_backend_behind_a_finished_round_fails_as_the_latest_waiter(many: Serving) -> None:

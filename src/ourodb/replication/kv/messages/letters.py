@@ -18,6 +18,7 @@ class Wish(msgspec.Struct, array_like=True, frozen=True):
         number: rises with each wish of its seat.
         is_hasty: the stand-in doesn't wait for the last lock.
         kept: on its way, it leaves out so many first locks, which the recipient has from the wish before.
+        is_upgrade: its origin waits for the last lock, and holds one that keeps others from taking it.
     """
 
     origin: int
@@ -26,6 +27,7 @@ class Wish(msgspec.Struct, array_like=True, frozen=True):
     locks: tuple[bytes, ...]
     is_hasty: bool = False
     kept: int = 0
+    is_upgrade: bool = False
 
 
 class Result(msgspec.Struct, array_like=True, frozen=True):

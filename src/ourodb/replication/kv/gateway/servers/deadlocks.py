@@ -177,7 +177,9 @@ class Deadlocks:
             and transaction.id
         }
         upgrades = [
-            each.held.process for each in self._rounds.origins.values() if each.is_upgrade and each.new_lock
+            each.held.process
+            for each in self._rounds.origins.values()
+            if each.new_lock and each.wanted and each.wanted.is_upgrade
         ]
         self._number += 1
         return Report(self._number, edges, owners, far, rounds, upgrades, self._ranges.server_seat * is_extra)

@@ -10,6 +10,8 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from ourodb.base import limits
 from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.gateway.servers.abridged_wishes import Abridger
@@ -26,7 +28,6 @@ class Origin:
         held: what all servers are to hold.
         wanted: that and a new lock, for the seats in ``asked``; None: no round is unfinished.
         call: the request that waits.
-        is_upgrade: as ``protocol.UPGRADE`` says.
         is_giving_back: the round goes on once all servers have ``held`` again.
     """
 
@@ -36,7 +37,7 @@ class Origin:
         self.asked: dict[int, None] = {}
         self.call: Call | None = None
         self.since_us = self.given_back = 0
-        self.is_upgrade = self.is_giving_back = False
+        self.is_giving_back = False
         self._abridgers: defaultdict[int, Abridger] = defaultdict(Abridger)
 
     def wish_for(self, seat: int) -> Wish:
@@ -69,9 +70,13 @@ class Rounds:
         self._wall_us = wall_us
         self._number = 0
 
-    def _wish(self, origin: int, process: int, locks: tuple[bytes, ...], is_hasty: bool = False) -> Wish:
+    def _renewed(self, wish: Wish) -> Wish:
         self._number += 1
-        return Wish(origin, process, self._number, locks, is_hasty)
+        return replace(wish, number=self._number)
+
+    def _wish(self, origin: int, process: int, locks: tuple[bytes, ...], flags: int = 0) -> Wish:
+        is_hasty, is_upgrade = bool(flags & NO_WAIT), flags & (UPGRADE | NO_WAIT) == UPGRADE
+        return self._renewed(Wish(origin, process, 0, locks, is_hasty, is_upgrade=is_upgrade))
 
     def begin(self, caller: Caller, call: Call) -> None:
         """Carry out ``protocol.ROUND``. Raises ``Refused``."""
@@ -87,10 +92,20 @@ class Rounds:
             origin = self.origins[caller.number] = Origin(self._wish(caller.number, caller.process, ()))
         self._hold(origin, locks[: call.count])
         if call.count < len(locks):
-            origin.wanted = self._wish(caller.number, caller.process, locks, bool(call.flags & NO_WAIT))
+            origin.wanted = self._wish(caller.number, caller.process, locks, call.flags)
         origin.call, origin.since_us, origin.given_back = call, self._wall_us(), 0
-        origin.is_upgrade = bool(call.flags & UPGRADE)
         self.head = max(self.head, call.moment)
+        if origin.wanted is not None and self._has_rival(origin.wanted):
+            self.end_deadlock(origin)
+
+    def _has_rival(self, wanted: Wish) -> bool:
+        """Two upgrades to the same lock wait for each other, so the second fails at once, as in PostgreSQL."""
+        return wanted.is_upgrade and any(
+            wish.is_upgrade and wish.locks[-1] == wanted.locks[-1]
+            for other in self._others.all.values()
+            for wish in other.posting.wishes
+            if not other.has_ended and (other.seat, wish.origin) != (self._seat, wanted.origin)
+        )
 
     def _hold(self, origin: Origin, locks: tuple[bytes, ...]) -> None:
         if origin.asked or locks != origin.held.locks:
@@ -106,7 +121,7 @@ class Rounds:
         wanted = origin.wanted
         assert wanted is not None
         self._hold(origin, origin.held.locks)
-        origin.wanted = self._wish(wanted.origin, wanted.process, wanted.locks, wanted.is_hasty)
+        origin.wanted = self._renewed(wanted)
         origin.is_giving_back = True
         origin.given_back += 1
 
