@@ -21,7 +21,6 @@ DATABASE = "isolation_regression"
 SERIALIZABLE = re.compile(r"^(?!#).*serializable", re.MULTILINE | re.IGNORECASE)
 NOT_SPREAD = {
     "async-notify": "needs a notification delivered when its commit returns, and one queue for all",
-    "deadlock-soft": "chooses by deadlock_timeout which queue gives way",
     "intra-grant-inplace": "waits for another session's lock on a catalog row",
     "intra-grant-inplace-db": "waits for another session's lock on a catalog row",
     "partition-drop-index-locking": "reads other sessions' rows of pg_locks",

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from tests.harness.seated import Serving
 from tests.harness.virtual_ring import HOLD, LOSE, TWICE, everything_passes
-from tests.replication.kv.locking import A, ask_lock, holder, lock, waits
+from tests.replication.kv.locking import A, B, ask_lock, holder, lock, waits
 from tests.replication.kv.servers.serving import (
     NOT_AVAILABLE,
     Server,
@@ -233,6 +233,21 @@ def test_a_round_that_blocks_a_circle_gives_its_lock_back(many: Serving) -> None
     assert waits(many, origin, number)
     low.free(T)
     assert (origin.wait(number).status, low.stands_in(T), high.stands_in(T)) == (OK, True, True)
+
+
+def test_of_two_rounds_in_a_circle_only_that_with_the_longer_waiter_gives_back(many: Serving) -> None:
+    low, high = open_servers(many)
+    for offset, (table, row) in enumerate([(T, A), (U, B)]):
+        high.take(READER + offset, table)
+        lock(many.at(0).connect(WRITER + offset), row)
+        ask_round(many.at(4 * offset).connect(ORIGIN), table)
+        many.run_for(0.1)
+        low.take(WRITER + offset, table)
+    many.run_for(2)
+    for offset, row in enumerate([B, A]):
+        ask_lock(many.at(4).connect(READER + offset), row)
+    many.run_for(4)
+    assert (low.holders[T], low.stands_in(U), low.victims) == (WRITER, True, [])
 
 
 def test_a_round_that_blocks_nobody_fails_as_the_latest_waiter(many: Serving) -> None:

@@ -2,8 +2,8 @@
 
 Each gateway reports the long waits on its server to all. Every such circle has a member that waits for another server.
 The latest of these fails, at the order of its own gateway. But if an unfinished round blocks a member, that round gives
-its lock back instead. A gateway acts only on a circle that has outlasted a further report of each of its servers, since
-reports of different times may show one that never was.
+its lock back instead; of several, the one with the longest waiter. A gateway acts only on a circle that has outlasted a
+further report of each of its servers, since reports of different times may show one that never was.
 """
 
 from __future__ import annotations
@@ -75,6 +75,23 @@ def circle_through(start: Process, arcs: Iterable[Arc]) -> tuple[Arc, ...]:
     return ()
 
 
+def _circle_to_give_way(own: Process, arcs: list[Arc]) -> tuple[Arc, ...]:
+    """One in which this round has the longest waiter of all rounds; empty if there is none.
+
+    Rounds before the same waiter give way in the order of their queue, and so keep that order.
+    """
+    soft = [arc for arc in arcs if arc.is_soft]
+    ahead = [arc.blocker for arc in soft if arc.waiter == own]
+    for first in soft:
+        if first.blocker != own or any(a.waiter == first.waiter and a.blocker in ahead for a in soft):
+            continue
+        later = (a for a in soft if (a.since_us, a.waiter) > (first.since_us, first.waiter))
+        others = (a for a in (*later, *(a for a in arcs if not a.is_soft)) if a.blocker != own)
+        if circle := circle_through(own, (first, *others)):
+            return circle
+    return ()
+
+
 class Deadlocks:
     """One gateway's part. It has no timer while nobody waits for another server.
 
@@ -130,9 +147,7 @@ class Deadlocks:
         seat, arcs = self._ranges.server_seat, arcs_of(reports)
         for origin in self._rounds.origins.values():
             own = seat, origin.held.process
-            if origin.new_lock and (
-                circle := circle_through(own, (a for a in arcs if a.is_soft or a.blocker != own))
-            ):
+            if origin.new_lock and (circle := _circle_to_give_way(own, arcs)):
                 yield circle, partial(self._rounds.give_back, origin)
         order = {
             (each.server or at, process): since
