@@ -93,10 +93,10 @@ def test_a_trigger_fires_on_a_server_whose_vacuum_had_cleared_the_tables_flag(an
 @pytest.mark.parametrize("grant_ends_first", [True, False])
 def test_a_grant_beside_a_tables_first_index_loses_no_unique_key(servers, grant_ends_first):
     run(servers.a, "CREATE TABLE t (id int)")
-    steps = [(servers.a, "GRANT SELECT ON t TO pg_monitor"), (servers.b, "CREATE UNIQUE INDEX ON t (id)")]
+    steps = [(servers.b, "CREATE UNIQUE INDEX ON t (id)"), (servers.a, "GRANT SELECT ON t TO pg_monitor")]
     for session, statement in steps:
         run(session, f"BEGIN; {statement}")
-    for session, _ in steps if grant_ends_first else reversed(steps):
+    for session, _ in reversed(steps) if grant_ends_first else steps:
         try:
             run(session, "COMMIT")
         except psycopg2.Error:
@@ -106,6 +106,39 @@ def test_a_grant_beside_a_tables_first_index_loses_no_unique_key(servers, grant_
         "23505",
         "23505",
     ]
+
+
+@pytest.mark.parametrize("change", ["CREATE INDEX ON t (id)", "ANALYZE t"])
+def test_a_change_in_place_waits_for_a_grant_on_another_server(anywhere, change):
+    run(anywhere.a, "CREATE TABLE t AS SELECT 1 AS id")
+    run(anywhere.a, "BEGIN; GRANT SELECT ON t TO pg_monitor")
+    later = waiting(anywhere.b, change)
+    run(anywhere.a, "COMMIT")
+    assert ended(later) == [-1]
+    state = "SELECT relhasindex OR reltuples = 1, relacl IS NOT NULL FROM pg_class WHERE relname = 't'"
+    assert anywhere.everywhere(state) == [(True, True)]
+
+
+@pytest.mark.parametrize("kind", ["TABLE", "SCHEMA", "FUNCTION"])
+def test_a_grant_waits_for_another_on_the_same_object_and_both_count(servers, kind):
+    run(servers.a, "CREATE TABLE x (); CREATE SCHEMA x; CREATE FUNCTION x() RETURNS int RETURN 1")
+    run(servers.a, f"BEGIN; GRANT ALL ON {kind} x TO pg_monitor")
+    later = waiting(servers.b, f"GRANT ALL ON {kind} x TO pg_checkpoint")
+    run(servers.a, "COMMIT")
+    assert ended(later) == [-1]
+    rights = """
+        SELECT count(DISTINCT grantee) FROM aclexplode((
+            SELECT coalesce(relacl, nspacl, proacl) FROM pg_class, pg_namespace, pg_proc
+            WHERE (relname, nspname, proname) = ('x', 'x', 'x')
+        )) WHERE grantee::regrole::text IN ('pg_monitor', 'pg_checkpoint')
+    """
+    assert servers.everywhere(rights) == [(2,)]
+
+
+def test_a_grant_on_many_objects_leaves_room_in_the_table_of_locks(servers):
+    run(servers.a, ";".join(f"CREATE FUNCTION f{number}() RETURNS int RETURN 1" for number in range(100)))
+    run(servers.a, "BEGIN; GRANT ALL ON ALL FUNCTIONS IN SCHEMA public TO pg_monitor")
+    assert run(servers.b, "SELECT count(*) FROM pg_locks WHERE classid = 'pg_proc'::regclass") == [(32,)]
 
 
 def test_of_two_tables_with_one_name_the_first_commit_wins(servers):

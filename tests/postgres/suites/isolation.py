@@ -21,8 +21,7 @@ DATABASE = "isolation_regression"
 SERIALIZABLE = re.compile(r"^(?!#).*serializable", re.MULTILINE | re.IGNORECASE)
 NOT_SPREAD = {
     "async-notify": "needs a notification delivered when its commit returns, and one queue for all",
-    "intra-grant-inplace": "waits for another session's lock on a catalog row",
-    "intra-grant-inplace-db": "waits for another session's lock on a catalog row",
+    "intra-grant-inplace": "locks catalog rows with SELECT",
     "partition-drop-index-locking": "reads other sessions' rows of pg_locks",
 }
 """These meet a difference that the manual lists for many servers. They don't run there, and don't count."""

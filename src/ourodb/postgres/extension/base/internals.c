@@ -46,6 +46,7 @@
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   launcher.c             a process that is taken from a lock's queue reports a deadlock; a conflict with recovery
  *                          ends a transaction with 40001
+ *   lock_hook.c            GRANT and a change in place lock their row's place, and then look for its newest version
  *   notifications.c        a transaction's notifications get the MyDatabaseId and MyProcPid of its commit
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation

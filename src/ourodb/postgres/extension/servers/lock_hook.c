@@ -6,6 +6,9 @@
  *
  * Two weak locks never conflict, so these stay local. So do the locks of autovacuum and of logins, and those on what no
  * other server can see or change: the catalogs' own relations, and temporary and new objects.
+ *
+ * GRANT and REVOKE lock nothing but their catalog row, which other servers can't see. So here they also take a lock
+ * that stands for the row, and goes round.
  */
 
 #include "lock_hook.h"
@@ -20,19 +23,24 @@
 #include "../transaction/rounds.h"
 #include "../transaction/statement.h"
 
+#include "access/heapam.h"
 #include "access/htup_details.h"
+#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
+#include "catalog/pg_database.h"
 #include "catalog/pg_sequence.h"
 #include "common/hashfn.h"
 #include "libpq/auth.h"
 #include "miscadmin.h"
+#include "storage/bufmgr.h"
 #include "storage/ipc.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
+#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 /* The part of dynahash.c's private HTAB from its hash function to its name, which follows the structure in memory. */
@@ -47,6 +55,9 @@ typedef struct {
 
 enum { TABLE_WORDS = 12, FUNCTIONS_AT = 2 };
 
+/* PostgreSQL locks only the part 0 of an object. Its table of locks has no room for a GRANT on all tables. */
+enum { PART_ROW = 1, GRANTED_ROWS_MAX = 32 };
+
 typedef struct {
     Oid catalog;
     Oid oid;
@@ -54,6 +65,7 @@ typedef struct {
 
 static HTAB *locks;
 static HTAB *new_objects; /* Of the transaction, or NULL. */
+static int granted_rows;  /* Those that it has locked. */
 static object_access_hook_type next_access_hook;
 static ClientAuthentication_hook_type next_login_hook;
 
@@ -116,6 +128,43 @@ static void take(LOCKTAG tag, LOCKMODE mode) {
     }
 }
 
+/* The caller has locked the catalog, whose rows begin with an OID. The row may be gone. */
+static Oid object_at(const LOCKTAG *place) {
+    Relation catalog = table_open(place->locktag_field2, NoLock);
+    HeapTupleData row;
+    ItemPointerSet(&row.t_self, place->locktag_field3, place->locktag_field4);
+    Buffer buffer;
+    Oid oid = InvalidOid;
+    if (heap_fetch(catalog, SnapshotAny, &row, &buffer, false)) {
+        oid = *(Oid *)GETSTRUCT(&row);
+        ReleaseBuffer(buffer);
+    }
+    table_close(catalog, NoLock);
+    return oid;
+}
+
+/* PostgreSQL locks a row's place for a moment before a GRANT, and before a change in place, which waits for a GRANT.
+ * The caller then finds the row's newest version. Beyond the bound, the first commit wins, as for other rows.
+ */
+static void lock_catalog_row(const LOCKTAG *place) {
+    Oid catalog = place->locktag_field2;
+    bool is_grant = statement_is(T_GrantStmt);
+    if (!is_grant && catalog != RelationRelationId && catalog != DatabaseRelationId) return;
+    LOCKTAG tag;
+    SET_LOCKTAG_OBJECT(tag, place->locktag_field1, catalog, object_at(place), PART_ROW);
+    if (is_grant && granted_rows < GRANTED_ROWS_MAX) {
+        granted_rows += LockAcquire(&tag, ExclusiveLock, false, false) == LOCKACQUIRE_OK;
+    } else {
+        LockAcquire(&tag, RowShareLock, false, false);
+        LockRelease(&tag, RowShareLock, false);
+    }
+}
+
+static bool is_catalog_row(const LOCKTAG *tag, LOCKMODE mode) {
+    return tag->locktag_type == LOCKTAG_TUPLE && tag->locktag_field2 < FirstNormalObjectId &&
+           mode == InplaceUpdateTupleLock;
+}
+
 static void *on_new_lock(void *entry, const void *key, Size size) {
     LOCALLOCKTAG wish = *(const LOCALLOCKTAG *)key;
     if (wish.mode < ShareUpdateExclusiveLock) return memcpy(entry, key, size);
@@ -123,7 +172,8 @@ static void *on_new_lock(void *entry, const void *key, Size size) {
     memcpy(memset(entry, 0, sizeof(LOCALLOCK)), key, size);
     PG_TRY();
     {
-        if (lock_hook_goes_round(&wish.lock, wish.mode)) take(wish.lock, wish.mode);
+        if (is_catalog_row(&wish.lock, wish.mode)) lock_catalog_row(&wish.lock);
+        else if (lock_hook_goes_round(&wish.lock, wish.mode)) take(wish.lock, wish.mode);
     }
     PG_CATCH();
     {
@@ -153,7 +203,9 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid oid, int 
 }
 
 static void on_transaction(XactEvent event, void *argument) {
-    if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) new_objects = NULL;
+    if (event != XACT_EVENT_COMMIT && event != XACT_EVENT_ABORT) return;
+    new_objects = NULL;
+    granted_rows = 0;
 }
 
 static PGFunction original_of(FunctionCallInfo call) {
