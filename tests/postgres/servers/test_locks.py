@@ -19,9 +19,9 @@ def test_ddl_waits_for_a_reader_on_any_server_and_later_readers_wait_for_it(anyw
     first = anywhere.on(reader)
     run(first, "BEGIN; SELECT FROM t")
     change = waiting(anywhere.b, "BEGIN; ALTER TABLE t ADD x int; INSERT INTO t VALUES (1, 1, 5)")
+    later = [waiting(session, "SELECT * FROM t") for session in (anywhere.a, anywhere.c, anywhere.on(1))]
     run(first, "COMMIT")
     assert ended(change) == [1]
-    later = [waiting(session, "SELECT * FROM t") for session in (anywhere.a, anywhere.c, anywhere.on(1))]
     run(anywhere.b, "COMMIT")
     assert ended(*later) == [[(1, 1, 5)]] * 3
 

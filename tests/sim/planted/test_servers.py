@@ -150,7 +150,7 @@ def acted_on_at_once(right: Any, self: Deadlocks, reports: Any) -> Any:
 
 
 def asked_at_all_seats(right: Any, self: Rounds, origin: Origin, wanted: Any, serving: Any) -> None:
-    origin.asked = dict.fromkeys(other.seat for other in serving)
+    origin.asked = dict.fromkeys((other.seat for other in serving), wanted)
     right(self, origin, wanted, serving)
 
 

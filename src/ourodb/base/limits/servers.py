@@ -51,6 +51,8 @@ STAND_INS_MAX: Final = 128
 """The sessions of the cluster that may hold strong locks at the same time."""
 STAND_IN_IDLE_MS: Final = 1_000
 """A stand-in without locks waits so long for its origin's next statement. One that doesn't start is asked for again."""
+STAND_IN_QUEUED_MS: Final = 50
+"""One that hasn't reported for so long counts as queued for its lock. If it isn't, a round may have to give back."""
 
 DEADLOCK_MS: Final = 1_000
 DEADLOCK_REPORT_MS: Final = 250

@@ -59,14 +59,24 @@ def test_two_rounds_queue_at_the_lowest_seat(many: Serving) -> None:
     low.take(READER, T)
     first, second = many.at(0).connect(ORIGIN), many.at(4).connect(ORIGIN)
     leading = ask_round(first, T)
-    many.run_for(0.1)
+    many.run_for(0.02)
     following = ask_round(second, T)
-    many.run_for(0.1)
+    many.run_for(0.2)
     assert not high.holders
     low.free(T)
     assert (first.wait(leading).status, waits(many, second, following, 3)) == (OK, True)
     ask_round(first)
     assert second.wait(following).status == OK
+
+
+def test_a_lone_round_that_waits_at_the_lowest_seat_holds_back_readers_on_the_others(many: Serving) -> None:
+    low, high = open_servers(many)
+    low.take(READER, T)
+    origin = many.at(0).connect(ORIGIN)
+    number = ask_round(origin, T)
+    assert (waits(many, origin, number, 0.2), high.stands_in(T)) == (True, True)
+    low.free(T)
+    assert origin.wait(number).status == OK
 
 
 def test_a_stand_ins_error_undoes_only_the_new_lock(many: Serving) -> None:
@@ -248,6 +258,24 @@ def test_of_two_rounds_in_a_circle_only_that_with_the_longer_waiter_gives_back(m
         ask_lock(many.at(4).connect(READER + offset), row)
     many.run_for(4)
     assert (low.holders[T], low.stands_in(U), low.victims) == (WRITER, True, [])
+
+
+def test_a_round_that_gives_back_on_another_seat_keeps_its_place_at_the_lowest(many: Serving) -> None:
+    low, high = open_servers(many)
+    first, second = many.at(0).connect(ORIGIN), many.at(4).connect(ORIGIN)
+    reader, writer = many.at(0).connect(READER), many.at(4).connect(WRITER)
+    low.take(READER, T)
+    lock(writer, A)
+    leading = ask_round(first, T)
+    many.run_for(0.2)
+    following = ask_round(second, T)
+    high.take(WRITER, T)
+    ask_lock(reader, A)
+    many.run_for(4)
+    assert high.holders[T] == WRITER
+    high.free(T)
+    low.free(T)
+    assert (first.wait(leading).status, following in second.answers) == (OK, False)
 
 
 def test_a_round_that_blocks_nobody_fails_as_the_latest_waiter(many: Serving) -> None:

@@ -31,10 +31,15 @@ class Wish(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Result(msgspec.Struct, array_like=True, frozen=True):
-    """A stand-in has carried out the wish with this number, or has failed."""
+    """A stand-in has carried out the wish with this number, or has failed.
+
+    Attributes:
+        queued: the number of a later wish, whose last lock it waits for while no other stand-in wants that object.
+    """
 
     number: int
     error: bytes = b""
+    queued: int = 0
 
 
 class Edge(msgspec.Struct, array_like=True, frozen=True):

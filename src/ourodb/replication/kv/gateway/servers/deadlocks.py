@@ -148,7 +148,7 @@ class Deadlocks:
         for origin in self._rounds.origins.values():
             own = seat, origin.held.process
             if origin.new_lock and (circle := _circle_to_give_way(own, arcs)):
-                yield circle, partial(self._rounds.give_back, origin)
+                yield circle, partial(self._rounds.give_back, origin, circle[-1].seat)
         order = {
             (each.server or at, process): since
             for at, each in reports.items()

@@ -1,8 +1,9 @@
 """Takes the strong locks of one server's backends round all servers, and gives them up there.
 
 A new lock goes first to the lowest seat that serves, and then to all others at once. So two rounds for one object queue
-in that server's lock manager. An unfinished round can *give back* its lock, as PostgreSQL would reorder a queue, and
-begin again (``deadlocks``).
+in that server's lock manager. One that waits there only for weak locks goes on too, so later readers wait behind it
+on all servers. An unfinished round can *give back* its lock, as PostgreSQL would reorder a queue, and begin again
+(``deadlocks``).
 """
 
 from __future__ import annotations
@@ -26,22 +27,23 @@ class Origin:
 
     Attributes:
         held: what all servers are to hold.
-        wanted: that and a new lock, for the seats in ``asked``; None: no round is unfinished.
+        wanted: that and a new lock; None: no round is unfinished.
+        asked: the seats that have been asked for it, each with the wish that it has got.
         call: the request that waits.
-        is_giving_back: the round goes on once all servers have ``held`` again.
+        is_giving_back: the round goes on once the seats outside ``asked`` have ``held`` again.
     """
 
     def __init__(self, held: Wish) -> None:
         self.held = held
         self.wanted: Wish | None = None
-        self.asked: dict[int, None] = {}
+        self.asked: dict[int, Wish] = {}
         self.call: Call | None = None
         self.since_us = self.given_back = 0
         self.is_giving_back = False
         self._abridgers: defaultdict[int, Abridger] = defaultdict(Abridger)
 
     def wish_for(self, seat: int) -> Wish:
-        return self.wanted if self.wanted is not None and seat in self.asked else self.held
+        return self.asked.get(seat, self.held)
 
     def abridged_for(self, other: Other) -> Wish:
         result = other.posting.results.get(self.held.origin)
@@ -117,11 +119,13 @@ class Rounds:
             self._hold(origin, ())
             origin.call = None
 
-    def give_back(self, origin: Origin) -> None:
-        wanted = origin.wanted
+    def give_back(self, origin: Origin, seat: int) -> None:
+        """Let a waiter on this seat pass. Unless that is the lowest, the round keeps its place before other rounds."""
+        wanted, lowest = origin.wanted, min(origin.asked, default=seat)
         assert wanted is not None
+        kept = {} if lowest == seat else {lowest: origin.asked[lowest]}
         self._hold(origin, origin.held.locks)
-        origin.wanted = self._renewed(wanted)
+        origin.wanted, origin.asked = self._renewed(wanted), kept
         origin.is_giving_back = True
         origin.given_back += 1
 
@@ -145,8 +149,9 @@ class Rounds:
         """Act on the latest postings."""
         serving = self._others.serving()
         for number, origin in list(self.origins.items()):
-            if origin.is_giving_back and self._all_agree(origin, serving):
-                origin.is_giving_back = False
+            if origin.is_giving_back:
+                freed = [other for other in serving if other.seat not in origin.asked]
+                origin.is_giving_back = not self._all_agree(origin, freed)
             if origin.wanted is not None and not origin.is_giving_back:
                 self._spread(origin, origin.wanted, serving)
             if origin.wanted is None and self._all_agree(origin, serving):
@@ -158,14 +163,15 @@ class Rounds:
 
     def _spread(self, origin: Origin, wanted: Wish, serving: list[Other]) -> None:
         for other in serving:
-            result = other.posting.results.get(wanted.origin)
-            if result is not None and result.number == wanted.number and result.error:
+            result, wish = other.posting.results.get(wanted.origin), origin.asked.get(other.seat, wanted)
+            if result is not None and result.number == wish.number and result.error:
                 self._fail(origin, RELAYED, result.error)
                 return
         if serving:
-            origin.asked[serving[0].seat] = None
-            if self._all_agree(origin, serving[:1]):
-                origin.asked = dict.fromkeys(other.seat for other in serving)
+            first = origin.asked.setdefault(serving[0].seat, wanted)
+            result = serving[0].posting.results.get(wanted.origin)
+            if self._all_agree(origin, serving[:1]) or (result and result.queued == first.number):
+                origin.asked = {other.seat: origin.asked.get(other.seat, wanted) for other in serving}
         if serving and self._all_agree(origin, serving):
             origin.held, origin.wanted, origin.asked = wanted, None, {}
 

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from msgspec.structs import replace
+
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
@@ -15,7 +17,7 @@ from ourodb.replication.kv.gateway.servers.abridged_wishes import Abridger
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
 from ourodb.replication.kv.messages.letters import Process, Result, Wish
-from ourodb.replication.kv.messages.protocol import BUSY, NO_WAIT, OK
+from ourodb.replication.kv.messages.protocol import BUSY, NO_WAIT, OK, TAG_BYTES
 
 TOO_MANY: Final = b"53400too many sessions hold strong locks; OuroDB allows %d in the cluster"
 NAME: Final = b"for process %d of node %d"
@@ -29,7 +31,7 @@ class StandIn:
 
     Attributes:
         worker, call: its connection and its last request, once it has started.
-        told: the last wish that it has got.
+        told, told_ms: the last wish that it has got, and when.
         since_ms: when it was asked for, or has last reported.
     """
 
@@ -39,13 +41,17 @@ class StandIn:
         self.result = Result(0)
         self.worker: Caller | None = None
         self.call: Call | None = None
-        self.told = 0
+        self.told = self.told_ms = 0
         self.abridger = Abridger()
         self.since_ms = now_ms
 
     @property
     def is_idle(self) -> bool:
         return not self.wish.locks and (self.worker is None or self.result.number == self.wish.number)
+
+    @property
+    def is_taking(self) -> bool:
+        return bool(self.wish.locks) and self.told == self.wish.number != self.result.number
 
 
 class StandIns:
@@ -64,6 +70,7 @@ class StandIns:
         self._working: dict[int, StandIn] = {}
         """By the number of the worker's connection."""
         self._alarm = Alarm(ranges.client.scheduler, limits.STAND_IN_IDLE_MS // 2, others.changed)
+        self._queue_alarm = Alarm(ranges.client.scheduler, limits.STAND_IN_QUEUED_MS, others.changed)
 
     def origins(self) -> dict[int, Process]:
         """By the processes of their stand-ins."""
@@ -97,11 +104,13 @@ class StandIns:
                 self._tell(each)
             if each.is_idle or each.worker is None:
                 self._alarm.arm()
+            elif each.is_taking and now_ms - each.told_ms < limits.STAND_IN_QUEUED_MS:
+                self._queue_alarm.arm()
 
     def _tell(self, each: StandIn) -> None:
         wish = each.wish
         if each.call is not None and each.told != wish.number:
-            each.told = wish.number
+            each.told, each.told_ms = wish.number, self._ranges.client.peers.now_ms()
             leader = wish.process if each.seat == self._ranges.seat else 0
             seat = self._ranges.client.range_store.view.seats.get(each.seat)
             origin = leader.to_bytes(4, "big") + NAME % (wish.process, seat.node if seat else 0)
@@ -144,7 +153,16 @@ class StandIns:
         each = self._all.get((seat, wish.origin))
         if each is None:
             return Result(wish.number, TOO_MANY % limits.STAND_INS_MAX if wish.locks else b"")
+        if each.is_taking and self._is_first_in_queue(each):
+            return replace(each.result, queued=each.told)
         return Result(wish.number) if each.is_idle and not wish.locks else each.result
+
+    def _is_first_in_queue(self, each: StandIn) -> bool:
+        if self._ranges.client.peers.now_ms() - each.told_ms < limits.STAND_IN_QUEUED_MS:
+            return False
+        tag = each.wish.locks[-1][:TAG_BYTES]
+        rivals = (one for one in self._all.values() if one is not each)
+        return not any(lock.startswith(tag) for rival in rivals for lock in rival.wish.locks)
 
     def hold_all(self) -> bool:
         """Whether the server has every lock that a posting names."""
