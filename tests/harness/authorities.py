@@ -16,7 +16,7 @@ def hide_authorities():
 
 def with_authorities():
     """The environment for a program that fetches packages."""
-    environment = {**os.environ, VARIABLE: os.environ[KEPT]}
+    environment = {**os.environ, VARIABLE: os.environ.get(KEPT, os.environ.get(VARIABLE, ""))}
     if not environment[VARIABLE]:
         del environment[VARIABLE]
     return environment
