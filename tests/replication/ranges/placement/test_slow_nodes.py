@@ -125,6 +125,19 @@ def busy(ring: Ring) -> None:
     throttle(ring, 0, 0.09, 0.01)
 
 
+def equal_disks_and_late_neighbours(ring: Ring) -> None:
+    """The neighbours may put their whole wait down to their loops. Their disks need not be quicker for that."""
+
+    def script() -> Iterator[object]:
+        while True:
+            ring.node(1).peers.congestion.late_ms = ring.node(2).peers.congestion.late_ms = 45
+            yield ring.world.sleep(0.005)
+
+    for index in range(3):
+        slow_disk(ring, index)
+    ring.world.spawn(script())
+
+
 def of_an_older_release(ring: Ring) -> None:
     """Machine 2 sends no probes and takes them for pings, so the throttled machine has only one witness."""
     node = ring.node(2)
@@ -143,6 +156,7 @@ HARMLESS: dict[str, Callable[[Ring], object]] = {
     "one pauses once": lambda ring: throttle(ring, 0, 2.5, 100),
     "all are throttled": lambda ring: [throttle(ring, index, 0.1 + index / 70, 0.03) for index in range(3)],
     "all disks are slow": lambda ring: [slow_disk(ring, index) for index in range(3)],
+    "all disks are slow, and the other loops late": equal_disks_and_late_neighbours,
     "all links are narrow": lambda ring: [narrow(ring, index) for index in range(3)],
     "one link is narrow": lambda ring: ring.world.network.set_link(0, 1, 1, 44_000),
 }

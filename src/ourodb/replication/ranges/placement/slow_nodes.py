@@ -7,8 +7,8 @@ narrow link shows even if its queue is steady or empty. A node *suspects* a neig
 its other neighbours, and says so in its answers. It suspects none if the padding shows that its other links are narrow
 too: any leader would fill those.
 
-A node declares itself slow if most neighbours suspect it, or if its fsyncs take far longer than theirs. Both rules
-compare, so a cluster that is busy all over has no slow node. Nor is a node slow that is late because it does much
+A node declares itself slow if most neighbours suspect it, or if its fsyncs surely take far longer than theirs. Both
+rules compare, so a cluster that is busy all over has no slow node. Nor is a node slow that is late because it does much
 work: its successor would be just as late. Gossip spreads the verdict, and ``preferred_leader`` acts on it.
 
 A probe is a PING with the request number ``PROBE``, and its answer has the same form:
@@ -25,7 +25,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from statistics import median_high
 from typing import Final
@@ -57,12 +57,12 @@ def _window() -> deque[int]:
     return deque(maxlen=limits.SLOW_SAMPLES)
 
 
-def _reached_ms(samples: deque[int], count: int) -> int:
+def _reached_ms(samples: Collection[int], count: int) -> int:
     """The greatest value that so many samples reach; UNKNOWN if there are fewer."""
     return sorted(samples)[-count] if len(samples) >= count else UNKNOWN
 
 
-def _median_ms(samples: deque[int]) -> int:
+def _median_ms(samples: Collection[int]) -> int:
     return _reached_ms(samples, limits.SLOW_SAMPLES // 2)
 
 
@@ -116,7 +116,8 @@ class SlowNodes:
         self._probes = 0
         self._work: deque[tuple[int, int, int]] = deque(maxlen=limits.SLOW_SAMPLES)
         """The time of each of the last probes, and ``work`` then."""
-        self._fsyncs_ms = _window()
+        self._fsyncs_ms: deque[tuple[int, int]] = deque(maxlen=limits.SLOW_SAMPLES)
+        """The least and the most that each has taken. A busy loop is late to hear of an fsync's end."""
         self._fsync_began_ms: int | None = None
         self._is_writing = False
         self._applied = 0
@@ -160,7 +161,8 @@ class SlowNodes:
         sent_ms, suspects_me, fsync_ms = BODY.unpack_from(body)
         known, now_ms = self._neighbours.get(node), self._peers.now_ms()
         if not flags & REPLY:
-            answer = BODY.pack(sent_ms, known is not None and known.is_suspect, _median_ms(self._fsyncs_ms))
+            own_ms = _median_ms([most_ms for _, most_ms in self._fsyncs_ms])
+            answer = BODY.pack(sent_ms, known is not None and known.is_suspect, own_ms)
             link.send(URGENT, self._peers.message(Verb.PING, answer + body[BODY.size :], PROBE, REPLY))
         elif sent_ms <= now_ms:
             round_trip_ms = now_ms - sent_ms
@@ -218,12 +220,13 @@ class SlowNodes:
         def synced(error: Exception | None) -> None:
             self._fsync_began_ms = None
             if error is None:
-                # A busy loop is late to hear of this fsync's end, and of that of the one before it.
-                late_ms = round(2 * self._peers.congestion.late_ms)
-                self._fsyncs_ms.append(max(self._peers.now_ms() - now_ms - late_ms, 0))
+                # It may have waited for the fsync before it, too.
+                waited_ms, late_ms = self._peers.now_ms() - now_ms, round(2 * self._peers.congestion.late_ms)
+                self._fsyncs_ms.append((max(waited_ms - late_ms, 0), waited_ms))
 
         if self._fsync_began_ms is not None:
-            self._fsyncs_ms.append(now_ms - self._fsync_began_ms)
+            waited_ms = now_ms - self._fsync_began_ms
+            self._fsyncs_ms.append((waited_ms, waited_ms))
         elif self._neighbours and (self._is_writing or DISK in self._peers.slow.values()):
             self._fsync_began_ms = now_ms
             self._ports.store.sync(synced)
@@ -271,7 +274,7 @@ class SlowNodes:
         juries = [near] if len(near) > 1 else [near, list(neighbours)]
         if all(2 * sum(each.suspects_me for each in jury) > len(jury) for jury in juries if jury):
             return "" if self._is_busy() else ANSWERS
-        fsync_ms = _median_ms(self._fsyncs_ms)
+        fsync_ms = _median_ms([least_ms for least_ms, _ in self._fsyncs_ms])
         # Otherwise the way to another leader would cost clients more than the disk does.
         matters = fsync_ms >= min(each.least_ms for each in neighbours)
         return DISK if matters and _stands_out(fsync_ms, [each.fsync_ms for each in neighbours]) else ""
