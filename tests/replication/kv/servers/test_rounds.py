@@ -79,6 +79,21 @@ def test_a_lone_round_that_waits_at_the_lowest_seat_holds_back_readers_on_the_ot
     assert origin.wait(number).status == OK
 
 
+def test_of_two_tries_one_succeeds_however_slow_a_stand_in_is(many: Serving) -> None:
+    low, _ = open_servers(many)
+    first, second = many.at(0).connect(ORIGIN), many.at(4).connect(ORIGIN)
+    first.wait(ask_round(first, U))
+    slow, unread = low.stand_ins[0], []
+    carry_out, slow.on_answer = slow.on_answer, unread.append
+    earlier = ask_round(first, U, T, held=1, flags=NO_WAIT)
+    many.run_for(0.2)
+    later = ask_round(second, T, flags=NO_WAIT)
+    many.until(lambda: low.stands_in(T))
+    slow.on_answer = carry_out
+    carry_out(unread[-1])
+    assert (first.wait(earlier).status, second.wait(later).status) == (RELAYED, OK)
+
+
 def test_a_stand_ins_error_undoes_only_the_new_lock(many: Serving) -> None:
     low, high = open_servers(many)
     high.take(READER, U)

@@ -51,7 +51,9 @@ class StandIn:
 
     @property
     def is_taking(self) -> bool:
-        return bool(self.wish.locks) and self.told == self.wish.number != self.result.number
+        """A try waits in no queue. If it went on, two tries could each fail at the other's lock."""
+        wish = self.wish
+        return bool(wish.locks) and not wish.is_hasty and self.told == wish.number != self.result.number
 
 
 class StandIns:
