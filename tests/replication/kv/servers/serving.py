@@ -159,10 +159,10 @@ class Server:
         self._watch()
 
     def _watch(self) -> None:
-        waits = [
-            protocol.WAIT.pack(process, self.holders[lock], since_us, lock)
-            for process, (lock, since_us, _) in self._waits.items()
-        ]
+        waits, ahead = [], {lock: [holder] for lock, holder in self.holders.items()}
+        for process, (wanted, since_us, _) in self._waits.items():
+            waits += [protocol.WAIT.pack(process, blocker, since_us, wanted) for blocker in ahead[wanted]]
+            ahead[wanted].append(process)
         flags = protocol.IS_OPEN * self.is_open
         self.launcher.send(protocol.WATCH, waits, count=len(self.stand_ins), flags=flags)
 

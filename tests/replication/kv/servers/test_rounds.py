@@ -293,6 +293,28 @@ def test_a_round_that_gives_back_on_another_seat_keeps_its_place_at_the_lowest(m
     assert (first.wait(leading).status, following in second.answers) == (OK, False)
 
 
+def test_rounds_that_a_new_lowest_seat_queues_in_reverse_all_end(many: Serving) -> None:
+    """Each of the three waits for both others."""
+    high = Server(many, 4)
+    many.until(lambda: high.is_open)
+    high.take(READER, T)
+    origins = [many.at(index).connect(ORIGIN + at) for at, index in enumerate([4, 4, 0])]
+    origins[1].wait(ask_round(origins[1], U))
+    waiting = {}
+    for origin, held in zip(origins, [[], [U], []], strict=True):
+        waiting[origin] = ask_round(origin, *held, T, held=len(held))
+        many.run_for(0.1)
+    Server(many, 0)
+    many.run_for(0.1)
+    high.free(T)
+    for _ in range(20):
+        many.run_for(0.5)
+        for origin in [each for each, number in waiting.items() if number in each.answers]:
+            assert origin.answers[waiting.pop(origin)].status == OK
+            ask_round(origin)
+    assert not waiting
+
+
 def test_a_round_that_blocks_nobody_fails_as_the_latest_waiter(many: Serving) -> None:
     low, high = open_servers(many)
     origin, reader = many.at(0).connect(ORIGIN), many.at(4).connect(READER)

@@ -78,10 +78,11 @@ def circle_through(start: Process, arcs: Iterable[Arc]) -> tuple[Arc, ...]:
 def _circle_to_give_way(own: Process, arcs: list[Arc]) -> tuple[Arc, ...]:
     """One in which this round has the longest waiter of all rounds; empty if there is none.
 
-    Rounds before the same waiter give way in the order of their queue, and so keep that order.
+    Rounds before the same waiter give way in the order of their queue, and so keep that order. Rounds that wait for
+    each other have none.
     """
     soft = [arc for arc in arcs if arc.is_soft]
-    ahead = [arc.blocker for arc in soft if arc.waiter == own]
+    ahead = [] if circle_through(own, soft) else [arc.blocker for arc in soft if arc.waiter == own]
     for first in soft:
         if first.blocker != own or any(a.waiter == first.waiter and a.blocker in ahead for a in soft):
             continue
