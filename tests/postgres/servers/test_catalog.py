@@ -135,6 +135,29 @@ def test_a_grant_waits_for_another_on_the_same_object_and_both_count(servers, ki
     assert servers.everywhere(rights) == [(2,)]
 
 
+def test_a_grant_that_waits_for_a_change_of_its_row_is_not_in_the_way_of_the_next(anywhere):
+    run(anywhere.a, "CREATE TABLE t (id int)")
+    run(anywhere.a, "BEGIN; ALTER TABLE t ADD n int")
+    grant = waiting(anywhere.on(0), "GRANT SELECT ON ALL TABLES IN SCHEMA public TO pg_monitor")
+    run(anywhere.a, "SELECT pg_sleep(1)")
+    assert outcome(anywhere.a, "CREATE INDEX ON t (n); COMMIT") == -1
+    assert ended(grant) in ([-1], ["XX000"])
+
+
+def test_two_grants_on_all_tables_of_a_schema_take_turns(servers):
+    """Each change moves a table's row to the end, so the second lists them as v, t, u."""
+    grant, every = "GRANT SELECT ON {} TO pg_monitor", "ALL TABLES IN SCHEMA public"
+    run(servers.a, "CREATE TABLE t (); CREATE TABLE u (); CREATE TABLE v ()")
+    run(servers.a, f"BEGIN; {grant.format('t')}")
+    first = waiting(servers.b, grant.format(every))
+    run(servers.c, grant.format("u"))
+    run(servers.c, f"BEGIN; {grant.format('u')}")
+    run(servers.a, "COMMIT")
+    second = waiting(servers.a, grant.format(every))
+    run(servers.c, "COMMIT")
+    assert ended(first, second) == [-1, -1]
+
+
 def test_a_grant_on_many_objects_leaves_room_in_the_table_of_locks(servers):
     run(servers.a, ";".join(f"CREATE FUNCTION f{number}() RETURNS int RETURN 1" for number in range(100)))
     run(servers.a, "BEGIN; GRANT ALL ON ALL FUNCTIONS IN SCHEMA public TO pg_monitor")

@@ -30,12 +30,14 @@
 #include "catalog/namespace.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_database.h"
+#include "catalog/pg_namespace.h"
 #include "catalog/pg_sequence.h"
 #include "common/hashfn.h"
 #include "libpq/auth.h"
 #include "miscadmin.h"
 #include "storage/bufmgr.h"
 #include "storage/ipc.h"
+#include "storage/lmgr.h"
 #include "utils/fmgroids.h"
 #include "utils/inval.h"
 #include "utils/lsyscache.h"
@@ -56,7 +58,7 @@ typedef struct {
 enum { TABLE_WORDS = 12, FUNCTIONS_AT = 2 };
 
 /* PostgreSQL locks only the part 0 of an object. Its table of locks has no room for a GRANT on all tables. */
-enum { PART_ROW = 1, GRANTED_ROWS_MAX = 32 };
+enum { PART_ROW = 1, PART_ALL_OF_KIND, GRANTED_ROWS_MAX = 32 };
 
 typedef struct {
     Oid catalog;
@@ -128,19 +130,32 @@ static void take(LOCKTAG tag, LOCKMODE mode) {
     }
 }
 
-/* The caller has locked the catalog, whose rows begin with an OID. The row may be gone. */
-static Oid object_at(const LOCKTAG *place) {
+/* The caller has locked the catalog, whose rows begin with an OID. The row may be gone, or in the hands of `changer`. */
+static Oid object_at(const LOCKTAG *place, TransactionId *changer) {
     Relation catalog = table_open(place->locktag_field2, NoLock);
     HeapTupleData row;
     ItemPointerSet(&row.t_self, place->locktag_field3, place->locktag_field4);
     Buffer buffer;
     Oid oid = InvalidOid;
-    if (heap_fetch(catalog, SnapshotAny, &row, &buffer, false)) {
+    SnapshotData dirty;
+    InitDirtySnapshot(dirty);
+    *changer = InvalidTransactionId;
+    if (heap_fetch(catalog, &dirty, &row, &buffer, true)) *changer = dirty.xmax;
+    if (BufferIsValid(buffer)) {
         oid = *(Oid *)GETSTRUCT(&row);
         ReleaseBuffer(buffer);
     }
     table_close(catalog, NoLock);
     return oid;
+}
+
+/* Two GRANTs on all tables of a schema may list them in different orders, so they take turns. */
+static void lock_schemas(const GrantStmt *grant) {
+    foreach_node(String, name, grant->targtype == ACL_TARGET_ALL_IN_SCHEMA ? grant->objects : NIL) {
+        Oid schema = get_namespace_oid(name->sval, true);
+        if (OidIsValid(schema))
+            LockDatabaseObject(NamespaceRelationId, schema, PART_ALL_OF_KIND + grant->objtype, ExclusiveLock);
+    }
 }
 
 /* PostgreSQL locks a row's place for a moment before a GRANT, and before a change in place, which waits for a GRANT.
@@ -150,9 +165,16 @@ static void lock_catalog_row(const LOCKTAG *place) {
     Oid catalog = place->locktag_field2;
     bool is_grant = statement_is(T_GrantStmt);
     if (!is_grant && catalog != RelationRelationId && catalog != DatabaseRelationId) return;
+    bool keeps_lock = is_grant && granted_rows < GRANTED_ROWS_MAX;
+    if (keeps_lock) lock_schemas((GrantStmt *)current_statement->utility);
+    TransactionId changer;
+    Oid object = object_at(place, &changer);
+    if (!OidIsValid(object)) return;
     LOCKTAG tag;
-    SET_LOCKTAG_OBJECT(tag, place->locktag_field1, catalog, object_at(place), PART_ROW);
-    if (is_grant && granted_rows < GRANTED_ROWS_MAX) {
+    SET_LOCKTAG_OBJECT(tag, place->locktag_field1, catalog, object, PART_ROW);
+    if (keeps_lock) {
+        /* The changer may come back to the row, and would then wait for this lock in turn. */
+        if (TransactionIdIsValid(changer)) XactLockTableWait(changer, NULL, NULL, XLTW_None);
         granted_rows += LockAcquire(&tag, ExclusiveLock, false, false) == LOCKACQUIRE_OK;
     } else {
         LockAcquire(&tag, RowShareLock, false, false);
