@@ -85,6 +85,12 @@ def test_skip_locked_passes_over_a_table_that_is_locked_on_another_server(anywhe
     assert outcome(anywhere.c, "LOCK t, u NOWAIT") == -1
 
 
+def test_skip_locked_keeps_no_lock_on_what_it_cannot_analyze(anywhere):
+    run(anywhere.a, "CREATE VIEW v AS SELECT 1")
+    run(anywhere.b, "BEGIN; ANALYZE (SKIP_LOCKED) v")
+    assert outcome(anywhere.c, "BEGIN; LOCK v NOWAIT") == -1
+
+
 def test_a_rollback_to_a_savepoint_frees_only_its_own_locks(anywhere):
     run(anywhere.a, TABLES)
     run(anywhere.a, "BEGIN; LOCK t; SAVEPOINT s; LOCK u; ROLLBACK TO s")

@@ -99,6 +99,7 @@ static void run_if_free(VacuumRelation *table, PlannedStmt planned, const char *
     planned.utilityStmt = (Node *)&statement;
     statement_run_utility(&planned, text, false, context, NULL, NULL, None_Receiver, NULL);
     if (is_shared) LockRelease(&tag, mode, statement.is_vacuumcmd);
+    rounds_release();
 }
 
 bool skip_locked_run(PlannedStmt *planned, const char *text, ProcessUtilityContext context) {
