@@ -1,4 +1,4 @@
-"""The keeper, which gives the commits their times, and counts the eras. It hears of no lock and no value.
+"""The keeper, which gives the commits their times, and counts the eras. It hears of no lock, and reads no value.
 
 It is the leader of the first range. Its times stay below a stored *ceiling*, at which its successor starts. So they
 rise whatever the clocks say. A restore replaces the table, and with it the ceiling: the keeper stores another before it
