@@ -47,7 +47,7 @@ OF_SERVERS: Final[dict[str, tuple[int, ...]]] = {
     "BULLETIN_BYTES_MAX": (16, 64),
     "BULLETIN_SPANS_MAX": (1, 2),
     "BULLETIN_BYTES_PER_SECOND_MAX": (200, 4_000),
-    "BULLETINS_BYTES_MAX": (300, 2_000, 20_000),
+    "BULLETINS_BYTES_MAX": (300, 8_000),
     "CATALOG_ENTRY_SECONDS": (2, 5),
     "NUMBERS_RESERVED_MIN": (1, 2),
     "COUNTERS_MAX": (1,),
