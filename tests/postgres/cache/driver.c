@@ -9,6 +9,7 @@
 #include "base/cache.c"
 #include "base/cache_map.c"
 #include "base/cache_pages.c"
+#include "base/lines.c"
 #include "base/ticks.c"
 
 static void share_tick(void (*ask)(uint64 *), uint64 *moment);
@@ -50,16 +51,16 @@ static void check_pages(void) {
 
 static void tell(int verb, Moment moment, Scanned result) {
     Size bytes = size_of_pairs(result.pairs, result.count) + sizeof(int32) + result.reached.length;
-    add_head(&orders, (Request){.verb = verb, .moment = moment, .cell_bytes = bytes});
-    add_pairs(&orders, result.pairs, result.count);
-    add_cell(&orders, result.reached);
-    send_outbox(&orders);
+    line_add_head(&orders, (Request){.verb = verb, .moment = moment, .cell_bytes = bytes});
+    line_add_pairs(&orders, result.pairs, result.count);
+    line_add_cell(&orders, result.reached);
+    line_send(&orders);
 }
 
 bool LWLockAcquire(LWLock *which, LWLockMode mode) {
     Assert(!holds_lock);
     tell(VERB_PAUSED, 0, (Scanned){0});
-    receive(&orders);
+    line_receive(&orders);
     return holds_lock = true;
 }
 
@@ -77,7 +78,7 @@ static void share_tick(void (*ask)(uint64 *), uint64 *moment) {
         return;
     }
     tell(VERB_SHARES_TICK, 0, (Scanned){0});
-    receive(&orders);
+    line_receive(&orders);
 }
 
 /* An order has its verb as its status, and its count as its number. Two times and two flags precede its pairs. */
@@ -108,7 +109,7 @@ static void obey(Answer order) {
 }
 
 static Line line_on(int socket) {
-    Line line = {.socket = socket, .is_open = true};
+    Line line = {.socket = socket, .is_open = true, .is_main = true};
     initStringInfoExt(&line.outbox, 3 * CHUNK_BYTES);
     initStringInfo(&line.inbox);
     return line;
@@ -132,7 +133,7 @@ int main(int count, char **arguments) {
             MyProcNumber = (i - 1) % MaxBackends;
             orders = line_on(socket);
             lines[CONNECTION_MAIN] = line_on(socket);
-            for (;;) obey(receive(&orders));
+            for (;;) obey(line_receive(&orders));
         }
         close(socket);
     }

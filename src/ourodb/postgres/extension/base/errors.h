@@ -4,6 +4,8 @@
 
 #include "postgres.h"
 
+#define ERRCODE_SNAPSHOT_TOO_OLD MAKE_SQLSTATE('7', '2', '0', '0', '0')
+
 #define REFUSAL "OuroDB does not support %s"
 
 /* Raises 0A000: "OuroDB does not support <what>". */

@@ -1,4 +1,4 @@
-/* The sockets to the gateway. A request is sent whole, and only the wait for its answer can be interrupted. */
+/* Makes the gateway's requests, and keeps the times that its answers bring. lines.c carries both. */
 
 #include "gateway.h"
 
@@ -9,19 +9,17 @@
 
 #include "activity.h"
 #include "cache.h"
+#include "lines.h"
 #include "servers.h"
 #include "shared_memory.h"
 #include "sockets.h"
-#include "termination.h"
 #include "ticks.h"
 
 #include "access/subtrans.h"
 #include "access/xact.h"
-#include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "storage/latch.h"
 #include "storage/lmgr.h"
-#include "storage/pmsignal.h"
 #include "storage/proc.h"
 #include "storage/procarray.h"
 #include "utils/guc.h"
@@ -33,44 +31,7 @@ StaticAssertDecl((int)LockTupleKeyShare == MODE_KEY_SHARE && (int)LockTupleShare
                      (int)LockTupleNoKeyExclusive == MODE_NO_KEY_UPDATE && (int)LockTupleExclusive == MODE_UPDATE,
                  "requests carry PostgreSQL's numbers of the modes");
 
-#define UNSERIALIZABLE_HINT                                                                                            \
-    "The transaction might succeed if retried. If it keeps failing, use REPEATABLE READ, or first LOCK the tables that it reads IN SHARE MODE."
-
-enum { PATIENCE_MS = 200, LOCK_TIMEOUT_POLL_MS = 10, CONFIRMED_US = 100 * 1000, SQLSTATE_BYTES = 5 };
-
-typedef struct {
-    pgsocket socket;
-    bool is_open;
-    bool is_broken;
-    bool is_committing;
-    bool is_extra;       /* It leads to another process of the machine than the server's node. */
-    Moment named_moment; /* As the last VERB_HEARD had them. */
-    uint64 named_head;
-    uint32 named_count;
-    uint32 number;              /* Of the last request. */
-    Verb verb;                  /* The same. */
-    SubTransactionId savepoint; /* The highest that has locked or loaded, if one has. */
-    StringInfoData outbox;
-    StringInfoData inbox;
-    int owed_bytes; /* Of an answer that passes the inbox by. After an interrupt they are dropped. */
-} Line;
-
-typedef struct {
-    Verb verb;
-    int mode;
-    int flags;
-    uint32 count;
-    Moment moment;
-    Size cell_bytes;
-} Request;
-
-typedef struct {
-    uint32 number;
-    Status status;
-    int flags;
-    Moment moment;
-    StringInfoData cells;
-} Answer;
+enum { LOCK_TIMEOUT_POLL_MS = 10, CONFIRMED_US = 100 * 1000 };
 
 static char *socket_path;
 static char *seat;
@@ -114,198 +75,16 @@ int gateway_keys_max(void) { return keys_max; }
 
 bool gateway_is_configured(void) { return socket_path[0] != '\0'; }
 
-pg_noreturn static void report_loss(Line *line) {
-    line->is_broken = true;
-    if (line->is_committing)
-        ereport(FATAL, errcode(ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN),
-                errmsg("the server lost its OuroDB node during the commit"),
-                errhint("Connect again, and look whether the transaction was committed."));
-    ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server lost its OuroDB node"),
-            errhint("Connect again. The open transaction was not committed."));
-}
-
-/* Raises nothing, since an abort sends too. The next wait reports a failure. */
-static void send_outbox(Line *line) {
-    Assert(line->outbox.maxlen == 3 * CHUNK_BYTES);
-    for (int sent = 0; sent < line->outbox.len && !line->is_broken;) {
-        ssize_t count = send(line->socket, line->outbox.data + sent, line->outbox.len - sent, 0);
-        if (count >= 0) sent += count;
-        else if (errno != EINTR) line->is_broken = true;
-    }
-    resetStringInfo(&line->outbox);
-}
-
-static void add_head(Line *line, Request request) {
-    Assert(line->is_open);
-    pq_sendint32(&line->outbox, REQUEST_HEAD_BYTES + request.cell_bytes);
-    pq_sendint32(&line->outbox, ++line->number);
-    pq_sendint8(&line->outbox, line->verb = request.verb);
-    pq_sendint8(&line->outbox, request.mode);
-    pq_sendint16(&line->outbox, request.flags);
-    pq_sendint32(&line->outbox, request.count);
-    pq_sendint64(&line->outbox, request.moment);
-}
-
-/* The outbox never grows, so no lack of memory can cut a request short. */
-static void add_cell(Line *line, Bytes cell) {
-    Assert(cell.length >= 0);
-    Assert(cell.data || cell.length == 0);
-    pq_sendint32(&line->outbox, cell.data ? cell.length : -1);
-    for (int at = 0; at <= cell.length; at += CHUNK_BYTES) {
-        if (line->outbox.len >= CHUNK_BYTES) send_outbox(line);
-        if (cell.data) pq_sendbytes(&line->outbox, cell.data + at, Min(cell.length - at, CHUNK_BYTES));
-    }
-}
-
-static Size size_of_pairs(const Pair *pairs, int count) {
-    Size size = 0;
-    for (int i = 0; i < count; i++) size += 2 * sizeof(int32) + pairs[i].key.length + pairs[i].value.length;
-    return size;
-}
-
-static void add_pairs(Line *line, const Pair *pairs, int count) {
-    for (int i = 0; i < count; i++) {
-        add_cell(line, pairs[i].key);
-        add_cell(line, pairs[i].value);
-    }
-}
-
-static void add_request_of_keys(Line *line, Request request, const Pair *pairs, int count) {
-    for (int i = 0; i < count; i++) request.cell_bytes += sizeof(int32) + pairs[i].key.length;
-    add_head(line, request);
-    for (int i = 0; i < count; i++) add_cell(line, pairs[i].key);
-}
-
-/* As pq_getmsgbytes, without a call for each cell. */
-static inline const char *take_bytes(StringInfo cells, int length) {
-    if (length > cells->len - cells->cursor) elog(ERROR, "an answer of the gateway is cut off");
-    cells->cursor += length;
-    return cells->data + cells->cursor - length;
-}
-
-static inline Bytes take_cell(Answer *answer) {
-    int32 length;
-    memcpy(&length, take_bytes(&answer->cells, sizeof length), sizeof length);
-    length = pg_ntoh32(length);
-    return length < 0 ? NO_BYTES : (Bytes){take_bytes(&answer->cells, length), length};
-}
-
-static bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
-
-/* The gateway hears of it before the client does. The commit's answer is still awaited, so its number stays the last.
- */
-static void give_up_commit(Line *line) {
-    Assert(line->is_committing && InterruptHoldoffCount > 0);
-    line->number--;
-    add_head(line, (Request){.verb = VERB_UNLOCK, .flags = FLAG_GIVE_UP});
-    send_outbox(line);
-    termination_tell_client(line == &lines[CONNECTION_MAIN]);
-}
-
-/* Returns how many bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request.
- */
-static int read_some(Line *line, char *into, int room, int patience_ms) {
-    if (line->is_broken) report_loss(line);
-    pgstat_report_wait_start(activity_wait_event());
-    poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, patience_ms);
-    pgstat_report_wait_end();
-    ssize_t count = recv(line->socket, into, room, MSG_DONTWAIT);
-    if (count > 0) return count;
-    if (count == 0 || (errno != EINTR && errno != EAGAIN)) report_loss(line);
-    if (IsUnderPostmaster && !PostmasterIsAlive()) report_loss(line);
-    if (line->is_committing && termination_is_due()) give_up_commit(line);
-    CHECK_FOR_INTERRUPTS();
-    return 0;
-}
-
-static bool fill_inbox(Line *line, int patience_ms) {
-    StringInfo inbox = &line->inbox;
-    enlargeStringInfo(inbox, CHUNK_BYTES);
-    int room = line->owed_bytes > 0 ? Min(line->owed_bytes, CHUNK_BYTES) : CHUNK_BYTES;
-    int count = read_some(line, inbox->data + inbox->len, room, patience_ms);
-    if (line->owed_bytes > 0) line->owed_bytes -= count;
-    else inbox->len += count;
-    return count > 0;
-}
-
-static Answer receive(Line *line) {
-    StringInfo inbox = &line->inbox;
-    while (inbox->len < ANSWER_HEAD_BYTES) fill_inbox(line, PATIENCE_MS);
-    int size = pg_ntoh32(*(uint32 *)inbox->data);
-    Assert(size >= ANSWER_HEAD_BYTES);
-    /* Nobody misses the answer to an interrupted scan, so a long one needs no copy. */
-    while (inbox->len < size && line->verb != VERB_SCAN) fill_inbox(line, PATIENCE_MS);
-    int at_hand = Min(size, inbox->len);
-    Answer answer;
-    initReadOnlyStringInfo(&answer.cells, memcpy(palloc(size), inbox->data, at_hand), size);
-    inbox->len -= at_hand;
-    memmove(inbox->data, inbox->data + at_hand, inbox->len);
-    for (line->owed_bytes = size - at_hand; line->owed_bytes > 0;)
-        line->owed_bytes -= read_some(line, answer.cells.data + size - line->owed_bytes, line->owed_bytes, PATIENCE_MS);
-    answer.cells.cursor = sizeof(uint32);
-    answer.number = pq_getmsgint(&answer.cells, 4);
-    answer.status = pq_getmsgint(&answer.cells, 2) >> 8;
-    answer.flags = pq_getmsgint(&answer.cells, 2);
-    answer.moment = pq_getmsgint64(&answer.cells);
-    return answer;
-}
-
-static int error_code_of(Status status) {
-    switch (status) {
-    case ANSWER_ABORTED:
-    case ANSWER_UNSERIALIZABLE: return ERRCODE_T_R_SERIALIZATION_FAILURE;
-    case ANSWER_HISTORY_GONE: return ERRCODE_SNAPSHOT_TOO_OLD;
-    case ANSWER_TOO_LARGE: return ERRCODE_PROGRAM_LIMIT_EXCEEDED;
-    case ANSWER_DEADLOCK: return ERRCODE_T_R_DEADLOCK_DETECTED;
-    case ANSWER_DISK_FULL: return ERRCODE_DISK_FULL;
-    default: return ERRCODE_SYSTEM_ERROR;
-    }
-}
-
-static Wait wait_of(Verb verb) {
-    switch (verb) {
-    case VERB_LOCK: return WAIT_LOCK;
-    case VERB_COMMIT: return WAIT_COMMIT;
-    default: return WAIT_READ;
-    }
-}
-
-/* Sends the outbox, and returns the next answer to the last request. */
-static Answer await_answer(Line *line) {
-    activity_wait(wait_of(line->verb));
-    send_outbox(line);
-    Answer answer = receive(line);
-    while (answer.number != line->number) answer = receive(line);
-    if (answer.status == ANSWER_WAITING) activity_wait(WAIT_TRANSACTION);
-    else activity_end_wait();
-    return answer;
-}
-
-static Answer accepted(Answer answer) {
-    if (answer.status < ANSWER_ABORTED) return answer;
-    Bytes message = take_cell(&answer);
-    if (answer.status == ANSWER_STOPPING)
-        ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("%.*s", message.length, message.data),
-                errhint("Connect again. The open transaction was not committed."));
-    int code = error_code_of(answer.status);
-    if (answer.status == ANSWER_RELAYED && message.length > SQLSTATE_BYTES) {
-        code = MAKE_SQLSTATE(message.data[0], message.data[1], message.data[2], message.data[3], message.data[4]);
-        message = bytes_from(message, SQLSTATE_BYTES);
-    }
-    ereport(ERROR, errcode(code), errmsg("%.*s", message.length, message.data),
-            answer.status == ANSWER_UNSERIALIZABLE ? errhint(UNSERIALIZABLE_HINT) : 0);
-}
-
 /* Raises a failure each time, since an inner savepoint may swallow it. */
 void gateway_await_load(void) {
     if (load.subtransaction == InvalidSubTransactionId) return;
     Line *line = &lines[CONNECTION_MAIN];
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     activity_wait(WAIT_LOAD);
-    while (!load.answer.cells.data || load.answer.number != load.number) load.answer = receive(line);
+    while (!load.answer.cells.data || load.answer.number != load.number) load.answer = line_receive(line);
     activity_end_wait();
     MemoryContextSwitchTo(caller);
-    pfree(accepted(load.answer).cells.data);
+    pfree(answer_accepted(load.answer).cells.data);
     memset(&load, 0, sizeof load);
 }
 
@@ -320,9 +99,10 @@ static Line *open_line(Connection connection) {
     line->is_extra = line->socket != PGINVALID_SOCKET;
     if (!line->is_extra) line->socket = sockets_connect(socket_path);
     line->is_open = true;
+    line->is_main = connection == CONNECTION_MAIN;
     /* The gateway refuses by closing, so an answer would only wake the backend. */
     Request hello = {.verb = VERB_HELLO, .flags = FLAG_NO_WAIT, .count = MyProcPid, .moment = strtou64(seat, NULL, 10)};
-    add_head(line, hello);
+    line_add_head(line, hello);
     return line;
 }
 
@@ -333,7 +113,7 @@ static void name_last_tick(Line *line) {
     if (tick.moment == line->named_moment && head == line->named_head) return;
     uint64 cell[] = {pg_hton64(head), pg_hton64(tick.era)};
     Request request = {.verb = VERB_HEARD, .moment = tick.moment};
-    add_request_of_keys(line, request, &(Pair){.key = {(char *)cell, sizeof cell}}, 1);
+    line_add_request(line, request, &(Pair){.key = {(char *)cell, sizeof cell}}, 1);
     line->named_moment = tick.moment;
     line->named_head = head;
     line->named_count++;
@@ -391,7 +171,7 @@ static void close_moment(Moment *moment, Moment answered) {
 /* The gateway cuts a proposal back to its clock. */
 static Answer await_rows(Line *line, Moment *moment) {
     TimestampTz sent = GetCurrentTimestamp();
-    Answer answer = accepted(await_answer(line));
+    Answer answer = answer_accepted(line_await(line));
     if (moment_is_open(*moment) && answer.moment < moment_time(*moment)) hear_present(answer.moment, sent);
     close_moment(moment, answer.moment);
     return answer;
@@ -406,8 +186,8 @@ static bool is_confirmed(Moment moment) {
 static void ask_for_moment(Moment *moment) {
     Line *line = line_of(CONNECTION_MAIN);
     TimestampTz sent = GetCurrentTimestamp();
-    add_head(line, (Request){.verb = VERB_MOMENT, .moment = *moment});
-    Answer answer = accepted(await_answer(line));
+    line_add_head(line, (Request){.verb = VERB_MOMENT, .moment = *moment});
+    Answer answer = answer_accepted(line_await(line));
     hear_present(bytes_word(take_cell(&answer), 0), sent);
     pg_atomic_monotonic_advance_u64(least_proposal, bytes_word(take_cell(&answer), 0));
     close_moment(moment, answer.moment);
@@ -442,8 +222,8 @@ static void ask_for_bulletins(Moment *least) {
     side_tick_count += line != &lines[CONNECTION_MAIN];
     uint64 last = pg_hton64(gateway_last_heard());
     Pair cell = {.key = {(char *)&last, sizeof last}};
-    add_request_of_keys(line, (Request){.verb = VERB_MOMENT, .moment = *least}, &cell, 1);
-    Answer answer = accepted(await_answer(line));
+    line_add_request(line, (Request){.verb = VERB_MOMENT, .moment = *least}, &cell, 1);
+    Answer answer = answer_accepted(line_await(line));
     Bytes head_and_era = take_cell(&answer);
     servers_note_head(bytes_word(head_and_era, 0));
     servers_note_tick((Tick){answer.moment, bytes_word(head_and_era, sizeof(uint64))});
@@ -499,21 +279,21 @@ void gateway_fix_moment(Moment *moment) {
 
 int gateway_level(void) {
     Line *line = line_of(CONNECTION_MAIN);
-    add_head(line, (Request){.verb = VERB_LEVEL});
-    return accepted(await_answer(line)).moment;
+    line_add_head(line, (Request){.verb = VERB_LEVEL});
+    return answer_accepted(line_await(line)).moment;
 }
 
 int64 gateway_size(Bytes prefix, int unit) {
     Line *line = line_of(CONNECTION_MAIN);
-    add_request_of_keys(line, (Request){.verb = VERB_SIZE, .count = unit}, &(Pair){.key = prefix}, 1);
-    return accepted(await_answer(line)).moment;
+    line_add_request(line, (Request){.verb = VERB_SIZE, .count = unit}, &(Pair){.key = prefix}, 1);
+    return answer_accepted(line_await(line)).moment;
 }
 
 int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int count) {
     Assert(count > 0);
     if (all_serve) gateway_fix_moment(moment);
     Line *line = line_of(connection);
-    add_request_of_keys(line, (Request){.verb = VERB_GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
+    line_add_request(line, (Request){.verb = VERB_GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
     Answer answer = await_rows(line, moment);
     int filled = 0;
     while (filled < count && has_cells(&answer)) pairs[filled++].value = take_cell(&answer);
@@ -548,10 +328,10 @@ Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *sp
         .verb = VERB_SCAN, .flags = is_backward ? FLAG_BACKWARD : 0, .count = count_max, .moment = *moment};
     for (int i = 0; i < count; i++)
         request.cell_bytes += 2 * sizeof(int32) + spans[i].first.length + spans[i].end.length;
-    add_head(line, request);
+    line_add_head(line, request);
     for (int i = 0; i < count; i++) {
         Span span = spans[is_backward ? count - 1 - i : i];
-        add_pairs(line, &(Pair){span.first, span.end}, 1);
+        line_add_pairs(line, &(Pair){span.first, span.end}, 1);
     }
     Answer answer = await_rows(line, moment);
     return take_scanned(answer, is_backward, is_backward ? spans[count - 1].first : spans[count - 1].end);
@@ -560,8 +340,8 @@ Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *sp
 Scanned gateway_try_scan(Moment moment, Span span, int count_max) {
     Line *line = line_of(CONNECTION_MAIN);
     Request request = {.verb = VERB_SCAN, .flags = FLAG_NO_WAIT, .count = count_max, .moment = moment};
-    add_request_of_keys(line, request, (Pair[]){{.key = span.first}, {.key = span.end}}, 2);
-    Answer answer = await_answer(line);
+    line_add_request(line, request, (Pair[]){{.key = span.first}, {.key = span.end}}, 2);
+    Answer answer = line_await(line);
     return answer.status != ANSWER_OK ? (Scanned){0} : take_scanned(answer, false, span.end);
 }
 
@@ -596,10 +376,10 @@ void gateway_check_lock_timeout(TimestampTz since) {
 static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
     wait_count++;
     /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
-    if (line->inbox.len > 0 || fill_inbox(line, 0)) return;
+    if (line->inbox.len > 0 || line_fill_inbox(line, 0)) return;
     gateway_check_lock_timeout(since);
     if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder)) wait_for_end(holder);
-    while (!TransactionIdIsValid(holder) && LockTimeout > 0 && !fill_inbox(line, LOCK_TIMEOUT_POLL_MS))
+    while (!TransactionIdIsValid(holder) && LockTimeout > 0 && !line_fill_inbox(line, LOCK_TIMEOUT_POLL_MS))
         gateway_check_lock_timeout(since);
 }
 
@@ -611,9 +391,9 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     /* The gateway's savepoints only rise. A parent may use the number of its child: later savepoints are higher. */
     line->savepoint = Max(line->savepoint, GetCurrentSubTransactionId());
     Request request = {.verb = VERB_LOCK, .mode = mode, .flags = flags, .count = line->savepoint, .moment = holder_xid};
-    add_request_of_keys(line, request, pairs, count);
+    line_add_request(line, request, pairs, count);
     Answer answer;
-    while ((answer = accepted(await_answer(line))).status == ANSWER_WAITING)
+    while ((answer = answer_accepted(line_await(line))).status == ANSWER_WAITING)
         wait_for_holder(line, answer.moment, since);
     Assert(answer.status == ANSWER_OK || flags & FLAG_NO_WAIT);
     if (answer.status == ANSWER_BUSY) return false;
@@ -634,8 +414,8 @@ void gateway_give_back(const Pair *pairs, int count) {
     Assert(count > 0 && gateway_has_locks(CONNECTION_MAIN));
     gateway_await_load();
     Line *line = &lines[CONNECTION_MAIN];
-    add_request_of_keys(line, (Request){.verb = VERB_UNLOCK}, pairs, count);
-    send_outbox(line);
+    line_add_request(line, (Request){.verb = VERB_UNLOCK}, pairs, count);
+    line_send(line);
 }
 
 bool gateway_has_locks(Connection connection) { return lines[connection].savepoint != InvalidSubTransactionId; }
@@ -646,8 +426,8 @@ void gateway_unlock(Connection connection, SubTransactionId first) {
     if (line->is_committing && (!line->is_broken || all_serve)) _exit(2);
     if (connection == CONNECTION_MAIN && load.subtransaction >= first) memset(&load, 0, sizeof load);
     if (!gateway_has_locks(connection) || line->savepoint < first) return;
-    add_head(line, (Request){.verb = VERB_UNLOCK, .count = first});
-    send_outbox(line);
+    line_add_head(line, (Request){.verb = VERB_UNLOCK, .count = first});
+    line_send(line);
     if (first == InvalidSubTransactionId) line->savepoint = InvalidSubTransactionId;
 }
 
@@ -661,9 +441,9 @@ void gateway_load(const Pair *pairs, int count) {
     check_ascending(pairs, count);
     Line *line = line_of(CONNECTION_MAIN);
     line->savepoint = Max(line->savepoint, TopSubTransactionId);
-    add_head(line, (Request){.verb = VERB_LOAD, .cell_bytes = size_of_pairs(pairs, count)});
-    add_pairs(line, pairs, count);
-    send_outbox(line);
+    line_add_head(line, (Request){.verb = VERB_LOAD, .cell_bytes = size_of_pairs(pairs, count)});
+    line_add_pairs(line, pairs, count);
+    line_send(line);
     load.subtransaction = GetCurrentSubTransactionId();
     load.number = line->number;
 }
@@ -673,8 +453,8 @@ void gateway_send_reads(Moment moment, const Span *spans, int count) {
     line->savepoint = Max(line->savepoint, TopSubTransactionId);
     Request request = {.verb = VERB_READ_SET, .moment = moment};
     for (int i = 0; i < count; i++) request.cell_bytes += size_of_pairs(&(Pair){spans[i].first, spans[i].end}, 1);
-    add_head(line, request);
-    for (int i = 0; i < count; i++) add_pairs(line, &(Pair){spans[i].first, spans[i].end}, 1);
+    line_add_head(line, request);
+    for (int i = 0; i < count; i++) line_add_pairs(line, &(Pair){spans[i].first, spans[i].end}, 1);
 }
 
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {
@@ -695,22 +475,22 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     TimestampTz sent = GetCurrentTimestamp();
     line->is_committing = true;
     line->savepoint = InvalidSubTransactionId;
-    add_head(line, (Request){.verb = VERB_COMMIT, .count = fate_count, .cell_bytes = size});
-    add_pairs(line, fates, fate_count);
-    add_pairs(line, writes, write_count);
-    Answer answer = await_answer(line);
+    line_add_head(line, (Request){.verb = VERB_COMMIT, .count = fate_count, .cell_bytes = size});
+    line_add_pairs(line, fates, fate_count);
+    line_add_pairs(line, writes, write_count);
+    Answer answer = line_await(line);
     line->is_committing = false;
     if (all_serve && answer.status == ANSWER_OK && fate_count + write_count > 0) servers_note_commit(answer.moment);
     cache_end_commit(answer.status == ANSWER_OK ? hear_present(answer.moment, sent) : 0);
     RESUME_INTERRUPTS();
     ExitOnAnyError = exits_on_error;
-    return accepted(answer).moment;
+    return answer_accepted(answer).moment;
 }
 
 Bytes gateway_count(Bytes key, Bytes counting) {
     Line *line = line_of(CONNECTION_MAIN);
-    add_request_of_keys(line, (Request){.verb = VERB_COUNT}, (Pair[]){{.key = key}, {.key = counting}}, 2);
-    Answer answer = accepted(await_answer(line));
+    line_add_request(line, (Request){.verb = VERB_COUNT}, (Pair[]){{.key = key}, {.key = counting}}, 2);
+    Answer answer = answer_accepted(line_await(line));
     return take_cell(&answer);
 }
 
@@ -718,9 +498,9 @@ void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Byte
     Line *line = line_of(CONNECTION_SERVERS);
     Request request = {.verb = verb, .flags = flags, .count = number, .moment = moment};
     for (int i = 0; i < count; i++) request.cell_bytes += sizeof(int32) + cells[i].length;
-    add_head(line, request);
-    for (int i = 0; i < count; i++) add_cell(line, cells[i]);
-    send_outbox(line);
+    line_add_head(line, request);
+    for (int i = 0; i < count; i++) line_add_cell(line, cells[i]);
+    line_send(line);
 }
 
 static Reply reply_of(Answer answer) {
@@ -738,10 +518,10 @@ bool gateway_take_reply(long timeout_ms, Reply *reply) {
         WaitLatchOrSocket(MyLatch, events, line->socket, timeout_ms, PG_WAIT_EXTENSION);
         ResetLatch(MyLatch);
     }
-    while (line->inbox.len > 0 || fill_inbox(line, 0)) {
-        Answer answer = receive(line);
+    while (line->inbox.len > 0 || line_fill_inbox(line, 0)) {
+        Answer answer = line_receive(line);
         if (answer.number != line->number) continue;
-        *reply = reply_of(accepted(answer));
+        *reply = reply_of(answer_accepted(answer));
         return true;
     }
     return false;
@@ -751,10 +531,10 @@ void gateway_pass_reply(void) {
     Line *line = &lines[CONNECTION_SERVERS];
     while (!line->is_broken && !ProcDiePending && !QueryCancelPending) {
         if (line->inbox.len == 0) {
-            if (poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, PATIENCE_MS) <= 0) continue;
+            if (poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, LINE_PATIENCE_MS) <= 0) continue;
             if (recv(line->socket, &(char){0}, 1, MSG_PEEK | MSG_DONTWAIT) <= 0) return;
         }
-        Answer answer = receive(line);
+        Answer answer = line_receive(line);
         pfree(answer.cells.data);
         if (answer.number == line->number) return;
     }

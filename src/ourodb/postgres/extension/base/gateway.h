@@ -6,6 +6,7 @@
 #pragma once
 
 #include "bytes.h"
+#include "errors.h"
 
 #include "datatype/timestamp.h"
 #include "nodes/lockoptions.h"
@@ -21,8 +22,6 @@ static inline bool moment_is_open(Moment moment) {
 static inline Moment moment_time(Moment moment) {
     return moment == MOMENT_NEW ? MOMENT_NEWEST : moment & ~MOMENT_PROPOSED;
 }
-
-#define ERRCODE_SNAPSHOT_TOO_OLD MAKE_SQLSTATE('7', '2', '0', '0', '0')
 
 /* Each connection of a backend has its own transaction in the store. */
 typedef enum {

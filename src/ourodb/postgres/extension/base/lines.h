@@ -1,0 +1,84 @@
+/* A line is one socket to a gateway, with the requests and answers on their way. Only gateway.c uses it. */
+
+#pragma once
+
+#include "bytes.h"
+
+#include "lib/stringinfo.h"
+#include "port/pg_bswap.h"
+
+enum { LINE_PATIENCE_MS = 200 };
+
+typedef struct {
+    pgsocket socket;
+    bool is_open;
+    bool is_main; /* It carries PostgreSQL's transaction. */
+    bool is_broken;
+    bool is_committing;
+    bool is_extra;       /* It leads to another process of the machine than the server's node. */
+    uint64 named_moment; /* As the last VERB_HEARD had them. */
+    uint64 named_head;
+    uint32 named_count;
+    uint32 number;              /* Of the last request. */
+    Verb verb;                  /* The same. */
+    SubTransactionId savepoint; /* The highest that has locked or loaded, if one has. */
+    StringInfoData outbox;
+    StringInfoData inbox;
+    int owed_bytes; /* Of an answer that passes the inbox by. After an interrupt they are dropped. */
+} Line;
+
+typedef struct {
+    Verb verb;
+    int mode;
+    int flags;
+    uint32 count;
+    uint64 moment;
+    Size cell_bytes;
+} Request;
+
+typedef struct {
+    uint32 number;
+    Status status;
+    int flags;
+    uint64 moment;
+    StringInfoData cells;
+} Answer;
+
+/* The pairs' bytes as cells. */
+Size size_of_pairs(const Pair *pairs, int count);
+
+/* A request is a head, and then as many bytes of cells as that names. */
+void line_add_head(Line *line, Request request);
+void line_add_cell(Line *line, Bytes cell);
+void line_add_pairs(Line *line, const Pair *pairs, int count);
+/* A whole request, whose cells are the pairs' keys. */
+void line_add_request(Line *line, Request request, const Pair *pairs, int count);
+
+/* Raises nothing, since an abort sends too. The next wait reports a failure. */
+void line_send(Line *line);
+
+/* Whether some bytes have come in time. */
+bool line_fill_inbox(Line *line, int patience_ms);
+/* The next answer to any request. */
+Answer line_receive(Line *line);
+/* Sends the outbox, and returns the next answer to the last request. */
+Answer line_await(Line *line);
+
+/* Raises a refusal as its error. */
+Answer answer_accepted(Answer answer);
+
+/* As pq_getmsgbytes, without a call for each cell. */
+static inline const char *take_bytes(StringInfo cells, int length) {
+    if (length > cells->len - cells->cursor) elog(ERROR, "an answer of the gateway is cut off");
+    cells->cursor += length;
+    return cells->data + cells->cursor - length;
+}
+
+static inline Bytes take_cell(Answer *answer) {
+    int32 length;
+    memcpy(&length, take_bytes(&answer->cells, sizeof length), sizeof length);
+    length = pg_ntoh32(length);
+    return length < 0 ? NO_BYTES : (Bytes){take_bytes(&answer->cells, length), length};
+}
+
+static bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
