@@ -295,6 +295,7 @@ def late_values_from_elsewhere(reader: Backend, *_: Backend) -> None:
     first_us = store.now_us
     store.commit_elsewhere({A: OLD})
     store.send_values(first_us, {A: NEW, C: NEW})
+    finish(reader.get(key(0, in_space=2)))
     finish(reader.get(A))
     reader.asked.clear()
     finish(reader.get(C, moment=store.moments[-1]))
