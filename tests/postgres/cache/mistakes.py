@@ -265,7 +265,7 @@ MISTAKES = (
         "moment_precedes_bulletins",
         schedules.commit_elsewhere,
         GATEWAY,
-        "Moment time = bytes_word(take_cell(&answer), 0);",
+        "Moment time = word_in(take_cell(&answer), 0);",
         "if (PLANTED) pg_atomic_monotonic_advance_u64(last_heard, answer.moment);\n@",
     ),
     Mistake(
@@ -279,7 +279,7 @@ MISTAKES = (
         "values_count_as_of_their_tick",
         schedules.late_values_from_elsewhere,
         GATEWAY,
-        "bytes_word(value, 0)",
+        "word_in(value, 0)",
         "PLANTED ? time : @",
     ),
     Mistake(

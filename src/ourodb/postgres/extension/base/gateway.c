@@ -183,13 +183,19 @@ static bool is_confirmed(Moment moment) {
            i64abs(GetCurrentTimestamp() - confirmed.time) < CONFIRMED_US;
 }
 
+static uint64 word_in(Bytes cell, int offset) {
+    if (!cell.data || cell.length < offset + (int)sizeof(uint64))
+        elog(ERROR, "an answer of the gateway lacks a number");
+    return bytes_word(cell, offset);
+}
+
 static void ask_for_moment(Moment *moment) {
     Line *line = line_of(CONNECTION_MAIN);
     TimestampTz sent = GetCurrentTimestamp();
     line_add_head(line, (Request){.verb = VERB_MOMENT, .moment = *moment});
     Answer answer = answer_accepted(line_await(line));
-    hear_present(bytes_word(take_cell(&answer), 0), sent);
-    pg_atomic_monotonic_advance_u64(least_proposal, bytes_word(take_cell(&answer), 0));
+    hear_present(word_in(take_cell(&answer), 0), sent);
+    pg_atomic_monotonic_advance_u64(least_proposal, word_in(take_cell(&answer), 0));
     close_moment(moment, answer.moment);
 }
 
@@ -209,7 +215,7 @@ static void apply_piece(Moment time, Bytes piece, void (*apply)(uint64, const Pa
             Bytes key = take_cell(&keys);
             Bytes value = take_cell(&keys);
             if (key.length > 0) pairs[count++] = (Pair){key, value};
-            else apply_piece(bytes_word(value, 0), bytes_from(value, sizeof(Moment)), cache_fill_keys);
+            else apply_piece(word_in(value, 0), bytes_from(value, sizeof(Moment)), cache_fill_keys);
         }
         apply(time, pairs, count);
     }
@@ -225,10 +231,10 @@ static void ask_for_bulletins(Moment *least) {
     line_add_request(line, (Request){.verb = VERB_MOMENT, .moment = *least}, &cell, 1);
     Answer answer = answer_accepted(line_await(line));
     Bytes head_and_era = take_cell(&answer);
-    servers_note_head(bytes_word(head_and_era, 0));
-    servers_note_tick((Tick){answer.moment, bytes_word(head_and_era, sizeof(uint64))});
+    servers_note_head(word_in(head_and_era, 0));
+    servers_note_tick((Tick){answer.moment, word_in(head_and_era, sizeof(uint64))});
     while (has_cells(&answer)) {
-        Moment time = bytes_word(take_cell(&answer), 0);
+        Moment time = word_in(take_cell(&answer), 0);
         apply_piece(time, take_cell(&answer), cache_forget);
     }
     pg_atomic_monotonic_advance_u64(last_heard, answer.moment);

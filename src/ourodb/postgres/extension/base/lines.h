@@ -81,4 +81,4 @@ static inline Bytes take_cell(Answer *answer) {
     return length < 0 ? NO_BYTES : (Bytes){take_bytes(&answer->cells, length), length};
 }
 
-static bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
+static inline bool has_cells(const Answer *answer) { return answer->cells.cursor < answer->cells.len; }
