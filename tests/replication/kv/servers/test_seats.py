@@ -94,6 +94,20 @@ def test_a_server_that_ends_takes_a_new_seat_and_leaves_the_others() -> None:
     assert seats(ring) == {0: before[0], 2: before[2]}
 
 
+def test_a_node_that_stands_for_an_extra_seat_first_leaves_its_own() -> None:
+    """New servers would wait for ever for the seat's gateway."""
+    ring = three_seats()
+    before, candidate = seats(ring), ring.node(1).seat
+
+    def change_roles() -> None:
+        candidate.resign()
+        candidate.stand(lambda gateway: None, lambda: None, server=before[1])
+
+    ring.soon(1, change_roles)
+    ring.run_for(2)
+    assert seats(ring) == {0: before[0], 2: before[2]}
+
+
 @pytest.mark.parametrize("fault", ["kill", "pause"])
 def test_the_others_end_the_seat_of_a_silent_node(fault: str) -> None:
     ring = three_seats()

@@ -199,7 +199,7 @@ class Candidate:
         elif self._listener is None or (
             seat.node == me
             and self._metadata.view.all_serve
-            and (seat.server or self._defers(self._listener))
+            and (seat.server or self._listener.server or self._defers(self._listener))
         ):
             self._submit(LeaveSeat(seat.number))
         elif seat.node == me or (self._is_vacant() and not self._defers(self._listener)):
