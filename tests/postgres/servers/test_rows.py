@@ -157,3 +157,18 @@ def test_workers_on_all_servers_run_each_job_once(servers):
 
     with ThreadPoolExecutor(6) as pool:
         assert sorted(id for done in pool.map(work, range(6)) for id in done) == list(range(1, 151))
+
+
+@pytest.mark.parametrize("rows", [3, 3_000])
+def test_no_server_gets_the_values_that_a_trigger_has_rolled_back(anywhere, rows):
+    """The larger commit is beyond the bound of values."""
+    run(anywhere.a, "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE TABLE u (id int PRIMARY KEY)")
+    run(anywhere.a, f"INSERT INTO t SELECT i, 0 FROM generate_series(1, {rows}) i")
+    body = "BEGIN INSERT INTO u VALUES (NEW.id); PERFORM 1 / (NEW.id - 2); RETURN NEW;"
+    body += " EXCEPTION WHEN division_by_zero THEN RETURN NULL; END"
+    run(anywhere.a, f"CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS '{body}'")
+    run(anywhere.a, "CREATE TRIGGER f BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION f()")
+    both = "SELECT (SELECT sum(n) FROM t), (SELECT count(*) FROM u)"
+    assert anywhere.everywhere(both) == [(0, 0)]
+    run(anywhere.a, "UPDATE t SET n = 1")
+    assert anywhere.everywhere(both) == [(rows - 1, rows - 1)]

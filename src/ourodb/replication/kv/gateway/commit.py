@@ -68,7 +68,9 @@ class Attempts:
     def __init__(self, clock: SeatClock) -> None:
         self._clock = clock
         self.reads: ReadSet | None = None
-        self.is_given_up = self.tells_values = False
+        self.is_given_up = False
+        self.tells_values = False
+        """Other servers may cache its writes, and it makes or drops no space."""
         self.began_us = self.at_us = 0
         """The wall clock at the first, and the time of the last deciding entry."""
 
