@@ -80,9 +80,7 @@ def extensions() -> list[Any]:
     compiled = mypycify(
         [*options, *paths], opt_level=LEVELS[COMPILED], debug_level="0", multi_file=True, group_name="ourodb"
     )
-    runpy.run_path(str(Path(__file__).parent / "deploy" / "lookups.py"))["add_caches"](
-        Path("build"), "ourodb"
-    )
+    runpy.run_path(str(Path(__file__).parent / "deploy" / "lookups.py"))["add_caches"](Path("build"))
     return native + compiled
 
 

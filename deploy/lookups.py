@@ -1,4 +1,7 @@
-"""Gives the look-ups in mypyc's C the inline caches of src/ourodb/lookups.h. setup.py runs it before the compiler."""
+"""Gives mypyc's C the inline caches of lookups.h, and the functions of shortcuts.h.
+
+setup.py runs it before the compiler. Code that no pattern matches stays as it is, and is only slower.
+"""
 
 from __future__ import annotations
 
@@ -7,30 +10,86 @@ import sysconfig
 from pathlib import Path
 from typing import Final
 
-HEADER: Final = Path(__file__).resolve().parent.parent / "src" / "ourodb" / "lookups.h"
+HEADERS: Final = Path(__file__).resolve().parent.parent / "src" / "ourodb"
 
-_NAME: Final = r" +(?P<name>cpy_r_r\d+) = CPyStatics\[\d+\];.*\n"
-_GLOBALS: Final = r" +(?P<dict>cpy_r_r\d+) = CPyStatic_\w+___globals;\n"
+_NAME: Final = r" +(?P<name>cpy_r_r\d+) = (?P<text>CPyStatics\[(?P<number>\d+)\]);.*\n"
+_GLOBALS: Final = r" +(?P<dict>cpy_r_r\d+) = CPyStatic_(?P<module>\w+)___globals;\n"
 _RESULT: Final = r" +cpy_r_\w+ = "
+_LINES: Final = r"(?: .*\n|CPyL.*\n)"
+_PARTIAL: Final = r".*'partial' \*/\n +(?P<found>\w+) = global_at.*\n"
 REWRITES: Final = (
-    (rf"(?P<head>{_GLOBALS}{_NAME}{_RESULT})CPyDict_GetItem\((?=(?P=dict), (?P=name)\))", "global_at"),
-    (rf"(?P<head>{_NAME}{_RESULT})CPyObject_GetAttr\((?=\w+, (?P=name)\))", "attribute_at"),
-    (rf"(?P<head>{_NAME}(?:.*\n){{2,24}}?{_RESULT})PyObject_VectorcallMethod\((?=(?P=name),)", "call_at"),
+    (
+        rf"(?P<head>{_GLOBALS}{_NAME}{_RESULT})CPyDict_GetItem\((?P=dict), (?P=name)\)",
+        r"global_at(&site_\g<module>_\g<number>, \g<dict>, &\g<text>)",
+    ),
+    (
+        rf"(?P<head>{_NAME}{_RESULT})CPyObject_GetAttr\((?P<object>\w+), (?P=name)\)",
+        r"AT_SITE(attribute_at, \g<object>, &\g<text>)",
+    ),
+    (
+        rf"(?P<head>{_NAME}{_LINES}{{0,4}}?{_RESULT})PyObject_SetAttr\((?P<object>\w+), (?P=name), (?=cpy_r_)",
+        r"AT_SITE(store_at, \g<object>, &\g<text>, ",
+    ),
+    (
+        rf"(?P<head>{_NAME}{_LINES}{{2,24}}?{_RESULT})PyObject_VectorcallMethod\((?P=name),",
+        r"AT_SITE(call_at, &\g<text>,",
+    ),
+    (
+        rf"(?P<head>{_PARTIAL}{_LINES}{{2,40}}?{_RESULT})PyObject_Vectorcall\((?=(?P=found),)",
+        "call_partial(",
+    ),
 )
-"""Only a constant name gets a site. A register is assigned once in its function."""
+"""Only a constant name gets a site, and a module's uses of a global share one. A register is assigned once."""
+
+SHORTCUTS: Final = {
+    "PyObject_Vectorcall": "call_object",
+    "PyObject_IsTrue": "truth_of",
+    "PyObject_RichCompare": "compare_objects",
+    "PyObject_IsInstance": "is_instance",
+    "PyDict_Size": "PyDict_GET_SIZE",
+}
+RARE: Final = (
+    "CPy_AddTraceback",
+    "CPy_AttributeError",
+    "CPy_TypeError",
+    "CPy_TypeErrorTraceback",
+    "CPyTagged_IsEq_",
+    "CPyTagged_IsLt_",
+)
+"""Of errors and of integers beyond 62 bits. The compiler moves their callers' branches out of the way."""
+
+_PARSING: Final = re.compile(
+    r'(?P<head>CPyArg_Parser parser = \{"[O|]*:.*\n(?: +PyObject \*obj_.*\n)* +if \(!)'
+    r"(?P<call>CPyArg_ParseStackAndKeywords\w+\(args, nargs, kwnames, &parser(?P<targets>(?:, &obj_\w+)*)\))"
+)
+
+
+def _taking_positions(found: re.Match[str]) -> str:
+    """A call that gives all arguments by position needs no parser."""
+    targets = found["targets"].split(", &")[1:]
+    taken = "".join(f"{target} = args[{at}], " for at, target in enumerate(targets))
+    return f"{found['head']}(likely(nargs == {len(targets)} && !kwnames) ? ({taken}1) : {found['call']})"
 
 
 def with_caches(source: str) -> str:
-    for pattern, function in REWRITES:
-        source = re.sub(f"(?m)^{pattern}", rf"\g<head>AT_SITE({function}, ", source)
-    return source
+    for pattern, call in REWRITES:
+        source = re.sub(f"(?m)^{pattern}", rf"\g<head>{call}", source)
+    for function, shortcut in SHORTCUTS.items():
+        source = source.replace(f" = {function}(", f" = {shortcut}(")
+    sites = dict.fromkeys(re.findall(r"global_at\(&(site_\w+)", source))
+    includes, _, code = _PARSING.sub(_taking_positions, source).partition('_internal_ourodb.h"\n')
+    declared = "".join(f"static Site {site};\n" for site in sites)
+    return f'{includes}_internal_ourodb.h"\n{declared}{code}'
 
 
-def add_caches(folder: Path, group: str) -> None:
-    """Rewrite the modules of a group that mypyc has just generated. The sites rely on the GIL."""
+def add_caches(folder: Path) -> None:
+    """Rewrite the modules that mypyc has just generated. The sites rely on the GIL."""
     if sysconfig.get_config_var("Py_GIL_DISABLED"):
         return
-    with (folder / f"__native_internal_{group}.h").open("a") as header:
-        header.write(HEADER.read_text())
-    for path in folder.glob(f"__native_{group}___*.c"):
+    header = folder / "__native_internal_ourodb.h"
+    # Code reaches a hidden symbol without the library's table.
+    lines = [re.sub("(?m)^extern ", 'extern __attribute__((visibility("hidden"))) ', header.read_text())]
+    lines += [f"__attribute__((cold)) __typeof__({function}) {function};" for function in RARE]
+    header.write_text("\n".join([*lines, f'#include "{HEADERS / "lookups.h"}"\n']))
+    for path in folder.glob("__native_ourodb___*.c"):
         path.write_text(with_caches(path.read_text()))

@@ -7,7 +7,6 @@
  * Two things differ from Python's own look-up: a method in C is called without a check of the recursion's depth, as
  * compiled functions are, and a class's attribute ignores later changes of its metaclass and of its value's class.
  *
- * Every module includes this file, and the linker keeps one copy of each function.
  * Source: PEP 659, "Specializing adaptive interpreter".
  */
 
@@ -16,10 +15,13 @@
 #include <Python.h>
 #include <structmember.h>
 
+#include "shortcuts.h"
+
 typedef enum {
     UNCACHED,
     IN_SLOT,       /* of the instance, at `offset` */
     BY_DESCRIPTOR, /* `found` computes it */
+    BY_GETTER,     /* `get` computes it */
     IN_TYPE,       /* `found` is the value for all instances */
     BY_FUNCTION,   /* as BY_DESCRIPTOR, for a method in C with these `flags` */
     IN_CLASS,      /* `found` is an attribute of the object, which is a class */
@@ -37,11 +39,12 @@ typedef struct {
     PyObject *found;
     union {
         PyCFunction function;
+        getter get;
+        int is_writable;
         PyObject *dict;
     };
-} Site;
+} __attribute__((aligned(32))) Site;
 
-#define SHARED __attribute__((weak, noinline))
 #define AT_SITE(function, ...) ({ static Site site; function(&site, __VA_ARGS__); })
 
 /* Versions. No site has the version 0, and a type without a version gives 1. */
@@ -53,7 +56,7 @@ static inline int watch_dict(PyObject *dict) { return 1; }
 
 #else
 
-__attribute__((weak)) uint64_t watched_changes = 1;
+SHARED_DATA uint64_t watched_changes = 1;
 
 static inline uint64_t version_of_dict(PyObject *dict) { return watched_changes; }
 
@@ -107,6 +110,12 @@ static inline void note_in_type(Site *site, PyTypeObject *type, PyObject *found)
         if (member->type != T_OBJECT_EX || member->flags & ~READONLY) return;
         site->place = IN_SLOT;
         site->offset = member->offset;
+        site->is_writable = !member->flags && type->tp_setattro == PyObject_GenericSetAttr;
+    } else if (kind == &PyGetSetDescr_Type && PyType_IsSubtype(type, PyDescr_TYPE(found))) {
+        PyGetSetDef *property = ((PyGetSetDescrObject *)found)->d_getset;
+        if (!property->get || property->closure) return;
+        site->place = BY_GETTER;
+        site->get = property->get;
     } else if (kind == &PyMethodDescr_Type && PyType_IsSubtype(type, PyDescr_TYPE(found))) {
         PyMethodDef *method = ((PyMethodDescrObject *)found)->d_method;
         site->place = BY_FUNCTION;
@@ -132,18 +141,21 @@ static inline int is_current(const Site *site, PyObject *object) {
            site->version == version_of_dict(site->dict);
 }
 
-/* Looking up. Each returns what mypyc's own call does. */
+/* Looking up. Each returns what mypyc's own call does. A name comes by its address, since a hit needn't fetch it. */
 
-SHARED PyObject *global_at(Site *site, PyObject *globals, PyObject *name) {
+SHARED PyObject *global_at(Site *site, PyObject *globals, PyObject *const *name) {
     if (site->version == version_of_dict(globals)) return Py_NewRef(site->found);
-    note_in_dict(site, globals, name);
-    return PyObject_GetItem(globals, name);
+    note_in_dict(site, globals, *name);
+    return PyObject_GetItem(globals, *name);
 }
 
-static inline PyObject *found_at(const Site *site, PyObject *object, PyObject *name) {
+static inline PyObject **slot_at(const Site *site, PyObject *object) { return (PyObject **)((char *)object + site->offset); }
+
+static inline PyObject *found_at(const Site *site, PyObject *object, PyObject *const *name) {
     if (site->place == IN_SLOT) {
-        PyObject *value = *(PyObject **)((char *)object + site->offset);
-        if (value) return Py_NewRef(value);
+        if (*slot_at(site, object)) return Py_NewRef(*slot_at(site, object));
+    } else if (site->place == BY_GETTER) {
+        return site->get(object, NULL);
     } else if (site->place == BY_DESCRIPTOR || site->place == BY_FUNCTION) {
         if (is_descriptor(site->found)) {
             PyObject *descriptor = Py_NewRef(site->found);
@@ -154,36 +166,40 @@ static inline PyObject *found_at(const Site *site, PyObject *object, PyObject *n
     } else if (site->place != UNCACHED) {
         return Py_NewRef(site->found);
     }
-    return PyObject_GetAttr(object, name);
+    return PyObject_GetAttr(object, *name);
 }
 
-SHARED PyObject *attribute_at(Site *site, PyObject *object, PyObject *name) {
-    if (!is_current(site, object)) fill_site(site, object, name);
+SHARED PyObject *any_attribute_at(Site *site, PyObject *object, PyObject *const *name) {
+    if (!is_current(site, object)) fill_site(site, object, *name);
     return found_at(site, object, name);
 }
 
-typedef PyObject *FastFunction(PyObject *, PyObject *const *, Py_ssize_t);
-typedef PyObject *KeywordFunction(PyObject *, PyObject *const *, Py_ssize_t, PyObject *);
+/* Most are slots, which need no frame. */
+SHARED PyObject *attribute_at(Site *site, PyObject *object, PyObject *const *name) {
+    int is_at_hand = site->place == IN_SLOT && is_current(site, object) && *slot_at(site, object);
+    return __builtin_expect(is_at_hand, 1) ? Py_NewRef(*slot_at(site, object)) : any_attribute_at(site, object, name);
+}
 
-SHARED PyObject *call_at(Site *site, PyObject *name, PyObject **args, size_t count_and_flag, PyObject *keywords) {
+SHARED int store_at(Site *site, PyObject *object, PyObject *const *name, PyObject *value) {
+    if (!is_current(site, object)) fill_site(site, object, *name);
+    if (site->place != IN_SLOT || !site->is_writable) return PyObject_SetAttr(object, *name, value);
+    Py_XSETREF(*slot_at(site, object), Py_NewRef(value));
+    return 0;
+}
+
+SHARED PyObject *call_at(Site *site, PyObject *const *name, PyObject **args, size_t count_and_flag, PyObject *keywords) {
     PyObject *object = args[0];
     Py_ssize_t count = PyVectorcall_NARGS(count_and_flag) - 1;
-    if (!is_current(site, object)) fill_site(site, object, name);
-    if (site->place == UNCACHED) return PyObject_VectorcallMethod(name, args, count_and_flag, keywords);
-    if (site->place == BY_FUNCTION) {
-        void (*function)(void) = (void (*)(void))site->function;
-        if (site->flags == (METH_FASTCALL | METH_KEYWORDS))
-            return ((KeywordFunction *)function)(object, args + 1, count, keywords);
-        if (site->flags == METH_FASTCALL && !keywords) return ((FastFunction *)function)(object, args + 1, count);
-        if (site->flags == (count ? METH_O : METH_NOARGS) && count <= 1 && !keywords)
-            return site->function(object, count ? args[1] : NULL);
-    }
+    if (!is_current(site, object)) fill_site(site, object, *name);
+    if (site->place == UNCACHED) return PyObject_VectorcallMethod(*name, args, count_and_flag, keywords);
+    if (site->place == BY_FUNCTION && takes_directly(site->flags, count, keywords))
+        return call_directly(site->function, site->flags, object, args + 1, count, keywords);
     int takes_self = (site->place == BY_DESCRIPTOR || site->place == BY_FUNCTION) &&
                      Py_TYPE(site->found)->tp_flags & Py_TPFLAGS_METHOD_DESCRIPTOR;
     PyObject *callable = takes_self ? Py_NewRef(site->found) : found_at(site, object, name);
     if (!callable) return NULL;
     PyObject *result = takes_self ? PyObject_Vectorcall(callable, args, count + 1, keywords)
-                                  : PyObject_Vectorcall(callable, args + 1, count_and_flag - 1, keywords);
+                                  : call_object(callable, args + 1, count_and_flag - 1, keywords);
     Py_DECREF(callable);
     return result;
 }

@@ -1,8 +1,10 @@
-/* One site of each kind, for test_lookups.py. The caller keeps to one name for each between two resets. */
+/* One site of each kind and each shortcut, for test_lookups.py.
+ * The caller keeps to one name for each between two resets.
+ */
 
 #include "lookups.h"
 
-static Site sites[3];
+static Site sites[4];
 
 static PyObject *reset(PyObject *module, PyObject *nothing) {
     memset(sites, 0, sizeof sites);
@@ -10,16 +12,40 @@ static PyObject *reset(PyObject *module, PyObject *nothing) {
 }
 
 static PyObject *global(PyObject *module, PyObject *const *args, Py_ssize_t count) {
-    return global_at(&sites[0], args[0], args[1]);
+    return global_at(&sites[0], args[0], &args[1]);
 }
 
 static PyObject *attribute(PyObject *module, PyObject *const *args, Py_ssize_t count) {
-    return attribute_at(&sites[1], args[0], args[1]);
+    return attribute_at(&sites[1], args[0], &args[1]);
 }
 
 /* call(name, object, *arguments, **keywords) */
 static PyObject *call(PyObject *module, PyObject *const *args, Py_ssize_t count, PyObject *keywords) {
-    return call_at(&sites[2], args[0], (PyObject **)args + 1, count - 1, keywords);
+    return call_at(&sites[2], args, (PyObject **)args + 1, count - 1, keywords);
+}
+
+static PyObject *store(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    return store_at(&sites[3], args[0], &args[1], args[2]) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+static PyObject *apply(PyObject *module, PyObject *const *args, Py_ssize_t count, PyObject *keywords) {
+    return call_object(args[0], args + 1, count - 1, keywords);
+}
+
+static PyObject *bind(PyObject *module, PyObject *const *args, Py_ssize_t count, PyObject *keywords) {
+    return call_partial(args[0], args + 1, count - 1, keywords);
+}
+
+static PyObject *as_bool(int answer) { return answer < 0 ? NULL : PyBool_FromLong(answer); }
+
+static PyObject *truth(PyObject *module, PyObject *object) { return as_bool(truth_of(object)); }
+
+static PyObject *instance(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    return as_bool(is_instance(args[0], args[1]));
+}
+
+static PyObject *compare(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    return compare_objects(args[0], args[1], PyLong_AsLong(args[2]));
 }
 
 static PyMethodDef functions[] = {
@@ -27,6 +53,12 @@ static PyMethodDef functions[] = {
     {"global_", (PyCFunction)(void (*)(void))global, METH_FASTCALL, NULL},
     {"attribute", (PyCFunction)(void (*)(void))attribute, METH_FASTCALL, NULL},
     {"call", (PyCFunction)(void (*)(void))call, METH_FASTCALL | METH_KEYWORDS, NULL},
+    {"store", (PyCFunction)(void (*)(void))store, METH_FASTCALL, NULL},
+    {"apply", (PyCFunction)(void (*)(void))apply, METH_FASTCALL | METH_KEYWORDS, NULL},
+    {"bind", (PyCFunction)(void (*)(void))bind, METH_FASTCALL | METH_KEYWORDS, NULL},
+    {"truth", truth, METH_O, NULL},
+    {"instance", (PyCFunction)(void (*)(void))instance, METH_FASTCALL, NULL},
+    {"compare", (PyCFunction)(void (*)(void))compare, METH_FASTCALL, NULL},
     {NULL},
 };
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "lookups_probe", NULL, -1, functions};

@@ -1,16 +1,24 @@
-"""Inline caches beside Python's own look-ups. If this fails, a compiled node acts on a stale attribute or global."""
+"""Inline caches and shortcuts beside Python's own ways. If this fails, a compiled node differs from its sources."""
 
 from __future__ import annotations
 
+import gc
+import operator
 import random
 import shutil
 import subprocess
 import sysconfig
+import weakref
 from collections import deque
+from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import make_dataclass
+from functools import partial
+from itertools import product
 from pathlib import Path
 from types import ModuleType
 
+import msgspec
 import pytest
 from tests.harness.native import ROOT, SUFFIX, WARNINGS, load
 
@@ -78,3 +86,81 @@ def test_methods_in_c_get_their_arguments(probe, name):
             for keywords in ({}, {"maxsplit": 1}):
                 expected = outcome(call, name, target, *arguments, **keywords)
                 assert outcome(probe.call, name, target, *arguments, **keywords) == expected
+                method = getattr(target, name, None)
+                assert outcome(probe.apply, method, *arguments, **keywords) == outcome(
+                    method, *arguments, **keywords
+                )
+
+
+def test_a_store_and_a_getter_keep_to_the_rules_of_each_class(probe):
+    kinds = [complex, float, type("Plain", (), {"__init__": lambda self, real: None})]
+    for frozen in (False, True):
+        kinds += [msgspec.defstruct("Message", ["real"], frozen=frozen, gc=gc_) for gc_ in (False, True)]
+        kinds += [make_dataclass("Record", ["real"], frozen=frozen, slots=True)]
+    probe.reset()
+    for kind in kinds:
+        ours, theirs = kind(1), kind(1)
+        for value in (2, [3]):
+            assert outcome(probe.store, ours, "real", value) == outcome(setattr, theirs, "real", value)
+            assert probe.attribute(ours, "real") == theirs.real
+            assert gc.is_tracked(ours) == gc.is_tracked(theirs)
+
+
+def test_a_callback_answers_as_a_partial(probe):
+    keywords = ({}, {"key": abs})
+    for function, bound, given, first, last in product(
+        (values(1)[1], max, abs), range(14), range(3), keywords, keywords
+    ):
+        ours, theirs = (
+            probe.bind(partial, function, *range(bound), **first),
+            partial(function, *range(bound), **first),
+        )
+        assert outcome(ours, *range(-given, 0), **last) == outcome(theirs, *range(-given, 0), **last)
+    assert outcome(probe.bind, partial, 7) is outcome(probe.bind, partial) is TypeError
+    assert probe.bind(callable, abs) is True
+
+
+def test_callbacks_are_freed_in_cycles_and_in_long_chains(probe):
+    owner = type("Owner", (), {})()
+    chain, watched = owner, weakref.ref(owner)
+    for _ in range(200_000):
+        chain = probe.bind(partial, id, chain)
+    owner.chain = chain
+    del owner, chain
+    gc.collect()
+    assert watched() is None
+
+
+def test_questions_get_pythons_answers(probe):
+    message = msgspec.defstruct("Message", [])
+    objects = [
+        None,
+        True,
+        False,
+        0,
+        -1,
+        2**70,
+        2**70 + 1,
+        float("nan"),
+        b"",
+        b"a",
+        "a",
+        [],
+        [0],
+        (),
+        (0,),
+        {},
+    ]
+    objects += [
+        message(),
+        type("Special", (message,), {})(),
+        type("Hollow", (list,), {"__len__": lambda _: 0})([1]),
+    ]
+    classes = [int, list, message, Sequence, (bytes, (message, Sequence)), int | None, (), 7]
+    for one, kind in product(objects, classes):
+        assert probe.truth(one) == bool(one)
+        assert outcome(probe.instance, one, kind) == outcome(isinstance, one, kind)
+    for left, right, (number, name) in product(
+        objects, objects, enumerate(["lt", "le", "eq", "ne", "gt", "ge"])
+    ):
+        assert outcome(probe.compare, left, right, number) == outcome(getattr(operator, name), left, right)
