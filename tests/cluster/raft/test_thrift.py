@@ -80,6 +80,22 @@ def beat(group, is_race):
         write(group)
 
 
+@pytest.mark.parametrize(("last_write_ms", "are_beats"), [(1, True), (TIMING.heartbeat_ms - 1, False)])
+def test_recent_entries_are_a_followers_heartbeats(group, last_write_ms, are_beats):
+    (leader,), term = group.leaders(), group.leaders()[0].up.term
+    beat(group, is_race=True)
+    for _ in range(limits.RAFT_RACE_BEATS - 1):
+        group.run(TIMING.heartbeat_ms - last_write_ms)
+        write(group)
+        group.now_ms += last_write_ms
+        output = leader.up.tick(group.now_ms)
+        leader.take(output)
+        group.settle()
+    assert all(each.message.entries for each in output.ahead) == are_beats
+    group.run(3 * TIMING.election_ms)
+    assert {(each.up.term, each.index) for each in group.running()} == {(term, leader.index)}
+
+
 def test_only_some_heartbeats_begin_a_race(group):
     beat(group, is_race=False)
     assert write(group) != group.running()

@@ -12,7 +12,8 @@ overtake all these, so they build only on what the peer is known to have.
 
 A *thrifty* leader asks only the followers that have won the last *race*, as many as a majority needs. The others get
 their entries with the next heartbeat, or once these are slow. A node's thrifty leaders beat at the same times, and
-those with the same voters share their winners. So one message and one fsync serve the entries of all.
+those with the same voters share their winners. So one message and one fsync serve the entries of all. While
+entries flow to a follower, they are its heartbeats.
 Source: Moraru et al. 2013, "There is more consensus in egalitarian parliaments".
 
 Check-quorum: a leader that hasn't heard a majority for an election timeout steps down, since the others may have
@@ -336,7 +337,9 @@ class Leadership:
         if self.quickest:
             self._catch_up(now_ms, commit)
         for to, peer in self.peers.items():
-            self._send_heartbeat(to, peer, commit)
+            is_flowing = self._is_thrifty and peer.is_flowing(now_ms - self._timing.heartbeat_ms // 2)
+            if not is_flowing or self._rounds.open:
+                self._send_heartbeat(to, peer, commit)
             if peer.in_flight and peer.needs_check(now_ms, self._timing.round_trip_ms(to)):
                 index, term, _ = peer.in_flight[-1]
                 self._send(to, Append(self._term, index, term, (), commit, attempt=peer.attempt))

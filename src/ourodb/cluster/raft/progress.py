@@ -36,8 +36,8 @@ class Progress:
     """
 
     __slots__ = (
-        "_group", "_guess", "_waited_for", "_waited_ms", "_window", "attempt", "has_answered", "heard_ms", "in_flight",
-        "match", "next", "state", "told",
+        "_at_beat", "_group", "_guess", "_waited_for", "_waited_ms", "_window", "attempt", "has_answered", "heard_ms",
+        "in_flight", "match", "next", "state", "told",
     )  # fmt: skip
 
     def __init__(self, first: int, now_ms: int, window: Window, group: int) -> None:
@@ -52,6 +52,7 @@ class Progress:
         self._guess = first - 1
         self._window = window
         self._group = group
+        self._at_beat = (first, 0)
         self._waited_for = 0
         self._waited_ms = now_ms
         """The oldest message in flight at the last heartbeat, and since when it has been that without a check."""
@@ -84,6 +85,15 @@ class Progress:
         if not in_flight:
             self.next = index + 1
             self.state = REPLICATE if pipelines else PROBE
+
+    def is_flowing(self, since_ms: int) -> bool:
+        """Whether it has got and acknowledged entries since the last heartbeat, and some were in flight after a time.
+
+        Call it once a heartbeat.
+        """
+        (next_before, match_before), self._at_beat = self._at_beat, (self.next, self.match)
+        is_recent = bool(self.in_flight) or self.heard_ms > since_ms
+        return self.state == REPLICATE and is_recent and self.next > next_before and self.match > match_before
 
     def needs_check(self, now_ms: int, round_trip_ms: int) -> bool:
         """Whether the oldest message in flight is overdue; called once a heartbeat."""
