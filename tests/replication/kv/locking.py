@@ -72,6 +72,8 @@ def depose(ring: Seated, row: bytes, old: int, new: int) -> None:
         is_of_group = message.verb == Verb.COPY and message.body[:4] == number
         return LOSE if is_of_group and old in (message.sender, message.receiver) else before(message)
 
+    # A spared follower would lose the election.
+    ring.until(lambda: replica._log.last_index == ring.replica(old, row)._log.last_index)
     ring.fate = cut_off
     ring.soon(new, lambda: replica.step(ring.id(old), TimeoutNow(replica.term)))
     ring.until(lambda: replica.is_current)

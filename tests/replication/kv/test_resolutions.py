@@ -44,6 +44,14 @@ def test_a_resolution_rides_on_the_next_entry(ring: Seated) -> None:
     assert ring.replica(2, D).applied == before + 2, "the intent, and the second commit"
 
 
+def test_steady_commits_need_no_entry_for_their_resolutions(ring: Seated) -> None:
+    before, count = ring.replica(2, D).applied, 12
+    for number in range(count):
+        holder(ring, A).commit({A: NEW, D + bytes([number]): NEW})
+        ring.run_for(SOON_S)
+    assert ring.replica(2, D).applied == before + count
+
+
 def test_a_resolution_goes_alone_after_its_delay(ring: Seated) -> None:
     leave_an_intent(ring)
     assert has_intents(ring)

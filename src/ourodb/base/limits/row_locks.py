@@ -113,7 +113,7 @@ COMMIT_WAIT_MS_MAX: Final = 2_000
 KEEPER_CEILING_US: Final = 500_000
 """How far ahead the keeper stores its ceiling. Its successor waits so long at most."""
 
-RESOLUTION_DELAY_MS_MAX: Final = 50
+RESOLUTION_DELAY_MS_MAX: Final = 100
 """How long a resolution for which nobody waits may wait for its range's next entry."""
 
 AFFINITY_STEPS: int = 256

@@ -17,7 +17,8 @@ class PutOff:
         self._queue = queue
         self._arm = arm
         self._changes: list[Change] = []
-        self._alarm = Alarm(scheduler, limits.RESOLUTION_DELAY_MS_MAX, self.hurry)
+        self._alarm = Alarm(scheduler, limits.RESOLUTION_DELAY_MS_MAX // 2, self._look)
+        self._are_old = False
 
     def add(self, change: Change) -> None:
         self._changes.append(change)
@@ -26,10 +27,18 @@ class PutOff:
         else:
             self._alarm.arm()
 
+    def _look(self) -> None:
+        """The alarm may be that of changes which have ridden since, so these wait for one more."""
+        if self._are_old:
+            self.hurry()
+        elif self._changes:
+            self._are_old = True
+            self._alarm.arm()
+
     def hurry(self) -> None:
         """Queue them all."""
         if self._changes:
             for change in self._changes:
                 self._queue.add(change)
-            self._changes = []
+            self._changes, self._are_old = [], False
             self._arm()
