@@ -61,6 +61,20 @@ def test_each_class_waits_as_long_as_it_says(kind: RequestClass) -> None:
     assert bench.scheduler.timers == []
 
 
+def test_patient_operations_wake_the_node_seldom_and_delay_no_other() -> None:
+    bench, patient, other, ticks = Bench(), Waiting(), Waiting(), []
+    patient.on_tick = lambda waited_ms: ticks.append(waited_ms) or True
+    bench.peers.begin(RequestClass.READ, patient, True)
+    bench.pass_ms(2 * limits.PATIENT_TICK_MS)
+    assert len(ticks) == 2
+    request = bench.peers.begin(RequestClass.READ, other)
+    bench.pass_ms(3 * limits.REQUEST_TICK_MS)
+    assert len(ticks) == 5
+    bench.answer(2, request)
+    bench.pass_ms(TIMEOUTS_MS[RequestClass.READ])
+    assert (patient.heard, bench.scheduler.timers) == (["expired"], [])
+
+
 def test_an_answer_finds_its_operation_and_ends_it() -> None:
     bench = Bench()
     operations = [Waiting(2) for _ in range(50)]

@@ -180,6 +180,9 @@ class Peers:
         # A random start, so that a reply to a request from before a restart matches no new one.
         self._number = int.from_bytes(ports.random.bytes(4), "big") & ~(STEP - 1)
         self._timer: Timer | None = None
+        self._is_dozing = False
+        self._impatient_ms = -1
+        """When the last operation began that isn't patient."""
         self._view_epoch = 0
         """The epoch of the last log entry that changed the view; a new leader's first entry doesn't."""
         self._behind: dict[int, Callable[[], None]] = {}
@@ -281,21 +284,34 @@ class Peers:
         if self.in_flight > limits.PEER_REQUESTS_MAX:
             raise Overloaded("too many requests wait for other nodes")
 
-    def begin(self, kind: RequestClass, operation: Operation) -> int:
-        """Register an operation and start its timeout; return its request number, which is never 0."""
+    def begin(self, kind: RequestClass, operation: Operation, is_patient: bool = False) -> int:
+        """Register an operation and start its timeout; return its request number, which is never 0.
+
+        Args:
+            is_patient: its ticks and its timeout may come ``PATIENT_TICK_MS`` late, so the node wakes less often.
+        """
         table = self._tables[kind]
         number = self._number = (self._number + STEP) & MASK
         number |= kind
         # 0 stands in messages that ask for no reply, and in operations that wait for none.
         while number in table or not number:
             number = (number + STEP) & MASK
-        operation.started_ms = self._clock.monotonic_ns() // 1_000_000
+        operation.started_ms = now_ms = self._clock.monotonic_ns() // 1_000_000
         if self.witness is not None and self.witness.follows:
             operation = Witnessed(self, operation, self.witness)
         table[number] = operation
-        if self._timer is None:
-            self._timer = self._scheduler.after(limits.REQUEST_TICK_MS, self._on_tick)
+        if not is_patient:
+            self._impatient_ms = now_ms
+        if self._timer is None or (self._is_dozing and not is_patient):
+            self._set_timer(is_patient)
         return number
+
+    def _set_timer(self, is_patient: bool) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._is_dozing = is_patient
+        delay_ms = limits.PATIENT_TICK_MS if self._is_dozing else limits.REQUEST_TICK_MS
+        self._timer = self._scheduler.after(delay_ms, self._on_tick)
 
     def end(self, request: int) -> None:
         """Unregister an operation."""
@@ -334,7 +350,7 @@ class Peers:
             self._timer = None
 
     def _on_tick(self) -> None:
-        now_ms = self.now_ms()
+        now_ms, self._is_dozing = self.now_ms(), False
         try:
             for kind in TIMEOUTS_MS:
                 table = self._tables[kind]
@@ -347,8 +363,10 @@ class Peers:
                             break
         finally:
             # An exception in one operation must not stop the timeouts of the others.
-            waiting = any(self._tables)
-            self._timer = self._scheduler.after(limits.REQUEST_TICK_MS, self._on_tick) if waiting else None
+            self._timer = None
+            oldest_ms = [next(iter(table.values())).started_ms for table in self._tables if table]
+            if oldest_ms:
+                self._set_timer(min(oldest_ms) > self._impatient_ms)
 
     def _expire(self, table: dict[int, Operation], horizon_ms: int) -> None:
         """Time out the operations that started before the horizon, oldest first."""

@@ -545,6 +545,9 @@ WRITE_TIMEOUT_MS_MAX: Final = 5_000
 REQUEST_TICK_MS: Final = 10
 """How often timeouts are checked while a request waits for a reply."""
 
+PATIENT_TICK_MS: Final = 200
+"""The same while only PostgreSQL's requests wait, which try no second replica."""
+
 SPECULATE_MS_MIN: Final = 2
 """A read is never sent to one more replica sooner than this."""
 

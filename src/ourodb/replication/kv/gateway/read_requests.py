@@ -247,7 +247,7 @@ class SeatRequest:
         else:
             question.applied = self._own_index()
         if tries == self._tries:
-            self._request = peers.begin(RequestClass.READ, self)
+            self._request = peers.begin(RequestClass.READ, self, True)
             if node != peers.me and not peers.send(
                 node, DATA, Verb.SEAT_READ, encode(question), self._request
             ):

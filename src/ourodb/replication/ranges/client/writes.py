@@ -54,6 +54,7 @@ from ourodb.replication.ranges.write_messages import (
     Command,
     Job,
     Restore,
+    RowRequest,
     WriteAnswer,
     decode_answer,
     encode,
@@ -234,6 +235,9 @@ class RangeWrites(Batcher[Request]):
 
     def _send(self, route: RangeRoute, wanted: Sequence[Request]) -> None:
         is_outdated = self.client.fetches.routing.is_outdated(route)
+        if len(wanted) == 1 and not is_outdated and wanted[0].dialect is None:
+            self._send_together([wanted[0]])
+            return
         by_kind: dict[int, list[Request]] = {}
         for request in wanted:
             if is_outdated or request.dialect is not None:
@@ -320,7 +324,7 @@ class Message:
         self._writes = writes
         self._node = node
         self._first = requests[0]
-        self._left = dict(enumerate(requests))
+        self._left = {at: requests[at] for at in range(len(requests))}
         """The requests that have no outcome yet, by their number in the message."""
         self._number = 0
 
@@ -329,14 +333,15 @@ class Message:
         Args:
             items: encoded, if the message is a RANGE_WRITE to another node.
         """
-        client, first, requests = self._writes.client, self._first, list(self._left.values())
+        client, first = self._writes.client, self._first
         peers, range_ = client.peers, first.route.range
         assert range_ is not None
         client.staleness.will_ask(range_)
-        self._number = peers.begin(first.kind, self)
+        self._number = peers.begin(first.kind, self, isinstance(first.item, RowRequest))
         if first.dialect is not None:
             is_sent = first.dialect.ask(self._node, range_.id, first.item, self._number)
         elif self._node == peers.me:
+            requests = list(self._left.values())
             jobs = [request.job for request in requests]
             self._writes.serve(range_.id, [request.item for request in requests], jobs, self._take)
             return
