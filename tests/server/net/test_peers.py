@@ -55,6 +55,25 @@ def test_messages_arrive_in_order_on_every_lane() -> None:
     run(test)
 
 
+@pytest.mark.parametrize(
+    ("lane", "slack_s", "shrinks"), [(DATA, 0.0, False), (DATA, 0.1, True), (BULK, 0.0, True)]
+)
+def test_requests_are_compressed_only_for_distant_peers(lane, slack_s, shrinks) -> None:
+    async def test() -> None:
+        ann, bob = await Node("127.0.0.1").start(), await Node("127.0.0.2").start()
+        link, large = ann.transport.link(bob.address), bytes(50_000)
+        link.send(lane, b"first")
+        await until(lambda: bob.messages == [b"first"])
+        link.slack_s = slack_s
+        link.send(lane, large)
+        await until(lambda: bob.messages == [b"first", large])
+        assert (ann.transport.bytes_out < len(large)) == shrinks
+        await ann.stop()
+        await bob.stop()
+
+    run(test)
+
+
 def test_without_tls_a_port_of_ipv6_is_none_of_ipv4() -> None:
     async def test() -> None:
         with pytest.raises(ConfigurationProblem, match="can't listen"):

@@ -194,7 +194,7 @@ class PeerConnection:
 
     # --- What leaves ---
 
-    def encode(self, messages: Sequence[bytes]) -> bytes:
+    def encode(self, messages: Sequence[bytes], compresses: bool = True) -> bytes:
         """One frame, to be written after all that went before.
 
         Raises:
@@ -202,7 +202,7 @@ class PeerConnection:
         """
         if self._encoder is None:
             raise LocalFault(f"nothing may be sent by the {self.role.name} in state {self.state.name}")
-        return self._encoder.encode(messages)
+        return self._encoder.encode(messages, compresses)
 
     def take_outgoing(self) -> bytes:
         """Messages of the handshake that are to be written; b"" when there are none."""

@@ -54,16 +54,15 @@ class FrameEncoder:
         self._chain = chain
         self._compress_bytes_min = PEER_COMPRESS_BYTES_MIN[lane]
 
-    def encode(self, messages: Sequence[bytes]) -> bytes:
+    def encode(self, messages: Sequence[bytes], compresses: bool = True) -> bytes:
         """One frame of at least one message; none may be larger than ``PEER_MESSAGE_BYTES_MAX`` allows on this lane."""
         parts: list[bytes] = []
-        append = parts.append
         for message in messages:
-            append(_pack_length(len(message)))
-            append(message)
+            parts.append(_pack_length(len(message)))
+            parts.append(message)
         body = b"".join(parts)
         expanded = 0
-        if len(body) >= self._compress_bytes_min:
+        if compresses and len(body) >= self._compress_bytes_min:
             block = lz4.block.compress(body, store_size=False)
             if len(block) <= len(body) - len(body) // _SAVED_MIN:
                 expanded = len(body)
@@ -106,20 +105,20 @@ class FrameDecoder:
         messages: list[bytes] = []
         if self.error is not None:
             return messages
-        partial = self._partial
-        if partial:
+        if self._needed:
+            partial = self._partial
             partial += data
             if len(partial) < self._needed:
                 return messages
             data = memoryview(partial)
-            self._partial = bytearray()
+            self._partial, self._needed = bytearray(), 0
         offset = 0
         size = len(data)
         needed = HEADER_BYTES
         while offset + HEADER_BYTES <= size:
             header: tuple[int, int, int, int] = _header(data, offset)
             length, expanded, header_crc, body_crc = header
-            if crc32(data[offset : offset + 8], self._chain) != header_crc:
+            if crc32(_part(data, offset, offset + 8), self._chain) != header_crc:
                 return self._break(messages, "the checksum of a frame's header is wrong")
             limit = self._body_bytes_max
             if length > limit or expanded > limit or expanded > length * _EXPANSION_MAX:
@@ -129,7 +128,7 @@ class FrameDecoder:
             if end > size:
                 needed = HEADER_BYTES + length
                 break
-            body = data[start:end]
+            body = _part(data, start, end)
             if crc32(body, header_crc) != body_crc:
                 return self._break(messages, "the checksum of a frame's body is wrong")
             if expanded:
@@ -142,7 +141,7 @@ class FrameDecoder:
             if len(body) > PEER_FRAME_BYTES and _length(body, 0)[0] == len(body) - LENGTH_BYTES:
                 # One message alone: it isn't copied twice.
                 messages.append(bytes(body[LENGTH_BYTES:]))
-            elif not _split(bytes(body), messages):
+            elif not _split(body if isinstance(body, bytes) else bytes(body), messages):
                 return self._break(messages, "a frame's messages don't fill it")
             self._chain = body_crc
             offset = end
@@ -157,17 +156,24 @@ class FrameDecoder:
         return messages
 
 
+def _part(data: bytes | memoryview, start: int, end: int) -> bytes | memoryview:
+    """Compiled code slices bytes without a slice object, if it knows the type."""
+    if isinstance(data, bytes):
+        return data[start:end]
+    return data[start:end]
+
+
 def _split(body: bytes, messages: list[bytes]) -> bool:
     """Append the messages of a body; none of them, and False, when they don't fill it exactly."""
     before = len(messages)
-    append = messages.append
     offset = 0
     size = len(body)
     last = size - LENGTH_BYTES
     while offset <= last:
         start = offset + LENGTH_BYTES
-        offset = start + _length(body, offset)[0]
-        append(body[start:offset])
+        length: int = _length(body, offset)[0]
+        offset = start + length
+        messages.append(body[start:offset])
     if offset == size and size:
         return True
     del messages[before:]

@@ -317,7 +317,8 @@ class Lane(BaseLane):
         return False
 
     def _write(self, protocol: OutgoingProtocol, messages: list[bytes]) -> None:
-        frame = protocol.connection.encode(messages)
+        # A peer within a millisecond has no slack, and gets a request sooner uncompressed.
+        frame = protocol.connection.encode(messages, self.number != DATA or self.link.slack_s > 0)
         owner = self.link.owner
         owner.messages_out += len(messages)
         owner.bytes_out += len(frame)
