@@ -43,6 +43,8 @@ class AddressBook:
         aliases: the member that answered at an address which isn't the one that it advertises.
     """
 
+    __slots__ = ("_links", "_logged", "_transport", "aliases", "here", "nodes")
+
     def __init__(self, here: Address, links: dict[NodeId, Link], transport: Transport) -> None:
         """
         Args:

@@ -172,6 +172,11 @@ def with_any_ticket(right: Any, *given: Any) -> Any:
     return counting._replace(ticket=min(counting.ticket, 1))
 
 
+def every_seat_stands(patch: pytest.MonkeyPatch) -> None:
+    always(ClusterView, "seat_stands", True)(patch)
+    always(ClusterView, "standing_seats", frozenset(range(100)))(patch)
+
+
 def any_ticket_will_do(patch: pytest.MonkeyPatch) -> None:
     around(counters, "Counting", with_any_ticket)(patch)
     fixed(Counter, "ticket", lambda self: 1)(patch)
@@ -249,7 +254,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         seats.test_all_serve_only_after_the_upgrade,
     ),
     "an ended seat stands": (
-        always(ClusterView, "seat_stands", True),
+        every_seat_stands,
         seats.test_an_ended_seat_commits_nothing_and_loses_its_locks,
     ),
     "a seat needs no fence": (

@@ -10,11 +10,12 @@ Two nodes that differ both use the earlier time, so nothing expires too soon.
 from __future__ import annotations
 
 from collections.abc import Collection
+from typing import Final
 
 from ourodb.base.limits import CLOCK_SKEW_WARNING_MS
 from ourodb.base.ports import Clock, NodeId
 
-NEAR_US = CLOCK_SKEW_WARNING_MS * 1_000
+NEAR_US: Final = CLOCK_SKEW_WARNING_MS * 1_000
 
 
 class CommonTime:

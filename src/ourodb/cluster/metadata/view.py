@@ -107,6 +107,9 @@ class ClusterView:
         """If not, the seat has ended, or this view lags."""
         return number in self.seats if self.all_serve else number == self.seat.number
 
+    def standing_seats(self) -> frozenset[int]:
+        return frozenset(filter(self.seat_stands, (*self.seats, self.seat.number)))
+
     def seat_has_ended(self, number: int) -> bool:
         return number <= self.seat.number and not self.seat_stands(number)
 

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final
 
 from ourodb.base import limits
@@ -108,7 +109,8 @@ class Driver:
         if not self.is_frozen:
             for each in output.ahead:
                 self._send(each)
-        self._queue.extend(output.effects)
+        for effect in output.effects:
+            self._queue.append(effect)
         self._work()
 
     def pause(self) -> Callable[[object], None]:
@@ -215,9 +217,8 @@ class Driver:
         if not self._syncing:
             self._progress_ms = self.now_ms
         self._written += 1
-        run, number = self.run, self._written
-        self._syncing.append((number, effect, []))
-        self._ports.store.sync(lambda error: self._on_synced(run, number, error))
+        self._syncing.append((self._written, effect, []))
+        self._ports.store.sync(partial(self._on_synced, self.run, self._written))
 
     def _on_synced(self, run: int, number: int, error: Exception | None) -> None:
         while run == self.run and self._syncing and self._syncing[0][0] <= number:

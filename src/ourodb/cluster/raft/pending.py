@@ -87,21 +87,28 @@ class Pending:
             confirmed: the newest round confirmed since the last event.
         """
         effects: list[Effect] = []
-        if (term, vote) != self._state or self._entries or self._truncate_from is not None:
+        if (
+            term != self._state[0]
+            or vote != self._state[1]
+            or self._entries
+            or self._truncate_from is not None
+        ):
             assert term >= self._state[0]
             persist = Persist(term, vote, self._truncate_from, tuple(self._entries), self._snapshot)
             if self._truncate_from is not None:
                 self._awaited = persist
             effects.append(persist)
-            self._state = term, vote
+            self._state, self._entries = (term, vote), []
         if self._snapshot is not None:
             effects.append(Restore(self._snapshot))
-        effects += self._sends
+        if self._sends:
+            effects += self._sends
+            self._sends = []
         if committed:
             effects.append(Apply(committed))
         if confirmed is not None:
             effects.append(Confirmed(confirmed))
         output = Output(effects, self._ahead)
         self._truncate_from = self._snapshot = None
-        self._entries, self._sends, self._ahead = [], [], []
+        self._ahead = []
         return output

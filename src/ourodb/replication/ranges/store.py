@@ -93,6 +93,7 @@ class RangeStore:
 
     Attributes:
         replicas: the replicas, by range id.
+        seats: the numbers of those that stand in the view.
         loads: their request rates.
         quiescence: the idle ones.
         seals: those that are about to merge into their neighbours.
@@ -138,6 +139,7 @@ class RangeStore:
         self._is_ending = False
         self._thrift = Thrift(ports.scheduler)
         self._view = view
+        self.seats = view.standing_seats()
         self.applied_epoch = epoch
         self.loads = Loads(ports.clock, self.replicas)
         self._sizes = RangeSizes(ports.store, replica.slicer, stored_keys)
@@ -215,7 +217,7 @@ class RangeStore:
 
     def view_changed(self, view: ClusterView) -> None:
         """Start the replicas that a new view gives this node, and stop those that it takes away."""
-        self._view = view
+        self._view, self.seats = view, view.standing_seats()
         me, before, self._followed = self._peers.me, self._followed, view
         ended, begun = difference(before.ranges.values(), view.ranges.values())
         held = {each.id: each for each in begun if me in each.holders}
@@ -407,6 +409,8 @@ class RangeStore:
 
     def settle(self) -> None:
         """End the loop pass: run its callbacks, then settle the armed replicas."""
+        if not (self._ending or self._armed):
+            return
         ending, self._ending = self._ending, []
         self._is_ending = True
         try:

@@ -299,13 +299,15 @@ class Writes:
         except OuroError as error:
             self._batch_ended(error)
         unsettled, unsynced, lost = self._unsettled, self._unsynced, self._lost
+        if not (unsettled or unsynced or lost):
+            return
         self._unsettled, self._unsynced, self._lost = [], [], []
         self._written = (0, 0)
         if self._group:
             unsettled, unsynced = [], unsettled + unsynced if unsynced else unsettled
         if unsynced:
             # Before the callbacks run: they may write more, which may be refused.
-            self._store.sync(lambda error: _acknowledge(unsynced, error))
+            self._store.sync(partial(_acknowledge, unsynced))
         for done in unsettled:
             done(None)
         for done, refusal in lost:

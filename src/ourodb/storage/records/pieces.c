@@ -76,8 +76,11 @@ static PyObject *position_between(Cell key, Cell prefix, Cell suffix) {
     if (!position) return NULL;
     uint8_t *to = put_bytes(bytes_of(position), prefix.data, prefix.size);
     *to++ = 0x20;
+    /* The next byte overwrites the escape, unless it follows a zero. */
     for (Py_ssize_t at = 0; at < key.size; at++) {
-        if (!(*to++ = key.data[at])) *to++ = 0xFF;
+        uint8_t byte = key.data[at];
+        put16(to, (uint16_t)(byte << 8 | 0xFF));
+        to += 1 + !byte;
     }
     to = put16(put_bytes(to, (const uint8_t *)"\0\1\0", 3), (uint16_t)key.size);
     put_bytes(put_bytes(to, key.data, key.size), suffix.data, suffix.size);

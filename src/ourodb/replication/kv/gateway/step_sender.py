@@ -117,7 +117,7 @@ class StepSender:
         self._done = self.on_piece = None
 
     def _send(self, piece: list[bytes], start: int, end: int) -> None:
-        assert piece == sorted(piece), "the keys of a step ascend"
+        assert len(piece) == 1 or piece == sorted(piece), "the keys of a step ascend"
         request = self._handle.request(self._step, piece)
         request.mode, request.flags, request.at_us = self.mode, self.flags, self.at_us
         if self._step == steps.RESOLVE and start + len(piece) < end:

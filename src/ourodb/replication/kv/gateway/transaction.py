@@ -139,11 +139,9 @@ class Transaction:
             self._waits(pending, reply)
             return
         pending.holder = b""
-        if self._leaders.all_serve:
-            pending.newest_us = max(
-                pending.newest_us, max(map(greatest_timestamp, filter(None, reply.records)), default=0)
-            )
         for at, record in enumerate(reply.records):
+            if record and self._leaders.all_serve:
+                pending.newest_us = max(pending.newest_us, greatest_timestamp(record))
             value = pending.values[keys[at]] = value_of(record)
             pending.size += len(value or b"")
             if keeps_lock(pending.flags, value):

@@ -38,7 +38,7 @@ class LeaderStep:
         self.kind: int = request.step
         self.transaction: bytes = request.transaction
         keys = (request.keys[0], request.keys[-1]) if self.kind == steps.LOAD else request.keys
-        self.positions: list[bytes] = list(map(position_of, keys)) or [request.anchor]
+        self.positions: list[bytes] = [position_of(key) for key in keys] or [request.anchor]
         self.store = store
         self._seat = steps.seat_of(self.transaction)
         self._term = replica.term
@@ -46,7 +46,7 @@ class LeaderStep:
 
     def is_deposed(self) -> bool:
         """Whether this node's view lacks the request's seat, which may only mean that it lags."""
-        return not self.store.view.seat_stands(self._seat)
+        return self._seat not in self.store.seats
 
     def may_go_on(self) -> bool:
         """Whether the seat stands, and the replica has led all the positions since the request came."""

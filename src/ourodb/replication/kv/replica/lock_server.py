@@ -21,7 +21,7 @@ from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.resolution import recover, settle
 from ourodb.replication.ranges.replica.replica import RangeReplica
-from ourodb.replication.ranges.replica.row_locks import RowGrant
+from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 from ourodb.replication.ranges.transactions.notices import Notices, SeatHeartbeat, SeatLetter
 from ourodb.replication.ranges.transactions.participant import OnAnswer, Participants
 from ourodb.replication.ranges.write_messages import RowRequest
@@ -121,7 +121,7 @@ class LockServer:
             lease is not None
             and lease.until_ms > (now_ms or self._peers.now_ms())
             and not lease.omits(transaction)
-            and self._store.view.seat_stands(seat)
+            and seat in self._store.seats
         )
 
     def _lease_of(self, transaction: bytes) -> Lease:
@@ -133,11 +133,11 @@ class LockServer:
             lease = self._leases[seat] = Lease()
         return lease
 
-    def _is_lost(self, grant: RowGrant, now_ms: int) -> bool:
-        """Whether its locks are about to end, though its gateway may still commit it."""
+    def _may_commit(self, grant: RowGrant) -> bool:
+        """Whether its gateway may still rely on it."""
         lease = self._leases.get(steps.seat_of(grant.transaction))
         is_omitted = lease is not None and lease.omits(grant.transaction)
-        return grant.named_ms >= 0 and not is_omitted and not self.is_alive(grant.transaction, now_ms)
+        return grant.named_ms >= 0 and not is_omitted
 
     def _is_crowded(self, replica: RangeReplica, transaction: bytes) -> bool:
         """Whether the node has no room for more of a transaction's locks. The last eighth is for small ones."""
@@ -153,6 +153,17 @@ class LockServer:
             lease.last, lease.listed = heartbeat.last, frozenset(heartbeat.transactions)
             lease.until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
 
+    def _expire(self, table: RowLocks, now_ms: int) -> None:
+        alive: set[bytes] = set()
+        has_loss = False
+        for transaction, grant in table.grants.items():
+            if self.is_alive(transaction, now_ms):
+                alive.add(transaction)
+            elif self._may_commit(grant):
+                has_loss = True
+        table.losses += has_loss
+        table.expire(alive.__contains__)
+
     def _tick(self) -> None:
         now_ms, size = self._peers.now_ms(), 0
         for replica in list(self._store.replicas.values()):
@@ -163,9 +174,8 @@ class LockServer:
             if replica.term > table.term or not replica.can_give:
                 replica.locks.rows = None
                 continue
-            if any(self._is_lost(grant, now_ms) for grant in table.grants.values()):
-                table.losses += 1
-            table.expire(lambda transaction: self.is_alive(transaction, now_ms))
+            if table.grants:
+                self._expire(table, now_ms)
             if table.grants or table.readers:
                 self._alarm.arm()
             size += table.size

@@ -104,7 +104,7 @@ class SeatReadServer:
 
     def _is_deposed(self, seat: int) -> bool:
         """A replica applies a fence only once its node's view has the end of the earlier seat."""
-        return self._store.view.seat_has_ended(seat)
+        return seat not in self._store.seats and self._store.view.seat_has_ended(seat)
 
     def _has_range(self, replica: RangeReplica, since: int) -> bool:
         """After a restart the rows may be ahead of the view, and so of a later seat."""

@@ -206,7 +206,8 @@ class RowIntents(Intents):
 
     def _strike_whole(self, piece: LedgerPiece) -> None:
         transaction, positions = piece.transaction, piece.positions
-        list(map(self.promises.pop, positions))
+        for position in positions:
+            del self.promises[position]
         if self._saved:
             for place in filter(self._saved.__contains__, zip(positions, repeat(transaction))):
                 self._changed[place] = None

@@ -207,7 +207,7 @@ class Answers:
         else:
             outcome = Outcome(failure=encode_failure(result))
         if outcome.rows or outcome.writes:
-            size = sum(map(len, [*outcome.rows, *outcome.writes.values()]))
+            size = sum(len(row) for row in outcome.rows) + sum(len(each) for each in outcome.writes.values())
             if self._bytes + size > MESSAGE_BYTES:
                 self._send()
             self._bytes += size
