@@ -48,6 +48,7 @@
  *                          ends a transaction with 40001
  *   lock_hook.c            GRANT and a change in place lock their row's place, and then look for its newest version
  *   notifications.c        a transaction's notifications get the MyDatabaseId and MyProcPid of its commit
+ *   databases.c            a backend needs no exit handler of a library that the postmaster has loaded
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */

@@ -27,6 +27,7 @@
 #include "libpq/auth.h"
 #include "miscadmin.h"
 #include "replication/walsender.h"
+#include "storage/ipc.h"
 #include "utils/builtins.h"
 #include "utils/syscache.h"
 
@@ -89,6 +90,15 @@ static void prefault_heap(void) {
     free(block);
 }
 
+/* The libraries that a backend has inherited would free their memory at its exit, and so copy each page of it first.
+ * Those that it loads itself register later, and so have had their turn.
+ */
+pg_attribute_unused() static void exit_at_once(int code, void *argument) {
+    if (!proc_exit_inprogress) return;
+    fflush(NULL);
+    _exit(code);
+}
+
 /* A deposed server gets no moment. So it admits no login by old rights, and libpq goes on to the next host. */
 static void on_login(Port *port, int status) {
     if (next_login_hook) next_login_hook(port, status);
@@ -98,6 +108,9 @@ static void on_login(Port *port, int status) {
         ereport(FATAL, errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("the database system is starting up"));
     gateway_fix_moment(&(Moment){MOMENT_NEW});
     prefault_heap();
+#ifdef __GLIBC__
+    on_exit(exit_at_once, NULL);
+#endif
 }
 
 void databases_init(void) {
