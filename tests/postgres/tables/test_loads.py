@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import psycopg2
 import pytest
 from tests.durability.small_disk import small_disk
+from tests.postgres.differential.comparison import assert_same
 from tests.postgres.rings import postgres_ring
 from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
 
@@ -123,3 +124,17 @@ def test_a_build_reads_the_cache_and_the_rows_after_its_snapshot(url, connect):
     )
     assert run(builder, "SELECT count(*), sum(id) FROM t WHERE md5 > ''") == sums(20_000)
     assert run(builder, "SELECT count(*) FROM t WHERE md5 = 'late'") == [(21,)]
+
+
+def test_a_build_that_sorts_on_disk_keeps_order_and_duplicates(url, plain_url):
+    script = r"""
+        CREATE TABLE t (id int PRIMARY KEY, b bytea, n int)
+        INSERT INTO t SELECT i, (ARRAY['', '\x00', '\x0001', '\x00ff'])[1 + i % 5]::bytea, i / 5
+            FROM generate_series(1, 4000) i
+        ALTER TABLE t DROP CONSTRAINT t_pkey; INSERT INTO t VALUES (0, NULL, 7)
+        SET maintenance_work_mem = '64kB'; SET enable_seqscan = off; SET enable_sort = off
+        CREATE UNIQUE INDEX ON t (b DESC, n) NULLS NOT DISTINCT
+        CREATE UNIQUE INDEX CONCURRENTLY ON t (b DESC, n)
+        SELECT md5(string_agg(sorted::text, '')) FROM (SELECT b, n FROM t ORDER BY b DESC, n) sorted
+    """
+    assert [each.error for each in assert_same(url, plain_url, script) if each.error] == ["23505"]

@@ -81,7 +81,7 @@ static Space *ensure_space(Bytes key) {
     memcpy(space->prefix, key.data, SPACE_BYTES);
     space->memory =
         BumpContextCreate(TopTransactionContext, "OuroDB space", 0, ALLOCSET_SMALL_INITSIZE, BLOCK_BYTES_MAX);
-    space->head = palloc0(size_of_item(LEVELS));
+    space->found = space->head = palloc0(size_of_item(LEVELS));
     space->last = palloc_array(BufferItem *, LEVELS);
     for (int level = 0; level < LEVELS; level++) space->last[level] = space->head;
     spaces = list_insert_nth(spaces, position_of(key), space);
@@ -133,8 +133,11 @@ BufferItem *buffer_find(Bytes key) {
     Space *space = buffer_space(key);
     if (!space) return NULL;
     if (space->item_count > 0 && bytes_equal(space->last[0]->key, key)) return space->last[0];
-    BufferItem *item = buffer_before(space, key)->next[0];
-    return item && bytes_equal(item->key, key) ? item : NULL;
+    if (space->found != space->head && bytes_equal(space->found->key, key)) return space->found;
+    BufferItem *item = space->found->next[0];
+    if (item && bytes_equal(item->key, key)) return space->found = item;
+    item = buffer_before(space, key)->next[0];
+    return item && bytes_equal(item->key, key) ? space->found = item : NULL;
 }
 
 static BufferItem *ensure_item(Space *space, Bytes key) {
@@ -215,6 +218,7 @@ void buffer_clear(Space *space) {
     space->item_count = 0;
     for (int level = 0; level < LEVELS; level++) space->last[level] = space->head;
     space->undo = NULL;
+    space->found = space->head;
     memset(space->head, 0, size_of_item(LEVELS));
     MemoryContextReset(space->memory);
 }

@@ -49,6 +49,7 @@ typedef struct Space {
     MemoryContext memory;
     BufferItem *head;
     BufferItem **last; /* On each level, so that ascending keys need no search. */
+    BufferItem *found; /* The last that was looked up, or the head. Checks follow the order of the writes. */
     int item_count;
     struct Undo *undo;
 } Space;

@@ -29,14 +29,17 @@
 #include "commands/trigger.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
-#include "utils/builtins.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/tuplesort.h"
 #include "utils/typcache.h"
 
-/* The columns of the sort. The last counts the first bytes of the key that a duplicate would share, or is 0. */
-enum { SORTED_KEY, SORTED_VALUE, SORTED_UNIQUE_BYTES, SORTED_COLUMNS };
+/* The sort has one bytea for each row: its key without the space, its value, and this. No key begins another. */
+typedef struct {
+    int key_bytes;
+    int unique_bytes; /* The first bytes of the key that a duplicate would share, or 0. */
+} Tail;
 
 typedef struct {
     Relation table;
@@ -44,7 +47,8 @@ typedef struct {
     IndexLayout *layout;
     ReadView view;
     Tuplesortstate *sort;
-    TupleTableSlot *slot;
+    Pair sorted; /* What the sort has last given, and its tail. */
+    Tail tail;
     StringInfoData last; /* The unique bytes of the last sorted row. */
     IndexBuildResult *counts;
     bool allows_duplicates; /* VACUUM FULL and CLUSTER do in an index that stays invalid. */
@@ -67,10 +71,11 @@ Bytes build_successor(Relation relation) {
 }
 
 void build_put(Bytes key, Bytes value) {
-    if (!space_is_private(buffer_space(key))) elog(ERROR, "cannot build in storage that other transactions use");
+    const Space *space = buffer_space(key);
+    if (!space_is_private(space)) elog(ERROR, "cannot build in storage that other transactions use");
     transaction_put(key, value);
     /* Other spaces may crowd the buffer, but only this one grows. */
-    if (buffer_space(key)->written_bytes >= LOAD_BYTES) buffer_relieve(key);
+    if (space->written_bytes >= LOAD_BYTES) buffer_relieve(key);
 }
 
 void build_finish(Bytes space) {
@@ -79,22 +84,22 @@ void build_finish(Bytes space) {
     buffer_space(space)->first_reader = GetCurrentCommandId(false);
 }
 
-static Datum datum_of(Bytes bytes) { return PointerGetDatum(cstring_to_text_with_len(bytes.data, bytes.length)); }
-
-static Bytes bytes_in(Datum datum) {
-    bytea *bytes = DatumGetByteaPP(datum);
-    return (Bytes){VARDATA_ANY(bytes), VARSIZE_ANY_EXHDR(bytes)};
+static void sort_pair(Build *build, Pair pair, int unique_bytes) {
+    Size bytes = VARHDRSZ + pair.key.length + pair.value.length + sizeof(Tail);
+    bytea *item = palloc(bytes);
+    SET_VARSIZE(item, bytes);
+    char *end = mempcpy(mempcpy(VARDATA(item), pair.key.data, pair.key.length), pair.value.data, pair.value.length);
+    memcpy(end, &(Tail){pair.key.length, unique_bytes}, sizeof(Tail));
+    tuplesort_putdatum(build->sort, PointerGetDatum(item), false);
 }
 
-static void begin_sort(Build *build) {
-    TupleDesc columns = CreateTemplateTupleDesc(SORTED_COLUMNS);
-    for (int i = 0; i < SORTED_COLUMNS; i++)
-        TupleDescInitEntry(columns, i + 1, NULL, i == SORTED_UNIQUE_BYTES ? INT4OID : BYTEAOID, -1, 0);
-    Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
-    build->sort = tuplesort_begin_heap(columns, 1, &(AttrNumber){SORTED_KEY + 1}, &less, &(Oid){InvalidOid},
-                                       &(bool){false}, maintenance_work_mem, NULL, TUPLESORT_NONE);
-    build->slot = MakeSingleTupleTableSlot(columns, &TTSOpsMinimalTuple);
-    initStringInfo(&build->last);
+static bool next_sorted(Build *build) {
+    Datum item;
+    if (!tuplesort_getdatum(build->sort, true, false, &item, &(bool){false}, NULL)) return false;
+    Bytes both = {VARDATA(DatumGetPointer(item)), VARSIZE(DatumGetPointer(item)) - VARHDRSZ - sizeof(Tail)};
+    memcpy(&build->tail, both.data + both.length, sizeof(Tail));
+    build->sorted = (Pair){{both.data, build->tail.key_bytes}, bytes_from(both, build->tail.key_bytes)};
+    return true;
 }
 
 /* A version stands for one key, so a row with another key is another version. */
@@ -103,44 +108,46 @@ static Bytes as_new_version(Bytes value) {
     return bytes_join((Bytes){(char *)&head, sizeof head}, bytes_from(value, sizeof head));
 }
 
-static void sort_row(Build *build, Row row) {
+static void sort_row(Build *build, Row row, TupleTableSlot *slot) {
     IndexLayout *layout = build->layout;
     IndexValues own;
-    if (!layout_values(layout, row_slot(build->table, row.value), &own)) return;
+    if (!layout_values(layout, slot, &own)) return;
     Bytes key = key_of_values(layout, own.values, own.nulls);
     bool is_unique =
         layout_constrains(layout, own.nulls) && !layout->info->ii_ExclusionOps && !build->allows_duplicates;
-    Datum *sorted = ExecClearTuple(build->slot)->tts_values;
-    sorted[SORTED_KEY] = datum_of(bytes_from(key_of_entry(layout, key, own.nulls, row.key), SPACE_BYTES));
-    sorted[SORTED_VALUE] = datum_of(layout->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES));
-    sorted[SORTED_UNIQUE_BYTES] = Int32GetDatum(is_unique ? key.length - SPACE_BYTES : 0);
-    memset(build->slot->tts_isnull, false, SORTED_COLUMNS);
-    tuplesort_puttupleslot(build->sort, ExecStoreVirtualTuple(build->slot));
+    Pair pair = {bytes_from(key_of_entry(layout, key, own.nulls, row.key), SPACE_BYTES),
+                 layout->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES)};
+    sort_pair(build, pair, is_unique ? key.length - SPACE_BYTES : 0);
     build->counts->index_tuples++;
 }
 
 static void sort_rows(Build *build) {
-    begin_sort(build);
+    Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
+    build->sort = tuplesort_begin_datum(BYTEAOID, less, InvalidOid, false, maintenance_work_mem, NULL, TUPLESORT_NONE);
+    initStringInfo(&build->last);
+    TupleTableSlot *slot = MakeSingleTupleTableSlot(RelationGetDescr(build->table), &TTSOpsHeapTuple);
     Cursor *cursor = cursor_over(build->table, relation_space(build->table));
     /* Without writers any new moment has the newest rows. It may use the cache, and one for each page needs no history.
      */
     bool is_newest = *build->view.moment == MOMENT_NEWEST;
     Moment moment = gateway_propose_moment();
     cursor->view = (ReadView){is_newest ? &moment : build->view.moment, build->view.command};
+    scratch_begin();
     for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
-        scratch_begin();
-        sort_row(build, *row);
-        scratch_end();
+        row_show(RelationGetRelid(build->table), row->value, NULL, slot);
+        sort_row(build, *row, slot);
+        MemoryContextReset(CurrentMemoryContext);
         if (cursor->position == cursor->count) moment = gateway_propose_moment();
     }
+    scratch_end();
+    ExecDropSingleTupleTableSlot(slot);
     cursor_close(cursor);
     tuplesort_performsort(build->sort);
 }
 
 /* Whether the unique columns of the sorted row have the same bytes as those of the one before. */
 static bool repeats_last(Build *build) {
-    Datum *sorted = build->slot->tts_values;
-    Bytes unique = {bytes_in(sorted[SORTED_KEY]).data, DatumGetInt32(sorted[SORTED_UNIQUE_BYTES])};
+    Bytes unique = {build->sorted.key.data, build->tail.unique_bytes};
     bool repeats = unique.length > 0 && bytes_equal(unique, (Bytes){build->last.data, build->last.len});
     resetStringInfo(&build->last);
     appendBinaryStringInfo(&build->last, unique.data, unique.length);
@@ -162,17 +169,15 @@ static bool is_duplicate(Build *build, Bytes value, IndexValues *own) {
 }
 
 static void load_sorted(Build *build, Bytes space) {
-    while (tuplesort_gettupleslot(build->sort, true, false, build->slot, NULL)) {
-        scratch_begin();
-        slot_getallattrs(build->slot);
-        Bytes key = bytes_in(build->slot->tts_values[SORTED_KEY]);
-        Bytes value = bytes_in(build->slot->tts_values[SORTED_VALUE]);
+    scratch_begin();
+    while (next_sorted(build)) {
         IndexValues own;
-        if (is_duplicate(build, value, &own))
+        if (is_duplicate(build, build->sorted.value, &own))
             report_duplicate(build->table, build->layout->index, own.values, own.nulls, true);
-        build_put(bytes_join(space, key), value);
-        scratch_end();
+        build_put(bytes_join(space, build->sorted.key), build->sorted.value);
+        MemoryContextReset(CurrentMemoryContext);
     }
+    scratch_end();
     tuplesort_end(build->sort);
     build_finish(space);
 }
@@ -263,11 +268,9 @@ static void compare_sorted(Build *build, Repairs *repairs) {
     Cursor *cursor = cursor_over(build->table, build->layout->space);
     cursor->view = build->view;
     const Pair *stored = cursor_step(cursor, ForwardScanDirection);
-    while (tuplesort_gettupleslot(build->sort, true, false, build->slot, NULL)) {
+    while (next_sorted(build)) {
         scratch_begin();
-        slot_getallattrs(build->slot);
-        Datum *sorted = build->slot->tts_values;
-        Pair wanted = {bytes_join(build->layout->space, bytes_in(sorted[SORTED_KEY])), bytes_in(sorted[SORTED_VALUE])};
+        Pair wanted = {bytes_join(build->layout->space, build->sorted.key), build->sorted.value};
         for (; stored && bytes_compare(stored->key, wanted.key) < 0; stored = cursor_step(cursor, ForwardScanDirection))
             repairs_add(repairs, *stored);
         bool is_stored = stored && bytes_equal(stored->key, wanted.key) && bytes_equal(stored->value, wanted.value);
