@@ -96,10 +96,12 @@ static pg_noinline bool find_row(TableScanDesc scan, ScanDirection direction, Tu
 
 static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot *slot) {
     PgStat_TableStatus *status = scan->rs_rd->pgstat_info;
-    if (!cursor_lend_next(((TableScan *)scan)->cursor, direction, slot)) return find_row(scan, direction, slot);
+    Cursor *cursor = ((TableScan *)scan)->cursor;
+    int passed = cursor->plan.sieve ? cursor_pass_rejected(cursor, direction) : 0;
+    bool is_lent = cursor_lend_next(cursor, direction, slot);
     /* The first row has made the status, if PostgreSQL counts. */
-    if (status && scan->rs_flags & SO_TYPE_SEQSCAN) status->counts.tuples_returned++;
-    return true;
+    if (status && scan->rs_flags & SO_TYPE_SEQSCAN) status->counts.tuples_returned += passed + is_lent;
+    return is_lent || find_row(scan, direction, slot);
 }
 
 /* To the executor, all rows of a TABLESAMPLE lie in one block. */

@@ -26,6 +26,8 @@ enum {
     PAGE_GROWTH = BOUND(4, 2),
     PAGE_ROWS_MAX = BOUND(SCAN_KEYS_MAX, 7),
     COMBINATIONS_MAX = BOUND(100 * 1000, 4), /* Of the values that a search lists for several columns. */
+    SIEVE_CREDIT_MAX = BOUND(32, 2),
+    SIEVE_REST_ROWS = BOUND(1024, 3),
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),
     BATCH_PARENTS_MAX = BOUND(128, 3), /* Of a delete. Their children should fit one page. */
     PREFETCH_BYTES_MAX = BOUND(8 << 20, 64 << 10),

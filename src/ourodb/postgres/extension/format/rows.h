@@ -131,3 +131,10 @@ TupleTableSlot *row_slot(Relation table, Bytes value);
 /* Switches to a new memory context, for the work on one row or one batch. scratch_end frees it and switches back. */
 void scratch_begin(void);
 void scratch_end(void);
+
+/* NULL if the tuple has to be copied before PostgreSQL can read it, or if there is none. */
+static inline HeapTupleHeader row_header_in_place(Bytes value) {
+    bool is_tuple =
+        PointerIsAligned(value.data, uint64) && value.length >= (int)(sizeof(RowHead) + SizeofHeapTupleHeader);
+    return is_tuple ? (HeapTupleHeader)(value.data + sizeof(RowHead)) : NULL;
+}

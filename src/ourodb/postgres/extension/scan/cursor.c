@@ -250,6 +250,15 @@ const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
     return cursor->current = &cursor->rows[cursor->position++];
 }
 
+int cursor_pass_rejected(Cursor *cursor, ScanDirection direction) {
+    if (!has_next_at_hand(cursor, direction)) return 0;
+    int count =
+        sieve_count_rejected(cursor->plan.sieve, cursor->rows + cursor->position, cursor->fetched - cursor->position);
+    cursor->position += count;
+    InstrCountFiltered1(cursor->plan.node, count);
+    return count;
+}
+
 Rows cursor_rows_ahead(const Cursor *cursor) {
     int first = cursor->current ? cursor->position - 1 : cursor->kept_from;
     return first < cursor->fetched ? (Rows){cursor->rows + first, cursor->fetched - first} : (Rows){0};
@@ -261,15 +270,9 @@ void cursor_ctid(Cursor *cursor, ItemPointer ctid) {
     else borrowed_rows_set_one(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, ctid);
 }
 
-static inline HeapTupleHeader header_in_place(Bytes value) {
-    bool is_tuple =
-        PointerIsAligned(value.data, uint64) && value.length >= (int)(sizeof(RowHead) + SizeofHeapTupleHeader);
-    return is_tuple ? (HeapTupleHeader)(value.data + sizeof(RowHead)) : NULL;
-}
-
 bool cursor_lend(Cursor *cursor, TupleTableSlot *slot) {
     Bytes value = cursor->current->value;
-    HeapTupleHeader header = header_in_place(value);
+    HeapTupleHeader header = row_header_in_place(value);
     if (cursor->plan.keeping != KEEP_NONE || !TTS_IS_HEAPTUPLE(slot) || !header || needs_handles(cursor, value))
         return false;
     HeapTuple tuple = &((HeapTupleTableSlot *)slot)->tupdata;
@@ -288,7 +291,7 @@ bool cursor_lend_next(Cursor *cursor, ScanDirection direction, TupleTableSlot *s
     if (heap->tuple != &heap->tupdata || (char *)heap->tupdata.t_data != cursor->current->value.data + sizeof(RowHead))
         return false;
     const Row *row = &cursor->rows[cursor->position];
-    HeapTupleHeader header = header_in_place(row->value);
+    HeapTupleHeader header = row_header_in_place(row->value);
     if (!header || header->t_infomask & HEAP_HASEXTERNAL) return false;
     cursor->current = row;
     cursor->position++;

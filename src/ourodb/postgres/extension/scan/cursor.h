@@ -5,6 +5,7 @@
 #include "../transaction/ctids.h"
 #include "../transaction/transaction.h"
 #include "prefetch.h"
+#include "sieve.h"
 
 #include "access/sdir.h"
 
@@ -15,6 +16,7 @@ typedef struct {
     Keeping keeping;
     PlanState *root;
     ScanState *node;
+    Sieve *sieve; /* Or NULL. */
     double expected_rows;
     LimitState *limit;     /* The LIMIT that will end the scan, or NULL. */
     ScanState *locker;     /* The scan's node, if the plan locks each row that the node returns. */
@@ -74,6 +76,9 @@ void cursor_answer(Cursor *cursor, Row row);
 
 /* The row lasts until the next step. NULL: the cursor has passed the last. */
 const Row *cursor_step(Cursor *cursor, ScanDirection direction);
+
+/* Before a step: passes the next rows that the plan's sieve rejects, and counts them. */
+int cursor_pass_rejected(Cursor *cursor, ScanDirection direction);
 
 /* The current row and those that it has read beyond; after its end, its last ones. Some may have no value. */
 Rows cursor_rows_ahead(const Cursor *cursor);
