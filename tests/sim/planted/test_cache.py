@@ -212,7 +212,7 @@ CASES = {
         around(
             Cache, "fill", lambda right, self, hole, rows, moment: right(self, hole, rows, latest_us(self))
         )
-    )._replace(first=1),
+    )._replace(first=2),
     "a miss brings a stale neighbour": stale(around(Cache, "fill", filled_with_neighbours)),
     # Commits that leave
     "a commit in flight makes no holes": stale(

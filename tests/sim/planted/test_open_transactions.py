@@ -284,7 +284,7 @@ CASES = {
         always(SeatClock, "hear"), STALE, BANK, side_effects=(MONEY, OUT_OF_ORDER)
     ),
     "the clock doesn't hear intents": Case(
-        unheard(steps.PREPARE), STALE, NAMES, with_slow_commits, side_effects=INDEX, first=2
+        unheard(steps.PREPARE), STALE, NAMES, with_slow_commits, side_effects=INDEX, first=3
     ),
     "a seat begins at its wall clock": Case(
         around(Candidate, "_opened", opened_at_the_wall_clock),
