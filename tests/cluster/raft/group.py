@@ -489,8 +489,9 @@ class Group:
             for leader in sorted(self.leaders(), key=lambda machine: machine.up.term)[-1:]:
                 index, output = leader.up.propose(self.now_ms, b"last")
                 leader.take(output)
-                # Who overlaps tells with a heartbeat that something is committed.
-                self.run(TIMING.heartbeat_ms if leader.overlaps else 0)
+                # Who overlaps tells with a heartbeat that something is committed, and a thrifty one may skip one.
+                beats = 2 if leader.up.is_thrifty else 1
+                self.run(beats * TIMING.heartbeat_ms if leader.overlaps else 0)
                 voters = [self.machines[voter] for voter in leader.up.voters]
                 if index is not None and all(voter.index >= index for voter in voters):
                     assert len({voter.chain for voter in voters}) == 1
