@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import closing, suppress
-from itertools import chain
+from itertools import chain, product
 from pathlib import Path
 from random import Random
 
@@ -161,7 +161,7 @@ def test_a_scan_crosses_the_blocks_of_the_index(store: RocksStore) -> None:
     store._columns[DATA].compact_range(None, None)
     look(store)
     file = stored(store, range(0))
-    assert FileReader(str(file), file.stat().st_size)._index.count > 2
+    assert FileReader(str(file), file.stat().st_size, store.file_scans.last_file)._index.count > 2
     assert all(stretches_of(store, first, first + 9) == 1 for first in range(0, ROWS, 3))
     assert stretches_of(store) == 1
 
@@ -181,7 +181,12 @@ def test_the_older_entries_of_a_key_stay_hidden(store: RocksStore) -> None:
             assert stretches_of(store) == 1
 
 
-def test_the_engine_goes_on_where_a_compaction_has_taken_the_file(store: RocksStore) -> None:
+def holds_deleted(file: Path) -> bool:
+    return any(str(each.resolve()) == f"{file} (deleted)" for each in Path("/proc/self/fd").iterdir())
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_a_scan_goes_on_where_a_compaction_has_taken_the_file(store: RocksStore, is_closed: bool) -> None:
     file = stored(store)
     rows = chain.from_iterable(store.scan_once([(key_at(0), key_at(ROWS))]))
     first = next(rows)
@@ -190,8 +195,13 @@ def test_the_engine_goes_on_where_a_compaction_has_taken_the_file(store: RocksSt
     store._columns[DATA].compact_range(None, None)
     with suppress(FileNotFoundError):
         file.unlink()
+    if is_closed:
+        store.file_scans.last_file.close()
     assert [first, *rows] == list(store.scan(DATA, key_at(0), key_at(ROWS)))
     assert stretches_of(store) == 1
+    assert holds_deleted(file) != is_closed
+    look(store)
+    assert not holds_deleted(file)
 
 
 @pytest.mark.parametrize("share", [0, 0.5])
@@ -243,7 +253,10 @@ def test_rows_are_copied_straight_from_blocks_as_from_pairs(
     pairs = [(key_at(at), record_of(b"row" * at if at % 5 else None, at)) for at in range(1, 200)]
     store.apply([(DATA, key, record) for key, record in pairs])
     file = stored(store, range(0))
-    blocks = (block for block, _ in FileReader(str(file), file.stat().st_size).blocks(b""))
+    blocks = (
+        block
+        for block, _ in FileReader(str(file), file.stat().st_size, store.file_scans.last_file).blocks(b"")
+    )
     scan, rest = twins("ourodb.storage.engine.blocks")[1].pairs_in(blocks, b"", b"z", False), iter(pairs)
     python, native = twins("ourodb.storage.records.pieces")
     bounds = at_us, rows_max, 999, 1 << 20
@@ -254,7 +267,7 @@ def test_rows_are_copied_straight_from_blocks_as_from_pairs(
 def test_both_twins_refuse_the_same_malformed_blocks(store: RocksStore) -> None:
     write(store, range(40), b"row")
     file, random = stored(store, range(0)), Random(1)
-    [(block, _)] = FileReader(str(file), file.stat().st_size).blocks(b"")
+    [(block, _)] = FileReader(str(file), file.stat().st_size, store.file_scans.last_file).blocks(b"")
 
     def outcome(twin, changed: bytes):
         try:
@@ -269,3 +282,15 @@ def test_both_twins_refuse_the_same_malformed_blocks(store: RocksStore) -> None:
         outcomes.append([outcome(twin, changed) for twin in twins("ourodb.storage.engine.blocks")])
     assert all(python == native for python, native in outcomes)
     assert {python is None for python, _ in outcomes} == {True, False}
+
+
+def test_both_twins_end_at_any_bound(store: RocksStore) -> None:
+    # The keys begin each other, and look like their trailers.
+    bounds = sorted(TABLE + bytes(tail) for size in range(5) for tail in product(b"\0\1\xff", repeat=size))
+    keys = [key for place, key in enumerate(bounds) if place % 5]
+    store.apply([(DATA, key, b"row") for key in keys])
+    file = stored(store, range(0))
+    [(block, _)] = FileReader(str(file), file.stat().st_size, store.file_scans.last_file).blocks(b"")
+    for twin, end in product(twins("ourodb.storage.engine.blocks"), bounds):
+        found = twin.pairs_in(iter([block]), b"", end, False)
+        assert [key for key, _ in found] == [key for key in keys if key < end]

@@ -13,6 +13,7 @@ typedef struct {
     const uint8_t *at, *entries_end;
     uint8_t *key; /* with its trailer */
     Py_ssize_t key_size, key_room;
+    Py_ssize_t common; /* how many first bytes the key has in common with `end` */
 } Reader;
 
 static int malformed(void) { return PyErr_SetString(PyExc_ValueError, "a block is malformed"), 0; }
@@ -46,6 +47,15 @@ static inline int is_before(const BlockPairs *pair, PyObject *bound) {
     return order ? order < 0 : pair->key_size < PyBytes_GET_SIZE(bound);
 }
 
+/* The last key was before the end, and most keys keep the byte that says so. */
+static inline int is_before_end(Reader *self, Py_ssize_t kept) {
+    if (kept > self->common) return 1;
+    Py_ssize_t size = Py_MIN(self->shown.key_size, PyBytes_GET_SIZE(self->end));
+    while (kept < size && self->key[kept] == bytes_of(self->end)[kept]) kept++;
+    self->common = kept;
+    return kept < size ? self->key[kept] < bytes_of(self->end)[kept] : size < PyBytes_GET_SIZE(self->end);
+}
+
 static int take_entry(Reader *self) {
     BlockPairs *pair = &self->shown;
     for (;;) {
@@ -64,13 +74,14 @@ static int take_entry(Reader *self) {
             self->key = larger, self->key_room = 2 * size;
         }
         memcpy(self->key + shared, at, (size_t)further);
+        Py_ssize_t kept = Py_MIN(shared, Py_MIN(pair->key_size, size - TRAILER_BYTES));
         self->key_size = size;
         self->at = at + further + value_size;
         pair->key = self->key, pair->key_size = size - TRAILER_BYTES;
         pair->value = at + further, pair->value_size = value_size;
         uint8_t kind = self->key[pair->key_size];
         if (kind > VALUE) return malformed();
-        if (!is_before(pair, self->end)) return 0;
+        if (!is_before_end(self, kept)) return 0;
         if (self->start && is_before(pair, self->start)) continue;
         Py_CLEAR(self->start);
         if (!is_older && (kind != DELETION || self->with_deletions)) return 1;

@@ -1,7 +1,7 @@
 """Reads one data file of RocksDB, in the form that ``rocks_setup`` chooses.
 
 The footer names the index and a list of further blocks, among them the file's properties and its deleted ranges. The
-index has two levels. A reader keeps the upper one, and no descriptor: the engine may delete the file at any time.
+index has two levels. A reader keeps the upper one. The engine may delete the file at any time.
 
 Source: RocksDB, table/format.h and table/block_based/block_based_table_builder.cc.
 """
@@ -36,6 +36,27 @@ _PROPERTIES: Final = {
 }
 
 
+class LastFile:
+    """The one descriptor that a store's readers share. It holds a deleted file's space until it is closed."""
+
+    __slots__ = ("_descriptor", "_path")
+
+    def __init__(self) -> None:
+        self._path = ""
+        self._descriptor = -1
+
+    def read(self, path: str, offset: int, size: int) -> bytes:
+        if path != self._path:
+            self.close()
+            self._descriptor, self._path = os.open(path, os.O_RDONLY), path
+        return os.pread(self._descriptor, size, offset)
+
+    def close(self) -> None:
+        if self._path:
+            self._path = ""
+            os.close(self._descriptor)
+
+
 class FileReader:
     """Its reads raise ``OSError``, or ``ValueError`` if the file is damaged or has another form.
 
@@ -44,9 +65,10 @@ class FileReader:
         deleted: the spans [start, end) that the file deletes.
     """
 
-    __slots__ = ("_index", "_path", "_size", "deleted", "family")
+    __slots__ = ("_index", "_last_file", "_path", "_size", "deleted", "family")
 
-    def __init__(self, path: str, size: int) -> None:
+    def __init__(self, path: str, size: int, last_file: LastFile) -> None:
+        self._last_file = last_file
         self._path = path
         self._size = size
         footer = self._read(size - _FOOTER_BYTES, _FOOTER_BYTES)
@@ -86,8 +108,4 @@ class FileReader:
         return block_at(self._read(offset, size + SEAL_BYTES), 0, size)
 
     def _read(self, offset: int, size: int) -> bytes:
-        descriptor = os.open(self._path, os.O_RDONLY)
-        try:
-            return os.pread(descriptor, size, offset)
-        finally:
-            os.close(descriptor)
+        return self._last_file.read(self._path, offset, size)

@@ -21,7 +21,7 @@ from ourodb.base.ports import Pairs
 from ourodb.storage.engine import inventory
 from ourodb.storage.engine.blocks import pairs_in
 from ourodb.storage.engine.families import DATA, NAMES
-from ourodb.storage.engine.file_reader import FileReader
+from ourodb.storage.engine.file_reader import FileReader, LastFile
 from ourodb.storage.engine.unflushed import Unflushed
 
 _FAMILIES: Final = (None, NAMES[DATA].encode())
@@ -40,9 +40,9 @@ class ListedFile:
         self.last = last
         self._reader: FileReader | None = None
 
-    def reader(self) -> FileReader:
+    def reader(self, last_file: LastFile) -> FileReader:
         if self._reader is None:
-            self._reader = FileReader(self.path, self.size)
+            self._reader = FileReader(self.path, self.size, last_file)
         return self._reader
 
 
@@ -83,6 +83,7 @@ class FileScans:
 
     def __init__(self, folder: Path, columns: Sequence[Any]) -> None:
         self.unflushed = Unflushed()
+        self.last_file = LastFile()
         self.is_outdated = True
         self.stretches = 0
         self._folder = str(folder)
@@ -131,7 +132,7 @@ class FileScans:
                     break
                 if file.last < start:
                     continue
-                reader = file.reader()
+                reader = file.reader(self.last_file)
                 if reader.family not in _FAMILIES:
                     continue
                 if file.first >= lowest_key:

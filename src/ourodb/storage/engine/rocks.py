@@ -751,6 +751,7 @@ class RocksStore:
             log.warning("store writable again", free_mib=free_bytes >> 20)
         self.space = space
         self.file_scans.forget_flushed()
+        self.file_scans.last_file.close()
         self._reclaimer.is_urgent = space is not DiskRoom.AMPLE
         files = self._columns[DATA].property_int_value("rocksdb.total-sst-files-size") or 0
         self._may_be_cold = self.always_cold or files > self._memory_bytes // 2
@@ -837,6 +838,7 @@ class RocksStore:
         for done in waiting:
             done(failure)
         os.close(self._synced_file)
+        self.file_scans.last_file.close()
         self._reclaimer.close()
         self._let_go()
 

@@ -26,6 +26,7 @@ enum {
     PAGE_GROWTH = BOUND(4, 2),
     PAGE_ROWS_MAX = BOUND(SCAN_KEYS_MAX, 7),
     COMBINATIONS_MAX = BOUND(100 * 1000, 4), /* Of the values that a search lists for several columns. */
+    STREAM_AHEAD_BYTES = 1024,               /* How far ahead a walk over many rows asks for memory. */
     SIEVE_CREDIT_MAX = BOUND(32, 2),
     SIEVE_REST_ROWS = BOUND(1024, 3),
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),

@@ -225,13 +225,15 @@ void map_fill_key(Map *map, uint64 moment, Pair pair) {
 
 /* Marks what lies between the pairs as empty. */
 static void fill_between(Map *map, uint64 moment, Span span, const Pair *pairs, int count, IsChanging is_changing) {
+    enum { END_LOOK_SLOTS = 8 };
     Bytes floor = without_zero(span.first);
     MapPlace place = pages_find(&map->pages, floor);
     for (int at = 0; place.page < map->pages.count;) {
         MapEntry *entry = pages_entry(&map->pages, place);
         Bytes key = entry_key(entry);
-        if (bytes_compare(key, span.end) >= 0) return;
-        if (entry->knows_key && entry->knows_gap) {
+        bool is_settled = entry->knows_key && entry->knows_gap;
+        if ((!is_settled || place.slot % END_LOOK_SLOTS == 0) && bytes_compare(key, span.end) >= 0) return;
+        if (is_settled) {
             place = pages_next(&map->pages, place);
             continue;
         }

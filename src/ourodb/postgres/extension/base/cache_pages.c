@@ -297,6 +297,7 @@ int pages_add_rows(MapPages *pages, MapPlace gap, const Pair *rows, int count) {
         head.key_length = rows[i].key.length;
         head.value_length = rows[i].value.length;
         last->knows_gap = true;
+        entry_prefetch((MapEntry *)((char *)page + Max(page->lowest_offset - STREAM_AHEAD_BYTES, 0)));
         last = add_entry(page, gap.slot + 1 + i, &head, rows[i].key);
         memcpy(last->bytes + head.key_length, rows[i].value.data, head.value_length);
     }

@@ -314,7 +314,8 @@ void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count) 
 
 static Scanned take_scanned(Answer answer, bool is_backward, Bytes end) {
     int cell_count = 0;
-    for (Answer counted = answer; has_cells(&counted); take_cell(&counted)) cell_count++;
+    for (Answer counted = answer; has_cells(&counted); take_cell(&counted), cell_count++)
+        __builtin_prefetch(counted.cells.data + counted.cells.cursor + STREAM_AHEAD_BYTES);
     Assert(cell_count % 2 == ((answer.flags & FLAG_MORE) != 0));
     Pair *pairs = palloc_array(Pair, cell_count / 2);
     for (int i = 0; i < cell_count / 2; i++) {
