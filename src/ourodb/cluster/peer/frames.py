@@ -4,7 +4,7 @@
 
 All little-endian. The body is (u32 length, message)*, at least one. An expanded length other than 0 says that the body
 is an LZ4 block which expands to so many bytes; compressing is tried on frames that are large enough for their lane, and
-kept where it saves an eighth.
+kept where it saves an eighth. The sender may forgo it, as it does with requests to a near peer.
 
 Both checksums are CRC-32, and each continues the one before it: that of the body goes on from that of its header,
 that of a header from the last body's, and the first from a value that both ends drew from their handshake. So a frame
