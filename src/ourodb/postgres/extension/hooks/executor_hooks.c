@@ -22,6 +22,7 @@
 #include "../write/copying.h"
 #include "../write/unique_checks.h"
 #include "counted_copy.h"
+#include "dump_copy.h"
 #include "kept_results.h"
 
 #include "access/xact.h"
@@ -188,7 +189,7 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
     enter(&statement);
     PG_TRY();
     {
-        if (!counted_copy_run(utility, text, completion))
+        if (!counted_copy_run(utility, text, completion) && !dump_copy_run(utility, completion))
             standard_ProcessUtility(planned, text, is_read_only, context, parameters, environment, receiver,
                                     completion);
         if (statement.copied) copying_finish(!IsInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL));

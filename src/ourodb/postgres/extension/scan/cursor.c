@@ -16,7 +16,7 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
-enum { PAGE_MEMORY_BYTES = 2 << 20 };
+enum { PAGE_MEMORY_BYTES = 2 << 20, AHEAD_ROWS = 4 };
 
 /* glibc would give each page's memory back to the system, and take it anew for the next. Once it has freed a large
  * block, it keeps up to twice that size. mallopt would stop it from adapting to still larger ones.
@@ -295,6 +295,9 @@ bool cursor_lend_next(Cursor *cursor, ScanDirection direction, TupleTableSlot *s
     if (!header || header->t_infomask & HEAP_HASEXTERNAL) return false;
     cursor->current = row;
     cursor->position++;
+    /* A whole page has outgrown the processor's first cache. */
+    if (cursor->position + AHEAD_ROWS < cursor->fetched)
+        __builtin_prefetch(row[AHEAD_ROWS].value.data + sizeof(RowHead) + SizeofHeapTupleHeader);
     borrowed_rows_set_one(cursor->borrowed, slot->tts_tableOid, row, &slot->tts_tid);
     heap->tupdata.t_self = slot->tts_tid;
     heap->tupdata.t_len = row->value.length - sizeof(RowHead);
