@@ -28,3 +28,12 @@ def test_plans_fit_the_store(url, connect):
         assert node in plan
         assert "Sort" not in plan
     assert run(one, "CREATE INDEX b ON t USING brin (id); SELECT brin_summarize_new_values('b')") == [(0,)]
+
+
+def test_a_list_of_integers_finds_its_bigints(either_url, connect):
+    one = connect(either_url)
+    run(one, "CREATE TABLE t AS SELECT unnest('{-2147483648, -1, 0, 7, 4294967295}'::bigint[]) id, 7 n")
+    listed = "(-2147483648, -1, NULL::int, 3 + 4, 2147483647)"
+    assert run(one, f"SELECT id FROM t WHERE id IN {listed} ORDER BY 1") == [(-(2**31),), (-1,), (7,)]
+    assert run(one, f"SELECT id FROM t WHERE id NOT IN {listed}") == []
+    assert run(one, "DELETE FROM t WHERE id = ANY (ARRAY[n, 0, (SELECT 4294967295)])") == 3

@@ -21,10 +21,13 @@
 #include "access/genam.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "nodes/makefuncs.h"
+#include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
 #include "optimizer/paths.h"
 #include "optimizer/plancat.h"
 #include "optimizer/planner.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/selfuncs.h"
 #include "utils/snapmgr.h"
@@ -216,8 +219,23 @@ static void on_paths(PlannerInfo *root, RelOptInfo *relation, Index number, Rang
     table_close(table, NoLock);
 }
 
+/* The parser casts each number in "bigint IN (1, 2, ...)", and the planner would start an executor for each cast. */
+static bool widen_listed_integers(Node *node, void *context) {
+    if (!node || !IsA(node, ArrayExpr)) return expression_tree_walker(node, widen_listed_integers, context);
+    ListCell *cell;
+    foreach(cell, ((ArrayExpr *)node)->elements) {
+        FuncExpr *cast = lfirst(cell);
+        if (!IsA(cast, FuncExpr) || cast->funcid != F_INT8_INT4 || !IsA(linitial(cast->args), Const)) continue;
+        Const *number = linitial(cast->args);
+        Datum wide = Int64GetDatum(DatumGetInt32(number->constvalue));
+        lfirst(cell) = makeConst(INT8OID, -1, InvalidOid, sizeof(int64), wide, number->constisnull, FLOAT8PASSBYVAL);
+    }
+    return false;
+}
+
 /* A parallel worker would see neither the buffer nor the moment. */
 static PlannedStmt *on_plan(Query *query, const char *text, int options, ParamListInfo parameters) {
+    widen_listed_integers((Node *)query->jointree, NULL);
     return next_planner(query, text, options & ~CURSOR_OPT_PARALLEL_OK, parameters);
 }
 
