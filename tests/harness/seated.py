@@ -198,7 +198,7 @@ class Client:
     def _take(self, data: bytes) -> None:
         data, self._head = self._head + data, b""
         size, number, status, flags, moment = protocol.ANSWER.unpack_from(data)
-        if size > len(data) == protocol.ANSWER.size:
+        if size > len(data):
             self._head = data
             return
         assert (size, self.is_closed, number in self.answers) == (len(data), False, False)

@@ -51,7 +51,7 @@ class GatewaySocket:
         self.is_used = False
         self.connections: dict[asyncio.Transport, None] = {}
         self._server: asyncio.Server | None = None
-        self._answers: list[tuple[asyncio.Transport, bytes]] = []
+        self._answers: list[tuple[asyncio.Transport, list[bytes]]] = []
 
     async def listen(self, path: Path) -> None:
         self._server = await asyncio.get_running_loop().create_unix_server(
@@ -63,13 +63,16 @@ class GatewaySocket:
         """Send after this loop pass: a backend that wakes may take the node's processor, and empty its caches."""
         if not self._answers:
             self._passes.flush_once(self.flush)
-        self._answers.append((transport, answer))
+        if self._answers and self._answers[-1][0] is transport:
+            self._answers[-1][1].append(answer)
+        else:
+            self._answers.append((transport, [answer]))
 
     def flush(self) -> None:
         answers, self._answers = self._answers, []
-        for transport, answer in answers:
+        for transport, parts in answers:
             if not transport.is_closing():
-                transport.write(answer)
+                transport.writelines(parts)
 
     def close(self) -> None:
         self.flush()
@@ -100,6 +103,8 @@ class BackendConnection(asyncio.Protocol):
             )
             transport.abort()
             return
+        # A page of a scan then wakes the backend once, if net.core.wmem_max allows it.
+        connected.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, limits.GATEWAY_ANSWER_BYTES_MAX)
         transport.set_write_buffer_limits(limits.POSTGRES_UNSENT_BYTES_MAX)
         listener.connections[transport] = None
         self._session = listener.gateway.connect(self._send, self._close, self._set_reading)

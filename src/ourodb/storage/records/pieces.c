@@ -208,10 +208,15 @@ static PyObject *cut_piece(PyObject *module, PyObject *arguments) {
 
 /* Scans */
 
+/* A piece that outgrows the first takes the second at once, since each growth may copy it. A full page fits. */
+enum { SHORT_PIECE_BYTES = 16 << 10, LONG_PIECE_BYTES = 576 << 10 };
+
+static Py_ssize_t room_for(Py_ssize_t bytes) { return bytes > SHORT_PIECE_BYTES && bytes <= LONG_PIECE_BYTES ? LONG_PIECE_BYTES : 2 * bytes; }
+
 /* Adds a row behind the `used` bytes of a piece. If it can't grow, the piece becomes NULL, with an exception. */
 static void append_row(PyObject **piece, Py_ssize_t *used, Cell key, Cell value) {
     Py_ssize_t end = *used + 8 + key.size + value.size;
-    if (end > PyBytes_GET_SIZE(*piece) && _PyBytes_Resize(piece, 2 * end) < 0) return;
+    if (end > PyBytes_GET_SIZE(*piece) && _PyBytes_Resize(piece, room_for(end)) < 0) return;
     put_cell(put_cell(bytes_of(*piece) + *used, key), value);
     *used = end;
 }

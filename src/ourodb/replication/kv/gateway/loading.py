@@ -58,9 +58,9 @@ class Loader:
         read = Read(self._ranges, self._ranges.clock.now_us(), True, partial(self._looked, space, begun))
         SpanRead(read, [space, end_of(space)], 1, False).start()
 
-    def _looked(self, space: bytes, begun: Answer, status: int, cells: bytes, flags: int) -> None:
+    def _looked(self, space: bytes, begun: Answer, status: int, cells: list[bytes], flags: int) -> None:
         if status != OK:
-            begun(status, 0, decode_cells(cells))
+            begun(status, 0, decode_cells(b"".join(cells)))
         elif cells:
             begun(
                 FAILED, 0, [f"the storage number {space.hex()} has rows; run the transaction again".encode()]

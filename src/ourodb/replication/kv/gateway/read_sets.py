@@ -55,12 +55,12 @@ class Check:
             read.checker = self._transaction
             SpanRead(read, bounds, 1, False).start()
 
-    def _answered(self, bounds: list[bytes], status: int, body: bytes, flags: int) -> None:
+    def _answered(self, bounds: list[bytes], status: int, body: list[bytes], flags: int) -> None:
         self._answers += 1
         if status != OK:
             self._end(steps.AGAIN if status == ABORTED else steps.OUTDATED)
         elif flags & MORE:
-            first = decode_cells(body)[0] or b""
+            first = decode_cells(b"".join(body))[0] or b""
             at = bisect_right(bounds, first)
             self._reads.ranges.client.scheduler.soon(partial(self._ask, [first] * (at % 2) + bounds[at:]))
         else:

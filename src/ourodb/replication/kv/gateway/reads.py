@@ -30,8 +30,8 @@ from ourodb.replication.kv.messages.read_messages import (
 )
 from ourodb.storage.records.pieces import position_of
 
-OnRead = Callable[[int, bytes, int], None]
-"""Called with the status, the encoded cells and the flags of the answer, perhaps at once."""
+OnRead = Callable[[int, list[bytes], int], None]
+"""Called with the status, the parts of the encoded cells and the flags of the answer, perhaps at once."""
 
 NO_MAJORITY: Final = "too few nodes of the cluster answer; see 'ouro status', and run the transaction again"
 NO_HISTORY: Final = (
@@ -58,7 +58,7 @@ class Read:
     def may_retry(self, range_: Range, answer: Answer) -> bool:
         """Whether a range gave no rows only because its bounds have changed; if not, the read fails."""
         if answer.outcome == HIDDEN:
-            self.done(BUSY, b"", 0)
+            self.done(BUSY, [], 0)
             return False
         if answer.outcome == ELSEWHERE:
             present = self.ranges.at(range_.start)
@@ -69,7 +69,7 @@ class Read:
             status, text = HISTORY_GONE, NO_HISTORY
         else:
             status, text = FAILED, f"no replica of range {range_.id} can read its rows: {answer.reason}"
-        self.done(status, encode_cells([text.encode()]), 0)
+        self.done(status, [encode_cells([text.encode()])], 0)
         return False
 
 
@@ -130,7 +130,7 @@ class KeysRead:
         while count < self._known and room > 0:
             room -= len(self._values[count] or b"")
             count += 1
-        self._read.done(OK, encode_cells(self._values[:count]), MORE if count < self._wanted else 0)
+        self._read.done(OK, [encode_cells(self._values[:count])], MORE if count < self._wanted else 0)
 
 
 class SpanRead:
@@ -161,7 +161,7 @@ class SpanRead:
         if self._spans:
             self._ask()
         else:
-            self._read.done(OK, b"", 0)
+            self._read.done(OK, [], 0)
 
     def _ask(self) -> None:
         read, spans = self._read, []
@@ -188,7 +188,8 @@ class SpanRead:
             if read.may_retry(range_, answer):
                 self._ask()
             return
-        self._cells.append(answer.cells)
+        if answer.cells:
+            self._cells.append(answer.cells)
         self._rows_left -= answer.rows
         count = len(item.spans) if item.spans else 1
         start, end = self._spans[count - 1]
@@ -196,11 +197,11 @@ class SpanRead:
         self._spans[:count] = [rest] if rest[0] < rest[1] else []
         if last_key is not None:
             bound = last_key if self._is_backward else last_key + b"\x00"
-            read.done(OK, b"".join([*self._cells, encode_cells([bound])]), MORE)
+            read.done(OK, [*self._cells, encode_cells([bound])], MORE)
         elif self._spans:
             read.ranges.client.scheduler.soon(self._ask)
         else:
-            read.done(OK, b"".join(self._cells), 0)
+            read.done(OK, self._cells, 0)
 
 
 class OptionalRead:
@@ -219,9 +220,9 @@ class OptionalRead:
             ranges.client.scheduler.after(limits.GATEWAY_OPTIONAL_READ_MS_MAX, self._give_up)
 
     def _give_up(self) -> None:
-        self._answer(BUSY, b"", 0)
+        self._answer(BUSY, [], 0)
 
-    def _answer(self, status: int, cells: bytes, flags: int) -> None:
+    def _answer(self, status: int, cells: list[bytes], flags: int) -> None:
         if not self._is_answered:
             self._is_answered = True
             self._read.done(status, cells, flags)
@@ -257,12 +258,12 @@ class OwnRead:
             read, [self._first, self._end], min(self._most, limits.GATEWAY_SCAN_KEYS_MAX), False, True
         ).start()
 
-    def _answered(self, status: int, body: bytes, flags: int) -> None:
+    def _answered(self, status: int, body: list[bytes], flags: int) -> None:
         scheduler = self._ranges.client.scheduler
         if status != OK:
             scheduler.after(limits.GATEWAY_PATIENCE_MS, self.ask)
             return
-        cells = [cell or b"" for cell in decode_cells(body)]
+        cells = [cell or b"" for cell in decode_cells(b"".join(body))]
         for at in range(1, len(cells), 2):
             self._found.append(Stored(cells[at - 1], cells[at][:-8], int.from_bytes(cells[at][-8:], "big")))
         if flags & MORE and len(self._found) < self._most:

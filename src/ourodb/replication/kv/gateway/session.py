@@ -275,7 +275,7 @@ class Session:
         if self._verb == COMMIT or self._is_closed:
             self._end_transaction()
         self._moment = moment
-        self._finish(status, encode_cells(cells), 0)
+        self._finish(status, [encode_cells(cells)], 0)
 
     def _tell(self, number: int, status: int, moment: int, cells: Sequence[bytes], flags: int) -> None:
         """Answer a ``Call``, unless another request has cancelled it."""
@@ -285,17 +285,18 @@ class Session:
             self._send(encode_answer(number, status, moment, encode_cells(cells), flags))
         else:
             self._moment = moment
-            self._finish(status, encode_cells(cells), flags)
+            self._finish(status, [encode_cells(cells)], flags)
 
-    def _finish(self, status: int, body: bytes, flags: int) -> None:
+    def _finish(self, status: int, body: list[bytes], flags: int) -> None:
         if not self._is_closed:
             self._verb, self._keys = IDLE, []
-            head = encode_head(self._number, status, self._moment, len(body), flags)
-            if len(body) < limits.GATEWAY_COPIED_BYTES_MAX:
-                self._send(head + body)
+            size = sum(len(part) for part in body)
+            parts = [encode_head(self._number, status, self._moment, size, flags), *body]
+            if size < limits.GATEWAY_COPIED_BYTES_MAX:
+                self._send(b"".join(parts))
             else:
-                self._send(head)
-                self._send(body)
+                for part in parts:
+                    self._send(part)
             if self._requests.waiting and not self._is_beginning:
                 # Not at once: the caller may be in the midst of a replica's step.
                 self._ranges.client.scheduler.soon(self._go_on)
@@ -354,10 +355,10 @@ class Session:
             return
         if self._verb == MOMENT:
             times = self._ranges.clock.now_us(), self._ranges.clock.least_proposal_us
-            self._finish_newest(OK, encode_cells([each.to_bytes(8, "big") for each in times]), 0)
+            self._finish_newest(OK, [encode_cells([each.to_bytes(8, "big") for each in times])], 0)
             return
         if not self._keys:
-            self._finish_newest(OK, b"", 0)
+            self._finish_newest(OK, [], 0)
             return
         keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
         is_own, room = self._is_own(keys[0]), limits.GATEWAY_ANSWER_BYTES_MAX
@@ -390,13 +391,13 @@ class Session:
                 cells += [at_us.to_bytes(8, "big"), bulletin]
         self._reply(OK, ticks.moment_us, cells)
 
-    def _finish_newest(self, status: int, body: bytes, flags: int) -> None:
+    def _finish_newest(self, status: int, body: list[bytes], flags: int) -> None:
         """The values may be of a commit that still lacks its own answer."""
         if self._moment == NEWEST:
             self._moment = self._ranges.clock.now_us()
         self._finish(status, body, flags)
 
-    def _finish_read(self, missed_us: int, status: int, body: bytes, flags: int) -> None:
+    def _finish_read(self, missed_us: int, status: int, body: list[bytes], flags: int) -> None:
         """The read may have waited for a commit that was given up, and that has got a time after its moment."""
         if max(missed_us, self._moment) < self._ranges.clock.missed_us:
             self._refuse(Refused("a terminated session's commit has just taken place; try again", ABORTED))

@@ -40,14 +40,14 @@ def scan_newest(
     if not is_wanted():
         raise Refused("the request was cancelled", ABORTED)
 
-    def begin(done: Callable[[tuple[int, bytes, int] | Exception], None]) -> None:
+    def begin(done: Callable[[tuple[int, list[bytes], int] | Exception], None]) -> None:
         read = Read(
             ranges, ranges.clock.now_us(), True, lambda status, body, flags: done((status, body, flags))
         )
         SpanRead(read, [first, end], rows, is_backward).start()
 
     status, body, flags = yield from waiting(begin)
-    cells = [cell or b"" for cell in decode_cells(body)]
+    cells = [cell or b"" for cell in decode_cells(b"".join(body))]
     if status != OK:
         raise Refused(cells[0].decode(), status)
     bound = cells.pop() if flags & MORE else None
