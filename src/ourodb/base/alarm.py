@@ -12,14 +12,14 @@ class Alarm:
 
     def __init__(self, scheduler: Scheduler, delay_ms: int, callback: Callable[[], None]) -> None:
         self._scheduler = scheduler
-        self._delay_ms = delay_ms
+        self.delay_ms = delay_ms
         self._callback = callback
         self._timer: Timer | None = None
 
     def arm(self) -> None:
         """Schedule the callback, unless it is pending."""
         if self._timer is None:
-            self._timer = self._scheduler.after(self._delay_ms, self._fire)
+            self._timer = self._scheduler.after(self.delay_ms, self._fire)
 
     def cancel(self) -> None:
         if self._timer is not None:

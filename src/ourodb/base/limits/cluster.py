@@ -110,7 +110,8 @@ RAFT_HEARTBEAT_MS: Final = 200
 """A leader's heartbeat interval; the leader checks for lost entries as often."""
 
 RAFT_THRIFT_MS: Final = 20
-"""A thrifty leader asks all followers once the quickest have taken so long, or twice as long."""
+RAFT_THRIFT_MS_MAX: Final = 100
+"""A thrifty leader asks all followers once the quickest have taken its patience, or twice that. These bound it."""
 
 RAFT_RACE_BEATS: Final = 10
 """After so many heartbeats it looks for the quickest anew."""

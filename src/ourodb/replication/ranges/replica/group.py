@@ -74,10 +74,13 @@ class Group:
         raft = self._driver.raft
         return raft is not None and raft.is_thrifty
 
-    def check_thrift(self) -> bool:
-        """See ``Raft.check_thrift``; returns whether it is due again."""
+    @property
+    def awaits_quickest(self) -> bool:
         raft = self._driver.raft
-        if raft is None or not raft.awaits_quickest:
-            return False
-        self._driver.feed(raft.check_thrift(self._driver.now_ms))
-        return True
+        return raft is not None and raft.awaits_quickest
+
+    def check_thrift(self) -> None:
+        """See ``Raft.check_thrift``."""
+        raft = self._driver.raft
+        if raft is not None:
+            self._driver.feed(raft.check_thrift(self._driver.now_ms))

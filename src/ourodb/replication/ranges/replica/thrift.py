@@ -1,4 +1,8 @@
-"""Watches the leaders that ask only a majority (``cluster.raft.leadership``), with one timer for a node."""
+"""Watches the leaders that ask only a majority (``cluster.raft.leadership``), with one timer for a node.
+
+If the quickest followers are late time after time, all are busy or far, and asking more of them only adds work. So
+each such check doubles the node's patience, and each other one takes a little off it.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +27,12 @@ class Thrift:
 
     def _check(self) -> None:
         groups, self._groups = self._groups, {}
-        for group in groups:
-            if group.check_thrift():
-                self.watch(group)
+        waiting = [group for group in groups if group.awaits_quickest]
+        for group in waiting:
+            group.check_thrift()
+        if all(group.awaits_quickest for group in waiting):
+            self._alarm.delay_ms = max(self._alarm.delay_ms - 1, limits.RAFT_THRIFT_MS)
+        else:
+            self._alarm.delay_ms = min(2 * self._alarm.delay_ms, limits.RAFT_THRIFT_MS_MAX)
+        for group in waiting:
+            self.watch(group)
