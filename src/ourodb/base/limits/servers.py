@@ -26,7 +26,7 @@ BULLETINS_BYTES_MAX: int = 4 * MIB
 MOMENT_LAG_US_MAX: Final = 1_000_000
 """How far a moment may lag the keeper's wall clock. Keeping up costs an idle cluster an entry for each tick."""
 
-HEARTBEAT_NODES_MIN: int = 6
+HEARTBEAT_NODES_MIN: int = 3
 HEARTBEAT_TURNS_MAX: Final = 12
 HEARTBEAT_TRANSACTIONS: Final = 8
 """A seat's heartbeat goes to so many nodes, in turns. It goes to more if a node would wait for more beats, of which
