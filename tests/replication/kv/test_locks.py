@@ -95,6 +95,18 @@ def test_waiters_hear_the_holder_and_keep_their_order(ring: Seated, seconds: int
         before = client
 
 
+def test_the_back_of_a_queue_hears_of_a_new_holder_when_it_asks_again(ring: Seated) -> None:
+    first, waiters = holder(ring, A, holder_xid=9), [ring.connect() for _ in range(4)]
+    for client in waiters:
+        ask_lock(client, A, holder_xid=7)
+    ring.run_for(0.2)
+    first.commit({A: NEW})
+    ring.run_for(0.2)
+    assert [client.holder_xids for client in waiters] == [[9], [9, 7], [9, 7], [9]]
+    ring.run_for(limits.ROW_LOCK_POLL_MS / 1000)
+    assert waiters[-1].holder_xids == [9, 7]
+
+
 def test_an_upgrade_passes_the_waiters_and_a_savepoint_undoes_it(ring: Seated) -> None:
     client, other = holder(ring, A, mode=SHARE), ring.connect()
     number = ask_lock(other, A)

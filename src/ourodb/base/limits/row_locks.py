@@ -104,6 +104,9 @@ ROW_LOCK_TICK_MS: Final = 50
 ROW_LOCK_POLL_MS: Final = 1_000
 """How often a leader looks at its waiters and at ended transactions, and after how long a waiter has to ask again."""
 
+ROW_LOCK_FRONT_WAITERS: Final = 2
+"""So many waiters of a row hear of each new holder. The others hear of the first, and then only when they ask again."""
+
 ROW_LOCKS_FREED_PER_TICK_MAX: int = 4_096
 """Locks of ended transactions that a leader frees in one tick."""
 

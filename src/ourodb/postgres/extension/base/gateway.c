@@ -386,8 +386,8 @@ static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since)
     if (line->inbox.len > 0 || line_fill_inbox(line, 0)) return;
     gateway_check_lock_timeout(since);
     if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder)) wait_for_end(holder);
-    while (!TransactionIdIsValid(holder) && LockTimeout > 0 && !line_fill_inbox(line, LOCK_TIMEOUT_POLL_MS))
-        gateway_check_lock_timeout(since);
+    /* The next holder may come without a word, and PostgreSQL times no wait for another server. */
+    while (LockTimeout > 0 && !line_fill_inbox(line, LOCK_TIMEOUT_POLL_MS)) gateway_check_lock_timeout(since);
 }
 
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {

@@ -85,7 +85,7 @@ class LockingStep:
         self._record_bytes = 0
         self._keeps_all = True
         self._at_us: int = step.request.at_us
-        self._seen_xid = self._told_xid = 0
+        self._seen_xid = 0
 
     def begin(self) -> None:
         step, grant = self._step, self._grant
@@ -302,8 +302,8 @@ class LockingStep:
             self._step.reply(_waiting_for(blocker, is_final=True))
         elif blocker[1] != self._seen_xid:
             self._seen_xid = blocker[1]
-        elif blocker[1] != self._told_xid:
-            self._told_xid = blocker[1]
+        elif blocker[1] != grant.told_xid and (not grant.told_xid or self._table.is_near_front(grant)):
+            grant.told_xid = blocker[1]
             self._step.reply(_waiting_for(blocker, is_final=False))
 
     def _fetch(self) -> None:

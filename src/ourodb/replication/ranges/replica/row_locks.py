@@ -39,6 +39,7 @@ class RowGrant:
         is_writing: an entry of it is queued or in flight, so its locks stay.
         is_void: it counts as lost, and its locks are about to go.
         awaited, conflicts, wake: the position in whose queue it is, the modes that it waits for, and what goes on.
+        told_xid: the last holder that its gateway was told between the polls of this wait.
     """
 
     def __init__(self, transaction: bytes, name: bytes) -> None:
@@ -52,7 +53,7 @@ class RowGrant:
         self.is_writing = False
         self.is_void = False
         self.awaited = b""
-        self.conflicts = 0
+        self.conflicts = self.told_xid = 0
         self.wake: Callable[[], None] | None = None
 
     def intends(self, position: bytes) -> bool:
@@ -202,6 +203,10 @@ class RowLocks:
             self._queues.setdefault(position, {})[grant] = None
         grant.awaited, grant.conflicts, grant.wake = position, conflicts, wake
 
+    def is_near_front(self, grant: RowGrant) -> bool:
+        """Of the queue in which it waits."""
+        return grant in islice(self._queues[grant.awaited], limits.ROW_LOCK_FRONT_WAITERS)
+
     def has_waiters(self, positions: Sequence[bytes]) -> bool:
         return bool(self._queues) and not self._queues.keys().isdisjoint(positions)
 
@@ -212,7 +217,7 @@ class RowLocks:
             del queue[grant]
             if not queue:
                 del self._queues[grant.awaited]
-            grant.awaited, grant.wake = b"", None
+            grant.awaited, grant.wake, grant.told_xid = b"", None, 0
 
     def wake(self, position: bytes) -> None:
         """Let those waiters of a position go on, in their order, that have no blocker any more."""
