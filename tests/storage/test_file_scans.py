@@ -127,6 +127,18 @@ def test_a_long_scan_gives_the_rows_of_the_engine(
     assert stretches > 0
 
 
+def test_further_pages_do_not_search_a_file_that_only_encloses_them(store: RocksStore) -> None:
+    rows = stored(store)
+    stored(store, range(0, ROWS, 3_000))
+    assert stretches_of(store, 10, 100) == 1
+    enclosing = max(path for path in store.path.glob("*.sst") if key_at(3_000)[-8:] in path.read_bytes())
+    assert enclosing != rows
+    enclosing.rename(store.path / "hidden")
+    assert stretches_of(store, 100, 3_000) == 1
+    (store.path / "hidden").rename(enclosing)
+    assert [stretches_of(store, first) for first in (0, 3_000, 2_999)] == [0, 0, 1]
+
+
 def test_only_written_keys_are_left_to_the_engine(store: RocksStore) -> None:
     stored(store)
     for number in (500, 600, 2_500):

@@ -84,12 +84,11 @@ class FileReader:
         self.deleted = [(start[:-TRAILER_BYTES], end) for start, end in deleted]
         self._index = Index(self._block(handle_at(footer, at)[0]))
 
-    def blocks(self, start: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Yield each block of rows with its bound, from the one that may have a key. The reads grow."""
-        most_bytes = 0
+    def blocks(self, start: bytes, most_bytes: int = 0) -> Iterator[tuple[bytes, bytes]]:
+        """Yield each block of rows with its bound, from the one that may have a key. The reads grow from a size."""
+        data, data_at = b"", 0
         for upper_place in range(self._index.find(start), self._index.count):
             index = Index(self._block(self._index.entry(upper_place)[1]))
-            data, data_at = b"", 0
             for place in range(index.find(start), index.count):
                 bound, (offset, size) = index.entry(place)
                 if offset < data_at or offset + size + SEAL_BYTES > data_at + len(data):

@@ -31,7 +31,7 @@ _FAMILIES: Final = (None, NAMES[DATA].encode())
 class ListedFile:
     """A file of any family, whose first and last key may be those of deleted ranges."""
 
-    __slots__ = ("_reader", "first", "last", "path", "size")
+    __slots__ = ("_found", "_reader", "_sought", "first", "last", "path", "size")
 
     def __init__(self, path: str, size: int, first: bytes, last: bytes) -> None:
         self.path = path
@@ -39,11 +39,21 @@ class ListedFile:
         self.first = first
         self.last = last
         self._reader: FileReader | None = None
+        self._sought = self._found = b""
+        """It has no entry from the one key up to the other. So a scan's further pages need no search here."""
 
     def reader(self, last_file: LastFile) -> FileReader:
         if self._reader is None:
             self._reader = FileReader(self.path, self.size, last_file)
         return self._reader
+
+    def first_key(self, last_file: LastFile, start: bytes, end: bytes) -> bytes:
+        """Return the key of its first entry in [start, end), or ``end``."""
+        if not self._sought <= start < self._found:
+            blocks, after = map(itemgetter(0), self.reader(last_file).blocks(start)), self.last + b"\x00"
+            first = next(pairs_in(blocks, start, after, True), None)
+            self._sought, self._found = start, after if first is None else first[0]
+        return end if self._found > self.last else min(self._found, end)
 
 
 class Stretch:
@@ -66,7 +76,7 @@ class Stretch:
     def _blocks(self) -> Iterator[bytes]:
         last_bound: bytes | None = None
         try:
-            for block, bound in self._reader.blocks(self._start):
+            for block, bound in self._reader.blocks(self._start, limits.FILE_READ_BYTES_MAX):
                 yield block
                 last_bound = bound
         except (OSError, ValueError):
@@ -142,7 +152,7 @@ class FileScans:
                 for first, after in reader.deleted:
                     if after > start:
                         end = min(end, first)
-                key = _first_key(reader, start, end)
+                key = file.first_key(self.last_file, start, end)
                 if key < lowest_key:
                     lowest, lowest_key, key = reader, key, lowest_key
                 end = min(end, key)
@@ -168,10 +178,3 @@ class FileScans:
             )
         self.is_outdated, self._refused = False, 0
         return True
-
-
-def _first_key(reader: FileReader, start: bytes, end: bytes) -> bytes:
-    """Return the key of a file's first entry in [start, end), or ``end``."""
-    for key, _ in pairs_in(map(itemgetter(0), reader.blocks(start)), start, end, True):
-        return key
-    return end
