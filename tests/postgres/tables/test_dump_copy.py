@@ -16,7 +16,7 @@ INSERT INTO things (words, coded, padded, raw, list)
     SELECT c, c || c, c, convert_to(c, 'UTF8'), ARRAY[c, NULL] FROM generate_series(1, 255) n, chr(n) c;
 INSERT INTO things (words, small, large, price) VALUES ('', -2147483648, -9223372036854775808, 'NaN'),
     ('\N', 2147483647, 9223372036854775807, -0.50), ('\.', 0, 0, 1e30);
-INSERT INTO things (words, large) SELECT repeat('x', n), -1e18 FROM generate_series(960, 1030) n;
+INSERT INTO things (words, large) SELECT repeat('x', n), -1e18 FROM generate_series(860, 1030) n;
 INSERT INTO things (words) SELECT repeat(E'\n', n) FROM unnest('{1023, 1024, 1025, 100000}'::int[]) n;
 INSERT INTO things (words) SELECT string_agg(md5(n::text), E'\t') FROM generate_series(1, 9000) n;
 ALTER TABLE things DROP gone, ADD added int DEFAULT 7;
@@ -28,12 +28,15 @@ CREATE TABLE parted (id int) PARTITION BY HASH (id);
 CREATE MATERIALIZED VIEW unfilled AS SELECT 1 WITH NO DATA;
 CREATE MATERIALIZED VIEW filled AS SELECT 1
 """
+UNCACHED = "SET ourodb.use_cache = off"
 STRANGER = "SET ROLE pg_monitor"
 POLICY = f"""GRANT SELECT ON things TO PUBLIC; ALTER TABLE things ENABLE ROW LEVEL SECURITY;
     CREATE POLICY few ON things USING (id < 3); {STRANGER}"""
 CASES = (
-    ("", "things", 334),
-    ("", "things (words, id)", 334),
+    ("", "things", 434),
+    ("", "things (words, id)", 434),
+    (UNCACHED, "things", 434),
+    (f"{UNCACHED}; SET enable_sort = off", "(SELECT * FROM ONLY things ORDER BY id DESC)", 434),
     ("", "heirs (words)", 1),
     ("", "bare", 1),
     ("", "filled", 1),
@@ -42,9 +45,9 @@ CASES = (
     ("", "things (later)", "42P10"),
     ("", "things (id, id)", "42701"),
     ("DELETE FROM things WHERE id > 9; INSERT INTO things DEFAULT VALUES", "things", 10),
-    ("SET client_encoding = LATIN1", "things", 334),
+    ("SET client_encoding = LATIN1", "things", 434),
     (STRANGER, "things", "42501"),
-    (f"GRANT SELECT (id) ON things TO PUBLIC; {STRANGER}", "things (id)", 334),
+    (f"GRANT SELECT (id) ON things TO PUBLIC; {STRANGER}", "things (id)", 434),
     (POLICY, "things", 2),
     (f"{POLICY}; SET row_security = off", "things", "42501"),
 )

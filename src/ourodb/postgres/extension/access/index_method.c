@@ -211,6 +211,16 @@ static bool next_values(IndexScanDesc scan, ScanDirection direction) {
     return true;
 }
 
+static bool step_to_row(IndexScanDesc scan, ScanDirection direction) {
+    Cursor *cursor = scan->opaque;
+    /* The search for a duplicate has judged its one entry. */
+    bool is_judged = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->indexRelation->rd_index->indisunique;
+    do {
+        if (!cursor_step(cursor, direction)) return false;
+    } while (cursor->row_space.data && !is_judged && entry_is_skipped(cursor, layout_of_index(scan->indexRelation)));
+    return true;
+}
+
 static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     if (!reads_store(scan)) return original(scan->indexRelation)->amgettuple(scan, direction);
     /* The planner asks so for the ends of an index, and does without them. */
@@ -218,13 +228,17 @@ static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     if (!cursor->view.moment) start_search(scan, direction);
     if (scan->xs_want_itup) return next_values(scan, direction);
-    /* The search for a duplicate has judged its one entry. */
-    bool is_judged = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->indexRelation->rd_index->indisunique;
-    do {
-        if (!cursor_step(cursor, direction)) return false;
-    } while (cursor->row_space.data && !is_judged && entry_is_skipped(cursor, layout_of_index(scan->indexRelation)));
-    ((IndexFetch *)scan->xs_heapfetch)->found = cursor->current;
-    cursor_ctid(cursor, &scan->xs_heaptid);
+    IndexFetch *fetch = (IndexFetch *)scan->xs_heapfetch;
+    /* A plan's search by the primary key lends its rows, as a scan of the table does. */
+    TupleTableSlot *slot = cursor->plan.node && !cursor->row_space.data ? cursor->plan.node->ss_ScanTupleSlot : NULL;
+    fetch->is_shown = slot && cursor_lend_next(cursor, direction, slot);
+    if (!fetch->is_shown) {
+        if (!step_to_row(scan, direction)) return false;
+        fetch->is_shown = slot && cursor_lend(cursor, slot);
+    }
+    fetch->found = cursor->current;
+    if (fetch->is_shown) scan->xs_heaptid = slot->tts_tid;
+    else cursor_ctid(cursor, &scan->xs_heaptid);
     scan->xs_recheck = !cursor->search.is_exact;
     if (cursor->plan.locker && cursor_seeks_one_row(cursor))
         current_statement->sought_version = row_head(cursor->current->value).version;

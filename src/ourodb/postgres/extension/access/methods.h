@@ -19,6 +19,7 @@ typedef struct {
 typedef struct {
     IndexFetchTableData base;
     const Row *found;    /* By the index scan, if the fetch belongs to one. */
+    bool is_shown;       /* That scan has put it into its node's slot. */
     IndexLayout *layout; /* Of an index-only scan, as is the memory of its current values. */
     MemoryContext values_memory;
 } IndexFetch;

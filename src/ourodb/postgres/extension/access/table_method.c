@@ -180,7 +180,8 @@ static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot s
     *has_more = false;
     if (!found) return fetch_version(fetch->rel, ctid, snapshot, slot);
     /* An index-only scan only asks whether the row is visible. */
-    if (!((IndexFetch *)fetch)->layout) row_show(RelationGetRelid(fetch->rel), found->value, ctid, slot);
+    if (!((IndexFetch *)fetch)->layout && !((IndexFetch *)fetch)->is_shown)
+        row_show(RelationGetRelid(fetch->rel), found->value, ctid, slot);
     return true;
 }
 

@@ -312,18 +312,19 @@ void gateway_get(Connection connection, Moment *moment, Pair *pairs, int count) 
         filled += gateway_get_some(connection, moment, pairs + filled, count - filled);
 }
 
-static Scanned take_scanned(Answer answer, bool is_backward, Bytes end) {
-    int cell_count = 0;
-    for (Answer counted = answer; has_cells(&counted); take_cell(&counted), cell_count++)
-        __builtin_prefetch(counted.cells.data + counted.cells.cursor + STREAM_AHEAD_BYTES);
-    Assert(cell_count % 2 == ((answer.flags & FLAG_MORE) != 0));
-    Pair *pairs = palloc_array(Pair, cell_count / 2);
-    for (int i = 0; i < cell_count / 2; i++) {
-        pairs[i].key = take_cell(&answer);
-        pairs[i].value = take_cell(&answer);
-        Assert(i == 0 || (bytes_compare(pairs[i - 1].key, pairs[i].key) > 0) == is_backward);
+static Scanned take_scanned(Answer answer, bool is_backward, int count_max, Bytes end) {
+    int room = Min(count_max, answer.cells.len / (2 * (int)sizeof(int32)));
+    Scanned scanned = {palloc_array(Pair, room), 0, end};
+    while (has_cells(&answer)) {
+        __builtin_prefetch(answer.cells.data + answer.cells.cursor + STREAM_AHEAD_BYTES);
+        Bytes key = take_cell(&answer);
+        if (answer.flags & FLAG_MORE && !has_cells(&answer)) return (Scanned){scanned.pairs, scanned.count, key};
+        if (scanned.count == room) elog(ERROR, "an answer of the gateway has too many rows");
+        Assert(scanned.count == 0 || (bytes_compare(scanned.pairs[scanned.count - 1].key, key) > 0) == is_backward);
+        scanned.pairs[scanned.count++] = (Pair){key, take_cell(&answer)};
     }
-    return (Scanned){pairs, cell_count / 2, answer.flags & FLAG_MORE ? take_cell(&answer) : end};
+    Assert(!(answer.flags & FLAG_MORE));
+    return scanned;
 }
 
 Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
@@ -341,7 +342,7 @@ Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *sp
         line_add_pairs(line, &(Pair){span.first, span.end}, 1);
     }
     Answer answer = await_rows(line, moment);
-    return take_scanned(answer, is_backward, is_backward ? spans[count - 1].first : spans[count - 1].end);
+    return take_scanned(answer, is_backward, count_max, is_backward ? spans[count - 1].first : spans[count - 1].end);
 }
 
 Scanned gateway_try_scan(Moment moment, Span span, int count_max) {
@@ -349,7 +350,7 @@ Scanned gateway_try_scan(Moment moment, Span span, int count_max) {
     Request request = {.verb = VERB_SCAN, .flags = FLAG_NO_WAIT, .count = count_max, .moment = moment};
     line_add_request(line, request, (Pair[]){{.key = span.first}, {.key = span.end}}, 2);
     Answer answer = line_await(line);
-    return answer.status != ANSWER_OK ? (Scanned){0} : take_scanned(answer, false, span.end);
+    return answer.status != ANSWER_OK ? (Scanned){0} : take_scanned(answer, false, count_max, span.end);
 }
 
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {

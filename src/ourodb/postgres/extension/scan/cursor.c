@@ -16,7 +16,7 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
-enum { PAGE_MEMORY_BYTES = 2 << 20, AHEAD_ROWS = 4 };
+enum { PAGE_MEMORY_BYTES = 2 << 20, AHEAD_ROWS = 4, ALIGNED_BYTES_MAX = 1024 };
 
 /* glibc would give each page's memory back to the system, and take it anew for the next. Once it has freed a large
  * block, it keeps up to twice that size. mallopt would stop it from adapting to still larger ones.
@@ -49,6 +49,7 @@ static void drop_page(Cursor *cursor) {
 
 static void leave_row(Cursor *cursor) {
     cursor->current = NULL;
+    cursor->lent = NULL;
     cursor->borrowed->count = 0;
 }
 
@@ -270,11 +271,20 @@ void cursor_ctid(Cursor *cursor, ItemPointer ctid) {
     else borrowed_rows_set_one(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, ctid);
 }
 
+/* The cache aligns its rows, and the gateway doesn't. NULL: the value is too long for the cursor's copy, or no tuple. */
+static inline HeapTupleHeader tuple_to_lend(Cursor *cursor, Bytes value) {
+    HeapTupleHeader header = row_header_in_place(value);
+    int length = value.length - (int)sizeof(RowHead);
+    if (header || length < (int)SizeofHeapTupleHeader || length > ALIGNED_BYTES_MAX) return header;
+    if (!cursor->aligned) cursor->aligned = MemoryContextAlloc(cursor->memory, ALIGNED_BYTES_MAX);
+    return memcpy(cursor->aligned, value.data + sizeof(RowHead), length);
+}
+
 bool cursor_lend(Cursor *cursor, TupleTableSlot *slot) {
     Bytes value = cursor->current->value;
-    HeapTupleHeader header = row_header_in_place(value);
-    if (cursor->plan.keeping != KEEP_NONE || !TTS_IS_HEAPTUPLE(slot) || !header || needs_handles(cursor, value))
-        return false;
+    if (cursor->plan.keeping != KEEP_NONE || !TTS_IS_HEAPTUPLE(slot) || needs_handles(cursor, value)) return false;
+    HeapTupleHeader header = cursor->lent = tuple_to_lend(cursor, value);
+    if (!header) return false;
     HeapTuple tuple = &((HeapTupleTableSlot *)slot)->tupdata;
     cursor_ctid(cursor, &tuple->t_self);
     tuple->t_len = row_tuple(value).length;
@@ -287,11 +297,10 @@ bool cursor_lend(Cursor *cursor, TupleTableSlot *slot) {
 /* It changes only the fields of slot and tuple in which two rows differ. */
 bool cursor_lend_next(Cursor *cursor, ScanDirection direction, TupleTableSlot *slot) {
     HeapTupleTableSlot *heap = (HeapTupleTableSlot *)slot;
-    if (!has_next_at_hand(cursor, direction) || !cursor->current || !TTS_IS_HEAPTUPLE(slot)) return false;
-    if (heap->tuple != &heap->tupdata || (char *)heap->tupdata.t_data != cursor->current->value.data + sizeof(RowHead))
-        return false;
+    if (!has_next_at_hand(cursor, direction) || !cursor->lent || !TTS_IS_HEAPTUPLE(slot)) return false;
+    if (heap->tuple != &heap->tupdata || heap->tupdata.t_data != cursor->lent) return false;
     const Row *row = &cursor->rows[cursor->position];
-    HeapTupleHeader header = row_header_in_place(row->value);
+    HeapTupleHeader header = tuple_to_lend(cursor, row->value);
     if (!header || header->t_infomask & HEAP_HASEXTERNAL) return false;
     cursor->current = row;
     cursor->position++;
@@ -301,7 +310,7 @@ bool cursor_lend_next(Cursor *cursor, ScanDirection direction, TupleTableSlot *s
     borrowed_rows_set_one(cursor->borrowed, slot->tts_tableOid, row, &slot->tts_tid);
     heap->tupdata.t_self = slot->tts_tid;
     heap->tupdata.t_len = row->value.length - sizeof(RowHead);
-    heap->tupdata.t_data = header;
+    heap->tupdata.t_data = cursor->lent = header;
     heap->off = slot->tts_nvalid = 0;
     return true;
 }

@@ -55,6 +55,8 @@ struct Cursor {
     int kept_from; /* The values of earlier rows are freed. */
     int position;  /* Of the next row. */
     const Row *current;
+    HeapTupleHeader lent;    /* The current row's tuple, if a slot has borrowed it. */
+    HeapTupleHeader aligned; /* Room for a copy of it, or NULL. */
 };
 
 void cursor_init(void);
@@ -91,8 +93,8 @@ void cursor_ctid(Cursor *cursor, ItemPointer ctid);
 
 /* Lets a slot point to the current row, until the next step. False: the slot needs a copy. */
 bool cursor_lend(Cursor *cursor, TupleTableSlot *slot);
-/* A step and a loan in one, if the slot has borrowed the current row, and the next is a usual one. False: it did
- * nothing.
+/* A step and a loan in one, if the slot has borrowed the current row, and the next is a usual one. False: the caller
+ * has to step, and the slot's row is void.
  */
 bool cursor_lend_next(Cursor *cursor, ScanDirection direction, TupleTableSlot *slot);
 
