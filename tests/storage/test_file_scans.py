@@ -22,6 +22,7 @@ from ourodb.storage.engine.rocks import RocksStore
 from ourodb.storage.records.key_values import record_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.pieces import position_of
+from ourodb.testing.process import until
 
 TABLE = b"\0\0\4\0"
 ROWS = 4_000
@@ -137,6 +138,16 @@ def test_further_pages_do_not_search_a_file_that_only_encloses_them(store: Rocks
     assert stretches_of(store, 100, 3_000) == 1
     (store.path / "hidden").rename(enclosing)
     assert [stretches_of(store, first) for first in (0, 3_000, 2_999)] == [0, 0, 1]
+
+
+def test_a_scan_finds_the_successor_of_a_file_that_it_has_searched(store: RocksStore) -> None:
+    first = stored(store, range(100, 900))
+    stored(store, range(800, ROWS))
+    assert stretches_of(store, 0, 200) == 1
+    store._columns[DATA].compact_range(None, None)
+    until(lambda: not first.exists(), lambda: "the engine keeps the file", 30)
+    store.file_scans.last_file.close()
+    assert [stretches_of(store, 0, 200) for _ in range(2)] == [2, 1]
 
 
 def test_only_written_keys_are_left_to_the_engine(store: RocksStore) -> None:

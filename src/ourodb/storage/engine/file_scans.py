@@ -125,6 +125,8 @@ class FileScans:
                     stretches_left = 0
                 else:
                     yield stretch.pairs()
+                    # A compaction may have deleted the file since its search.
+                    self.is_outdated |= stretch.end == start
                     start, stretches_left = stretch.end, stretches_left - 1
             if start < end:
                 yield by_engine(start, end)
