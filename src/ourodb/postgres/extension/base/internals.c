@@ -42,6 +42,8 @@
  *   unique_checks.c        a backend can ask the gateway between an error and its abort
  *   commits.c, gateway.c   ExitOnAnyError ends a backend whose commit stands
  *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
+ *   index_method.c         an index scan fetches each row into its node's scan slot
+ *   dump_copy.c            COPY TO checks only SELECT and policies before BeginCopyTo
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   launcher.c             a process that is taken from a lock's queue reports a deadlock; a conflict with recovery
