@@ -116,3 +116,10 @@ def test_a_replica_that_fetches_its_rows_keeps_no_old_ones_when_its_store_stalls
         workload, "draw_setting", lambda chance: replace(draw(chance), cache_parts_max=0, nests_one_in=0)
     )
     assert main(["--seed", "835435182211", "--workload", "open", "--consistency", "global"]) == 0
+
+
+@pytest.mark.slow
+def test_a_run_goes_on_if_a_paused_machine_is_taken_away() -> None:
+    assert (
+        main(["--seed", "531508521342", "--workload", "open", "--consistency", "global", "--pins", "0"]) == 0
+    )

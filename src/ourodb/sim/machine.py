@@ -277,10 +277,10 @@ class Machine:
         self._happens(Kind.PAUSE, "is paused")
 
     def resume(self) -> None:
-        """SIGCONT."""
-        assert self.process is not None
-        self.process.resume()
-        self._happens(Kind.RESUME, "resumes")
+        """SIGCONT. A machine that has left its cluster may have been taken away during the pause."""
+        if self.process is not None:
+            self.process.resume()
+            self._happens(Kind.RESUME, "resumes")
 
     def stop(self) -> None:
         """SIGTERM: the program stops in its next pass, and the process exits cleanly in the pass after that."""
