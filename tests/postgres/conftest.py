@@ -2,7 +2,8 @@
 
 ``postgres_node``, ``postgres_cluster`` and ``plain_postgres`` are the servers; ``url``, ``cluster_url`` and
 ``plain_url`` lead to a fresh database on them. ``connect`` opens connections, and closes them after the test.
-``tiny_node`` and ``tiny_url`` have tiny inner bounds.
+``tiny_node`` and ``tiny_url`` have tiny inner bounds. On ``all_serving`` three nodes serve, and ``servers`` leads to a
+fresh database on each. A test that takes ``anywhere`` also runs with three sessions of a plain PostgreSQL.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ import pytest
 from tests.harness import conda
 from tests.harness.postgres import Postgres
 from tests.postgres.rings import postgres_ring
+from tests.postgres.servers.sessions import Servers, serving_ring
 from tests.postgres.tiny import tiny_cluster
 
 from ourodb.postgres.library import find_library
@@ -98,3 +100,23 @@ def connect() -> Iterator[Callable[[str], Any]]:
 
     with ExitStack() as opened:
         yield connected
+
+
+@pytest.fixture(scope="session")
+def all_serving(postgres_programs):
+    with serving_ring() as ring:
+        yield ring
+
+
+@pytest.fixture
+def servers(all_serving, connect) -> Iterator[Servers]:
+    with all_serving.postgres_database() as url:
+        name = url.partition("?")[0].rpartition("/")[2]
+        yield Servers([all_serving.postgres_url(name, node=node) for node in range(3)], connect)
+
+
+@pytest.fixture(params=["ours", "plain"])
+def anywhere(request, postgres_programs, connect) -> Servers:
+    if request.param == "ours":
+        return request.getfixturevalue("servers")
+    return Servers([request.getfixturevalue("plain_url")] * 3, connect)

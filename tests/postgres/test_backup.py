@@ -34,6 +34,7 @@ def accident(ring, tmp_path_factory):
     ring.psql(
         "CREATE TABLE notes (id serial UNIQUE, body text); CREATE INDEX ON notes (body); CREATE ROLE clerk",
         "INSERT INTO notes (body) VALUES ('one'), ('two')",
+        "SELECT pg_create_logical_replication_slot('reader', 'pgoutput')",
     )
     time.sleep(0.05)
     before = datetime.now(UTC).isoformat()
@@ -51,6 +52,7 @@ def check_restores(ring, target, before):
     answer(ouro_here(*restore, "--replace", "--json"))
     ring.wait_for_postgres()
     assert ring.psql("SELECT to_regclass('later'), to_regrole('clerk')") == "|clerk"
+    assert ring.psql("SELECT wal_status FROM pg_replication_slots") == "lost"
     ring.psql("CREATE TABLE fresh AS SELECT 1", "INSERT INTO notes (body) VALUES ('three')")
     assert ring.psql(NOTES) == "one two three"
     assert ring.psql("SET enable_seqscan = off", "SELECT id FROM notes WHERE body = 'one'") == "1"

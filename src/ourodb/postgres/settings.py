@@ -48,7 +48,8 @@ STATEMENTS: Final = "pg_stat_statements"
 RULES: Final = "ourodb.hba"
 MAPS: Final = "ourodb.ident"
 RESERVED: Final = ("ourodb.*", "unix_socket_*", "data_directory", "hba_file", "ssl_ca_file")
-"""Patterns for what no operator sets, beside ``own_settings``. The two above are free."""
+"""Patterns for what no operator sets, beside ``own_settings``, unless it is free."""
+FREE: Final = (RULES, MAPS, "ourodb.slot_timeout")
 USELESS: Final = ("archive_*", "synchronous_standby_names", "summarize_wal", "recovery_*", "restore_command")
 """These promise copies from PostgreSQL's own log, which has no rows."""
 LOCAL: Final = (
@@ -113,7 +114,7 @@ def chosen_settings(text: str, reserved: Collection[str]) -> dict[str, str]:
         if name == PRELOADED:
             if found[2] != STATEMENTS:
                 raise ConfigurationProblem(f"--postgres-settings: {name} can only be {STATEMENTS}")
-        elif name not in (RULES, MAPS) and _matches(name, (*reserved, *RESERVED)):
+        elif name not in FREE and _matches(name, (*reserved, *RESERVED)):
             raise ConfigurationProblem(f"--postgres-settings: OuroDB sets {name} itself; leave it out")
         chosen[name] = found[2]
     return chosen

@@ -10,8 +10,8 @@ REFUSED = {
     "BEGIN; PREPARE TRANSACTION 'a'": "PREPARE TRANSACTION",
     "CREATE TABLESPACE s LOCATION ''": "tablespaces",
     "CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false)": "subscriptions",
-    "SELECT pg_create_logical_replication_slot('s', 'pgoutput')": "replication slots",
-    "SELECT pg_create_physical_replication_slot('s')": "replication slots",
+    "SELECT pg_create_logical_replication_slot('s', 'wal2json')": "the output plugin",
+    "SELECT pg_create_physical_replication_slot('s')": "physical replication slots",
     "SELECT pg_replication_origin_create('o')": "replication origins",
     "SELECT pg_backup_start('b')": "backups of the data folder",
     "ALTER SYSTEM SET archive_mode = on": "ALTER SYSTEM",
@@ -58,7 +58,7 @@ def test_statement_is_refused(statement, postgres_node, connect):
     assert said.message_hint
 
 
-@pytest.mark.parametrize("options", [{"options": "-c track_counts=off"}, {"replication": "database"}])
+@pytest.mark.parametrize("options", [{"options": "-c track_counts=off"}, {"replication": "true"}])
 def test_login_is_refused(options, postgres_node):
     with pytest.raises(psycopg2.OperationalError, match="OuroDB does not support"):
         psycopg2.connect(postgres_node.postgres_url(), **options)
@@ -116,10 +116,10 @@ def test_concurrently_works_on_a_materialized_view(url, connect):
         rows(session, "BEGIN; CREATE INDEX CONCURRENTLY ON t (a)")
 
 
-def test_a_publication_warns_that_it_gets_no_subscriber(url, connect):
+def test_a_publication_gets_no_warning(url, connect):
     session = connect(url)
     rows(session, "CREATE PUBLICATION p FOR ALL TABLES")
-    assert "refuses all subscribers" in session.notices.pop()
+    assert session.notices == []
 
 
 def test_advisory_locks_and_notifications_reach_other_sessions(url, connect):

@@ -7,6 +7,7 @@
 #include "../base/builtins.h"
 #include "../base/errors.h"
 #include "../base/relations.h"
+#include "../feed/capture.h"
 #include "../transaction/buffer.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
@@ -201,6 +202,7 @@ static void create_storage(Relation table, const RelFileLocator *locator, char p
     buffer_make_space(space);
     if (persistence != RELPERSISTENCE_TEMP) descriptor_give_to_table(*locator);
     buffer_space(space)->past = PAST_NONE;
+    capture_truncation();
 }
 
 /* PostgreSQL empties a table in place if this subtransaction made it. The store may have its rows already. */

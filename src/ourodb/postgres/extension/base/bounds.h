@@ -86,6 +86,12 @@ enum {
     REPAIR_ENTRIES_MAX = BOUND(32, 2),        /* Of one commit that repairs a concurrently built index. */
 };
 
+/* The feed. */
+enum {
+    FEED_PIECE_BYTES = BOUND(256 << 10, 300), /* A longer list lies apart from its record. */
+    FEED_PAGE_RECORDS = BOUND(512, 3),
+};
+
 /* The catalog and sequences. */
 enum {
     SCAN_PAIRS_MAX = BOUND(2000, 11),

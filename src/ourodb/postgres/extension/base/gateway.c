@@ -101,7 +101,7 @@ static Line *open_line(Connection connection) {
     line->is_open = true;
     line->is_main = connection == CONNECTION_MAIN;
     /* The gateway refuses by closing, so an answer would only wake the backend. */
-    Request hello = {.verb = VERB_HELLO, .flags = FLAG_NO_WAIT, .count = MyProcPid, .moment = strtou64(seat, NULL, 10)};
+    Request hello = {.verb = VERB_HELLO, .flags = FLAG_NO_WAIT, .count = MyProcPid, .moment = gateway_seat()};
     line_add_head(line, hello);
     return line;
 }
@@ -283,10 +283,32 @@ void gateway_fix_moment(Moment *moment) {
     else close_moment(moment, as_heard(moment));
 }
 
-int gateway_level(void) {
+Moment gateway_new_moment(void) {
+    Line *line = line_of(CONNECTION_MAIN);
+    line_add_head(line, (Request){.verb = VERB_MOMENT, .flags = FLAG_LASTING});
+    Moment moment = hear(answer_accepted(line_await(line)).moment);
+    gateway_catch_up(moment);
+    return moment;
+}
+
+uint64 gateway_seat(void) { return strtou64(seat, NULL, 10); }
+
+ClusterState gateway_cluster(void) {
     Line *line = line_of(CONNECTION_MAIN);
     line_add_head(line, (Request){.verb = VERB_LEVEL});
-    return answer_accepted(line_await(line)).moment;
+    Answer answer = answer_accepted(line_await(line));
+    Bytes incarnation = take_cell(&answer);
+    ClusterState cluster = {answer.moment, .has_full_disk = take_cell(&answer).length > 0};
+    cluster.incarnation = word_in(incarnation, 0);
+    cluster.seats = take_cell(&answer);
+    return cluster;
+}
+
+bool cluster_has_seat(const ClusterState *cluster, uint64 number) {
+    for (int at = sizeof number; at < cluster->seats.length; at += sizeof number) {
+        if (word_in(cluster->seats, at) == number) return true;
+    }
+    return number > word_in(cluster->seats, 0);
 }
 
 int64 gateway_size(Bytes prefix, int unit) {
@@ -327,13 +349,13 @@ static Scanned take_scanned(Answer answer, bool is_backward, int count_max, Byte
     return scanned;
 }
 
-Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
-                           int count_max) {
+static Scanned scan_spans(Connection connection, Moment *moment, const Span *spans, int count, int flags,
+                          int count_max) {
     Assert(count > 0 && count_max > 0);
     if (all_serve) gateway_fix_moment(moment);
     Line *line = line_of(connection);
-    Request request = {
-        .verb = VERB_SCAN, .flags = is_backward ? FLAG_BACKWARD : 0, .count = count_max, .moment = *moment};
+    bool is_backward = flags & FLAG_BACKWARD;
+    Request request = {.verb = VERB_SCAN, .flags = flags, .count = count_max, .moment = *moment};
     for (int i = 0; i < count; i++)
         request.cell_bytes += 2 * sizeof(int32) + spans[i].first.length + spans[i].end.length;
     line_add_head(line, request);
@@ -343,6 +365,16 @@ Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *sp
     }
     Answer answer = await_rows(line, moment);
     return take_scanned(answer, is_backward, count_max, is_backward ? spans[count - 1].first : spans[count - 1].end);
+}
+
+Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
+                           int count_max) {
+    return scan_spans(connection, moment, spans, count, is_backward ? FLAG_BACKWARD : 0, count_max);
+}
+
+Scanned gateway_scan_timed(const Span *spans, int count, bool is_backward, int count_max) {
+    int flags = FLAG_WITH_TIMES | (is_backward ? FLAG_BACKWARD : 0);
+    return scan_spans(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, spans, count, flags, count_max);
 }
 
 Scanned gateway_try_scan(Moment moment, Span span, int count_max) {
@@ -397,7 +429,7 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     TransactionId holder_xid = connection == CONNECTION_MAIN ? GetCurrentTransactionId() : InvalidTransactionId;
     TimestampTz since = GetCurrentTimestamp();
     /* The gateway's savepoints only rise. A parent may use the number of its child: later savepoints are higher. */
-    line->savepoint = Max(line->savepoint, GetCurrentSubTransactionId());
+    line->savepoint = Max(Max(line->savepoint, TopSubTransactionId), GetCurrentSubTransactionId());
     Request request = {.verb = VERB_LOCK, .mode = mode, .flags = flags, .count = line->savepoint, .moment = holder_xid};
     line_add_request(line, request, pairs, count);
     Answer answer;

@@ -62,6 +62,9 @@ Moment gateway_last_heard(void);
 /* A proposed moment that has all that any client was shown, and no commit that begins later. It takes no request. */
 Moment gateway_propose_moment(void);
 
+/* A closed moment that has all commits which have ended by now. Clients may keep it: no later server commits before it. */
+Moment gateway_new_moment(void);
+
 /* Closes an open moment. */
 void gateway_fix_moment(Moment *moment);
 
@@ -95,8 +98,20 @@ pg_noreturn void gateway_end_server(void);
 /* Raises 55P03 once lock_timeout has passed. */
 void gateway_check_lock_timeout(TimestampTz since);
 
-/* The cluster's feature level, for release.c. */
-int gateway_level(void);
+/* The number of this server's seat. */
+uint64 gateway_seat(void);
+
+/* What the node knows of the cluster (VERB_LEVEL). */
+typedef struct {
+    int level;
+    uint64 incarnation;
+    bool has_full_disk;
+    Bytes seats;
+} ClusterState;
+
+ClusterState gateway_cluster(void);
+/* Unless the node knows of its end. */
+bool cluster_has_seat(const ClusterState *cluster, uint64 number);
 
 /* The bytes of a space, or of the live spaces under a shorter prefix, each rounded up to the unit. */
 int64 gateway_size(Bytes prefix, int unit);
@@ -112,6 +127,9 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
 /* The same for spans of one space, in the order of the read. There may also be pairs from between them. */
 Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
                            int count_max);
+/* The same for the newest values, each with the time of its commit (u64) behind it. */
+Scanned gateway_scan_timed(const Span *spans, int count, bool is_backward, int count_max);
+
 /* For rows that no statement needs. In place of a long wait or a refusal, the result has no bound. */
 Scanned gateway_try_scan(Moment moment, Span span, int count_max);
 /* How many requests this backend has sent for PostgreSQL's transactions. It wraps. */

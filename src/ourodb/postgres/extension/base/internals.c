@@ -8,6 +8,7 @@
  *   utils/pgstat_internal.h        the counts of changed catalog rows            check_statistics
  *   commands/copyfrom_internal.h   the table, line and defaults of COPY          check_copy
  *   access/toast_internals.h       a function that compresses (long_values.c)    the linker, which names what it lacks
+ *   replication/walsender_private.h  the parser of commands (walsender.c)        the same
  *
  *   borrowed field of a snapshot   holds (transaction.c)
  *   snapXactCompletionCount        the moment of a copied snapshot               check_snapshots
@@ -51,6 +52,7 @@
  *   lock_hook.c            GRANT and a change in place lock their row's place, and then look for its newest version
  *   notifications.c        a transaction's notifications get the MyDatabaseId and MyProcPid of its commit
  *   databases.c            a backend needs no exit handler of a library that the postmaster has loaded
+ *   walsender.c            the main loop flushes ReadyForQuery last before it reads, and recovers from errors there
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */
@@ -168,10 +170,23 @@ static const struct {
     BUILTIN(F_PG_DATABASE_SIZE_NAME, pg_database_size_name),
     BUILTIN(F_PG_TABLESPACE_SIZE_OID, pg_tablespace_size_oid),
     BUILTIN(F_PG_TABLESPACE_SIZE_NAME, pg_tablespace_size_name),
+    /* slot_functions.c, capture.c: the feed lies in the store. */
+    BUILTIN(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, pg_create_logical_replication_slot),
+    BUILTIN(F_PG_DROP_REPLICATION_SLOT, pg_drop_replication_slot),
+    BUILTIN(F_PG_REPLICATION_SLOT_ADVANCE, pg_replication_slot_advance),
+    BUILTIN(F_PG_GET_REPLICATION_SLOTS, pg_get_replication_slots),
+    BUILTIN(F_PG_LOGICAL_SLOT_GET_BINARY_CHANGES, pg_logical_slot_get_binary_changes),
+    BUILTIN(F_PG_LOGICAL_SLOT_PEEK_BINARY_CHANGES, pg_logical_slot_peek_binary_changes),
+    BUILTIN(F_PG_LOGICAL_SLOT_GET_CHANGES, pg_logical_slot_get_changes),
+    BUILTIN(F_PG_LOGICAL_SLOT_PEEK_CHANGES, pg_logical_slot_peek_changes),
+    BUILTIN(F_PG_CURRENT_WAL_LSN, pg_current_wal_lsn),
+    BUILTIN(F_PG_CURRENT_WAL_FLUSH_LSN, pg_current_wal_flush_lsn),
+    BUILTIN(F_PG_CURRENT_WAL_INSERT_LSN, pg_current_wal_insert_lsn),
+    BUILTIN(F_PG_LOGICAL_EMIT_MESSAGE_BOOL_TEXT_TEXT_BOOL, pg_logical_emit_message_text),
+    BUILTIN(F_PG_LOGICAL_EMIT_MESSAGE_BOOL_TEXT_BYTEA_BOOL, pg_logical_emit_message_bytea),
     /* refusals.c: the local log has no rows. */
     BUILTIN(F_PG_BACKUP_START, pg_backup_start),
     BUILTIN(F_PG_REPLICATION_ORIGIN_CREATE, pg_replication_origin_create),
-    BUILTIN(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, pg_create_logical_replication_slot),
     BUILTIN(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, pg_create_physical_replication_slot),
 };
 

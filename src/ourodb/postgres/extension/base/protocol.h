@@ -57,6 +57,8 @@ enum {
     FLAG_GIVE_UP = 16,
     FLAG_IS_OPEN = 32,
     FLAG_UPGRADE = 64,
+    FLAG_WITH_TIMES = 128,
+    FLAG_LASTING = 256,
 };
 
 enum {

@@ -17,7 +17,7 @@ bool has_release_5(void) {
     gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &format, 1);
     char *text = pnstrdup(format.value.data ? format.value.data : "", format.value.length);
     if (strncmp(text, FIRST_FORMAT, strlen(FIRST_FORMAT)) == 0) {
-        if (gateway_level() < RELEASE_5) return false;
+        if (gateway_cluster().level < RELEASE_5) return false;
         Assert(!gateway_has_locks(CONNECTION_SIDE));
         text[strcspn(text, "1")] = '2';
         format.value.data = text;

@@ -4,6 +4,7 @@
 
 #include "miscadmin.h"
 #include "nodes/pg_list.h"
+#include "postmaster/interrupt.h"
 #include "utils/guc.h"
 #include "utils/varlena.h"
 
@@ -33,4 +34,10 @@ void worker_connect(Oid database) {
         SetConfigOption(SETTINGS[i][0], SETTINGS[i][1], PGC_SUSET, PGC_S_OVERRIDE);
     BackgroundWorkerInitializeConnectionByOid(database, InvalidOid,
                                               BGWORKER_BYPASS_ALLOWCONN | BGWORKER_BYPASS_ROLELOGINCHECK);
+}
+
+void worker_follow_settings(void) {
+    if (!ConfigReloadPending) return;
+    ConfigReloadPending = false;
+    ProcessConfigFile(PGC_SIGHUP);
 }

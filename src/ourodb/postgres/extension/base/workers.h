@@ -11,3 +11,6 @@ BackgroundWorker worker_named(const char *name, const char *function);
 
 /* Connects a worker as the first superuser, without the timeouts and defaults that users have chosen. */
 void worker_connect(Oid database);
+
+/* Reads the settings again after a SIGHUP, for a process that is outside PostgreSQL's main loop. */
+void worker_follow_settings(void);

@@ -10,6 +10,8 @@
 
 #include "../base/errors.h"
 #include "../base/servers.h"
+#include "../feed/slots.h"
+#include "../feed/walsender.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/catalog_log.h"
 #include "../transaction/oids.h"
@@ -75,6 +77,7 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, i
         require_no_sessions(object, WISH_NO_SESSIONS);
     } else if (access == OAT_DROP) {
         prepare_drop(object);
+        slots_drop_in(object);
         transaction_drop_space((Bytes){catalog_space(object).data, sizeof(Oid)});
     }
 }
@@ -103,7 +106,7 @@ pg_attribute_unused() static void exit_at_once(int code, void *argument) {
 static void on_login(Port *port, int status) {
     if (next_login_hook) next_login_hook(port, status);
     if (status != STATUS_OK) return;
-    if (am_walsender) refuse("replication connections", "Use ouro backup or pg_dump.");
+    if (am_walsender) walsender_take_over();
     if (all_serve && !servers_were_open_at(MyStartTimestamp))
         ereport(FATAL, errcode(ERRCODE_CANNOT_CONNECT_NOW), errmsg("the database system is starting up"));
     gateway_fix_moment(&(Moment){MOMENT_NEW});

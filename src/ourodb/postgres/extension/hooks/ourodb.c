@@ -26,6 +26,10 @@
 #include "../catalog/locales.h"
 #include "../catalog/sequences.h"
 #include "../catalog/settings_file.h"
+#include "../feed/capture.h"
+#include "../feed/outbox.h"
+#include "../feed/slot_functions.h"
+#include "../feed/trimmer.h"
 #include "../format/layouts.h"
 #include "../scan/cursor.h"
 #include "../servers/launcher.h"
@@ -68,9 +72,11 @@ static void on_transaction(XactEvent event, void *argument) {
         catalog_publish();
         ctids_close_file();
         long_values_before_commit();
+        outbox_before_commit();
         transaction_commit();
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
         transaction_end(event == XACT_EVENT_COMMIT);
+        outbox_end();
         claims_end();
         ctids_end();
         handles_end();
@@ -85,6 +91,7 @@ static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTrans
     if (event != SUBXACT_EVENT_ABORT_SUB) return;
     transaction_roll_back(own);
     long_values_roll_back(own);
+    outbox_roll_back(own);
 }
 
 void _PG_init(void) {
@@ -116,6 +123,11 @@ void _PG_init(void) {
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);
     table_method_init();
+    slots_init();
+    trimmer_init();
+    outbox_init();
+    capture_init();
+    slot_functions_init();
     refusals_init();
     databases_init();
     extensions_init();

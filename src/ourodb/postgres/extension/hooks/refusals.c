@@ -33,7 +33,7 @@ static void check_extension(const char *name) {
 void refusals_check_statement(Node *statement) {
     switch (nodeTag(statement)) {
     case T_CreateTableSpaceStmt: refuse("tablespaces", "Leave them out. Run pg_dump with --no-tablespaces.");
-    case T_CreateSubscriptionStmt: refuse("subscriptions", "Bring the rows with pg_dump and pg_restore.");
+    case T_CreateSubscriptionStmt: refuse("subscriptions", "`ouro import` copies a database, and follows it.");
     case T_CreateExtensionStmt: check_extension(((CreateExtensionStmt *)statement)->extname); return;
     default: return;
     }
@@ -48,7 +48,7 @@ static Datum refuse_function(PG_FUNCTION_ARGS) {
     switch (fcinfo->flinfo->fn_oid) {
     case F_PG_BACKUP_START: refuse("backups of the data folder", COPIES_HINT);
     case F_PG_REPLICATION_ORIGIN_CREATE: refuse("replication origins", COPIES_HINT);
-    default: refuse("replication slots", COPIES_HINT);
+    default: refuse("physical replication slots", COPIES_HINT);
     }
 }
 
@@ -81,7 +81,6 @@ void refusals_init(void) {
     guard_settings();
     builtin_replace(F_PG_BACKUP_START, refuse_function);
     builtin_replace(F_PG_REPLICATION_ORIGIN_CREATE, refuse_function);
-    builtin_replace(F_PG_CREATE_LOGICAL_REPLICATION_SLOT, refuse_function);
     builtin_replace(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, refuse_function);
     RegisterXactCallback(on_transaction, NULL);
 }

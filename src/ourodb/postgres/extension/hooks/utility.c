@@ -7,6 +7,7 @@
 #include "../catalog/adoption.h"
 #include "../catalog/databases.h"
 #include "../catalog/sequences.h"
+#include "../feed/slots.h"
 #include "../servers/lock_hook.h"
 #include "../servers/notifications.h"
 #include "../transaction/descriptors.h"
@@ -22,6 +23,7 @@
 
 #include "access/tableam.h"
 #include "access/xact.h"
+#include "access/xlog.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_class.h"
@@ -110,20 +112,18 @@ static VariableSetStmt *as_set(Node *statement, const char *name) {
     return set && set->args && strcmp(set->name, name) == 0 ? set : NULL;
 }
 
+static const char *snapshot_named_in(Node *statement) {
+    VariableSetStmt *import = as_set(statement, "TRANSACTION SNAPSHOT");
+    return import ? strVal(&linitial_node(A_Const, import->args)->val) : NULL;
+}
+
 static void finish_statement(Node *statement) {
     descriptors_after_statement(statement);
     notifications_note_statement(statement);
     if (IsA(statement, CopyStmt) && ((CopyStmt *)statement)->is_from) {
         sequences_cover_identities(RangeVarGetRelid(((CopyStmt *)statement)->relation, NoLock, false));
     }
-    if (IsA(statement, CreatePublicationStmt)) {
-        ereport(WARNING,
-                errmsg("OuroDB accepts the publication \"%s\", but refuses all subscribers",
-                       ((CreatePublicationStmt *)statement)->pubname),
-                errhint("No setting changes that. For a copy elsewhere, use ouro backup or pg_dump."));
-    }
-    VariableSetStmt *import = as_set(statement, "TRANSACTION SNAPSHOT");
-    if (import) snapshot_import_moment(strVal(&linitial_node(A_Const, import->args)->val));
+    if (snapshot_named_in(statement)) snapshot_import_moment(snapshot_named_in(statement));
 }
 
 static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
@@ -142,6 +142,11 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
         alter_system((AlterSystemStmt *)statement, context == PROCESS_UTILITY_TOPLEVEL);
         return;
     }
+    Moment of_slot = snapshot_named_in(statement) ? slot_snapshot_moment(snapshot_named_in(statement)) : MOMENT_NEW;
+    if (of_slot != MOMENT_NEW) {
+        snapshot_set_moment(of_slot);
+        return;
+    }
     if (!IsA(statement, TransactionStmt)) claims_settle_put_off();
     refusals_check_statement(statement);
     choose_methods(statement);
@@ -151,7 +156,10 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
     if (IsA(statement, VacuumStmt) && skip_locked_run(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);
+    /* PostgreSQL would warn that nobody can subscribe. If an error leaves this level, the local log only grows. */
+    if (IsA(statement, CreatePublicationStmt)) wal_level = WAL_LEVEL_LOGICAL;
     statement_run_utility(planned, text, false, context, parameters, environment, receiver, completion);
+    wal_level = WAL_LEVEL_REPLICA;
     finish_statement(statement);
 }
 

@@ -10,6 +10,7 @@
 #include "../base/gateway.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
+#include "../feed/slots.h"
 #include "../transaction/rounds.h"
 
 #include "access/xact.h"
@@ -135,6 +136,7 @@ static void carry_out(const Reply *reply) {
         if (wish.kind == WISH_LOCK) take_lock(wish, reply->flags & FLAG_NO_WAIT && i == count - 1);
         else if (wish.kind == WISH_NO_LOCKERS) WaitForLockers(wish.tag, wish.mode, false);
         else if (wish.kind == WISH_NO_SNAPSHOTS) await_snapshots(wish.tag.locktag_field1);
+        else if (wish.kind == WISH_NO_WRITERS) slots_await_writers(wish.tag.locktag_field1);
         else require_no_sessions(wish);
     }
 }

@@ -10,6 +10,7 @@ typedef enum {
     WISH_LOCK,
     WISH_NO_LOCKERS,   /* Wait for the transactions whose locks conflict with the mode. */
     WISH_NO_SNAPSHOTS, /* Wait for those with a snapshot in the tag's database. */
+    WISH_NO_WRITERS,   /* Tell that database's writers of a new slot, and wait for the open ones. */
     WISH_NO_SESSIONS,  /* Fail if that database has sessions. */
     WISH_END_SESSIONS, /* End them first: those of one role, or all. */
 } WishKind;

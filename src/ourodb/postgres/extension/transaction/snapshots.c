@@ -12,6 +12,7 @@
 #include "transaction.h"
 
 #include "access/htup_details.h"
+#include "access/xact.h"
 #include "storage/fd.h"
 #include "storage/proc.h"
 #include "utils/builtins.h"
@@ -48,6 +49,19 @@ void snapshot_import_moment(const char *name) {
     }
     FreeFile(file);
     last_to_import = MyProc->vxid.lxid;
+    ResetPlanCache();
+}
+
+void snapshot_check_settable(void) {
+    if (FirstSnapshotSet || IsSubTransaction() || !IsolationUsesXactSnapshot())
+        ereport(ERROR, errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
+                errmsg("a slot's snapshot needs a transaction at REPEATABLE READ or SERIALIZABLE, before any query"));
+}
+
+void snapshot_set_moment(Moment moment) {
+    snapshot_check_settable();
+    gateway_catch_up(moment);
+    *view_of(GetTransactionSnapshot()).moment = moment;
     ResetPlanCache();
 }
 

@@ -4,6 +4,8 @@
 
 #include "postgres.h"
 
+#include "../base/gateway.h"
+
 #include "utils/relcache.h"
 #include "utils/snapshot.h"
 
@@ -17,3 +19,7 @@ void snapshot_import_moment(const char *name);
 
 /* Whether the transaction has imported a snapshot from before an index. CONCURRENTLY may not have waited for it. */
 bool snapshot_is_imported_before(Relation index);
+
+/* A new transaction takes the moment of a slot, which another server may have made. The first checks that it can. */
+void snapshot_check_settable(void);
+void snapshot_set_moment(Moment moment);

@@ -35,6 +35,7 @@ typedef struct Statement {
     MemoryContext batch_memory; /* Of the rows in COPY's current batch, or of an upsert's keys. */
     List *rekeyed;              /* The OIDs of the tables whose rows got new keys. */
     List *copied;               /* Those of the tables that COPY has filled. */
+    List *truncated;            /* Those that TRUNCATE is about to empty. */
 
     Pair *batch_keys; /* Of an upsert's batch (upserts.c), ascending. */
     int batch_key_count;

@@ -7,6 +7,7 @@
 #include "modify.h"
 
 #include "../base/activity.h"
+#include "../feed/capture.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
 #include "../transaction/long_handles.h"
@@ -187,6 +188,7 @@ void modify_insert(Relation table, TupleTableSlot *slot, CommandId command, int 
     }
     scratch_begin();
     Row row = insert_row(table, slot, command);
+    capture_change(table, NO_BYTES, slot);
     /* The other bulk inserts fill a new table, which has neither indexes nor triggers yet, and seldom a reader. */
     if (bulk && table->rd_refcnt == 1) buffer_relieve(relation_space(table));
     else stamp(table, slot, ctid_keep(table, row, KEEP_IDENTITY), command, false);
@@ -207,6 +209,7 @@ void modify_insert_many(Relation table, TupleTableSlot **slots, int count, Comma
         ItemPointerData ctid =
             keeping == KEEP_NONE ? borrowed_rows_ctid(borrowed, i) : ctid_keep(table, rows[i], keeping);
         stamp(table, slots[i], ctid, command, false);
+        capture_change(table, NO_BYTES, slots[i]);
     }
     scratch_end();
 }
@@ -238,6 +241,7 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
                   command);
         if (!changes_partition) taken_rows_note_delete(table, row);
         entries_delete(table, row, command);
+        capture_change(table, row.value, NULL);
         long_values_give_up(table, row.value);
         last_to_end_a_row = MyProc->vxid.lxid;
         pgstat_count_heap_delete(table);
@@ -285,6 +289,7 @@ TM_Result modify_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, 
         Row new = replace_row(table, old, slot, command, changes_keys, renews_entries);
         if (entries_update(table, old, before, new, slot, command, renews_entries)) *indexes = TU_All;
         stamp(table, slot, ctid_keep(table, new, KEEP_IDENTITY), command, ctid_was_locked(old));
+        capture_change(table, old.value, slot);
         pgstat_count_heap_update(table, *indexes == TU_None, false);
         activity_count_rows(table, ROWS_WRITTEN, 1);
     }

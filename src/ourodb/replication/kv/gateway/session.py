@@ -12,6 +12,7 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.replication.kv.gateway.commit import Attempts
 from ourodb.replication.kv.gateway.context import SessionContext
 from ourodb.replication.kv.gateway.loading import Loader
@@ -56,6 +57,7 @@ from ourodb.replication.kv.messages.protocol import (
     HEAD_KEY,
     HEARD,
     HELLO,
+    LASTING,
     LEVEL,
     LOAD,
     LOCK,
@@ -76,11 +78,12 @@ from ourodb.replication.kv.messages.protocol import (
     UNLOCK,
     UPDATE,
     WAITING,
+    WITH_TIMES,
     encode_answer,
     encode_cells,
     encode_head,
 )
-from ourodb.replication.kv.messages.read_messages import DONE, Answer
+from ourodb.replication.kv.messages.read_messages import DONE, NEW_TIME, Answer
 from ourodb.replication.kv.messages.steps import Reply
 
 IDLE: Final = -1
@@ -227,7 +230,9 @@ class Session:
         elif verb == HELLO or not self._is_greeted:
             self.close()
         elif verb == LEVEL:
-            self._reply(OK, self._ranges.client.range_store.view.feature_level, ())
+            self._describe_cluster()
+        elif verb == MOMENT and self._flags & LASTING:
+            self._context.ticks.ask(NEW_TIME, self._tell_time)
         elif verb == UNLOCK:
             self._unlock(keys_of(cells_of(request, size)))
         elif verb in (GET, SCAN, MOMENT):
@@ -300,6 +305,30 @@ class Session:
             if self._requests.waiting and not self._is_beginning:
                 # Not at once: the caller may be in the midst of a replica's step.
                 self._ranges.client.scheduler.soon(self._go_on)
+
+    def _describe_cluster(self) -> None:
+        store = self._ranges.client.range_store
+        view = store.view
+        incarnation = (
+            view.schema.keyspaces[POSTGRES_KEYSPACE].tables[POSTGRES_TABLE].incarnation + self._filled_us()
+        )
+        seats = b"".join([seat.to_bytes(8, "big") for seat in [view.seat.number, *store.seats]])
+        self._reply(
+            OK,
+            view.feature_level,
+            [incarnation.to_bytes(8, "big"), b"\1" if store.full_disks.nodes() else b"", seats],
+        )
+
+    def _filled_us(self) -> int:
+        """When the keys' table was made, or last restored."""
+        history = self._ranges.client.range_store.view.histories.get(POSTGRES_KEYSPACE)
+        return 0 if history is None else max(history.created_us, history.emptied_us)
+
+    def _tell_time(self, tick: Answer) -> None:
+        if tick.outcome == DONE:
+            self._reply(OK, tick.last_us, ())
+        else:
+            self._refuse(Refused(NO_MAJORITY, ABORTED))
 
     # Reads
 
@@ -377,7 +406,7 @@ class Session:
             if self._flags & NO_WAIT:
                 OptionalRead(read).start(self._keys, most, is_backward)
             else:
-                SpanRead(read, self._keys, most, is_backward).start()
+                SpanRead(read, self._keys, most, is_backward, bool(self._flags & WITH_TIMES)).start()
         else:
             KeysRead(read, keys, len(self._keys)).start()
 

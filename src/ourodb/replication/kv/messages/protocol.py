@@ -63,7 +63,9 @@ If the first key is ``HEAD_KEY``, it adds the entry of that number (u64), whose 
 LOAD: Final = 8
 """Cells: pairs of a distinct key and its value or null, all of one new space. Writes them at once, not atomically."""
 LEVEL: Final = 9
-"""Answers with the cluster's feature level in ``moment``."""
+"""Answers with the cluster's feature level in ``moment``. Cells: a number that each restore changes; a byte if a disk is
+full; and the number of the latest seat, followed by those of the standing ones (u64 each).
+"""
 SIZE: Final = 10
 """Cell: a space, or a shorter prefix for its live spaces without the catalog. Answers in ``moment`` with the bytes of
 their keys and values, those of each space rounded up to a multiple of ``count``. The next request cancels it.
@@ -144,6 +146,10 @@ GIVE_UP: Final = 16
 IS_OPEN: Final = 32
 UPGRADE: Final = 64
 """Of a ``ROUND``: the backend holds a lock that keeps others from taking the new one."""
+WITH_TIMES: Final = 128
+"""Of a ``SCAN``: the time of its commit (u64) follows each value."""
+LASTING: Final = 256
+"""Of a ``MOMENT``: answer only with a time as a commit gets it, which no later seat's commits can precede."""
 
 # Flags of answers
 

@@ -1,0 +1,22 @@
+/* The transaction's list of changes, which its commit carries as a record (records.h). */
+
+#pragma once
+
+#include "records.h"
+
+#include "lib/stringinfo.h"
+
+void outbox_init(void);
+
+/* An item is begun, filled, and added. */
+StringInfo outbox_begin_item(ItemKind kind);
+void outbox_add(StringInfo item);
+/* Commits an item by itself, on the side connection. */
+Moment outbox_commit_alone(StringInfo item);
+
+/* It is never 0, and changes whenever the list loses items. */
+uint64 outbox_edition(void);
+
+void outbox_before_commit(void);
+void outbox_roll_back(SubTransactionId first);
+void outbox_end(void);

@@ -1,0 +1,32 @@
+/* What the publications want of a table.
+ *
+ * Its *description* is a stored format, in the manner of records.h. It has, for each publication:
+ *
+ *   name | u8 how many ancestors up it is published | u8 a bit for each ItemKind | u32 length | relation
+ *
+ *   relation   u32 OID | schema | name | u8 replica identity | its columns
+ *   column     u16 position in the table's rows | u8 whether it is of the identity | name | u32 type | u32 modifier,
+ *              and then schema and name of the base type, unless the type is built in
+ */
+
+#pragma once
+
+#include "records.h"
+
+#include "nodes/execnodes.h"
+
+typedef struct {
+    Oid oid;
+    int actions; /* As in the description, of all publications together. */
+    StringInfoData description;
+    uint64 described_in;  /* The outbox_edition that has it. */
+    List *filters;        /* The ExprState of each publication, or NULL. */
+    ExprContext *context; /* NULL without any filter. */
+    bool has_full_identity;
+    Bitmapset *identity;   /* Offset by FirstLowInvalidHeapAttributeNumber. */
+    FmgrInfo *outputs;     /* By position; without an address if no publication has the column. */
+    bool depends_on_names; /* The text of some column depends on search_path or lc_monetary. */
+} PublishedTable;
+
+/* The result lasts until the next call. */
+PublishedTable *published_table(Relation table);

@@ -1,0 +1,10 @@
+/* PostgreSQL's functions for slots and LSNs, on our feed. */
+
+#pragma once
+
+#include "slots.h"
+
+void slot_functions_init(void);
+
+/* For slot_create. It refuses what the feed lacks. */
+Slot slot_wanted(const char *name, const char *plugin, bool is_temporary, bool has_two_phases);

@@ -1,0 +1,63 @@
+/* Replication slots, which all servers share. No rollback undoes their changes, as in PostgreSQL. */
+
+#pragma once
+
+#include "records.h"
+
+#include "nodes/pg_list.h"
+
+#define PLUGIN "pgoutput"
+
+/* In the byte order of the machine. */
+typedef struct {
+    NameData name;
+    XLogRecPtr confirmed;
+    XLogRecPtr restart; /* Only shown. Debezium wants it before the last commit that it has confirmed. */
+    uint64 incarnation; /* Of the store's table, which a restore replaces. */
+    uint64 snapshot;    /* The random name under which its maker exports its first moment, or 0. */
+    TimestampTz saved;
+    uint64 seat; /* With `pid`, the backend that has it, or 0. */
+    int32 pid;
+    Oid database;
+    bool is_ready; /* No open transaction has left a change out. */
+    bool is_temporary;
+    bool is_lost;
+    bool fails_over; /* Only shown: each slot does. */
+    char unused[4];
+} Slot;
+
+StaticAssertDecl(sizeof(Slot) == 128, "this is a stored format");
+
+void slots_init(void);
+
+/* Whether this database has a slot that needs the transaction's changes. Without any slot it takes no request. */
+bool slots_are_listening(void);
+/* Has this server's backends look again, and waits for the transactions of a database that may not have. */
+void slots_await_writers(Oid database);
+
+/* Those of all databases. */
+List *slots_read(void);
+
+/* One of this database that is not lost. Like the following, it raises PostgreSQL's error for any other. */
+Slot slot_read(const char *name);
+/* Takes the name and the options from the argument. */
+Slot slot_create(Slot wanted);
+void slot_drop(const char *name, bool waits);
+void slot_set_failover(const char *name, bool fails_over);
+
+/* Runs a reader, and confirms the LSN that it returns. It has the slot alone, as long as it confirms once a minute. */
+void slot_use(const char *name, XLogRecPtr (*read)(const Slot *, void *), void *state);
+void slot_confirm(const char *name, XLogRecPtr lsn, XLogRecPtr restart);
+
+/* Gives a slot up, unless it has moved since. */
+void slot_lose(const Slot *slot);
+
+/* With the transaction that drops their database. */
+void slots_drop_in(Oid database);
+
+/* The name under which a new slot exports its moment, and the moment of such a name, or MOMENT_NEW for another kind. */
+char *slot_snapshot_name(const Slot *slot);
+Moment slot_snapshot_moment(const char *name);
+
+/* The trimmer says when it ends, so that a later backend starts the next. */
+void slots_forget_trimmer(int code, Datum argument);

@@ -1,0 +1,198 @@
+/* Sends a slot's transactions to its client, and stores what that confirms. */
+
+#include "streaming.h"
+
+#include "../base/workers.h"
+#include "../format/rows.h"
+#include "pgoutput.h"
+#include "reader.h"
+
+#include "access/xact.h"
+#include "libpq/libpq.h"
+#include "libpq/pqformat.h"
+#include "miscadmin.h"
+#include "replication/logicalproto.h"
+#include "replication/walsender.h"
+#include "replication/walsender_private.h"
+#include "storage/ipc.h"
+#include "tcop/tcopprot.h"
+#include "utils/inval.h"
+#include "utils/memutils.h"
+#include "utils/wait_event.h"
+
+/* A turn costs a request for each server, so even a busy reader lets some commits gather. */
+enum { PAUSE_MS_MIN = 25, PAUSE_MS_MAX = 200, KEEPALIVE_MS = 500, CONFIRM_MS_MIN = 500, CONFIRM_MS_MAX = 10 * 1000 };
+
+typedef struct {
+    StartReplicationCmd *command;
+    XLogRecPtr sent; /* The client has got all transactions before it. */
+    XLogRecPtr last_commit;
+    XLogRecPtr restart;
+    XLogRecPtr flushed;
+    XLogRecPtr confirmed;
+    TimestampTz looked_at;
+    TimestampTz heard_at;
+    TimestampTz told_at;
+    TimestampTz confirmed_at;
+    bool is_in_transaction;
+    bool is_done;
+} Stream;
+
+static bool has_passed(TimestampTz since, int ms) {
+    TimestampTz now = GetCurrentTimestamp();
+    return now < since || TimestampDifferenceExceeds(since, now, ms);
+}
+
+pg_noreturn static void leave(void) {
+    whereToSendOutput = DestNone;
+    proc_exit(0);
+}
+
+StringInfo streaming_read_message(int type) {
+    StringInfo message = makeStringInfo();
+    if (type == EOF || type == PqMsg_Terminate || pq_getmessage(message, PQ_LARGE_MESSAGE_LIMIT)) leave();
+    return message;
+}
+
+static void send_keepalive(Stream *stream) {
+    StringInfoData message;
+    pq_beginmessage(&message, PqMsg_CopyData);
+    pq_sendbyte(&message, 'k');
+    /* pgjdbc confirms this LSN by itself if its last message had a lower one than its user has confirmed. */
+    pq_sendint64(&message, stream->is_in_transaction ? InvalidXLogRecPtr : stream->sent | 1);
+    pq_sendint64(&message, stream->told_at = GetCurrentTimestamp());
+    pq_sendbyte(&message, wal_sender_timeout > 0 && has_passed(stream->heard_at, wal_sender_timeout / 2));
+    pq_endmessage(&message);
+    pq_flush();
+}
+
+/* pg_stat_replication shows it. */
+static void take_status(Stream *stream, StringInfo status) {
+    XLogRecPtr written = pq_getmsgint64(status), flushed = pq_getmsgint64(status), applied = pq_getmsgint64(status);
+    TimestampTz time = pq_getmsgint64(status);
+    stream->flushed = Max(stream->flushed, Min(flushed, stream->sent));
+    /* Only the end of a transaction is even. */
+    if (flushed >= stream->last_commit || flushed % 2 == 0)
+        stream->restart = lsn_of_commit(time_before(Min(flushed, stream->last_commit)));
+    if (pq_getmsgbyte(status)) stream->told_at = 0;
+    SpinLockAcquire(&MyWalSnd->mutex);
+    MyWalSnd->sentPtr = stream->sent;
+    MyWalSnd->write = written;
+    MyWalSnd->flush = flushed;
+    MyWalSnd->apply = applied;
+    MyWalSnd->replyTime = time;
+    SpinLockRelease(&MyWalSnd->mutex);
+}
+
+static void confirm(Stream *stream) {
+    slot_confirm(stream->command->slotname, stream->confirmed = stream->flushed, stream->restart);
+    stream->confirmed_at = GetCurrentTimestamp();
+}
+
+static void read_replies(Stream *stream) {
+    while (!stream->is_done) {
+        unsigned char type;
+        pq_startmsgread();
+        int found = pq_getbyte_if_available(&type);
+        if (found <= 0 || type == PqMsg_Terminate) {
+            pq_endmsgread();
+            if (found == 0) return;
+            confirm(stream);
+            leave();
+        }
+        StringInfo message = streaming_read_message(type);
+        stream->heard_at = GetCurrentTimestamp();
+        if (type == PqMsg_CopyDone) stream->is_done = true;
+        else if (type != PqMsg_CopyData)
+            ereport(FATAL, errcode(ERRCODE_PROTOCOL_VIOLATION), errmsg("invalid standby message type \"%c\"", type));
+        else if (pq_getmsgbyte(message) == 'r') take_status(stream, message);
+    }
+}
+
+static void attend(Stream *stream) {
+    CHECK_FOR_INTERRUPTS();
+    if (!has_passed(stream->looked_at, PAUSE_MS_MIN)) return;
+    /* A client that was asked nothing while the cluster stalled owes no answer. */
+    if (has_passed(stream->looked_at, CONFIRM_MS_MAX)) stream->heard_at = GetCurrentTimestamp();
+    stream->looked_at = GetCurrentTimestamp();
+    read_replies(stream);
+    if (stream->is_done) return;
+    if (wal_sender_timeout > 0 && has_passed(stream->heard_at, wal_sender_timeout)) {
+        ereport(COMMERROR, errmsg("terminating walsender process due to replication timeout"));
+        leave();
+    }
+    if (has_passed(stream->told_at, KEEPALIVE_MS)) send_keepalive(stream);
+    if (has_passed(stream->confirmed_at, stream->flushed > stream->confirmed ? CONFIRM_MS_MIN : CONFIRM_MS_MAX))
+        confirm(stream);
+}
+
+static void send_data(void *state, XLogRecPtr lsn, TransactionId xid, Bytes data) {
+    Stream *stream = state;
+    attend(stream);
+    if (!data.data || stream->is_done) return;
+    if (*data.data == LOGICAL_REP_MSG_RELATION || *data.data == LOGICAL_REP_MSG_TYPE) lsn = InvalidXLogRecPtr;
+    StringInfoData message;
+    pq_beginmessage(&message, PqMsg_CopyData);
+    pq_sendbyte(&message, 'w');
+    pq_sendint64(&message, lsn);
+    pq_sendint64(&message, lsn);
+    pq_sendint64(&message, GetCurrentTimestamp());
+    pq_sendbytes(&message, data.data, data.length);
+    pq_endmessage(&message);
+    stream->is_in_transaction = true;
+    if (*data.data == LOGICAL_REP_MSG_COMMIT) stream->last_commit = lsn;
+}
+
+/* Returns whether there were any commits. */
+static bool take_turn(Stream *stream, FeedReader *reader, Output *output) {
+    bool has_commits = false;
+    reader_aim(reader, gateway_new_moment());
+    for (List *records; !stream->is_done; MemoryContextReset(CurrentMemoryContext)) {
+        if ((records = reader_next(reader))) output_send(output, records);
+        stream->is_in_transaction = false;
+        stream->sent = lsn_behind(reader->position);
+        attend(stream);
+        if (!records) break;
+        has_commits = true;
+    }
+    pq_flush();
+    return has_commits;
+}
+
+static void pause_for(int ms) {
+    WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms, WAIT_EVENT_WAL_SENDER_WAIT_FOR_WAL);
+    ResetLatch(MyLatch);
+    worker_follow_settings();
+}
+
+static XLogRecPtr stream_slot(const Slot *slot, void *command) {
+    TimestampTz now = GetCurrentTimestamp();
+    Stream stream = {command, .flushed = slot->confirmed, .confirmed = slot->confirmed, .confirmed_at = now};
+    stream.sent = Max(slot->confirmed, stream.command->startpoint);
+    if (stream.sent > lsn_behind(gateway_new_moment()))
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("requested starting point %X/%X is ahead of this cluster", LSN_FORMAT_ARGS(stream.sent)));
+    MemoryContext memory = CurrentMemoryContext;
+    StartTransactionCommand();
+    MemoryContextSwitchTo(memory);
+    Output *output = output_open(stream.command->options, send_data, &stream);
+    CommitTransactionCommand();
+    MemoryContextSwitchTo(memory);
+    FeedReader *reader = reader_open(NameStr(slot->name), time_before(stream.sent));
+    pq_putmessage(PqMsg_CopyBothResponse, "\0\0", 3);
+    WalSndSetState(WALSNDSTATE_STREAMING);
+    scratch_begin();
+    for (int pause_ms = PAUSE_MS_MIN; !stream.is_done; MemoryContextReset(CurrentMemoryContext)) {
+        pause_ms = take_turn(&stream, reader, output) ? PAUSE_MS_MIN : Min(2 * pause_ms, PAUSE_MS_MAX);
+        if (!stream.is_done) pause_for(pause_ms);
+    }
+    scratch_end();
+    return stream.flushed;
+}
+
+void streaming_run(StartReplicationCmd *command) {
+    slot_use(command->slotname, stream_slot, command);
+    WalSndSetState(WALSNDSTATE_STARTUP);
+    pq_putemptymessage(PqMsg_CopyDone);
+    EndReplicationCommand("COPY 0");
+}

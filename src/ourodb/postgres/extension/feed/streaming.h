@@ -1,0 +1,13 @@
+/* START_REPLICATION, as in PostgreSQL's "Streaming Replication Protocol". */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "nodes/replnodes.h"
+
+/* Outside a transaction. It returns when the client ends the stream. */
+void streaming_run(StartReplicationCmd *command);
+
+/* Reads the body of a message whose type was just read. It ends the backend if the client has left. */
+StringInfo streaming_read_message(int type);
