@@ -56,20 +56,25 @@ def test_a_large_copy_joins_old_rows_and_keeps_its_constraints(request, connect,
     assert run(one, STORAGE) != storage
 
 
-def test_a_commit_over_its_limit_is_refused(url, connect):
+def test_a_commit_over_its_bytes_moves_the_table(url, connect):
     one = connect(url)
     run(one, f"CREATE TABLE t {COLUMNS}; INSERT INTO t SELECT generate_series(1, 650)")
-    with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match="limit of 64 MiB"):
-        run(one, "UPDATE t SET padding = repeat('x', 105000)")
+    storage = run(one, STORAGE)
+    run(one, "UPDATE t SET padding = repeat('x', 105000)")
+    assert run(one, "SELECT count(*) FROM t WHERE padding = repeat('x', 105000)") == [(650,)]
+    assert run(one, STORAGE) != storage
 
 
-def test_little_memory_bounds_a_transaction_but_no_copy(little_url, connect):
+def test_little_memory_bounds_only_a_small_change_of_a_huge_table(little_url, connect):
     one = connect(little_url)
     run(one, "CREATE TABLE t AS SELECT 0 n; CREATE INDEX ON t (n)")
-    with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match=r"64,000 rows.*--postgres-keys"):
+    run(one, "UPDATE pg_class SET reltuples = 1e7 WHERE relname = 't'")
+    with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match=r"64000 rows.*--postgres-keys"):
         run(one, "INSERT INTO t SELECT generate_series(1, 32001)")
     one.cursor().copy_expert("COPY t FROM STDIN", io.StringIO("1\n" * 33_000))
     assert run(one, "SELECT count(*) FROM t") == [(33_001,)]
+    assert run(one, "UPDATE t SET n = 2") == 33_001
+    assert run(one, "SELECT count(*) FROM t WHERE n = 2") == [(33_001,)]
 
 
 def test_long_values_count_as_no_rows_of_a_transaction(little_url, connect):

@@ -9,6 +9,7 @@
 
 #include "activity.h"
 #include "cache.h"
+#include "evictions.h"
 #include "lines.h"
 #include "servers.h"
 #include "shared_memory.h"
@@ -413,14 +414,18 @@ void gateway_check_lock_timeout(TimestampTz since) {
 }
 
 /* Sleeps in PostgreSQL's lock manager, where its deadlock detector, lock_timeout and pg_locks see the wait. */
-static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
+static void wait_for_holder(Line *line, Bytes key, TransactionId holder, TimestampTz since) {
     wait_count++;
     /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
     if (line->inbox.len > 0 || line_fill_inbox(line, 0)) return;
     gateway_check_lock_timeout(since);
+    evictions_check(key);
     if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder)) wait_for_end(holder);
     /* The next holder may come without a word, and PostgreSQL times no wait for another server. */
-    while (LockTimeout > 0 && !line_fill_inbox(line, LOCK_TIMEOUT_POLL_MS)) gateway_check_lock_timeout(since);
+    while (!line_fill_inbox(line, LockTimeout > 0 ? LOCK_TIMEOUT_POLL_MS : LINE_PATIENCE_MS)) {
+        gateway_check_lock_timeout(since);
+        evictions_check(key);
+    }
 }
 
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
@@ -434,7 +439,7 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     line_add_request(line, request, pairs, count);
     Answer answer;
     while ((answer = answer_accepted(line_await(line))).status == ANSWER_WAITING)
-        wait_for_holder(line, answer.moment, since);
+        wait_for_holder(line, pairs->key, answer.moment, since);
     Assert(answer.status == ANSWER_OK || flags & FLAG_NO_WAIT);
     if (answer.status == ANSWER_BUSY) return false;
     if (all_serve) {
@@ -456,6 +461,12 @@ void gateway_give_back(const Pair *pairs, int count) {
     Line *line = &lines[CONNECTION_MAIN];
     line_add_request(line, (Request){.verb = VERB_UNLOCK}, pairs, count);
     line_send(line);
+}
+
+void gateway_release(const Pair *pairs, int count) {
+    Line *line = line_of(CONNECTION_MAIN);
+    line_add_request(line, (Request){.verb = VERB_RELEASE}, pairs, count);
+    answer_accepted(line_await(line));
 }
 
 bool gateway_has_locks(Connection connection) { return lines[connection].savepoint != InvalidSubTransactionId; }

@@ -147,6 +147,9 @@ uint64 gateway_wait_count(void);
 /* Undoes what the last lock of the main connection took of these keys. */
 void gateway_give_back(const Pair *pairs, int count);
 
+/* Checks that the locks of these keys have lasted, and ends them whatever their savepoints. */
+void gateway_release(const Pair *pairs, int count);
+
 bool gateway_has_locks(Connection connection);
 
 /* Writes ascending keys of one new space. The next request waits for that, and raises its error. */

@@ -47,8 +47,9 @@
  *   dump_copy.c            COPY TO checks only SELECT and policies before BeginCopyTo
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
- *   launcher.c             a process that is taken from a lock's queue reports a deadlock; a conflict with recovery
- *                          ends a transaction with 40001
+ *   evictions.c            a process that is taken from a lock's queue reports a deadlock
+ *   backfills.c            a relation may get new storage beside its readers, who see the old one until the commit
+ *   launcher.c             a conflict with recovery ends a transaction with 40001
  *   lock_hook.c            GRANT and a change in place lock their row's place, and then look for its newest version
  *   notifications.c        a transaction's notifications get the MyDatabaseId and MyProcPid of its commit
  *   databases.c            a backend needs no exit handler of a library that the postmaster has loaded

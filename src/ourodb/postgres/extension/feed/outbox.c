@@ -53,6 +53,8 @@ void outbox_init(void) {
     dlist_init(&shared->flying);
 }
 
+bool outbox_is_empty(void) { return items.count == 0; }
+
 uint64 outbox_edition(void) { return edition; }
 
 StringInfo outbox_begin_item(ItemKind kind) {

@@ -17,6 +17,8 @@ Moment outbox_commit_alone(StringInfo item);
 /* It is never 0, and changes whenever the list loses items. */
 uint64 outbox_edition(void);
 
+bool outbox_is_empty(void);
+
 void outbox_before_commit(void);
 void outbox_roll_back(SubTransactionId first);
 void outbox_end(void);

@@ -52,6 +52,8 @@
 #include "../write/long_values.h"
 #include "../write/taken_rows.h"
 #include "../write/unique_checks.h"
+#include "../write/backfills.h"
+#include "../transaction/escalation.h"
 #include "ctid_ranges.h"
 #include "executor_hooks.h"
 #include "explain.h"
@@ -69,9 +71,10 @@ static void on_transaction(XactEvent event, void *argument) {
     if (event == XACT_EVENT_PRE_COMMIT) {
         rounds_before_commit();
         claims_settle_put_off();
-        catalog_publish();
         ctids_close_file();
         long_values_before_commit();
+        backfills_before_commit();
+        catalog_publish();
         outbox_before_commit();
         transaction_commit();
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
@@ -107,6 +110,7 @@ void _PG_init(void) {
     cached_reads_init();
     ddl_barrier_init();
     rounds_init();
+    escalation_init();
     oids_init();
     xids_init();
     commits_init();

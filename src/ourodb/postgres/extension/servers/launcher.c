@@ -10,6 +10,7 @@
 #include "../base/gateway.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
+#include "../base/evictions.h"
 #include "stand_in.h"
 
 #include "libpq/pqformat.h"
@@ -123,7 +124,6 @@ static int list_waits(Bytes **waits) {
     return count;
 }
 
-/* As PostgreSQL's own detector does with its victim. */
 static void end_wait(Bytes cell) {
     StringInfoData wait;
     initReadOnlyStringInfo(&wait, (char *)cell.data, cell.length);
@@ -132,17 +132,10 @@ static void end_wait(Bytes cell) {
     TimestampTz since = pq_getmsgint64(&wait) + time_t_to_timestamptz(0);
     LOCKTAG tag;
     pq_copymsgbytes(&wait, &tag, sizeof tag);
-    uint32 hash = LockTagHashCode(&tag);
-    LWLockAcquire(LockHashPartitionLock(hash), LW_EXCLUSIVE);
     for (int i = 0; i < MaxBackends; i++) {
         PGPROC *each = GetPGProcByNumber(i), *leader = each->lockGroupLeader;
-        LOCK *lock = each->waitLock;
-        if ((leader ? leader : each)->pid != pid || !lock || memcmp(&lock->tag, &tag, sizeof tag) != 0) continue;
-        if ((TimestampTz)pg_atomic_read_u64(&each->waitStart) != since) continue;
-        RemoveFromWaitQueue(each, hash);
-        SetLatch(&each->procLatch);
+        if ((leader ? leader : each)->pid == pid) evictions_end_wait(each, tag, since);
     }
-    LWLockRelease(LockHashPartitionLock(hash));
 }
 
 void ourodb_launcher(Datum argument) {

@@ -12,6 +12,7 @@
 #include "../base/workers.h"
 #include "../feed/slots.h"
 #include "../transaction/rounds.h"
+#include "../base/evictions.h"
 
 #include "access/xact.h"
 #include "catalog/pg_database.h"
@@ -74,8 +75,10 @@ static Wish wanted_at(int place) { return *(Wish *)list_nth(wanted, place); }
 static bool is_held(Wish wish) { return wish.kind == WISH_LOCK && LockHeldByMe(&wish.tag, wish.mode, false); }
 
 static void take_lock(Wish wish, bool is_hasty) {
+    evictions_begin(&wish.tag, wish.mode);
     if (LockAcquire(&wish.tag, wish.mode, true, is_hasty) == LOCKACQUIRE_NOT_AVAIL)
         ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE), errmsg("could not obtain lock"));
+    evictions_end();
     append(&held, wish);
 }
 

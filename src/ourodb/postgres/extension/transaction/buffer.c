@@ -1,6 +1,7 @@
 /* Keeps a transaction's writes and locks in memory until it commits.
  *
- * Each space has a skip list in a memory context of its own, so that a load can free it.
+ * Each space has a skip list in a memory context of its own, so that a load can free it. A large transaction
+ * goes on in a mapped file.
  *
  * An item keeps all its writes, because a cursor or an outer statement must not see the later ones. Inside a
  * subtransaction each change leaves a note of what the item was before.
@@ -18,9 +19,8 @@
 #include "utils/memutils.h"
 
 enum {
-    LEVELS = 10,
+    LEVELS = 12,
     WRITE_BYTES_MIN = 2 * sizeof(int32) + SPACE_BYTES,
-    MEMORY_BYTES_MAX = 176 << 20,
 };
 
 typedef struct Undo {
@@ -32,24 +32,34 @@ typedef struct Undo {
 } Undo;
 
 static List *spaces;
+static int64 item_count;
 static Size written_bytes;
 static Size unchecked_bytes;
 
 List *buffer_spaces(void) { return spaces; }
 
+int64 buffer_item_count(void) { return item_count; }
+
 Size buffer_written_bytes(void) { return written_bytes; }
 
 bool buffer_is_full(void) { return written_bytes >= Min((Size)gateway_keys_max() * WRITE_BYTES_MIN, FULL_BYTES_MAX); }
 
-void buffer_charge(Size bytes) {
+static void charge(Size bytes) {
     unchecked_bytes += bytes;
-    if (unchecked_bytes < MEMORY_CHECK_BYTES) return;
+    if (unchecked_bytes < MEMORY_CHECK_BYTES || is_spilling) return;
     unchecked_bytes = 0;
-    if (MemoryContextMemAllocated(TopTransactionContext, true) > MEMORY_BYTES_MAX)
-        ereport(
-            ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-            errmsg("the transaction's rows need more than OuroDB's limit of %d MiB of memory", MEMORY_BYTES_MAX >> 20),
-            errhint("Use several transactions, COPY or CREATE TABLE AS."));
+    is_spilling = MemoryContextMemAllocated(TopTransactionContext, true) > SPILL_FROM_BYTES;
+}
+
+/* The file only grows, so it gets nothing that a load is about to free. */
+void *buffer_allocate(Space *space, Size bytes) {
+    bool stays = !is_spilling || (space->last_loaded.data && space->written_bytes <= NEXT_LOAD_BYTES);
+    return stays ? MemoryContextAlloc(space->memory, bytes) : spill_allocate(bytes);
+}
+
+static Bytes keep(Space *space, Bytes bytes) {
+    if (bytes.data) bytes.data = memcpy(buffer_allocate(space, bytes.length), bytes.data, bytes.length);
+    return bytes;
 }
 
 /* Where a key's space is in the list, or belongs. */
@@ -72,7 +82,7 @@ Space *buffer_space(Bytes key) {
 
 static Size size_of_item(int levels) { return offsetof(BufferItem, next) + levels * sizeof(BufferItem *); }
 
-static Space *ensure_space(Bytes key) {
+Space *buffer_ensure_space(Bytes key) {
     Assert(key.length >= SPACE_BYTES);
     Space *space = buffer_space(key);
     if (space) return space;
@@ -92,7 +102,7 @@ static Space *ensure_space(Bytes key) {
 void buffer_make_space(Bytes prefix) {
     Assert(prefix.length == SPACE_BYTES);
     static uint64 made_count;
-    Space *space = ensure_space(prefix);
+    Space *space = buffer_ensure_space(prefix);
     space->made_in = GetCurrentSubTransactionId();
     space->serial = ++made_count;
 }
@@ -146,8 +156,8 @@ static BufferItem *ensure_item(Space *space, Bytes key) {
     if (item && bytes_equal(item->key, key)) return item;
     /* Each level has a quarter of the items of the one below. */
     int levels = 1 + pg_rightmost_one_pos32(pg_prng_uint32(&pg_global_prng_state) | 1 << 2 * (LEVELS - 1)) / 2;
-    item = MemoryContextAllocZero(space->memory, size_of_item(levels));
-    item->key = bytes_copy(space->memory, key);
+    item = memset(buffer_allocate(space, size_of_item(levels)), 0, sizeof *item);
+    item->key = keep(space, key);
     item->previous = path[0];
     for (int level = 0; level < levels; level++) {
         item->next[level] = path[level]->next[level];
@@ -155,16 +165,17 @@ static BufferItem *ensure_item(Space *space, Bytes key) {
         if (!item->next[level]) space->last[level] = item;
     }
     space->item_count++;
+    item_count++;
     Assert(!item->next[0] || bytes_compare(key, item->next[0]->key) < 0);
     if (item->next[0]) item->next[0]->previous = item;
     return item;
 }
 
 static BufferItem *item_to_change(Space *space, Bytes key, Bytes value) {
-    buffer_charge(sizeof(BufferItem) + sizeof(Write) + key.length + value.length);
+    charge(sizeof(BufferItem) + sizeof(Write) + key.length + value.length);
     BufferItem *item = ensure_item(space, key);
     if (IsSubTransaction()) {
-        Undo *undo = MemoryContextAlloc(space->memory, sizeof(Undo));
+        Undo *undo = buffer_allocate(space, sizeof(Undo));
         *undo = (Undo){GetCurrentSubTransactionId(), item, item->write, item->grant, space->undo};
         space->undo = undo;
     }
@@ -178,16 +189,25 @@ static int size_in_commit(const BufferItem *item) {
 static void set_write(Space *space, BufferItem *item, Write *write) {
     int before = size_in_commit(item);
     Assert(space->written_bytes >= (Size)before);
+    int change = (write != NULL) - (item->write != NULL);
+    space->write_count += change;
+    if (item->grant) space->held_count -= change;
+    else if (key_is_of_long_value(item->key)) space->long_count += change;
     item->write = write;
     space->written_bytes += size_in_commit(item) - before;
     written_bytes += size_in_commit(item) - before;
 }
 
+static void set_grant(Space *space, BufferItem *item, Grant *grant) {
+    if (!item->write) space->held_count += (grant != NULL) - (item->grant != NULL);
+    item->grant = grant;
+}
+
 BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from) {
-    Space *space = ensure_space(key);
+    Space *space = buffer_ensure_space(key);
     BufferItem *item = item_to_change(space, key, value);
-    Write *write = MemoryContextAlloc(space->memory, sizeof(Write));
-    *write = (Write){bytes_copy(space->memory, value), seen_from, .older = item->write};
+    Write *write = buffer_allocate(space, sizeof(Write));
+    *write = (Write){keep(space, value), seen_from, .older = item->write};
     set_write(space, item, write);
     return item;
 }
@@ -198,12 +218,14 @@ void buffer_forget(BufferItem *item) {
 }
 
 void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored) {
-    Space *space = ensure_space(key);
+    Space *space = buffer_ensure_space(key);
     BufferItem *item = item_to_change(space, key, stored);
-    Grant *grant = MemoryContextAlloc(space->memory, sizeof(Grant));
-    *grant = (Grant){mode, call, item->grant, bytes_copy(space->memory, stored)};
-    item->grant = grant;
+    Grant *grant = buffer_allocate(space, sizeof(Grant));
+    *grant = (Grant){mode, call, item->grant, keep(space, stored)};
+    set_grant(space, item, grant);
 }
+
+void buffer_revoke(BufferItem *item) { set_grant(buffer_space(item->key), item, item->grant->weaker); }
 
 Write *item_write_seen(const BufferItem *item, CommandId command) {
     Write *write = item ? item->write : NULL;
@@ -215,7 +237,8 @@ void buffer_clear(Space *space) {
     Assert(written_bytes >= space->written_bytes);
     written_bytes -= space->written_bytes;
     space->written_bytes = 0;
-    space->item_count = 0;
+    item_count -= space->item_count;
+    space->item_count = space->write_count = space->held_count = space->long_count = 0;
     for (int level = 0; level < LEVELS; level++) space->last[level] = space->head;
     space->undo = NULL;
     space->found = space->head;
@@ -252,6 +275,7 @@ void buffer_load(Space *space) {
         int count = 0;
         int most = keys_of_piece(space, item->key);
         for (int size = 0; item && count < most; item = item->next[0]) {
+            item_touch(item);
             if (!item->write) continue;
             size += size_in_commit(item);
             if (count > 0 && size > PIECE_BYTES) break;
@@ -277,8 +301,9 @@ void buffer_relieve(Bytes key) {
 
 static void undo_last(Space *space) {
     Undo *undo = space->undo;
+    item_touch(undo->item);
     set_write(space, undo->item, undo->write);
-    undo->item->grant = undo->grant;
+    set_grant(space, undo->item, undo->grant);
     space->undo = undo->older;
 }
 
@@ -289,13 +314,16 @@ void buffer_roll_back(SubTransactionId first) {
         if (space->made_in < first) continue;
         /* The commit won't name the space, so the gateway drops what was loaded. */
         Assert(space->written_bytes == 0);
+        item_count -= space->item_count;
         MemoryContextDelete(space->memory);
         spaces = foreach_delete_current(spaces, space);
     }
 }
 
 void buffer_end(void) {
+    spill_end();
     spaces = NIL;
+    item_count = 0;
     written_bytes = 0;
     unchecked_bytes = 0;
 }

@@ -3,13 +3,17 @@
 #pragma once
 
 #include "../base/gateway.h"
+#include "../base/spill.h"
 
 #include "nodes/pg_list.h"
+#include "storage/itemptr.h"
 
 typedef struct Write {
     Bytes value;
     CommandId seen_from;  /* The first command that sees it. */
     bool has_own_entries; /* The transaction has written all entries of this row, so no stored one is its own. */
+    bool is_locked; /* While the transaction spills, ctids.c notes these two here. */
+    ItemPointerData ctid;
     struct Write *older;
     Pair *moved_to; /* With VALUE_MOVED, the row under its next key in the same table. */
 } Write;
@@ -51,6 +55,11 @@ typedef struct Space {
     BufferItem **last; /* On each level, so that ascending keys need no search. */
     BufferItem *found; /* The last that was looked up, or the head. Checks follow the order of the writes. */
     int item_count;
+    int write_count; /* Of the items: those with a write, with only a grant, and with a long value's write. */
+    int held_count;
+    int long_count;
+    bool is_escalated; /* escalation.h */
+    struct Window *window;
     struct Undo *undo;
 } Space;
 
@@ -68,8 +77,15 @@ static inline bool item_is_held(const BufferItem *item, LockTupleMode mode) {
     return item && !item->write && item->grant && item->grant->mode >= mode;
 }
 
+/* For a walk over many items. */
+static inline void item_touch(const BufferItem *item) {
+    if (is_spilling) spill_touch(sizeof *item + item->key.length + (item->write ? item->write->value.length : 0));
+}
+
 /* The space of a key, or NULL if the transaction has nothing there. */
 Space *buffer_space(Bytes key);
+
+Space *buffer_ensure_space(Bytes key);
 
 /* In the order of their prefixes. */
 List *buffer_spaces(void);
@@ -98,6 +114,13 @@ void buffer_forget(BufferItem *item);
 
 void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored);
 
+/* Takes the newest grant from an item. */
+void buffer_revoke(BufferItem *item);
+
+/* It lasts as long as the space's items. */
+void *buffer_allocate(Space *space, Size bytes);
+
+int64 buffer_item_count(void);
 Size buffer_written_bytes(void);
 
 /* Whether the writes may soon be more than a commit takes. */
@@ -118,8 +141,6 @@ void buffer_relieve(Bytes key);
 /* Frees a space's items. */
 void buffer_clear(Space *space);
 
-/* Counts bytes that the transaction keeps, and raises an error once it keeps too many. */
-void buffer_charge(Size bytes);
 
 void buffer_roll_back(SubTransactionId first);
 

@@ -47,6 +47,7 @@ typedef struct {
 #define SH_HASH_KEY(table, key) ((uint32)murmurhash64(key))
 #define SH_EQUAL(table, left, right) ((left) == (right))
 #define SH_SCOPE static inline
+#define SH_USE_NONDEFAULT_ALLOCATOR
 #define SH_DECLARE
 #define SH_DEFINE
 #include "lib/simplehash.h"
@@ -65,6 +66,16 @@ static struct {
 static dlist_head all_borrowed = DLIST_STATIC_INIT(all_borrowed);
 static uint64 borrowed_count;
 static MemoryContext identity_memory;
+
+/* A table that has gone to the file stays there. */
+static inline void *identities_allocate(identities_hash *table, Size bytes) {
+    if (!is_spilling || bytes < KEPT_BYTES_MAX) return MemoryContextAllocExtended(table->ctx, bytes, MCXT_ALLOC_HUGE | MCXT_ALLOC_ZERO);
+    return table->private_data = spill_allocate(bytes);
+}
+
+static inline void identities_free(identities_hash *table, void *former) {
+    if (!table->private_data) pfree(former);
+}
 
 static ItemPointerData ctid_of(Place place, uint64 number) {
     uint64 bits = (uint64)place << NUMBER_BITS | (number & NUMBER_MASK);
@@ -146,6 +157,14 @@ static ItemPointerData keep_in_file(Record record, Bytes key, Bytes value) {
     return ctid_of(IN_FILE | (row_is_own(value) ? OWN : 0), kept.start + offset);
 }
 
+/* A backfill's own versions need no room among the identities. COPY's loads would free their writes. */
+static Write *spilled_write_of(Row row) {
+    BufferItem *item = is_spilling && !statement_is(T_CopyStmt) && row_is_own(row.value) ? buffer_find(row.key) : NULL;
+    Write *write = item ? item->write : NULL;
+    while (write && !row_is_version(row, write->value)) write = write->older;
+    return write;
+}
+
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
     Assert(keeping != KEEP_NONE);
     if (!kept.identities) {
@@ -155,7 +174,9 @@ ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
     uint64 version = row_head(row.value).version;
     Identity *known = identities_lookup(kept.identities, version);
     if (known) return known->ctid;
-    if (keeping == KEEP_IDENTITY && ++kept.limited_count > IDENTITIES_MAX)
+    Write *own = spilled_write_of(row);
+    if (own && ItemPointerIsValid(&own->ctid)) return own->ctid;
+    if (keeping == KEEP_IDENTITY && !is_spilling && ++kept.limited_count > IDENTITIES_MAX)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("the transaction needs the ctids of more than OuroDB's limit of %d rows", IDENTITIES_MAX),
                 errhint("Use several transactions, or the primary key."));
@@ -165,7 +186,9 @@ ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     ItemPointerData ctid = has_room ? keep_in_memory(record, key, row.value) : keep_in_file(record, key, row.value);
     MemoryContextSwitchTo(caller);
-    if (has_room || keeping != KEEP_ROW) {
+    if (own) {
+        own->ctid = ctid;
+    } else if (has_room || keeping != KEEP_ROW) {
         bool is_found;
         Identity *identity = identities_insert(kept.identities, version, &is_found);
         identity->ctid = ctid;
@@ -188,12 +211,15 @@ static Identity *identity_of(Row row) {
 
 void ctid_note_lock(Row row) {
     Identity *identity = identity_of(row);
+    Write *own = identity ? NULL : spilled_write_of(row);
     if (identity) identity->is_locked = true;
+    if (own) own->is_locked = true;
 }
 
 bool ctid_was_locked(Row row) {
     Identity *identity = identity_of(row);
-    return identity && identity->is_locked;
+    Write *own = identity ? NULL : spilled_write_of(row);
+    return identity ? identity->is_locked : own && own->is_locked;
 }
 
 pg_noreturn static void refuse_unknown(void) {

@@ -15,6 +15,7 @@
 #include "../base/errors.h"
 #include "../base/servers.h"
 #include "../format/keys.h"
+#include "escalation.h"
 #include "buffer.h"
 #include "catalog_log.h"
 #include "commits.h"
@@ -155,6 +156,7 @@ static int merge(ReadView view, Span span, bool is_backward, const Pair *stored,
             merged[count++] = stored[at++];
             continue;
         }
+        item_touch(item);
         Write *write = item_write_seen(item, view.command);
         if (write && order == 0) at++;
         if (write && write->value.length > 0) merged[count++] = (Pair){item->key, write->value};
@@ -193,17 +195,19 @@ int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max,
 bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags) {
     Pair *asked = palloc_array(Pair, count);
     int *positions = palloc_array(int, count);
-    int asked_count = 0;
+    int asked_count = 0, new_count = 0;
     for (int i = 0; i < count; i++) {
         BufferItem *item = buffer_find(pairs[i].key);
         if (item && item->grant && item->grant->mode >= mode) {
             pairs[i].value = item->grant->stored;
             continue;
         }
+        new_count += !item;
         positions[asked_count] = i;
         asked[asked_count++] = pairs[i];
     }
-    if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
+    if (asked_count > 0) escalation_make_room(asked, asked_count, new_count);
+    if (asked_count > 0 && !escalation_lock_keys(asked, asked_count, mode, flags)) return false;
     transaction.lock_calls++;
     transaction.last_read = gateway_last_heard();
     for (int i = 0; i < asked_count; i++) {
@@ -223,8 +227,8 @@ void transaction_give_back(Pair *pairs, int count) {
     for (int i = 0; i < count; i++) {
         BufferItem *item = buffer_find(pairs[i].key);
         if (!item || !item->grant || item->grant->call != transaction.lock_calls) continue;
-        item->grant = item->grant->weaker;
-        pairs[taken++] = pairs[i];
+        buffer_revoke(item);
+        if (!buffer_space(item->key)->is_escalated) pairs[taken++] = pairs[i];
     }
     if (taken > 0) gateway_give_back(pairs, taken);
 }
@@ -356,6 +360,7 @@ void transaction_end(bool is_committed) {
     gateway_unlock(CONNECTION_MAIN, InvalidSubTransactionId);
     if (!is_committed) gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
     gateway_unlock(CONNECTION_REPAIRS, InvalidSubTransactionId);
+    escalation_end();
     buffer_end();
     catalog_log_end();
     read_set_end();

@@ -52,11 +52,12 @@ static void move_to_new_space(Relation relation) {
     if (!IsSubTransaction() && buffer_space(old)) buffer_clear(buffer_space(old));
 }
 
-static void move_table(Relation table) {
-    Assert(CheckRelationLockedByMe(table, AccessExclusiveLock, false));
+void copying_move_table(Relation table) {
+    Assert(CheckRelationLockedByMe(table, ExclusiveLock, true));
+    bool has_readers = !CheckRelationLockedByMe(table, AccessExclusiveLock, false);
     claims_settle_alone(table);
     foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
-        Relation index = index_open(layout->index, AccessExclusiveLock);
+        Relation index = index_open(layout->index, has_readers ? ExclusiveLock : AccessExclusiveLock);
         move_to_new_space(index);
         index_close(index, NoLock);
     }
@@ -69,7 +70,7 @@ static void make_room(Relation table) {
     if (!buffer_can_load(space)) {
         if (!buffer_is_full()) return;
         LockRelation(table, AccessExclusiveLock);
-        move_table(table);
+        copying_move_table(table);
     } else if (buffer_should_load(space)) {
         claims_settle_alone(table);
         buffer_load(space);
@@ -100,7 +101,7 @@ static void move_if_empty(Oid oid) {
     SET_LOCKTAG_RELATION(tag, MyDatabaseId, oid);
     if (is_large && table->rd_refcnt == 1 && is_empty_in_store(table) && rounds_try(tag, AccessExclusiveLock) &&
         ConditionalLockRelation(table, AccessExclusiveLock))
-        move_table(table);
+        copying_move_table(table);
     table_close(table, NoLock);
 }
 

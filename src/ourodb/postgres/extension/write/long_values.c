@@ -41,7 +41,7 @@ static List *given_up;
 
 static void give_up(Bytes space, LongId id) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
-    GivenUp *value = palloc_object(GivenUp);
+    GivenUp *value = is_spilling ? spill_allocate(sizeof *value) : palloc_object(GivenUp);
     *value = (GivenUp){.id = id, .subtransaction = GetCurrentSubTransactionId()};
     memcpy(value->space, space.data, SPACE_BYTES);
     given_up = lappend(given_up, value);
@@ -170,11 +170,12 @@ void long_values_before_commit(void) {
         else transaction_put(key, NO_BYTES);
         scratch_end();
     }
+    given_up = NIL;
 }
 
 void long_values_roll_back(SubTransactionId first) {
     while (given_up && ((GivenUp *)llast(given_up))->subtransaction >= first) {
-        pfree(llast(given_up));
+        if (!is_spilling) pfree(llast(given_up));
         given_up = list_delete_last(given_up);
     }
 }

@@ -30,7 +30,7 @@ void move_away(Relation table, Row row, Departure departure, Row next, CommandId
     bool leaves_mark = departure != ROW_WAS_DELETED || has_mark(row.value);
     BufferItem *item = buffer_put(row.key, leaves_mark ? VALUE_MOVED : NO_BYTES, command + 1);
     if (departure == ROW_CHANGED_KEY) {
-        item->write->moved_to = MemoryContextAlloc(buffer_space(row.key)->memory, sizeof(Row));
+        item->write->moved_to = buffer_allocate(buffer_space(row.key), sizeof(Row));
         *item->write->moved_to = next;
     }
     /* Others know only the row that the store has. */

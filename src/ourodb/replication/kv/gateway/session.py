@@ -68,6 +68,7 @@ from ourodb.replication.kv.messages.protocol import (
     OK,
     PROPOSED,
     READ_SET,
+    RELEASE,
     REQUEST,
     ROUND,
     SCAN,
@@ -248,6 +249,8 @@ class Session:
             self._commit(fates_of(cells, self._count), keys, values)
         elif verb == LOAD:
             self._load(request, size)
+        elif verb == RELEASE:
+            self._open().release(sorted(locked_of(cells_of(request, size))), self._reply)
         elif verb == SIZE:
             self._measure(keys_of(cells_of(request, size)))
         elif verb == READ_SET:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from functools import partial
+from typing import Final
 
 from ourodb.base import limits
 from ourodb.replication.kv.gateway.commit import Attempts, Commit, Commits
@@ -28,6 +29,8 @@ from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
 from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.record import greatest_timestamp
+
+_NOTES_PER_KEY_MAX: Final = len(protocol.CONFLICTS)
 
 
 class Transactions:
@@ -90,7 +93,9 @@ class Transaction:
         self._modes: dict[bytes, int] = {}
         self._key_bytes = 0
         self._taken: list[tuple[int, int, bytes, int]] = []
-        """The savepoint, the request's number, the key and the earlier mode, or -1, of each lock and upgrade."""
+        """The savepoint, the request's number, the key and the earlier mode, or -1, of each lock and upgrade.
+        Released keys stay for a while.
+        """
         self._locking: tuple[PendingLock, StepSender] | None = None
         self._next: Callable[[], None] | None = None
         """What waits until the leaders have unlocked."""
@@ -265,25 +270,57 @@ class Transaction:
         if self._taken and not self._has_ended:
             self._undo(self._taken[-1][1], set(keys))
 
+    def release(self, keys: list[bytes], answer: Answer) -> None:
+        """As ``protocol.RELEASE``."""
+        held = [key for key in keys if key in self._modes]
+        if self._failure is not None:
+            answer_failure(answer, self._failure)
+        elif not held:
+            answer(protocol.OK, 0, [])
+        elif self._opened().unlocking:
+            self._next = partial(self.release, held, answer)
+        else:
+            StepSender(self._leaders, self._opened(), steps.CONFIRM, held, partial(self._have_lasted, held, answer)).go_on()
+
+    def _have_lasted(self, keys: list[bytes], answer: Answer, reply: Reply) -> None:
+        if reply.status != steps.DONE:
+            self._failure = reply
+            answer_failure(answer, reply)
+        elif not self._has_ended:
+            for key in keys:
+                self._forget(key)
+            if len(self._taken) > _NOTES_PER_KEY_MAX * len(self._modes):
+                self._taken = [taken for taken in self._taken if taken[2] in self._modes]
+            self._send_unlock(keys, 0)
+            answer(protocol.OK, 0, [])
+
+    def _forget(self, key: bytes) -> None:
+        del self._modes[key], self._opened().grants[key]
+        self._key_bytes -= len(key)
+
     def _undo(self, undo_from: int, only: set[bytes] | None = None) -> None:
         """Undo the LOCK under way, and the locks from a request on: all, or only those of some keys."""
-        handle, keys = self._opened(), dict.fromkeys(self._stop_locking())
+        keys = dict.fromkeys(self._stop_locking())
         kept = []
         while self._taken and self._taken[-1][1] >= undo_from:
             _, _, key, before = taken = self._taken.pop()
+            if key not in self._modes:
+                continue
             if only is not None and key not in only:
                 kept.append(taken)
                 continue
             keys[key], self._modes[key] = None, before
             if before < 0:
-                del self._modes[key], handle.grants[key]
-                self._key_bytes -= len(key)
+                self._forget(key)
         self._taken += reversed(kept)
         if keys:
-            self._opened().unlocking += 1
-            sender = StepSender(self._leaders, handle, steps.UNLOCK, sorted(keys), self._unlocked)
-            sender.undo_from = undo_from
-            sender.go_on()
+            self._send_unlock(sorted(keys), undo_from)
+
+    def _send_unlock(self, keys: list[bytes], undo_from: int) -> None:
+        self._opened().unlocking += 1
+        sender = StepSender(self._leaders, self._opened(), steps.UNLOCK, keys, self._unlocked)
+        sender.undo_from = undo_from
+        sender.go_on()
 
     def _unlocked(self, reply: Reply) -> None:
         assert self._opened().unlocking > 0
@@ -333,9 +370,9 @@ class Transaction:
     def _anchor(self) -> bytes:
         """The last row that was updated in place, if any: hot rows are such, and the locks of the anchor end first."""
         for taken in reversed(self._taken[-limits.OPEN_PIECE_KEYS_MAX :]):
-            if self._modes[taken[2]] == protocol.NO_KEY_UPDATE:
+            if self._modes.get(taken[2]) == protocol.NO_KEY_UPDATE:
                 return taken[2]
-        return self._taken[-1][2] if self._taken else b""
+        return next((taken[2] for taken in reversed(self._taken) if taken[2] in self._modes), b"")
 
     def load(self, piece: bytes, answer: Answer) -> None:
         """Write a piece whose keys no transaction locks. After ``OK`` no late copy takes effect."""

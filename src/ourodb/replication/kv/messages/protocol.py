@@ -74,36 +74,40 @@ READ_SET: Final = 11
 """Cells: the first key and the end of ascending spans, which the transaction has read as of ``moment``. Its commit gets
 ``UNSERIALIZABLE`` if another has changed one of their keys since, or is about to. It has no answer.
 """
-HEARD: Final = 12
+RELEASE: Final = 12
+"""Cells: ascending keys, which a lock of the client's own protects from now on. Checks that their locks have lasted,
+and ends them for good.
+"""
+HEARD: Final = 13
 """While all nodes serve: the server's last ``moment``, and a cell with its head and that moment's era (u64 each). The
 next request waits until the gateway knows the spaces of the entries up to that head. It has no answer.
 """
-COUNT: Final = 13
+COUNT: Final = 14
 """Cells: the key of a sequence, and a ``COUNTING``. Answers with a ``COUNTED``. This and the following verbs exist only
 while all nodes serve.
 """
-ROUND: Final = 14
+ROUND: Final = 15
 """Cells: the list of all locks that the client is to hold on every server, of which it holds the first ``count``. A
 list is the number (u32) of first locks that stay from the last one, and then the others. Answers once all servers
 agree, and have adopted the entry ``moment``. Only stand-ins read a lock, but its first ``TAG_BYTES`` name its object.
 The next request cancels this one, as it does the following ones.
 """
-ADOPT: Final = 15
+ADOPT: Final = 16
 """The applier has adopted the entry ``moment``. Answers with the time of the next one that isn't this server's own, and
 with its number (u64) and its pieces.
 """
-WATCH: Final = 16
+WATCH: Final = 17
 """The launcher has started ``count`` stand-ins. Cells: a ``WAIT`` for each long wait on its server, and for each
 process that blocks it. Answers with a higher count as ``moment``, with cells that name waits to end as deadlocked, or
 with ``MORE`` if the server may take logins and the request lacks ``IS_OPEN``.
 """
-NOTIFY: Final = 17
+NOTIFY: Final = 18
 """Cells: notifications of a commit, for the other servers; with ``MORE`` others follow. The first request comes before
 the commit, has no cells, and alone gets an answer. After an abort the last has none either.
 """
-LISTEN: Final = 18
+LISTEN: Final = 19
 """Answers with another server's next notifications; or without cells once some may have been lost."""
-STAND_IN: Final = 19
+STAND_IN: Final = 20
 """A stand-in has carried out the wish ``moment``, or none yet; a cell says why it has failed. It gets an answer for
 each new wish: its number, a cell, and a list as of ``ROUND``. That cell has its origin's process if that is on this
 server (u32), and its ``application_name``. After ``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last

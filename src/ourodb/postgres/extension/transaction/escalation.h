@@ -1,0 +1,38 @@
+/* A transaction that outgrows the limits of a commit *escalates*: it trades its row locks in a table for the table's
+ * lock, which keeps writers and row lockers away. Its commit may then move the table (write/backfills.h).
+ */
+
+#pragma once
+
+#include "buffer.h"
+
+#include "storage/lockdefs.h"
+
+/* What some spaces take of the limits of a commit. */
+typedef struct {
+    int64 keys;
+    int64 long_values;
+    int64 bytes;
+} Burden;
+
+/* Defines ourodb.escalation_keys. */
+void escalation_init(void);
+
+void burden_add(Burden *burden, const Space *space);
+/* Of the limit that it comes nearest to. Above 1 it doesn't fit. */
+double burden_share(Burden burden);
+
+/* The table whose rows or entries a space has, or InvalidOid. */
+Oid escalation_table_of(const Space *space);
+
+/* Before some keys are locked, of which the buffer lacks `new_count`: escalates the largest tables until they fit. */
+void escalation_make_room(const Pair *pairs, int count, int new_count);
+void escalation_take(Oid table);
+
+/* Locks a table for the rest of the transaction, and wins the deadlocks that this brings (evictions.h). */
+void escalation_lock(Oid table, LOCKMODE mode);
+
+/* Like gateway_lock. In escalated spaces it only reads. */
+bool escalation_lock_keys(Pair *pairs, int count, LockTupleMode mode, int flags);
+
+void escalation_end(void);

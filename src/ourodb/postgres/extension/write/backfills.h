@@ -1,0 +1,6 @@
+/* Commits of any size. */
+
+#pragma once
+
+/* Before the catalog's changes join the commit: moves the largest tables to new spaces, until the other writes fit. */
+void backfills_before_commit(void);

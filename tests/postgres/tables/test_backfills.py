@@ -1,0 +1,121 @@
+"""Transactions that take whole tables. A low ``ourodb.escalation_keys`` makes a few rows such a transaction."""
+
+from __future__ import annotations
+
+import random
+
+import pytest
+from tests.postgres.feed.messages import changes, create_slot
+from tests.postgres.servers.sessions import Servers, begun, ended, waiting
+from tests.postgres.tables.sessions import outcome, run
+
+SOON = "SET ourodb.escalation_keys = 40"
+TABLE = """
+    CREATE TABLE t (id int PRIMARY KEY, u int UNIQUE, n int, long text STORAGE EXTERNAL); CREATE INDEX ON t (n);
+    INSERT INTO t SELECT i, i, 0 FROM generate_series(1, 300) i
+"""
+STORAGE = "SELECT pg_relation_filenode('t')"
+SUM = "SELECT sum(n) FROM t"
+CHILDREN = """
+    CREATE TABLE c (id int REFERENCES t ON DELETE CASCADE ON UPDATE CASCADE, k int) PARTITION BY LIST ((k % 2));
+    CREATE TABLE c0 PARTITION OF c FOR VALUES IN (0); CREATE TABLE c1 PARTITION OF c DEFAULT
+"""
+STEPS = (
+    "UPDATE t SET n = n + {k} WHERE id > {a}",
+    "UPDATE t SET u = -u, long = repeat('{k}', 2100) WHERE id % 4 = {k}",
+    "UPDATE t SET id = -id WHERE u > {a}",
+    "UPDATE t SET n = s.i FROM (SELECT i FROM generate_series(1, {a}) i ORDER BY md5(i::text)) s WHERE s.i = id",
+    "DELETE FROM t WHERE id % 4 = {k}",
+    "INSERT INTO t SELECT i, i, 0 FROM generate_series({a} + 200, 520) i",
+    "INSERT INTO t SELECT i, NULL, 1 FROM generate_series(1, {a}) i ON CONFLICT (id) DO UPDATE SET n = t.n + 1",
+    "INSERT INTO c SELECT id, n FROM t WHERE id < {a}",
+    "UPDATE c SET k = k + 1",
+    "SELECT count(*) FROM (SELECT FROM t FOR UPDATE) locked",
+    "CREATE INDEX ON c (k); ALTER TABLE t ALTER n TYPE bigint",
+    "TRUNCATE c",
+)
+READS = (
+    "SELECT id, u, n, md5(long) FROM t ORDER BY id",
+    "SELECT u FROM t ORDER BY u",
+    "SELECT n FROM t ORDER BY n",
+    "TABLE c ORDER BY 1, 2",
+)
+
+
+def play(session, seed):
+    chance, seen = random.Random(seed), []
+    run(session, f"{TABLE}; {CHILDREN}; {SOON}; SET enable_sort = off")
+    for _ in range(5):
+        run(session, f"BEGIN ISOLATION LEVEL {chance.choice(['READ COMMITTED', 'SERIALIZABLE'])}")
+        for step in chance.choices(STEPS, k=4):
+            seen.append(outcome(session, "SAVEPOINT s;" + step.format(k=chance.randrange(4), a=chance.randrange(300))))
+            if isinstance(seen[-1], str) or chance.random() < 0.25:
+                run(session, "ROLLBACK TO s")
+        seen += [run(session, statement) for statement in (*READS, "COMMIT", *READS)]
+    return seen
+
+
+@pytest.mark.parametrize(("server", "seed"), [*(("url", seed) for seed in range(4)), ("tiny_url", 4)])
+def test_large_transactions_leave_the_rows_of_postgresql(request, plain_url, connect, server, seed):
+    assert play(connect(request.getfixturevalue(server)), seed) == play(connect(plain_url), seed)
+
+
+@pytest.mark.parametrize(("rows", "moves"), [(40, False), (41, True)])
+def test_only_a_transaction_beyond_the_limit_moves_its_table(url, connect, rows, moves):
+    one = connect(url)
+    storage = run(one, f"{TABLE}; {STORAGE}")
+    run(one, f"{SOON}; UPDATE t SET long = '' WHERE id <= {rows}")
+    assert (run(one, STORAGE) != storage) == moves
+
+
+@pytest.fixture(params=["one server", "three servers"])
+def busy(request, postgres_programs, connect):
+    found = Servers([request.getfixturevalue("url")] * 3, connect) if "one" in request.param else request.getfixturevalue("servers")
+    run(found.a, TABLE)
+    run(found.a, SOON)
+    return found
+
+
+def test_a_backfill_wins_over_those_who_wait_for_its_rows(busy):
+    run(busy.a, "BEGIN; UPDATE t SET n = 1 WHERE id = 1")
+    waits = [waiting(busy.on(server), "SET deadlock_timeout = 50; DELETE FROM t WHERE id = 1") for server in (0, 1)]
+    run(busy.a, "UPDATE t SET n = 2")
+    assert set(ended(*waits)) <= {"40001", "40P01"}
+    run(busy.a, "COMMIT")
+    assert busy.everywhere(SUM) == [(600,)]
+
+
+def test_readers_go_on_and_writers_wait(busy):
+    old = busy.on(2)
+    run(old, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+    run(busy.a, "BEGIN; UPDATE t SET n = n + 1; UPDATE t SET n = n + 1")
+    assert run(busy.b, f"{SUM} WHERE u > 0") == [(0,)]
+    writer = waiting(busy.b, "UPDATE t SET n = n + 1 WHERE id = 7")
+    upgrades = [waiting(busy.on(server), f"{SUM}; DELETE FROM t") for server in (0, 2)]
+    assert ended(begun(busy.a, "COMMIT"), writer, *upgrades) == [-1, 1, "40P01", "40P01"]
+    assert busy.everywhere(SUM) == [(601,)]
+    assert run(old, SUM) == [(0,)]
+    assert outcome(old, "UPDATE t SET n = 9 WHERE id = 1") == "40001"
+
+
+@pytest.mark.parametrize(("change", "expected"), [("n = 100", [(401,)]), ("id = 999", "40001")])
+def test_it_meets_a_change_from_just_before_its_table_lock(busy, change, expected):
+    run(busy.b, f"BEGIN; UPDATE t SET {change} WHERE id = 290")
+    backfill = waiting(busy.a, f"UPDATE t SET n = 1 WHERE id = 1; UPDATE t SET n = n + 1; {SUM}")
+    run(busy.b, "COMMIT")
+    assert ended(backfill) == [expected]
+
+
+def test_the_table_lock_outlasts_its_savepoint(busy):
+    run(busy.a, "BEGIN; UPDATE t SET n = 5 WHERE id = 1; SAVEPOINT s; UPDATE t SET n = 9; ROLLBACK TO s")
+    writer = waiting(busy.b, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n")
+    run(busy.a, "COMMIT")
+    assert ended(writer) == [[(6,)]]
+
+
+def test_the_feed_has_each_changed_row_once(url, connect):
+    one = connect(url)
+    run(one, f"{TABLE}; CREATE PUBLICATION p FOR TABLE t")
+    create_slot(one)
+    run(one, f"{SOON}; UPDATE t SET n = 1 WHERE id <= 200")
+    assert "".join(each[0] for each in changes(one)) == "B" + "U" * 200 + "C"
