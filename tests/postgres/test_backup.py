@@ -14,6 +14,7 @@ from tests.backup.commands import answer, home, into, ouro_here, refusal, snapsh
 from tests.postgres.rings import postgres_ring
 
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.testing.process import until
 from ourodb.testing.ring import RingError
 
 NOTES = "SELECT string_agg(body, ' ' ORDER BY id) FROM notes"
@@ -35,6 +36,7 @@ def accident(ring, tmp_path_factory):
         "CREATE TABLE notes (id serial UNIQUE, body text); CREATE INDEX ON notes (body); CREATE ROLE clerk",
         "INSERT INTO notes (body) VALUES ('one'), ('two')",
         "SELECT pg_create_logical_replication_slot('reader', 'pgoutput')",
+        "CREATE EXTENSION ourodb; SELECT ourodb.split('notes_id_key', 2)",
     )
     time.sleep(0.05)
     before = datetime.now(UTC).isoformat()
@@ -53,6 +55,9 @@ def check_restores(ring, target, before):
     ring.wait_for_postgres()
     assert ring.psql("SELECT to_regclass('later'), to_regrole('clerk')") == "|clerk"
     assert ring.psql("SELECT wal_status FROM pg_replication_slots") == "lost"
+    until(lambda: ring.psql("SELECT max(first) FROM ourodb.shards") == "2")
+    with pytest.raises(RingError, match="its last restore"):
+        ring.psql(f"SET ourodb.as_of = '{before}'", NOTES)
     ring.psql("CREATE TABLE fresh AS SELECT 1", "INSERT INTO notes (body) VALUES ('three')")
     assert ring.psql(NOTES) == "one two three"
     assert ring.psql("SET enable_seqscan = off", "SELECT id FROM notes WHERE body = 'one'") == "1"

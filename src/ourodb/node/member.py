@@ -240,7 +240,9 @@ class Member:
         parallel = ParallelTransactions(participants, notices)
         self.transactions = Gateway(writes, partial(OlderTransaction, participants), parallel.run)
         seat_reads = SeatReadServer(writes.client, self.replica, self.ports, keepers)
-        self.open_transactions = SeatContext(writes.client, seat_reads, self.lock_server, self.ports.clock)
+        self.open_transactions = SeatContext(
+            writes.client, seat_reads, self.lock_server, self.ports.clock, self.metadata.submit_member
+        )
         self.seat = Candidate(self.ports, self.peers, self.metadata, self.open_transactions)
         self.serve(seat_reads, write_server, notices, OlderWrites(write_server, writes, self.rows))
 

@@ -108,7 +108,7 @@ class Installation:
         folder = self.new_folder()
 
         def problem_of(chosen: dict[str, str]) -> str:
-            self._fill(folder, merged(chosen, self._fixed_settings(folder, 0)))
+            self._fill(folder, merged(chosen, self._fixed_settings(folder, 0), folder))
             return run_trial(folder, {"ourodb.check_rules": "new"}, self._environment, self.account)
 
         try:
@@ -179,7 +179,7 @@ class Installation:
         """Fill the folder for a seat's server. Raises OSError."""
         folder.add_library(self._library, self.account)
         folder.write(folder.warning, b"", self.account, 0o600)
-        settings = merged(self._chosen, self._fixed_settings(folder, seat))
+        settings = merged(self._chosen, self._fixed_settings(folder, seat), folder)
         self._fill(folder, settings)
         return Launch(
             __version__,

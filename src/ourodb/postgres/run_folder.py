@@ -14,9 +14,14 @@ import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import Final
 
 from ourodb.base import limits
 from ourodb.postgres.account import Account
+from ourodb.postgres.library import SOURCES
+
+EXTENSION_FILES: Final = {name: (SOURCES / name).read_bytes() for name in ("ourodb.control", "ourodb--1.sql")}
+"""Read at once, since an upgrade may replace the package under a running node."""
 
 
 class RunFolder:
@@ -75,6 +80,12 @@ class RunFolder:
             return file.read(limits.GOSSIP_TEXT_LENGTH_MAX)
 
     def add_library(self, library: Path, account: Account) -> None:
+        """With the files of ``CREATE EXTENSION ourodb``."""
+        scripts = self.path / "extension"
+        scripts.mkdir(exist_ok=True)
+        scripts.chmod(0o755)
+        for name in EXTENSION_FILES:
+            self.write(scripts / name, EXTENSION_FILES[name], account)
         if os.statvfs(self.path).f_flag & os.ST_NOEXEC:
             self.library.symlink_to(library)
         else:

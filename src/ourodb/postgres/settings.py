@@ -62,6 +62,8 @@ LOCAL: Final = (
     "extension_control_path",
 )
 """ALTER SYSTEM refuses these: they name a machine's files, or make a server look as if it hangs."""
+SEARCH_PATHS: Final = {"dynamic_library_path": "$libdir", "extension_control_path": "$system"}
+"""With their defaults. The run folder follows, for ``CREATE EXTENSION ourodb``."""
 ASSIGNMENT: Final = re.compile(r"([a-z_][\w.]*)=(.*)", re.IGNORECASE | re.DOTALL)
 
 
@@ -128,11 +130,12 @@ def useless_among(chosen: Mapping[str, str]) -> list[str]:
     return [name for name, value in chosen.items() if _matches(name, USELESS) and value not in ("", "off")]
 
 
-def merged(chosen: dict[str, str], fixed: dict[str, str]) -> dict[str, str]:
+def merged(chosen: dict[str, str], fixed: dict[str, str], folder: RunFolder) -> dict[str, str]:
     """Return the command line's settings. The operator's library loads after ours, so that its hooks call ours."""
     libraries = ",".join(each[PRELOADED] for each in (fixed, chosen) if PRELOADED in each)
     names = " ".join([*RESERVED, *(name for name in fixed if not _matches(name, RESERVED))])
-    return chosen | fixed | {PRELOADED: libraries, "ourodb.fixed_settings": names}
+    paths = {name: f"{chosen.get(name, usual)}:{folder.path}" for name, usual in SEARCH_PATHS.items()}
+    return chosen | fixed | paths | {PRELOADED: libraries, "ourodb.fixed_settings": names}
 
 
 def as_file(settings: Mapping[str, str]) -> str:

@@ -30,7 +30,8 @@ SCRIPTS = {
     """,
     "migrations": f"""
         {ALL}; CREATE TABLE t (id int, n int); CREATE UNLOGGED TABLE u (n int); CREATE TEMP TABLE e (n int)
-        INSERT INTO t VALUES (1, 1); INSERT INTO u VALUES (1); INSERT INTO e VALUES (1); ALTER TABLE t ADD PRIMARY KEY (id)
+        INSERT INTO t VALUES (1, 1); INSERT INTO u VALUES (1); INSERT INTO e VALUES (1);
+            ALTER TABLE t ADD PRIMARY KEY (id)
         ALTER TABLE t ADD m int DEFAULT 7; UPDATE t SET n = 2; ALTER TABLE t ALTER n TYPE bigint; UPDATE t SET n = 3
         VACUUM FULL t
         ALTER TABLE t DROP n; ALTER TABLE t RENAME TO "Öl"; INSERT INTO "Öl" VALUES (2)
@@ -38,8 +39,11 @@ SCRIPTS = {
         COPY made FROM PROGRAM 'seq 300'; DROP TABLE made
     """,
     "values": f"""
-        {ALL}; CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN word AS varchar(9); CREATE TABLE t (d date, at timestamptz, i interval, b bytea, f float8, m mood, w word, l int[])
-        SET LOCAL DateStyle = German; SET LOCAL IntervalStyle = sql_standard; SET LOCAL bytea_output = escape; SET LOCAL extra_float_digits = -9; SET LOCAL TimeZone = 'Asia/Tokyo'; INSERT INTO t VALUES ('2020-03-04', '2020-01-01 10:00Z', '-1 day -2 h', 'a', pi(), 'ok', 'Öl', '{{1}}')
+        {ALL}; CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN word AS varchar(9);
+            CREATE TABLE t (d date, at timestamptz, i interval, b bytea, f float8, m mood, w word, l int[])
+        SET LOCAL DateStyle = German; SET LOCAL IntervalStyle = sql_standard; SET LOCAL bytea_output = escape;
+            SET LOCAL extra_float_digits = -9; SET LOCAL TimeZone = 'Asia/Tokyo';
+            INSERT INTO t VALUES ('2020-03-04', '2020-01-01 10:00Z', '-1 day -2 h', 'a', pi(), 'ok', 'Öl', '{{1}}')
         SELECT 1 FROM pg_logical_emit_message(false, 'alone', 'x'), pg_logical_emit_message(true, 'inside', 'y')
         SET client_encoding = LATIN1
     """,
@@ -52,27 +56,39 @@ SCRIPTS = {
     """,
     "truncation": f"""
         {ALL}; CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE c (id int REFERENCES t)
-        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (length(TG_WHEN)); RETURN NULL; END'
-        CREATE TRIGGER a BEFORE TRUNCATE ON t EXECUTE FUNCTION f(); CREATE TRIGGER b AFTER TRUNCATE ON t EXECUTE FUNCTION f()
+        CREATE FUNCTION f() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO t VALUES (length(TG_WHEN));
+            RETURN NULL; END'
+        CREATE TRIGGER a BEFORE TRUNCATE ON t EXECUTE FUNCTION f();
+            CREATE TRIGGER b AFTER TRUNCATE ON t EXECUTE FUNCTION f()
         TRUNCATE t CASCADE; TRUNCATE c RESTART IDENTITY; TRUNCATE c
     """,
     "filters": """
-        CREATE TABLE t (id int PRIMARY KEY, a int, secret int); CREATE TABLE g (n int, s int GENERATED ALWAYS AS (n + 1) STORED, v int GENERATED ALWAYS AS (n + 2)); CREATE PUBLICATION p FOR TABLE t (id, a) WHERE (id < 10), g WHERE (v > 3) WITH (publish_generated_columns = stored); CREATE PUBLICATION q FOR TABLE t (id, a) WHERE (id > 20) WITH (publish = 'insert, update')
+        CREATE TABLE t (id int PRIMARY KEY, a int, secret int);
+            CREATE TABLE g (n int, s int GENERATED ALWAYS AS (n + 1) STORED, v int GENERATED ALWAYS AS (n + 2));
+            CREATE PUBLICATION p FOR TABLE t (id, a) WHERE (id < 10), g WHERE (v > 3);
+            ALTER PUBLICATION p SET (publish_generated_columns = stored);
+            CREATE PUBLICATION q FOR TABLE t (id, a) WHERE (id > 20) WITH (publish = 'insert, update')
         INSERT INTO t VALUES (1, 1, 1), (15, 1, 1), (25, 1, 1); INSERT INTO g VALUES (1), (2)
         UPDATE t SET id = 30 WHERE id = 1; UPDATE t SET id = 2 WHERE id = 15; DELETE FROM t WHERE id = 25
         ALTER PUBLICATION p SET TABLE g; INSERT INTO t VALUES (3, 3, 3); TRUNCATE t
     """,
     "partitions": """
-        CREATE TABLE t (id int PRIMARY KEY, n text) PARTITION BY RANGE (id); CREATE TABLE low (n text, id int NOT NULL); ALTER TABLE t ATTACH PARTITION low FOR VALUES FROM (0) TO (10); CREATE TABLE high PARTITION OF t DEFAULT; CREATE PUBLICATION p FOR TABLES IN SCHEMA public; CREATE PUBLICATION q FOR TABLE t WHERE (id <> 2) WITH (publish_via_partition_root)
-        INSERT INTO t VALUES (1, 'a'), (2, 'b'), (11, 'c'); UPDATE t SET id = 12 WHERE id = 1; UPDATE t SET id = 3 WHERE id = 2
+        CREATE TABLE t (id int PRIMARY KEY, n text) PARTITION BY RANGE (id);
+            CREATE TABLE low (n text, id int NOT NULL);
+            ALTER TABLE t ATTACH PARTITION low FOR VALUES FROM (0) TO (10); CREATE TABLE high PARTITION OF t DEFAULT;
+            CREATE PUBLICATION p FOR TABLES IN SCHEMA public;
+            CREATE PUBLICATION q FOR TABLE t WHERE (id <> 2) WITH (publish_via_partition_root)
+        INSERT INTO t VALUES (1, 'a'), (2, 'b'), (11, 'c'); UPDATE t SET id = 12 WHERE id = 1;
+            UPDATE t SET id = 3 WHERE id = 2
         TRUNCATE low
         TRUNCATE t
     """,
 }
+"""A line is a query, and goes on after a semicolon. The first precedes the slot."""
 
 
 def messages_of(session, script):
-    setup, *lines = script.strip().splitlines()
+    setup, *lines = script.strip().replace(";\n", ";").splitlines()
     run(session, f"SET TimeZone = UTC; {setup}")
     create_slot(session)
     found = [outcome(session, line) for line in lines]

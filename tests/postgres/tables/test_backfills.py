@@ -48,7 +48,9 @@ def play(session, seed):
     for _ in range(5):
         run(session, f"BEGIN ISOLATION LEVEL {chance.choice(['READ COMMITTED', 'SERIALIZABLE'])}")
         for step in chance.choices(STEPS, k=4):
-            seen.append(outcome(session, "SAVEPOINT s;" + step.format(k=chance.randrange(4), a=chance.randrange(300))))
+            seen.append(
+                outcome(session, "SAVEPOINT s;" + step.format(k=chance.randrange(4), a=chance.randrange(300)))
+            )
             if isinstance(seen[-1], str) or chance.random() < 0.25:
                 run(session, "ROLLBACK TO s")
         seen += [run(session, statement) for statement in (*READS, "COMMIT", *READS)]
@@ -70,7 +72,11 @@ def test_only_a_transaction_beyond_the_limit_moves_its_table(url, connect, rows,
 
 @pytest.fixture(params=["one server", "three servers"])
 def busy(request, postgres_programs, connect):
-    found = Servers([request.getfixturevalue("url")] * 3, connect) if "one" in request.param else request.getfixturevalue("servers")
+    found = (
+        Servers([request.getfixturevalue("url")] * 3, connect)
+        if "one" in request.param
+        else request.getfixturevalue("servers")
+    )
     run(found.a, TABLE)
     run(found.a, SOON)
     return found
@@ -78,7 +84,9 @@ def busy(request, postgres_programs, connect):
 
 def test_a_backfill_wins_over_those_who_wait_for_its_rows(busy):
     run(busy.a, "BEGIN; UPDATE t SET n = 1 WHERE id = 1")
-    waits = [waiting(busy.on(server), "SET deadlock_timeout = 50; DELETE FROM t WHERE id = 1") for server in (0, 1)]
+    waits = [
+        waiting(busy.on(server), "SET deadlock_timeout = 50; DELETE FROM t WHERE id = 1") for server in (0, 1)
+    ]
     run(busy.a, "UPDATE t SET n = 2")
     assert set(ended(*waits)) <= {"40001", "40P01"}
     run(busy.a, "COMMIT")

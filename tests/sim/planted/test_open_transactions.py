@@ -176,7 +176,7 @@ def answered_to_any_seat(patch: pytest.MonkeyPatch) -> None:
     around(Keeper, "_give", lambda right, self, seat, *given: right(self, 1 << 60, *given))(patch)
 
 
-def refused_without_history(right: Any, self: Versions, wall_us: int) -> None:
+def refused_without_history(right: Any, self: Versions, wall_us: int, is_strict: bool) -> None:
     if self._at_us < self._replica.past_since_us:
         raise NotKept
 

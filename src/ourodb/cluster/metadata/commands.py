@@ -228,6 +228,22 @@ class SplitRange(_Command, frozen=True, tag="split_range"):
     is_automatic: bool = False
 
 
+class Shard(msgspec.Struct, array_like=True, frozen=True):
+    """PostgreSQL's keys from ``first`` on and before ``end``, with replicas and leaders as a ``Span`` has them."""
+
+    first: bytes
+    end: bytes
+    replicas: tuple[tuple[str, int], ...] = ()
+    leaders: tuple[str, ...] = ()
+
+
+class PlaceShards(_Command, frozen=True, tag="place_shards"):
+    """Removes the spans between some keys of PostgreSQL, and then adds others. Only from RELEASE_5 on."""
+
+    cleared: tuple[tuple[bytes, bytes], ...]
+    shards: tuple[Shard, ...] = ()
+
+
 class BeginMerge(_Command, frozen=True, tag="begin_merge"):
     """Seals a range, which is to merge into its left neighbour. Only from RELEASE_4 on, as the next two.
 
@@ -412,6 +428,7 @@ Command: TypeAlias = (
     | RangePlaced
     | ForceRanges
     | SplitRange
+    | PlaceShards
     | BeginMerge
     | FinishMerge
     | CancelMerge
@@ -465,7 +482,7 @@ def summary(command: Command) -> str:
         return f"{tag} {command.name}"
     if isinstance(command, RemoveMember | Leave):
         return f"{tag} {command.host_id}"
-    if isinstance(command, BeginMove | Rebalance):
+    if isinstance(command, BeginMove | Rebalance | PlaceShards):
         return tag
     if isinstance(command, Suspect):
         return f"{tag} {command.node} by {command.by}: {'down' if command.is_down else 'up again'}"

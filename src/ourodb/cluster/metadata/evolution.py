@@ -28,7 +28,7 @@ from uuid import UUID
 from ourodb.base import limits
 from ourodb.base.ports import Address, NodeId
 from ourodb.cluster.gossip.features import FIRST_ROLE, RELEASE_1, RELEASE_2, RELEASE_3
-from ourodb.cluster.metadata import backups, merges, restore_rules, seat_rules
+from ourodb.cluster.metadata import backups, merges, restore_rules, seat_rules, shards
 from ourodb.cluster.metadata.commands import (
     AbortMove,
     AddMember,
@@ -59,6 +59,7 @@ from ourodb.cluster.metadata.commands import (
     NodeLoaded,
     PauseHealing,
     PlaceRanges,
+    PlaceShards,
     RangePlaced,
     Rebalance,
     RemoveMember,
@@ -671,6 +672,11 @@ def _take_seat(view: ClusterView, command: TakeSeat) -> _Step:
     return view, ()
 
 
+def _place_shards(view: ClusterView, command: PlaceShards) -> _Step:
+    after, _ = check_change(view, shards.change_of(view, command))
+    return shards.with_freed_borders(view, after), ()
+
+
 def _change_access(view: ClusterView, command: ChangeAccess) -> _Step:
     access = apply_access(view.access, command.change)
     if access is view.access:
@@ -692,6 +698,7 @@ _CARRIERS: dict[type[Command], Callable[[ClusterView, Any], _Step]] = {
     RangePlaced: lambda view, command: (settled(view, command), ()),
     ForceRanges: lambda view, command: (forced(view, command), ()),
     SplitRange: lambda view, command: (with_split(view, command), ()),
+    PlaceShards: _place_shards,
     BeginMerge: lambda view, command: (merges.begun(view, command), ()),
     FinishMerge: lambda view, command: (merges.finished(view, command), ()),
     CancelMerge: lambda view, command: (merges.cancelled(view, command), ()),

@@ -70,7 +70,7 @@ enum {
     BLOCK_BYTES_MAX = BOUND(1 << 20, 8 << 10),
     SPILL_FROM_BYTES = BOUND(48 << 20, 96 << 10), /* Of the transaction's memory. */
     SPILL_SEGMENT_BYTES = BOUND(32 << 20, 1),
-    WINDOWS_MAX = BOUND(8, 2), /* The escalated spaces that are read ahead. */
+    WINDOWS_MAX = BOUND(8, 2),       /* The escalated spaces that are read ahead. */
     READ_SPANS_MAX = BOUND(4096, 4), /* A serializable transaction that has read more joins neighbouring ones. */
     LARGE_COMMIT_BYTES = BOUND(4 << 20, 512), /* A larger commit first loads the spaces that it made. */
 };

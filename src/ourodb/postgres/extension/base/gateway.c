@@ -34,6 +34,8 @@ StaticAssertDecl((int)LockTupleKeyShare == MODE_KEY_SHARE && (int)LockTupleShare
 
 enum { LOCK_TIMEOUT_POLL_MS = 10, CONFIRMED_US = 100 * 1000 };
 
+Moment gateway_past_moment;
+
 static char *socket_path;
 static char *seat;
 static int keys_max;
@@ -318,11 +320,14 @@ int64 gateway_size(Bytes prefix, int unit) {
     return answer_accepted(line_await(line)).moment;
 }
 
+static int flags_of(Moment moment) { return moment_is_past(moment) ? FLAG_PAST : 0; }
+
 int gateway_get_some(Connection connection, Moment *moment, Pair *pairs, int count) {
     Assert(count > 0);
     if (all_serve) gateway_fix_moment(moment);
     Line *line = line_of(connection);
-    line_add_request(line, (Request){.verb = VERB_GET, .moment = *moment}, pairs, Min(count, BATCH_KEYS_MAX));
+    line_add_request(line, (Request){.verb = VERB_GET, .flags = flags_of(*moment), .moment = *moment}, pairs,
+                     Min(count, BATCH_KEYS_MAX));
     Answer answer = await_rows(line, moment);
     int filled = 0;
     while (filled < count && has_cells(&answer)) pairs[filled++].value = take_cell(&answer);
@@ -356,7 +361,7 @@ static Scanned scan_spans(Connection connection, Moment *moment, const Span *spa
     if (all_serve) gateway_fix_moment(moment);
     Line *line = line_of(connection);
     bool is_backward = flags & FLAG_BACKWARD;
-    Request request = {.verb = VERB_SCAN, .flags = flags, .count = count_max, .moment = *moment};
+    Request request = {.verb = VERB_SCAN, .flags = flags | flags_of(*moment), .count = count_max, .moment = *moment};
     for (int i = 0; i < count; i++)
         request.cell_bytes += 2 * sizeof(int32) + spans[i].first.length + spans[i].end.length;
     line_add_head(line, request);
@@ -545,13 +550,16 @@ Bytes gateway_count(Bytes key, Bytes counting) {
     return take_cell(&answer);
 }
 
-void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count) {
-    Line *line = line_of(CONNECTION_SERVERS);
-    Request request = {.verb = verb, .flags = flags, .count = number, .moment = moment};
+static void send_cells(Line *line, Request request, const Bytes *cells, int count) {
     for (int i = 0; i < count; i++) request.cell_bytes += sizeof(int32) + cells[i].length;
     line_add_head(line, request);
     for (int i = 0; i < count; i++) line_add_cell(line, cells[i]);
     line_send(line);
+}
+
+void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count) {
+    Request request = {.verb = verb, .flags = flags, .count = number, .moment = moment};
+    send_cells(line_of(CONNECTION_SERVERS), request, cells, count);
 }
 
 static Reply reply_of(Answer answer) {
@@ -560,6 +568,12 @@ static Reply reply_of(Answer answer) {
     reply.cells = palloc_array(Bytes, reply.count);
     for (int i = 0; i < reply.count; i++) reply.cells[i] = take_cell(&answer);
     return reply;
+}
+
+Reply gateway_shards(int task, const Bytes *cells, int count) {
+    Line *line = line_of(CONNECTION_MAIN);
+    send_cells(line, (Request){.verb = VERB_SHARDS, .mode = task}, cells, count);
+    return reply_of(answer_accepted(line_await(line)));
 }
 
 bool gateway_take_reply(long timeout_ms, Reply *reply) {

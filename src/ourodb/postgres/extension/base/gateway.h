@@ -23,6 +23,11 @@ static inline Moment moment_time(Moment moment) {
     return moment == MOMENT_NEW ? MOMENT_NEWEST : moment & ~MOMENT_PROPOSED;
 }
 
+/* The one that a user has named (as_of.h), or MOMENT_NEW. Neither the cache nor the gateway knows what preceded them. */
+extern Moment gateway_past_moment;
+
+static inline bool moment_is_past(Moment moment) { return moment == gateway_past_moment && moment != MOMENT_NEW; }
+
 /* Each connection of a backend has its own transaction in the store. */
 typedef enum {
     CONNECTION_MAIN,    /* PostgreSQL's transaction: only transaction.c locks and commits here. */
@@ -83,6 +88,9 @@ typedef struct {
     Bytes *cells;
     int count;
 } Reply;
+
+/* Sends VERB_SHARDS on the main connection, and returns its answer. */
+Reply gateway_shards(int task, const Bytes *cells, int count);
 
 /* Only the first call of a process may raise an error. */
 void gateway_call(Verb verb, int flags, uint32 number, Moment moment, const Bytes *cells, int count);

@@ -18,14 +18,15 @@ typedef enum {
     VERB_SIZE = 10,
     VERB_READ_SET = 11,
     VERB_RELEASE = 12,
-    VERB_HEARD = 13,
-    VERB_COUNT = 14,
-    VERB_ROUND = 15,
-    VERB_ADOPT = 16,
-    VERB_WATCH = 17,
-    VERB_NOTIFY = 18,
-    VERB_LISTEN = 19,
-    VERB_STAND_IN = 20,
+    VERB_SHARDS = 13,
+    VERB_HEARD = 14,
+    VERB_COUNT = 15,
+    VERB_ROUND = 16,
+    VERB_ADOPT = 17,
+    VERB_WATCH = 18,
+    VERB_NOTIFY = 19,
+    VERB_LISTEN = 20,
+    VERB_STAND_IN = 21,
 } Verb;
 
 typedef enum {
@@ -41,6 +42,7 @@ typedef enum {
     ANSWER_DEADLOCK = 9,
     ANSWER_UNSERIALIZABLE = 10,
     ANSWER_RELAYED = 11,
+    ANSWER_INVALID = 12,
 } Status;
 
 enum {
@@ -48,6 +50,13 @@ enum {
     MODE_SHARE = 1,
     MODE_NO_KEY_UPDATE = 2,
     MODE_UPDATE = 3,
+};
+
+enum {
+    SHARDS_SHOW = 0,
+    SHARDS_SPLIT = 1,
+    SHARDS_PLACE = 2,
+    SHARDS_INHERIT = 3,
 };
 
 enum {
@@ -60,6 +69,7 @@ enum {
     FLAG_UPGRADE = 64,
     FLAG_WITH_TIMES = 128,
     FLAG_LASTING = 256,
+    FLAG_PAST = 512,
 };
 
 enum {
@@ -70,6 +80,7 @@ enum {
     REQUEST_HEAD_BYTES = 24,
     ANSWER_HEAD_BYTES = 20,
     SPACE_BYTES = 8,
+    SHARD_CELLS = 7,
     KEY_BYTES_MAX = 16384,
     VALUE_BYTES_MAX = 3145728,
     COMMIT_BYTES_MAX = 67108864,

@@ -9,7 +9,7 @@
 /* It never changes while a server runs. */
 extern bool all_serve;
 
-/* Of a process that only repeats what another server has done. It commits nothing to the store. */
+/* Of a process that only repeats what others have done. Its changes of the local catalog go nowhere. */
 extern bool is_follower;
 
 void servers_init(void);

@@ -40,8 +40,9 @@ static void add_segment(Size bytes) {
                 errmsg("temporary file size exceeds \"temp_file_limit\" (%dkB)", temp_file_limit));
     bool has_blocks = unnamed_file_write(&spill.file, spill.file_bytes, "", 1) &&
                       (errno = posix_fallocate(spill.file.descriptor, spill.file_bytes, bytes)) == 0;
-    void *start = has_blocks ? mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, spill.file.descriptor, spill.file_bytes)
-                             : MAP_FAILED;
+    void *start = has_blocks
+                      ? mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, spill.file.descriptor, spill.file_bytes)
+                      : MAP_FAILED;
     if (start == MAP_FAILED) file_fail("the temporary file of a large transaction");
     spill.file_bytes += bytes;
     spill.room = (Segment){start, bytes};

@@ -14,6 +14,7 @@
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "../format/catalog_keys.h"
+#include "../transaction/as_of.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "catalog_changes.h"
@@ -120,6 +121,8 @@ static bool sees_writer(Snapshot snapshot, Signature signature) {
 
 static void catch_up(Snapshot snapshot) {
     Signature signature = signature_at(view_of(snapshot).moment);
+    if (is_as_of && as_of_moment() && signature.before != signature_at(&(Moment){MOMENT_NEWEST}).before)
+        as_of_refuse(LargeObjectRelationId, "has changed");
     /* A writer keeps its lock until PostgreSQL has committed too. */
     LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ShareLock);
     UnlockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ShareLock);

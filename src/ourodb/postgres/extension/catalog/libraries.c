@@ -6,6 +6,8 @@
 
 #include "libraries.h"
 
+#include <fnmatch.h>
+
 #include "../base/errors.h"
 #include "../base/files.h"
 
@@ -81,7 +83,9 @@ static char *version_of_script(const char *file, const char *extension) {
 
 /* NULL if it isn't known. */
 static char *newest_version(const char *extension) {
-    if (strcmp(Extension_control_path, "$system") != 0) return NULL;
+    /* The last folder is our own. */
+    if (fnmatch("$system:*", Extension_control_path, 0) != 0 || fnmatch("*:*:*", Extension_control_path, 0) == 0)
+        return NULL;
     char shared[MAXPGPATH];
     get_share_path(my_exec_path, shared);
     char *path = psprintf("%s/extension", shared);

@@ -17,30 +17,30 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
-/* Of the table or index that a pair of the catalog describes, if it does. */
-static RelFileNumber storage_number(Pair pair) {
+Form_pg_class template_relation_in(Pair pair) {
     HeapTuple row = catalog_of_key(pair.key) == RelationRelationId ? catalog_row_decode(pair.value) : NULL;
-    if (!row) return InvalidRelFileNumber;
+    if (!row) return NULL;
     Form_pg_class relation = (Form_pg_class)GETSTRUCT(row);
     bool has_space = RELKIND_HAS_TABLE_AM(relation->relkind) || relation->relkind == RELKIND_INDEX;
-    return has_space && relation->oid >= FirstNormalObjectId ? relation->relfilenode : InvalidRelFileNumber;
+    return has_space && relation->oid >= FirstNormalObjectId ? relation : NULL;
 }
 
 /* Space 0 is the catalog, and is copied with all spaces that it names. */
-static void copy_space(Oid template, Oid database, RelFileNumber number) {
+void template_copy_space(Oid template, Oid database, RelFileNumber number, Moment moment) {
     Assert(template != database);
     Bytes target = space_of(database, number);
     buffer_make_space(target);
+    buffer_place(buffer_space(target), space_of(template, number));
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB template", ALLOCSET_DEFAULT_SIZES);
     for (Span span = span_under(space_of(template, number)); !span_is_empty(span); MemoryContextReset(memory)) {
         CHECK_FOR_INTERRUPTS();
         MemoryContext caller = MemoryContextSwitchTo(memory);
         Pair *pairs;
-        int count = gateway_scan(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &span, false, SCAN_PAIRS_MAX, &pairs);
+        int count = gateway_scan(CONNECTION_MAIN, &moment, &span, false, SCAN_PAIRS_MAX, &pairs);
         for (int i = 0; i < count; i++) {
             build_put(bytes_join(target, bytes_from(pairs[i].key, SPACE_BYTES)), pairs[i].value);
-            RelFileNumber named = number == 0 ? storage_number(pairs[i]) : InvalidRelFileNumber;
-            if (RelFileNumberIsValid(named)) copy_space(template, database, named);
+            Form_pg_class named = number == 0 ? template_relation_in(pairs[i]) : NULL;
+            if (named) template_copy_space(template, database, named->relfilenode, moment);
         }
         span.first = bytes_copy(caller, span.first);
         MemoryContextSwitchTo(caller);
@@ -50,7 +50,7 @@ static void copy_space(Oid template, Oid database, RelFileNumber number) {
     if (space->written_bytes >= CROWDED_LOAD_BYTES || buffer_written_bytes() > CROWDED_BYTES) buffer_load(space);
 }
 
-void template_copy(Oid template, Oid database) { copy_space(template, database, 0); }
+void template_copy(Oid template, Oid database) { template_copy_space(template, database, 0, MOMENT_NEWEST); }
 
 bool template_is_untouched(Oid template) {
     Pair *pairs;

@@ -4,8 +4,17 @@
 
 #include "postgres.h"
 
+#include "../base/gateway.h"
+
+#include "catalog/pg_class.h"
+#include "common/relpath.h"
+
 /* PostgreSQL has locked the template, and seen that no other session uses it. */
 void template_copy(Oid template, Oid database);
 
 /* Whether a database is still the image's empty one. */
 bool template_is_untouched(Oid template);
+
+/* The table or index that a pair of the catalog describes, or NULL. */
+Form_pg_class template_relation_in(Pair pair);
+void template_copy_space(Oid template, Oid database, RelFileNumber number, Moment moment);

@@ -319,6 +319,8 @@ Moment slot_snapshot_moment(const char *name) {
     if (strncmp(name, SNAPSHOT_PREFIX, strlen(SNAPSHOT_PREFIX)) != 0) return MOMENT_NEW;
     foreach_ptr(Slot, slot, slots_read()) {
         bool exports = slot->snapshot != 0 && slot->is_ready && !slot->is_lost && slot->database == MyDatabaseId;
+        /* This server doesn't know what changed before its start. */
+        exports &= all_serve ? time_before(slot->confirmed) >= servers_catalog_moment() : slot->saved >= PgStartTime;
         if (exports && strcmp(slot_snapshot_name(slot), name) == 0) return time_before(slot->confirmed);
     }
     ereport(ERROR, errcode(ERRCODE_UNDEFINED_OBJECT), errmsg("snapshot \"%s\" does not exist", name));

@@ -144,14 +144,36 @@ HeapTuple catalog_row_decode(Bytes value) {
     return row;
 }
 
-List *catalog_read(Oid database) {
+List *catalog_stored_pairs(Bytes prefix, Moment moment) {
     List *all = NIL;
-    Moment moment = all_serve ? servers_catalog_moment() : MOMENT_NEW;
-    Span span = span_under(catalog_space(database));
+    Span span = span_under(prefix);
     while (!span_is_empty(span)) {
         Pair *pairs;
         int count = gateway_scan(CONNECTION_SIDE, &moment, &span, false, SCAN_PAIRS_MAX, &pairs);
         for (int i = 0; i < count; i++) all = lappend(all, &pairs[i]);
     }
     return all;
+}
+
+List *catalog_read(Oid database) {
+    return catalog_stored_pairs(catalog_space(database), all_serve ? servers_catalog_moment() : MOMENT_NEW);
+}
+
+Bytes catalog_key_of(Oid database, Oid catalog, Oid object) {
+    return bytes_join(catalog_key(database, KEY_ROW, catalog),
+                      (Bytes){(char *)&(Oid){pg_hton32(object)}, sizeof object});
+}
+
+List *catalog_stored_rows(Bytes prefix, Moment moment) {
+    List *rows = NIL;
+    foreach_ptr(Pair, pair, catalog_stored_pairs(prefix, moment)) {
+        HeapTuple row = catalog_row_decode(pair->value);
+        if (row) rows = lappend(rows, row);
+    }
+    return rows;
+}
+
+HeapTuple catalog_stored_row(Oid database, Oid catalog, Oid object, Moment moment) {
+    List *rows = catalog_stored_rows(catalog_key_of(database, catalog, object), moment);
+    return rows ? linitial(rows) : NULL;
 }

@@ -66,3 +66,11 @@ Oid catalog_number_of_key(Bytes key, CatalogKeyKind kind);
 
 /* All stored pairs of a database's catalog, in the order of their keys. */
 List *catalog_read(Oid database);
+
+/* The key of an object's row in a catalog; or the prefix of its rows, if their keys have further columns. */
+Bytes catalog_key_of(Oid database, Oid catalog, Oid object);
+
+/* What the store has as of a moment. The rows of the image are missing, and an absent row is NULL. */
+List *catalog_stored_pairs(Bytes prefix, uint64 moment);
+List *catalog_stored_rows(Bytes prefix, uint64 moment);
+HeapTuple catalog_stored_row(Oid database, Oid catalog, Oid object, uint64 moment);

@@ -95,7 +95,7 @@ static void check_value(const char *name, const char *value) {
     if (strcmp(name, PRELOADED) == 0) {
         if (strcmp(value, "pg_stat_statements") != 0)
             refuse("preloading other libraries than pg_stat_statements", "For none, use ALTER SYSTEM RESET.");
-    } else if (!setting_has_rules(name)) {
+    } else if (!setting_has_rules(name) && strcmp(name, "ourodb.slot_timeout") != 0) {
         if (matches(name, useless_names))
             refuse(what, "PostgreSQL's write-ahead log has no rows here. For a copy elsewhere, use ouro backup.");
         if (matches(name, fixed_names))

@@ -24,6 +24,7 @@
 #include "../catalog/large_objects.h"
 #include "../catalog/libraries.h"
 #include "../catalog/locales.h"
+#include "../catalog/rescue.h"
 #include "../catalog/sequences.h"
 #include "../catalog/settings_file.h"
 #include "../feed/capture.h"
@@ -35,11 +36,13 @@
 #include "../servers/launcher.h"
 #include "../servers/lock_hook.h"
 #include "../servers/notifications.h"
+#include "../transaction/as_of.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/commits.h"
 #include "../transaction/ctids.h"
 #include "../transaction/ddl_barrier.h"
 #include "../transaction/descriptors.h"
+#include "../transaction/escalation.h"
 #include "../transaction/long_handles.h"
 #include "../transaction/long_reads.h"
 #include "../transaction/oids.h"
@@ -48,12 +51,11 @@
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "../transaction/xids.h"
+#include "../write/backfills.h"
 #include "../write/foreign_keys.h"
 #include "../write/long_values.h"
 #include "../write/taken_rows.h"
 #include "../write/unique_checks.h"
-#include "../write/backfills.h"
-#include "../transaction/escalation.h"
 #include "ctid_ranges.h"
 #include "executor_hooks.h"
 #include "explain.h"
@@ -124,6 +126,8 @@ void _PG_init(void) {
     executor_hooks_init();
     explain_init();
     planner_init();
+    as_of_init();
+    rescue_init();
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);
     table_method_init();

@@ -5,11 +5,14 @@
 #include "../base/errors.h"
 #include "../base/servers.h"
 #include "../catalog/adoption.h"
+#include "../catalog/collations.h"
 #include "../catalog/databases.h"
+#include "../catalog/rescue.h"
 #include "../catalog/sequences.h"
 #include "../feed/slots.h"
 #include "../servers/lock_hook.h"
 #include "../servers/notifications.h"
+#include "../transaction/as_of.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
 #include "../transaction/snapshots.h"
@@ -126,6 +129,20 @@ static void finish_statement(Node *statement) {
     if (snapshot_named_in(statement)) snapshot_import_moment(snapshot_named_in(statement));
 }
 
+static bool is_rescue(Node *statement) {
+    return is_as_of && IsA(statement, CreatedbStmt) && database_option((CreatedbStmt *)statement, "template");
+}
+
+/* A failed copy drops its database, which needs a commit before the error. */
+static void finish_rescue(Rescue rescue, const char *name) {
+    statement_next_transaction();
+    as_of_suspend();
+    ErrorData *error = rescue_fill(rescue, name);
+    if (!error) return;
+    statement_next_transaction();
+    ereport(ERROR, errcode(error->sqlerrcode), errmsg("%s", error->message));
+}
+
 static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only, ProcessUtilityContext context,
                        ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
                        QueryCompletion *completion) {
@@ -148,6 +165,12 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
         return;
     }
     if (!IsA(statement, TransactionStmt)) claims_settle_put_off();
+    Rescue rescue = {0};
+    if (is_rescue(statement)) {
+        PreventInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL, "CREATE DATABASE");
+        as_of_suspend();
+        rescue = rescue_prepare((CreatedbStmt *)statement);
+    }
     refusals_check_statement(statement);
     choose_methods(statement);
     descriptors_before_statement(statement);
@@ -161,6 +184,7 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     statement_run_utility(planned, text, false, context, parameters, environment, receiver, completion);
     wal_level = WAL_LEVEL_REPLICA;
     finish_statement(statement);
+    if (OidIsValid(rescue.source)) finish_rescue(rescue, ((CreatedbStmt *)statement)->dbname);
 }
 
 void utility_init(void) {

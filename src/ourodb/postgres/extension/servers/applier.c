@@ -125,8 +125,7 @@ static void set_in_place(Form_pg_class relation, const Pair *estimates, Relation
 
 /* Mere estimates aren't worth the end of a transaction that is changing the row. */
 static void refresh_relation(Relation classes, Oid oid, const Pair *estimates, RelationFlags flags) {
-    List *rows = catalog_rows_at(classes, bytes_join(catalog_key(MyDatabaseId, KEY_ROW, RelationRelationId),
-                                                     bytes_from(space_of(InvalidOid, oid), sizeof oid)));
+    List *rows = catalog_rows_at(classes, catalog_key_of(MyDatabaseId, RelationRelationId, oid));
     if (!rows) return;
     HeapTuple row = linitial(rows);
     CacheInvalidateRelcacheByTuple(row);

@@ -7,10 +7,10 @@
 
 #include "launcher.h"
 
+#include "../base/evictions.h"
 #include "../base/gateway.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
-#include "../base/evictions.h"
 #include "stand_in.h"
 
 #include "libpq/pqformat.h"

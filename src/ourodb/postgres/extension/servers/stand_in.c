@@ -7,12 +7,12 @@
 
 #include "stand_in.h"
 
+#include "../base/evictions.h"
 #include "../base/gateway.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../feed/slots.h"
 #include "../transaction/rounds.h"
-#include "../base/evictions.h"
 
 #include "access/xact.h"
 #include "catalog/pg_database.h"

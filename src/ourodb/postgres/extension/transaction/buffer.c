@@ -9,8 +9,10 @@
 
 #include "buffer.h"
 
+#include "../base/servers.h"
 #include "../format/keys.h"
 #include "oids.h"
+#include "placement.h"
 
 #include "access/xact.h"
 #include "common/pg_prng.h"
@@ -109,7 +111,17 @@ void buffer_make_space(Bytes prefix) {
 
 void buffer_check_number(const Space *space) {
     uint64 numbers = bytes_word(space_prefix(space), 0);
-    if (numbers >> 32 == MyDatabaseId) oids_check_own((Oid)numbers);
+    if (numbers >> 32 == MyDatabaseId && !is_follower) oids_check_own((Oid)numbers);
+}
+
+void buffer_place(Space *space, Bytes template) {
+    if (!space->has_inherited) space->is_moving = placement_inherit(space_prefix(space), template);
+    space->has_inherited = true;
+}
+
+void buffer_await_place(Space *space) {
+    if (space->is_moving) placement_await(space_prefix(space));
+    space->is_moving = false;
 }
 
 void buffer_copies_space(Bytes prefix, Bytes source) {
@@ -258,6 +270,8 @@ static void load_piece(Space *space, const Pair *pairs, int count) {
     }
     oids_reserve();
     buffer_check_number(space);
+    buffer_place(space, NO_BYTES);
+    buffer_await_place(space);
     gateway_load(pairs, count);
 }
 
@@ -322,6 +336,7 @@ void buffer_roll_back(SubTransactionId first) {
 
 void buffer_end(void) {
     spill_end();
+    placement_end();
     spaces = NIL;
     item_count = 0;
     written_bytes = 0;

@@ -12,7 +12,7 @@ typedef struct Write {
     Bytes value;
     CommandId seen_from;  /* The first command that sees it. */
     bool has_own_entries; /* The transaction has written all entries of this row, so no stored one is its own. */
-    bool is_locked; /* While the transaction spills, ctids.c notes these two here. */
+    bool is_locked;       /* While the transaction spills, ctids.c notes these two here. */
     ItemPointerData ctid;
     struct Write *older;
     Pair *moved_to; /* With VALUE_MOVED, the row under its next key in the same table. */
@@ -58,6 +58,8 @@ typedef struct Space {
     int write_count; /* Of the items: those with a write, with only a grant, and with a long value's write. */
     int held_count;
     int long_count;
+    bool has_inherited; /* placement.h */
+    bool is_moving;
     bool is_escalated; /* escalation.h */
     struct Window *window;
     struct Undo *undo;
@@ -94,6 +96,10 @@ void buffer_make_space(Bytes prefix);
 
 /* As oids_check_own, for a new space. The copy of a template keeps its numbers. */
 void buffer_check_number(const Space *space);
+
+/* As placement_inherit and placement_await, unless that is done. */
+void buffer_place(Space *space, Bytes template);
+void buffer_await_place(Space *space);
 
 /* Notes that a new space has the same keys and versions as another. */
 void buffer_copies_space(Bytes prefix, Bytes source);
@@ -140,7 +146,6 @@ void buffer_relieve(Bytes key);
 
 /* Frees a space's items. */
 void buffer_clear(Space *space);
-
 
 void buffer_roll_back(SubTransactionId first);
 

@@ -26,7 +26,9 @@ void cached_reads_init(void) {
     neighbours_init();
 }
 
-bool cached_reads_serve(Moment moment, Bytes key) { return uses_cache && moment != MOMENT_NEWEST && cache_covers(key); }
+bool cached_reads_serve(Moment moment, Bytes key) {
+    return uses_cache && moment != MOMENT_NEWEST && !moment_is_past(moment) && cache_covers(key);
+}
 
 void cached_reads_renew_share(void) { filled_bytes = 0; }
 

@@ -69,7 +69,8 @@ static MemoryContext identity_memory;
 
 /* A table that has gone to the file stays there. */
 static inline void *identities_allocate(identities_hash *table, Size bytes) {
-    if (!is_spilling || bytes < KEPT_BYTES_MAX) return MemoryContextAllocExtended(table->ctx, bytes, MCXT_ALLOC_HUGE | MCXT_ALLOC_ZERO);
+    if (!is_spilling || bytes < KEPT_BYTES_MAX)
+        return MemoryContextAllocExtended(table->ctx, bytes, MCXT_ALLOC_HUGE | MCXT_ALLOC_ZERO);
     return table->private_data = spill_allocate(bytes);
 }
 

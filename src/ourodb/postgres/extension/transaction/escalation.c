@@ -12,11 +12,11 @@
 #include "catalog/index.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/relfilenumbermap.h"
 #include "utils/resowner.h"
-#include "utils/guc.h"
 
 /* A scanned row costs about a quarter of one that is asked for by its key. */
 enum { ROWS_PER_HIT = 4 };
@@ -34,8 +34,9 @@ static bool has_escalated;
 static List *windows; /* The spaces that have one, the oldest first. */
 
 void escalation_init(void) {
-    DefineCustomIntVariable("ourodb.escalation_keys", "With more keys, a transaction locks and copies whole tables.", NULL,
-                            &escalation_keys, TRANSACTION_KEYS_MAX, 1, TRANSACTION_KEYS_MAX, PGC_USERSET, 0, NULL, NULL, NULL);
+    DefineCustomIntVariable("ourodb.escalation_keys", "With more keys, a transaction locks and copies whole tables.",
+                            NULL, &escalation_keys, TRANSACTION_KEYS_MAX, 1, TRANSACTION_KEYS_MAX, PGC_USERSET, 0, NULL,
+                            NULL, NULL);
 }
 
 void burden_add(Burden *burden, const Space *space) {
@@ -54,7 +55,8 @@ Oid escalation_table_of(const Space *space) {
     uint64 numbers = bytes_word(space_prefix(space), 0);
     if (numbers >> 32 != MyDatabaseId || (Oid)numbers < FirstNormalObjectId) return InvalidOid;
     Oid relation = RelidByRelfilenumber(InvalidOid, (Oid)numbers);
-    return OidIsValid(relation) && get_rel_relkind(relation) == RELKIND_INDEX ? IndexGetRelation(relation, false) : relation;
+    return OidIsValid(relation) && get_rel_relkind(relation) == RELKIND_INDEX ? IndexGetRelation(relation, false)
+                                                                              : relation;
 }
 
 void escalation_lock(Oid table, LOCKMODE mode) {
@@ -108,14 +110,14 @@ void escalation_take(Oid table) {
 }
 
 /* InvalidOid if the keys fit. The spaces that the transaction has dropped keep their locks. */
-static Oid table_to_take(int count) {
+static Oid table_to_take(const Space *growing, int count) {
     Burden all = {.keys = count};
     Oid largest = InvalidOid;
     double largest_share = 0;
     foreach_ptr(Space, space, buffer_spaces()) {
         Oid table = space->is_escalated || space_is_private(space) ? InvalidOid : escalation_table_of(space);
         if (!OidIsValid(table)) continue;
-        Burden own = {0};
+        Burden own = {.keys = space == growing ? count : 0};
         burden_add(&own, space);
         burden_add(&all, space);
         if (burden_share(own) <= largest_share) continue;
@@ -139,7 +141,9 @@ static bool need_locks(const Pair *pairs, int count) {
 
 void escalation_make_room(const Pair *pairs, int count, int new_count) {
     if (burden_share((Burden){buffer_item_count() + new_count, .bytes = buffer_written_bytes()}) <= 1) return;
-    for (Oid table; need_locks(pairs, count) && OidIsValid(table = table_to_take(new_count));) escalation_take(table);
+    for (Oid table;
+         need_locks(pairs, count) && OidIsValid(table = table_to_take(buffer_ensure_space(pairs->key), new_count));)
+        escalation_take(table);
 }
 
 static int compare_keys(const void *left, const void *right) {

@@ -11,9 +11,11 @@
 
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
+#include "as_of.h"
 #include "cached_reads.h"
 
 #include "access/xact.h"
+#include "utils/relfilenumbermap.h"
 
 enum { SPACES_KEPT = 1 << 14 };
 
@@ -53,16 +55,21 @@ static MadeSpace trace_back(Bytes key, Moment moment) {
 }
 
 bool rewrites_exist_after(Moment moment) {
+    if (moment_is_past(moment)) return true;
     MadeSpace last;
     int64 count = journal_count(made_spaces);
     return count > 0 && (!journal_read(made_spaces, count - 1, &last) || last.heard > moment_time(moment));
 }
 
-bool rewrites_is_later(Bytes prefix, Moment moment) { return trace_back(prefix, moment).time > 0; }
+bool rewrites_is_later(Bytes prefix, Moment moment) {
+    return moment_is_past(moment) ? !as_of_finds(prefix, prefix.data) : trace_back(prefix, moment).time > 0;
+}
 
 /* Returns the space to read in place of a key's own, or NULL, and may lead `moment` to another. */
 static const char *divert(Bytes key, Moment **moment, MadeSpace *made) {
     *made = trace_back(key, **moment);
+    if (moment_is_past(**moment) && !as_of_finds(key, made->past == PAST_COPIED ? made->source : key.data))
+        as_of_refuse(RelidByRelfilenumber(InvalidOid, (Oid)bytes_word(key, 0)), "was created, emptied or rewritten");
     if (made->past == PAST_COPIED) return made->source;
     if (made->past == PAST_UNKNOWN || IsolationUsesXactSnapshot()) return NULL;
     gateway_fix_moment(*moment);

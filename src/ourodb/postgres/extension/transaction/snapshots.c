@@ -7,7 +7,9 @@
 #include "snapshots.h"
 
 #include "../base/builtins.h"
+#include "../base/errors.h"
 #include "../base/servers.h"
+#include "as_of.h"
 #include "commits.h"
 #include "transaction.h"
 
@@ -29,7 +31,13 @@ static FILE *open_snapshot(const char *name, const char *mode) {
     return AllocateFile(psprintf("pg_snapshots/%s", name), mode);
 }
 
+static void check_present(void) {
+    if (is_as_of)
+        refuse("shared snapshots under ourodb.as_of", "Give each session the same time. Run pg_dump without --jobs.");
+}
+
 static Datum export_snapshot(PG_FUNCTION_ARGS) {
+    check_present();
     ReadView view = view_of(GetActiveSnapshot());
     gateway_fix_moment(view.moment);
     Datum name = pg_export_snapshot(fcinfo);
@@ -41,6 +49,7 @@ static Datum export_snapshot(PG_FUNCTION_ARGS) {
 }
 
 void snapshot_import_moment(const char *name) {
+    check_present();
     ReadView view = view_of(GetTransactionSnapshot());
     FILE *file = open_snapshot(name, PG_BINARY_R);
     if (!file || fseek(file, -(long)sizeof(Moment), SEEK_END) != 0 ||
@@ -53,6 +62,7 @@ void snapshot_import_moment(const char *name) {
 }
 
 void snapshot_check_settable(void) {
+    check_present();
     if (FirstSnapshotSet || IsSubTransaction() || !IsolationUsesXactSnapshot())
         ereport(ERROR, errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
                 errmsg("a slot's snapshot needs a transaction at REPEATABLE READ or SERIALIZABLE, before any query"));

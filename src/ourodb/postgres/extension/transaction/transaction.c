@@ -15,11 +15,12 @@
 #include "../base/errors.h"
 #include "../base/servers.h"
 #include "../format/keys.h"
-#include "escalation.h"
+#include "as_of.h"
 #include "buffer.h"
 #include "catalog_log.h"
 #include "commits.h"
 #include "ddl_barrier.h"
+#include "escalation.h"
 #include "read_sets.h"
 #include "rewrites.h"
 #include "rounds.h"
@@ -54,6 +55,7 @@ ReadView view_newest(void) { return (ReadView){&newest, InvalidCommandId}; }
 ReadView view_of(Snapshot snapshot) {
     if (!snapshot) return view_newest();
     if (!IsMVCCSnapshot(snapshot)) return (ReadView){palloc0_object(Moment), InvalidCommandId};
+    if (is_as_of && as_of_moment()) return (ReadView){as_of_moment(), snapshot->curcid};
     if (IsolationUsesXactSnapshot() && snapshot->speculativeToken != MARK_OF_LATEST)
         return (ReadView){&transaction.moment, snapshot->curcid};
     /* PostgreSQL sets this field of a copied snapshot to zero, and never reads it. */
@@ -68,6 +70,7 @@ bool view_begin(ReadView view) {
 
 void transaction_begin_moment(void) {
     static bool is_latest_marked;
+    as_of_begin_statement();
     if (!IsolationUsesXactSnapshot() || !FirstSnapshotSet || IsInParallelMode()) return;
     /* All latest snapshots are copies of one static structure, and only dirty snapshots use this field. */
     if (!is_latest_marked) GetLatestSnapshot()->speculativeToken = MARK_OF_LATEST;
@@ -316,7 +319,10 @@ void transaction_commit(void) {
     if (transaction.has_rolled_back) read_set_lock_relations(is_dropped);
     Pair *fates = palloc_array(Pair, list_length(buffer_spaces()) + list_length(transaction.drops));
     int fate_count = list_fates(fates);
+    for (int i = 0; i < fate_count && bytes_equal(fates[i].value, FATE_MADE); i++)
+        buffer_place(buffer_space(fates[i].key), NO_BYTES);
     foreach_ptr(Space, space, buffer_spaces()) {
+        buffer_await_place(space);
         /* A load costs the store less than a commit. */
         bool is_large = buffer_written_bytes() > LARGE_COMMIT_BYTES || buffer_is_full();
         if (space_is_private(space) && (space->last_loaded.data || is_large)) buffer_load(space);
@@ -360,6 +366,7 @@ void transaction_end(bool is_committed) {
     gateway_unlock(CONNECTION_MAIN, InvalidSubTransactionId);
     if (!is_committed) gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
     gateway_unlock(CONNECTION_REPAIRS, InvalidSubTransactionId);
+    as_of_end();
     escalation_end();
     buffer_end();
     catalog_log_end();

@@ -18,6 +18,7 @@ from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
+from ourodb.replication.kv.gateway.shards import Shards, Submit
 from ourodb.replication.kv.gateway.spaces import ABANDONED, DEAD, Spaces, state_key
 from ourodb.replication.kv.gateway.transaction import Transactions
 from ourodb.replication.kv.messages.bulletins import end_of
@@ -29,12 +30,15 @@ from ourodb.storage.records.pieces import position_of
 class Cleaner:
     """The cleaner of one seat. It has one step in flight, and no timer while there is no garbage."""
 
-    def __init__(self, ranges: SeatRanges, transactions: Transactions, wall_us: Callable[[], int]) -> None:
+    def __init__(
+        self, ranges: SeatRanges, transactions: Transactions, wall_us: Callable[[], int], submit: Submit
+    ) -> None:
         self._ranges = ranges
         self._transactions = transactions
         self._wall_us = wall_us
         self._alarm = Alarm(ranges.client.scheduler, limits.CLEANER_TICK_MS, self._step)
         self.spaces = Spaces(self._alarm.arm)
+        self.shards = Shards(ranges, self.spaces, submit)
         self._retained_s = self._retention_s()
         self._is_busy = False
         self._chosen: list[bytes] = []
@@ -61,7 +65,8 @@ class Cleaner:
         if self._spans:
             self._clear()
         elif self._chosen:
-            self._commit(self._chosen, None)
+            if not self.shards.remove(self._chosen, self._stepped):
+                self._commit(self._chosen, None)
         elif self.spaces.orphans:
             self._commit(sorted(self.spaces.orphans[: limits.CLEARED_SPACES_MAX]), ABANDONED)
         else:

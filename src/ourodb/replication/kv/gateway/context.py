@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from ourodb.base.ports import Clock
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.servers.servers import Servers
+from ourodb.replication.kv.gateway.shards import Shards, Submit
 from ourodb.replication.kv.gateway.sizes import Sizes
 from ourodb.replication.kv.gateway.spaces import Spaces
 from ourodb.replication.kv.gateway.ticks import Ticks
@@ -24,6 +25,7 @@ class SeatContext:
     read_server: SeatReadServer
     lock_server: LockServer
     clock: Clock
+    submit: Submit
 
 
 class Counters:
@@ -45,4 +47,5 @@ class SessionContext:
     spaces: Spaces
     counters: Counters
     sizes: Sizes
+    shards: Shards
     servers: Servers | None

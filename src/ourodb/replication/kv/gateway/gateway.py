@@ -49,13 +49,20 @@ class SeatGateway:
         self._ranges = ranges = SeatRanges(node.client, node.read_server, seat, clock, self._end)
         ticks = Ticks(ranges)
         transactions = Transactions(node.lock_server, ranges, ticks)
-        self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us)
+        self.cleaner = Cleaner(ranges, transactions, node.clock.wall_us, node.submit)
         spaces = self.cleaner.spaces
         self.servers = (
             Servers(ranges, transactions, spaces, self._inherit_spaces) if ranges.all_serve else None
         )
         self._context = SessionContext(
-            ranges, ticks, transactions, spaces, self.counters, Sizes(ranges, spaces), self.servers
+            ranges,
+            ticks,
+            transactions,
+            spaces,
+            self.counters,
+            Sizes(ranges, spaces),
+            self.cleaner.shards,
+            self.servers,
         )
 
     def open(self, done: Callable[[], None]) -> None:

@@ -52,7 +52,7 @@ class Read:
         self.at_us = at_us
         self.is_newest = is_newest
         self.done = done
-        self.is_optional = False
+        self.is_optional = self.is_strict = False
         self.checker = b""
 
     def may_retry(self, range_: Range, answer: Answer) -> bool:
@@ -106,7 +106,7 @@ class KeysRead:
         self._known, self._awaited, self._refusal = len(keys), len(parts), None
         for range_, places, positions in parts.values():
             share = limits.GATEWAY_ANSWER_BYTES_MAX * len(places) // len(keys)
-            item = Get(positions, read.at_us, read.is_newest, share)
+            item = Get(positions, read.at_us, read.is_newest, share, read.is_strict)
             read.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._answered, range_, places))
 
     def _answered(self, range_: Range, places: list[int], answer: Answer) -> None:
@@ -177,7 +177,7 @@ class SpanRead:
         item = Scan(
             start, end, read.at_us, read.is_newest, room, self._rows_left, self._is_backward, self._has_times
         )
-        item.is_optional, item.checker = read.is_optional, read.checker
+        item.is_optional, item.checker, item.is_strict = read.is_optional, read.checker, read.is_strict
         if len(spans) > 1:
             item.spans = spans
         read.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._answered, range_, item))

@@ -57,6 +57,7 @@ from ourodb.replication.kv.messages.protocol import (
     HEAD_KEY,
     HEARD,
     HELLO,
+    HISTORY_GONE,
     LASTING,
     LEVEL,
     LOAD,
@@ -66,12 +67,14 @@ from ourodb.replication.kv.messages.protocol import (
     NEWEST,
     NO_WAIT,
     OK,
+    PAST,
     PROPOSED,
     READ_SET,
     RELEASE,
     REQUEST,
     ROUND,
     SCAN,
+    SHARDS,
     SIZE,
     SPACE_BYTES,
     STAND_IN,
@@ -251,6 +254,10 @@ class Session:
             self._load(request, size)
         elif verb == RELEASE:
             self._open().release(sorted(locked_of(cells_of(request, size))), self._reply)
+        elif verb == SHARDS:
+            self._context.shards.carry_out(
+                mode, [cell or b"" for cell in cells_of(request, size)], self._reply
+            )
         elif verb == SIZE:
             self._measure(keys_of(cells_of(request, size)))
         elif verb == READ_SET:
@@ -393,16 +400,20 @@ class Session:
             self._finish_newest(OK, [], 0)
             return
         keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
+        is_past = bool(self._flags & PAST)
+        if is_past and at_us < self._filled_us():
+            raise Refused("the snapshot is older than the cluster, or than its last restore", HISTORY_GONE)
         is_own, room = self._is_own(keys[0]), limits.GATEWAY_ANSWER_BYTES_MAX
         for place, key in enumerate(keys):
             room -= len(key)
             if place and (room < 0 or self._is_own(key) != is_own):
                 keys = keys[:place]
                 break
-            self._context.spaces.check_moment(key, at_us)
+            self._context.spaces.check_moment(key, at_us, is_past)
         is_newest = is_own or self._moment == NEWEST
         done = self._finish_newest if is_newest else partial(self._finish_read, self._ranges.clock.missed_us)
         read = Read(self._ranges, at_us, is_newest, done)
+        read.is_strict = is_past
         if self._verb == SCAN:
             most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
             is_backward = bool(self._flags & BACKWARD)

@@ -65,12 +65,20 @@ class Spaces:
         """Whether neither the space nor a prefix of it has a state."""
         return not any(space[: size + 1] in self.states for size in range(SPACE_BYTES))
 
-    def check_moment(self, key: bytes, at_us: int) -> None:
-        """Refuse a read of a space as of a moment before its commit, which would miss rows of its table."""
+    def has_ended(self, key: bytes) -> bool:
+        """Whether its space only waits for the cleaner."""
+        return any(self.states.get(key[: size + 1]) in (ABANDONED, DEAD) for size in range(SPACE_BYTES))
+
+    def check_moment(self, key: bytes, at_us: int, is_past: bool = False) -> None:
+        """Refuse a read of a space as of a moment before its commit, which would miss rows of its table.
+
+        Args:
+            is_past: the client has checked that itself, in the catalog of the moment.
+        """
         if at_us < self.forgotten_us:
             text = "the snapshot is older than the history, which a full disk may cut short; run the transaction again"
             raise Refused(text, HISTORY_GONE)
-        if at_us < self.opened_us:
+        if at_us < self.opened_us and not is_past:
             raise Refused("the snapshot is older than this connection's gateway; export a new one", ABORTED)
         if self._made_us.get(key[:SPACE_BYTES], 0) > at_us:
             text = "a table or index was created or rewritten after the snapshot was taken; run the transaction again"

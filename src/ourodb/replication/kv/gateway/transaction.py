@@ -280,7 +280,9 @@ class Transaction:
         elif self._opened().unlocking:
             self._next = partial(self.release, held, answer)
         else:
-            StepSender(self._leaders, self._opened(), steps.CONFIRM, held, partial(self._have_lasted, held, answer)).go_on()
+            StepSender(
+                self._leaders, self._opened(), steps.CONFIRM, held, partial(self._have_lasted, held, answer)
+            ).go_on()
 
     def _have_lasted(self, keys: list[bytes], answer: Answer, reply: Reply) -> None:
         if reply.status != steps.DONE:

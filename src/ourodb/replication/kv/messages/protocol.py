@@ -63,8 +63,8 @@ If the first key is ``HEAD_KEY``, it adds the entry of that number (u64), whose 
 LOAD: Final = 8
 """Cells: pairs of a distinct key and its value or null, all of one new space. Writes them at once, not atomically."""
 LEVEL: Final = 9
-"""Answers with the cluster's feature level in ``moment``. Cells: a number that each restore changes; a byte if a disk is
-full; and the number of the latest seat, followed by those of the standing ones (u64 each).
+"""Answers with the cluster's feature level in ``moment``. Cells: a number that each restore changes; a byte if a disk
+is full; and the number of the latest seat, followed by those of the standing ones (u64 each).
 """
 SIZE: Final = 10
 """Cell: a space, or a shorter prefix for its live spaces without the catalog. Answers in ``moment`` with the bytes of
@@ -78,41 +78,58 @@ RELEASE: Final = 12
 """Cells: ascending keys, which a lock of the client's own protects from now on. Checks that their locks have lasted,
 and ends them for good.
 """
-HEARD: Final = 13
+SHARDS: Final = 13
+"""Carries out the task ``mode``. Answers in ``moment`` whether it has changed any span; without cells, with the
+count of all.
+"""
+HEARD: Final = 14
 """While all nodes serve: the server's last ``moment``, and a cell with its head and that moment's era (u64 each). The
 next request waits until the gateway knows the spaces of the entries up to that head. It has no answer.
 """
-COUNT: Final = 14
+COUNT: Final = 15
 """Cells: the key of a sequence, and a ``COUNTING``. Answers with a ``COUNTED``. This and the following verbs exist only
 while all nodes serve.
 """
-ROUND: Final = 15
+ROUND: Final = 16
 """Cells: the list of all locks that the client is to hold on every server, of which it holds the first ``count``. A
 list is the number (u32) of first locks that stay from the last one, and then the others. Answers once all servers
 agree, and have adopted the entry ``moment``. Only stand-ins read a lock, but its first ``TAG_BYTES`` name its object.
 The next request cancels this one, as it does the following ones.
 """
-ADOPT: Final = 16
+ADOPT: Final = 17
 """The applier has adopted the entry ``moment``. Answers with the time of the next one that isn't this server's own, and
 with its number (u64) and its pieces.
 """
-WATCH: Final = 17
+WATCH: Final = 18
 """The launcher has started ``count`` stand-ins. Cells: a ``WAIT`` for each long wait on its server, and for each
 process that blocks it. Answers with a higher count as ``moment``, with cells that name waits to end as deadlocked, or
 with ``MORE`` if the server may take logins and the request lacks ``IS_OPEN``.
 """
-NOTIFY: Final = 18
+NOTIFY: Final = 19
 """Cells: notifications of a commit, for the other servers; with ``MORE`` others follow. The first request comes before
 the commit, has no cells, and alone gets an answer. After an abort the last has none either.
 """
-LISTEN: Final = 19
+LISTEN: Final = 20
 """Answers with another server's next notifications; or without cells once some may have been lost."""
-STAND_IN: Final = 20
+STAND_IN: Final = 21
 """A stand-in has carried out the wish ``moment``, or none yet; a cell says why it has failed. It gets an answer for
 each new wish: its number, a cell, and a list as of ``ROUND``. That cell has its origin's process if that is on this
 server (u32), and its ``application_name``. After ``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the last
 lock.
 """
+
+# Tasks of shards
+
+SHOW: Final = 0
+"""Cell: a space. Answers for each of its ranges with the first key, the end, and the further columns of
+``ourodb.shards`` as text.
+"""
+SPLIT: Final = 1
+"""Cells: the keys at which ranges are to begin."""
+PLACE: Final = 2
+"""Cells: the first key, the end, the replicas as JSON, and each data centre of the leaders. With neither, it clears."""
+INHERIT: Final = 3
+"""Cells: a new space, the one that it replaces, and that of its table. The last two may be empty."""
 
 # Moments
 
@@ -154,6 +171,8 @@ WITH_TIMES: Final = 128
 """Of a ``SCAN``: the time of its commit (u64) follows each value."""
 LASTING: Final = 256
 """Of a ``MOMENT``: answer only with a time as a commit gets it, which no later seat's commits can precede."""
+PAST: Final = 512
+"""Of a read: a user has named its moment, which may precede the gateway."""
 
 # Flags of answers
 
@@ -178,6 +197,8 @@ DEADLOCK: Final = 9
 UNSERIALIZABLE: Final = 10
 RELAYED: Final = 11
 """The message is that of a stand-in, and begins with its SQLSTATE."""
+INVALID: Final = 12
+"""A user has asked for shards that can't be."""
 
 # Spaces
 
@@ -194,6 +215,9 @@ HEAD_KEY: Final = OWN_SPACE[:-2]
 """The number of the last entry in the catalog's log. It is the lowest key, so the keeper leads its range."""
 ENTRIES: Final = OWN_SPACE[:-1] + b"\x04"
 """The space of that log. The number of an entry (u64) follows, and that of a piece (u32)."""
+
+SHARD_CELLS: Final = 7
+"""Of one range in the answer to ``SHOW``."""
 
 # Cells of many servers
 

@@ -8,19 +8,22 @@ from typing import Final
 import msgspec
 
 
-class Get(msgspec.Struct, array_like=True, gc=False, tag=0):
+class Get(msgspec.Struct, array_like=True, gc=False, tag=0, omit_defaults=True):
     """Asks for the values at some positions.
 
     Attributes:
         at_us: the moment. The read waits for earlier intents.
         is_newest: it shows later changes, too.
         bytes_max: the answer ends with the value that reaches this size.
+        is_strict: only a replica answers that has had its rows since the moment, and so knows what it has forgotten.
+            Only from ``RELEASE_5`` on.
     """
 
     positions: list[bytes]
     at_us: int
     is_newest: bool
     bytes_max: int
+    is_strict: bool = False
 
 
 class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True):
@@ -45,6 +48,7 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
     spans: list[tuple[bytes, bytes]] | None = None
     is_optional: bool = False
     checker: bytes = b""
+    is_strict: bool = False
 
 
 NEW_TIME: Final = 1

@@ -207,7 +207,7 @@ class SeatReadServer:
             return
         try:
             versions = Versions(replica, self._table(), item.at_us, item.is_newest)
-            versions.check_tombstones(self._ports.clock.wall_us())
+            versions.check_tombstones(self._ports.clock.wall_us(), item.is_strict)
             if isinstance(item, Scan):
                 # The store counts the seeks of a pass up to its end.
                 self._ports.arm()

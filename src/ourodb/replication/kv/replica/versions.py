@@ -46,9 +46,11 @@ class Versions:
         self._earlier: EarlierRecords | None = None
         self._may_be_newer = not is_newest and at_us < replica.last_us
 
-    def check_tombstones(self, wall_us: int) -> None:
+    def check_tombstones(self, wall_us: int, is_strict: bool) -> None:
         """Check that no key can have vanished since the moment, here or at the replica that gave the rows."""
-        if self._may_be_newer:
+        if is_strict and self._at_us < self._replica.past_since_us:
+            raise NotKept
+        if self._may_be_newer or is_strict:
             past = self._rows.use.past
             assert past is not None
             if self._at_us < max(past.forgotten_us, wall_us - past.kept_s * MICROS):

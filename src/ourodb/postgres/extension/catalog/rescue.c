@@ -1,0 +1,248 @@
+/* Fills a rescue. PostgreSQL would copy today's catalog files, and only while the template has no session.
+ *
+ * So a worker connects to the empty database, adopts the stored catalog, and commits it as its own DDL, together with
+ * the rows. Other servers adopt that like any other. A file brings the worker its tables, and takes its error back.
+ */
+
+#include "rescue.h"
+
+#include <unistd.h>
+
+#include "../base/errors.h"
+#include "../base/files.h"
+#include "../base/servers.h"
+#include "../base/workers.h"
+#include "../format/catalog_keys.h"
+#include "../transaction/as_of.h"
+#include "../transaction/transaction.h"
+#include "adoption.h"
+#include "collations.h"
+#include "templates.h"
+
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/dependency.h"
+#include "catalog/index.h"
+#include "catalog/indexing.h"
+#include "catalog/namespace.h"
+#include "catalog/pg_authid.h"
+#include "catalog/pg_collation.h"
+#include "catalog/pg_database.h"
+#include "catalog/pg_inherits.h"
+#include "catalog/pg_shdepend.h"
+#include "commands/dbcommands.h"
+#include "executor/spi.h"
+#include "mb/pg_wchar.h"
+#include "miscadmin.h"
+#include "nodes/makefuncs.h"
+#include "storage/ipc.h"
+#include "storage/lmgr.h"
+#include "tcop/tcopprot.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/memutils.h"
+#include "utils/regproc.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+static char *copied_tables;
+
+void rescue_init(void) {
+    DefineCustomStringVariable("ourodb.copy_tables", "Under ourodb.as_of, TEMPLATE copies only these tables' rows.",
+                               NULL, &copied_tables, "", PGC_USERSET, 0, NULL, NULL, NULL);
+}
+
+/* A database of the image has a stored row only once it has changed. */
+static HeapTuple database_at(const char *name, Moment moment) {
+    foreach_ptr(HeapTupleData, row, catalog_stored_rows(catalog_key(InvalidOid, KEY_ROW, DatabaseRelationId), moment)) {
+        if (namestrcmp(&((Form_pg_database)GETSTRUCT(row))->datname, name) == 0) return row;
+    }
+    Oid oid = get_database_oid(name, true);
+    HeapTuple row = oid < FirstNormalObjectId ? SearchSysCacheCopy1(DATABASEOID, ObjectIdGetDatum(oid)) : NULL;
+    if (row) return row;
+    ereport(ERROR, errcode(ERRCODE_UNDEFINED_DATABASE), errmsg("database \"%s\" did not exist at ourodb.as_of", name));
+}
+
+static void add_option(CreatedbStmt *statement, const char *name, const char *value) {
+    statement->options =
+        lappend(statement->options, makeDefElem(pstrdup(name), (Node *)makeString(pstrdup(value)), -1));
+}
+
+static void inherit_option(CreatedbStmt *statement, const char *name, HeapTuple source, AttrNumber column) {
+    bool is_null;
+    Datum value = SysCacheGetAttr(DATABASEOID, source, column, &is_null);
+    if (!is_null) add_option(statement, name, TextDatumGetCString(value));
+}
+
+Rescue rescue_prepare(CreatedbStmt *statement) {
+    if (!superuser())
+        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("only a superuser copies a database's past"));
+    const char *owner = database_option(statement, "owner");
+    if (list_length(statement->options) > (owner ? 2 : 1))
+        refuse("other options than TEMPLATE and OWNER under ourodb.as_of", "The copy has its template's locale.");
+    if (get_database_oid("template0", true) != Template0DbOid || !template_is_untouched(Template0DbOid))
+        refuse("copying a database's past once template0 has changed", "Use ouro restore --at.");
+    Moment moment = as_of_named();
+    HeapTuple row = database_at(database_option(statement, "template"), moment);
+    Form_pg_database source = (Form_pg_database)GETSTRUCT(row);
+    statement->options = NIL;
+    if (owner) add_option(statement, "owner", owner);
+    add_option(statement, "template", "template0");
+    add_option(statement, "allow_connections", "false");
+    add_option(statement, "encoding", pg_encoding_to_char(source->encoding));
+    add_option(statement, "locale_provider", collprovider_name(source->datlocprovider));
+    inherit_option(statement, "lc_collate", row, Anum_pg_database_datcollate);
+    inherit_option(statement, "lc_ctype", row, Anum_pg_database_datctype);
+    inherit_option(statement, "icu_rules", row, Anum_pg_database_daticurules);
+    inherit_option(statement, source->datlocprovider == COLLPROVIDER_ICU ? "icu_locale" : "builtin_locale", row,
+                   Anum_pg_database_datlocale);
+    return (Rescue){.source = source->oid, .caller = GetUserId(), .moment = moment};
+}
+
+static char *file_of(const Rescue *rescue, const char *kind) { return psprintf("rescue.%u.%s", rescue->target, kind); }
+
+static Bytes take_file(const Rescue *rescue, const char *kind) {
+    Bytes content = file_read(file_of(rescue, kind));
+    unlink(file_of(rescue, kind));
+    return content;
+}
+
+/* With their partitions; NIL for all. Commas outside quotes part the names. */
+static List *tables_named(char *names) {
+    List *tables = NIL;
+    while (*names) {
+        char *name = names;
+        for (bool is_quoted = false; *names && (is_quoted || *names != ','); names++) is_quoted ^= *names == '"';
+        if (*names) *names++ = '\0';
+        Oid table = RangeVarGetRelid(makeRangeVarFromNameList(stringToQualifiedNameList(name, NULL)), NoLock, false);
+        tables = list_concat(tables, find_all_inheritors(table, NoLock, NULL));
+    }
+    return tables;
+}
+
+static void copy_database(const Rescue *rescue) {
+    List *pairs = catalog_stored_pairs(catalog_space(rescue->source), rescue->moment);
+    foreach_ptr(Pair, pair, pairs) {
+        pair->key = bytes_join(catalog_space(MyDatabaseId), bytes_from(pair->key, SPACE_BYTES));
+        transaction_put(pair->key, pair->value);
+    }
+    adopt_pairs(MyDatabaseId, pairs);
+    CommandCounterIncrement();
+    adopt_login_triggers(pairs);
+    transaction_changes_catalog();
+    Bytes names = take_file(rescue, "tables");
+    List *tables = tables_named(pg_any_to_server(names.data, names.length, PG_UTF8));
+    foreach_ptr(Pair, pair, pairs) {
+        Form_pg_class relation = template_relation_in(*pair);
+        if (!relation) continue;
+        Oid table = relation->relkind == RELKIND_INDEX ? IndexGetRelation(relation->oid, false) : relation->oid;
+        if (!tables || list_member_oid(tables, table))
+            template_copy_space(rescue->source, MyDatabaseId, relation->relfilenode, rescue->moment);
+    }
+}
+
+/* The caller gets the objects of the roles that were dropped since, and their rights go. */
+static void copy_dependencies(const Rescue *rescue) {
+    Relation catalog = table_open(SharedDependRelationId, RowExclusiveLock);
+    List *dropped = NIL;
+    foreach_ptr(
+        HeapTupleData, row,
+        catalog_stored_rows(catalog_key_of(InvalidOid, SharedDependRelationId, rescue->source), rescue->moment)) {
+        Form_pg_shdepend dependency = (Form_pg_shdepend)GETSTRUCT(row);
+        dependency->dbid = MyDatabaseId;
+        CatalogTupleInsert(catalog, row);
+        if (dependency->refclassid != AuthIdRelationId) continue;
+        LockSharedObject(AuthIdRelationId, dependency->refobjid, 0, AccessShareLock);
+        if (!SearchSysCacheExists1(AUTHOID, dependency->refobjid))
+            dropped = list_append_unique_oid(dropped, dependency->refobjid);
+    }
+    table_close(catalog, NoLock);
+    CommandCounterIncrement();
+    shdepReassignOwned(dropped, rescue->caller);
+    CommandCounterIncrement();
+    shdepDropOwned(dropped, DROP_RESTRICT);
+}
+
+static void commit_step(void (*step)(const Rescue *), const Rescue *rescue) {
+    StartTransactionCommand();
+    PushActiveSnapshot(GetTransactionSnapshot());
+    gateway_new_moment();
+    gateway_past_moment = rescue->moment;
+    step(rescue);
+    PopActiveSnapshot();
+    CommitTransactionCommand();
+}
+
+/* The code of an error, or 0, and its message. */
+static void report(const Rescue *rescue, int code, const char *message) {
+    Bytes outcome = bytes_join((Bytes){(char *)&code, sizeof code}, (Bytes){message, strlen(message)});
+    file_write(file_of(rescue, "outcome"), outcome);
+}
+
+void ourodb_rescue(Datum argument) {
+    static Rescue rescue;
+    memcpy(&rescue, MyBgworkerEntry->bgw_extra, sizeof rescue);
+    pqsignal(SIGTERM, die);
+    BackgroundWorkerUnblockSignals();
+    worker_connect(rescue.target);
+    PG_TRY();
+    {
+        is_follower = true;
+        commit_step(copy_database, &rescue);
+        is_follower = false;
+        commit_step(copy_dependencies, &rescue);
+        report(&rescue, 0, "");
+    }
+    PG_CATCH();
+    {
+        MemoryContextSwitchTo(TopMemoryContext);
+        report(&rescue, geterrcode(), CopyErrorData()->message);
+        PG_RE_THROW();
+    }
+    PG_END_TRY();
+}
+
+static void end_worker(int code, Datum handle) { TerminateBackgroundWorker((BackgroundWorkerHandle *)handle); }
+
+static void run_worker(const Rescue *rescue) {
+    BackgroundWorker worker = worker_named("OuroDB rescue", "ourodb_rescue");
+    worker.bgw_notify_pid = MyProcPid;
+    memcpy(worker.bgw_extra, rescue, sizeof *rescue);
+    BackgroundWorkerHandle *handle;
+    if (!RegisterDynamicBackgroundWorker(&worker, &handle)) {
+        report(rescue, ERRCODE_CONFIGURATION_LIMIT_EXCEEDED, "all of max_worker_processes are in use");
+        return;
+    }
+    PG_ENSURE_ERROR_CLEANUP(end_worker, PointerGetDatum(handle));
+    WaitForBackgroundWorkerShutdown(handle);
+    PG_END_ENSURE_ERROR_CLEANUP(end_worker, PointerGetDatum(handle));
+}
+
+/* It has deleted rows and revoked rights, so at first only its owner may connect. */
+static void open_database(const char *name) {
+    PushActiveSnapshot(GetTransactionSnapshot());
+    SPI_connect();
+    SPI_execute(psprintf("REVOKE CONNECT ON DATABASE %s FROM PUBLIC", quote_identifier(name)), false, 0);
+    SPI_execute(psprintf("ALTER DATABASE %s ALLOW_CONNECTIONS true", quote_identifier(name)), false, 0);
+    SPI_finish();
+    PopActiveSnapshot();
+}
+
+ErrorData *rescue_fill(Rescue rescue, const char *name) {
+    rescue.target = get_database_oid(name, false);
+    char *tables = pg_server_to_any(copied_tables, strlen(copied_tables), PG_UTF8);
+    file_write(file_of(&rescue, "tables"), (Bytes){tables, strlen(tables)});
+    run_worker(&rescue);
+    Bytes outcome = take_file(&rescue, "outcome");
+    int code = outcome.data ? *(const int *)outcome.data : ERRCODE_ADMIN_SHUTDOWN;
+    if (code == 0) {
+        open_database(name);
+        return NULL;
+    }
+    dropdb(name, true, false);
+    ErrorData *error = MemoryContextAllocZero(PortalContext, sizeof *error);
+    *error = (ErrorData){.elevel = ERROR, .sqlerrcode = code};
+    error->message =
+        MemoryContextStrdup(PortalContext, outcome.data ? outcome.data + sizeof code : "the copy was ended");
+    return error;
+}

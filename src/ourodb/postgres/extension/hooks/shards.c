@@ -1,0 +1,210 @@
+/* The functions of `CREATE EXTENSION ourodb`. They turn values into keys and back; no rollback undoes them. */
+
+#include "postgres.h"
+
+#include "../base/relations.h"
+#include "../base/release.h"
+#include "../format/keys.h"
+#include "../transaction/buffer.h"
+#include "../transaction/placement.h"
+#include "funcapi.h"
+
+#include "access/relation.h"
+#include "catalog/index.h"
+#include "catalog/pg_inherits.h"
+#include "catalog/pg_type.h"
+#include "mb/pg_wchar.h"
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "utils/acl.h"
+#include "utils/array.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/rls.h"
+
+enum { ARGUMENT_FIRST = 1, ARGUMENT_BEFORE, ARGUMENT_REPLICAS, ARGUMENT_LEADERS };
+
+/* A table or an index with keys of its own. */
+typedef struct {
+    Oid oid;
+    Bytes space;        /* NO_BYTES for any other relation. */
+    IndexLayout *order; /* NULL if it has none that values name. */
+    List *indexes;      /* The layouts of a table's. */
+} Target;
+
+static Target target_of(Relation relation) {
+    Target target = {.oid = RelationGetRelid(relation)};
+    if (relation->rd_rel->relkind == RELKIND_INDEX) {
+        if (!index_is_stored(relation) || !layout_of_index(relation)->has_entries) return target;
+        target.order = layout_of_index(relation);
+    } else {
+        if (!table_is_stored(relation)) return target;
+        target.order = layout_of_table(relation)->primary;
+        target.indexes = layout_of_table(relation)->indexes;
+    }
+    if (target.order && (!target.order->is_btree || target.order->columns->form < FORM_EXACT)) target.order = NULL;
+    target.space = relation_space(relation);
+    return target;
+}
+
+static Target target_to_change(Oid oid) {
+    Relation relation = relation_open(oid, AccessShareLock);
+    Target target = target_of(relation);
+    relation_close(relation, NoLock);
+    if (!target.space.data)
+        ereport(ERROR, errcode(ERRCODE_WRONG_OBJECT_TYPE), errmsg("\"%s\" has no shards of its own", get_rel_name(oid)),
+                errhint("Name a lasting table, or an index other than its primary key."));
+    Space *space = buffer_space(target.space);
+    if (space_is_private(space)) buffer_place(space, NO_BYTES);
+    placement_note(oid, space_is_private(space) ? target.space : NO_BYTES);
+    return target;
+}
+
+/* The relation, or its partitions. Their locks keep rewrites and new indexes away, and let writers go on. */
+static List *relations_in(FunctionCallInfo fcinfo) {
+    if (PG_ARGISNULL(0)) ereport(ERROR, errcode(ERRCODE_NULL_VALUE_NOT_ALLOWED), errmsg("the relation is null"));
+    Oid oid = PG_GETARG_OID(0);
+    if (!object_ownercheck(RelationRelationId, oid, GetUserId()))
+        aclcheck_error(ACLCHECK_NOT_OWNER, OBJECT_TABLE, get_rel_name(oid));
+    PreventCommandIfReadOnly("a change of shards");
+    require_release_5("a change of shards");
+    LockRelationOid(oid, ShareUpdateExclusiveLock);
+    if (!RELKIND_HAS_PARTITIONS(get_rel_relkind(oid))) return list_make1_oid(oid);
+    List *leaves = NIL;
+    foreach_oid(each, find_all_inheritors(oid, ShareUpdateExclusiveLock, NULL)) {
+        if (RELKIND_HAS_STORAGE(get_rel_relkind(each))) leaves = lappend_oid(leaves, each);
+    }
+    return leaves;
+}
+
+static char *text_of(Oid type, Datum value) {
+    Oid function;
+    getTypeOutputInfo(type, &function, &(bool){false});
+    return OidOutputFunctionCall(function, value);
+}
+
+static Bytes key_at(Target target, Oid type, Datum value) {
+    if (!target.order)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("the keys of \"%s\" are in no order of values", get_rel_name(target.oid)),
+                errhint("Give the table a primary key, or partition it and place each partition whole."));
+    KeyColumn *column = target.order->columns;
+    Oid function, parameter;
+    getTypeInputInfo(IsPolymorphicType(column->type) ? get_atttype(column->index, 1) : column->type, &function,
+                     &parameter);
+    value = OidInputFunctionCall(function, text_of(type, value), parameter, -1);
+    Bytes key = key_with_value(target.space, column, column->type, value);
+    if (key.length > KEY_BYTES_MAX / 16)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED), errmsg("the value is too long for a border"));
+    return key;
+}
+
+PG_FUNCTION_INFO_V1(ourodb_split);
+Datum ourodb_split(PG_FUNCTION_ARGS) {
+    Datum *values;
+    Oid *types;
+    bool *nulls;
+    int count = extract_variadic_args(fcinfo, 1, true, &values, &types, &nulls);
+    Bytes *keys = palloc_array(Bytes, count);
+    foreach_oid(oid, relations_in(fcinfo)) {
+        Target target = target_to_change(oid);
+        int key_count = 0;
+        for (int i = 0; i < count; i++) {
+            if (!nulls[i]) keys[key_count++] = key_at(target, types[i], values[i]);
+        }
+        gateway_shards(SHARDS_SPLIT, keys, key_count);
+        placement_await(target.space);
+    }
+    PG_RETURN_VOID();
+}
+
+static Bytes cell_of(char *text) {
+    text = pg_server_to_any(text, strlen(text), PG_UTF8);
+    return (Bytes){text, strlen(text)};
+}
+
+static Bytes bound_in(FunctionCallInfo fcinfo, int argument, Target target, Bytes open) {
+    if (PG_ARGISNULL(argument)) return open;
+    return key_at(target, get_fn_expr_argtype(fcinfo->flinfo, argument), PG_GETARG_DATUM(argument));
+}
+
+static bool is_whole(FunctionCallInfo fcinfo) { return PG_ARGISNULL(ARGUMENT_FIRST) && PG_ARGISNULL(ARGUMENT_BEFORE); }
+
+/* Long values lie before all rows, and so go only with the whole table. */
+static void place(FunctionCallInfo fcinfo, Target target) {
+    Datum *leaders;
+    int count = 0;
+    if (!PG_ARGISNULL(ARGUMENT_LEADERS))
+        deconstruct_array_builtin(PG_GETARG_ARRAYTYPE_P(ARGUMENT_LEADERS), TEXTOID, &leaders, NULL, &count);
+    Bytes *cells = palloc_array(Bytes, 3 + count);
+    cells[0] =
+        bound_in(fcinfo, ARGUMENT_FIRST, target, is_whole(fcinfo) ? target.space : key_after_long_values(target.space));
+    cells[1] = bound_in(fcinfo, ARGUMENT_BEFORE, target, span_under(target.space).end);
+    cells[2] = cell_of(PG_ARGISNULL(ARGUMENT_REPLICAS) ? "{}" : text_of(JSONBOID, PG_GETARG_DATUM(ARGUMENT_REPLICAS)));
+    for (int i = 0; i < count; i++) cells[3 + i] = cell_of(TextDatumGetCString(leaders[i]));
+    if (span_is_empty((Span){cells[0], cells[1]}))
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
+                errmsg("\"first\" does not precede \"before\" among the keys of \"%s\"", get_rel_name(target.oid)),
+                errhint("A primary key of text lies in the order of its bytes."));
+    gateway_shards(SHARDS_PLACE, cells, 3 + count);
+}
+
+PG_FUNCTION_INFO_V1(ourodb_place);
+Datum ourodb_place(PG_FUNCTION_ARGS) {
+    List *relations = relations_in(fcinfo), *spaces = NIL;
+    foreach_oid(oid, relations) {
+        Target target = target_to_change(oid);
+        place(fcinfo, target);
+        spaces = lappend(spaces, (char *)target.space.data);
+        foreach_ptr(IndexLayout, index, is_whole(fcinfo) ? target.indexes : NIL)
+            relations = lappend_oid(relations, index->index);
+    }
+    foreach_ptr(char, space, spaces) placement_await((Bytes){space, SPACE_BYTES});
+    PG_RETURN_VOID();
+}
+
+/* The first column of a border; its bytes where they don't give the value back; NULL outside the rows. */
+static char *shown_border(Target target, Bytes key) {
+    enum { FILLER_BYTES = 256 };
+    if (bytes_compare(key, key_after_long_values(target.space)) <= 0 || !span_has(span_under(target.space), key))
+        return NULL;
+    if (!target.order || !key_has_values(target.order, 0))
+        return text_of(BYTEAOID,
+                       PointerGetDatum(cstring_to_text_with_len(key.data + SPACE_BYTES, key.length - SPACE_BYTES)));
+    Size bytes = offsetof(IndexLayout, columns) + sizeof(KeyColumn);
+    IndexLayout *first = memcpy(palloc(bytes), target.order, bytes);
+    first->column_count = 1;
+    /* `ouro split` may cut a value short. */
+    Bytes filler = {memset(palloc(FILLER_BYTES), first->columns->is_descending ? 0xff : 0, FILLER_BYTES), FILLER_BYTES};
+    Datum value;
+    bool is_null;
+    key_decode(first, bytes_join(key, filler), &value, &is_null, 1);
+    return is_null ? "NULL" : text_of(first->columns->type, value);
+}
+
+/* Borders are values of rows, so only those see them who may read all rows, as in pg_stats. */
+static bool may_read(Oid relation) {
+    Oid table = get_rel_relkind(relation) == RELKIND_INDEX ? IndexGetRelation(relation, true) : relation;
+    return pg_class_aclcheck_ext(table, GetUserId(), ACL_SELECT, &(bool){false}) == ACLCHECK_OK &&
+           check_enable_rls(table, InvalidOid, true) != RLS_ENABLED;
+}
+
+PG_FUNCTION_INFO_V1(ourodb_shards_of);
+Datum ourodb_shards_of(PG_FUNCTION_ARGS) {
+    InitMaterializedSRF(fcinfo, 0);
+    ReturnSetInfo *result = (ReturnSetInfo *)fcinfo->resultinfo;
+    Relation relation = may_read(PG_GETARG_OID(0)) ? try_relation_open(PG_GETARG_OID(0), AccessShareLock) : NULL;
+    if (!relation) return 0;
+    Target target = target_of(relation);
+    Reply ranges = target.space.data ? gateway_shards(SHARDS_SHOW, &target.space, 1) : (Reply){0};
+    AttInMetadata *inputs = TupleDescGetAttInMetadata(CreateTupleDescCopy(result->setDesc));
+    for (int at = 0; at < ranges.count; at += SHARD_CELLS) {
+        Bytes *cells = ranges.cells + at;
+        char *texts[SHARD_CELLS] = {shown_border(target, cells[0]), shown_border(target, cells[1])};
+        for (int i = 2; i < SHARD_CELLS; i++)
+            texts[i] = pg_any_to_server(pnstrdup(cells[i].data, cells[i].length), cells[i].length, PG_UTF8);
+        tuplestore_puttuple(result->setResult, BuildTupleFromCStrings(inputs, texts));
+    }
+    relation_close(relation, AccessShareLock);
+    return 0;
+}

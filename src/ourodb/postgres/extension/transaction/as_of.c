@@ -1,0 +1,176 @@
+/* Reads the past. Its moment may precede this server, so the stored catalog of that moment says what existed. */
+
+#include "as_of.h"
+
+#include "../base/errors.h"
+#include "../base/release.h"
+#include "../format/catalog_keys.h"
+#include "../format/rows.h"
+
+#include "access/xact.h"
+#include "catalog/pg_database.h"
+#include "catalog/pg_inherits.h"
+#include "commands/dbcommands.h"
+#include "miscadmin.h"
+#include "nodes/miscnodes.h"
+#include "optimizer/plancat.h"
+#include "utils/builtins.h"
+#include "utils/guc.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/plancache.h"
+#include "utils/relfilenumbermap.h"
+#include "utils/timestamp.h"
+
+/* The setting's value. */
+typedef struct {
+    TimestampTz time;
+    Interval distance; /* From the present, if there is no time. */
+} Wanted;
+
+bool is_as_of;
+
+static char *setting;
+static const Wanted *wanted;
+static get_relation_info_hook_type next_relation_info;
+
+static struct {
+    bool is_decided;
+    bool is_suspended;
+    Wanted wanted;
+    Moment moment; /* MOMENT_NEW: the present. */
+    List *found;   /* Storage numbers. */
+} own;
+
+static bool parses(PGFunction input, char *text, Datum *result) {
+    return DirectInputFunctionCallSafe(input, text, InvalidOid, -1,
+                                       (Node *)&(ErrorSaveContext){.type = T_ErrorSaveContext}, result);
+}
+
+static bool check_setting(char **text, void **extra, GucSource source) {
+    if (!**text) return true;
+    Wanted value = {0};
+    Datum parsed;
+    bool is_valid = false;
+    if (parses(timestamptz_in, *text, &parsed)) {
+        value.time = DatumGetTimestampTz(parsed);
+        is_valid = value.time > 0 && !TIMESTAMP_NOT_FINITE(value.time);
+    } else if (parses(interval_in, *text, &parsed)) {
+        value.distance = *DatumGetIntervalP(parsed);
+        is_valid = !INTERVAL_NOT_FINITE(&value.distance) &&
+                   DatumGetBool(DirectFunctionCall2(interval_lt, parsed, IntervalPGetDatum(&(Interval){0})));
+    }
+    GUC_check_errhint("Give a time, such as '2030-01-31 14:05+01', or a distance, such as '-10 min'.");
+    if (!is_valid || !(*extra = guc_malloc(LOG, sizeof value))) return false;
+    memcpy(*extra, &value, sizeof value);
+    return true;
+}
+
+/* A plan may rely on an index or a constraint that the moment lacks. */
+static void assign_setting(const char *text, void *extra) {
+    if (extra || wanted) ResetPlanCache();
+    wanted = extra;
+    is_as_of = wanted || own.moment != MOMENT_NEW;
+}
+
+Moment as_of_named(void) {
+    require_release_5("ourodb.as_of");
+    TimestampTz epoch = time_t_to_timestamptz(0), now = gateway_new_moment() + epoch, time = wanted->time;
+    if (time == 0)
+        time = DatumGetTimestampTz(DirectFunctionCall2(timestamptz_pl_interval, TimestampTzGetDatum(now),
+                                                       IntervalPGetDatum(&wanted->distance)));
+    if (time > now)
+        ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("ourodb.as_of lies in the future"),
+                errdetail("The cluster's time is %s.", timestamptz_to_str(now)));
+    return gateway_past_moment = Max(time, 0) - epoch;
+}
+
+Moment *as_of_moment(void) {
+    if (!own.is_decided && wanted && (AmRegularBackendProcess() || AmWalSenderProcess())) {
+        Moment moment = as_of_named();
+        /* A database's keys are loaded before its commit. */
+        if (!catalog_stored_row(InvalidOid, DatabaseRelationId, MyDatabaseId, moment) &&
+            MyDatabaseId >= FirstNormalObjectId)
+            ereport(ERROR, errcode(ERRCODE_UNDEFINED_DATABASE), errmsg("this database is newer than ourodb.as_of"));
+        own.moment = moment;
+        own.wanted = *wanted;
+    } else if (!own.is_decided) {
+        own.is_suspended = wanted != NULL;
+    }
+    own.is_decided = true;
+    return own.moment == MOMENT_NEW ? NULL : &own.moment;
+}
+
+void as_of_begin_statement(void) {
+    if (as_of_moment()) XactReadOnly = true;
+    if (is_as_of && !own.is_suspended && (!wanted || memcmp(wanted, &own.wanted, sizeof(Wanted)) != 0))
+        ereport(ERROR, errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
+                errmsg("ourodb.as_of has changed after the transaction's first query"),
+                errhint("Set it outside a transaction, or right after BEGIN."));
+}
+
+void as_of_suspend(void) { own.is_decided = own.is_suspended = true; }
+
+bool as_of_finds(Bytes key, const char *space) {
+    RelFileNumber number = (Oid)bytes_word((Bytes){space, SPACE_BYTES}, 0);
+    if (list_member_oid(own.found, number)) return true;
+    Oid relation = RelidByRelfilenumber(InvalidOid, (Oid)bytes_word(key, 0));
+    HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, relation, own.moment);
+    if (!row || ((Form_pg_class)GETSTRUCT(row))->relfilenode != number) return false;
+    if (((Form_pg_class)GETSTRUCT(row))->relkind == RELKIND_INDEX) {
+        row = catalog_stored_row(MyDatabaseId, IndexRelationId, relation, own.moment);
+        if (!row || !((Form_pg_index)GETSTRUCT(row))->indisvalid) return false;
+    }
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    own.found = lappend_oid(own.found, number);
+    MemoryContextSwitchTo(caller);
+    return true;
+}
+
+void as_of_refuse(Oid relation, const char *change) {
+    ereport(ERROR, errcode(ERRCODE_SNAPSHOT_TOO_OLD),
+            errmsg("\"%s\" %s since ourodb.as_of", get_rel_name(relation), change),
+            errhint("With the same setting, CREATE DATABASE rescue TEMPLATE %s brings back all tables as they were.",
+                    quote_identifier(get_database_name(MyDatabaseId))));
+}
+
+/* A partition that is newer than the moment fails only if it is read. */
+static void check_children(Oid parent) {
+    scratch_begin();
+    List *now = find_inheritance_children(parent, NoLock), *then = NIL;
+    foreach_ptr(HeapTupleData, row,
+                catalog_stored_rows(catalog_key(MyDatabaseId, KEY_ROW, InheritsRelationId), own.moment)) {
+        Form_pg_inherits link = (Form_pg_inherits)GETSTRUCT(row);
+        if (link->inhparent == parent && !link->inhdetachpending) then = lappend_oid(then, link->inhrelid);
+    }
+    if (list_difference_oid(then, now)) as_of_refuse(parent, "has lost a partition");
+    foreach_oid(child, list_difference_oid(now, then)) {
+        if (catalog_stored_row(MyDatabaseId, RelationRelationId, child, own.moment))
+            as_of_refuse(child, "was attached");
+    }
+    scratch_end();
+}
+
+/* Today's constraints say nothing of earlier rows. */
+static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptInfo *relation) {
+    if (is_as_of && oid >= FirstNormalObjectId && as_of_moment()) {
+        relation->notnullattnums = NULL;
+        if (is_parent || get_rel_relkind(oid) == RELKIND_PARTITIONED_TABLE) check_children(oid);
+        if (get_rel_relkind(oid) == RELKIND_PARTITIONED_TABLE) relation->indexlist = NIL;
+        set_config_option("constraint_exclusion", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false);
+    }
+    if (next_relation_info) next_relation_info(root, oid, is_parent, relation);
+}
+
+void as_of_init(void) {
+    DefineCustomStringVariable("ourodb.as_of", "Transactions read the rows of this time, and write nothing.", NULL,
+                               &setting, "", PGC_SUSET, 0, check_setting, assign_setting, NULL);
+    next_relation_info = get_relation_info_hook;
+    get_relation_info_hook = on_relation_info;
+}
+
+void as_of_end(void) {
+    memset(&own, 0, sizeof own);
+    gateway_past_moment = MOMENT_NEW;
+    is_as_of = wanted != NULL;
+}

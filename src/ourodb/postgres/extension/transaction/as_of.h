@@ -1,0 +1,29 @@
+/* With ourodb.as_of a transaction reads the rows of an earlier moment, under today's catalog, and writes nothing. */
+
+#pragma once
+
+#include "../base/gateway.h"
+
+/* Defines the setting. */
+void as_of_init(void);
+
+/* Whether the setting has a value, or the transaction a moment from it. */
+extern bool is_as_of;
+
+/* The transaction's moment, or NULL if it reads the present. The first call decides that. */
+Moment *as_of_moment(void);
+
+/* Before each statement with a snapshot. */
+void as_of_begin_statement(void);
+
+/* The moment that the setting names now. */
+Moment as_of_named(void);
+
+/* Lets the transaction work on the present, whatever the setting says. */
+void as_of_suspend(void);
+
+/* Whether the relation of a key had all its rows or entries in a space at the transaction's moment. */
+bool as_of_finds(Bytes key, const char *space);
+pg_noreturn void as_of_refuse(Oid relation, const char *change);
+
+void as_of_end(void);

@@ -1,0 +1,166 @@
+"""Splits, places and shows the ranges of a space (``protocol.SHARDS``).
+
+The keyspace's spans are the only record of what users have asked for. A new space inherits them from the one that it
+replaces, and the cleaner removes them with a space's last rows.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Annotated
+
+import msgspec
+from msgspec import structs
+
+from ourodb.base import limits
+from ourodb.cluster.metadata.commands import PlaceShards, Shard
+from ourodb.cluster.metadata.shards import key_at, shards_of, within
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.errors import InvalidRequest, OuroError
+from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.spaces import Spaces
+from ourodb.replication.kv.gateway.step_sender import Answer
+from ourodb.replication.kv.messages.bulletins import end_of
+from ourodb.replication.kv.messages.protocol import (
+    FAILED,
+    INHERIT,
+    INVALID,
+    OK,
+    PLACE,
+    SHOW,
+    SPACE_BYTES,
+    SPLIT,
+)
+
+Submit = Callable[[PlaceShards, Callable[[object], None]], None]
+"""Hands a command to the metadata log, and calls back with an ``OuroError`` if it wasn't applied."""
+
+_Replicas = dict[str, Annotated[int, msgspec.Meta(ge=1, le=99)]]
+
+
+def _shard_in(cells: Sequence[bytes]) -> Shard:
+    first, end, replicas, *leaders = cells
+    try:
+        counts = msgspec.json.decode(replicas or b"{}", type=_Replicas, strict=False)
+    except msgspec.DecodeError:
+        raise Refused(
+            'replicas gives a count for each data center, such as {"eu": 2, "us": 1}', INVALID
+        ) from None
+    names = dict.fromkeys(each.decode(errors="replace") for each in leaders)
+    return Shard(first, end, tuple(sorted(counts.items())), tuple(names))
+
+
+def _submitted(answer: Answer, outcome: object) -> None:
+    if isinstance(outcome, OuroError):
+        answer(INVALID if isinstance(outcome, InvalidRequest) else FAILED, 0, [str(outcome).encode()])
+    else:
+        answer(OK, 1, [])
+
+
+class Shards:
+    """The shards, as one gateway sees and changes them."""
+
+    def __init__(self, ranges: SeatRanges, spaces: Spaces, submit: Submit) -> None:
+        self._ranges = ranges
+        self._spaces = spaces
+        self._submit = submit
+
+    @property
+    def _view(self) -> ClusterView:
+        return self._ranges.client.range_store.view
+
+    def _of(self, space: bytes) -> list[Shard]:
+        return within(shards_of(self._view), space, end_of(space)) if space else []
+
+    def carry_out(self, task: int, cells: list[bytes], answer: Answer) -> None:
+        """Raises ``Refused``."""
+        if not cells:
+            answer(OK, len(shards_of(self._view)) * self._ranges.has_release_5, [])
+        elif task == SHOW:
+            met = [
+                one
+                for one in self._ranges.all()
+                if key_at(one.start) < end_of(cells[0]) and cells[0] < key_at(one.end)
+            ]
+            answer(
+                OK,
+                0,
+                [cell for one in sorted(met, key=lambda one: one.start) for cell in self._described(one)],
+            )
+        elif task == SPLIT:
+            self._add([Shard(key, end_of(key[:SPACE_BYTES])) for key in cells], answer)
+        elif task == INHERIT and len(cells) == 3:
+            self._add(self._heritage(*cells), answer)
+        elif task != PLACE or len(cells) < 3:
+            raise Refused("a request for shards has the wrong cells")
+        elif (shard := _shard_in(cells)).replicas or shard.leaders:
+            self._add([shard], answer)
+        else:
+            self._submit(PlaceShards(((shard.first, shard.end),)), partial(_submitted, answer))
+
+    def _heritage(self, space: bytes, former: bytes, table: bytes) -> list[Shard]:
+        def moved(key: bytes) -> bytes:
+            return space + key[SPACE_BYTES:] if key.startswith(former) else end_of(space)
+
+        if former:
+            return [
+                structs.replace(each, first=moved(each.first), end=moved(each.end))
+                for each in self._of(former)
+            ]
+        # Only a table that is placed whole has a rule for the start of its space.
+        whole = [each for each in self._of(table) if each.first == table and (each.replicas or each.leaders)]
+        return [structs.replace(each, first=space, end=end_of(space)) for each in whole]
+
+    def _add(self, shards: list[Shard], answer: Answer) -> None:
+        """Where the spans run out, dropped spaces give theirs up early."""
+        present = shards_of(self._view)
+        is_crowded = len(present) + len(shards) + 1 > limits.SPANS_MAX
+        ended = [
+            (each.first, each.end)
+            for each in present
+            if is_crowded
+            and self._spaces.has_ended(each.first)
+            and each.end <= end_of(each.first[:SPACE_BYTES])
+        ]
+        if len(shards) > limits.SPANS_MAX:
+            raise Refused(f"a relation can be split at {limits.SPANS_MAX} values at most", INVALID)
+        if shards:
+            self._submit(PlaceShards(tuple(ended), tuple(shards)), partial(_submitted, answer))
+        else:
+            answer(OK, 0, [])
+
+    def remove(self, spaces: Sequence[bytes], done: Callable[[bool], None]) -> bool:
+        """Remove the spans inside cleared spaces. False: there are none, and ``done`` isn't called."""
+        inside = tuple(
+            (each.first, each.end)
+            for each in (shards_of(self._view) if self._ranges.has_release_5 else ())
+            if any(space <= each.first and each.end <= end_of(space) for space in spaces)
+        )
+        if inside:
+            self._submit(PlaceShards(inside), lambda outcome: done(not isinstance(outcome, OuroError)))
+        return bool(inside)
+
+    def _described(self, one: Range) -> list[bytes]:
+        view = self._view
+        centers, keyspace = view.sites().centers, view.schema.keyspaces[POSTGRES_KEYSPACE]
+        replicas = Counter(centers.get(node, "") for node in one.nodes)
+        rule = keyspace.rule_at(one.start).replication
+        is_cut = not any(at != one.start and one.has(at) for at in keyspace.borders)
+        is_there = rule is keyspace.replication or (
+            not one.target_replicas and replicas.keys() == rule.options.keys()
+        )
+        nodes = f"{{{','.join(map(str, one.nodes))}}}"
+        texts = (
+            one.id,
+            nodes,
+            json.dumps(replicas),
+            centers.get(one.nodes[0], ""),
+            "t" if is_cut and is_there else "f",
+        )
+        return [key_at(one.start), key_at(one.end), *(str(text).encode() for text in texts)]

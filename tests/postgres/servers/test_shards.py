@@ -1,0 +1,114 @@
+"""Tables are split and placed from SQL, on three servers in three locations."""
+
+from __future__ import annotations
+
+from urllib.parse import urlsplit
+
+import pytest
+from tests.manual.pages import text_of
+from tests.postgres.rings import postgres_ring
+from tests.postgres.tables.sessions import outcome, run
+
+from ourodb.testing.process import until
+
+SECOND = """replicas => '{"datacenter2": 1}'"""
+
+
+@pytest.fixture(scope="module")
+def world(postgres_programs):
+    with postgres_ring(nodes=3, dcs=3) as ring:
+        ring.let_all_serve()
+        yield ring
+
+
+@pytest.fixture
+def sessions(world, connect):
+    with world.postgres_database() as url:
+        name = urlsplit(url).path[1:]
+        yield [connect(world.postgres_url(name, node=node)) for node in range(3)]
+
+
+def places(session):
+    query = "SELECT relation::text, first, before, replicas FROM ourodb.shards ORDER BY 1, 2 NULLS FIRST"
+    return [(*row, "".join(center[-1] for center in replicas)) for *row, replicas in run(session, query)]
+
+
+def test_the_manuals_people_lie_in_their_locations(world, sessions):
+    a, b, _ = sessions
+    example = text_of("docs/applications/postgresql-shards.md").split("```")[1].splitlines()[1:]
+    assert [run(a, statement) for statement in example][-1] == [
+        ("Amy", "Zoe"),
+        ("Max", "Amy"),
+        ("Zoe", "Max"),
+    ]
+    run(b, "TRUNCATE people_t_z; CREATE INDEX ON people_t_z (friend); INSERT INTO people VALUES ('Zoe')")
+    assert [place[-1] for place in places(b)] == ["1", "2", "3", "3"]
+    world.split([0, 1], [2])
+    run(a, "SET ourodb.use_cache = off")
+    until(lambda: outcome(a, "UPDATE people SET friend = NULL WHERE name < 'T'") == 2)
+    assert outcome(a, "SET statement_timeout = 1000; TABLE people_t_z") == "57014"
+
+
+def test_rewrites_and_copies_inherit_borders_and_places(world, sessions, connect):
+    a, b, c = sessions
+    run(
+        a,
+        "CREATE EXTENSION ourodb; CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 40)",
+    )
+    run(a, "SELECT ourodb.split('t', 30, '10')")
+    run(b, f"SELECT ourodb.place('t', 20, 30, {SECOND})")
+    expected = [
+        ("t", None, "10", "123"),
+        ("t", "10", "20", "123"),
+        ("t", "20", "30", "2"),
+        ("t", "30", None, "123"),
+    ]
+    for rewrite in (
+        "ALTER TABLE t ALTER id TYPE bigint",
+        "SET ourodb.escalation_keys = 9; UPDATE t SET id = id",
+    ):
+        run(c, rewrite)
+        until(lambda: places(c) == expected, lambda: str(places(c)))
+    name = a.info.dbname
+    for session in sessions:
+        session.close()
+    world.psql(f"CREATE DATABASE copy TEMPLATE {name}")
+    copy = connect(world.postgres_url("copy"))
+    until(lambda: places(copy) == expected, lambda: str(places(copy)))
+    run(copy, "SELECT ourodb.place('t')")
+    until(lambda: {place[-1] for place in places(copy)} == {"123"})
+    assert run(copy, "SELECT count(*) FROM t") == [(40,)]
+
+
+def test_a_new_table_keeps_its_place_through_its_migration_and_frees_it_at_a_rollback(world, sessions):
+    def span_count():
+        return sum(each["spans"] for each in world.nodes[0].status()["locations"])
+
+    a, before = sessions[0], span_count()
+    run(
+        a,
+        f"BEGIN; CREATE EXTENSION ourodb; CREATE TABLE t AS SELECT 1 id; SELECT ourodb.place('t', {SECOND})",
+    )
+    run(a, "ALTER TABLE t ADD PRIMARY KEY (id); SELECT ourodb.split('t', 5)")
+    assert places(a) == [("t", None, "5", "2"), ("t", "5", None, "2")]
+    run(a, "ROLLBACK")
+    until(lambda: span_count() == before)
+
+
+def test_wrong_wishes_are_named(sessions):
+    a = sessions[0]
+    run(a, "CREATE EXTENSION ourodb; CREATE TABLE t (id int PRIMARY KEY); CREATE TABLE bare (n int)")
+    for call, words in {
+        """place('t', replicas => '{"mars": 1}')""": "no node is in the data center 'mars'",
+        """place('t', replicas => '["datacenter1"]')""": "a count for each data center",
+        f"place('t', {SECOND}, leaders => '{{datacenter1}}')": "without replicas there",
+        f"place('t', 5, 5, {SECOND})": "does not precede",
+        "split('t', 'five')": "invalid input syntax",
+        "split('t', VARIADIC ARRAY(SELECT generate_series(1, 300)))": "256",
+        "split('bare', 1)": "in no order",
+        "split('pg_class', 1)": "no shards of its own",
+    }.items():
+        with pytest.raises(Exception, match=words):
+            run(a, f"SELECT ourodb.{call}")
+    run(a, "SET ROLE pg_monitor")
+    assert (outcome(a, "SELECT ourodb.split('t', 1)"), places(a)) == ("42501", [])
