@@ -74,6 +74,26 @@ def test_a_slot_has_one_reader(servers, name):
     until(lambda: outcome(servers.c, DROP) == [(1,)])
 
 
+def test_idle_and_stalled_readers_hold_nobody_up(servers, name):
+    create_slot(servers.a)
+    with replication_cursor(servers.urls[0]), replication_cursor(servers.urls[0]) as stalled:
+        stalled.execute("SET wal_sender_timeout = '2 s'")
+        run(servers.a, "SELECT pg_logical_emit_message(true, '', repeat('x', 20000000))")
+        stalled.start_replication(name, options={**OPTIONS, "messages": "on"})
+        run(servers.a, "CREATE DATABASE brief")
+        run(servers.a, "DROP DATABASE brief")
+        until(lambda: len(run(servers.a, "TABLE pg_stat_replication")) == 1)
+    assert [each[0] for each in changes(servers.b)] == ["B", "M", "C"]
+
+
+def test_a_change_of_constraints_describes_the_table_again(servers, name):
+    create_slot(servers.a)
+    for n, session in enumerate(servers.all):
+        run(session, f"ALTER TABLE t ALTER n SET DEFAULT {n // 2}; INSERT INTO t VALUES ({n})")
+    query = f"FROM pg_logical_slot_get_binary_changes('{name}', NULL, NULL, 'publication_names', 'p')"
+    assert run(servers.a, f"SELECT string_agg(chr(get_byte(data, 0)), '') {query}") == [("BRICBICBRIC",)]
+
+
 def test_slots_need_the_right(servers, name):
     create_slot(servers.a)
     peek = f"SELECT pg_logical_slot_peek_binary_changes('{name}', NULL, NULL)"

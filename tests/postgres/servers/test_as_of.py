@@ -42,7 +42,7 @@ def test_newer_indexes_and_constraints_hide_no_row(servers, then, all_serving):
         run(session, then)
         assert run(session, "EXECUTE q") == [(77, 3000)]
         assert run(session, "SELECT id FROM t WHERE n IS NULL") == [(1,)]
-        assert outcome(session, "TABLE p") == TOO_OLD
+        assert run(session, "SELECT n FROM p WHERE n = 1") == [(1,)]
         run(session, "RESET ourodb.as_of")
         assert run(session, "SELECT count(*) FROM t") == [(50,)]
 
@@ -52,6 +52,8 @@ def test_newer_indexes_and_constraints_hide_no_row(servers, then, all_serving):
     [
         ("SET ourodb.escalation_keys = 9; UPDATE t SET n = 0", "SELECT n FROM t WHERE id = 5", [(5,)]),
         ("ALTER TABLE t ALTER n TYPE text", "TABLE t", TOO_OLD),
+        ("TRUNCATE t", "SELECT length(long) FROM t WHERE id = 5", [(3000,)]),
+        ("ALTER TABLE p1 ADD PRIMARY KEY (n)", "TABLE p", TOO_OLD),
         ("CREATE TABLE later AS SELECT 1", "TABLE later", TOO_OLD),
         ("DROP TABLE p1", "TABLE p", TOO_OLD),
         ("SELECT lo_put(7, 0, 'new')", "SELECT lo_get(7)", TOO_OLD),

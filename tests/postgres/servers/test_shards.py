@@ -42,7 +42,8 @@ def test_the_manuals_people_lie_in_their_locations(world, sessions):
         ("Zoe", "Max"),
     ]
     run(b, "TRUNCATE people_t_z; CREATE INDEX ON people_t_z (friend); INSERT INTO people VALUES ('Zoe')")
-    assert [place[-1] for place in places(b)] == ["1", "2", "3", "3"]
+    run(b, "CREATE INDEX CONCURRENTLY ON people_i_s (friend)")
+    assert [place[-1] for place in places(b)] == ["1", "2", "2", "3", "3"]
     world.split([0, 1], [2])
     run(a, "SET ourodb.use_cache = off")
     until(lambda: outcome(a, "UPDATE people SET friend = NULL WHERE name < 'T'") == 2)

@@ -65,9 +65,10 @@ def test_large_transactions_leave_the_rows_of_postgresql(request, plain_url, con
 @pytest.mark.parametrize(("rows", "moves"), [(40, False), (41, True)])
 def test_only_a_transaction_beyond_the_limit_moves_its_table(url, connect, rows, moves):
     one = connect(url)
-    storage = run(one, f"{TABLE}; {STORAGE}")
+    storage = run(one, f"{TABLE}; ANALYZE t; {STORAGE}")
     run(one, f"{SOON}; UPDATE t SET long = '' WHERE id <= {rows}")
     assert (run(one, STORAGE) != storage) == moves
+    assert run(one, "SELECT reltuples FROM pg_class WHERE relname = 't'") == [(300,)]
 
 
 @pytest.fixture(params=["one server", "three servers"])

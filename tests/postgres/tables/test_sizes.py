@@ -77,6 +77,13 @@ def test_little_memory_bounds_only_a_small_change_of_a_huge_table(little_url, co
     assert run(one, "SELECT count(*) FROM t WHERE n = 2") == [(33_001,)]
 
 
+def test_a_large_migration_goes_on_after_a_rewrite(little_url, connect):
+    one = connect(little_url)
+    run(one, "CREATE TABLE a AS SELECT generate_series(1, 33000) n; CREATE TABLE b AS TABLE a")
+    run(one, "UPDATE a SET n = 1; ALTER TABLE a ALTER n TYPE bigint; UPDATE b SET n = 1")
+    assert run(one, "SELECT sum(n) FROM (TABLE a UNION ALL TABLE b) every") == [(66_000,)]
+
+
 def test_long_values_count_as_no_rows_of_a_transaction(little_url, connect):
     one = connect(little_url)
     run(one, "CREATE TABLE t (a text STORAGE EXTERNAL)")

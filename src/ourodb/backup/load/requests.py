@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Callable
 
 from ourodb.backup.load.messages import Begin, Begun, Roles, Wanted
-from ourodb.backup.plan.locations import creation_of
+from ourodb.backup.plan.locations import creation_of, shards_of_backup
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_4
@@ -137,8 +137,11 @@ def _command(
         if keyspace.name in view.schema.keyspaces:
             if wanted.replication is not None:
                 warnings.append(f"keyspace {keyspace.name} exists; its replication stays as it is")
-            continue
-        creation, told = creation_of(keyspace, wanted.replication, view, node.ports)
+            if keyspace.name != POSTGRES_KEYSPACE or not keyspace.spans:
+                continue
+            creation, told = shards_of_backup(keyspace, view)
+        else:
+            creation, told = creation_of(keyspace, wanted.replication, view, node.ports)
         warnings += told
         creations.append(encode_change(creation))
     definitions = tuple(wanted.definition for wanted in asked.keyspaces)

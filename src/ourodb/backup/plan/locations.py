@@ -70,7 +70,7 @@ def placed_here(
         kept = structs.replace(
             kept, leaders=possible(owner, kept.leaders, kept.replication or keyspace.replication)
         )
-        if kept.replicas or kept.leaders:
+        if kept.replicas or kept.leaders or keyspace.name == POSTGRES_KEYSPACE:
             spans.append(kept)
     return replace(keyspace, leaders=leaders, spans=tuple(spans)), warnings
 
@@ -80,8 +80,39 @@ def creation_of(
 ) -> tuple[Change, list[str]]:
     """The change that creates a keyspace as ``placed_here`` places it, and warnings."""
     placed, warnings = placed_here(keyspace, asked, view)
-    statement = cast(ast.CreateKeyspace, parse(cql_text.create_keyspace(placed)))
-    return create_keyspace(statement, view.schema, data_centers(view))[0], warnings
+    # CQL can't say all spans of PostgreSQL's tables.
+    said = replace(placed, spans=()) if placed.name == POSTGRES_KEYSPACE else placed
+    statement = cast(ast.CreateKeyspace, parse(cql_text.create_keyspace(said)))
+    change = create_keyspace(statement, view.schema, data_centers(view))[0]
+    return change if said is placed else structs.replace(change, spans=placed.spans), warnings
+
+
+def shards_of_backup(restored: Keyspace, view: ClusterView) -> tuple[Change, list[str]]:
+    """The change that gives PostgreSQL's existing keyspace the spans of a backup, which belong to its tables."""
+    present, centers = view.schema.keyspaces[restored.name], data_centers(view).keys()
+    lacking = {
+        center for span in restored.spans for center in (*dict(span.replicas), *span.leaders)
+    } - centers
+    spans = [
+        span
+        if lacking.isdisjoint((*dict(span.replicas), *span.leaders))
+        else structs.replace(span, replicas=(), leaders=())
+        for span in restored.spans
+    ]
+    # The restore may be cancelled, so the present tables keep theirs.
+    spans += [
+        span for span in present.spans if all(_precedes(span, new) or _precedes(new, span) for new in spans)
+    ]
+    change = AlterKeyspace(
+        restored.name, spans=tuple(sorted(spans, key=lambda span: span.start)), sharding=present.sharding
+    )
+    return change, [
+        f"PostgreSQL's tables lose their places in {center}, where no node is" for center in sorted(lacking)
+    ]
+
+
+def _precedes(span: Span, other: Span) -> bool:
+    return span.end is not None and span.end <= other.start
 
 
 def data_centers(view: ClusterView) -> dict[str, int]:

@@ -321,7 +321,7 @@ class BeginRestore(_Command, frozen=True, tag="begin_restore"):
     """Begins a restore; see ``restores.Restore``. Only from RELEASE_3 on, as the next three.
 
     Attributes:
-        creations: the encoded schema changes that create its missing keyspaces, empty.
+        creations: the encoded schema changes that create its missing keyspaces, empty, or bring PostgreSQL's spans.
         seat: if it restores PostgreSQL's keyspace, a number that no seat in its rows exceeds. Only from RELEASE_4 on.
     """
 

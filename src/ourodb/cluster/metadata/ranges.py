@@ -115,8 +115,11 @@ def _check_pinned(view: ClusterView, keyspace: Keyspace) -> None:
             " this version of OuroDB is finished"
         )
     members = _lasting_members(view)
+    # Gateways go on editing other spans while a data centre is lost.
+    is_edited = keyspace.name == POSTGRES_KEYSPACE and view.feature_level >= RELEASE_5
+    kept = set(view.schema.keyspaces.get(keyspace.name, keyspace).spans if is_edited else ())
     for span in keyspace.spans:
-        if span.replication and not parts_of(span.replication, members):
+        if span.replication and span not in kept and not parts_of(span.replication, members):
             raise InvalidRequest(
                 f"No node would hold the span {span}: those of its data centers are leaving, or wait to join"
             )

@@ -22,6 +22,8 @@ from ourodb.cql.schema.model import Keyspace, Span
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import InvalidRequest
 
+SPANS_MAX: Final = 3 * limits.SPANS_MAX
+"""Rewrites and copies need room beside what users have asked for."""
 _LAST: Final = b"\xff" * (limits.GATEWAY_KEY_BYTES_MAX + 1)
 """Stands for an open end."""
 
@@ -86,10 +88,9 @@ def change_of(view: ClusterView, command: PlaceShards) -> AlterKeyspace:
     for shard in command.shards:
         _check(view, keyspace, shard)
         shards = _painted(shards, shard)
-    if command.shards and len(shards) > limits.SPANS_MAX:
+    if command.shards and len(shards) > SPANS_MAX:
         raise InvalidRequest(
-            f"PostgreSQL's tables and indexes can have {limits.SPANS_MAX} split or placed parts, not {len(shards)};"
-            " a table counts twice while it is rewritten. ourodb.place(table) frees those of a table"
+            f"with their copies, all relations can have {SPANS_MAX} parts; see ourodb.shards"
         )
     spans = tuple(map(_span_of, sorted(shards, key=lambda shard: shard.first)))
     return AlterKeyspace(POSTGRES_KEYSPACE, spans=spans, sharding=keyspace.sharding)

@@ -228,11 +228,18 @@ static void open_database(const char *name) {
     PopActiveSnapshot();
 }
 
+static void name_remains(void *name) {
+    errhint("A closed database remains. RESET ourodb.as_of, and DROP DATABASE %s.", quote_identifier(name));
+}
+
 ErrorData *rescue_fill(Rescue rescue, const char *name) {
     rescue.target = get_database_oid(name, false);
     char *tables = pg_server_to_any(copied_tables, strlen(copied_tables), PG_UTF8);
     file_write(file_of(&rescue, "tables"), (Bytes){tables, strlen(tables)});
+    ErrorContextCallback context = {error_context_stack, name_remains, (char *)name};
+    error_context_stack = &context;
     run_worker(&rescue);
+    error_context_stack = context.previous;
     Bytes outcome = take_file(&rescue, "outcome");
     int code = outcome.data ? *(const int *)outcome.data : ERRCODE_ADMIN_SHUTDOWN;
     if (code == 0) {

@@ -115,7 +115,9 @@ static StringInfo item_of(PublishedTable *published, ItemKind kind, Relation tab
     pq_sendint32(item, published->oid);
     bool crosses_filter = false;
     foreach_ptr(ExprState, filter, published->filters) {
-        bool has_old = passes(published, filter, before), has_new = passes(published, filter, after);
+        bool applies = list_nth_int(published->each_actions, foreach_current_index(filter)) & 1 << kind;
+        bool has_old = applies && passes(published, filter, before);
+        bool has_new = applies && passes(published, filter, after);
         pq_sendbyte(item, (has_old ? MATCH_OLD : 0) | (has_new ? MATCH_NEW : 0));
         crosses_filter |= has_old != has_new;
     }

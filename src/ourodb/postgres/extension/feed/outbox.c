@@ -111,6 +111,11 @@ static void take_place(FeedRecord *record) {
 
 /* Their place is only a name, whose time tells the trimmer their age. */
 static void store_pieces(const Items *list, FeedRecord *record) {
+    /* A full disk would take them, as it takes the catalog. */
+    if (gateway_cluster().has_full_disk)
+        ereport(ERROR, errcode(ERRCODE_DISK_FULL),
+                errmsg("a node's disk is too full for the changes that a slot needs"),
+                errhint("Use smaller transactions, or drop the slot. `ouro status` names the node."));
     gateway_new_moment();
     take_place(record);
     land();

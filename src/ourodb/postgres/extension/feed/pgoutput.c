@@ -129,7 +129,7 @@ static void copy_names(StringInfo to, StringInfo from, int count) {
 
 /* Fills in the table's last fields, and returns the messages that describe it. */
 static List *read_relation(Table *table) {
-    StringInfoData from = reading(table->relation);
+    StringInfoData from = reading(bytes_from(table->relation, sizeof(uint32)));
     StringInfo relation = message_of(LOGICAL_REP_MSG_RELATION, table->shown = pq_getmsgint(&from, 4));
     copy_names(relation, &from, 2);
     pq_sendbyte(relation, table->identity = pq_getmsgbyte(&from));

@@ -9,6 +9,7 @@
 #include "catalog/pg_publication.h"
 #include "catalog/pg_publication_rel.h"
 #include "catalog/pg_type.h"
+#include "common/hashfn.h"
 #include "executor/executor.h"
 #include "libpq/pqformat.h"
 #include "optimizer/optimizer.h"
@@ -50,8 +51,21 @@ static void prepare_output(PublishedTable *published, int position, Oid type) {
         type == MONEYOID || type_is_rowtype(type) || strncmp(format_type_be(type), "reg", strlen("reg")) == 0;
 }
 
+/* No message has these, but Debezium looks them up whenever a relation is described again. */
+static uint32 hash_of_constraints(Relation table) {
+    TupleDesc columns = RelationGetDescr(table);
+    uint32 hash = RelationGetPrimaryKeyIndex(table, true);
+    for (int i = 0; i < columns->natts; i++) hash = hash_combine(hash, TupleDescAttr(columns, i)->attnotnull);
+    for (int i = 0; columns->constr && i < columns->constr->num_defval; i++) {
+        const char *tree = columns->constr->defval[i].adbin;
+        hash = hash_combine(hash, hash_bytes((const uint8 *)tree, strlen(tree)));
+    }
+    return hash;
+}
+
 static StringInfo describe_relation(PublishedTable *published, Publication *publication, Relation shown) {
     StringInfo to = makeStringInfo();
+    pq_sendint32(to, hash_of_constraints(shown));
     pq_sendint32(to, RelationGetRelid(shown));
     add_schema(to, RelationGetNamespace(shown));
     add_name(to, RelationGetRelationName(shown));
@@ -103,7 +117,8 @@ static void add_publication(PublishedTable *published, Publication *publication,
     pq_sendbyte(to, actions_of(publication, table, level));
     pq_sendint32(to, relation->len);
     pq_sendbytes(to, relation->data, relation->len);
-    published->actions |= actions_of(publication, table, level);
+    published->each_actions = lappend_int(published->each_actions, actions_of(publication, table, level));
+    published->actions |= llast_int(published->each_actions);
     published->filters = lappend(published->filters, filter_of(publication->oid, table, shown));
     if (llast(published->filters) && !published->context) published->context = CreateStandaloneExprContext();
     if (level > 0) table_close(shown, AccessShareLock);

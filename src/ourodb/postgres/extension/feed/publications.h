@@ -4,7 +4,7 @@
  *
  *   name | u8 how many ancestors up it is published | u8 a bit for each ItemKind | u32 length | relation
  *
- *   relation   u32 OID | schema | name | u8 replica identity | its columns
+ *   relation   u32 hash of its constraints | u32 OID | schema | name | u8 replica identity | its columns
  *   column     u16 position in the table's rows | u8 whether it is of the identity | name | u32 type | u32 modifier,
  *              and then schema and name of the base type, unless the type is built in
  */
@@ -19,8 +19,9 @@ typedef struct {
     Oid oid;
     int actions; /* As in the description, of all publications together. */
     StringInfoData description;
-    uint64 described_in;  /* The outbox_edition that has it. */
-    List *filters;        /* The ExprState of each publication, or NULL. */
+    uint64 described_in; /* The outbox_edition that has it. */
+    List *filters;       /* The ExprState of each publication, or NULL. */
+    List *each_actions;
     ExprContext *context; /* NULL without any filter. */
     bool has_full_identity;
     Bitmapset *identity;   /* Offset by FirstLowInvalidHeapAttributeNumber. */

@@ -106,7 +106,7 @@ static XLogRecPtr read_changes(const Slot *slot, void *call) {
     }
     scratch_end();
     bool consumes = fcinfo->flinfo->fn_oid == F_PG_LOGICAL_SLOT_GET_BINARY_CHANGES;
-    return consumes ? lsn_behind(reader->position) : slot->confirmed;
+    return consumes ? lsn_behind(reader->position) : InvalidXLogRecPtr;
 }
 
 static Datum changes(PG_FUNCTION_ARGS) {

@@ -22,7 +22,7 @@
 
 #define SNAPSHOT_PREFIX "SLOT-"
 
-enum { SILENCE_MS = 60 * 1000, LOOK_AGAIN_MS = 10 * 1000, DROP_POLL_US = 100 * 1000 };
+enum { SILENCE_MS = 60 * 1000, LOOK_AGAIN_MS = 10 * 1000, POLL_US = 100 * 1000, HASTY_POLLS = 5 };
 
 static struct {
     pg_atomic_uint64 generation;       /* Rises with each new slot. */
@@ -136,7 +136,9 @@ static void save(const char *name, Slot *slot) {
     if (slot) slot->saved = GetCurrentTimestamp();
     Pair pair = {key_of(name), slot ? (Bytes){(char *)slot, sizeof *slot} : NO_BYTES};
     gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
-    if (!proc_exit_inprogress) start_trimmer();
+    if (proc_exit_inprogress) return;
+    if (!slot || !is_own(slot)) owned = list_delete(owned, makeString(pstrdup(name)));
+    start_trimmer();
 }
 
 pg_noreturn static void fail(int code, const char *name, const char *problem, const char *hint) {
@@ -189,7 +191,9 @@ static void on_exit_of_backend(int code, Datum argument) {
 }
 
 static void take(Slot *slot) {
-    if (!owned) before_shmem_exit(on_exit_of_backend, 0);
+    static bool is_registered;
+    if (!is_registered) before_shmem_exit(on_exit_of_backend, 0);
+    is_registered = true;
     if (!list_member(owned, makeString(NameStr(slot->name)))) {
         MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
         owned = lappend(owned, makeString(pstrdup(NameStr(slot->name))));
@@ -248,14 +252,19 @@ Slot slot_create(Slot wanted) {
     return wanted;
 }
 
-void slot_drop(const char *name, bool waits) {
+/* A reader whose client has just left needs a commit to free its slot, so even a hasty caller waits a little. */
+static Slot *lock_when_free(const char *name, bool waits) {
     Slot *slot;
-    while (is_taken(slot = lock(name)) && waits) {
+    for (int polls = 0; is_taken(slot = lock(name)) && (waits || polls++ < HASTY_POLLS);) {
         unlock();
-        pg_usleep(DROP_POLL_US);
+        pg_usleep(POLL_US);
         CHECK_FOR_INTERRUPTS();
     }
-    require_free(name, slot);
+    return slot;
+}
+
+void slot_drop(const char *name, bool waits) {
+    require_free(name, lock_when_free(name, waits));
     save(name, NULL);
 }
 
@@ -277,13 +286,14 @@ static void save_progress(const char *name, XLogRecPtr lsn, XLogRecPtr restart, 
 void slot_confirm(const char *name, XLogRecPtr lsn, XLogRecPtr restart) { save_progress(name, lsn, restart, false); }
 
 void slot_use(const char *name, XLogRecPtr (*read)(const Slot *, void *), void *state) {
-    Slot *slot = require_usable(name, lock(name));
+    Slot *slot = require_usable(name, lock_when_free(name, false));
     slot->snapshot = 0;
     take(slot);
     MemoryContext caller = CurrentMemoryContext;
     PG_TRY();
     {
-        save_progress(name, read(slot, state), InvalidXLogRecPtr, true);
+        XLogRecPtr lsn = read(slot, state);
+        save_progress(name, lsn, lsn_of_commit(time_before(lsn)), true);
     }
     PG_CATCH();
     {

@@ -34,6 +34,7 @@ typedef struct {
     TimestampTz heard_at;
     TimestampTz told_at;
     TimestampTz confirmed_at;
+    int64 unflushed_bytes;
     bool is_in_transaction;
     bool is_done;
 } Stream;
@@ -54,6 +55,22 @@ StringInfo streaming_read_message(int type) {
     return message;
 }
 
+bool streaming_wait(int timeout_ms) {
+    int events = WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH | WL_SOCKET_READABLE;
+    if (pq_is_send_pending()) events |= WL_SOCKET_WRITEABLE;
+    events = WaitLatchOrSocket(MyLatch, events, MyProcPort->sock, timeout_ms, WAIT_EVENT_WAL_SENDER_MAIN);
+    ResetLatch(MyLatch);
+    worker_follow_settings();
+    return events & WL_SOCKET_READABLE;
+}
+
+/* A client that doesn't read must not keep this process from its signals and its slot. */
+static void put(Stream *stream, StringInfo message) {
+    pq_putmessage_noblock(PqMsg_CopyData, message->data, message->len);
+    stream->unflushed_bytes += message->len;
+    pfree(message->data);
+}
+
 static void send_keepalive(Stream *stream) {
     StringInfoData message;
     pq_beginmessage(&message, PqMsg_CopyData);
@@ -62,8 +79,8 @@ static void send_keepalive(Stream *stream) {
     pq_sendint64(&message, stream->is_in_transaction ? InvalidXLogRecPtr : stream->sent | 1);
     pq_sendint64(&message, stream->told_at = GetCurrentTimestamp());
     pq_sendbyte(&message, wal_sender_timeout > 0 && has_passed(stream->heard_at, wal_sender_timeout / 2));
-    pq_endmessage(&message);
-    pq_flush();
+    put(stream, &message);
+    pq_flush_if_writable();
 }
 
 /* pg_stat_replication shows it. */
@@ -126,6 +143,16 @@ static void attend(Stream *stream) {
         confirm(stream);
 }
 
+static void flush(Stream *stream) {
+    stream->unflushed_bytes = 0;
+    while (!stream->is_done && pq_flush_if_writable() == 0 && pq_is_send_pending()) {
+        scratch_begin();
+        if (streaming_wait(PAUSE_MS_MAX)) read_replies(stream);
+        attend(stream);
+        scratch_end();
+    }
+}
+
 static void send_data(void *state, XLogRecPtr lsn, TransactionId xid, Bytes data) {
     Stream *stream = state;
     attend(stream);
@@ -138,9 +165,10 @@ static void send_data(void *state, XLogRecPtr lsn, TransactionId xid, Bytes data
     pq_sendint64(&message, lsn);
     pq_sendint64(&message, GetCurrentTimestamp());
     pq_sendbytes(&message, data.data, data.length);
-    pq_endmessage(&message);
+    put(stream, &message);
     stream->is_in_transaction = true;
     if (*data.data == LOGICAL_REP_MSG_COMMIT) stream->last_commit = lsn;
+    if (stream->unflushed_bytes > CHUNK_BYTES) flush(stream);
 }
 
 /* Returns whether there were any commits. */
@@ -155,14 +183,13 @@ static bool take_turn(Stream *stream, FeedReader *reader, Output *output) {
         if (!records) break;
         has_commits = true;
     }
-    pq_flush();
+    flush(stream);
     return has_commits;
 }
 
-static void pause_for(int ms) {
-    WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, ms, WAIT_EVENT_WAL_SENDER_WAIT_FOR_WAL);
-    ResetLatch(MyLatch);
-    worker_follow_settings();
+static void pause_for(Stream *stream, int ms) {
+    for (TimestampTz since = GetCurrentTimestamp(); !stream->is_done && !has_passed(since, ms) && streaming_wait(ms);)
+        read_replies(stream);
 }
 
 static XLogRecPtr stream_slot(const Slot *slot, void *command) {
@@ -184,10 +211,11 @@ static XLogRecPtr stream_slot(const Slot *slot, void *command) {
     scratch_begin();
     for (int pause_ms = PAUSE_MS_MIN; !stream.is_done; MemoryContextReset(CurrentMemoryContext)) {
         pause_ms = take_turn(&stream, reader, output) ? PAUSE_MS_MIN : Min(2 * pause_ms, PAUSE_MS_MAX);
-        if (!stream.is_done) pause_for(pause_ms);
+        pause_for(&stream, pause_ms);
     }
     scratch_end();
-    return stream.flushed;
+    confirm(&stream);
+    return InvalidXLogRecPtr;
 }
 
 void streaming_run(StartReplicationCmd *command) {

@@ -9,5 +9,8 @@
 /* Outside a transaction. It returns when the client ends the stream. */
 void streaming_run(StartReplicationCmd *command);
 
+/* Sleeps until the client's socket is ready, or a signal comes. Returns whether the client has sent something. */
+bool streaming_wait(int timeout_ms);
+
 /* Reads the body of a message whose type was just read. It ends the backend if the client has left. */
 StringInfo streaming_read_message(int type);

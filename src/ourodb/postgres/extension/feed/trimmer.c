@@ -97,7 +97,8 @@ static void delete_orphans(List *slots, Moment now) {
     Span rest = span_under(feed_prefix(FEED_PIECE));
     for (Pair first; (first = feed_first_in(&rest, 1)).key.data;) {
         FeedRecord bound = {.database = feed_database_of(first.key)};
-        bound.head.pieces.after = passed_in(bound.database, slots, now) - USECS_PER_DAY;
+        Moment passed = passed_in(bound.database, slots, MOMENT_NEWEST);
+        bound.head.pieces.after = passed == MOMENT_NEWEST ? now : passed - USECS_PER_DAY;
         delete_passed(FEED_PIECE, (Span){first.key, feed_piece_key(&bound, 0)}, now);
         rest.first = span_under(feed_prefix_in(FEED_PIECE, bound.database)).end;
     }

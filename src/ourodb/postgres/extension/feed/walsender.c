@@ -9,7 +9,6 @@
 #include "walsender.h"
 
 #include "../base/errors.h"
-#include "../base/workers.h"
 #include "../transaction/snapshots.h"
 #include "slot_functions.h"
 #include "streaming.h"
@@ -26,6 +25,7 @@
 #include "parser/analyze.h"
 #include "replication/walsender.h"
 #include "replication/walsender_private.h"
+#include "storage/proc.h"
 #include "tcop/pquery.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
@@ -37,7 +37,7 @@
 #define PHYSICAL "physical replication connections"
 #define PHYSICAL_HINT "Use ouro backup or pg_dump, or logical replication with replication=database."
 
-enum { RESULT_COLUMNS = 4 };
+enum { RESULT_COLUMNS = 4, IDLE_MS = 60 * 1000 };
 
 static const PQcommMethods *next_methods;
 static char last_type;
@@ -81,7 +81,9 @@ static void run_sql(const char *text) {
     foreach_node(RawStmt, statement, statements) {
         if (statement != linitial(statements)) StartTransactionCommand();
         if (list_length(statements) > 1) BeginImplicitTransactionBlock();
+        if (StatementTimeout > 0) enable_timeout_after(STATEMENT_TIMEOUT, StatementTimeout);
         QueryCompletion completion = run_statement(statement, text);
+        disable_timeout(STATEMENT_TIMEOUT, false);
         if (statement == llast(statements)) EndImplicitTransactionBlock();
         CommitTransactionCommand();
         EndCommand(&completion, DestRemote, false);
@@ -191,13 +193,25 @@ static void run_query(const char *text) {
     EndReplicationCommand(tag);
 }
 
+/* Returns its type. Meanwhile the process heeds signals, for which DROP DATABASE waits. */
+static int await_message(void) {
+    for (;; streaming_wait(IDLE_MS)) {
+        QueryCancelPending = false;
+        CHECK_FOR_INTERRUPTS();
+        unsigned char type;
+        pq_startmsgread();
+        int found = pq_getbyte_if_available(&type);
+        if (found != 0) return found > 0 ? type : EOF;
+        pq_endmsgread();
+    }
+}
+
 /* After an error a client may still send messages of its stream. */
 static const char *read_query(void) {
     for (;;) {
         MemoryContextSwitchTo(MessageContext);
         MemoryContextReset(MessageContext);
-        pq_startmsgread();
-        int type = pq_getbyte();
+        int type = await_message();
         StringInfo message = streaming_read_message(type);
         if (type == PqMsg_Query) return pq_getmsgstring(message);
         if (type != PqMsg_CopyData && type != PqMsg_CopyDone && type != PqMsg_CopyFail)
@@ -214,8 +228,6 @@ pg_noreturn static void loop(void) {
     gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
     for (;; ReadyForQuery(DestRemote)) {
         debug_query_string = read_query();
-        QueryCancelPending = false;
-        worker_follow_settings();
         SetCurrentStatementStartTimestamp();
         pgstat_report_activity(STATE_RUNNING, debug_query_string);
         run_query(debug_query_string);

@@ -7,6 +7,7 @@
 #include "../format/catalog_keys.h"
 #include "../format/rows.h"
 
+#include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_inherits.h"
@@ -39,7 +40,8 @@ static struct {
     bool is_suspended;
     Wanted wanted;
     Moment moment; /* MOMENT_NEW: the present. */
-    List *found;   /* Storage numbers. */
+    List *numbers; /* Of today's storage, and what as_of_space has found for each. */
+    List *spaces;
 } own;
 
 static bool parses(PGFunction input, char *text, Datum *result) {
@@ -111,20 +113,51 @@ void as_of_begin_statement(void) {
 
 void as_of_suspend(void) { own.is_decided = own.is_suspended = true; }
 
-bool as_of_finds(Bytes key, const char *space) {
-    RelFileNumber number = (Oid)bytes_word((Bytes){space, SPACE_BYTES}, 0);
-    if (list_member_oid(own.found, number)) return true;
-    Oid relation = RelidByRelfilenumber(InvalidOid, (Oid)bytes_word(key, 0));
-    HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, relation, own.moment);
-    if (!row || ((Form_pg_class)GETSTRUCT(row))->relfilenode != number) return false;
-    if (((Form_pg_class)GETSTRUCT(row))->relkind == RELKIND_INDEX) {
-        row = catalog_stored_row(MyDatabaseId, IndexRelationId, relation, own.moment);
-        if (!row || !((Form_pg_index)GETSTRUCT(row))->indisvalid) return false;
+static bool was_valid(Oid index, bool as_primary) {
+    HeapTuple row = catalog_stored_row(MyDatabaseId, IndexRelationId, index, own.moment);
+    Form_pg_index then = row ? (Form_pg_index)GETSTRUCT(row) : NULL;
+    return then && then->indisvalid && (then->indisprimary || !as_primary);
+}
+
+/* Whether today's catalog describes the keys and rows of a table's former space. */
+static bool has_same_shape(Oid oid) {
+    Relation table = table_open(oid, AccessShareLock);
+    Oid primary = RelationGetPrimaryKeyIndex(table, false);
+    bool is_same = !OidIsValid(primary) || was_valid(primary, true);
+    foreach_ptr(HeapTupleData, row,
+                catalog_stored_rows(catalog_key_of(MyDatabaseId, AttributeRelationId, oid), own.moment)) {
+        Form_pg_attribute then = (Form_pg_attribute)GETSTRUCT(row);
+        if (then->attnum < 0) continue;
+        Form_pg_attribute now = TupleDescAttr(RelationGetDescr(table), then->attnum - 1);
+        is_same &= then->attlen == now->attlen && then->attalign == now->attalign;
+        is_same &= now->attisdropped || (then->atttypid == now->atttypid && then->atthasmissing == now->atthasmissing);
     }
+    table_close(table, NoLock);
+    return is_same;
+}
+
+static RelFileNumber number_then(RelFileNumber now) {
+    Oid relation = RelidByRelfilenumber(InvalidOid, now);
+    HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, relation, own.moment);
+    if (!row) return InvalidRelFileNumber;
+    Form_pg_class then = (Form_pg_class)GETSTRUCT(row);
+    bool serves = then->relkind == RELKIND_INDEX
+                      ? then->relfilenode == now && was_valid(relation, false)
+                      : then->relispopulated && (then->relfilenode == now || has_same_shape(relation));
+    return serves ? then->relfilenode : InvalidRelFileNumber;
+}
+
+const char *as_of_space(Bytes key) {
+    RelFileNumber now = (Oid)bytes_word(key, 0);
+    foreach_oid(number, own.numbers) {
+        if (number == now) return list_nth(own.spaces, foreach_current_index(number));
+    }
+    RelFileNumber then = number_then(now);
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
-    own.found = lappend_oid(own.found, number);
+    own.spaces = lappend(own.spaces, RelFileNumberIsValid(then) ? (char *)space_of(MyDatabaseId, then).data : NULL);
+    own.numbers = lappend_oid(own.numbers, now);
     MemoryContextSwitchTo(caller);
-    return true;
+    return llast(own.spaces);
 }
 
 void as_of_refuse(Oid relation, const char *change) {

@@ -22,8 +22,8 @@ Moment as_of_named(void);
 /* Lets the transaction work on the present, whatever the setting says. */
 void as_of_suspend(void);
 
-/* Whether the relation of a key had all its rows or entries in a space at the transaction's moment. */
-bool as_of_finds(Bytes key, const char *space);
+/* The space that a key's relation had at the transaction's moment. NULL: none that today's catalog describes. */
+const char *as_of_space(Bytes key);
 pg_noreturn void as_of_refuse(Oid relation, const char *change);
 
 void as_of_end(void);

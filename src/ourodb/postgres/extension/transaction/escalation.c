@@ -35,7 +35,7 @@ static List *windows; /* The spaces that have one, the oldest first. */
 
 void escalation_init(void) {
     DefineCustomIntVariable("ourodb.escalation_keys", "With more keys, a transaction locks and copies whole tables.",
-                            NULL, &escalation_keys, TRANSACTION_KEYS_MAX, 1, TRANSACTION_KEYS_MAX, PGC_USERSET, 0, NULL,
+                            NULL, &escalation_keys, TRANSACTION_KEYS_MAX, 1, TRANSACTION_KEYS_MAX, PGC_SUSET, 0, NULL,
                             NULL, NULL);
 }
 
@@ -51,10 +51,14 @@ double burden_share(Burden burden) {
                (double)(REQUEST_HEAD_BYTES + burden.bytes) / COMMIT_BYTES_MAX);
 }
 
-Oid escalation_table_of(const Space *space) {
+static bool is_of_relation(const Space *space) {
     uint64 numbers = bytes_word(space_prefix(space), 0);
-    if (numbers >> 32 != MyDatabaseId || (Oid)numbers < FirstNormalObjectId) return InvalidOid;
-    Oid relation = RelidByRelfilenumber(InvalidOid, (Oid)numbers);
+    return numbers >> 32 == MyDatabaseId && (Oid)numbers >= FirstNormalObjectId;
+}
+
+Oid escalation_table_of(const Space *space) {
+    if (!is_of_relation(space)) return InvalidOid;
+    Oid relation = RelidByRelfilenumber(InvalidOid, (Oid)bytes_word(space_prefix(space), 0));
     return OidIsValid(relation) && get_rel_relkind(relation) == RELKIND_INDEX ? IndexGetRelation(relation, false)
                                                                               : relation;
 }
@@ -109,13 +113,27 @@ void escalation_take(Oid table) {
     scratch_end();
 }
 
-/* InvalidOid if the keys fit. The spaces that the transaction has dropped keep their locks. */
+static bool is_dropped(const Space *space) {
+    return !space->is_escalated && !space_is_private(space) && is_of_relation(space) &&
+           !OidIsValid(escalation_table_of(space));
+}
+
+void escalation_release_dropped(void) {
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (is_dropped(space)) release_rows(space);
+    }
+}
+
+bool escalation_is_wanted(void) { return escalation_keys < TRANSACTION_KEYS_MAX; }
+
+/* InvalidOid if the keys fit. Dropped spaces keep their locks, since a savepoint may bring them back. */
 static Oid table_to_take(const Space *growing, int count) {
     Burden all = {.keys = count};
     Oid largest = InvalidOid;
     double largest_share = 0;
     foreach_ptr(Space, space, buffer_spaces()) {
         Oid table = space->is_escalated || space_is_private(space) ? InvalidOid : escalation_table_of(space);
+        if (is_dropped(space)) all.keys += space->write_count + space->held_count;
         if (!OidIsValid(table)) continue;
         Burden own = {.keys = space == growing ? count : 0};
         burden_add(&own, space);

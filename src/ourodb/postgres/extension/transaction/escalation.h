@@ -28,6 +28,11 @@ Oid escalation_table_of(const Space *space);
 /* Before some keys are locked, of which the buffer lacks `new_count`: escalates the largest tables until they fit. */
 void escalation_make_room(const Pair *pairs, int count, int new_count);
 void escalation_take(Oid table);
+/* Just before the commit, frees the row locks in the spaces that it drops. */
+void escalation_release_dropped(void);
+
+/* Whether the user has lowered ourodb.escalation_keys. */
+bool escalation_is_wanted(void);
 
 /* Locks a table for the rest of the transaction, and wins the deadlocks that this brings (evictions.h). */
 void escalation_lock(Oid table, LOCKMODE mode);

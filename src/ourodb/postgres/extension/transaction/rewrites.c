@@ -62,14 +62,17 @@ bool rewrites_exist_after(Moment moment) {
 }
 
 bool rewrites_is_later(Bytes prefix, Moment moment) {
-    return moment_is_past(moment) ? !as_of_finds(prefix, prefix.data) : trace_back(prefix, moment).time > 0;
+    return moment_is_past(moment) ? !as_of_space(prefix) : trace_back(prefix, moment).time > 0;
 }
 
 /* Returns the space to read in place of a key's own, or NULL, and may lead `moment` to another. */
 static const char *divert(Bytes key, Moment **moment, MadeSpace *made) {
+    if (moment_is_past(**moment)) {
+        const char *former = as_of_space(key);
+        if (!former) as_of_refuse(RelidByRelfilenumber(InvalidOid, (Oid)bytes_word(key, 0)), "was created or reshaped");
+        return memcmp(former, key.data, SPACE_BYTES) == 0 ? NULL : former;
+    }
     *made = trace_back(key, **moment);
-    if (moment_is_past(**moment) && !as_of_finds(key, made->past == PAST_COPIED ? made->source : key.data))
-        as_of_refuse(RelidByRelfilenumber(InvalidOid, (Oid)bytes_word(key, 0)), "was created, emptied or rewritten");
     if (made->past == PAST_COPIED) return made->source;
     if (made->past == PAST_UNKNOWN || IsolationUsesXactSnapshot()) return NULL;
     gateway_fix_moment(*moment);

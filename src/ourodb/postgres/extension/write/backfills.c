@@ -11,12 +11,15 @@
 #include "copying.h"
 
 #include "access/table.h"
+#include "access/xact.h"
 #include "access/xlog.h"
+#include "catalog/indexing.h"
 #include "storage/lmgr.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
 
 /* A move costs the whole table, which may have so many times the written rows. */
-enum { TABLE_FACTOR_MAX = 50 };
+enum { TABLE_FACTOR_MAX = 50, USUAL_ROW_BYTES = 200 };
 
 /* The catalog and the feed add their keys later. */
 static const double SHARE_BESIDE_THOSE = 63.0 / 64;
@@ -24,7 +27,8 @@ static const double SHARE_BESIDE_THOSE = 63.0 / 64;
 static bool is_worth_moving(Oid oid) {
     Relation table = table_open(oid, AccessShareLock);
     Space *rows = buffer_space(relation_space(table));
-    bool is_worth = rows && table->rd_rel->reltuples <= (double)TABLE_FACTOR_MAX * rows->write_count;
+    double written = rows ? Max((Size)rows->write_count, rows->written_bytes / USUAL_ROW_BYTES) : 0;
+    bool is_worth = escalation_is_wanted() || table->rd_rel->reltuples <= TABLE_FACTOR_MAX * written;
     table_close(table, NoLock);
     return is_worth;
 }
@@ -48,10 +52,21 @@ static Space *largest_space(Burden *all) {
     return largest;
 }
 
+/* New storage counts as never analyzed, and all who have waited are about to plan. */
+static void set_row_count(Oid table, double count) {
+    Relation catalog = table_open(RelationRelationId, RowExclusiveLock);
+    HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(table));
+    if (!row) elog(ERROR, "cache lookup failed for relation %u", table);
+    ((Form_pg_class)GETSTRUCT(row))->reltuples = count;
+    CatalogTupleUpdate(catalog, &row->t_self, row);
+    table_close(catalog, RowExclusiveLock);
+    CommandCounterIncrement();
+}
+
 static void move(Oid oid) {
     Relation table = table_open(oid, NoLock);
     PushActiveSnapshot(GetTransactionSnapshot());
-    copying_move_table(table);
+    set_row_count(oid, copying_move_table(table));
     PopActiveSnapshot();
     table_close(table, NoLock);
 }
@@ -70,6 +85,8 @@ static bool fits(Burden burden) {
 void backfills_before_commit(void) {
     Burden burden = {buffer_item_count(), .bytes = buffer_written_bytes()};
     if (burden.keys == 0 || fits(burden)) return;
+    CommandCounterIncrement();
+    escalation_release_dropped();
     List *moved = NIL;
     for (Space *space; (space = largest_space(&burden)) && !fits(burden);) {
         Oid table = escalation_table_of(space);
@@ -86,6 +103,6 @@ void backfills_before_commit(void) {
                 errmsg("the transaction writes more than %d rows and index entries (--postgres-keys) or %d MiB",
                        gateway_keys_max(), COMMIT_BYTES_MAX >> 20),
                 errdetail("OuroDB would have to copy a table with over %d times the written rows.", TABLE_FACTOR_MAX),
-                errhint("Use several transactions."));
+                errhint("Use several transactions, or allow the copy with a lower ourodb.escalation_keys."));
     foreach_oid(table, moved) lock_out_readers(table);
 }

@@ -37,11 +37,12 @@ static bool is_empty_in_store(Relation table) {
     return count == 0;
 }
 
-static void move_to_new_space(Relation relation) {
+static int64 move_to_new_space(Relation relation) {
     Bytes old = relation_space(relation);
     Bytes new = build_successor(relation);
     Cursor *cursor = cursor_over(relation, old);
-    for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection));) {
+    int64 count = 0;
+    for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection)); count++) {
         scratch_begin();
         build_put(bytes_join(new, bytes_from(pair->key, SPACE_BYTES)), pair->value);
         scratch_end();
@@ -50,9 +51,10 @@ static void move_to_new_space(Relation relation) {
     build_finish(new);
     buffer_copies_space(new, old);
     if (!IsSubTransaction() && buffer_space(old)) buffer_clear(buffer_space(old));
+    return count;
 }
 
-void copying_move_table(Relation table) {
+int64 copying_move_table(Relation table) {
     Assert(CheckRelationLockedByMe(table, ExclusiveLock, true));
     bool has_readers = !CheckRelationLockedByMe(table, AccessExclusiveLock, false);
     claims_settle_alone(table);
@@ -61,7 +63,7 @@ void copying_move_table(Relation table) {
         move_to_new_space(index);
         index_close(index, NoLock);
     }
-    move_to_new_space(table);
+    return move_to_new_space(table);
 }
 
 static void make_room(Relation table) {

@@ -10,5 +10,7 @@ BorrowedRows *copying_begin_batch(Relation table, int count, Row **rows);
 /* After the last batch and its triggers. */
 void copying_finish(bool commits_next);
 
-/* Copies rows and entries to new spaces, with the transaction's writes. Readers must be locked out by the commit. */
-void copying_move_table(Relation table);
+/* Copies rows and entries to new spaces, with the transaction's writes. Readers must be locked out by the commit.
+ * Returns the count of the rows.
+ */
+int64 copying_move_table(Relation table);

@@ -17,7 +17,7 @@ from msgspec import structs
 
 from ourodb.base import limits
 from ourodb.cluster.metadata.commands import PlaceShards, Shard
-from ourodb.cluster.metadata.shards import key_at, shards_of, within
+from ourodb.cluster.metadata.shards import SPANS_MAX, key_at, shards_of, within
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
@@ -41,6 +41,7 @@ from ourodb.replication.kv.messages.protocol import (
 Submit = Callable[[PlaceShards, Callable[[object], None]], None]
 """Hands a command to the metadata log, and calls back with an ``OuroError`` if it wasn't applied."""
 
+Cleared = tuple[tuple[bytes, bytes], ...]
 _Replicas = dict[str, Annotated[int, msgspec.Meta(ge=1, le=99)]]
 
 
@@ -94,13 +95,14 @@ class Shards:
                 [cell for one in sorted(met, key=lambda one: one.start) for cell in self._described(one)],
             )
         elif task == SPLIT:
-            self._add([Shard(key, end_of(key[:SPACE_BYTES])) for key in cells], answer)
+            self._add_wanted([Shard(key, end_of(key[:SPACE_BYTES])) for key in cells], answer)
         elif task == INHERIT and len(cells) == 3:
-            self._add(self._heritage(*cells), answer)
+            # After a restore, the number may be that of a table which it has replaced.
+            self._add(self._heritage(*cells), answer, self._inside(cells[:1]))
         elif task != PLACE or len(cells) < 3:
             raise Refused("a request for shards has the wrong cells")
         elif (shard := _shard_in(cells)).replicas or shard.leaders:
-            self._add([shard], answer)
+            self._add_wanted([shard], answer)
         else:
             self._submit(PlaceShards(((shard.first, shard.end),)), partial(_submitted, answer))
 
@@ -108,7 +110,8 @@ class Shards:
         def moved(key: bytes) -> bytes:
             return space + key[SPACE_BYTES:] if key.startswith(former) else end_of(space)
 
-        if former:
+        # CONCURRENTLY commits an index before it makes its space.
+        if former and former != space:
             return [
                 structs.replace(each, first=moved(each.first), end=moved(each.end))
                 for each in self._of(former)
@@ -117,10 +120,19 @@ class Shards:
         whole = [each for each in self._of(table) if each.first == table and (each.replicas or each.leaders)]
         return [structs.replace(each, first=space, end=end_of(space)) for each in whole]
 
-    def _add(self, shards: list[Shard], answer: Answer) -> None:
+    def _add_wanted(self, shards: list[Shard], answer: Answer) -> None:
+        live = {
+            each.first for each in shards_of(self._view) + shards if not self._spaces.has_ended(each.first)
+        }
+        if len(live) > limits.SPANS_MAX:
+            text = f"all relations together can have {limits.SPANS_MAX} parts; ourodb.place(table) frees a table's"
+            raise Refused(text, INVALID)
+        self._add(shards, answer)
+
+    def _add(self, shards: list[Shard], answer: Answer, cleared: Cleared = ()) -> None:
         """Where the spans run out, dropped spaces give theirs up early."""
         present = shards_of(self._view)
-        is_crowded = len(present) + len(shards) + 1 > limits.SPANS_MAX
+        is_crowded = len(present) + len(shards) + 1 > SPANS_MAX
         ended = [
             (each.first, each.end)
             for each in present
@@ -128,20 +140,21 @@ class Shards:
             and self._spaces.has_ended(each.first)
             and each.end <= end_of(each.first[:SPACE_BYTES])
         ]
-        if len(shards) > limits.SPANS_MAX:
-            raise Refused(f"a relation can be split at {limits.SPANS_MAX} values at most", INVALID)
-        if shards:
-            self._submit(PlaceShards(tuple(ended), tuple(shards)), partial(_submitted, answer))
+        if shards or cleared:
+            self._submit(PlaceShards((*cleared, *ended), tuple(shards)), partial(_submitted, answer))
         else:
             answer(OK, 0, [])
 
-    def remove(self, spaces: Sequence[bytes], done: Callable[[bool], None]) -> bool:
-        """Remove the spans inside cleared spaces. False: there are none, and ``done`` isn't called."""
-        inside = tuple(
+    def _inside(self, spaces: Sequence[bytes]) -> Cleared:
+        return tuple(
             (each.first, each.end)
-            for each in (shards_of(self._view) if self._ranges.has_release_5 else ())
+            for each in shards_of(self._view)
             if any(space <= each.first and each.end <= end_of(space) for space in spaces)
         )
+
+    def remove(self, spaces: Sequence[bytes], done: Callable[[bool], None]) -> bool:
+        """Remove the spans inside cleared spaces. False: there are none, and ``done`` isn't called."""
+        inside = self._inside(spaces) if self._ranges.has_release_5 else ()
         if inside:
             self._submit(PlaceShards(inside), lambda outcome: done(not isinstance(outcome, OuroError)))
         return bool(inside)
