@@ -12,9 +12,10 @@ from msgspec import structs
 from ourodb.base.ports import Ports
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema import cql_text
-from ourodb.cql.schema.changes import Change, CreateKeyspace
+from ourodb.cql.schema.changes import AlterKeyspace, Change, CreateKeyspace
 from ourodb.cql.schema.keyspaces import centers_with_replicas
-from ourodb.cql.schema.model import Keyspace, Replication, frozen_map
+from ourodb.cql.schema.model import Keyspace, Replication, Span, frozen_map
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.syntax import ast
 from ourodb.cql.syntax.ast import DdlStatement
 from ourodb.cql.syntax.parser import parse
