@@ -7,6 +7,9 @@
 After each run it saves reports/figures.json and writes the page, so it may be stopped at any time. The next command
 measures only what is missing, has failed, or was measured with another commit, machine or length. Runs that are shorter
 than 15 s, or have another size, are a trial: their results and their page go to reports/trial.
+
+``make figures`` needs the JDK 11 or 17, and Maven. Its last part, ``make figures-sql``, always starts afresh, and
+needs about 30 GB of disk.
 """
 
 from __future__ import annotations

@@ -1,4 +1,15 @@
-"""Fixtures that tests of all packages share."""
+"""Fixtures that tests of all packages share.
+
+Most folders follow src/ourodb. These test the whole product:
+
+``goldens``            CQL gives the answers that Apache Cassandra 5 gave
+``clients``            stock drivers and cqlsh
+``durability``         kills, full disks, damaged files
+``soak``               hours of load, chores and faults; ``python -m tests.soak --help`` has the rules
+``hostile``            clients that break the protocol or ask too much
+``manual``             the manual's commands do what its pages say
+``deploy``, ``demo``   the files in deploy/, and ``make demo``
+"""
 
 from __future__ import annotations
 

@@ -2,6 +2,21 @@
 
 Every test belongs to exactly one of ``test``, ``test-all`` and ``soak``. ``quick`` is a part of ``test``, and ``soak``
 repeats the tests that are ``timed``. Without the option pytest runs all but those of ``soak``, unless ``-m`` names it.
+
+Markers decide:
+
+- none: the test takes less than a third of a second, in pytest's process. Target: ``make quick``, ``make test``.
+- ``slow``: the test takes longer, or starts a process. Target: ``make test`` if ``tests/essential.txt`` names it,
+  else ``make test-all``.
+- ``thorough``: the test is a planted mistake or a costly variant; ``tests/harness/variants.py`` marks single
+  parameters. Target: ``make test-all``.
+- ``timed``: the test puts real nodes under faults. Target: ``make test-all`` checks its answers; ``make soak`` also
+  that clients are served in every second.
+- ``soak``: the test asserts on the wall clock, or is a long sweep, a further seed or a further size. Target: ``make
+  soak``, or ``pytest -m soak``.
+
+Mark a whole module with ``pytestmark = pytest.mark.slow``, and the short targets don't even import it. ``make
+soak`` sets ``OURO_FULL=1``, which makes runs longer, and a fresh ``OURO_SEED``, which replays them.
 """
 
 from __future__ import annotations

@@ -9,4 +9,7 @@ To take in a new command, write it into its page. It is typed from then on, and 
 ``expected.py`` to say more about it, or why it can't be typed. To try one page:
 
     pytest tests/manual -k "alone and joins"
+
+The commands run in a fresh folder with its own network. ``make test`` types the README, and ``make test-all`` every
+page on one ring. ``make soak`` types each page alone.
 """
