@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from functools import cache
-from typing import Any, Final
+from typing import IO, Any, Final
 
 import psycopg2
 import psycopg2.extensions
@@ -46,6 +46,7 @@ _SETTINGS: Final = """
 """
 """With ``row_security`` off, a query fails if a policy could hide rows from it."""
 
+_COPY_BYTES: Final = 2**16
 _TEXT_TYPES: Final = (18, 19, 25, 1043)
 """Of the catalogs: "char", name, text, varchar."""
 _PASSING: Final = ("08", "40", "53", "57", "55006")
@@ -53,7 +54,10 @@ _PASSING: Final = ("08", "40", "53", "57", "55006")
 _REFUSALS: Final = (
     (
         "password",
-        "check the user and its password, which OURO_SOURCE_PASSWORD, --source-password @FILE or .pgpass can give",
+        (
+            "check the user and its password, which .pgpass can give, or for a source OURO_SOURCE_PASSWORD or"
+            " --source-password @FILE"
+        ),
     ),
     ("pg_hba.conf", "let the server's pg_hba.conf admit this user from this machine"),
     ("walsender|WAL sender process", "following needs ALTER ROLE ... REPLICATION for this user"),
@@ -63,7 +67,13 @@ _REFUSALS: Final = (
 """libpq gives no SQLSTATE for a connection that fails; these words tell a refusal from an absence."""
 
 
-class Locked(ImportProblem):
+class StatementFailed(ImportProblem):
+    """The server has refused a statement, with this SQLSTATE and for this reason."""
+
+    code = reason = ""
+
+
+class Locked(StatementFailed):
     """A statement has waited for a lock as long as it was allowed to."""
 
 
@@ -77,22 +87,29 @@ def selected(names: Iterable[str]) -> str:
 
 
 class Session:
-    """It connects when it is first used, and again after an error."""
+    """It connects when it is first used, and again after an error. Each connection begins with ``settings``."""
 
-    def __init__(self, address: Address, factory: Any = None) -> None:
+    def __init__(self, address: Address, factory: Any = None, settings: str = "") -> None:
+        self._settings = settings
         self.address = address
         self._factory = factory
         self._connection: Any = None
         self._charset: Charset | None = None
 
-    def connect(self, encoding: str) -> Any:
-        """Open a further connection, which commits each statement."""
+    @property
+    def parameters(self) -> dict[str, Any]:
+        """For libpq, with the password."""
         address = self.address
         given = {"host": address.host, "port": address.port, "user": address.user, "dbname": address.database}
         given = {name: value for name, value in {**given, "password": address.password}.items() if value}
+        return {**_PARAMETERS, **address.parameters, **given}
+
+    def connect(self, encoding: str) -> Any:
+        """Open a further connection, which commits each statement."""
+        address = self.address
         try:
             connection = psycopg2.connect(
-                **{**_PARAMETERS, **address.parameters, **given, "client_encoding": encoding},
+                **{**self.parameters, "client_encoding": encoding},
                 connection_factory=self._factory,
             )
         except psycopg2.Error as error:
@@ -111,7 +128,7 @@ class Session:
         with self.guarded():
             if self._factory is None:
                 connection.autocommit = True
-            connection.cursor().execute(_SETTINGS)
+            connection.cursor().execute(f"{_SETTINGS}; {self._settings}")
         return connection
 
     @property
@@ -149,11 +166,11 @@ class Session:
                 cursor.execute("ROLLBACK TO conversion; RELEASE conversion")
             return converted
 
-    def raw(self, statement: str, types: Collection[int] = ()) -> list[tuple[Any, ...]]:
+    def raw(self, statement: str | bytes, types: Collection[int] = ()) -> list[tuple[Any, ...]]:
         """Run a statement. Its texts, and its values of these types, come as the bytes that the server prints."""
         with self.guarded(), self.connection.cursor() as cursor:
             cursor.string_types = dict.fromkeys((*_TEXT_TYPES, *types), psycopg2.extensions.BYTES)
-            cursor.execute(self.charset.encode(statement))
+            cursor.execute(self.charset.encode(statement) if isinstance(statement, str) else statement)
             return list(cursor.fetchall()) if cursor.description is not None else []
 
     def rows(self, statement: str, types: Collection[int] = ()) -> list[tuple[Any, ...]]:
@@ -167,6 +184,19 @@ class Session:
         """The first value of a query; None if it has no row."""
         rows = self.rows(statement)
         return rows[0][0] if rows else None
+
+    def warnings_of(self, statement: str) -> list[str]:
+        """Run a statement, and return the first line of each notice."""
+        notices = self.connection.notices
+        notices.clear()
+        self.raw(statement)
+        return [one.partition(":")[2].strip().partition("\n")[0] for one in notices]
+
+    def copy(self, statement: str, file: IO[bytes]) -> int:
+        """Run a COPY from or to the file, and return its number of rows."""
+        with self.guarded(), self.connection.cursor() as cursor:
+            cursor.copy_expert(self.charset.encode(statement), file, _COPY_BYTES)
+            return int(cursor.rowcount)
 
     def wait_for(self, statement: str) -> Any:
         """As ``value``, for a statement that may wait long: libpq itself doesn't let Ctrl-C through."""
@@ -191,8 +221,10 @@ class Session:
             reason = reason_of(error).rstrip(".")
             if error.pgcode is None or error.pgcode.startswith(_PASSING):
                 raise SourceAway(f"{self.address.text}: {reason}") from None
-            kind = Locked if error.pgcode == "55P03" else ImportProblem
-            raise kind(f"{self.address.text}: {reason}{_advice(error)}") from None
+            kind = Locked if error.pgcode == "55P03" else StatementFailed
+            failure = kind(f"{self.address.text}: {reason}{_advice(error)}")
+            failure.code, failure.reason = error.pgcode, reason
+            raise failure from None
 
     def close(self) -> None:
         if self._connection is not None:

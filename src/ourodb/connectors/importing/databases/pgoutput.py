@@ -23,6 +23,9 @@ _length: Final = struct.Struct(">I").unpack_from
 
 
 class Begin(NamedTuple):
+    """``commit`` is where the transaction's commit begins in the log."""
+
+    commit: int
     committed_s: float
     xid: int
 
@@ -66,8 +69,8 @@ def decode(data: bytes) -> Begin | Commit | Shape | Write | Truncate | None:
         new = None if kind == b"D" else _tuple(data, at + 1)[0]
         return Write(_length(data, 1)[0], kind == b"I", old, new)
     if kind == b"B":
-        committed_us, xid = struct.unpack_from(">qI", data, 9)
-        return Begin(_EPOCH_S + committed_us / 1e6, xid)
+        commit, committed_us, xid = struct.unpack_from(">QqI", data, 1)
+        return Begin(commit, _EPOCH_S + committed_us / 1e6, xid)
     if kind == b"C":
         return Commit(struct.unpack_from(">Q", data, 10)[0])
     if kind == b"R":

@@ -6,7 +6,8 @@
 | ``postgresql_catalog`` | tables, keys and types |
 | ``postgresql_types`` | what each type becomes, and its values |
 | ``postgresql_description`` | what the report says |
-| ``postgresql_log`` | the slot and its stream; ``postgresql_publication`` says of which tables, ``pgoutput`` decodes |
+| ``postgresql_log`` | the slot and its changes; ``postgresql_publication`` says of which tables |
+| ``postgresql_stream`` | the replication connection, whose messages ``pgoutput`` decodes |
 | ``postgresql_guard`` | the publication, which must not block the source's writes |
 """
 
@@ -170,36 +171,40 @@ class PostgresqlSource:
         return value
 
     def open_transactions(self, tables: Sequence[Table]) -> list[str]:
-        """A writer holds its table's lock to its end, and every user sees all locks.
-
-        A table that the catalog doesn't show yet is one that the transaction has created. A lock that only keeps
-        writers out doesn't count. ATTACH PARTITION takes the lock of autovacuum, which passes over partitioned tables.
-        """
         catalog = Catalog(self._session, [table.source for table in tables])
         oids = [one.oid for relation in catalog.tables.values() for one in (relation, *relation.leaves)]
         if self._session.value("SELECT pg_is_in_recovery()"):
             raise Withheld("this server is a standby, and may lack writes of its primary")
-        found = self._session.rows(
-            f"""WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
-            SELECT DISTINCT pid, usename, (
-                SELECT gid FROM locks own JOIN pg_prepared_xacts ON transaction = own.transactionid
-                WHERE own.pid IS NULL AND own.virtualtransaction = held.virtualtransaction LIMIT 1)
-            FROM locks held LEFT JOIN pg_stat_activity USING (pid)
-            WHERE locktype = 'relation' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
-                AND (mode IN ('RowShareLock', 'RowExclusiveLock', 'AccessExclusiveLock')
-                    OR mode = 'ShareUpdateExclusiveLock' AND relation IN (SELECT partrelid FROM pg_partitioned_table))
-                AND (relation = ANY (ARRAY{oids}::oid[]) OR NOT EXISTS (SELECT FROM pg_class WHERE oid = relation))
-            ORDER BY 1, 3"""
-        )
-        return [
-            f"the transaction of process {pid}, of the user {user} (pg_stat_activity shows it)"
-            if pid
-            else f"the prepared transaction {gid!r} (COMMIT PREPARED or ROLLBACK PREPARED ends it)"
-            for pid, user, gid in found
-        ]
+        return open_writers(self._session, oids)
 
     def close(self) -> None:
         self._session.close()
+
+
+def open_writers(session: Session, oids: list[int]) -> list[str]:
+    """A writer holds its table's lock to its end, and every user sees all locks.
+
+    A table that the catalog doesn't show yet is one that the transaction has created. A lock that only keeps
+    writers out doesn't count. ATTACH PARTITION takes the lock of autovacuum, which passes over partitioned tables.
+    """
+    found = session.rows(
+        f"""WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
+        SELECT DISTINCT pid, usename, (
+            SELECT gid FROM locks own JOIN pg_prepared_xacts ON transaction = own.transactionid
+            WHERE own.pid IS NULL AND own.virtualtransaction = held.virtualtransaction LIMIT 1)
+        FROM locks held LEFT JOIN pg_stat_activity USING (pid)
+        WHERE locktype = 'relation' AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+            AND (mode IN ('RowShareLock', 'RowExclusiveLock', 'AccessExclusiveLock')
+                OR mode = 'ShareUpdateExclusiveLock' AND relation IN (SELECT partrelid FROM pg_partitioned_table))
+            AND (relation = ANY (ARRAY{oids}::oid[]) OR NOT EXISTS (SELECT FROM pg_class WHERE oid = relation))
+        ORDER BY 1, 3"""
+    )
+    return [
+        f"the transaction of process {pid}, of the user {user} (pg_stat_activity shows it)"
+        if pid
+        else f"the prepared transaction {gid!r} (COMMIT PREPARED or ROLLBACK PREPARED ends it)"
+        for pid, user, gid in found
+    ]
 
 
 def _places(names: Sequence[str]) -> str:

@@ -36,8 +36,12 @@ class Publication:
             f"DROP EVENT TRIGGER IF EXISTS {name}; DROP FUNCTION IF EXISTS {name}.guard(); DROP SCHEMA {name}"
         )
 
-    def create(self, tables: Collection[str], wait_s: float) -> None:
-        """The last check runs under the tables' locks, before other sessions see the publication."""
+    def create(self, tables: Collection[str], wait_s: float, companion: str = "") -> None:
+        """The last check runs under the tables' locks, before other sessions see the publication.
+
+        Args:
+            companion: a statement that creates another publication, in the same transaction.
+        """
         session = self._session
         statement = f"CREATE PUBLICATION {self._name}" + (f" FOR TABLE {', '.join(tables)}" if tables else "")
         if session.connection.server_version >= GENERATED_SINCE:
@@ -47,7 +51,7 @@ class Publication:
             # While this waits for one table it holds others, and writers would queue behind a migration of those.
             try:
                 session.wait_for(
-                    f"BEGIN; SET LOCAL lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}; {statement}"
+                    f"BEGIN; SET LOCAL lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}; {statement}; {companion}"
                 )
                 break
             except Locked:

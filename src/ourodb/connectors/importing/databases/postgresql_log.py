@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import json
 import math
-import select
 import threading
 import time
 import weakref
@@ -27,7 +26,6 @@ from typing import Any, Final
 import psycopg2
 from psycopg2.extras import LogicalReplicationConnection
 
-from ourodb.base import limits
 from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases import pgoutput
 from ourodb.connectors.importing.databases.postgresql_catalog import Catalog, Relation
@@ -41,9 +39,10 @@ from ourodb.connectors.importing.databases.postgresql_publication import (
     table_needs,
     why_left_out,
 )
+from ourodb.connectors.importing.databases.postgresql_stream import Stream, lsn_number
 from ourodb.connectors.importing.databases.postgresql_types import parsers
 from ourodb.connectors.importing.plan import Table
-from ourodb.connectors.importing.source import Change, Event, Notice, Reached, Truncated
+from ourodb.connectors.importing.source import Change, Event, Notice, Truncated
 from ourodb.connectors.postgresql_session import Locked, Session, identifier, selected
 from ourodb.connectors.problems import ImportProblem, LogLost, SchemaChanged
 from ourodb.cql.types.base import quote_string
@@ -66,7 +65,7 @@ class PostgresqlLog:
         self._tables = tables
         self._keys = key_columns(tables)
         self._schema_path = folder / "postgresql.json"
-        self._stream: _Stream | None = None
+        self._stream: Stream | None = None
         self._watch()
 
     def _watch(self) -> None:
@@ -147,12 +146,12 @@ class PostgresqlLog:
                     yield Notice(f"Only --switch brings the changes of {name}, because {reason}.")
             # This commit also flushes those of sessions that don't wait for the disk.
             marker = f"SELECT pg_logical_emit_message(true, '{self._name}', '')::text"
-            end = _number(session.value(marker)) if until_now else None
+            end = lsn_number(session.value(marker)) if until_now else None
             with replication.guarded():
                 cursor = replication.connection.cursor()
                 options = {"proto_version": "1", "publication_names": self._name}
                 cursor.start_replication(self._name, start_lsn=position, options=options, status_interval=1)
-                self._stream = _Stream(session, cursor, decoder, _number(position))
+                self._stream = Stream(session, cursor, decoder, lsn_number(position))
                 try:
                     yield from self._stream.events(end)
                 except psycopg2.Error:
@@ -164,15 +163,7 @@ class PostgresqlLog:
 
     def _stored(self, session: Session) -> dict[str, Any]:
         """Raises LogLost unless the slot, the publication and the plan are still those of ``begin``."""
-        slot = session.value(
-            f"SELECT to_json(s)::text FROM pg_replication_slots s WHERE slot_name = '{self._name}'"
-        )
-        if slot is None:
-            raise LogLost(f"the source has no replication slot {self._name} any more")
-        if json.loads(slot).get("wal_status") == "lost":
-            raise LogLost("the source has removed changes that weren't read yet (max_slot_wal_keep_size)")
-        if not session.value(f"SELECT true FROM pg_publication WHERE pubname = '{self._name}'"):
-            raise LogLost(f"the source has no publication {self._name} any more")
+        check_slot(session, self._name)
         try:
             stored = json.loads(self._schema_path.read_text())
         except (OSError, ValueError):
@@ -188,105 +179,34 @@ class PostgresqlLog:
 
     def confirm(self, position: str) -> None:
         if self._stream is not None:
-            self._stream.confirm(_number(position))
+            self._stream.confirm(lsn_number(position))
 
     def drop(self) -> None:
         """The publication goes first, since it may block writes and the slot's removal may wait."""
         self._end_watch()
         with closing(Session(self._address)) as session:
             Publication(session, self._name).drop()
-            slot = f"FROM pg_replication_slots WHERE slot_name = '{self._name}'"
-            # The server may not have noticed yet that the slot's last reader has gone.
-            while session.value(f"SELECT active {slot}"):
-                time.sleep(_PAUSE_S)
-            session.rows(f"SELECT pg_drop_replication_slot(slot_name) {slot}")
+            drop_slot(session, self._name)
         self._schema_path.unlink(missing_ok=True)
 
 
-class _Stream:
-    """One replication connection: it reads, finds the positions, and tells the server those that are confirmed.
+def check_slot(session: Session, name: str) -> None:
+    """Raises LogLost unless the slot and the publication of this name can still be read."""
+    slot = session.value(f"SELECT to_json(s)::text FROM pg_replication_slots s WHERE slot_name = '{name}'")
+    if slot is None:
+        raise LogLost(f"the source has no replication slot {name} any more")
+    if json.loads(slot).get("wal_status") == "lost":
+        raise LogLost("the source has removed changes that weren't read yet (max_slot_wal_keep_size)")
+    if not session.value(f"SELECT true FROM pg_publication WHERE pubname = '{name}'"):
+        raise LogLost(f"the source has no publication {name} any more")
 
-    psycopg2 confirms a keepalive's position by itself if the last message lies before the position that it was told
-    last. That holds for the changes of a transaction that began earlier, and it would give up whole transactions that
-    the cluster doesn't have yet. So after such a message the stream has everything confirmed before it reads on. It
-    tells the server a position only a second later, which makes such messages rare.
-    """
 
-    def __init__(self, session: Session, cursor: Any, decoder: _Decoder, position: int) -> None:
-        self._session = session
-        self._cursor = cursor
-        self._decoder = decoder
-        self._position = self._confirmed = self._to_tell = position
-        self._told = 0
-        self._tell_at = self._reached_at = self._check_at = self._guarded_at = time.monotonic()
-        self._source_end, self._committed_s = self._source_now()
-
-    def events(self, end: int | None) -> Iterator[Event]:
-        cursor, decoder = self._cursor, self._decoder
-        is_inside = has_news = False
-        while end is None or self._position < end:
-            message = cursor.read_message()
-            if message is None:
-                if not is_inside:
-                    self._position = max(self._position, cursor.wal_end)
-                is_urgent = has_news and time.monotonic() > self._reached_at + _PAUSE_S
-                if not is_urgent:
-                    select.select([cursor], [], [], _PAUSE_S if has_news or end else limits.IMPORT_REACHED_S)
-            else:
-                event = pgoutput.decode(message.payload)
-                if isinstance(event, pgoutput.Begin):
-                    is_inside, decoder.xid = True, event.xid
-                    self._committed_s = event.committed_s
-                elif isinstance(event, pgoutput.Commit):
-                    is_inside, has_news = False, True
-                    self._position = event.end
-                elif event is not None:
-                    yield from decoder.take(event)
-                is_urgent = message.data_start <= self._told and self._confirmed < self._position
-            stale = () if is_inside else decoder.take_stale()
-            if stale or is_urgent or time.monotonic() > self._reached_at + limits.IMPORT_REACHED_S:
-                has_news = False
-                self._check()
-                yield from decoder.take_notices()
-                yield self._reached(stale)
-                self._reached_at = time.monotonic()
-        decoder.check_schema()
-        yield from decoder.take_notices()
-        yield Reached(_text(self._position), 0)
-
-    def _check(self) -> None:
-        now = time.monotonic()
-        if now < self._guarded_at + limits.IMPORT_GUARD_S:
-            return
-        if now < self._check_at:
-            self._decoder.check_source()
-        else:
-            self._decoder.check_schema()
-            pause_s = (time.monotonic() - now) / limits.IMPORT_SCHEMA_CHECK_SHARE
-            self._check_at = now + min(pause_s, limits.IMPORT_SCHEMA_CHECK_S)
-        self._guarded_at = time.monotonic()
-
-    def _reached(self, stale: tuple[str, ...]) -> Reached:
-        is_behind = self._position < self._source_end
-        self._source_end, now_s = self._source_now()
-        if not is_behind:
-            self._committed_s = now_s
-        return Reached(_text(self._position), max(now_s - self._committed_s, 0), stale)
-
-    def _source_now(self) -> tuple[int, float]:
-        """The end of the source's log, and its clock."""
-        [(end, now_s)] = self._session.rows(
-            "SELECT pg_current_wal_flush_lsn()::text, extract(epoch FROM clock_timestamp())::float8"
-        )
-        return _number(end), now_s
-
-    def confirm(self, position: int) -> None:
-        self._confirmed = position
-        if time.monotonic() >= self._tell_at:
-            self._told, self._to_tell = self._to_tell, position
-            self._tell_at = time.monotonic() + 1
-            # This only notes the position; the next read sends it.
-            self._cursor.send_feedback(flush_lsn=self._told)
+def drop_slot(session: Session, name: str) -> None:
+    slot = f"FROM pg_replication_slots WHERE slot_name = '{name}'"
+    # The server may not have noticed yet that the slot's last reader has gone.
+    while session.value(f"SELECT active {slot}"):
+        time.sleep(_PAUSE_S)
+    session.rows(f"SELECT pg_drop_replication_slot(slot_name) {slot}")
 
 
 class _Decoder:
@@ -303,7 +223,6 @@ class _Decoder:
         self._visible_xid = 0
         self._session = session
         self._publication = publication
-        self._notices: list[Notice] = []
         self._schema = schema
         self._keys = key_columns(tables)
         self._stale: dict[str, None] = {}
@@ -328,11 +247,10 @@ class _Decoder:
         if could_be_standby(self._session):
             raise LogLost("the source's synchronous_standby_names matches the import now")
 
-    def take_notices(self) -> list[Notice]:
-        notices, self._notices = self._notices, []
-        return notices
+    def begin(self, transaction: pgoutput.Begin) -> None:
+        self.xid = transaction.xid
 
-    def check_schema(self) -> None:
+    def check_schema(self) -> list[Notice]:
         """Read the catalog anew. Raises SchemaChanged and LogLost."""
         self._read_catalog()
         self.check_source()
@@ -341,7 +259,7 @@ class _Decoder:
                 # That migration may have committed after the catalog was read.
                 self._read_catalog()
                 raise LogLost(f"a migration has rewritten values of {name}, which the log doesn't tell")
-        self._notices = [
+        return [
             Notice(f"{name} has gained or lost a partition. Only --switch brings or removes its rows.")
             for name in repartitioned(self._session, self._catalog, self._schema)
         ]
@@ -492,15 +410,6 @@ def _compare(table: str, before: Mapping[str, Any], now: Mapping[str, Any]) -> N
     ]
     if changes:
         raise SchemaChanged(f"the source's table {table} {' and '.join(changes)}")
-
-
-def _number(position: str) -> int:
-    high, low = position.split("/")
-    return int(high, 16) << 32 | int(low, 16)
-
-
-def _text(position: int) -> str:
-    return f"{position >> 32:X}/{position & 0xFFFF_FFFF:X}"
 
 
 # Migrations that change a table's values or rows without a trace in the log or in its columns' types
