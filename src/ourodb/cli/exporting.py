@@ -69,7 +69,10 @@ def export(
     from ourodb.cli.shell.output import harmless
     from ourodb.connectors.cluster import Access
     from ourodb.connectors.exporting.run import Target, run
+    from ourodb.connectors.own_postgres import WAY_OUT
 
+    if source.lower().startswith(("postgresql://", "postgres://")):
+        return refuse(f"ouro export: {WAY_OUT}")
     path = None if file in ("-", "/dev/stdout") else expanded(file)
     form = _format(format, path)
     if form != "csv" and (spreadsheet or no_header):

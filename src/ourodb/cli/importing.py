@@ -11,6 +11,7 @@ import shutil
 import sys
 from collections.abc import Callable
 from contextlib import closing
+from dataclasses import replace
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final, Literal
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from ourodb.connectors.cluster import Access
     from ourodb.connectors.importing.plan import Plan
     from ourodb.connectors.importing.planner import Planned, Wishes
+    from ourodb.connectors.moving.run import Verb
 
 SOURCE_PASSWORD: Final = f"{ENVIRONMENT_PREFIX}SOURCE_PASSWORD"
 
@@ -56,7 +58,11 @@ def import_(
         ),
     ] = False,
     accept_loss: Annotated[
-        bool, typer.Option("--accept-loss", help="With --switch: although rows were rejected or differ.")
+        bool,
+        typer.Option(
+            "--accept-loss",
+            help="With --switch: although rows were rejected or differ. With --into URL: leave out what is refused.",
+        ),
     ] = False,
     mend: Annotated[
         bool,
@@ -78,8 +84,27 @@ def import_(
     ] = None,
     into: Annotated[
         str,
-        typer.Option(metavar="KEYSPACE.TABLE", help="Add the rows of all files to this table; it may exist."),
+        typer.Option(
+            metavar="TABLE | URL",
+            help="KEYSPACE.TABLE, which may exist, for the rows of all files. Or postgresql://USER@CLUSTER/DATABASE,"
+            " for a whole PostgreSQL database.",
+        ),
     ] = "",
+    way_back: Annotated[
+        bool, typer.Option("--way-back", help="With --into URL --switch: keep the old database current.")
+    ] = False,
+    go_back: Annotated[
+        bool,
+        typer.Option(
+            "--go-back", help="Once the cluster's writers have stopped: return to the old database."
+        ),
+    ] = False,
+    abandon: Annotated[
+        bool,
+        typer.Option(
+            "--abandon", help="With --into URL: give the move up, or after the switch its way back."
+        ),
+    ] = False,
     queries: Annotated[
         str | None,
         typer.Option(metavar="FILE", help="The application's SQL, to choose keys by and to judge."),
@@ -104,12 +129,17 @@ def import_(
     For a source it prints a report, and writes a plan that you may edit. It changes nothing else.
 
     For a plan it creates the tables, copies the rows and compares them. Run it again to go on after an interruption.
+
+    With --into URL it rehearses a move into the cluster's PostgreSQL, which --follow and --switch carry out.
     """
     from ourodb.cli.shell.output import harmless
     from ourodb.connectors.importing.source import needing_libraries
 
     mode = _mode(yes=yes, follow=follow, switch=switch, overwrite=mend, report=report)
-    if accept_loss and not switch:
+    is_move = "://" in into
+    if not is_move:
+        _refuse("it goes with --into postgresql://...", way_back=way_back, go_back=go_back, abandon=abandon)
+    if accept_loss and not (switch or is_move):
         raise typer.BadParameter("it goes with --switch", param_hint="--accept-loss")
     access = cache(partial(_access, hosts, data))
     carry_out = partial(_carry_out, access=access, accepts_loss=accept_loss, as_json=json)
@@ -122,11 +152,29 @@ def import_(
     try:
         with needing_libraries():
             from ourodb.connectors import addresses
+
+            if is_move:
+                from ourodb.cli.import_postgresql import move
+                from ourodb.connectors.moving.run import Command
+
+                _refuse(
+                    "it is for CQL's tables",
+                    plan=plan,
+                    keyspace=keyspace,
+                    table=table,
+                    queries=queries,
+                    option=option,
+                )
+                verb = _verb(mode, report=report, way_back=way_back, go_back=go_back, abandon=abandon)
+                ends = _ends(addresses.parse(_one_text(source), password), into)
+                return move(Command(*ends, verb, accept_loss, way_back, mend), as_json=json)
+
             from ourodb.connectors.importing import planner
             from ourodb.connectors.importing.files.contents import is_pipe, save_pipe
 
             if len(source) == 1 and source[0].lower().endswith(planner.SUFFIX):
-                _refuse_wishes(source[0], plan=plan, keyspace=keyspace, table=table, into=into, option=option)
+                why = f"it is for making a plan; edit {source[0]} instead"
+                _refuse(why, plan=plan, keyspace=keyspace, table=table, into=into, option=option)
                 path = expanded(source[0])
                 if not report:
                     checked, left_out = planner.checked(path, password)
@@ -189,9 +237,35 @@ def _mode(**flags: bool) -> Mode | None:
     return next((mode for name, mode in modes.items() if flags[name]), None)
 
 
-def _refuse_wishes(path: str, **wishes: object) -> None:
-    for name in (name for name, value in wishes.items() if value):
-        raise typer.BadParameter(f"it is for making a plan; edit {path} instead", param_hint=f"--{name}")
+def _refuse(why: str, **options: object) -> None:
+    for name in (name for name, value in options.items() if value):
+        raise typer.BadParameter(why, param_hint=f"--{name.replace('_', '-')}")
+
+
+def _verb(mode: Mode | None, *, report: bool, way_back: bool, go_back: bool, abandon: bool) -> "Verb":
+    is_live = mode in ("follow", "switch")
+    _refuse("it goes with --switch", way_back=way_back and not is_live)
+    _refuse(
+        "a move mends its tables by itself; this goes with --go-back",
+        overwrite=mode == "mend" and not go_back,
+    )
+    if is_live or report or (go_back and abandon):
+        _refuse("it is a step of its own", go_back=go_back, abandon=abandon)
+    if go_back or mode == "mend":
+        return "go back"
+    return "abandon" if abandon else mode or "rehearse"
+
+
+def _ends(source: "Address", into: str) -> tuple["Address", "Address"]:
+    from ourodb.connectors import addresses, own_postgres
+    from ourodb.connectors.problems import ImportProblem
+
+    target = addresses.parse(into, current.password)
+    if target.kind != "postgresql":
+        raise typer.BadParameter("write postgresql://USER@CLUSTER/DATABASE", param_hint="--into")
+    if source.kind != "postgresql":
+        raise ImportProblem(own_postgres.way_in())
+    return source, replace(target, user=target.user or "postgres")
 
 
 def _one_text(sources: list[str]) -> str:

@@ -1,4 +1,4 @@
-"""Names the way to the tables of the cluster's own PostgreSQL, which imports and exports don't reach."""
+"""Names the way to the tables of the cluster's own PostgreSQL, for files, which go through psql's COPY."""
 
 from __future__ import annotations
 
@@ -22,7 +22,8 @@ WAY_OUT: Final = (
 
 def way_in(table: str = "TABLE") -> str:
     return (
-        "The import doesn't reach PostgreSQL's tables. For those, use pg_restore, or type in psql:\n"
+        "PostgreSQL's tables take a PostgreSQL database by --into postgresql://..., and a dump by pg_restore. For a"
+        " CSV file, create its table, and type in psql:\n"
         f"    \\copy {table} FROM 'FILE' CSV HEADER"
     )
 

@@ -30,6 +30,7 @@ from ourodb.base.limits.health import *  # noqa: F403
 from ourodb.base.limits.import_files import *  # noqa: F403
 from ourodb.base.limits.importing import *  # noqa: F403
 from ourodb.base.limits.memory import *  # noqa: F403
+from ourodb.base.limits.moving import *  # noqa: F403
 from ourodb.base.limits.postgres_server import *  # noqa: F403
 from ourodb.base.limits.requests import *  # noqa: F403
 from ourodb.base.limits.requests import (

@@ -1,0 +1,37 @@
+"""Bounds of ``ouro import --into postgresql://``."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from ourodb.base.limits.requests import KIB, MIB
+
+MOVE_IN_BATCH_ROWS_MAX: Final = 4_096
+MOVE_IN_BATCH_BYTES_MAX: Final = 4 * MIB
+"""Changes in one commit. A run takes fewer rows once the cluster has found a commit too large."""
+
+MOVE_IN_ENTRIES_MAX: Final = 32
+"""Entries of the schema in one commit, unless they read rows."""
+
+MOVE_IN_LOAD_BYTES_MIN: Final = 256 * KIB
+"""A table of this size is copied as a bulk load, which costs a change of the catalog."""
+
+MOVE_IN_KEYS_SHOWN_MAX: Final = 5
+"""Differing rows of a table that a report names."""
+
+MOVE_IN_RESTARTS_MAX: Final = 3
+"""How often in a row a run begins a new log before it gives up."""
+
+MOVE_IN_WATCH_S: Final = 3.0
+"""A rehearsal counts the source's writes for at least so long."""
+
+MOVE_IN_TRIAL_TABLES_MAX: Final = 8
+MOVE_IN_TRIAL_ROWS_MAX: Final = 1_000
+"""The busiest tables, and the rows of each, with which a rehearsal times the replay."""
+
+MOVE_IN_LARGE_OBJECTS_BYTES_MAX: Final = 128 * MIB
+MOVE_IN_LARGE_OBJECT_BYTES_MAX: Final = 24 * MIB
+"""What the cluster takes in a database, and in one transaction."""
+
+MOVE_IN_RETURN_STALL_S: Final = 60
+"""A return gives up if the old database confirms no change for so long."""

@@ -1,0 +1,76 @@
+"""``ouro import SOURCE --into postgresql://CLUSTER/DATABASE``: runs a command of a move, and prints its outcome.
+
+Exit codes: 0; 1 if the cluster would refuse something, or rows differ; 2 if the move couldn't go on; 130 after Ctrl-C.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import asdict
+from typing import Any
+
+from ourodb.cli.import_progress import Progress, print_tables
+from ourodb.cli.output import refuse, say, say_json
+from ourodb.cli.shell.output import harmless
+from ourodb.connectors.moving.rehearsal import Rehearsal
+from ourodb.connectors.moving.run import Command, run
+
+
+def move(command: Command, *, as_json: bool) -> int:
+    document: dict[str, Any] = {}
+    lines: list[str] = []
+
+    def report(found: Rehearsal) -> None:
+        document["rehearsal"] = asdict(found) | {"can_catch_up": found.can_catch_up}
+        del document["rehearsal"]["refused"]
+        if command.verb == "rehearse":
+            lines.extend(_lines(found))
+        else:
+            display.say("\n".join(_lines(found)))
+
+    # libpq lets no Ctrl-C through, so another thread does the work. A move may end at any point.
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            with Progress() as display:
+                outcome = pool.submit(run, command, display, report).result()
+        except KeyboardInterrupt:
+            refuse(
+                "ouro import: interrupted; the same command goes on from here. The source may keep its log until then,"
+                " or until --abandon"
+            )
+            sys.stderr.flush()
+            os._exit(130)
+    if as_json:
+        tables = [asdict(one) | {"is_equal": one.is_equal} for one in outcome.tables]
+        say_json(document | asdict(outcome) | {"tables": tables, "is_switched": outcome.state == "switched"})
+    else:
+        if outcome.tables and outcome.state in ("switched", "verified"):
+            say("Each table at its last comparison:")
+        print_tables(outcome.tables)
+        say(harmless("\n".join([*lines, *outcome.notes])))
+    return int(outcome.state in ("refused", "differs"))
+
+
+def _lines(found: Rehearsal) -> list[str]:
+    lines = [f"Tables: {found.tables:,}, with about {found.rows:,} rows."]
+    for head, items in (
+        ("The cluster would refuse:", found.refusals),
+        ("Warnings:", found.warnings),
+        ("Before --follow, run this in the source as a superuser:", found.needs),
+    ):
+        if items:
+            lines += [head, *(f"  {one}" for one in items)]
+    if not found.refusals:
+        lines.append("The cluster refuses nothing.")
+    if found.can_catch_up is None:
+        return [*lines, "The source has no rows with which to time the replay."]
+    verdict = "can catch up" if found.can_catch_up else "CAN'T catch up until the source writes less"
+    return [
+        *lines,
+        (
+            f"The source writes {found.written_per_s:,.0f} rows/s now, and a trial replayed"
+            f" {found.replayed_per_s:,.0f} rows/s: the move {verdict}."
+        ),
+    ]

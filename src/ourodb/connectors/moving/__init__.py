@@ -1,0 +1,17 @@
+"""Moves a PostgreSQL database into the cluster's PostgreSQL while it is written.
+
+Values stay PostgreSQL's text, and the schema is what ``pg_dump`` writes. All progress lies in the cluster's database,
+and commits with the work that it records. So any run may be killed, and the next may start on another machine.
+
+| module | its part |
+| --- | --- |
+| ``ends`` | connections to both databases |
+| ``ledger`` | the progress, and which run may write |
+| ``tables`` | the source's tables, and what its log tells of each |
+| ``database``, ``schema``, ``objects`` | roles and settings; the dump; sequences, large objects, materialized views |
+| ``batch``, ``rows`` | writing changes; copying, comparing and mending a table |
+| ``replay`` | the source's log, and snapshots at known positions of it |
+| ``stages`` | copy, build, verify, follow |
+| ``rehearsal``, ``switch``, ``way_back`` | what comes before and after these |
+| ``run`` | the commands, and their retries |
+"""

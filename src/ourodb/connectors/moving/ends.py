@@ -1,0 +1,99 @@
+"""The two databases of a move, with sessions that print and read values alike."""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from typing import Final
+
+from psycopg2.extras import LogicalReplicationConnection
+
+from ourodb.connectors.addresses import Address
+from ourodb.connectors.importing.databases.postgresql_log import slot_name
+from ourodb.connectors.postgresql_session import Session
+from ourodb.connectors.problems import ImportProblem
+
+APPLICATION: Final = "ouro import"
+
+_SETTINGS: Final = """
+    SET ROLE NONE; SET lc_monetary = 'C'; SET xmloption = content; SET quote_all_identifiers = off;
+    SET client_min_messages = warning; SET default_tablespace = ''; SET wal_sender_timeout = 0;
+    SET tcp_keepalives_idle = 20; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 3
+"""
+"""With the keepalives a server frees the locks of a run whose machine is gone."""
+WRITER_SETTINGS: Final = f"{_SETTINGS}; SET session_replication_role = replica"
+"""Triggers and foreign keys have done their work on the other side."""
+_SYSTEM: Final = "SELECT system_identifier FROM pg_control_system()"
+
+
+def digest(*parts: object) -> str:
+    return hashlib.sha256(ascii(parts).encode()).hexdigest()[:16]
+
+
+class Ends:
+    """Attributes:
+    name: of the slot and the publication. It follows from both databases, so it can be found without the ledger.
+    run: tells this command from all others.
+    server: a session on another database of the cluster.
+    """
+
+    def __init__(self, source: Address, target: Address, name: str) -> None:
+        self.name, self.run = name, secrets.token_hex(6)
+        self.source_address, self.target_address = source, target
+        self.source, self.target, self.server = self.new_source(), self.new_target(), _server(target)
+
+    def _named(self, address: Address) -> Address:
+        # A COPY may wait for longer than any bound on unread data.
+        own = {"application_name": f"{APPLICATION} {self.name} {self.run}", "tcp_user_timeout": "0"}
+        return replace(address, parameters=address.parameters | own)
+
+    def new_source(self, settings: str = _SETTINGS) -> Session:
+        return Session(self._named(self.source_address), settings=settings)
+
+    def new_replication(self) -> Session:
+        return Session(self._named(self.source_address), LogicalReplicationConnection, _SETTINGS)
+
+    def new_target(self) -> Session:
+        """The server ends the transaction of a run that is dead or frozen."""
+        settings = (
+            f"{WRITER_SETTINGS}; SET client_connection_check_interval = '1s';"
+            " SET idle_in_transaction_session_timeout = '1min'"
+        )
+        return Session(self._named(self.target_address), settings=settings)
+
+    @contextmanager
+    def snapshot(self) -> Iterator[str]:
+        """The name of a snapshot of the source as it is now."""
+        with closing(self.new_source()) as session:
+            yield session.value("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_export_snapshot()")
+
+    def end_other_runs(self) -> None:
+        """They may hold the slot, also after their death."""
+        self.source.rows(
+            f"""SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+            WHERE starts_with(application_name, '{APPLICATION} {self.name} ')
+                AND application_name <> current_setting('application_name')"""
+        )
+
+    def close(self) -> None:
+        for session in (self.source, self.target, self.server):
+            session.close()
+
+
+def connect(source: Address, target: Address) -> Ends:
+    """A target without a database gets the source's name."""
+    with closing(Session(source)) as session, closing(_server(target)) as server:
+        [(system, database)] = session.rows(f"SELECT ({_SYSTEM}), current_database()")
+        if server.value("SHOW is_superuser") != "on":
+            raise ImportProblem("--into needs a superuser, since the move creates roles and their objects")
+        target = replace(target, database=target.database or database)
+        return Ends(
+            source, target, slot_name(digest(system, database, server.value(_SYSTEM), target.database))
+        )
+
+
+def _server(target: Address) -> Session:
+    return Session(replace(target, database="postgres"))

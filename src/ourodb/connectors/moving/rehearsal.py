@@ -1,0 +1,184 @@
+"""Tries a move in a scratch database of the cluster. It only reads the source.
+
+The cluster itself judges the schema, so no second list of its features exists. Then the rehearsal replaces some of the
+source's rows as the replay would, and sets that time against the source's counters of writes.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, replace
+from typing import get_args
+
+from ourodb.base import limits
+from ourodb.connectors.importing.job import Display
+from ourodb.connectors.moving import database, replay, schema
+from ourodb.connectors.moving.batch import Batch, fetch
+from ourodb.connectors.moving.ends import Ends
+from ourodb.connectors.moving.ledger import Ledger
+from ourodb.connectors.moving.tables import Table, read_tables
+from ourodb.connectors.postgresql_session import Session, StatementFailed, identifier
+from ourodb.connectors.problems import SourceAway
+
+
+@dataclass
+class Rehearsal(schema.Findings):
+    """Attributes:
+    needs: statements that the source lacks for ``--follow``.
+    written_per_s, replayed_per_s: rows. The second is 0 if there were none to try.
+    """
+
+    needs: Sequence[str] = ()
+    tables: int = 0
+    rows: int = 0
+    written_per_s: float = 0
+    replayed_per_s: float = 0
+
+    @property
+    def can_catch_up(self) -> bool | None:
+        return self.replayed_per_s > self.written_per_s if self.replayed_per_s else None
+
+
+def _scratch(ends: Ends) -> Ends:
+    return Ends(ends.source_address, replace(ends.target_address, database=ends.name), ends.name)
+
+
+def clean_up(ends: Ends) -> None:
+    with closing(_scratch(ends)) as scratch:
+        database.drop(scratch)
+        database.drop_stand_ins(scratch.server)
+
+
+def rehearse(ends: Ends, display: Display) -> Rehearsal:
+    display.say("Rehearsing in a scratch database.")
+    tables, _ = read_tables(ends.source)
+    found = Rehearsal(
+        needs=replay.needs(ends.source), tables=len(tables), rows=sum(one.relation.rows for one in tables)
+    )
+    found.refusals += _too_large(ends.source, tables, display)
+    found.warnings += _warnings(ends.source, tables)
+    clean_up(ends)
+    try:
+        with closing(_scratch(ends)) as scratch:
+            _try(scratch, tables, found, display)
+    finally:
+        with suppress(SourceAway):
+            clean_up(ends)
+    return found
+
+
+def _try(scratch: Ends, tables: Sequence[Table], found: Rehearsal, display: Display) -> None:
+    began_s, before = time.monotonic(), _writes(scratch.source)
+    try:
+        database.create(scratch)
+    except StatementFailed as failure:
+        found.refusals.append(f"the database: {failure.reason}")
+        return
+    if kept := database.create_stand_ins(scratch):
+        found.warnings.append(
+            f"The cluster keeps its own passwords and powers for the roles {', '.join(kept)}"
+        )
+    ledger = Ledger(scratch)
+    ledger.create({})
+    found.warnings += database.other_settings(scratch)
+    entries = schema.dump(scratch.source)
+    for stage in get_args(schema.Stage):
+        if stage == "last":
+            time.sleep(max(0, began_s + limits.MOVE_IN_WATCH_S - time.monotonic()))
+            after, seconds = _writes(scratch.source), time.monotonic() - began_s
+            rates = {one: max(0, after.get(one.oid, 0) - before.get(one.oid, 0)) / seconds for one in tables}
+            display.show("Timing the replay")
+            _time_replay(
+                scratch, ledger, {one: rates[one] for one in tables if one.logged != "nothing"}, found
+            )
+        wanted = schema.pending(ledger, entries, stage)
+        schema.restore(scratch.target, ledger, wanted, display, limits.MOVE_IN_ENTRIES_MAX, found)
+
+
+def _writes(source: Session) -> dict[int, int]:
+    return dict(source.rows("SELECT relid, n_tup_ins + n_tup_upd + n_tup_del FROM pg_stat_user_tables"))
+
+
+def _time_replay(scratch: Ends, ledger: Ledger, rates: dict[Table, float], found: Rehearsal) -> None:
+    """One trial stands for a second of the source's writes, or for a full batch. A hot row folds in it, as it will."""
+    found.written_per_s = round(sum(rates.values()))
+    busiest = sorted(rates, key=lambda one: (-rates[one], -one.relation.rows))[
+        : limits.MOVE_IN_TRIAL_TABLES_MAX
+    ]
+    changes, seconds = 0, 0.0
+    for table in busiest:
+        share = rates[table] / rates[busiest[0]] if found.written_per_s else 1
+        count = round(share * limits.MOVE_IN_TRIAL_ROWS_MAX)
+        # The table may be among the refusals.
+        with suppress(StatementFailed):
+            sample = fetch(
+                scratch.source,
+                f"""SELECT {table.column_list} FROM (
+                    SELECT *, sum(octet_length({table.row_text})) OVER (ROWS UNBOUNDED PRECEDING) AS ouro_import
+                    FROM {table.rows} LIMIT {count}) AS first WHERE ouro_import < {limits.MOVE_IN_BATCH_BYTES_MAX}""",
+            )
+            if not sample:
+                continue
+            for replaces in (False, True) if table.logged == "all" else (False,):
+                began_s, batch = time.monotonic(), Batch(scratch.target, table)
+                for row in sample:
+                    batch.add(row if replaces else None, row)
+                with ledger.commit({}):
+                    batch.write()
+            seconds += time.monotonic() - began_s
+            folds = found.written_per_s and len(sample) >= table.relation.rows and table.key
+            changes += count if folds else len(sample)
+    found.replayed_per_s = round(changes / seconds) if changes else 0
+
+
+def _too_large(source: Session, tables: Sequence[Table], display: Display) -> Iterator[str]:
+    """Only a table with that much in long values is read, and these are not fetched."""
+    most = limits.GATEWAY_VALUE_BYTES_MAX
+    long = source.rows(
+        f"SELECT oid FROM pg_class WHERE reltoastrelid <> 0 AND pg_relation_size(reltoastrelid) > {most}"
+    )
+    for table in (one for one in tables if (one.oid,) in long):
+        display.show(f"Looking for large rows in {table.name}")
+        size = " + ".join(
+            f"coalesce(pg_column_size({identifier(one)}), 0)::int8" for one in table.relation.attributes
+        )
+        if count := source.value(f"SELECT count(*) FROM ONLY {table.sql} WHERE {size} > {most}"):
+            yield f"table {table.name}: rows of over {most >> 20} MiB: {count:,}"
+    [(total, largest)] = source.rows(
+        """SELECT coalesce(sum(size + 2048), 0), coalesce(max(size), 0) FROM pg_largeobject_metadata,
+            lo_open(oid, x'40000'::int) AS file, lo_lseek64(file, 0, 2) AS size, lo_close(file + 0 * sign(size)::int)"""
+    )
+    if total > (most := limits.MOVE_IN_LARGE_OBJECTS_BYTES_MAX):
+        yield f"large objects: together they have over {most >> 20} MiB"
+    if largest > (most := limits.MOVE_IN_LARGE_OBJECT_BYTES_MAX):
+        yield f"large objects: one has over {most >> 20} MiB"
+
+
+def _warnings(source: Session, tables: Sequence[Table]) -> Iterator[str]:
+    for table in tables:
+        if table.logged != "all" and table.condition is None:
+            lacks = "updates and deletions" if table.logged == "inserts" else "changes"
+            can_mend = table.relation.is_logged and len(table.columns) == len(table.relation.attributes)
+            advice = f". This spares that: ALTER TABLE {table.sql} REPLICA IDENTITY FULL" if can_mend else ""
+            yield (
+                f"The log lacks the {lacks} of {table.name}, so the switch may have to read its about"
+                f" {table.relation.rows:,} rows{advice}"
+            )
+    if not database.shows_passwords(source):
+        yield "Roles arrive without their passwords, which only a superuser of the source can read"
+    own = "(SELECT oid FROM pg_database WHERE datname = current_database())"
+    for test, warning in (
+        (
+            "WHERE current_setting('max_prepared_transactions') <> '0'",
+            "The cluster refuses PREPARE TRANSACTION, which the source allows",
+        ),
+        (f"FROM pg_subscription WHERE subdbid = {own}", "The source's subscriptions stay behind"),
+        (
+            "FROM pg_class WHERE reltablespace <> 0 AND NOT relisshared",
+            "Tables and indexes lose their tablespaces",
+        ),
+    ):
+        if source.rows(f"SELECT {test} LIMIT 1"):
+            yield warning

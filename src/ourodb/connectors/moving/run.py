@@ -1,0 +1,225 @@
+"""Carries out one command of a move. After any passing fault it starts over from the ledger, as a new command would."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import Literal
+
+from ourodb.base import limits
+from ourodb.connectors.addresses import Address
+from ourodb.connectors.importing.databases.postgresql_guard import watch
+from ourodb.connectors.importing.job import Compared, Display
+from ourodb.connectors.moving import database, rehearsal, replay, rows, switch, way_back
+from ourodb.connectors.moving.ends import connect
+from ourodb.connectors.moving.ledger import Ending, Replaced
+from ourodb.connectors.moving.stages import Move
+from ourodb.connectors.moving.tables import read_tables
+from ourodb.connectors.postgresql_session import StatementFailed
+from ourodb.connectors.problems import ImportProblem, LogLost, SourceAway
+
+Verb = Literal["rehearse", "copy", "follow", "switch", "go back", "abandon"]
+
+_TOO_LARGE = "54000"
+
+
+@dataclass(frozen=True)
+class Command:
+    source: Address
+    target: Address
+    verb: Verb
+    accepts_loss: bool = False
+    keeps_way_back: bool = False
+    overwrites: bool = False
+
+
+@dataclass
+class Outcome:
+    """``tables`` has each one's last comparison."""
+
+    state: Ending | Literal["rehearsed", "refused", "verified", "differs", "taken over", "abandoned"]
+    notes: list[str] = field(default_factory=list)
+    tables: list[Compared] = field(default_factory=list)
+
+
+def run(command: Command, display: Display, report: Callable[[rehearsal.Rehearsal], None]) -> Outcome:
+    """Raises ImportProblem."""
+    with closing(connect(command.source, command.target)) as ends:
+        move = Move(ends, display, accepts_loss=command.accepts_loss)
+        away_s = failed_s = 0.0
+        is_log_lost = False
+        while True:
+            try:
+                if is_log_lost and move.ledger.exists():
+                    move.ledger.claim()
+                    move.forget_log()
+                is_log_lost = False
+                return _attempt(command, move, report)
+            except Replaced:
+                if command.verb != "follow":
+                    raise ImportProblem("another command has taken this move over") from None
+                return Outcome("taken over", ["Another command has taken this move over."])
+            except LogLost as lost:
+                is_log_lost, move.restarts = True, move.restarts + 1
+                if move.restarts > limits.MOVE_IN_RESTARTS_MAX:
+                    raise ImportProblem(
+                        f"{lost}, again and again; remove the cause, or --abandon the move"
+                    ) from None
+                display.say(f"All tables are compared again, because {lost}.")
+            except StatementFailed as failure:
+                if failure.code != _TOO_LARGE or move.rows_max == 1:
+                    raise
+                move.rows_max = max(1, move.rows_max // 8)
+            except SourceAway as away:
+                now_s = time.monotonic()
+                away_s, failed_s = (
+                    (now_s if now_s - failed_s > limits.IMPORT_SCHEMA_CHECK_S else away_s),
+                    now_s,
+                )
+                if now_s - away_s > limits.IMPORT_PATIENCE_SECONDS and command.verb != "follow":
+                    raise ImportProblem(f"{away}. Once it is back, run the same command again") from None
+                display.show(f"Trying again: {away}")
+                time.sleep(min(0.2 + (now_s - away_s) / 4, 5.0))
+            ends.close()
+
+
+def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal], None]) -> Outcome:
+    ends, ledger, verb = move.ends, move.ledger, command.verb
+    has_database = database.exists(ends)
+    is_begun = has_database and ledger.exists()
+    if ledger.was_claimed and not is_begun and verb == "follow":
+        raise Replaced
+    if has_database and not is_begun and (ending := ledger.ending()):
+        return _after_ending(command, move, ending)
+    if verb == "abandon":
+        return _abandon(move, is_begun=is_begun)
+    if verb == "go back":
+        raise ImportProblem("this move isn't switched, so the source is still current; --abandon gives it up")
+    if ledger.was_claimed and not is_begun:
+        raise Replaced
+    if command.keeps_way_back:
+        way_back.check(ends)
+    if verb == "rehearse" or not is_begun:
+        if verb in ("follow", "switch"):
+            replay.check_needs(ends.source)
+        warnings = database.check_existing(ends) if has_database and not is_begun else []
+        found = rehearsal.rehearse(ends, move.display)
+        found.warnings += warnings
+        report(found)
+        if found.refusals and not command.accepts_loss:
+            return Outcome("refused", ["Nothing was imported. Change the source, or add --accept-loss."])
+        if verb == "rehearse":
+            return Outcome(
+                "rehearsed", ["Nothing was imported. --follow begins the move, and --yes makes one copy."]
+            )
+        _begin(move, found, creates=not has_database)
+    ledger.claim()
+    ends.end_other_runs()
+    way_back.remove(ends)
+    if verb == "copy" and not ledger.facts.get("position"):
+        replay.drop_log(ends)
+        move.copy_once()
+        switch.decide(move, "copied")
+        return Outcome("copied", ["Copied. The source's later writes stay there."], move.compared())
+    return _with_log(command, move)
+
+
+def _begin(move: Move, found: rehearsal.Rehearsal, *, creates: bool) -> None:
+    ends = move.ends
+    if creates:
+        database.create(ends)
+    facts = {"creates": creates, "database": database.state(ends), **found.refused}
+    warnings = database.copy_roles(ends)
+    warnings += ends.target.warnings_of("; ".join(map(database.leniently, database.properties(ends))))
+    move.ledger.create(facts)
+    for warning in warnings:
+        move.display.say(warning)
+
+
+def _with_log(command: Command, move: Move) -> Outcome:
+    ends, ended = move.ends, threading.Event()
+
+    def guard() -> None:
+        while not ended.is_set():
+            watch(ends.source_address, ends.name, ended)
+
+    if ends.source.value("SHOW is_superuser") != "on":
+        threading.Thread(target=guard, daemon=True).start()
+    try:
+        if command.verb == "follow":
+            move.follow()
+        if command.verb == "copy":
+            move.prepare("all")
+            note = (
+                "Verified. The source keeps its log for --follow and --switch, until you --abandon the move."
+            )
+            return Outcome("verified", [note], move.compared())
+        notes = switch.switch(move, keeps_way_back=command.keeps_way_back)
+    finally:
+        ended.set()
+    return Outcome("switched", [*notes, *_after_switch(command, move)], move.compared())
+
+
+def _after_switch(command: Command, move: Move) -> list[str]:
+    replay.drop_log(move.ends)
+    notes = [f"Switched. Start the writers on the cluster's database {move.ends.target_address.database}."]
+    if way_back.exists(move.ends):
+        way_back.start(move)
+        notes.append("The old database follows the cluster, until --go-back or --abandon.")
+    elif command.keeps_way_back:
+        raise ImportProblem(
+            "this move is switched without a way back, and that can only begin with the switch"
+        )
+    return notes
+
+
+def _after_ending(command: Command, move: Move, ending: Ending) -> Outcome:
+    """The cluster's rows belong to the application now, so nothing here writes them."""
+    ends, verb = move.ends, command.verb
+    if verb == "switch" and ending == "switched":
+        return Outcome(ending, _after_switch(command, move))
+    if verb == "abandon":
+        replay.drop_log(ends)
+        way_back.remove(ends)
+        return Outcome(ending, ["Neither database follows the other any more. Both keep their rows."])
+    if verb == "go back":
+        if ending != "returned" and not way_back.exists(ends):
+            raise ImportProblem("this move has no way back; restore the cluster's pg_dump instead")
+        replay.drop_log(ends)
+        way_back.start(move)
+        tables = way_back.go_back(move, overwrites=command.overwrites)
+        way_back.remove(ends)
+        return Outcome("returned", ["Gone back. Start the writers on the old database."], tables)
+    if verb == "copy":
+        tables = [rows.compare(ends.source, ends.target, one)[0] for one in read_tables(ends.source)[0]]
+        state = ending if all(one.is_equal for one in tables) else None
+        return Outcome(
+            state or "differs", ["This import has ended, so the tables were only compared."], tables
+        )
+    raise ImportProblem(
+        f"this import has ended ({ending}). For another, drop the cluster's database"
+        f" {ends.target_address.database}, or name a new one"
+    )
+
+
+def _abandon(move: Move, *, is_begun: bool) -> Outcome:
+    ends = move.ends
+    if is_begun:
+        move.ledger.claim()
+        move.forget_log()
+        ends.end_other_runs()
+        way_back.remove(ends)
+    way_back.unsubscribe(ends)
+    replay.drop_log(ends)
+    rehearsal.clean_up(ends)
+    notes = ["Abandoned. The source keeps nothing for this move."]
+    if is_begun:
+        if move.ledger.facts["creates"]:
+            database.drop(ends)
+        else:
+            database.clear(ends.target)
+        notes.append("The copy is removed. The cluster keeps the roles, which other databases may use.")
+    return Outcome("abandoned", notes)

@@ -1,0 +1,126 @@
+"""Ends a move, after the source's writers have stopped. It reads no table that is verified and whose log is whole.
+
+1. It applies the rest of the log, and takes a snapshot. If the log is still empty then, that snapshot is a cut.
+2. It mends the *doubtful* tables, whose marks don't rule out changes that the log lacks, and copies what no log tells.
+3. It prepares the way back.
+4. The source proves to be at rest: no writer is open, all of step 2 is as it was, and the log is empty.
+5. One commit in the cluster decides. Until then a switch may fail or be killed, and ``--follow`` goes on.
+6. It removes the log, and starts the way back. A later run repeats only this step.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import closing
+
+from ourodb.base import limits
+from ourodb.connectors.importing.databases.postgresql import open_writers
+from ourodb.connectors.moving import database, objects, rows, schema, way_back
+from ourodb.connectors.moving.ledger import Ending
+from ourodb.connectors.moving.stages import Move
+from ourodb.connectors.moving.tables import OTHER_SESSIONS, Table, uncounted_until_s
+from ourodb.connectors.postgresql_session import Locked
+from ourodb.connectors.problems import ImportProblem, SourceAway
+
+_POLL_S = 0.05
+
+
+def switch(move: Move, *, keeps_way_back: bool) -> list[str]:
+    """Steps 1 to 5. Returns notes."""
+    ends = move.ends
+    move.prepare("none")
+    with closing(move.new_replay()) as running:
+        _await_writers(move)
+        move.catch_up(running)
+        changes, marks = running.changes, move.marks()
+        _await_writers(move)
+        with ends.snapshot() as snapshot:
+            move.catch_up(running)
+            _require_rest(running.changes == changes)
+            move.align(_doubtful(move), snapshot, marks)
+        move.refresh_views(marks)
+        copied, notes = move.copy_objects(), _notes(move)
+        try:
+            if keeps_way_back:
+                way_back.prepare(ends, move.tables)
+            _await_writers(move)
+            for table in _doubtful(move):
+                _require_rest(_is_unchanged(move, table, marks.at_s))
+            _require_rest(objects.read(ends.source) == copied)
+            move.catch_up(running)
+            _require_rest(running.changes == changes)
+            decide(move, "switched")
+        except SourceAway:
+            # The decision may have committed.
+            raise
+        except ImportProblem:
+            move.ledger.claim()
+            way_back.remove(ends)
+            raise
+        if running.has_more():
+            raise ImportProblem(
+                "the source was written during the switch's last commit, and the cluster lacks those changes. The"
+                f" slot {ends.name} has them. Stay on the source, or run this command again to switch without them"
+            )
+    return notes
+
+
+def decide(move: Move, ending: Ending) -> None:
+    try:
+        with move.ledger.end(ending):
+            for entry in schema.pending(move.ledger, move.entries, "last"):
+                schema.execute(move.ends.target, entry)
+    except Locked:
+        raise ImportProblem(
+            "a transaction in the cluster's database stays open (pg_stat_activity shows it); end it, and run this"
+            " command again"
+        ) from None
+
+
+def _doubtful(move: Move) -> list[Table]:
+    """The sessions are asked for first: one that has gone by then is in the marks."""
+    until_s = uncounted_until_s(move.ends.source)
+    marks = move.marks().by_oid
+    partial = [(one, move.progress(one)) for one in move.tables if one.logged != "all"]
+    return [one for one, known in partial if known.marked_s <= until_s or known.mark != marks.get(one.oid)]
+
+
+def _is_unchanged(move: Move, table: Table, began_s: float) -> bool:
+    known = move.progress(table)
+    if known.marked_s < began_s:
+        return rows.compare(move.ends.source, move.ends.target, table)[0].is_equal
+    return bool(rows.checksum(rows.sums(move.ends.source, table)) == known.compared["source_checksum"])
+
+
+def _await_writers(move: Move) -> None:
+    end_s = time.monotonic() + limits.IMPORT_COMMIT_WAIT_S
+    while found := open_writers(move.ends.source, [one.oid for one in move.tables]):
+        if time.monotonic() >= end_s:
+            raise ImportProblem(
+                f"not switched, because the source has writes that can still commit: {found[0]}. Commit them or"
+                " roll them back, stop the source's writers, and switch again"
+            )
+        move.display.show(f"Waiting for {found[0]}")
+        time.sleep(_POLL_S)
+
+
+def _require_rest(is_at_rest: bool) -> None:
+    if not is_at_rest:
+        raise ImportProblem(
+            "not switched, because the source is still being written. Stop its writers and switch again, or go on"
+            " with --follow; the source keeps its changes meanwhile"
+        )
+
+
+def _notes(move: Move) -> list[str]:
+    notes = []
+    if database.state(move.ends) != move.ledger.facts["database"]:
+        notes.append(
+            "Roles, or the database's own rights or settings, have changed since the move began. The cluster has"
+            " new roles, and else the old state."
+        )
+    if users := move.ends.source.value(
+        f"SELECT string_agg(DISTINCT usename::text, ', ') FROM pg_stat_activity WHERE {OTHER_SESSIONS}"
+    ):
+        notes.append(f"Still connected to the source: {users}. What they write from now on stays there.")
+    return notes

@@ -1,0 +1,145 @@
+"""The tables that store a database's rows, and what its log tells of each. A partition is a table of its own.
+
+PostgreSQL refuses the updates of a table without a replica identity once these are published. So such a table
+publishes only inserts and truncations. With a unique index it publishes nothing, since an insert could meet a row whose
+deletion went unseen.
+
+The server's counters show whether such a table has had other changes: a *mark* holds them, with all that resets them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from ourodb.connectors.importing.databases.postgresql_catalog import NAME, Catalog, Relation
+from ourodb.connectors.moving.ends import APPLICATION
+from ourodb.connectors.moving.ledger import USER_SCHEMAS
+from ourodb.connectors.postgresql_session import Session, identifier
+
+Logged = Literal["all", "inserts", "nothing"]
+
+_EXACT_COUNTERS_SINCE: Final = 150_000
+"""Older servers send their counts by UDP."""
+
+
+@dataclass(frozen=True)
+class Table:
+    """Its ``repr`` has all that a log depends on.
+
+    Attributes:
+        columns: without generated ones.
+        key: columns that tell its rows apart after each single change; else empty.
+        condition: an extension's table has this WHERE clause for the rows that users have added; None for others.
+        constraints: their OIDs. While one was dropped, the log may have got changes that break it.
+    """
+
+    oid: int
+    name: str
+    sql: str
+    columns: tuple[str, ...]
+    key: tuple[str, ...]
+    logged: Logged
+    condition: str | None
+    constraints: str
+    is_unique: bool
+    relation: Relation = field(repr=False, compare=False)
+
+    @property
+    def column_list(self) -> str:
+        return ", ".join(map(identifier, self.columns))
+
+    @property
+    def with_columns(self) -> str:
+        return f"{self.sql} ({self.column_list})" if self.columns else self.sql
+
+    @property
+    def rows(self) -> str:
+        """For a FROM clause."""
+        return f"(SELECT {self.column_list} FROM ONLY {self.sql} {self.condition or ''}) AS own"
+
+    @property
+    def row_text(self) -> str:
+        return f'ROW({self.column_list})::text COLLATE "C"'
+
+
+def read_tables(session: Session) -> tuple[list[Table], Catalog]:
+    found = session.rows(
+        f"""SELECT {NAME}, extcondition[array_position(extconfig, c.oid)],
+            ARRAY(SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'f' ORDER BY 1)::text,
+            EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indisunique OR indisexclusion))
+        FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+        LEFT JOIN pg_depend ON classid = c.tableoid AND objid = c.oid AND deptype = 'e'
+        LEFT JOIN pg_extension e ON e.oid = refobjid
+        WHERE relkind = 'r' AND {USER_SCHEMAS} AND (e.oid IS NULL OR c.oid = ANY (extconfig)) ORDER BY 1"""
+    )
+    catalog = Catalog(session, [row[0] for row in found])
+    return [_table(catalog.tables[name], *rest) for name, *rest in found if name in catalog.tables], catalog
+
+
+def _table(relation: Relation, condition: str | None, constraints: str, is_unique: bool) -> Table:
+    columns = tuple(name for name, one in relation.attributes.items() if not one.is_generated)
+    key = () if relation.is_deferrable else relation.key
+    if relation.identity == "f":
+        has_identity = not any(one.is_virtual for one in relation.attributes.values())
+    else:
+        key = relation.identity_columns or key
+        has_identity = bool(relation.identity_columns) and set(key) <= set(columns)
+    logged: Logged = "all" if has_identity else "nothing" if is_unique else "inserts"
+    if not relation.is_logged or condition is not None:
+        logged = "nothing"
+    key = key if set(key) <= set(columns) else ()
+    return Table(
+        relation.oid,
+        relation.name,
+        relation.sql,
+        columns,
+        key,
+        logged,
+        condition,
+        constraints,
+        is_unique,
+        relation,
+    )
+
+
+def publication(name: str, tables: Iterable[Table], logged: Logged) -> str:
+    """The statement that publishes those of the tables which log so much."""
+    names = ", ".join(f"ONLY {one.sql}" for one in tables if one.logged == logged)
+    actions = " WITH (publish = 'insert, truncate')" if logged == "inserts" else ""
+    return f"CREATE PUBLICATION {name}{' FOR TABLE ' if names else ''}{names}{actions}"
+
+
+def read_marks(session: Session, tables: Iterable[Table]) -> dict[int, str]:
+    """By OID, for the tables whose log lacks changes, and for materialized views."""
+    partial = [one for one in tables if one.logged != "all"]
+    inserted = [one.oid for one in partial if one.logged == "inserts"]
+    return dict(
+        session.rows(
+            f"""SELECT oid, concat_ws(' ', pg_stat_get_tuples_updated(oid), pg_stat_get_tuples_deleted(oid),
+                CASE WHEN oid <> ALL (ARRAY{inserted}::oid[]) THEN (pg_stat_get_tuples_inserted(oid), relfilenode) END,
+                (SELECT stats_reset FROM pg_stat_database WHERE datname = current_database()),
+                pg_stat_get_bgwriter_stat_reset_time(), pg_postmaster_start_time())
+            FROM pg_class WHERE relkind = 'm' OR oid = ANY (ARRAY{[one.oid for one in partial]}::oid[])"""
+        )
+    )
+
+
+def uncounted_until_s(session: Session) -> float:
+    """The counters may lack changes from up to this time of the server. A session that has ended is in them."""
+    if session.connection.server_version < _EXACT_COUNTERS_SINCE or session.value(
+        """SELECT NOT current_setting('track_counts')::bool
+            OR EXISTS (SELECT FROM pg_db_role_setting WHERE setconfig::text ~ 'track_counts')"""
+    ):
+        return float("inf")
+    return float(
+        session.value(
+            f"""SELECT coalesce(max(CASE state WHEN 'idle' THEN date_part('epoch', state_change) ELSE 'inf' END), 0)
+            FROM pg_stat_activity WHERE {OTHER_SESSIONS}"""
+        )
+    )
+
+
+OTHER_SESSIONS: Final = f"""datname = current_database() AND NOT starts_with(application_name, '{APPLICATION}')
+    AND coalesce(backend_type, '') NOT IN ('autovacuum worker', 'walsender')"""

@@ -1,0 +1,224 @@
+"""Keeps the old database current after a switch, by a stock subscription to the cluster, and returns to it.
+
+The slot exists before the switch is decided, so it has the cluster's first write. The subscription starts only
+afterwards. Triggers and rules that would fire under it are off meanwhile; its comment has the SQL that undoes this.
+
+Nobody has verified the old database since, so the return compares all rows.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import closing, contextmanager
+from dataclasses import replace
+from functools import partial
+
+from psycopg2.extensions import make_dsn
+
+from ourodb.base import limits
+from ourodb.connectors.importing.databases.postgresql_guard import Publication
+from ourodb.connectors.importing.databases.postgresql_log import drop_slot
+from ourodb.connectors.importing.job import Compared, Meter
+from ourodb.connectors.moving import objects, rows, schema
+from ourodb.connectors.moving.ends import WRITER_SETTINGS, Ends
+from ourodb.connectors.moving.ledger import transaction
+from ourodb.connectors.moving.stages import Move
+from ourodb.connectors.moving.tables import Table, publication, read_tables
+from ourodb.connectors.postgresql_session import Session
+from ourodb.connectors.problems import ImportProblem, SourceAway
+from ourodb.cql.types.base import quote_string
+
+_POLL_S = 0.1
+_BALANCING_SINCE = 160_000
+
+
+def _name(ends: Ends) -> str:
+    return f"{ends.name}_back"
+
+
+def _subscription(ends: Ends) -> str:
+    return f"FROM pg_subscription WHERE subname = '{_name(ends)}'"
+
+
+def exists(ends: Ends) -> bool:
+    return bool(ends.source.rows(f"SELECT {_subscription(ends)}"))
+
+
+@contextmanager
+def _old_database(ends: Ends) -> Iterator[Session]:
+    """One command at a time changes it."""
+    with closing(ends.new_source(WRITER_SETTINGS)) as session:
+        session.rows(f"SELECT pg_advisory_lock(hashtextextended('{ends.name}', 0))")
+        yield session
+
+
+def check(ends: Ends) -> None:
+    if ends.source.value("SHOW is_superuser") != "on":
+        raise ImportProblem("--way-back needs a superuser of the source, who can create a subscription")
+    if ends.source.value("SHOW max_logical_replication_workers") == "0":
+        raise ImportProblem("--way-back needs max_logical_replication_workers above 0 in the source")
+
+
+def _as_published(table: Table) -> Table:
+    """A subscriber finds a row reliably only by a key, and a full identity would have to publish generated columns."""
+    relation = table.relation
+    is_plain = table.key and relation.has_primary_key and len(table.columns) == len(relation.attributes)
+    if table.logged == "all" and relation.identity == "f" and not is_plain:
+        return replace(table, logged="nothing" if table.is_unique else "inserts")
+    return table
+
+
+def prepare(ends: Ends, tables: Sequence[Table]) -> None:
+    name, published = _name(ends), list(map(_as_published, tables))
+    parameters = Session(ends.target_address).parameters | {"application_name": name}
+    if password := ends.target.connection.info.password:
+        parameters["password"] = password
+    if ends.source.connection.server_version < _BALANCING_SINCE:
+        parameters.pop("load_balance_hosts", None)
+    with closing(ends.new_target()) as target:
+        target.rows(
+            f"{publication(name, published, 'all')}; {publication(f'{name}_inserts', published, 'inserts')}"
+        )
+        try:
+            target.rows(f"SET statement_timeout = '{limits.IMPORT_COMMIT_WAIT_S}s'")
+            target.rows(f"SELECT pg_create_logical_replication_slot('{name}', 'pgoutput')")
+        except SourceAway as away:
+            raise ImportProblem(
+                f"not switched: {away}. End the cluster's open transactions, and switch again"
+            ) from None
+    with _old_database(ends) as old:
+        try:
+            old.rows(
+                f"CREATE SUBSCRIPTION {name} CONNECTION {quote_string(make_dsn(**parameters))}"
+                f" PUBLICATION {name}, {name}_inserts"
+                " WITH (create_slot = false, copy_data = false, enabled = false)"
+            )
+        except ImportProblem as problem:
+            raise ImportProblem(
+                f"not switched, because the source can't subscribe: {problem}. Give --into an address at which the"
+                " source's server reaches the cluster too"
+            ) from None
+
+
+def start(move: Move) -> None:
+    ends = move.ends
+    with _old_database(ends) as old:
+        if move.ledger.ending() != "switched" or not old.value(
+            f"SELECT NOT subenabled {_subscription(ends)}"
+        ):
+            return
+        [(silence, undo)] = old.rows(
+            """SELECT concat(string_agg(format('ALTER TABLE ONLY %s DISABLE %s %I;', oid::regclass, kind, name), ' ')),
+                concat(string_agg(format('ALTER TABLE ONLY %s ENABLE %s %s %I;', oid::regclass,
+                    CASE firing WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END, kind, name), ' '))
+            FROM (SELECT tgrelid, 'TRIGGER', tgname, tgenabled FROM pg_trigger
+                UNION ALL SELECT ev_class, 'RULE', rulename, ev_enabled FROM pg_rewrite) AS t (oid, kind, name, firing)
+            WHERE firing IN ('A', 'R')"""
+        )
+        comment = f"COMMENT ON SUBSCRIPTION {_name(ends)} IS {quote_string(undo)};" if undo else ""
+        old.rows(f"{silence} {comment} ALTER SUBSCRIPTION {_name(ends)} ENABLE")
+
+
+def unsubscribe(ends: Ends) -> None:
+    """This needs no cluster."""
+    if not exists(ends):
+        return
+    name = _name(ends)
+    with _old_database(ends) as old:
+        undo = old.value(f"SELECT obj_description(oid, 'pg_subscription') {_subscription(ends)}") or ""
+        old.rows(
+            f"ALTER SUBSCRIPTION {name} DISABLE; ALTER SUBSCRIPTION {name} SET (slot_name = NONE);"
+            f" DROP SUBSCRIPTION {name}; {undo}"
+        )
+
+
+def remove(ends: Ends) -> None:
+    unsubscribe(ends)
+    drop_slot(ends.target, _name(ends))
+    for name in (f"{_name(ends)}_inserts", _name(ends)):
+        Publication(ends.target, name).drop()
+
+
+def go_back(move: Move, *, overwrites: bool) -> list[Compared]:
+    """Make the old database equal to the cluster's, whose writers have stopped.
+
+    Args:
+        overwrites: don't rely on the subscription, and mend any table.
+    """
+    ends, cluster = move.ends, move.ends.target
+    with _old_database(ends) as old:
+        if (ending := move.ledger.ending()) == "returned":
+            return []
+        tables = _same_tables(cluster, old)
+        if ending == "switched" and not overwrites:
+            _drain(move)
+        meter = Meter(move.display, "Comparing", 0, sum(one.relation.rows for one in tables))
+        followed = cluster.rows(
+            f"SELECT prrelid FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid"
+            f" WHERE pubname = '{_name(ends)}'"
+        )
+        found: dict[Table, Compared] = {}
+        for table in (
+            one for one in tables if (one.oid,) in followed and ending == "switched" and not overwrites
+        ):
+            found[table], buckets = rows.compare(cluster, old, table)
+            meter.add(table.name, found[table].source_rows)
+            if buckets:
+                raise ImportProblem(
+                    f"not gone back, because {table.name} differs. Stop the writers on both sides, and run this"
+                    " command again; --overwrite gives the old database the cluster's rows"
+                )
+        move.ledger.write_receipt("returning")
+        old.rows(f"ALTER SUBSCRIPTION {_name(ends)} DISABLE")
+        while old.value(f"SELECT max(pid) FROM pg_stat_subscription WHERE subname = '{_name(ends)}'"):
+            time.sleep(_POLL_S)
+        for table in (one for one in tables if one not in found):
+            found[table], buckets = rows.compare(cluster, old, table)
+            if buckets:
+                found[table] = rows.mend(
+                    cluster, old, table, buckets, partial(transaction, old), move.rows_max
+                )
+            meter.add(table.name, found[table].source_rows)
+        for _, statement in objects.refreshes(cluster, schema.dump(old)).values():
+            old.rows(statement)
+        copied = objects.copy(cluster, old, partial(transaction, old))
+        if objects.read(cluster) != copied or any(
+            rows.checksum(rows.sums(cluster, one)) != found[one].cluster_checksum for one in tables
+        ):
+            raise ImportProblem(
+                "not gone back, because the cluster is still being written. The old database follows it no more: stop"
+                " the writers, and run this command again"
+            )
+        # This commit also flushes those of the subscription, which didn't wait for the disk.
+        old.rows(f"SELECT pg_logical_emit_message(true, '{ends.name}', '')")
+        move.ledger.write_receipt("returned")
+    return [found[one] for one in tables]
+
+
+def _same_tables(cluster: Session, old: Session) -> list[Table]:
+    tables = read_tables(cluster)[0]
+    theirs = {one.sql: set(one.columns) for one in read_tables(old)[0]}
+    if differing := [one.name for one in tables if theirs.get(one.sql) != set(one.columns)]:
+        raise ImportProblem(
+            f"not gone back, because the old database lacks migrations of {', '.join(differing)}. Make them there, and"
+            " run this command again"
+        )
+    return tables
+
+
+def _drain(move: Move) -> None:
+    cluster = move.ends.target
+    end = cluster.value("SELECT pg_current_wal_lsn()::text")
+    query = f"SELECT '{end}' - confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = '{_name(move.ends)}'"
+    before, moved_s = None, time.monotonic()
+    while (rest := cluster.value(query)) is None or rest > 0:
+        if rest != before:
+            before, moved_s = rest, time.monotonic()
+        if rest is None or time.monotonic() > moved_s + limits.MOVE_IN_RETURN_STALL_S:
+            raise ImportProblem(
+                "not gone back, because the old database doesn't follow; its server's log says why. --overwrite"
+                " compares and mends all rows instead"
+            )
+        move.display.show("Waiting for the old database to apply the last changes")
+        time.sleep(_POLL_S)
