@@ -251,9 +251,16 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
     "docs/moving/moving-in.md": {
         "pip install": INSTALLS,
         "shop.py open": Does(before=(f"ln -s {shlex.quote(str(ROOT / 'demo'))} demo",)),
-        "--follow": Does(after=(Shows("cat import.log", [r"Following: [1-9]"]),)),
+        **dict.fromkeys(
+            ("shop --report", "shop --follow", "shop --switch"),
+            NotTyped(
+                "it takes other machines",
+                "tests/postgres/moving/test_under_load.py::test_applications_write_through_a_move_and_a_return",
+            ),
+        ),
+        "toml --follow": Does(after=(Shows("cat import.log", [r"Following: [1-9]"]),)),
         "ouro shell": Does(r"858 \| shipped \| +43\.99"),
-        "--switch": Does("equal checksums.*Switched", after=("wait $!",)),
+        "toml --switch": Does("equal checksums.*Switched", after=("wait $!",)),
         "ouro follow": Does(after=(SOME_SALES_HAVE_GONE_BACK,)),
         "shop.py close": Does(before=("python demo/shop.py stop", "! grep Traceback market-demo/log *.log")),
     },

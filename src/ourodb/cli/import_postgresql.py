@@ -11,9 +11,10 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import asdict
 from typing import Any
 
-from ourodb.cli.import_progress import Progress, print_tables
+from ourodb.cli.import_progress import Progress
 from ourodb.cli.output import refuse, say, say_json
 from ourodb.cli.shell.output import harmless
+from ourodb.connectors.importing.job import Compared
 from ourodb.connectors.moving.rehearsal import Rehearsal
 from ourodb.connectors.moving.run import Command, run
 
@@ -46,11 +47,23 @@ def move(command: Command, *, as_json: bool) -> int:
         tables = [asdict(one) | {"is_equal": one.is_equal} for one in outcome.tables]
         say_json(document | asdict(outcome) | {"tables": tables, "is_switched": outcome.state == "switched"})
     else:
-        if outcome.tables and outcome.state in ("switched", "verified"):
-            say("Each table at its last comparison:")
-        print_tables(outcome.tables)
-        say(harmless("\n".join([*lines, *outcome.notes])))
+        say(harmless("\n".join([*lines, *_comparison(outcome.tables), *outcome.notes])))
     return int(outcome.state in ("refused", "differs"))
+
+
+def _comparison(tables: list[Compared]) -> list[str]:
+    if not tables:
+        return []
+    equal = [one.cluster_rows for one in tables if one.is_equal]
+    return [
+        f"Tables with equal checksums at their last comparison: {len(equal):,}, with {sum(equal):,} rows.",
+        *(f"  {one.table}: {one.mended:,} mended" for one in tables if one.mended),
+        *(
+            f"  {one.table} DIFFERS: {one.source_rows:,} rows in the source, {one.cluster_rows:,} in the cluster"
+            for one in tables
+            if not one.is_equal
+        ),
+    ]
 
 
 def _lines(found: Rehearsal) -> list[str]:
@@ -65,7 +78,7 @@ def _lines(found: Rehearsal) -> list[str]:
     if not found.refusals:
         lines.append("The cluster refuses nothing.")
     if found.can_catch_up is None:
-        return [*lines, "The source has no rows with which to time the replay."]
+        return [*lines, "The replay wasn't timed, for lack of suitable rows."]
     verdict = "can catch up" if found.can_catch_up else "CAN'T catch up until the source writes less"
     return [
         *lines,

@@ -67,7 +67,13 @@ def print_outcome(outcome: Outcome, *, as_json: bool) -> int:
         say_json({**asdict(outcome), "tables": tables, "is_whole": outcome.is_whole})
         return code
     out = console()
-    print_tables(outcome.tables)
+    if outcome.tables:
+        rows = [_row(table) for table in outcome.tables]
+        out.print(fitted(rows, width(), less_needed=("checksum", "rejected"), right=_NUMBERS))
+        out.print()
+    for table in outcome.tables:
+        if not table.is_equal:
+            out.print(news(harmless("\n    ".join([f"{table.table}: {_differences(table)}", *table.keys]))))
     if outcome.rejected:
         lines = [f"{one['table']}, {one['where']}: {one['reason']}" for one in outcome.first_rejected]
         count = "1 row was" if outcome.rejected == 1 else f"{outcome.rejected:,} rows were"
@@ -85,17 +91,6 @@ def print_outcome(outcome: Outcome, *, as_json: bool) -> int:
     for note in outcome.notes:
         out.print(sentence(harmless(note)))
     return code
-
-
-def print_tables(tables: list[Compared]) -> None:
-    out = console()
-    if tables:
-        rows = [_row(table) for table in tables]
-        out.print(fitted(rows, width(), less_needed=("checksum", "rejected"), right=_NUMBERS))
-        out.print()
-    for table in tables:
-        if not table.is_equal:
-            out.print(news(harmless("\n    ".join([f"{table.table}: {_differences(table)}", *table.keys]))))
 
 
 def _row(table: Compared) -> dict[str, Text]:

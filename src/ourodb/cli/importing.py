@@ -243,13 +243,12 @@ def _refuse(why: str, **options: object) -> None:
 
 
 def _verb(mode: Mode | None, *, report: bool, way_back: bool, go_back: bool, abandon: bool) -> "Verb":
-    is_live = mode in ("follow", "switch")
-    _refuse("it goes with --switch", way_back=way_back and not is_live)
+    _refuse("it goes with --switch", way_back=way_back and mode != "switch")
     _refuse(
         "a move mends its tables by itself; this goes with --go-back",
         overwrite=mode == "mend" and not go_back,
     )
-    if is_live or report or (go_back and abandon):
+    if mode in ("follow", "switch") or report or (go_back and abandon):
         _refuse("it is a step of its own", go_back=go_back, abandon=abandon)
     if go_back or mode == "mend":
         return "go back"

@@ -49,8 +49,9 @@ _SETTINGS: Final = """
 _COPY_BYTES: Final = 2**16
 _TEXT_TYPES: Final = (18, 19, 25, 1043)
 """Of the catalogs: "char", name, text, varchar."""
-_PASSING: Final = ("08", "40", "53", "57", "55006")
-"""SQLSTATEs: a lost connection, a conflict with recovery, a lack of resources, a shutdown, a slot still in use."""
+_PASSING: Final = ("08", "40", "53", "57", "55006", "25P03")
+"""SQLSTATEs: a lost connection, a conflict with recovery, a lack of resources, a shutdown, a slot still in use,
+a transaction that was idle for too long."""
 _REFUSALS: Final = (
     (
         "password",
@@ -87,9 +88,13 @@ def selected(names: Iterable[str]) -> str:
 
 
 class Session:
-    """It connects when it is first used, and again after an error. Each connection begins with ``settings``."""
+    """It connects when it is first used, and again after an error.
 
-    def __init__(self, address: Address, factory: Any = None, settings: str = "") -> None:
+    Each connection begins with the statements ``settings``. ``overrides`` are parameters of libpq.
+    """
+
+    def __init__(self, address: Address, factory: Any = None, settings: str = "", **overrides: str) -> None:
+        self._overrides = overrides
         self._settings = settings
         self.address = address
         self._factory = factory
@@ -102,7 +107,7 @@ class Session:
         address = self.address
         given = {"host": address.host, "port": address.port, "user": address.user, "dbname": address.database}
         given = {name: value for name, value in {**given, "password": address.password}.items() if value}
-        return {**_PARAMETERS, **address.parameters, **given}
+        return {**_PARAMETERS, **address.parameters, **given, **self._overrides}
 
     def connect(self, encoding: str) -> Any:
         """Open a further connection, which commits each statement."""

@@ -38,7 +38,7 @@ def before(monkeypatch, owner, name, event, call=1):
 def test_a_rehearsal_names_refusals_and_leaves_nothing(moving, destination):
     move = moving(
         f"""{SHOP} CREATE ROLE rehearsed; ALTER TABLE items OWNER TO rehearsed;
-        CREATE ACCESS METHOD other TYPE TABLE HANDLER heap_tableam_handler;
+        CREATE FUNCTION pg_catalog.undumped() RETURNS int RETURN 1; CREATE VIEW other AS SELECT undumped();
         CREATE TABLE files (id int PRIMARY KEY, body text STORAGE EXTERNAL);
         INSERT INTO files VALUES (1, repeat('x', 4000000)); SELECT lo_put(lo_create(9), 30000000, 'x')"""
     )
@@ -48,7 +48,7 @@ def test_a_rehearsal_names_refusals_and_leaves_nothing(moving, destination):
     assert [one.partition(":")[0] for one in found["refusals"]] == [
         "table files",
         "large objects",
-        "access method other",
+        "view other",
     ]
     assert any('"history" REPLICA IDENTITY FULL' in one for one in found["warnings"])
     assert found["replayed_per_s"] > 0

@@ -15,6 +15,7 @@ from unittest.mock import patch
 from tests.harness import conda
 from tests.harness.postgres import Postgres
 from tests.postgres.moving.moves import READY, Moving, mended, sql
+from tests.postgres.packages import python_clients
 
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
@@ -31,6 +32,10 @@ def english_server() -> Iterator[Postgres]:
         subprocess.run(["localedef", "-i", "en_US", "-f", "UTF-8", server.folder / "en_US.UTF-8"], check=True)
         _start(server)
         yield server
+
+
+def _with_django() -> dict[str, str]:
+    return {**os.environ, "PYTHONPATH": f"{ROOT}:{python_clients()}"}
 
 
 def _start(server: Postgres) -> None:
@@ -54,7 +59,7 @@ class Trial:
         self.report = ""
         fill = [server.programs / "pgbench", "-iq", f"--scale={scale}", "--foreign-keys", self.move.source]
         subprocess.run(fill, check=True, capture_output=True)
-        subprocess.run([*DJANGO, self.move.source, "migrate"], check=True, cwd=ROOT)
+        subprocess.run([*DJANGO, self.move.source, "migrate"], check=True, env=_with_django())
 
     def close(self) -> None:
         self._writers.close()
@@ -88,6 +93,9 @@ class Trial:
             with self._timed("return"):
                 assert mended(move.run("--go-back")) == {}
             move.assert_equal_dumps("--create")
+            assert sql(move.source, "SELECT nextval('auth_user_id_seq') > max(id) FROM auth_user") == [
+                (True,)
+            ]
         assert {(int(one),) for one in self._users.read_text().split()} <= set(
             sql(move.target, "SELECT id FROM auth_user")
         )
@@ -117,7 +125,9 @@ class Trial:
         with self._users.open("ab") as users:
             size, history = users.tell(), sql(url, HISTORY)
             for command, output in ((pgbench, subprocess.DEVNULL), ([*DJANGO, url, "write"], users)):
-                process = subprocess.Popen(command, stdout=output, stderr=subprocess.DEVNULL, cwd=ROOT)
+                process = subprocess.Popen(
+                    command, stdout=output, stderr=subprocess.DEVNULL, env=_with_django()
+                )
                 self._writers.callback(self._writers.enter_context(process).kill)
         until(lambda: self._users.stat().st_size > size + 40 and sql(url, HISTORY) > history, seconds=120)
 

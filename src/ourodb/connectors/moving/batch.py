@@ -19,6 +19,10 @@ from ourodb.connectors.problems import LogLost
 
 Row = tuple[bytes | None, ...]
 
+_BY_INDEX: Final = (
+    "SET LOCAL enable_seqscan = off; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;"
+)
+"""A table may have grown far beyond its statistics."""
 _ESCAPE: Final = re.compile(rb"\\(.)")
 _ESCAPED: Final = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"v": b"\v"}
 
@@ -31,9 +35,9 @@ def parse_line(line: bytes) -> Row:
     )
 
 
-def fetch(session: Session, query: str) -> list[Row]:
+def fetch(session: Session, query: str, settings: str = "") -> list[Row]:
     file = io.BytesIO()
-    session.copy(f"COPY ({query}) TO STDOUT", file)
+    session.copy(f"{settings} COPY ({query}) TO STDOUT", file)
     file.seek(0)
     return list(map(parse_line, file))
 
@@ -47,6 +51,7 @@ def _literals(row: Row) -> bytes:
 class Batch:
     def __init__(self, session: Session, table: Table) -> None:
         self._session, self._table = session, table
+        self._by_key = f"{_BY_INDEX} {table.relation.key_path}"
         self._places = [table.columns.index(name) for name in table.key]
         self._rows: dict[Row, Row] = {}
         self._deleted: dict[Row, None] = {}
@@ -80,7 +85,9 @@ class Batch:
             if key in self._rows:
                 old = self._rows[key]
             elif found := fetch(
-                self._session, f"SELECT * FROM {table.rows} WHERE {self._among(table.key, [key])}"
+                self._session,
+                f"SELECT * FROM {table.rows} WHERE {self._among(table.key, [key])}",
+                self._by_key,
             ):
                 old = found[0]
             else:
@@ -92,8 +99,8 @@ class Batch:
         session, table = self._session, self._table
         if self._deleted:
             session.rows(
-                f"SET LOCAL enable_seqscan = off; {table.relation.key_path}"
-                f" DELETE FROM ONLY {table.sql} WHERE {self._among(table.key, self._deleted)}"
+                f"{self._by_key} DELETE FROM ONLY {table.sql} WHERE {self._among(table.key, self._deleted)};"
+                " RESET enable_seqscan; RESET enable_hashjoin; RESET enable_mergejoin"
             )
         if surplus := [row for row, count in self._counts.items() if count < 0]:
             self._counts.update(self._delete_copies(surplus))
@@ -116,7 +123,9 @@ class Batch:
             keys = [tuple(row[table.columns.index(name)] for name in key) for row in rows]
             test += f" AND {self._among(key, keys)}"
         return fetch(
-            self._session, f"DELETE FROM ONLY {table.sql} WHERE {test} RETURNING {table.column_list}"
+            self._session,
+            f"DELETE FROM ONLY {table.sql} WHERE {test} RETURNING {table.column_list}",
+            table.relation.key_path,
         )
 
     def _among(self, columns: Sequence[str], keys: Iterable[Row]) -> str:

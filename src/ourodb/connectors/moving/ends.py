@@ -45,16 +45,16 @@ class Ends:
         self.source_address, self.target_address = source, target
         self.source, self.target, self.server = self.new_source(), self.new_target(), _server(target)
 
-    def _named(self, address: Address) -> Address:
-        # A COPY may wait for longer than any bound on unread data.
-        own = {"application_name": f"{APPLICATION} {self.name} {self.run}", "tcp_user_timeout": "0"}
-        return replace(address, parameters=address.parameters | own)
+    def _session(self, address: Address, settings: str, factory: type | None = None) -> Session:
+        """A COPY may wait for longer than any bound on unread data."""
+        name = f"{APPLICATION} {self.name} {self.run}"
+        return Session(address, factory, settings, application_name=name, tcp_user_timeout="0")
 
     def new_source(self, settings: str = _SETTINGS) -> Session:
-        return Session(self._named(self.source_address), settings=settings)
+        return self._session(self.source_address, settings)
 
     def new_replication(self) -> Session:
-        return Session(self._named(self.source_address), LogicalReplicationConnection, _SETTINGS)
+        return self._session(self.source_address, _SETTINGS, LogicalReplicationConnection)
 
     def new_target(self) -> Session:
         """The server ends the transaction of a run that is dead or frozen."""
@@ -62,7 +62,7 @@ class Ends:
             f"{WRITER_SETTINGS}; SET client_connection_check_interval = '1s';"
             " SET idle_in_transaction_session_timeout = '1min'"
         )
-        return Session(self._named(self.target_address), settings=settings)
+        return self._session(self.target_address, settings)
 
     @contextmanager
     def snapshot(self) -> Iterator[str]:

@@ -15,7 +15,7 @@ from typing import get_args
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Display
 from ourodb.connectors.moving import database, replay, schema
-from ourodb.connectors.moving.batch import Batch, fetch
+from ourodb.connectors.moving.batch import Batch, Row, fetch
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.moving.tables import Table, read_tables
@@ -102,35 +102,43 @@ def _writes(source: Session) -> dict[int, int]:
 
 
 def _time_replay(scratch: Ends, ledger: Ledger, rates: dict[Table, float], found: Rehearsal) -> None:
-    """One trial stands for a second of the source's writes, or for a full batch. A hot row folds in it, as it will."""
+    """Time one batch with the source's mix of tables. The changes of a small table fold in it, as they will."""
     found.written_per_s = round(sum(rates.values()))
-    busiest = sorted(rates, key=lambda one: (-rates[one], -one.relation.rows))[
-        : limits.MOVE_IN_TRIAL_TABLES_MAX
-    ]
-    changes, seconds = 0, 0.0
-    for table in busiest:
+    busiest = sorted(rates, key=lambda one: (-rates[one], -one.relation.rows))
+    changes, samples = 0, {}
+    for table in busiest[: limits.MOVE_IN_TRIAL_TABLES_MAX]:
         share = rates[table] / rates[busiest[0]] if found.written_per_s else 1
         count = round(share * limits.MOVE_IN_TRIAL_ROWS_MAX)
         # The table may be among the refusals.
         with suppress(StatementFailed):
-            sample = fetch(
-                scratch.source,
-                f"""SELECT {table.column_list} FROM (
-                    SELECT *, sum(octet_length({table.row_text})) OVER (ROWS UNBOUNDED PRECEDING) AS ouro_import
-                    FROM {table.rows} LIMIT {count}) AS first WHERE ouro_import < {limits.MOVE_IN_BATCH_BYTES_MAX}""",
-            )
-            if not sample:
-                continue
-            for replaces in (False, True) if table.logged == "all" else (False,):
-                began_s, batch = time.monotonic(), Batch(scratch.target, table)
-                for row in sample:
-                    batch.add(row if replaces else None, row)
-                with ledger.commit({}):
-                    batch.write()
-            seconds += time.monotonic() - began_s
-            folds = found.written_per_s and len(sample) >= table.relation.rows and table.key
-            changes += count if folds else len(sample)
-    found.replayed_per_s = round(changes / seconds) if changes else 0
+            if sample := _sample(scratch.source, table, count):
+                _write(scratch, ledger, {table: sample}, replaces=False)
+                samples[table] = sample
+                folds = found.written_per_s and len(sample) >= table.relation.rows and table.key
+                changes += count if folds else len(sample)
+    with suppress(StatementFailed):
+        began_s = time.monotonic()
+        _write(scratch, ledger, samples, replaces=True)
+        found.replayed_per_s = round(changes / (time.monotonic() - began_s))
+
+
+def _sample(source: Session, table: Table, count: int) -> list[Row]:
+    bytes_max = limits.MOVE_IN_BATCH_BYTES_MAX // limits.MOVE_IN_TRIAL_TABLES_MAX
+    return fetch(
+        source,
+        f"""SELECT {table.column_list} FROM (
+            SELECT *, sum(octet_length({table.row_text})) OVER (ROWS UNBOUNDED PRECEDING) AS ouro_import
+            FROM {table.rows} LIMIT {count}) AS first WHERE ouro_import < {bytes_max}""",
+    )
+
+
+def _write(scratch: Ends, ledger: Ledger, samples: dict[Table, list[Row]], *, replaces: bool) -> None:
+    with ledger.commit({}):
+        for table, sample in samples.items():
+            batch = Batch(scratch.target, table)
+            for row in sample:
+                batch.add(row if replaces and table.is_unique else None, row)
+            batch.write()
 
 
 def _too_large(source: Session, tables: Sequence[Table], display: Display) -> Iterator[str]:
@@ -161,10 +169,10 @@ def _warnings(source: Session, tables: Sequence[Table]) -> Iterator[str]:
         if table.logged != "all" and table.condition is None:
             lacks = "updates and deletions" if table.logged == "inserts" else "changes"
             can_mend = table.relation.is_logged and len(table.columns) == len(table.relation.attributes)
-            advice = f". This spares that: ALTER TABLE {table.sql} REPLICA IDENTITY FULL" if can_mend else ""
+            advice = f". To avoid that: ALTER TABLE {table.sql} REPLICA IDENTITY FULL" if can_mend else ""
             yield (
-                f"The log lacks the {lacks} of {table.name}, so the switch may have to read its about"
-                f" {table.relation.rows:,} rows{advice}"
+                f"The log lacks the {lacks} of {table.name}, so the switch may have to read it"
+                f" (about {table.relation.rows:,} rows){advice}"
             )
     if not database.shows_passwords(source):
         yield "Roles arrive without their passwords, which only a superuser of the source can read"

@@ -14,7 +14,7 @@ from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.databases.postgresql_guard import watch
 from ourodb.connectors.importing.job import Compared, Display
 from ourodb.connectors.moving import database, rehearsal, replay, rows, switch, way_back
-from ourodb.connectors.moving.ends import connect
+from ourodb.connectors.moving.ends import Ends, connect
 from ourodb.connectors.moving.ledger import Ending, Replaced
 from ourodb.connectors.moving.stages import Move
 from ourodb.connectors.moving.tables import read_tables
@@ -47,7 +47,7 @@ class Outcome:
 
 def run(command: Command, display: Display, report: Callable[[rehearsal.Rehearsal], None]) -> Outcome:
     """Raises ImportProblem."""
-    with closing(connect(command.source, command.target)) as ends:
+    with closing(_connect(command)) as ends:
         move = Move(ends, display, accepts_loss=command.accepts_loss)
         away_s = failed_s = 0.0
         is_log_lost = False
@@ -84,6 +84,18 @@ def run(command: Command, display: Display, report: Callable[[rehearsal.Rehearsa
                 display.show(f"Trying again: {away}")
                 time.sleep(min(0.2 + (now_s - away_s) / 4, 5.0))
             ends.close()
+
+
+def _connect(command: Command) -> Ends:
+    try:
+        return connect(command.source, command.target)
+    except SourceAway as away:
+        if command.verb != "abandon":
+            raise
+        raise ImportProblem(
+            f"{away}. If one side is gone for good, find the move's NAME in the other's pg_replication_slots, and run"
+            " there: DROP PUBLICATION NAME, NAME_inserts; SELECT pg_drop_replication_slot('NAME')"
+        ) from None
 
 
 def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal], None]) -> Outcome:

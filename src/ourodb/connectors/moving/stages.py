@@ -157,7 +157,9 @@ class Move:
         """
         self.create_tables()
         if not self.ledger.facts.get("log"):
-            self.display.say("Beginning the source's log; that waits for its open transactions.")
+            self.display.say(
+                f"Beginning the source's slot {self.ends.name}; that waits for open transactions."
+            )
             self.forget_log()
             replay.begin_log(self.ends, self.ledger, self.tables)
         self._distrust_touched()
@@ -224,22 +226,26 @@ class Move:
         def work(_: int) -> None:
             with closing(self.ends.new_source()) as source, closing(self.ends.new_target()) as target:
                 for table in rest:
-                    try:
-                        source.rows(
-                            f"BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '{snapshot}'"
-                        )
-                        if self.progress(table).state == "empty" and table.condition is None:
-                            with self.ledger.commit(self._advance([table], state="copied"), target):
-                                rows.copy(source, target, table, partial(meter.add, table.name))
-                        else:
-                            meter.add(table.name, self._verify(source, target, table, marks))
-                        source.rows("COMMIT")
-                    except StatementFailed as failure:
-                        failure.args = (f"table {table.name}: {failure}",)
-                        raise
+                    source.rows(
+                        f"BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '{snapshot}'"
+                    )
+                    if self.progress(table).state == "empty" and table.condition is None:
+                        self._copy(source, target, table, meter)
+                    else:
+                        meter.add(table.name, self._verify(source, target, table, marks))
+                    source.rows("COMMIT")
 
         with ThreadPoolExecutor(limits.IMPORT_WORKERS_MAX) as pool:
             list(pool.map(work, range(limits.IMPORT_WORKERS_MAX)))
+
+    def _copy(self, source: Session, target: Session, table: Table, meter: Meter) -> None:
+        try:
+            with self.ledger.commit(self._advance([table], state="copied"), target):
+                rows.copy(source, target, table, partial(meter.add, table.name))
+        except StatementFailed as failure:
+            raise ImportProblem(
+                f"can't copy {table.name}: {failure.reason}. Correct that in the source, and run this command again"
+            ) from None
 
     def _verify(self, source: Session, target: Session, table: Table, marks: Marks) -> int:
         """Returns its rows."""
@@ -264,6 +270,7 @@ class Move:
         while True:
             self.prepare("changed")
             with closing(self.new_replay()) as running:
+                self.catch_up(running)
                 self._follow_until_news(running)
 
     def _follow_until_news(self, running: replay.Replay) -> None:
