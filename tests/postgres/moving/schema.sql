@@ -46,7 +46,7 @@ INSERT INTO capitals VALUES ('Bern', 2, 'CH');
 INSERT INTO streets VALUES ('Bern');
 
 CREATE TABLE ranks (place int PRIMARY KEY DEFERRABLE, name text);
-CREATE TABLE full_ranks (LIKE ranks INCLUDING ALL);
+CREATE TABLE full_ranks (place int PRIMARY KEY DEFERRABLE, name text);
 ALTER TABLE full_ranks REPLICA IDENTITY FULL;
 INSERT INTO ranks VALUES (1, 'a'), (2, 'b');
 INSERT INTO full_ranks TABLE ranks;

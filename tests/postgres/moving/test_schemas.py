@@ -6,6 +6,9 @@ import pytest
 from tests.harness.postgres import Postgres
 from tests.postgres.moving.moves import mended, sql
 
+from ourodb.base import limits
+from ourodb.testing.process import until
+
 SCHEMA, CHANGES = (Path(__file__).with_name(name).read_text() for name in ("schema.sql", "changes.sql"))
 ANN = """SELECT rolpassword, rolconfig, pg_has_role('ann', 'Shop''s clerks', 'USAGE')
     FROM pg_authid JOIN (SELECT oid, rolconfig FROM pg_roles) AS r USING (oid) WHERE rolname = 'ann'"""
@@ -50,3 +53,26 @@ def test_everything_goes_back(own_roles, moving):
     assert move.run("--go-back", "--overwrite")["state"] == "returned"
     assert "has ended" in move.run("--switch", code=2)
     assert sql(move.source, "SELECT count(*) FROM cache") == [(2,)]
+
+
+def test_an_older_server_takes_the_rows_back_after_a_failed_subscription(older, moving, connect, monkeypatch):
+    move = moving("CREATE TABLE items (id int PRIMARY KEY)", older)
+    move.follow()
+    reader = connect(move.target)
+    reader.cursor().execute("BEGIN; TABLE items")
+    assert "open" in move.run("--switch", "--way-back", code=2)
+    reader.close()
+    assert sql(move.source, "TABLE pg_subscription") == sql(move.target, "TABLE pg_replication_slots") == []
+
+    move.run("--switch", "--way-back")
+    sql(move.target, "INSERT INTO items VALUES (1)")
+    until(lambda: sql(move.source, "TABLE items"))
+    sql(move.source, "INSERT INTO items VALUES (2), (3)")
+    assert "items differs" in move.run("--go-back", code=2)
+    sql(move.target, "ALTER TABLE items ADD name text; INSERT INTO items VALUES (2, 'b')")
+    assert "lacks migrations of items" in move.run("--go-back", code=2)
+    sql(move.source, "ALTER TABLE items ADD name text")
+    monkeypatch.setattr(limits, "MOVE_IN_RETURN_STALL_S", 1)
+    assert "doesn't follow" in move.run("--go-back", code=2)
+    assert mended(move.run("--go-back", "--overwrite")) == {"items": 2}
+    move.assert_equal_dumps()
