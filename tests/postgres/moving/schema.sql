@@ -83,3 +83,7 @@ DO $$ BEGIN EXECUTE format(
      ALTER ROLE ann IN DATABASE %1$I SET work_mem = ''8MB''; REVOKE TEMP ON DATABASE %1$I FROM PUBLIC',
     current_database());
 END $$;
+
+CREATE FUNCTION note_ddl() RETURNS event_trigger LANGUAGE plpgsql
+    AS 'BEGIN INSERT INTO public.audit (what) VALUES (tg_tag); END';
+CREATE EVENT TRIGGER ddl ON ddl_command_end EXECUTE FUNCTION note_ddl();

@@ -21,11 +21,11 @@ APPLICATION: Final = "ouro import"
 _SETTINGS: Final = """
     SET ROLE NONE; SET lc_monetary = 'C'; SET xmloption = content; SET quote_all_identifiers = off;
     SET client_min_messages = warning; SET default_tablespace = ''; SET wal_sender_timeout = 0;
-    SET tcp_keepalives_idle = 20; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 3
+    SET tcp_keepalives_idle = 20; SET tcp_keepalives_interval = 10; SET tcp_keepalives_count = 3;
+    SELECT set_config('session_replication_role', 'replica', false) WHERE current_setting('is_superuser')::bool
 """
-"""With the keepalives a server frees the locks of a run whose machine is gone."""
-WRITER_SETTINGS: Final = f"{_SETTINGS}; SET session_replication_role = replica"
-"""Triggers and foreign keys have done their work on the other side."""
+"""With the keepalives a server frees the locks of a run whose machine is gone. As a replica, a session fires neither
+triggers nor foreign keys, which have done their work on the other side, nor an audit of the move's own DDL."""
 _SYSTEM: Final = "SELECT system_identifier FROM pg_control_system()"
 
 
@@ -50,8 +50,8 @@ class Ends:
         name = f"{APPLICATION} {self.name} {self.run}"
         return Session(address, factory, settings, application_name=name, tcp_user_timeout="0")
 
-    def new_source(self, settings: str = _SETTINGS) -> Session:
-        return self._session(self.source_address, settings)
+    def new_source(self) -> Session:
+        return self._session(self.source_address, _SETTINGS)
 
     def new_replication(self) -> Session:
         return self._session(self.source_address, _SETTINGS, LogicalReplicationConnection)
@@ -59,7 +59,7 @@ class Ends:
     def new_target(self) -> Session:
         """The server ends the transaction of a run that is dead or frozen."""
         settings = (
-            f"{WRITER_SETTINGS}; SET client_connection_check_interval = '1s';"
+            f"{_SETTINGS}; SET client_connection_check_interval = '1s';"
             " SET idle_in_transaction_session_timeout = '1min'"
         )
         return self._session(self.target_address, settings)

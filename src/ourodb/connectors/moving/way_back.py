@@ -21,7 +21,7 @@ from ourodb.connectors.importing.databases.postgresql_guard import Publication
 from ourodb.connectors.importing.databases.postgresql_log import drop_slot
 from ourodb.connectors.importing.job import Compared, Meter
 from ourodb.connectors.moving import objects, rows, schema
-from ourodb.connectors.moving.ends import WRITER_SETTINGS, Ends
+from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import transaction
 from ourodb.connectors.moving.stages import Move
 from ourodb.connectors.moving.tables import Table, publication, read_tables
@@ -48,7 +48,7 @@ def exists(ends: Ends) -> bool:
 @contextmanager
 def _old_database(ends: Ends) -> Iterator[Session]:
     """One command at a time changes it."""
-    with closing(ends.new_source(WRITER_SETTINGS)) as session:
+    with closing(ends.new_source()) as session:
         session.rows(f"SELECT pg_advisory_lock(hashtextextended('{ends.name}', 0))")
         yield session
 
