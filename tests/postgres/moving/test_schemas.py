@@ -1,0 +1,78 @@
+"""If these fail, a move loses or changes something that an application has."""
+
+from pathlib import Path
+
+import pytest
+from tests.harness.postgres import Postgres
+from tests.postgres.moving.moves import mended, sql
+
+from ourodb.base import limits
+from ourodb.testing.process import until
+
+SCHEMA, CHANGES = (Path(__file__).with_name(name).read_text() for name in ("schema.sql", "changes.sql"))
+ANN = """SELECT rolpassword, rolconfig, pg_has_role('ann', 'Shop''s clerks', 'USAGE')
+    FROM pg_authid JOIN (SELECT oid, rolconfig FROM pg_roles) AS r USING (oid) WHERE rolname = 'ann'"""
+
+
+@pytest.fixture(scope="module")
+def older():
+    with Postgres() as server:
+        yield server
+
+
+@pytest.fixture
+def own_roles(destination):
+    yield
+    destination.psql("""DROP ROLE IF EXISTS ann, "Shop's clerks\"""")
+
+
+def test_everything_arrives_from_an_older_server_in_another_encoding(own_roles, older, moving):
+    move = moving(SCHEMA, older, encoding="LATIN1")
+    move.follow()
+    sql(move.source, CHANGES)
+    outcome = move.run("--switch")
+    assert move.process.wait(30) == 0, move.output
+    # Only what the log lacks needs mending.
+    assert mended(outcome) == {"cache": 1, "keyless": 1, "ranks": 2}
+    move.assert_equal_dumps("--create")
+    assert sql(move.target, "TABLE doubled") == [(22,)]
+    assert sql(move.target, ANN) == sql(move.source, ANN)
+    assert move.leftovers() == []
+
+
+def test_everything_goes_back(own_roles, moving):
+    move = moving(SCHEMA)
+    assert mended(move.run("--switch", "--way-back")) == {}
+    sql(move.target, CHANGES)
+    assert set(mended(move.run("--go-back"))) == {"cache", "keyless", "ranks", "full_keyless", "full_ranks"}
+    move.assert_equal_dumps("--create")
+    assert sql(move.source, "TABLE doubled") == [(22,)]
+    assert move.leftovers() == sql(move.target, "TABLE pg_replication_slots") == []
+
+    sql(move.source, "INSERT INTO cache VALUES (2)")
+    assert move.run("--go-back", "--overwrite")["state"] == "returned"
+    assert "has ended" in move.run("--switch", code=2)
+    assert sql(move.source, "SELECT count(*) FROM cache") == [(2,)]
+
+
+def test_an_older_server_takes_the_rows_back_after_a_failed_subscription(older, moving, connect, monkeypatch):
+    move = moving("CREATE TABLE items (id int PRIMARY KEY)", older)
+    move.follow()
+    reader = connect(move.target)
+    reader.cursor().execute("BEGIN; TABLE items")
+    assert "open" in move.run("--switch", "--way-back", code=2)
+    reader.close()
+    assert sql(move.source, "TABLE pg_subscription") == sql(move.target, "TABLE pg_replication_slots") == []
+
+    move.run("--switch", "--way-back")
+    sql(move.target, "INSERT INTO items VALUES (1)")
+    until(lambda: sql(move.source, "TABLE items"))
+    sql(move.source, "INSERT INTO items VALUES (2), (3)")
+    assert "items differs" in move.run("--go-back", code=2)
+    sql(move.target, "ALTER TABLE items ADD name text; INSERT INTO items VALUES (2, 'b')")
+    assert "lacks migrations of items" in move.run("--go-back", code=2)
+    sql(move.source, "ALTER TABLE items ADD name text")
+    monkeypatch.setattr(limits, "MOVE_IN_RETURN_STALL_S", 1)
+    assert "doesn't follow" in move.run("--go-back", code=2)
+    assert mended(move.run("--go-back", "--overwrite")) == {"items": 2}
+    move.assert_equal_dumps()
