@@ -35,6 +35,12 @@ enum {
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
 };
 
+/* Searches of GIN indexes. */
+enum {
+    FEW_CANDIDATES = BOUND(16, 1),  /* So many rows cost less than the entries of a further term. */
+    EARLY_TERMS_MAX = BOUND(64, 3), /* After each of so many terms, a search asks whether it needs the others. */
+};
+
 /* Long values. */
 enum {
     INLINE_BYTES_MAX = BOUND(2000, 1), /* A value that is longer after compression lies apart from its row. */

@@ -8,6 +8,7 @@
  *   utils/pgstat_internal.h        the counts of changed catalog rows            check_statistics
  *   commands/copyfrom_internal.h   the table, line and defaults of COPY          check_copy
  *   access/toast_internals.h       a function that compresses (long_values.c)    the linker, which names what it lacks
+ *   access/gin_private.h           calls of GIN's operator classes               the compiler and the linker
  *
  *   borrowed field of a snapshot   holds (transaction.c)
  *   snapXactCompletionCount        the moment of a copied snapshot               check_snapshots

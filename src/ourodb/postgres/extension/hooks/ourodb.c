@@ -27,6 +27,7 @@
 #include "../catalog/sequences.h"
 #include "../catalog/settings_file.h"
 #include "../format/layouts.h"
+#include "../format/weights.h"
 #include "../scan/cursor.h"
 #include "../servers/launcher.h"
 #include "../servers/lock_hook.h"
@@ -109,6 +110,7 @@ void _PG_init(void) {
     taken_rows_init();
     handles_init();
     long_reads_init();
+    weights_init();
     layouts_init(descriptor_of, claims_settle);
     executor_hooks_init();
     explain_init();
