@@ -33,10 +33,11 @@ def assert_sound(session):
 def test_each_space_has_its_birth_as_long_as_it_lives(postgres_node, url, connect):
     one = connect(url)
     run(one, "CREATE TABLE t (id int, word varchar(9), tags int[]); INSERT INTO t VALUES (1)")
+    run(one, "SET ourodb.icu_order = off")
     run(one, 'CREATE INDEX words ON t (word COLLATE "unicode", id); CREATE INDEX terms ON t USING gin (tags)')
     prefix = prefix_of(one)
     ordered, exact = b"\3" + bytes(8), b"\2" + bytes(8)
-    births = {"t": b"\3", "t_pkey": b"\2" + ordered, "words": b"\2" + exact + ordered, "terms": b"\1"}
+    births = {"t": b"\3", "t_pkey": b"\2" + ordered, "words": b"\2" + exact + ordered, "terms": b"\4" + exact}
     with open_store(postgres_node) as store:
         for statement in (
             "ALTER TABLE t ADD PRIMARY KEY (id)",

@@ -11,15 +11,16 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import psycopg2
 from psycopg2.extensions import make_dsn
 from tests.harness import conda
 from tests.harness.postgres import Postgres
-from tests.postgres.packages import cached, digest
+from tests.postgres.packages import cached, call, digest
 from tests.postgres.servers.sessions import schema_of
 from tests.postgres.suites.verdicts import Outcomes
 from tests.postgres.tiny import tiny_cluster
@@ -90,13 +91,13 @@ class Server:
         count = first.count("\n-- Name: ")
         print(f"  compared {count:,} objects of {database} on {len(self.urls)} servers", flush=True)
 
-    def renew(self, database: str) -> None:
+    def renew(self, database: str, options: str = "") -> None:
         """Make an empty database, and drop the roles that PostgreSQL's tests have left."""
         self.execute(f"DROP DATABASE IF EXISTS {database} WITH (FORCE)")
         for (role,) in self.execute("SELECT oid::regrole FROM pg_roles WHERE rolname ^@ 'regress_'"):
             with suppress(psycopg2.errors.DependentObjectsStillExist):
                 self.execute(f"DROP ROLE {role}")
-        self.execute(f"CREATE DATABASE {database} TEMPLATE template0")
+        self.execute(f"CREATE DATABASE {database} TEMPLATE template0 {options}")
 
     def client(
         self,
@@ -143,21 +144,43 @@ class Server:
 
 
 @contextmanager
-def plain_server(**settings: str) -> Iterator[Server]:
+def with_locales(plain: Postgres, locales: Sequence[str]) -> Iterator[Postgres]:
+    """Run a server that has these locales in UTF-8, whatever its machine has."""
+    folders = [
+        cached(
+            f"locale-{name}",
+            lambda folder, name=name: call("localedef", "-i", name, "-f", "UTF-8", folder / f"{name}.utf8"),
+        )
+        for name in locales
+    ]
+    with ExitStack() as running:
+        with patch.dict(os.environ, {"LOCPATH": os.pathsep.join(map(str, folders))} if folders else {}):
+            running.enter_context(plain)
+        yield plain
+
+
+@contextmanager
+def plain_server(locales: Sequence[str] = (), **settings: str) -> Iterator[Server]:
     """A plain PostgreSQL with OuroDB's locale."""
     plain = Postgres(programs=PROGRAMS, **PLAIN_SETTINGS | settings)
     plain.initdb_options = PLAIN_OPTIONS
-    with plain:
+    with with_locales(plain, locales):
         yield Server(plain.url())
 
 
-def on_plain(name: str, selection: object, run: Callable[[Server], Outcomes], **settings: str) -> Outcomes:
+def on_plain(
+    name: str,
+    selection: object,
+    run: Callable[[Server], Outcomes],
+    locales: Sequence[str] = (),
+    **settings: str,
+) -> Outcomes:
     """The outcomes on a plain PostgreSQL; a selection of tests runs there only once."""
     settings = PLAIN_SETTINGS | settings
 
     def fill(folder: Path) -> None:
         print(f"{name} on a plain PostgreSQL", flush=True)
-        with plain_server(**settings) as server:
+        with plain_server(locales, **settings) as server:
             (folder / "outcomes.json").write_text(json.dumps(run(server)))
         assert not server.faults, server.faults
 

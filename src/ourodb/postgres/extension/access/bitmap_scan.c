@@ -1,7 +1,8 @@
 /* Runs a bitmap scan as the union of its index searches.
  *
  * A bitmap holds no rows here: each of its blocks is the number of a search. The table's scan runs these one after the
- * other, and skips a row whose key lies in an earlier one. So it needs no memory for the rows.
+ * other, and skips a row whose key lies in an earlier one. So it needs no memory for the rows. The searches of
+ * GIN indexes come last, and run as one (candidates.h).
  *
  * Such bitmaps can't be intersected. The planner never tries, because planner.c lets it gain nothing by that.
  */
@@ -9,7 +10,9 @@
 #include "bitmap_scan.h"
 
 #include "../format/keys.h"
+#include "../scan/candidates.h"
 #include "../scan/entry_checks.h"
+#include "../scan/lapses.h"
 
 #include "utils/memutils.h"
 
@@ -17,6 +20,7 @@ typedef struct {
     MemoryContext memory;
     IndexLayout *layout;
     Search search;
+    TermQuery query; /* In its place, for a GIN index. */
 } Branch;
 
 /* By their numbers. A scan leaves NULL for those that it takes. */
@@ -27,11 +31,24 @@ void bitmap_scan_add(IndexScanDesc scan, TIDBitmap *bitmap) {
     MemoryContext caller = MemoryContextSwitchTo(memory);
     IndexLayout *layout = layout_of_index(scan->indexRelation);
     Branch *branch = palloc_object(Branch);
-    *branch = (Branch){memory, layout, search_for(layout, scan->keyData, scan->numberOfKeys)};
+    *branch = (Branch){.memory = memory, .layout = layout};
+    if (layout->may_lapse) lapse_check(scan->indexRelation, view_of(scan->xs_snapshot));
+    if (layout->gin) branch->query = term_query_of(layout, scan->keyData, scan->numberOfKeys);
+    else branch->search = search_for(layout, scan->keyData, scan->numberOfKeys);
+    branch->search.sorting = NULL;
     MemoryContextSwitchTo(TopTransactionContext);
     offered = lappend(offered, branch);
     MemoryContextSwitchTo(caller);
     tbm_add_page(bitmap, list_length(offered) - 1);
+}
+
+static void take_branch(TableScan *scan, Branch *branch) {
+    if (!branch->layout->gin) {
+        scan->branches = lappend(scan->branches, branch);
+        return;
+    }
+    if (!scan->candidates) scan->candidates = candidates_create(scan->base.rs_rd, scan->base.rs_snapshot);
+    candidates_add(scan->candidates, branch->layout, branch->query, branch->memory);
 }
 
 static void take_branches(TableScan *scan) {
@@ -40,7 +57,7 @@ static void take_branches(TableScan *scan) {
     while (tbm_iterate(&scan->base.st.rs_tbmiterator, &block)) {
         ListCell *place = list_nth_cell(offered, block.blockno);
         Assert(lfirst(place));
-        scan->branches = lappend(scan->branches, lfirst(place));
+        take_branch(scan, lfirst(place));
         lfirst(place) = NULL;
     }
     while (offered && !llast(offered)) offered = list_delete_last(offered);
@@ -76,7 +93,7 @@ static void start_branch(TableScan *scan) {
 }
 
 bool bitmap_scan_step(TableScan *scan) {
-    if (!scan->branches) take_branches(scan);
+    if (!scan->branches && !scan->candidates) take_branches(scan);
     for (; scan->branch < list_length(scan->branches); scan->branch++) {
         if (!scan->cursor->view.moment) start_branch(scan);
         for (const Row *row; (row = cursor_step(scan->cursor, ForwardScanDirection));) {
@@ -84,6 +101,9 @@ bool bitmap_scan_step(TableScan *scan) {
             if (!was_found_before(scan, *row)) return true;
         }
         cursor_reset(scan->cursor);
+    }
+    while (scan->candidates && candidates_step(scan->candidates, scan->cursor)) {
+        if (!was_found_before(scan, *scan->cursor->current)) return true;
     }
     return false;
 }
@@ -93,6 +113,8 @@ void bitmap_scan_reset(TableScan *scan) {
     list_free(scan->branches);
     scan->branches = NIL;
     scan->branch = 0;
+    if (scan->candidates) candidates_free(scan->candidates);
+    scan->candidates = NULL;
 }
 
 void bitmap_scan_end(void) { offered = NIL; }

@@ -1,7 +1,7 @@
 /* PostgreSQL's own index methods, which turn to the store if the index's table is there. So the catalog, dumps and
  * clients see plain btree indexes with their usual operator classes. An index's own file stays empty.
  *
- * The methods of extensions take the same way. Like GIN, they index nothing of a stored table.
+ * The methods of extensions take the same way. Like BRIN, they index nothing of a stored table.
  */
 
 #include "index_method.h"
@@ -13,6 +13,7 @@
 #include "../catalog/collations.h"
 #include "../format/keys.h"
 #include "../scan/entry_checks.h"
+#include "../scan/lapses.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/entries.h"
@@ -78,7 +79,7 @@ static void check_method_of_extension(Relation index) {
 static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) {
     if (!table_is_stored(table)) return original(index)->ambuild(table, index, info);
     if (index->rd_amhandler >= FirstNormalObjectId) check_method_of_extension(index);
-    if (index_gets_keys(index)) collations_prepare_index(info);
+    if (build_fills(index)) collations_prepare_index(info);
     return build_index(table, index, info);
 }
 
@@ -173,8 +174,10 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
     if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY) {
         start_search_for_conflicts(scan);
     } else {
+        ReadView view = view_of(scan->xs_snapshot);
+        if (layout->may_lapse) lapse_check(scan->indexRelation, view);
         Search search = search_for(layout, scan->keyData, scan->numberOfKeys);
-        cursor_start(cursor, view_of(scan->xs_snapshot), search, layout->has_entries);
+        cursor_start(cursor, view, search, layout->has_entries);
         cursor->skips_rows = scan->xs_want_itup && !may_be_current(cursor);
         look_ahead_for_search(cursor);
         if (ScanDirectionIsForward(direction)) scan_plan_read_by_lock(cursor);

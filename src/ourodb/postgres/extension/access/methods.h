@@ -12,6 +12,7 @@ typedef struct {
     Cursor *cursor;
     List *branches; /* Of a bitmap scan, and the position of the one that runs. */
     int branch;
+    struct Candidates *candidates; /* Of its branches in GIN indexes, or NULL. */
     Sample *sample;
     double row_weight; /* For ANALYZE. */
 } TableScan;

@@ -12,6 +12,7 @@
 #include "../format/index_drift.h"
 #include "../format/keys.h"
 #include "../scan/search.h"
+#include "../scan/term_query.h"
 #include "../transaction/buffer.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/snapshots.h"
@@ -66,7 +67,9 @@ static IndexLayout *layout_of_path(const IndexPath *path) {
 }
 
 /* The primary key's keys come with their rows, and an entry that may drift needs its row as a judge. */
-static bool stands_alone(const IndexLayout *layout) { return layout->has_entries && !layout->may_drift; }
+static bool stands_alone(const IndexLayout *layout) {
+    return layout->has_entries && !layout->may_drift && !layout->gin;
+}
 
 static List *conditions_on(const IndexPath *path, int position) {
     List *conditions = NIL;
@@ -110,13 +113,45 @@ static Reach reach_of(PlannerInfo *root, const IndexPath *path, const IndexLayou
         Form form = layout->columns[position].form;
         RestrictInfo *pin = find_pin(path, layout, position);
         if (!pin || IsA(pin->clause, NullTest)) reach.is_of_points = false;
-        if (!pin && form == FORM_ORDERED)
+        if (!pin && form >= FORM_ORDERED)
             reach.conditions = list_concat(reach.conditions, conditions_on(path, position));
         if (!pin) break;
         if (form == FORM_NOTHING) continue;
         reach.conditions = lappend(reach.conditions, pin);
         if (IsA(pin->clause, ScalarArrayOpExpr))
             reach.spans *= estimate_array_length(root, lsecond(((ScalarArrayOpExpr *)pin->clause)->args));
+    }
+    return reach;
+}
+
+/* How many terms a condition on a GIN index reads. 0: they don't narrow the search. */
+static double count_terms(PlannerInfo *root, const IndexPath *path, IndexLayout *layout, int position,
+                          Expr *condition) {
+    if (layout->columns[position].form == FORM_NOTHING) return 0;
+    ScalarArrayOpExpr *any = IsA(condition, ScalarArrayOpExpr) ? (ScalarArrayOpExpr *)condition : NULL;
+    Oid comparison = any ? any->opno : castNode(OpExpr, condition)->opno;
+    Node *argument = estimate_expression_value(root, any ? lsecond(any->args) : get_rightop(condition));
+    if (any || !IsA(argument, Const) || ((Const *)argument)->constisnull) {
+        if (term_column_has_ranges(layout, position) && get_oprrest(comparison) != F_EQSEL) return 0;
+        return any ? Max(1, estimate_array_length(root, argument)) : 1;
+    }
+    ScanKeyData key = {.sk_attno = position + 1, .sk_argument = ((Const *)argument)->constvalue};
+    key.sk_strategy = get_op_opfamily_strategy(comparison, path->indexinfo->opfamily[position]);
+    scratch_begin();
+    TermQuery query = term_query_of(layout, &key, 1);
+    int count = term_query_narrows(&query) ? Max(1, query.count) : 0;
+    scratch_end();
+    return count;
+}
+
+static Reach reach_of_terms(PlannerInfo *root, const IndexPath *path, IndexLayout *layout) {
+    Reach reach = {0};
+    for (int position = 0; position < layout->column_count; position++) {
+        foreach_node(RestrictInfo, condition, conditions_on(path, position)) {
+            double count = count_terms(root, path, layout, position, condition->clause);
+            if (count > 0) reach.conditions = lappend(reach.conditions, condition);
+            reach.spans += count;
+        }
     }
     return reach;
 }
@@ -128,8 +163,10 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
                            Selectivity *selectivity, double *correlation, double *pages) {
     RelOptInfo *table = path->indexinfo->rel;
     IndexLayout *layout = layout_of_path(path);
-    Reach reach = reach_of(root, path, layout);
-    List *conditions = add_predicate_to_index_quals(path->indexinfo, reach.conditions);
+    Reach reach = layout->gin ? reach_of_terms(root, path, layout) : reach_of(root, path, layout);
+    /* Without terms, even a partial GIN index reads the table. */
+    List *conditions =
+        layout->gin && !reach.conditions ? NIL : add_predicate_to_index_quals(path->indexinfo, reach.conditions);
     double rows =
         clamp_row_est(table->tuples * clauselist_selectivity(root, conditions, table->relid, JOIN_INNER, NULL));
     if (reach.is_of_points) rows = Min(rows, reach.spans);
@@ -165,7 +202,7 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
         Relation index = index_open(info->indexoid, NoLock);
         bool is_ahead = is_ahead_of_moment(table, index) || snapshot_is_imported_before(index);
         root->glob->transientPlan |= is_ahead;
-        if (is_ahead || !index_is_searchable(index) || build_is_due(table, index))
+        if (is_ahead || !index_is_usable(index) || build_is_due(table, index))
             relation->indexlist = foreach_delete_current(relation->indexlist, info);
         else offer_columns(info, index);
         index_close(index, NoLock);
@@ -182,13 +219,15 @@ static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptI
     table_close(table, NoLock);
 }
 
-/* A column whose bytes have no order spoils that of the scan, unless it has only one value there. */
+/* A column whose bytes have no order spoils that of the scan, unless it has only one value there. A weighed
+ * column is sorted within each span, but not across the spans of a list.
+ */
 static bool is_ordered(const IndexPath *path) {
     IndexLayout *layout = layout_of_path(path);
     for (int position = 0; position < layout->column_count; position++) {
         if (layout->columns[position].form == FORM_ORDERED) continue;
         RestrictInfo *pin = find_pin(path, layout, position);
-        if (!pin || IsA(pin->clause, ScalarArrayOpExpr)) return false;
+        if (pin ? IsA(pin->clause, ScalarArrayOpExpr) : layout->columns[position].form != FORM_WEIGHED) return false;
     }
     return true;
 }

@@ -27,4 +27,6 @@ bool index_is_searchable(Relation index) {
     return index->rd_amhandler == F_BTHANDLER || index->rd_amhandler == F_HASHHANDLER;
 }
 
+bool index_is_gin(Relation index) { return index->rd_amhandler == F_GINHANDLER; }
+
 bool index_gets_keys(Relation index) { return index_is_searchable(index) || index->rd_index->indisexclusion; }

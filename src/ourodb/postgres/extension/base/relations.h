@@ -15,7 +15,8 @@ void relations_init(const struct TableAmRoutine *method);
 bool table_is_stored(Relation table);
 bool index_is_stored(Relation index);
 
-/* Whether queries can use an index of this method. */
+/* Whether an index of this method finds rows by the values of its columns. */
 bool index_is_searchable(Relation index);
-/* Whether a new index gets keys in the store. Any other stays empty. */
+bool index_is_gin(Relation index);
+/* Whether an index has one key for each row. Any other has terms, or stays empty. */
 bool index_gets_keys(Relation index);

@@ -2,11 +2,16 @@
  *
  * These rules are a stored format: they also say how the indexes without a descriptor lie in the store.
  *
- * A form is the same on every machine. So no key depends on ICU or the C library, or on a user's own hash function.
+ * No key depends on a user's own hash function. Only weights depend on ICU or the C library, and no row's key has any.
  */
 
 #include "column_forms.h"
 
+#include "../base/relations.h"
+#include "weights.h"
+
+#include "access/genam.h"
+#include "access/gin.h"
 #include "catalog/dependency.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_collation.h"
@@ -14,6 +19,7 @@
 #include "catalog/pg_opfamily.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
+#include "commands/extension.h"
 #include "common/hashfn.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/builtins.h"
@@ -22,6 +28,7 @@
 #include "utils/pg_locale.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
+#include "utils/typcache.h"
 
 Oid key_kind_of(Oid type) {
     switch (type) {
@@ -69,20 +76,23 @@ static Oid type_of_column(Relation index, const IndexInfo *info, int position) {
     return getBaseType(exprType(list_nth(info->ii_Expressions, expression)));
 }
 
-/* The hash function that agrees with the column's operator, if it has a lasting one. */
-static Oid hash_function_of(Relation index, const IndexInfo *info, int position) {
-    Oid class_type = index->rd_opcintype[position];
-    Oid type = type_of_column(index, info, position);
+/* The hash function that agrees with an operator, if it has a lasting one. */
+static Oid hash_function_for(Oid equals, Oid class_type, Oid type) {
     if (class_type == RECORDOID) return InvalidOid;
     if (IsPolymorphicType(class_type) && class_type != ANYENUMOID && type >= FirstGenbkiObjectId) return InvalidOid;
-    Oid equals = info->ii_ExclusionOps ? info->ii_ExclusionOps[position]
-                                       : get_opfamily_member_for_cmptype(index->rd_opfamily[position], class_type,
-                                                                         class_type, COMPARE_EQ);
     if (!OidIsValid(equals) || !op_hashjoinable(equals, type)) return InvalidOid;
     if (equals >= FirstNormalObjectId && !OidIsValid(getExtensionOfObject(OperatorRelationId, equals)))
         return InvalidOid;
     Oid function;
     return get_op_hash_functions(equals, &function, NULL) ? function : InvalidOid;
+}
+
+static Oid hash_function_of(Relation index, const IndexInfo *info, int position) {
+    Oid class_type = index->rd_opcintype[position];
+    Oid equals = info->ii_ExclusionOps ? info->ii_ExclusionOps[position]
+                                       : get_opfamily_member_for_cmptype(index->rd_opfamily[position], class_type,
+                                                                         class_type, COMPARE_EQ);
+    return hash_function_for(equals, class_type, type_of_column(index, info, position));
 }
 
 /* A hash of a function's body, or of its name in C; 0 if there is no such function. */
@@ -92,6 +102,11 @@ static uint32 fingerprint_of(Oid function) {
     char *source = TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, row, Anum_pg_proc_prosrc));
     ReleaseSysCache(row);
     return hash_bytes((unsigned char *)source, strlen(source)) | 1;
+}
+
+static ColumnForm form_of_hash(Oid function) {
+    if (!OidIsValid(function)) return (ColumnForm){.form = FORM_NOTHING};
+    return (ColumnForm){FORM_HASH, function, fingerprint_of(function)};
 }
 
 static bool has_exact_form(Oid family, Oid type) {
@@ -107,9 +122,45 @@ ColumnForm form_by_catalog(Relation index, const IndexInfo *info, int position) 
     if (index->rd_amhandler == F_BTHANDLER && has_exact_form(family, type))
         return (ColumnForm){.form =
                                 type != ANYENUMOID && sorts_by_bytes(family, collation) ? FORM_ORDERED : FORM_EXACT};
-    Oid function = hash_function_of(index, info, position);
-    if (!OidIsValid(function)) return (ColumnForm){.form = FORM_NOTHING};
-    return (ColumnForm){FORM_HASH, function, fingerprint_of(function)};
+    return form_of_hash(hash_function_of(index, info, position));
+}
+
+static TypeCacheEntry *describe_terms(Relation index, int position) {
+    Oid type = getBaseType(TupleDescAttr(RelationGetDescr(index), position)->atttypid);
+    return lookup_type_cache(type, TYPECACHE_BTREE_OPFAMILY | TYPECACHE_CMP_PROC | TYPECACHE_EQ_OPR);
+}
+
+Oid type_of_terms(Relation index, int position) {
+    TypeCacheEntry *type = describe_terms(index, position);
+    return type->typtype == TYPTYPE_ENUM ? ANYENUMOID : type->type_id == VARCHAROID ? TEXTOID : type->type_id;
+}
+
+/* Whether a GIN class takes the same terms for equal as their type does. */
+static bool compares_as_type(Oid function, const TypeCacheEntry *type) {
+    if (!OidIsValid(function) || function == type->cmp_proc) return true;
+    if (function == F_GIN_CMP_TSLEXEME || function == F_GIN_COMPARE_JSONB) return true;
+    Oid extension = getExtensionOfObject(ProcedureRelationId, function);
+    return OidIsValid(extension) && extension == get_extension_oid("btree_gin", true);
+}
+
+static ColumnForm form_of_terms(Relation index, int position) {
+    TypeCacheEntry *type = describe_terms(index, position);
+    Oid collation = OidIsValid(type->typcollation) ? index->rd_indcollation[position] : InvalidOid;
+    if ((OidIsValid(collation) && !get_collation_isdeterministic(collation)) ||
+        !compares_as_type(index_getprocid(index, position + 1, GIN_COMPARE_PROC), type))
+        return (ColumnForm){.form = FORM_NOTHING};
+    if (has_exact_form(type->btree_opf, type_of_terms(index, position))) return (ColumnForm){.form = FORM_EXACT};
+    return form_of_hash(hash_function_for(type->eq_opr, type->btree_opintype, type->type_id));
+}
+
+ColumnForm form_of_new_index(Relation index, const IndexInfo *info, int position) {
+    if (index_is_gin(index)) return form_of_terms(index, position);
+    ColumnForm form = form_by_catalog(index, info, position);
+    Oid collation = index->rd_indcollation[position];
+    if (form.form != FORM_EXACT || !OidIsValid(collation)) return form;
+    if (index->rd_index->indisprimary || index->rd_index->indisexclusion) return form;
+    if (!weights_are_wanted(collation, index->rd_index->indisunique)) return form;
+    return (ColumnForm){.form = FORM_WEIGHED, .fingerprint = weights_fingerprint(collation)};
 }
 
 bool form_is_fixed(Oid class) {

@@ -4,6 +4,7 @@
  *   row, hidden key  table's space | 04 | id: u64 microseconds, and 6 random bytes of the backend
  *   long value       table's space | 00 | id
  *   entry            index's space | columns | row's key without its space   ->   row's key without its space
+ *   mark of a lapse  index's space | 05   ->   05
  *
  * The entry of a strict index ends after the columns, unless a null frees it from the constraint. Rows keep their keys
  * when the primary key is dropped. A column is 01 for a null that comes first, 03 for one that comes last, or 02 and
@@ -16,6 +17,7 @@
  *   string     its bytes, with 00 ff for 00, then 00 01. For text, name, bytea, and char(n) without trailing blanks
  *   numeric    01 -Infinity, 02 negative, 03 zero, 04 positive, 05 Infinity, 06 NaN. After 02 and 04 come the integer e
  *              and the string d, both inverted after 02, where the amount is 0.d times 10^e and d has no outer zeros
+ *   weighed    its weights (weights.h), 00, and the string
  *   uuid       its 16 bytes
  *   any other  the u32 of a hash function, or nothing, as the index's descriptor says
  */
@@ -25,6 +27,7 @@
 #include <math.h>
 
 #include "../base/gateway.h"
+#include "weights.h"
 
 #include "common/pg_prng.h"
 #include "libpq/pqformat.h"
@@ -33,8 +36,9 @@
 #include "utils/numeric.h"
 #include "utils/timestamp.h"
 #include "utils/uuid.h"
+#include "utils/varlena.h"
 
-enum { LONG_VALUE, NULL_FIRST, NOT_NULL, NULL_LAST, HIDDEN };
+enum { LONG_VALUE, NULL_FIRST, NOT_NULL, NULL_LAST, HIDDEN, LAPSE };
 enum { MINUS_INFINITY = 1, NEGATIVE, ZERO, POSITIVE, PLUS_INFINITY, NOT_A_NUMBER };
 enum { USUAL_VALUE_BYTES = 32, BACKEND_BYTES = 6 };
 
@@ -146,8 +150,30 @@ static uint32 hash_of(KeyColumn *column, Datum value) {
     return DatumGetUInt32(FunctionCall1Coll(&column->hash, column->collation, value));
 }
 
+static void add_weights(StringInfo key, const KeyColumn *column, Oid type, Datum value) {
+    if (column->has_other_weights)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("index \"%s\" was built with another version of its collation", get_rel_name(column->index)),
+                errhint("Run REINDEX INDEX."));
+    text *whole = type == NAMEOID ? cstring_to_text(DatumGetCString(value)) : DatumGetTextPP(value);
+    Bytes letters = {VARDATA_ANY(whole), VARSIZE_ANY_EXHDR(whole)};
+    if (type == BPCHAROID) letters.length = bpchartruelen(VARDATA_ANY(whole), letters.length);
+    Bytes weights = weights_of(letters, column->collation);
+    pq_sendbytes(key, weights.data, weights.length);
+    pq_sendbyte(key, 0);
+    pfree((char *)weights.data);
+}
+
+Bytes key_with_weights(Bytes key, KeyColumn *column, Oid type, Datum value) {
+    StringInfoData longer = continued(key, NOT_NULL);
+    add_weights(&longer, column, type, value);
+    if (column->is_descending) invert_from(&longer, key.length + 1);
+    return finished(longer);
+}
+
 Bytes key_with_value(Bytes key, KeyColumn *column, Oid type, Datum value) {
     StringInfoData longer = continued(key, NOT_NULL);
+    if (column->form == FORM_WEIGHED) add_weights(&longer, column, type, value);
     if (column->form >= FORM_EXACT) add_exact(&longer, type, value);
     if (column->form == FORM_HASH) pq_sendint32(&longer, hash_of(column, value));
     if (column->is_descending) invert_from(&longer, key.length + 1);
@@ -201,6 +227,8 @@ static Bytes with_id(Bytes space, int mark, LongId id) {
 }
 
 Bytes key_hidden(Relation table) { return with_id(relation_space(table), HIDDEN, key_new_id()); }
+
+Bytes key_of_lapse(Bytes space) { return finished(continued(space, LAPSE)); }
 
 Bytes key_of_long_value(Bytes space, LongId id) { return with_id(space, LONG_VALUE, id); }
 
@@ -263,13 +291,110 @@ static Datum take_value(KeyReader *key, Oid type) {
     return UUIDPGetDatum(uuid);
 }
 
+static inline KeyReader reader_of(Bytes key) {
+    return (KeyReader){(const uint8 *)key.data + SPACE_BYTES, (const uint8 *)key.data + key.length, 0};
+}
+
+static void pass_zero(KeyReader *key) {
+    const uint8 *zero = memchr(key->at, key->inversion, key->end - key->at);
+    key->at = zero ? zero : key->end;
+    take_byte(key);
+}
+
+/* Passes what precedes a column's value. False: it is null. */
+static inline bool enter_column(KeyReader *key, const KeyColumn *column) {
+    key->inversion = 0;
+    if (take_byte(key) != NOT_NULL) return false;
+    key->inversion = column->is_descending ? 0xff : 0;
+    if (column->form == FORM_WEIGHED) pass_zero(key);
+    return true;
+}
+
 void key_decode(const IndexLayout *layout, Bytes key, Datum *values, bool *nulls, int count) {
-    KeyReader reader = {(const uint8 *)key.data + SPACE_BYTES, (const uint8 *)key.data + key.length, 0};
+    KeyReader reader = reader_of(key);
     memset(nulls, true, count);
     for (int i = 0; i < layout->column_count && is_reversible(&layout->columns[i]); i++) {
-        reader.inversion = 0;
-        nulls[i] = take_byte(&reader) != NOT_NULL;
-        reader.inversion = layout->columns[i].is_descending ? 0xff : 0;
+        nulls[i] = !enter_column(&reader, &layout->columns[i]);
         if (!nulls[i]) values[i] = take_value(&reader, layout->columns[i].type);
     }
+}
+
+static void pass_bytes(KeyReader *key, int count) {
+    for (int i = 0; i < count; i++) take_byte(key);
+}
+
+static void pass_string(KeyReader *key) {
+    do pass_zero(key);
+    while (take_byte(key) == 0xff);
+}
+
+static void pass_numeric(KeyReader *key) {
+    int class = take_byte(key);
+    if (class != NEGATIVE && class != POSITIVE) return;
+    if (class == NEGATIVE) key->inversion ^= 0xff;
+    take_integer(key);
+    pass_string(key);
+}
+
+static void pass_value(KeyReader *key, const KeyColumn *column) {
+    Oid type = column->type;
+    if (column->form < FORM_EXACT) pass_bytes(key, column->form == FORM_HASH ? sizeof(uint32) : 0);
+    else if (type == TEXTOID || type == BYTEAOID || type == BPCHAROID || type == NAMEOID) pass_string(key);
+    else if (type == UUIDOID) pass_bytes(key, UUID_LEN);
+    else if (type == NUMERICOID) pass_numeric(key);
+    else
+        for (int left = type == INTERVALOID ? 2 : 1; left > 0; left--) take_integer(key);
+}
+
+static KeyReader reader_at(const IndexLayout *layout, Bytes key, int position) {
+    KeyReader reader = reader_of(key);
+    for (int i = 0; i < position && reader.at < reader.end; i++) {
+        if (enter_column(&reader, &layout->columns[i])) pass_value(&reader, &layout->columns[i]);
+    }
+    return reader;
+}
+
+static int offset_in(Bytes key, KeyReader reader) { return (const char *)reader.at - key.data; }
+
+Bytes key_through_value(const IndexLayout *layout, Bytes key, int position) {
+    return (Bytes){key.data, offset_in(key, reader_at(layout, key, position + 1))};
+}
+
+Bytes key_through_weights(const IndexLayout *layout, Bytes key, int position) {
+    if (position == layout->column_count) return key;
+    KeyReader reader = reader_at(layout, key, position);
+    if (reader.at < reader.end) enter_column(&reader, &layout->columns[position]);
+    return (Bytes){key.data, offset_in(key, reader)};
+}
+
+Datum key_text_at(const IndexLayout *layout, Bytes key, int position) {
+    KeyReader reader = reader_at(layout, key, position);
+    return enter_column(&reader, &layout->columns[position]) ? take_string(&reader) : CStringGetTextDatum("");
+}
+
+static int compare_texts(const IndexLayout *layout, Bytes left, Bytes right, int position) {
+    const KeyColumn *column = &layout->columns[position];
+    text *one = DatumGetTextPP(key_text_at(layout, column->is_descending ? right : left, position));
+    text *other = DatumGetTextPP(key_text_at(layout, column->is_descending ? left : right, position));
+    int order =
+        varstr_cmp(VARDATA(one), VARSIZE_ANY_EXHDR(one), VARDATA(other), VARSIZE_ANY_EXHDR(other), column->collation);
+    pfree(one);
+    pfree(other);
+    return order;
+}
+
+/* The first different byte decides, unless it lies in a text behind equal weights. */
+int key_compare(const IndexLayout *layout, Bytes left, Bytes right) {
+    int shorter = Min(left.length, right.length);
+    int same = SPACE_BYTES;
+    while (same < shorter && left.data[same] == right.data[same]) same++;
+    if (same == shorter) return 0;
+    KeyReader reader = reader_of(left);
+    for (int i = 0; i < layout->column_count && offset_in(left, reader) < same; i++) {
+        if (!enter_column(&reader, &layout->columns[i]) || offset_in(left, reader) > same) continue;
+        pass_value(&reader, &layout->columns[i]);
+        if (layout->columns[i].form == FORM_WEIGHED && offset_in(left, reader) > same)
+            return compare_texts(layout, left, right, i);
+    }
+    return (uint8)left.data[same] - (uint8)right.data[same];
 }

@@ -8,6 +8,9 @@
 Bytes key_with_value(Bytes key, KeyColumn *column, Oid type, Datum value);
 Bytes key_with_null(Bytes key, const KeyColumn *column);
 
+/* What all keys begin with whose next column has the weights of this value. */
+Bytes key_with_weights(Bytes key, KeyColumn *column, Oid type, Datum value);
+
 /* What all keys begin with whose next column is not null. */
 Bytes key_with_any_value(Bytes key);
 
@@ -18,6 +21,9 @@ Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls)
 Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls, Bytes row_key);
 
 Bytes key_hidden(Relation table);
+
+/* Of the mark in a lapsed index (lapses.h). */
+Bytes key_of_lapse(Bytes space);
 
 /* No other backend makes the same, on any server. */
 LongId key_new_id(void);
@@ -31,3 +37,14 @@ Bytes key_after_long_values(Bytes space);
 bool key_has_values(const IndexLayout *layout, int position);
 /* The values of those columns in a key. All others are null. */
 void key_decode(const IndexLayout *layout, Bytes key, Datum *values, bool *nulls, int count);
+
+/* The following also take keys that end after any column. */
+
+/* A key up to the end of a column. */
+Bytes key_through_value(const IndexLayout *layout, Bytes key, int position);
+/* Up to the end of a weighed column's weights. Beyond the last column it is the whole key. */
+Bytes key_through_weights(const IndexLayout *layout, Bytes key, int position);
+/* The text in a weighed column; an empty one for a null. */
+Datum key_text_at(const IndexLayout *layout, Bytes key, int position);
+/* In the order of the values. 0: one key begins with the other. */
+int key_compare(const IndexLayout *layout, Bytes left, Bytes right);

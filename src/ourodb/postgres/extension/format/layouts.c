@@ -5,8 +5,10 @@
 #include "../base/relations.h"
 #include "index_drift.h"
 #include "owner_rights.h"
+#include "weights.h"
 
 #include "access/genam.h"
+#include "access/gin_private.h"
 #include "catalog/index.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
@@ -29,6 +31,7 @@ static bool (*settle_claims)(void);
 
 static MemoryContext memory;
 static HTAB *known_layouts;
+static HTAB *known_uses;
 
 /* A change of any relation or function outdates all layouts. The end of the transaction frees them. */
 static uint64 generation;
@@ -50,8 +53,12 @@ void layouts_init(SpaceDescriptor (*read)(Relation), bool (*settle)(void)) {
 void layouts_end(void) {
     if (generation == 0) return;
     MemoryContextReset(memory);
-    known_layouts = NULL;
+    known_layouts = known_uses = NULL;
     generation = 0;
+}
+
+static bool has_other_weights(Relation index, int position, ColumnForm form) {
+    return form.form == FORM_WEIGHED && form.fingerprint != weights_fingerprint(index->rd_indcollation[position]);
 }
 
 static void describe_column(Relation index, KeyColumn *column, int position, ColumnForm form) {
@@ -62,6 +69,26 @@ static void describe_column(Relation index, KeyColumn *column, int position, Col
     column->has_nulls_first = index->rd_indoption[position] & INDOPTION_NULLS_FIRST;
     column->index = RelationGetRelid(index);
     if (form.form == FORM_HASH && form_has_its_function(form)) fmgr_info(form.hash_function, &column->hash);
+}
+
+static void describe_weights(Relation index, IndexLayout *layout, int position, ColumnForm form) {
+    KeyColumn *column = &layout->columns[position];
+    column->has_other_weights = has_other_weights(index, position, form);
+    layout->has_weights = true;
+    layout->has_other_weights |= column->has_other_weights;
+    layout->may_lapse |= weights_are_of_machine(column->collation);
+}
+
+/* A layout outlasts the index's entry in PostgreSQL's cache, where the options of its classes lie. */
+static void describe_classes(Relation index, IndexLayout *layout) {
+    GinState *gin = layout->gin = palloc_object(GinState);
+    initGinState(gin, index);
+    FmgrInfo *called[] = {gin->extractValueFn, gin->extractQueryFn, gin->consistentFn, gin->triConsistentFn};
+    for (int i = 0; i < layout->column_count; i++) {
+        layout->columns[i].type = type_of_terms(index, i);
+        layout->columns[i].collation = gin->supportCollation[i];
+        for (size_t j = 0; j < lengthof(called); j++) called[j][i].fn_expr = copyObjectImpl(called[j][i].fn_expr);
+    }
 }
 
 static Bitmapset *inputs_of(const IndexInfo *info) {
@@ -106,7 +133,9 @@ static void *describe_index(Relation index) {
     for (int i = 0; i < layout->column_count; i++) {
         describe_column(index, &layout->columns[i], i, descriptor.columns[i]);
         layout->is_strict &= layout->columns[i].form >= FORM_EXACT;
+        if (layout->columns[i].form == FORM_WEIGHED) describe_weights(index, layout, i, descriptor.columns[i]);
     }
+    if (descriptor.format == FORMAT_TERMS) describe_classes(index, layout);
     layout->is_guarded = !layout->is_strict && (form->indisunique || form->indisexclusion);
     layout->holds_rows = layout->is_strict && form->indisprimary;
     layout->has_entries = !layout->holds_rows;
@@ -133,29 +162,52 @@ static void *describe_table(Relation table) {
     return layout;
 }
 
-static void *layout_of(Relation relation, void *(*describe)(Relation)) {
-    if (!known_layouts) {
-        HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(Known), .hcxt = memory};
-        known_layouts = hash_create("OuroDB layouts", 16, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+static void *describe_use(Relation index) {
+    SpaceDescriptor descriptor = read_descriptor(index);
+    bool *is_usable = palloc_object(bool);
+    *is_usable = descriptor.format != FORMAT_EMPTY;
+    for (int i = 0; *is_usable && i < index->rd_index->indnkeyatts; i++) {
+        if (!has_other_weights(index, i, descriptor.columns[i])) continue;
+        *is_usable = false;
+        ereport(LOG,
+                errmsg("no query uses index \"%s\", which was built with another version of its collation",
+                       RelationGetRelationName(index)),
+                errhint("Run REINDEX INDEX."), errhidestmt(true));
     }
-    Known *known = hash_search(known_layouts, &relation->rd_id, HASH_FIND, NULL);
+    return is_usable;
+}
+
+static inline void *recall(HTAB **table, Relation relation, void *(*describe)(Relation)) {
+    if (!*table) {
+        HASHCTL options = {.keysize = sizeof(Oid), .entrysize = sizeof(Known), .hcxt = memory};
+        *table = hash_create("OuroDB layouts", 16, &options, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+    }
+    Known *known = hash_search(*table, &relation->rd_id, HASH_FIND, NULL);
     if (known && known->generation == generation) return known->layout;
     Known fresh = {RelationGetRelid(relation), generation, NULL};
     MemoryContext caller = MemoryContextSwitchTo(memory);
     fresh.layout = describe(relation);
     MemoryContextSwitchTo(caller);
-    *(Known *)hash_search(known_layouts, &relation->rd_id, HASH_ENTER, NULL) = fresh;
+    *(Known *)hash_search(*table, &relation->rd_id, HASH_ENTER, NULL) = fresh;
     return fresh.layout;
 }
 
 IndexLayout *layout_of_index(Relation index) {
     Assert(index->rd_index);
-    return layout_of(index, describe_index);
+    return recall(&known_layouts, index, describe_index);
 }
 
 TableLayout *layout_of_table(Relation table) {
     Assert(table_is_stored(table));
-    return layout_of(table, describe_table);
+    return recall(&known_layouts, table, describe_table);
+}
+
+bool index_is_usable(Relation index) {
+    bool depends_on_descriptor = index_is_gin(index);
+    if (!depends_on_descriptor && !index_is_searchable(index)) return false;
+    for (int i = 0; i < index->rd_index->indnkeyatts; i++)
+        depends_on_descriptor |= OidIsValid(index->rd_indcollation[i]);
+    return !depends_on_descriptor || *(bool *)recall(&known_uses, index, describe_use);
 }
 
 static void prepare_expressions(IndexLayout *layout) {

@@ -10,10 +10,11 @@
 
 typedef struct {
     Form form;
-    Oid type; /* The operator class's. */
+    Oid type; /* The operator class's, or that of the terms. */
     Oid collation;
     bool is_descending;
     bool has_nulls_first;
+    bool has_other_weights; /* Than this server gives. */
     Oid index;
     FmgrInfo hash; /* Without an address if the descriptor's function is gone. */
 } KeyColumn;
@@ -30,7 +31,12 @@ typedef struct {
     bool is_invalid;  /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
     bool may_drift;   /* Its expressions may come to give something else (index_drift.h). */
     bool is_btree;
-    Bitmapset *inputs; /* The table's columns that it reads, offset by FirstLowInvalidHeapAttributeNumber. */
+    bool has_weights; /* In any column, as the next. */
+    bool has_other_weights;
+    bool may_lapse;       /* It has weights of ICU (lapses.h). */
+    bool is_marked;       /* The store is known to have the mark of its lapse. */
+    struct GinState *gin; /* The functions of its operator classes, if it has terms. Else NULL. */
+    Bitmapset *inputs;    /* The table's columns that it reads, offset by FirstLowInvalidHeapAttributeNumber. */
     IndexInfo *info;
     EState *executor; /* For expressions and predicate, in the transaction `executor_of`. */
     LocalTransactionId executor_of;
@@ -60,6 +66,15 @@ void layouts_outdate(void);
 IndexLayout *layout_of_index(Relation index);
 
 TableLayout *layout_of_table(Relation table);
+
+/* Whether this server can search an index. It needs no layout, and so none of the index's expressions. */
+bool index_is_usable(Relation index);
+
+/* The first weighed column from a position on, or the count of the columns. */
+static inline int layout_next_weighed(const IndexLayout *layout, int position) {
+    while (position < layout->column_count && layout->columns[position].form != FORM_WEIGHED) position++;
+    return position;
+}
 
 /* False: a partial index leaves the row out. The values lie in the slot and the current memory context. */
 bool layout_values(IndexLayout *layout, TupleTableSlot *slot, IndexValues *values);

@@ -40,7 +40,15 @@ Cursor *cursor_open(Relation table) {
     return cursor;
 }
 
-void cursor_close(Cursor *cursor) { MemoryContextDelete(cursor->memory); }
+static inline void close_runs(Cursor *cursor) {
+    if (cursor->runs) runs_close(cursor->runs);
+    cursor->runs = NULL;
+}
+
+void cursor_close(Cursor *cursor) {
+    close_runs(cursor);
+    MemoryContextDelete(cursor->memory);
+}
 
 static void drop_page(Cursor *cursor) {
     cursor->count = cursor->kept_from = cursor->fetched = cursor->position = 0;
@@ -54,6 +62,7 @@ static void leave_row(Cursor *cursor) {
 }
 
 void cursor_reset(Cursor *cursor) {
+    close_runs(cursor);
     leave_row(cursor);
     drop_page(cursor);
     MemoryContextReset(cursor->search_memory);
@@ -88,8 +97,15 @@ void cursor_answer(Cursor *cursor, Row row) {
 static bool has_span(const Cursor *cursor) { return cursor->span >= 0 && cursor->span < cursor->search.count; }
 
 static void enter_span(Cursor *cursor, int span) {
+    close_runs(cursor);
     cursor->span = span;
     if (has_span(cursor)) cursor->rest = cursor->search.spans[span];
+}
+
+static void open_runs(Cursor *cursor, Bytes after) {
+    cursor->runs = runs_open(cursor->search_memory, cursor->search.sorting, cursor->view, cursor->rest,
+                             ScanDirectionIsBackward(cursor->direction), after);
+    cursor->rest = (Span){0};
 }
 
 static int first_page_rows(const ScanPlan *plan) {
@@ -108,7 +124,8 @@ static void turn(Cursor *cursor, ScanDirection direction) {
         int span = search_span_of(&cursor->search, key);
         Assert(span >= 0);
         enter_span(cursor, cursor->search.is_of_points ? span + direction : span);
-        if (is_backward) cursor->rest.end = key;
+        if (cursor->search.sorting) open_runs(cursor, key);
+        else if (is_backward) cursor->rest.end = key;
         else cursor->rest.first = bytes_join(key, (Bytes){"", 1});
     } else {
         enter_span(cursor, is_backward ? cursor->search.count - 1 : 0);
@@ -167,6 +184,16 @@ static void scan_rest(Cursor *cursor) {
     if (span_is_empty(cursor->rest)) enter_span(cursor, cursor->span + cursor->direction);
 }
 
+/* A long run takes some steps before its first entry, and the page should not grow with these. */
+static void scan_runs(Cursor *cursor) {
+    if (!cursor->runs) open_runs(cursor, NO_BYTES);
+    do {
+        drop_page(cursor);
+        cursor->count = runs_read(cursor->runs, cursor->page_rows, &cursor->page);
+    } while (cursor->count == 0 && !runs_have_ended(cursor->runs));
+    if (runs_have_ended(cursor->runs)) enter_span(cursor, cursor->span + cursor->direction);
+}
+
 static void name_rows(Cursor *cursor) {
     cursor->rows = palloc_array(Row, cursor->count);
     cursor->has_own_rows = buffer_space(cursor->row_space);
@@ -187,6 +214,7 @@ static void read_page(Cursor *cursor) {
     if (!cursor->search.is_of_points && begins_span) prefetch_spans(cursor);
     uint64 misses = cache_counts.misses;
     if (cursor->search.is_of_points) take_points(cursor);
+    else if (cursor->search.sorting) scan_runs(cursor);
     else scan_rest(cursor);
     cursor->pace.has_missed |= cache_counts.misses != misses;
     pace_note(&cursor->pace, cursor->count);

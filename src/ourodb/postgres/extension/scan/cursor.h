@@ -5,6 +5,7 @@
 #include "../transaction/ctids.h"
 #include "../transaction/transaction.h"
 #include "prefetch.h"
+#include "runs.h"
 #include "sieve.h"
 
 #include "access/sdir.h"
@@ -47,6 +48,7 @@ struct Cursor {
     ScanDirection direction;
     int span; /* Where the next page begins: in `rest`, which is a part of this span. */
     Span rest;
+    Runs *runs; /* In place of `rest`, once a search with a sorting has begun the span. */
     int page_rows;
     Pair *page; /* What the search found. */
     Row *rows;  /* The row for each of these. */

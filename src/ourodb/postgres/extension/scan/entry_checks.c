@@ -9,6 +9,7 @@
 #include "entry_checks.h"
 
 #include "../format/keys.h"
+#include "../format/terms.h"
 
 #include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
@@ -21,6 +22,8 @@ static Bytes wanted_key(Relation table, IndexLayout *layout, Row row) {
 }
 
 bool entry_is_of_row(Relation table, IndexLayout *layout, Bytes key, Row row) {
+    if (layout->gin)
+        return row.value.length > 0 && keys_have(terms_of_row(layout, row_slot(table, row.value), row.key), key);
     return bytes_equal(key, wanted_key(table, layout, row));
 }
 

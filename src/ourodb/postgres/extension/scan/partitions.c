@@ -76,7 +76,9 @@ static bool add_partitions(Division *division, Relation table, Relation index, L
 }
 
 static bool add_share(Division *division, Relation table, Relation index, List *sought) {
-    if (!table_is_stored(table) || !index->rd_index->indisvalid || !index_is_searchable(index)) return false;
+    if (!table_is_stored(table) || !index->rd_index->indisvalid || !index_is_searchable(index) ||
+        !index_is_usable(index))
+        return false;
     IndexLayout *layout = layout_of_index(index);
     for (int i = 0; i < division->width; i++) {
         KeyColumn *column = &layout->columns[i];

@@ -114,17 +114,31 @@ static bool pin_column(Search *search, KeyColumn *column, ScanKey pin) {
     return true;
 }
 
-/* Narrows a span to the values that compare so with the value whose bytes are `part`. */
-static void narrow(Span *span, const KeyColumn *column, Bytes part, StrategyNumber strategy) {
-    Assert(column->form == FORM_ORDERED && strategy != BTEqualStrategyNumber);
+void edges_add(List **edges, Edge edge) { *edges = lappend(*edges, memcpy(palloc_object(Edge), &edge, sizeof edge)); }
+
+void span_narrow(Span *span, Edge edge) {
     /* No key has so long a part, so its beginning divides the keys in the same way. */
-    part.length = Min(part.length, KEY_BYTES_MAX / 2);
-    Span equal = span_under(part);
-    bool includes = strategy != BTLessStrategyNumber && strategy != BTGreaterStrategyNumber;
-    bool keeps_later = (strategy > BTEqualStrategyNumber) != column->is_descending;
-    Bytes bound = keeps_later == includes ? equal.first : equal.end;
-    if (keeps_later && bytes_compare(bound, span->first) > 0) span->first = bound;
-    if (!keeps_later && bytes_compare(bound, span->end) < 0) span->end = bound;
+    Span equal = span_under((Bytes){edge.key.data, Min(edge.key.length, KEY_BYTES_MAX / 2)});
+    Bytes bound = edge.keeps_later == edge.includes ? equal.first : equal.end;
+    if (edge.keeps_later && bytes_compare(bound, span->first) > 0) span->first = bound;
+    if (!edge.keeps_later && bytes_compare(bound, span->end) < 0) span->end = bound;
+}
+
+/* Keeps the values that compare so with the value whose bytes are `part`. */
+static Edge edge_of(const KeyColumn *column, Bytes part, StrategyNumber strategy) {
+    Assert(column->form >= FORM_ORDERED && strategy != BTEqualStrategyNumber);
+    return (Edge){part, .keeps_later = (strategy > BTEqualStrategyNumber) != column->is_descending,
+                  .includes = strategy != BTLessStrategyNumber && strategy != BTGreaterStrategyNumber};
+}
+
+static void narrow(Span *span, const KeyColumn *column, Bytes part, StrategyNumber strategy) {
+    span_narrow(span, edge_of(column, part, strategy));
+}
+
+/* Equal weights lie on both sides of a bound, so the span keeps their whole run. */
+static void narrow_to_run(Span *span, List **edges, Edge edge, Bytes run) {
+    span_narrow(span, (Edge){run, edge.keeps_later, .includes = true});
+    edges_add(edges, edge);
 }
 
 static bool is_of_calendar(Oid type) { return type == DATEOID || type == TIMESTAMPOID || type == TIMESTAMPTZOID; }
@@ -148,34 +162,41 @@ static void narrow_by_days(Span *span, KeyColumn *column, ScanKey condition) {
 }
 
 /* For (a, b) > (1, 2), as far as the row's members follow the index's columns in one direction. */
-static void narrow_by_row(Span *span, IndexLayout *layout, ScanKey row) {
+static void narrow_by_row(Span *span, List **edges, IndexLayout *layout, ScanKey row) {
     KeyColumn *first = &layout->columns[row->sk_attno - 1];
     ScanKey member = (ScanKey)DatumGetPointer(row->sk_argument);
     Bytes part = EMPTY_KEY;
+    Bytes run = NO_BYTES;
     for (int number = row->sk_attno; member->sk_attno == number && !(member->sk_flags & SK_ISNULL);
          number++, member++) {
         KeyColumn *column = &layout->columns[number - 1];
         Oid type = type_of(column, member);
-        if (column->form != FORM_ORDERED || column->is_descending != first->is_descending) break;
+        if (column->form < FORM_ORDERED || column->is_descending != first->is_descending) break;
         if (!search_can_pin(column, type)) break;
+        if (column->form == FORM_WEIGHED && !run.data) run = key_with_weights(part, column, type, member->sk_argument);
         part = key_with_value(part, column, type, member->sk_argument);
         if (member->sk_flags & SK_ROW_END) break;
     }
     bool is_lower = row->sk_strategy > BTEqualStrategyNumber;
-    if (part.length > 0) narrow(span, first, part, is_lower ? BTGreaterEqualStrategyNumber : BTLessEqualStrategyNumber);
+    StrategyNumber strategy = is_lower ? BTGreaterEqualStrategyNumber : BTLessEqualStrategyNumber;
+    if (run.data) narrow_to_run(span, edges, edge_of(first, part, strategy), run);
+    else if (part.length > 0) narrow(span, first, part, strategy);
 }
 
 /* Returns whether the span now has only values that meet the condition. */
-static bool narrow_by(Span *span, IndexLayout *layout, ScanKey condition) {
+static bool narrow_by(Span *span, List **edges, IndexLayout *layout, ScanKey condition) {
     KeyColumn *column = &layout->columns[condition->sk_attno - 1];
     Oid type = type_of(column, condition);
     if (condition->sk_flags & SK_SEARCHNOTNULL) return true;
-    if (column->form != FORM_ORDERED || condition->sk_flags & SK_SEARCHARRAY) return false;
+    if (column->form < FORM_ORDERED || condition->sk_flags & SK_SEARCHARRAY) return false;
     if (condition->sk_flags & SK_ROW_HEADER) {
-        narrow_by_row(span, layout, condition);
+        narrow_by_row(span, edges, layout, condition);
     } else if (search_can_pin(column, type)) {
-        narrow(span, column, key_with_value(EMPTY_KEY, column, type, condition->sk_argument), condition->sk_strategy);
-        return true;
+        Edge edge =
+            edge_of(column, key_with_value(EMPTY_KEY, column, type, condition->sk_argument), condition->sk_strategy);
+        if (column->form == FORM_ORDERED) span_narrow(span, edge);
+        else narrow_to_run(span, edges, edge, key_with_weights(EMPTY_KEY, column, type, condition->sk_argument));
+        return column->form == FORM_ORDERED;
     } else if (is_of_calendar(type) && is_of_calendar(column->type)) {
         narrow_by_days(span, column, condition);
     }
@@ -185,17 +206,20 @@ static bool narrow_by(Span *span, IndexLayout *layout, ScanKey condition) {
 /* Returns how many conditions the spans meet by this. */
 static int bound_column(Search *search, IndexLayout *layout, int position, ScanKey conditions, int count) {
     Span values = span_under(key_with_any_value(EMPTY_KEY));
+    List *edges = NIL;
     bool is_bounded = false;
     int met = 0;
     for (int i = 0; i < count; i++) {
         if (conditions[i].sk_attno != position + 1) continue;
         is_bounded = true;
-        met += narrow_by(&values, layout, &conditions[i]);
+        met += narrow_by(&values, &edges, layout, &conditions[i]);
     }
     for (int i = 0; is_bounded && i < search->count; i++) {
         Bytes prefix = search->spans[i].first;
         search->spans[i] = (Span){bytes_join(prefix, values.first), bytes_join(prefix, values.end)};
     }
+    if (layout->has_weights && layout_next_weighed(layout, position) < layout->column_count)
+        search->sorting = memcpy(palloc_object(Sorting), &(Sorting){layout, position, edges}, sizeof(Sorting));
     return met;
 }
 

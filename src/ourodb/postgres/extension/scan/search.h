@@ -6,12 +6,31 @@
 
 #include "access/skey.h"
 
+/* Keeps the keys on one side of those that begin with `key`. */
+typedef struct {
+    Bytes key;
+    bool keeps_later;
+    bool includes;
+} Edge;
+
+/* What runs.c needs to give the entries of a span in the order of their locale. */
+typedef struct {
+    const IndexLayout *layout;
+    int pinned_count; /* Of the first columns, which have one value in each span. */
+    List *edges;      /* The bounds that lie within runs. Their keys begin after the pinned columns. */
+} Sorting;
+
 typedef struct {
     Span *spans; /* They ascend, and don't overlap. */
     int count;
-    bool is_of_points; /* Each span can hold only its first key. */
-    bool is_exact;     /* All rows in the spans meet the conditions. */
+    bool is_of_points;      /* Each span can hold only its first key. */
+    bool is_exact;          /* All rows in the spans meet the conditions. */
+    const Sorting *sorting; /* NULL if the store's order will do. */
 } Search;
+
+void edges_add(List **edges, Edge edge);
+/* By the order of bytes. */
+void span_narrow(Span *span, Edge edge);
 
 Search search_under(Bytes prefix);
 

@@ -30,7 +30,7 @@ enum { COLUMN_BYTES = 9, DESCRIPTOR_BYTES_MAX = 1 + INDEX_MAX_KEYS * COLUMN_BYTE
 static Bytes key_of(RelFileNumber number) { return catalog_key(MyDatabaseId, KEY_DESCRIPTOR, number); }
 
 static int count_columns(Relation relation, Format format) {
-    return relation->rd_index && format == FORMAT_PLAIN ? relation->rd_index->indnkeyatts : 0;
+    return relation->rd_index && format != FORMAT_EMPTY ? relation->rd_index->indnkeyatts : 0;
 }
 
 static Bytes encode(Relation relation, const SpaceDescriptor *descriptor) {
@@ -57,8 +57,8 @@ static SpaceDescriptor decode(Relation relation, Bytes stored) {
     StringInfoData value;
     initReadOnlyStringInfo(&value, (char *)stored.data, stored.length);
     SpaceDescriptor descriptor = {.format = pq_getmsgbyte(&value)};
-    bool is_known =
-        descriptor.format == FORMAT_PLAIN || descriptor.format == (relation->rd_index ? FORMAT_EMPTY : FORMAT_APART);
+    bool is_known = descriptor.format == (index_is_gin(relation) ? FORMAT_TERMS : FORMAT_PLAIN) ||
+                    descriptor.format == (relation->rd_index ? FORMAT_EMPTY : FORMAT_APART);
     if (!is_known) refuse_unknown(relation, "format", descriptor.format);
     int count = count_columns(relation, descriptor.format);
     if (stored.length != 1 + count * COLUMN_BYTES) refuse_unknown(relation, "a variant of format", descriptor.format);
@@ -66,20 +66,25 @@ static SpaceDescriptor decode(Relation relation, Bytes stored) {
         descriptor.columns[i].form = pq_getmsgbyte(&value);
         descriptor.columns[i].hash_function = pq_getmsgint(&value, 4);
         descriptor.columns[i].fingerprint = pq_getmsgint(&value, 4);
-        if (descriptor.columns[i].form > FORM_ORDERED)
+        if (descriptor.columns[i].form > FORM_WEIGHED)
             refuse_unknown(relation, "column format", descriptor.columns[i].form);
     }
     return descriptor;
 }
 
-static Bytes by_catalog(Relation relation) {
-    bool is_empty = relation->rd_index && !index_gets_keys(relation);
-    SpaceDescriptor descriptor = {.format = is_empty ? FORMAT_EMPTY : FORMAT_PLAIN};
+static Bytes describe(Relation relation, Format format, ColumnForm (*form_of)(Relation, const IndexInfo *, int)) {
+    SpaceDescriptor descriptor = {.format = format};
     int count = count_columns(relation, descriptor.format);
     IndexInfo *info = count > 0 ? index_info_of(relation) : NULL;
-    for (int i = 0; i < count; i++) descriptor.columns[i] = form_by_catalog(relation, info, i);
+    for (int i = 0; i < count; i++) descriptor.columns[i] = form_of(relation, info, i);
     return encode(relation, &descriptor);
 }
+
+static Format first_format_of(Relation relation) {
+    return relation->rd_index && !index_gets_keys(relation) ? FORMAT_EMPTY : FORMAT_PLAIN;
+}
+
+static Bytes by_catalog(Relation relation) { return describe(relation, first_format_of(relation), form_by_catalog); }
 
 static Bytes read_local(RelFileLocator locator) {
     int file = BasicOpenFile(relpathperm(locator, VISIBILITYMAP_FORKNUM).str, O_RDONLY);
@@ -130,10 +135,22 @@ void descriptor_give_to_table(RelFileLocator locator) {
     give(locator, (Bytes){&(char){has_release_5() ? FORMAT_APART : FORMAT_PLAIN}, 1});
 }
 
-void descriptor_give_to_index(Relation index) { give(index->rd_locator, by_catalog(index)); }
+void descriptor_give_to_index(Relation index) {
+    Format format = index_is_gin(index) ? FORMAT_TERMS : first_format_of(index);
+    give(index->rd_locator, has_release_5() ? describe(index, format, form_of_new_index) : by_catalog(index));
+}
 
 void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original) {
     give(relation->rd_locator, encode(relation, original));
+}
+
+void descriptor_disown_weights(Relation index) {
+    SpaceDescriptor descriptor = descriptor_of(index);
+    for (int i = 0; i < count_columns(index, descriptor.format); i++) {
+        if (descriptor.columns[i].form == FORM_WEIGHED) descriptor.columns[i].fingerprint = 0;
+    }
+    descriptor_adopt(index->rd_locator, encode(index, &descriptor));
+    layouts_outdate();
 }
 
 void descriptor_delete(RelFileNumber number) { transaction_put(key_of(number), NO_BYTES); }

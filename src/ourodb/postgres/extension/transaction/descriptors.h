@@ -1,7 +1,7 @@
 /* A descriptor says how the keys and values of one space are to be read. The commit that makes the space stores it, and
  * it never changes. Its key is KEY_DESCRIPTOR of catalog_keys.h. Its value is a stored format, with big-endian numbers:
  *
- *   u8 format | for each key column of an index:  u8 form | u32 hash function | u32 that function's fingerprint
+ *   u8 format | for each key column of an index:  u8 form | u32 hash function | u32 fingerprint
  *
  * A primary key that holds the rows has a descriptor too, with the forms of the rows' keys. Spaces from before
  * RELEASE_5 have no descriptor. They have the format and the forms that column_forms.c takes from the catalog.
@@ -29,6 +29,9 @@ void descriptor_delete(RelFileNumber number);
 
 /* Keeps a stored descriptor on this server. */
 void descriptor_adopt(RelFileLocator locator, Bytes value);
+
+/* Has this server take an index's weights for those of another. */
+void descriptor_disown_weights(Relation index);
 
 /* Around each utility statement: keeps it from changing the forms of the indexes without a descriptor. */
 void descriptors_before_statement(Node *statement);

@@ -11,7 +11,9 @@
 #include "builds.h"
 
 #include "../base/relations.h"
+#include "../base/release.h"
 #include "../format/keys.h"
+#include "../format/terms.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
 #include "../transaction/rounds.h"
@@ -35,7 +37,7 @@
 #include "utils/tuplesort.h"
 #include "utils/typcache.h"
 
-/* The sort has one bytea for each row: its key without the space, its value, and this. No key begins another. */
+/* The sort has one bytea for each row or term: its key without the space, its value, and this. No key begins another. */
 typedef struct {
     int key_bytes;
     int unique_bytes; /* The first bytes of the key that a duplicate would share, or 0. */
@@ -121,6 +123,13 @@ static void sort_row(Build *build, Row row, TupleTableSlot *slot) {
     build->counts->index_tuples++;
 }
 
+static void sort_terms(Build *build, Row row, TupleTableSlot *slot) {
+    Keys terms = terms_of_row(build->layout, slot, row.key);
+    for (int i = 0; i < terms.count; i++)
+        sort_pair(build, (Pair){bytes_from(terms.keys[i], SPACE_BYTES), bytes_from(row.key, SPACE_BYTES)}, 0);
+    build->counts->index_tuples += terms.count > 0;
+}
+
 static void sort_rows(Build *build) {
     Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
     build->sort = tuplesort_begin_datum(BYTEAOID, less, InvalidOid, false, maintenance_work_mem, NULL, TUPLESORT_NONE);
@@ -135,7 +144,8 @@ static void sort_rows(Build *build) {
     scratch_begin();
     for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
         row_show(RelationGetRelid(build->table), row->value, NULL, slot);
-        sort_row(build, *row, slot);
+        if (build->layout->gin) sort_terms(build, *row, slot);
+        else sort_row(build, *row, slot);
         MemoryContextReset(CurrentMemoryContext);
         if (cursor->position == cursor->count) moment = gateway_propose_moment();
     }
@@ -237,14 +247,17 @@ static void fill_index(Build *build) {
     }
 }
 
+bool build_fills(Relation index) { return index_gets_keys(index) || (index_is_gin(index) && has_release_5()); }
+
 IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     Build build = {.table = table, .index = index, .counts = palloc0_object(IndexBuildResult)};
-    if (!index_gets_keys(index)) {
+    if (!build_fills(index)) {
         if (statement_is(T_IndexStmt))
             ereport(WARNING, errcode(ERRCODE_WARNING),
                     errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
-                           get_am_name(index->rd_rel->relam), RelationGetRelationName(index)));
-        descriptor_give_to_index(index);
+                           get_am_name(index->rd_rel->relam), RelationGetRelationName(index)),
+                    index_is_gin(index) ? errhint("Run REINDEX INDEX once the cluster's upgrade is finished.") : 0);
+        descriptor_give_to_copy(index, &(SpaceDescriptor){.format = FORMAT_EMPTY});
         build.counts->heap_tuples = -1;
         return build.counts;
     }
@@ -287,7 +300,7 @@ static void compare_sorted(Build *build, Repairs *repairs) {
 }
 
 void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot snapshot, ValidateIndexState *state) {
-    if (!index_is_searchable(index)) return;
+    if (!index_is_usable(index)) return;
     rounds_await_lockers();
     rounds_note_validation();
     scratch_begin();

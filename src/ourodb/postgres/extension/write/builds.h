@@ -19,6 +19,9 @@ void build_put(Bytes key, Bytes value);
 /* Closes a filled space to the commands that began earlier. */
 void build_finish(Bytes space);
 
+/* Whether a build gives an index keys. Any other stays empty. */
+bool build_fills(Relation index);
+
 /* Like ambuild. */
 IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info);
 

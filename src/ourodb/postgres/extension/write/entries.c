@@ -11,7 +11,9 @@
 #include "entries.h"
 
 #include "../format/keys.h"
+#include "../format/terms.h"
 #include "../scan/entry_checks.h"
+#include "../scan/lapses.h"
 #include "../transaction/statement.h"
 #include "unique_checks.h"
 
@@ -148,6 +150,13 @@ void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values,
     else cursor_answer(cursor, guard_and_find(cursor->table, index, values, nulls, NO_BYTES));
 }
 
+/* The row's lock covers these keys. NO_BYTES deletes them. */
+static void put_terms(Keys terms, Keys except, Bytes value, CommandId seen_from) {
+    for (int i = 0; i < terms.count; i++) {
+        if (!keys_have(except, terms.keys[i])) buffer_put(terms.keys[i], value, seen_from);
+    }
+}
+
 static void put_entry(Relation table, IndexLayout *layout, const Datum *values, const bool *nulls, Row row) {
     BufferItem *item = buffer_find(row.key);
     Write *write = item ? item->write : NULL;
@@ -158,7 +167,12 @@ static void put_entry(Relation table, IndexLayout *layout, const Datum *values, 
         item = buffer_put(row.key, row.value, row_fields(row.value).t_field3.t_cid + 1);
         write = item->write;
     }
-    if (layout->has_entries) {
+    if (layout->gin) {
+        put_terms(terms_of_values(layout, values, nulls, row.key), (Keys){0}, bytes_from(row.key, SPACE_BYTES),
+                  write->seen_from);
+    } else if (layout_has_lapsed(layout)) {
+        lapse_mark(layout);
+    } else if (layout->has_entries) {
         Bytes key = key_of_entry(layout, key_of_values(layout, values, nulls), nulls, row.key);
         Row owner = layout->is_strict && layout->is_invalid ? claim_or_find(table, layout, key) : (Row){0};
         if (owner.value.data && !bytes_equal(owner.key, row.key))
@@ -199,10 +213,26 @@ static void delete_entry(IndexLayout *layout, Row row, TupleTableSlot *slot, Com
     else lock_guard(key);
 }
 
+static void delete_from(IndexLayout *layout, Row row, TupleTableSlot *slot, CommandId command) {
+    if (layout->gin) put_terms(terms_of_row(layout, slot, row.key), (Keys){0}, NO_BYTES, command + 1);
+    else if (layout_has_lapsed(layout)) lapse_mark(layout);
+    else delete_entry(layout, row, slot, command);
+}
+
+/* Writes only the terms that differ. An index that drifts may lack the others. */
+static void update_terms(IndexLayout *layout, Bytes row_key, TupleTableSlot *before, TupleTableSlot *after,
+                         CommandId command) {
+    if (!columns_differ(layout->inputs, before, after)) return;
+    Keys old = terms_of_row(layout, before, row_key);
+    Keys new = terms_of_row(layout, after, row_key);
+    put_terms(old, new, NO_BYTES, command + 1);
+    put_terms(new, old, bytes_from(row_key, SPACE_BYTES), command + 1);
+}
+
 void entries_delete(Relation table, Row row, CommandId command) {
     List *indexes = layout_of_table(table)->indexes;
     TupleTableSlot *slot = indexes ? row_slot(table, row.value) : NULL;
-    foreach_ptr(IndexLayout, layout, indexes) delete_entry(layout, row, slot, command);
+    foreach_ptr(IndexLayout, layout, indexes) delete_from(layout, row, slot, command);
 }
 
 bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, TupleTableSlot *after, CommandId command,
@@ -215,8 +245,11 @@ bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, Tu
     foreach_ptr(IndexLayout, layout, of_table->indexes) {
         /* The deferred check of an own version ends with it, so the next version needs one. */
         bool may_await_check = layout->is_guarded && slot_is_current_xact_tuple(before);
-        if (has_moved || may_await_check || renews_all || columns_differ(layout->inputs, before, after)) {
-            delete_entry(layout, old, before, command);
+        if (layout->gin && !layout->may_drift && !has_moved && !renews_all) {
+            update_terms(layout, new.key, before, after, command);
+            kept = lappend_oid(kept, layout->index);
+        } else if (has_moved || may_await_check || renews_all || columns_differ(layout->inputs, before, after)) {
+            delete_from(layout, old, before, command);
             needs_entries = true;
         } else {
             kept = lappend_oid(kept, layout->index);

@@ -57,6 +57,7 @@ static void put(Repairs *repairs, Pair entry, bool is_wanted) {
 }
 
 static void repair_plain(Repairs *repairs, Pair entry) {
+    if (repairs->layout->may_lapse && bytes_equal(entry.key, key_of_lapse(repairs->layout->space))) return;
     Row row = lock(repairs, bytes_join(relation_space(repairs->table), entry.value));
     put(repairs, entry, entry_is_of_row(repairs->table, repairs->layout, entry.key, row));
 }

@@ -1,0 +1,80 @@
+/* Gives a row one entry for each of its terms. This is a stored format.
+ *
+ *   index's space | u8 column, from 1 | term | row's key without its space   ->   row's key without its space
+ *
+ * A term is a column of keys.c, cut at TERM_BYTES_MAX. A value without terms has 00 in its place, and a null value has no
+ * entry. Every row that a search finds is tested again, so terms may be cut or hashed, and an entry may be left over.
+ */
+
+#include "terms.h"
+
+#include "keys.h"
+
+#include "access/gin_private.h"
+#include "lib/qunique.h"
+
+enum { TERM_BYTES_MAX = 128, PREFIX_BYTES_MAX = SPACE_BYTES + 1 + TERM_BYTES_MAX, STRING_END_BYTES = 2 };
+
+static Bytes prefix_of_column(const IndexLayout *layout, int position) {
+    return bytes_join(layout->space, (Bytes){&(char){position + 1}, 1});
+}
+
+static Bytes whole_prefix(IndexLayout *layout, int position, Datum term) {
+    KeyColumn *column = &layout->columns[position];
+    return key_with_value(prefix_of_column(layout, position), column, column->type, term);
+}
+
+Bytes term_prefix(IndexLayout *layout, int position, Datum term, bool is_null) {
+    if (is_null) return key_with_null(prefix_of_column(layout, position), &layout->columns[position]);
+    Bytes whole = whole_prefix(layout, position, term);
+    return (Bytes){whole.data, Min(whole.length, PREFIX_BYTES_MAX)};
+}
+
+Bytes term_prefix_of_empty(const IndexLayout *layout, int position) {
+    return bytes_join(prefix_of_column(layout, position), (Bytes){"", 1});
+}
+
+Bytes term_prefix_of_beginning(IndexLayout *layout, int position, Datum beginning) {
+    Assert(layout->columns[position].form == FORM_EXACT && layout->columns[position].type == TEXTOID);
+    Bytes whole = whole_prefix(layout, position, beginning);
+    return (Bytes){whole.data, Min(whole.length - STRING_END_BYTES, PREFIX_BYTES_MAX)};
+}
+
+static int compare_keys(const void *left, const void *right) { return bytes_compare(*(Bytes *)left, *(Bytes *)right); }
+
+void keys_sort(Keys *keys) {
+    if (keys->count == 0) return;
+    qsort(keys->keys, keys->count, sizeof(Bytes), compare_keys);
+    keys->count = qunique(keys->keys, keys->count, sizeof(Bytes), compare_keys);
+}
+
+bool keys_have(Keys keys, Bytes key) {
+    return keys.count > 0 && bsearch(&key, keys.keys, keys.count, sizeof(Bytes), compare_keys);
+}
+
+static void add_column(Keys *all, IndexLayout *layout, int position, Datum value, Bytes row) {
+    int32 count = 0;
+    bool *nulls = NULL;
+    Datum *terms = (Datum *)DatumGetPointer(FunctionCall3Coll(&layout->gin->extractValueFn[position],
+                                                              layout->gin->supportCollation[position], value,
+                                                              PointerGetDatum(&count), PointerGetDatum(&nulls)));
+    if (!terms || count < 0) count = 0;
+    all->keys = repalloc_array(all->keys, Bytes, all->count + count + 1);
+    if (count == 0) all->keys[all->count++] = bytes_join(term_prefix_of_empty(layout, position), row);
+    for (int i = 0; i < count; i++)
+        all->keys[all->count++] = bytes_join(term_prefix(layout, position, terms[i], nulls && nulls[i]), row);
+}
+
+Keys terms_of_values(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row_key) {
+    Keys all = {palloc_object(Bytes), 0};
+    for (int i = 0; i < layout->column_count; i++) {
+        if (!nulls[i]) add_column(&all, layout, i, values[i], bytes_from(row_key, SPACE_BYTES));
+    }
+    keys_sort(&all);
+    return all;
+}
+
+Keys terms_of_row(IndexLayout *layout, TupleTableSlot *slot, Bytes row_key) {
+    IndexValues own;
+    return layout_values(layout, slot, &own) ? terms_of_values(layout, own.values, own.nulls, row_key) : (Keys){0};
+}

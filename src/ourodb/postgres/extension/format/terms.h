@@ -1,0 +1,25 @@
+/* The keys of a GIN index. A *term* is what an operator class extracts from a value: a word, a trigram, an element. */
+
+#pragma once
+
+#include "layouts.h"
+
+typedef struct {
+    Bytes *keys; /* They ascend, and are distinct. */
+    int count;
+} Keys;
+
+/* What the entries of a term begin with. Different terms may share it. */
+Bytes term_prefix(IndexLayout *layout, int position, Datum term, bool is_null);
+/* The same for the values without any term. */
+Bytes term_prefix_of_empty(const IndexLayout *layout, int position);
+/* The same for all terms that begin with a text. */
+Bytes term_prefix_of_beginning(IndexLayout *layout, int position, Datum beginning);
+
+/* The keys of the entries of a row with these values. */
+Keys terms_of_values(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row_key);
+Keys terms_of_row(IndexLayout *layout, TupleTableSlot *slot, Bytes row_key);
+
+/* Sorts them, and drops repeated ones. */
+void keys_sort(Keys *keys);
+bool keys_have(Keys keys, Bytes key);

@@ -1,0 +1,84 @@
+/* Takes weights from libc and ICU. Their length and the fingerprint are a stored format. */
+
+#include "weights.h"
+
+#include <limits.h>
+#include <link.h>
+
+#include "catalog/pg_collation.h"
+#include "common/hashfn.h"
+#include "mb/pg_wchar.h"
+#include "utils/guc.h"
+#include "utils/pg_locale.h"
+
+enum { WEIGHT_BYTES_MAX = 256, USUAL_SORT_KEY_FACTOR = 12 };
+
+/* Both libraries end each level so. */
+static const char LEVEL_END[] = "\1";
+
+static const char ASCII_SAMPLE[] =
+    "abcdefghijklmnopqrstuvwxyz AZ 0123456789 aa ch ll !\"#$%&'()*+,-./:;<=>?@[\\]^_`{|}~";
+static const char UNICODE_SAMPLE[] = "äåæçéñöøßčıłž αω аяї אב اب कि เก あア 中文 한글 €—’ 😀";
+
+static bool orders_by_icu;
+
+void weights_init(void) {
+    DefineCustomBoolVariable("ourodb.icu_order", "Lets new indexes that aren't unique keep the order of ICU.",
+                             "They need a REINDEX after each change of ICU.", &orders_by_icu, true, PGC_USERSET, 0,
+                             NULL, NULL, NULL);
+}
+
+bool weights_are_of_machine(Oid collation) {
+    return pg_newlocale_from_collation(collation)->provider == COLLPROVIDER_ICU;
+}
+
+/* A constraint must hold through a change of ICU. */
+bool weights_are_wanted(Oid collation, bool is_unique) {
+    return !weights_are_of_machine(collation) || (orders_by_icu && !is_unique);
+}
+
+/* A letter's weight can depend on those after it, so the whole text is transformed. */
+static char *sort_key_of(Bytes text, pg_locale_t locale) {
+    if (locale->collate_is_c) return pnstrdup(text.data, text.length);
+    for (Size room = USUAL_SORT_KEY_FACTOR * (Size)(text.length + 1);;) {
+        char *key = palloc_extended(room, MCXT_ALLOC_HUGE);
+        Size length = pg_strnxfrm(key, room, text.data, text.length, locale);
+        if (length < room) return key;
+        pfree(key);
+        room = length + 1;
+    }
+}
+
+Bytes weights_of(Bytes text, Oid collation) {
+    char *key = sort_key_of(text, pg_newlocale_from_collation(collation));
+    Size length = strcspn(key, LEVEL_END);
+    return (Bytes){key, Min(length, WEIGHT_BYTES_MAX)};
+}
+
+static uint32 with_text(uint32 hash, const char *text) {
+    return hash_combine(hash, hash_bytes((const unsigned char *)text, strcspn(text, LEVEL_END)));
+}
+
+/* The file's name has the library's whole version, which a collator's own version lacks. */
+static int add_name_of_icu(struct dl_phdr_info *library, size_t size, void *hash) {
+    char path[PATH_MAX];
+    if (!strstr(library->dlpi_name, "/libicui18n.") || !realpath(library->dlpi_name, path)) return 0;
+    *(uint32 *)hash = with_text(*(uint32 *)hash, strrchr(path, '/'));
+    return 1;
+}
+
+uint32 weights_fingerprint(Oid collation) {
+    /* PostgreSQL never frees a locale. */
+    static pg_locale_t last;
+    static uint32 of_last;
+    pg_locale_t locale = pg_newlocale_from_collation(collation);
+    if (locale == last) return of_last;
+    char *sample = psprintf("%s%s", ASCII_SAMPLE, GetDatabaseEncoding() == PG_UTF8 ? UNICODE_SAMPLE : "");
+    uint32 hash = with_text(0, sort_key_of((Bytes){sample, strlen(sample)}, locale));
+    if (weights_are_of_machine(collation)) {
+        hash = with_text(hash, get_collation_actual_version(COLLPROVIDER_ICU, "und"));
+        dl_iterate_phdr(add_name_of_icu, &hash);
+    }
+    last = locale;
+    return of_last = hash | 1;
+}

@@ -1,0 +1,18 @@
+/* The rows that any of several searches of a table's GIN indexes may match, each once. */
+
+#pragma once
+
+#include "cursor.h"
+#include "term_query.h"
+
+typedef struct Candidates Candidates;
+
+Candidates *candidates_create(Relation table, Snapshot snapshot);
+
+/* Before the first step. It takes over the memory context in which the query lies. */
+void candidates_add(Candidates *candidates, IndexLayout *layout, TermQuery query, MemoryContext memory);
+
+/* Moves a cursor, which at first has no search, to the next row. False: there is none. */
+bool candidates_step(Candidates *candidates, Cursor *cursor);
+
+void candidates_free(Candidates *candidates);

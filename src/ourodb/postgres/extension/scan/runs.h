@@ -1,0 +1,18 @@
+/* The entries of one span, in the order of their locale. */
+
+#pragma once
+
+#include "../transaction/transaction.h"
+#include "search.h"
+
+typedef struct Runs Runs;
+
+/* With a key in `after`, they begin behind that entry. */
+Runs *runs_open(MemoryContext parent, const Sorting *sorting, ReadView view, Span span, bool is_backward, Bytes after);
+
+/* Reads about `count` further entries, perhaps none, into the current memory context. Returns their count. */
+int runs_read(Runs *runs, int count, Pair **entries);
+
+bool runs_have_ended(const Runs *runs);
+
+void runs_close(Runs *runs);

@@ -1,0 +1,33 @@
+/* The conditions on a GIN index, as the terms that they ask for. */
+
+#pragma once
+
+#include "../format/layouts.h"
+
+#include "access/skey.h"
+
+typedef struct {
+    Bytes prefix;      /* Of its entries. None for a partial match that no span holds. */
+    bool is_beginning; /* It stands for many terms, as `word:*` does, so its entries don't come in the order of rows. */
+    bool is_absent;    /* For term_query_may_match. False means that the row may have it. */
+} Term;
+
+typedef struct {
+    List *conditions;
+    Term *terms;
+    int count;
+    bool is_void;         /* A condition compares with null. */
+    MemoryContext memory; /* Of one judgement. */
+} TermQuery;
+
+/* It points into the conditions' arguments. */
+TermQuery term_query_of(IndexLayout *layout, ScanKey conditions, int count);
+
+/* Whether a row without the absent terms may meet all conditions. */
+bool term_query_may_match(const TermQuery *query);
+
+/* Whether each matching row has an entry under one of the prefixes. */
+bool term_query_narrows(const TermQuery *query);
+
+/* Whether the column's operator class has partial matches that no span holds, such as the ranges of btree_gin. */
+bool term_column_has_ranges(const IndexLayout *layout, int position);
