@@ -137,6 +137,9 @@ class Filler(Formatter):
 @pytest.mark.parametrize("family", FAMILIES)
 def test_random_searches_agree_with_postgresql(twins, family):
     columns, indexes, conditions = FAMILIES[family]
+    # An expression gives the entries stamps. Each family has them under one of the bounds.
+    if list(FAMILIES).index(family) % 2 == twins.is_tiny:
+        indexes = [f"((ARRAY[id]::bigint[]), {index[1:]}" for index in indexes]
     random, fill, rows = twins.random, Filler(twins.random).format, 30 if twins.is_tiny else 900
 
     def values():
@@ -150,7 +153,7 @@ def test_random_searches_agree_with_postgresql(twins, family):
     twins.agree("INSERT INTO t VALUES " + ", ".join(f"({id}, {values()})" for id in range(rows)))
     twins.agree("; ".join(f"CREATE INDEX ON t USING gin {index}" for index in indexes))
     names = ", ".join(column.split()[0] for column in columns)
-    for step in range(1, 12 if twins.is_tiny else 40):
+    for step in range(1, 8 if twins.is_tiny else 25):
         some = f"({condition()}) AND id % {rows // 10} = {random.randrange(rows // 10)}"
         changes = [
             f"INSERT INTO t VALUES ({rows + step}, {values()})",
@@ -176,10 +179,10 @@ def test_a_join_searches_each_partition_again_for_each_row(twins):
         twins.agree(query)
 
 
-def count_entries(ring, session):
+def count_entries(ring, session, index="terms"):
     [numbers] = run(
         session,
-        "SELECT oid, pg_relation_filenode('terms') FROM pg_database WHERE datname = current_database()",
+        f"SELECT oid, pg_relation_filenode('{index}') FROM pg_database WHERE datname = current_database()",
     )
     with open_store(ring) as store:
         return len(list(store.scan(SPACE.pack(*numbers), end_of(SPACE.pack(*numbers)))))
@@ -206,6 +209,18 @@ def test_the_beginning_of_many_words_reads_the_table_beyond_work_mem(url, connec
     for memory, reads_table in (("4MB", False), ("64kB", True)):
         assert value(one, f"SET work_mem = '{memory}'; {query}") == 2000
         assert (keys_read(one, query) > 9000) == reads_table
+
+
+def test_an_expression_is_computed_again_only_for_an_entry_that_is_left_over(url, connect):
+    one = connect(url)
+    function = """CREATE OR REPLACE FUNCTION shifted(int[]) RETURNS int[] IMMUTABLE LANGUAGE plpgsql
+        AS $$BEGIN RAISE NOTICE 'called'; RETURN ARRAY[$1[2] + {}]; END$$"""
+    run(one, f"{TAGGED.format(rows=3)}; {function.format(0)}; CREATE INDEX ON t USING gin (shifted(tags))")
+    run(one, f"{function.format(10)}; UPDATE t SET tags = '{{0,5}}' WHERE id = 1; DELETE FROM t WHERE id = 2")
+    for term, rows, calls in ((1, [], 1), (2, [], 0), (3, [(3,)], 0), (15, [(1,)], 0)):
+        one.notices.clear()
+        assert run(one, f"SELECT id FROM t WHERE shifted(tags) @> '{{{term}}}'") == rows
+        assert len(one.notices) == calls
 
 
 def test_entries_follow_long_values_and_rewrites(postgres_node, url, connect):

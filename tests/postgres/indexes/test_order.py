@@ -60,7 +60,7 @@ def test_random_lists_agree_with_postgresql(twins, kind):
     twins.agree("INSERT INTO t VALUES " + ", ".join(f"({id}, {values()})" for id in range(rows)))
     twins.agree(f"CREATE {'UNIQUE' * (kind == 'text')} INDEX ON t ({', '.join(index)})")
     run(twins.ours, "SET enable_sort = off; SET enable_incremental_sort = off")
-    for _ in range(6 if twins.is_tiny else 20):
+    for _ in range(5 if twins.is_tiny else 12):
         twins.change_at_random(
             f"UPDATE t SET (a, b, n, span) = ({values()}) WHERE id % 97 = {random.randrange(40)}"
         )

@@ -48,7 +48,7 @@ static void take_branch(TableScan *scan, Branch *branch) {
         return;
     }
     if (!scan->candidates) scan->candidates = candidates_create(scan->base.rs_rd, scan->base.rs_snapshot);
-    candidates_add(scan->candidates, branch->layout, branch->query, branch->memory);
+    candidates_add(scan->candidates, branch->query, branch->memory);
 }
 
 static void take_branches(TableScan *scan) {
@@ -92,7 +92,8 @@ static void start_branch(TableScan *scan) {
     MemoryContextSwitchTo(caller);
 }
 
-bool bitmap_scan_step(TableScan *scan) {
+bool bitmap_scan_step(TableScan *scan, bool *needs_test) {
+    *needs_test = true;
     if (!scan->branches && !scan->candidates) take_branches(scan);
     for (; scan->branch < list_length(scan->branches); scan->branch++) {
         if (!scan->cursor->view.moment) start_branch(scan);
@@ -103,7 +104,9 @@ bool bitmap_scan_step(TableScan *scan) {
         cursor_reset(scan->cursor);
     }
     while (scan->candidates && candidates_step(scan->candidates, scan->cursor)) {
-        if (!was_found_before(scan, *scan->cursor->current)) return true;
+        if (was_found_before(scan, *scan->cursor->current)) continue;
+        *needs_test = !candidates_prove(scan->candidates, scan->cursor);
+        return true;
     }
     return false;
 }

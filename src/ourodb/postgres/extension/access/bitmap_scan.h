@@ -9,8 +9,8 @@
 /* Adds the search of an index scan to a bitmap. */
 void bitmap_scan_add(IndexScanDesc scan, TIDBitmap *bitmap);
 
-/* Moves the scan's cursor to the next row of its bitmap, which the executor must test. False: there is none. */
-bool bitmap_scan_step(TableScan *scan);
+/* Moves the scan's cursor to the next row of its bitmap. False: there is none. */
+bool bitmap_scan_step(TableScan *scan, bool *needs_test);
 
 /* Frees the searches that the scan has taken from its bitmap. */
 void bitmap_scan_reset(TableScan *scan);

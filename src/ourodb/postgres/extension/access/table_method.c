@@ -124,10 +124,9 @@ static bool next_of_tablesample(TableScanDesc scan, SampleScanState *node, Tuple
 }
 
 static bool next_of_bitmap(TableScanDesc scan, TupleTableSlot *slot, bool *needs_test, uint64 *lossy, uint64 *exact) {
-    if (!bitmap_scan_step((TableScan *)scan)) return false;
+    if (!bitmap_scan_step((TableScan *)scan, needs_test)) return false;
     show_current(((TableScan *)scan)->cursor, slot);
     pgstat_count_heap_fetch(scan->rs_rd);
-    *needs_test = true;
     return true;
 }
 

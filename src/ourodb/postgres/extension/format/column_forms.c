@@ -158,6 +158,7 @@ ColumnForm form_of_new_index(Relation index, const IndexInfo *info, int position
     ColumnForm form = form_by_catalog(index, info, position);
     Oid collation = index->rd_indcollation[position];
     if (form.form != FORM_EXACT || !OidIsValid(collation)) return form;
+    if (pg_newlocale_from_collation(collation)->collate_is_c) return (ColumnForm){.form = FORM_ORDERED};
     if (index->rd_index->indisprimary || index->rd_index->indisexclusion) return form;
     if (!weights_are_wanted(collation, index->rd_index->indisunique)) return form;
     return (ColumnForm){.form = FORM_WEIGHED, .fingerprint = weights_fingerprint(collation)};

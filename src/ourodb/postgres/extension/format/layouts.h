@@ -35,6 +35,7 @@ typedef struct {
     bool has_other_weights;
     bool may_lapse;       /* It has weights of ICU (lapses.h). */
     bool is_marked;       /* The store is known to have the mark of its lapse. */
+    bool has_stamps;      /* In the entries of its terms (terms.c). */
     struct GinState *gin; /* The functions of its operator classes, if it has terms. Else NULL. */
     Bitmapset *inputs;    /* The table's columns that it reads, offset by FirstLowInvalidHeapAttributeNumber. */
     IndexInfo *info;

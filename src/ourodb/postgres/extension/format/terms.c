@@ -1,9 +1,12 @@
 /* Gives a row one entry for each of its terms. This is a stored format.
  *
- *   index's space | u8 column, from 1 | term | row's key without its space   ->   row's key without its space
+ *   index's space | u8 column, from 1 | term | row's key without its space   ->   the same key | u32 stamp
  *
- * A term is a column of keys.c, cut at TERM_BYTES_MAX. A value without terms has 00 in its place, and a null value has no
- * entry. Every row that a search finds is tested again, so terms may be cut or hashed, and an entry may be left over.
+ * A term is a column of keys.c, cut at TERM_BYTES_MAX. A value without terms has 00 in its place, and a null value has
+ * no entry. The executor tests the rows again, so terms may be cut or hashed, and an entry may be left over by drift.
+ *
+ * For an expression such as to_tsvector, that test costs more than the search. So only an index with expressions has
+ * stamps, in the byte order of the machine. An entry with its row's stamp is not left over, and can spare the test.
  */
 
 #include "terms.h"
@@ -11,7 +14,9 @@
 #include "keys.h"
 
 #include "access/gin_private.h"
+#include "common/hashfn.h"
 #include "lib/qunique.h"
+#include "utils/datum.h"
 
 enum { TERM_BYTES_MAX = 128, PREFIX_BYTES_MAX = SPACE_BYTES + 1 + TERM_BYTES_MAX, STRING_END_BYTES = 2 };
 
@@ -38,6 +43,29 @@ Bytes term_prefix_of_beginning(IndexLayout *layout, int position, Datum beginnin
     Assert(layout->columns[position].form == FORM_EXACT && layout->columns[position].type == TEXTOID);
     Bytes whole = whole_prefix(layout, position, beginning);
     return (Bytes){whole.data, Min(whole.length - STRING_END_BYTES, PREFIX_BYTES_MAX)};
+}
+
+bool term_prefix_is_exact(const IndexLayout *layout, int position, Bytes prefix) {
+    return layout->columns[position].form == FORM_EXACT && prefix.length < PREFIX_BYTES_MAX;
+}
+
+Stamp stamp_of_row(const IndexLayout *layout, Relation table, Row row) {
+    TupleTableSlot *slot = row_slot(table, row.value);
+    Stamp stamp = 0;
+    for (int member = -1; (member = bms_next_member(layout->inputs, member)) >= 0;) {
+        AttrNumber number = member + FirstLowInvalidHeapAttributeNumber;
+        if (number <= InvalidAttrNumber) return NO_STAMP;
+        CompactAttribute *column = TupleDescCompactAttr(slot->tts_tupleDescriptor, number - 1);
+        bool is_null;
+        Datum value = slot_getattr(slot, number, &is_null);
+        stamp = hash_combine(stamp, is_null ? 0 : datum_image_hash(value, column->attbyval, column->attlen));
+    }
+    return stamp;
+}
+
+Bytes terms_value(const IndexLayout *layout, Relation table, Row row) {
+    Stamp stamp = layout->has_stamps ? stamp_of_row(layout, table, row) : NO_STAMP;
+    return bytes_join(bytes_from(row.key, SPACE_BYTES), (Bytes){(char *)&stamp, stamp_bytes(layout)});
 }
 
 static int compare_keys(const void *left, const void *right) { return bytes_compare(*(Bytes *)left, *(Bytes *)right); }

@@ -16,6 +16,19 @@ Bytes term_prefix_of_empty(const IndexLayout *layout, int position);
 /* The same for all terms that begin with a text. */
 Bytes term_prefix_of_beginning(IndexLayout *layout, int position, Datum beginning);
 
+/* Whether only the sought terms have entries under such a prefix. */
+bool term_prefix_is_exact(const IndexLayout *layout, int position, Bytes prefix);
+
+/* A hash of the columns that an index reads. */
+typedef uint32 Stamp;
+enum { NO_STAMP = 0 };
+
+static inline int stamp_bytes(const IndexLayout *layout) { return layout->has_stamps ? sizeof(Stamp) : 0; }
+Stamp stamp_of_row(const IndexLayout *layout, Relation table, Row row);
+
+/* The value of all entries of a row. */
+Bytes terms_value(const IndexLayout *layout, Relation table, Row row);
+
 /* The keys of the entries of a row with these values. */
 Keys terms_of_values(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row_key);
 Keys terms_of_row(IndexLayout *layout, TupleTableSlot *slot, Bytes row_key);

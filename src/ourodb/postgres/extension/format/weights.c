@@ -39,7 +39,7 @@ bool weights_are_wanted(Oid collation, bool is_unique) {
 
 /* A letter's weight can depend on those after it, so the whole text is transformed. */
 static char *sort_key_of(Bytes text, pg_locale_t locale) {
-    if (locale->collate_is_c) return pnstrdup(text.data, text.length);
+    Assert(!locale->collate_is_c);
     for (Size room = USUAL_SORT_KEY_FACTOR * (Size)(text.length + 1);;) {
         char *key = palloc_extended(room, MCXT_ALLOC_HUGE);
         Size length = pg_strnxfrm(key, room, text.data, text.length, locale);

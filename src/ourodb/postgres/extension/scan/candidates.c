@@ -16,6 +16,11 @@ typedef struct {
     Bytes row; /* Its next. */
 } Source;
 
+typedef struct {
+    const IndexLayout *layout;
+    Stamp stamp;
+} Proof;
+
 struct Candidates {
     MemoryContext memory;
     Bytes space;
@@ -25,6 +30,7 @@ struct Candidates {
     binaryheap *waiting; /* The sources with a further row. NULL before the first step. */
     bool reads_table;
     int batch_rows;
+    Proof *proofs; /* For each row of the batch. */
 };
 
 Candidates *candidates_create(Relation table, Snapshot snapshot) {
@@ -38,13 +44,13 @@ Candidates *candidates_create(Relation table, Snapshot snapshot) {
 
 void candidates_free(Candidates *candidates) { MemoryContextDelete(candidates->memory); }
 
-void candidates_add(Candidates *candidates, IndexLayout *layout, TermQuery query, MemoryContext memory) {
+void candidates_add(Candidates *candidates, TermQuery query, MemoryContext memory) {
     MemoryContextSetParent(memory, candidates->memory);
     MemoryContext caller = MemoryContextSwitchTo(candidates->memory);
     Source *source = palloc_object(Source);
     *source = (Source){.query = query};
     candidates->sources = lappend(candidates->sources, source);
-    candidates->layouts = list_append_unique_ptr(candidates->layouts, layout);
+    candidates->layouts = list_append_unique_ptr(candidates->layouts, query.layout);
     MemoryContextSwitchTo(caller);
 }
 
@@ -78,11 +84,13 @@ static void start_batch(Candidates *candidates, Cursor *cursor) {
     cursor_reset(cursor);
     MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
     Search search = {palloc_array(Span, candidates->batch_rows), .is_of_points = true};
+    candidates->proofs = palloc_array(Proof, candidates->batch_rows);
     for (Bytes last = NO_BYTES; !binaryheap_empty(candidates->waiting);) {
         Source *source = (Source *)DatumGetPointer(binaryheap_first(candidates->waiting));
         if (!bytes_equal(source->row, last)) {
             if (search.count == candidates->batch_rows) break;
             Bytes key = bytes_join(candidates->space, source->row);
+            candidates->proofs[search.count] = (Proof){source->query.layout, term_search_proof(source->search)};
             search.spans[search.count++] = span_under(key);
             last = bytes_from(key, SPACE_BYTES);
         }
@@ -106,6 +114,16 @@ static bool is_outside_indexes(const Candidates *candidates, const Cursor *curso
         if (is_inside) return false;
     }
     return true;
+}
+
+bool candidates_prove(const Candidates *candidates, const Cursor *cursor) {
+    if (candidates->reads_table) return false;
+    Proof proof = candidates->proofs[search_span_of(&cursor->search, cursor->current->key)];
+    if (proof.stamp == NO_STAMP) return false;
+    scratch_begin();
+    bool is_current = proof.stamp == stamp_of_row(proof.layout, cursor->table, *cursor->current);
+    scratch_end();
+    return is_current;
 }
 
 bool candidates_step(Candidates *candidates, Cursor *cursor) {

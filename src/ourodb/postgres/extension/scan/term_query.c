@@ -1,7 +1,4 @@
-/* Asks an operator class for the terms of a condition, and whether a row can do without some.
- *
- * An entry never proves that its row has a term (terms.c). So the class hears only "no" and "maybe".
- */
+/* Asks an operator class for the terms of a condition, and has it judge a row by what is known of these. */
 
 #include "term_query.h"
 
@@ -49,14 +46,15 @@ static void add_condition(TermQuery *query, IndexLayout *layout, ScanKey conditi
     query->terms = repalloc_array(query->terms, Term, query->count + key->nentries);
     for (int i = 0; i < count; i++) {
         if (nulls && nulls[i]) key->queryCategories[i] = GIN_CAT_NULL_KEY;
-        query->terms[query->count++] =
-            term_of(layout, position, key->queryValues[i], nulls && nulls[i], partial && partial[i]);
+        Term term = term_of(layout, position, key->queryValues[i], nulls && nulls[i], partial && partial[i]);
+        term.is_exact = term_prefix_is_exact(layout, position, term.prefix);
+        query->terms[query->count++] = term;
     }
     if (includes_empty) query->terms[query->count++] = (Term){.prefix = term_prefix_of_empty(layout, position)};
 }
 
 TermQuery term_query_of(IndexLayout *layout, ScanKey conditions, int count) {
-    TermQuery query = {.terms = palloc_object(Term)};
+    TermQuery query = {layout, .terms = palloc_object(Term)};
     query.memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB judgement", ALLOCSET_SMALL_SIZES);
     for (int i = 0; i < count; i++) query.is_void |= (conditions[i].sk_flags & SK_ISNULL) != 0;
     for (int i = 0; i < count && !query.is_void; i++) add_condition(&query, layout, &conditions[i]);
@@ -73,18 +71,33 @@ static bool may_meet(GinScanKey key, const Term *terms) {
     return is_asked && key->triConsistentFn(key) != GIN_FALSE;
 }
 
-bool term_query_may_match(const TermQuery *query) {
+/* Without any present term the value may be null. */
+static bool must_meet(GinScanKey key, const Term *terms) {
+    bool is_asked = false;
+    for (uint32 i = 0; i < key->nentries; i++) {
+        key->entryRes[i] = terms[i].is_present ? GIN_TRUE : terms[i].is_absent ? GIN_FALSE : GIN_MAYBE;
+        is_asked |= terms[i].is_present;
+    }
+    key->recheckCurItem = false;
+    return is_asked && key->triConsistentFn(key) == GIN_TRUE && !key->recheckCurItem;
+}
+
+static bool holds_for_all(const TermQuery *query, bool (*judge)(GinScanKey, const Term *)) {
     MemoryContext caller = MemoryContextSwitchTo(query->memory);
     const Term *terms = query->terms;
-    bool may_match = !query->is_void;
+    bool holds = !query->is_void;
     foreach_ptr(GinScanKeyData, key, query->conditions) {
-        may_match = may_match && may_meet(key, terms);
+        holds = holds && judge(key, terms);
         terms += key->nentries;
     }
     MemoryContextSwitchTo(caller);
     MemoryContextReset(query->memory);
-    return may_match;
+    return holds;
 }
+
+bool term_query_may_match(const TermQuery *query) { return holds_for_all(query, may_meet); }
+
+bool term_query_must_match(const TermQuery *query) { return holds_for_all(query, must_meet); }
 
 bool term_query_narrows(const TermQuery *query) {
     for (int i = 0; i < query->count; i++) query->terms[i].is_absent = query->terms[i].prefix.data != NULL;

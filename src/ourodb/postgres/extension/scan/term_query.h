@@ -9,10 +9,13 @@
 typedef struct {
     Bytes prefix;      /* Of its entries. None for a partial match that no span holds. */
     bool is_beginning; /* It stands for many terms, as `word:*` does, so its entries don't come in the order of rows. */
-    bool is_absent;    /* For term_query_may_match. False means that the row may have it. */
+    bool is_exact;     /* No other term has its entries. */
+    bool is_absent;    /* These two say what is known of the row that is judged. */
+    bool is_present;
 } Term;
 
 typedef struct {
+    IndexLayout *layout;
     List *conditions;
     Term *terms;
     int count;
@@ -25,6 +28,9 @@ TermQuery term_query_of(IndexLayout *layout, ScanKey conditions, int count);
 
 /* Whether a row without the absent terms may meet all conditions. */
 bool term_query_may_match(const TermQuery *query);
+
+/* Whether it is sure to, if it has the present ones. */
+bool term_query_must_match(const TermQuery *query);
 
 /* Whether each matching row has an entry under one of the prefixes. */
 bool term_query_narrows(const TermQuery *query);

@@ -10,8 +10,6 @@
 
 #include "term_search.h"
 
-#include "../format/terms.h"
-
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
@@ -24,7 +22,7 @@ enum { ENTRY_BYTES = 64 };
 typedef struct {
     Term *term;
     MemoryContext memory; /* Of the rows and the reach. */
-    Keys rows;
+    Keys rows;            /* In memory each is followed by its entry's stamp. */
     int position;
     Bytes reach; /* Between the search's place and this, no other row has the term. */
     Span rest;   /* Of a beginning. */
@@ -39,6 +37,7 @@ struct TermSearch {
     Bytes horizon;
     int page_rows;
     Size beginning_bytes;
+    Stamp stamp; /* Of the entries of the last candidate's present terms. */
 };
 
 static bool is_before(Bytes left, Bytes right) { return bytes_compare(left, right) < 0; }
@@ -54,12 +53,15 @@ static void add_page(TermSearch *search, Posting *posting, Span *span) {
     int count = transaction_scan(search->view, span, false, search->page_rows, &entries);
     Keys *rows = &posting->rows;
     rows->keys = repalloc_huge(rows->keys, (rows->count + count) * sizeof(Bytes));
-    for (int i = 0; i < count; i++) rows->keys[rows->count++] = bytes_copy(posting->memory, entries[i].value);
+    for (int i = 0; i < count; i++) {
+        Bytes value = bytes_copy(posting->memory, entries[i].value);
+        rows->keys[rows->count++] = (Bytes){value.data, value.length - stamp_bytes(search->query.layout)};
+    }
 }
 
 static void read_term(TermSearch *search, Posting *posting) {
     Bytes prefix = posting->term->prefix;
-    Span span = {bytes_join(prefix, search->horizon), span_under(prefix).end};
+    Span span = {bytes_join(prefix, search->horizon), bytes_join(prefix, AFTER_ROWS)};
     forget_rows(posting);
     add_page(search, posting, &span);
     posting->reach =
@@ -171,16 +173,30 @@ TermSearch *term_search_begin(TermQuery query, ReadView view) {
     return move_horizon(search) ? search : NULL;
 }
 
+static void take_entry(TermSearch *search, Posting *posting) {
+    Bytes row = posting->rows.keys[posting->position++];
+    if (!search->query.layout->has_stamps || !posting->term->is_exact) return;
+    Stamp stamp;
+    memcpy(&stamp, row.data + row.length, sizeof stamp);
+    if (search->stamp == NO_STAMP) search->stamp = stamp;
+    posting->term->is_present = stamp != NO_STAMP && stamp == search->stamp;
+}
+
 /* Moves all terms beyond a candidate, and returns whether it may match. */
 static bool take_candidate(TermSearch *search, Bytes row) {
+    search->stamp = NO_STAMP;
     for (Posting *posting = search->postings; posting < search->postings + search->count; posting++) {
-        posting->term->is_absent = false;
+        posting->term->is_absent = posting->term->is_present = false;
         if (!is_before(row, posting->reach)) continue;
         pass_rows_before(posting, row);
-        if (bytes_equal(row_at(posting), row)) posting->position++;
+        if (bytes_equal(row_at(posting), row)) take_entry(search, posting);
         else posting->term->is_absent = true;
     }
     return term_query_may_match(&search->query);
+}
+
+Stamp term_search_proof(const TermSearch *search) {
+    return search->stamp != NO_STAMP && term_query_must_match(&search->query) ? search->stamp : NO_STAMP;
 }
 
 Bytes term_search_next(TermSearch *search) {

@@ -2,6 +2,7 @@
 
 #pragma once
 
+#include "../format/terms.h"
 #include "../transaction/transaction.h"
 #include "term_query.h"
 
@@ -12,3 +13,6 @@ TermSearch *term_search_begin(TermQuery query, ReadView view);
 
 /* A row's key without its space, which lasts until the next call; or none after the last. */
 Bytes term_search_next(TermSearch *search);
+
+/* That row is sure to match if it has this stamp; or NO_STAMP. */
+Stamp term_search_proof(const TermSearch *search);

@@ -125,8 +125,8 @@ static void sort_row(Build *build, Row row, TupleTableSlot *slot) {
 
 static void sort_terms(Build *build, Row row, TupleTableSlot *slot) {
     Keys terms = terms_of_row(build->layout, slot, row.key);
-    for (int i = 0; i < terms.count; i++)
-        sort_pair(build, (Pair){bytes_from(terms.keys[i], SPACE_BYTES), bytes_from(row.key, SPACE_BYTES)}, 0);
+    Bytes value = terms.count > 0 ? terms_value(build->layout, build->table, row) : NO_BYTES;
+    for (int i = 0; i < terms.count; i++) sort_pair(build, (Pair){bytes_from(terms.keys[i], SPACE_BYTES), value}, 0);
     build->counts->index_tuples += terms.count > 0;
 }
 
@@ -286,7 +286,9 @@ static void compare_sorted(Build *build, Repairs *repairs) {
         Pair wanted = {bytes_join(build->layout->space, build->sorted.key), build->sorted.value};
         for (; stored && bytes_compare(stored->key, wanted.key) < 0; stored = cursor_step(cursor, ForwardScanDirection))
             repairs_add(repairs, *stored);
-        bool is_stored = stored && bytes_equal(stored->key, wanted.key) && bytes_equal(stored->value, wanted.value);
+        /* An outdated stamp only has the executor test the row. */
+        bool is_stored = stored && bytes_equal(stored->key, wanted.key) &&
+                         (build->layout->has_stamps || bytes_equal(stored->value, wanted.value));
         if (is_stored) stored = cursor_step(cursor, ForwardScanDirection);
         IndexValues own;
         /* Different values can give the same entry, so a row may have become a duplicate under its old one. */

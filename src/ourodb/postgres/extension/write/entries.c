@@ -168,7 +168,7 @@ static void put_entry(Relation table, IndexLayout *layout, const Datum *values, 
         write = item->write;
     }
     if (layout->gin) {
-        put_terms(terms_of_values(layout, values, nulls, row.key), (Keys){0}, bytes_from(row.key, SPACE_BYTES),
+        put_terms(terms_of_values(layout, values, nulls, row.key), (Keys){0}, terms_value(layout, table, row),
                   write->seen_from);
     } else if (layout_has_lapsed(layout)) {
         lapse_mark(layout);
@@ -219,7 +219,7 @@ static void delete_from(IndexLayout *layout, Row row, TupleTableSlot *slot, Comm
     else delete_entry(layout, row, slot, command);
 }
 
-/* Writes only the terms that differ. An index that drifts may lack the others. */
+/* Writes only the terms that differ. An index that drifts may lack the others, and one with stamps renews them. */
 static void update_terms(IndexLayout *layout, Bytes row_key, TupleTableSlot *before, TupleTableSlot *after,
                          CommandId command) {
     if (!columns_differ(layout->inputs, before, after)) return;
@@ -245,7 +245,7 @@ bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, Tu
     foreach_ptr(IndexLayout, layout, of_table->indexes) {
         /* The deferred check of an own version ends with it, so the next version needs one. */
         bool may_await_check = layout->is_guarded && slot_is_current_xact_tuple(before);
-        if (layout->gin && !layout->may_drift && !has_moved && !renews_all) {
+        if (layout->gin && !layout->has_stamps && !layout->may_drift && !has_moved && !renews_all) {
             update_terms(layout, new.key, before, after, command);
             kept = lappend_oid(kept, layout->index);
         } else if (has_moved || may_await_check || renews_all || columns_differ(layout->inputs, before, after)) {

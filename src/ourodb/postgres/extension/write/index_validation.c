@@ -7,6 +7,7 @@
 #include "index_validation.h"
 
 #include "../format/keys.h"
+#include "../format/terms.h"
 #include "../scan/entry_checks.h"
 #include "entries.h"
 #include "unique_checks.h"
@@ -58,7 +59,8 @@ static void put(Repairs *repairs, Pair entry, bool is_wanted) {
 
 static void repair_plain(Repairs *repairs, Pair entry) {
     if (repairs->layout->may_lapse && bytes_equal(entry.key, key_of_lapse(repairs->layout->space))) return;
-    Row row = lock(repairs, bytes_join(relation_space(repairs->table), entry.value));
+    Bytes named = {entry.value.data, entry.value.length - stamp_bytes(repairs->layout)};
+    Row row = lock(repairs, bytes_join(relation_space(repairs->table), named));
     put(repairs, entry, entry_is_of_row(repairs->table, repairs->layout, entry.key, row));
 }
 
