@@ -1,4 +1,4 @@
-"""``twins`` is a database on OuroDB beside one on a plain PostgreSQL: with the usual inner bounds, and with tiny ones."""
+"""``twins`` is a database on OuroDB beside one on a plain PostgreSQL, with usual and with tiny inner bounds."""
 
 from __future__ import annotations
 

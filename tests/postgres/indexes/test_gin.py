@@ -170,7 +170,8 @@ def test_random_searches_agree_with_postgresql(twins, family):
 def test_a_join_searches_each_partition_again_for_each_row(twins):
     twins.agree(f"""CREATE TABLE t (id int, tags int[]) PARTITION BY RANGE (id); {INDEX};
         CREATE TABLE low PARTITION OF t FOR VALUES FROM (0) TO (15); CREATE TABLE high PARTITION OF t DEFAULT;
-        INSERT INTO t SELECT n, ARRAY[n % 7, n] FROM generate_series(1, 30) n; UPDATE t SET id = 30 - id WHERE tags @> '{{3}}'""")
+        INSERT INTO t SELECT n, ARRAY[n % 7, n] FROM generate_series(1, 30) n;
+        UPDATE t SET id = 30 - id WHERE tags @> '{{3}}'""")
     for query in (
         "SELECT n, id FROM generate_series(0, 9) n JOIN t ON tags @> ARRAY[n] ORDER BY 1, 2",
         "SELECT EXISTS (SELECT FROM t WHERE tags && ARRAY[n * 5]) FROM generate_series(0, 9) n",
@@ -201,7 +202,8 @@ def test_the_beginning_of_many_words_reads_the_table_beyond_work_mem(url, connec
     one = connect(url)
     run(
         one,
-        """CREATE TABLE t AS SELECT n, CASE WHEN n <= 2000 THEN 'w' || n ELSE 'no:vector' END AS body FROM generate_series(1, 9000) n;
+        """CREATE TABLE t AS SELECT n, CASE WHEN n <= 2000 THEN 'w' || n ELSE 'no:vector' END AS body
+            FROM generate_series(1, 9000) n;
         CREATE FUNCTION words(text) RETURNS tsvector IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN $1::tsvector; END';
         CREATE INDEX ON t USING gin (words(body)) WHERE n <= 2000; SET enable_seqscan = off""",
     )

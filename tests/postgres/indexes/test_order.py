@@ -27,7 +27,8 @@ def literal(random, column):
     if column in ("n", "span"):
         return random.choice(["'-1.5'", "'0'", "'20'"])
     word = "".join(random.choices(LETTERS, k=random.randrange(5)))
-    return f"'{random.choice([word, random.choice(['eva', 'Eva', 'éva']), 'b' * random.choice([126, 254, 290]) + word])}'"
+    common, long = random.choice(["eva", "Eva", "éva"]), "b" * random.choice([126, 254, 290]) + word
+    return f"'{random.choice([word, common, long])}'"
 
 
 def reverse(column):
@@ -82,7 +83,8 @@ def test_random_lists_agree_with_postgresql(twins, kind):
 
 def test_unique_texts_serve_merge_joins_upserts_and_foreign_keys(twins):
     texts = ", ".join(f"({literal(twins.random, 'a')})" for _ in range(40))
-    twins.agree(f"""CREATE TABLE parents (a text UNIQUE); CREATE TABLE children (a text REFERENCES parents (a) ON DELETE CASCADE);
+    twins.agree(f"""CREATE TABLE parents (a text UNIQUE);
+        CREATE TABLE children (a text REFERENCES parents (a) ON DELETE CASCADE);
         CREATE INDEX ON children (a); INSERT INTO parents VALUES {texts}, ('eva') ON CONFLICT DO NOTHING;
         INSERT INTO children VALUES {texts}; DELETE FROM parents WHERE a > 'eva'""")
     run(twins.ours, "SET enable_hashjoin = off; SET enable_nestloop = off")
@@ -100,7 +102,8 @@ def test_a_page_within_a_common_text_reads_little(url, connect):
     one = connect(url)
     run(
         one,
-        """CREATE TABLE t AS SELECT id, (ARRAY['open', 'Open'])[id % 2 + 1] COLLATE "en_US" AS state FROM generate_series(1, 6000) id;
+        """CREATE TABLE t AS SELECT id, (ARRAY['open', 'Open'])[id % 2 + 1] COLLATE "en_US" AS state
+            FROM generate_series(1, 6000) id;
         CREATE INDEX ON t (state, id); ANALYZE t""",
     )
     for condition, first in {"true": 2, "state > 'open'": 1, "(state, id) > ('Open', 5001)": 5003}.items():
@@ -130,7 +133,8 @@ def test_other_weights_give_no_wrong_answer(postgres_node, url, connect):
     for table, collation in (("icu", "unicode"), ("libc", "en_US")):
         run(
             one,
-            f"""CREATE TABLE {table} (a text COLLATE "{collation}"); CREATE INDEX ON {table} (a); INSERT INTO {table} VALUES ('a'), ('B')""",
+            f"""CREATE TABLE {table} (a text COLLATE "{collation}"); CREATE INDEX ON {table} (a);
+            INSERT INTO {table} VALUES ('a'), ('B')""",
         )
     with open_store(postgres_node) as store:
         keys = key_of(one, "icu_a_idx"), key_of(one, "libc_a_idx")

@@ -15,6 +15,7 @@
 
 /* What an entry usually takes in memory. */
 enum { ENTRY_BYTES = 64 };
+enum { STRIDE_ROWS = BOUND(8, 2) };
 
 #define BEFORE_ROWS ((Bytes){"", 0})
 #define AFTER_ROWS ((Bytes){"\xff", 1})
@@ -24,8 +25,9 @@ typedef struct {
     MemoryContext memory; /* Of the rows and the reach. */
     Keys rows;            /* In memory each is followed by its entry's stamp. */
     int position;
-    Bytes reach; /* Between the search's place and this, no other row has the term. */
-    Span rest;   /* Of a beginning. */
+    Bytes reach;      /* Between the search's place and this, no other row has the term. */
+    Span rest;        /* Of a beginning. */
+    bool is_required; /* No row matches without it, as far as is known. */
 } Posting;
 
 struct TermSearch {
@@ -138,7 +140,11 @@ static Bytes row_at(const Posting *posting) {
     return posting->position < posting->rows.count ? posting->rows.keys[posting->position] : AFTER_ROWS;
 }
 
+/* A term that isn't asked about each candidate may be far behind. */
 static void pass_rows_before(Posting *posting, Bytes row) {
+    while (posting->position + STRIDE_ROWS < posting->rows.count &&
+           is_before(posting->rows.keys[posting->position + STRIDE_ROWS], row))
+        posting->position += STRIDE_ROWS;
     while (is_before(row_at(posting), row)) posting->position++;
 }
 
@@ -155,6 +161,11 @@ static bool move_horizon(TermSearch *search) {
     return true;
 }
 
+static bool is_required(const TermQuery *query, int position) {
+    for (int i = 0; i < query->count; i++) query->terms[i].is_absent = i == position;
+    return !term_query_may_match(query);
+}
+
 TermSearch *term_search_begin(TermQuery query, ReadView view) {
     TermSearch *search = palloc_object(TermSearch);
     *search = (TermSearch){query,
@@ -166,6 +177,7 @@ TermSearch *term_search_begin(TermQuery query, ReadView view) {
     for (int i = 0; i < query.count; i++) {
         Posting *posting = &search->postings[i];
         *posting = (Posting){&query.terms[i], .reach = BEFORE_ROWS};
+        posting->is_required = i < EARLY_TERMS_MAX && is_required(&query, i);
         posting->memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB term", ALLOCSET_SMALL_SIZES);
         if (posting->term->is_beginning) posting->rest = span_under(posting->term->prefix);
         forget_rows(posting);
@@ -182,7 +194,7 @@ static void take_entry(TermSearch *search, Posting *posting) {
     posting->term->is_present = stamp != NO_STAMP && stamp == search->stamp;
 }
 
-/* Moves all terms beyond a candidate, and returns whether it may match. */
+/* Moves the leaders beyond a candidate, and returns whether it may match. */
 static bool take_candidate(TermSearch *search, Bytes row) {
     search->stamp = NO_STAMP;
     for (Posting *posting = search->postings; posting < search->postings + search->count; posting++) {
@@ -190,6 +202,7 @@ static bool take_candidate(TermSearch *search, Bytes row) {
         if (!is_before(row, posting->reach)) continue;
         pass_rows_before(posting, row);
         if (bytes_equal(row_at(posting), row)) take_entry(search, posting);
+        else if (posting->is_required && posting >= search->postings + search->leader_count) return false;
         else posting->term->is_absent = true;
     }
     return term_query_may_match(&search->query);
