@@ -112,7 +112,7 @@ def rendered(
         _servers(report, columns),
         _hot_tables(report, columns),
         _hot_rows(report, columns),
-        [sentence(text) for text in told_of_old_tables(report)],
+        [sentence(text) for text in told_of_old_tables(report) + told_of_old_indexes(report)],
         [sentence(text) for text in going_on if text],
         [sentence(text) for text in told_of_locations(report)],
         [sentence(text) for text in told_of_feeds(report)],
@@ -196,16 +196,34 @@ def told_of_old_tables(report: Mapping[str, Any]) -> list[str]:
     old = report.get("postgres", {}).get("old_format")
     if not old or not old["tables"]:
         return []
-    tables = old["tables"]
-    listed = ", ".join(map(full_name, tables[:OLD_TABLES_SHOWN]))
-    if len(tables) > OLD_TABLES_SHOWN:
-        listed += f", and {len(tables) - OLD_TABLES_SHOWN} more (--json lists all)"
-    database, schema, name = (quoted(tables[0][part]) for part in ("database", "schema", "name"))
-    when = "Once the upgrade is finished, in" if old["awaits_upgrade"] else "In"
+    listed, advice = _listed_with_remedy(old["tables"], old["statement"], old["awaits_upgrade"])
     return [
         f"Tables in the old format, which is slower for values over 2 kB: {listed}",
-        f"{when} database {database}, `{old['statement']} {schema}.{name}` rewrites one, and locks it meanwhile",
+        f"{advice} rewrites one, and locks it meanwhile",
     ]
+
+
+def told_of_old_indexes(report: Mapping[str, Any]) -> list[str]:
+    """Name the GIN indexes without entries, and the statement that fills one."""
+    old = report.get("postgres", {}).get("old_format")
+    if not old or not old["indexes"]:
+        return []
+    listed, advice = _listed_with_remedy(old["indexes"], "REINDEX INDEX CONCURRENTLY", old["awaits_upgrade"])
+    return [
+        f"GIN indexes in the old format, which no query uses: {listed}",
+        f"{advice} fills one; writes to its table then cost more",
+    ]
+
+
+def _listed_with_remedy(
+    relations: Sequence[Mapping[str, Any]], statement: str, awaits_upgrade: bool
+) -> tuple[str, str]:
+    listed = ", ".join(map(full_name, relations[:OLD_TABLES_SHOWN]))
+    if len(relations) > OLD_TABLES_SHOWN:
+        listed += f", and {len(relations) - OLD_TABLES_SHOWN} more (--json lists all)"
+    database, schema, name = (quoted(relations[0][part]) for part in ("database", "schema", "name"))
+    when = "Once the upgrade is finished, in" if awaits_upgrade else "In"
+    return listed, f"{when} database {database}, `{statement} {schema}.{name}`"
 
 
 def told_of_compiling(members: Sequence[Mapping[str, Any]]) -> list[str]:

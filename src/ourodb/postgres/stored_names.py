@@ -31,8 +31,8 @@ PG_INDEX: Final = 2610
 PG_NAMESPACE: Final = 2615
 
 NAME: Final = struct.Struct("=4x64s")
-CLASS: Final = struct.Struct("=4x64sI16xI27xc")
-"""relname, relnamespace, relfilenode and relkind."""
+CLASS: Final = struct.Struct("=4x64sI12xII27xc")
+"""relname, relnamespace, relam, relfilenode and relkind."""
 INDEX: Final = struct.Struct("=4xI6x?")
 """indrelid and indisprimary."""
 ATTRIBUTE: Final = struct.Struct("=68xI")
@@ -40,6 +40,9 @@ ATTRIBUTE: Final = struct.Struct("=68xI")
 
 FORMAT_APART: Final = 3
 """The first byte of a table's descriptor (``descriptors.h``), if long values lie apart from its rows."""
+FORMAT_TERMS: Final = 4
+"""That of a GIN index with entries."""
+GIN_METHOD: Final = 2742
 
 INITIAL_SCHEMAS: Final = {2200: b"public"}
 KINDS: Final = {b"r": "table", b"m": "materialized view", b"i": "index"}
@@ -71,12 +74,13 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
     schemas = yield from _names(scan, prefix + PG_NAMESPACE.to_bytes(4), INITIAL_SCHEMAS)
     formats = yield from _values(scan, prefix[:-1] + b"b", lambda descriptor: descriptor[0], {})
     found = []
-    for oid, (name, schema, storage, kind) in classes.items():
+    for oid, (name, schema, method, storage, kind) in classes.items():
         table, is_primary = indexes.get(oid, (oid, False))
         if oid >= FIRST_USER_OID and kind in KINDS and schema in schemas and table in classes:
             names = database_name, schemas[schema], _text(name)
             called = "primary key" if is_primary else KINDS[kind]
-            is_old = kind != b"i" and formats.get(storage, 0) < FORMAT_APART
+            newest = FORMAT_APART if kind != b"i" else FORMAT_TERMS if method == GIN_METHOD else 0
+            is_old = formats.get(storage, 0) < newest
             space = prefix[:4] + storage.to_bytes(4)
             found.append(Relation(*names, called, _text(classes[table][0]), space, is_old, oid))
         yield 1

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from tests.backup.commands import answer, home, ouro_here
 from tests.postgres.catalog.servers import new_seat
+from tests.postgres.indexes.test_gin import count_entries
+from tests.postgres.indexes.twins import plan_of
 from tests.postgres.stored.indexes import ARCHIVE, DATABASES
 from tests.postgres.stored.test_sample import restored
 from tests.postgres.tables.sessions import outcome, run
+
+from ourodb.cli.status import told_of_old_indexes
+from ourodb.testing.process import until
 
 SEARCHES = {
     "articles WHERE title = 'Äpfel'": [1],
@@ -42,6 +48,25 @@ def assert_sound(session):
     run(session, "ROLLBACK")
 
 
+def assert_gin(ring, session, database, *, is_used):
+    def current_report():
+        report = answer(ouro_here("status", *home(ring), "--json"))
+        return not report["postgres"]["old_format"]["problem"] and report
+
+    report = until(current_report)
+    listed = {
+        one["name"] for one in report["postgres"]["old_format"]["indexes"] if one["database"] == database
+    }
+    assert listed == (set() if is_used else {"articles_tags_idx", "articles_to_tsvector_idx"})
+    assert (
+        f"{database}.public.articles_tags_idx"
+        in " ".join(told_of_old_indexes(report)).replace(",", "").split()
+    ) != is_used
+    assert ("articles_tags_idx" in plan_of(session, "SELECT FROM articles WHERE tags @> '{red}'")) == is_used
+    run(session, "UPDATE articles SET tags = tags || '{ripe}'")
+    assert (count_entries(ring, session, "articles_tags_idx") > 0) == is_used
+
+
 def test_indexes_without_births_keep_their_forms(postgres_programs, tmp_path, connect):
     changes = {
         "unhashed": "ALTER EXTENSION ltree UPDATE",
@@ -57,5 +82,8 @@ def test_indexes_without_births_keep_their_forms(postgres_programs, tmp_path, co
         for name in DATABASES:
             session = connect(ring.postgres_url(name))
             assert_sound(session)
+            assert_gin(ring, session, name, is_used=False)
+            run(session, "REINDEX DATABASE" + " CONCURRENTLY" * (name == "unhashed"))
+            assert_gin(ring, session, name, is_used=True)
             run(session, "REINDEX DATABASE")
             assert_sound(session)

@@ -76,13 +76,17 @@ class Reports:
         return report | {"relations": relations, "relations_problem": problem}
 
     async def old_tables(self) -> Report:
-        """PostgreSQL's tables that keep long values inside their rows. ``/status`` itself waits for no range."""
+        """PostgreSQL's tables with long values in their rows, and empty GIN indexes. ``/status`` waits for no range."""
         problem = None
         if POSTGRES_KEYSPACE in self._node.view.schema.keyspaces:
             problem = await self._names.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
-        old = [one for one in self._names.report() if one["has_old_format"]]
+        old: Report = {"tables": [], "indexes": []}
+        for one in self._names.report():
+            if one["has_old_format"]:
+                names = {part: one[part] for part in ("database", "schema", "name")}
+                old["indexes" if one["kind"] == "index" else "tables"].append(names)
         return {
-            "tables": [{part: one[part] for part in ("database", "schema", "name")} for one in old],
+            **old,
             "statement": "VACUUM FULL",
             "awaits_upgrade": self._node.view.feature_level < RELEASE_5,
             "problem": problem,
