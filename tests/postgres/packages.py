@@ -8,7 +8,8 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 
 from tests.harness import conda
@@ -19,6 +20,8 @@ REQUIREMENTS = Path(__file__).with_name("requirements.txt")
 PIP = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
 DEBIAN_RELEASE = "sid"
 """One that has PostgreSQL 18."""
+PGVECTOR_RELEASE = "trixie"
+"""One whose pgvector is no newer than that of ``ouro install-postgres``."""
 DEBIAN_KEYS = "/usr/share/keyrings/debian-archive-keyring.gpg"
 
 
@@ -72,26 +75,43 @@ def python_source(name: str) -> Path:
     return cached(f"{name}-{installed.version}", fetch)
 
 
+def _unpack_source(package: str, parts: Sequence[str], folder: Path, release: str = DEBIAN_RELEASE) -> None:
+    """Some folders of one of Debian's source packages. The machine's own lists of packages stay as they are."""
+    if shutil.which("apt-get") is None:
+        raise SystemExit("PostgreSQL's tests come from Debian's source package: run this on Debian")
+    apt = folder.parent
+    (apt / "lists" / "partial").mkdir(parents=True)
+    mirror, *_ = call(
+        "apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"
+    ).split() or sys.exit("apt knows no mirror of Debian: run `apt-get update`")
+    (apt / "sources.list").write_text(f"deb-src [signed-by={DEBIAN_KEYS}] {mirror} {release} main\n")
+    places = {"Etc::SourceList": apt / "sources.list", "Etc::SourceParts": "-"}
+    places |= {"State::Lists": apt / "lists", "Cache": apt}
+    options = [f"-oDir::{name}={place}" for name, place in places.items()]
+    call("apt-get", *options, "update")
+    call("apt-get", *options, "source", "--download-only", package, folder=apt)
+    (archive,) = (path for path in apt.glob("*.orig.tar.*") if path.suffix != ".asc")
+    call(
+        "tar",
+        "xf",
+        archive,
+        f"--strip-components={parts[0].count('/')}",
+        "--wildcards",
+        *parts,
+        folder=folder,
+    )
+
+
 def postgres_tests() -> Path:
-    """PostgreSQL's src/test, from Debian's source package. The machine's own lists of packages stay as they are."""
+    """PostgreSQL's src/test."""
+    parts = ("*/src/test/regress", "*/src/test/isolation")
+    return cached("postgresql-18", partial(_unpack_source, "postgresql-18", parts))
 
-    def fetch(folder: Path) -> None:
-        if shutil.which("apt-get") is None:
-            raise SystemExit("PostgreSQL's tests come from Debian's source package: run this on Debian")
-        apt = folder.parent
-        (apt / "lists" / "partial").mkdir(parents=True)
-        mirror, *_ = call(
-            "apt-get", "indextargets", "--format", "$(REPO_URI)", "Label: Debian"
-        ).split() or sys.exit("apt knows no mirror of Debian: run `apt-get update`")
-        (apt / "sources.list").write_text(
-            f"deb-src [signed-by={DEBIAN_KEYS}] {mirror} {DEBIAN_RELEASE} main\n"
-        )
-        places = {"Etc::SourceList": apt / "sources.list", "Etc::SourceParts": "-"}
-        places |= {"State::Lists": apt / "lists", "Cache": apt}
-        options = [f"-oDir::{name}={place}" for name, place in places.items()]
-        call("apt-get", *options, "update")
-        call("apt-get", *options, "source", "--download-only", "postgresql-18", folder=apt)
-        parts = ("--wildcards", "*/src/test/regress", "*/src/test/isolation")
-        call("tar", "xf", *apt.glob("*.orig.tar.bz2"), "--strip-components=3", *parts, folder=folder)
 
-    return cached("postgresql-18", fetch)
+def extension_tests() -> dict[str, Path]:
+    """The folders whose ``sql`` has an extension's scripts, by its name."""
+    names = ("pg_trgm", "btree_gin")
+    parts = [f"*/contrib/{name}" for name in names]
+    contrib = cached(f"contrib-18-{digest(names)}", partial(_unpack_source, "postgresql-18", parts))
+    vector = cached("pgvector", partial(_unpack_source, "pgvector", ["*/test/sql"], release=PGVECTOR_RELEASE))
+    return {name: contrib / name for name in names} | {"vector": vector}

@@ -10,13 +10,22 @@ from contextlib import nullcontext
 from pathlib import Path
 
 from tests.harness.authorities import hide_authorities
-from tests.postgres.suites import django, isolation, regression, serializable, short_regression, sqlalchemy
+from tests.postgres.suites import (
+    django,
+    isolation,
+    regression,
+    searches,
+    serializable,
+    short_regression,
+    sqlalchemy,
+)
 from tests.postgres.suites.servers import SANITIZING_COMPILER, Server, own_nodes
 
 from ourodb.postgres.programs import fetch_programs
 
 SUITES = {
     "regression": regression,
+    "searches": searches,
     "isolation": isolation,
     "serializable": serializable,
     "django": django,

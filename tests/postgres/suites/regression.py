@@ -96,7 +96,7 @@ def difference(plain: str, ours: str) -> list[str]:
     return list(difflib.unified_diff(plain.split("\n"), ours.split("\n"), n=2, lineterm=""))[2:]
 
 
-def _described(name: str, statement: Statement) -> str:
+def described(name: str, statement: Statement) -> str:
     lines = itertools.islice(difference(statement.plain, statement.ours), 1, LINES_SHOWN_MAX)
     return "\n".join([f"=== {statement.kind} {name}:{statement.line}", statement.text, *lines])
 
@@ -110,7 +110,7 @@ def judge(plain: Outcomes, ours: Outcomes, files: Callable[[], Path] = originals
             counts[statement.kind] += 1
             is_unordered = statement.kind == ORDER and "order by" not in statement.text.lower()
             if statement.kind not in (SAME, PLAN) and not is_unordered:
-                differences.append(_described(name, statement))
+                differences.append(described(name, statement))
     summary = f"statements of {len(plain)} scripts are the same but for plan and row order: {_listed(counts)}"
     summary += "".join(f"\nNot run: {name}, which {reason}" for name, reason in NOT_RUN.items())
     return Verdict(

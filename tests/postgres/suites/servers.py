@@ -12,6 +12,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -143,16 +144,15 @@ class Server:
             self._witness = self._wait_for_connection()
 
 
+def _compile_locale(name: str, folder: Path) -> None:
+    call("localedef", "-i", name, "-f", "UTF-8", folder / f"{name}.utf8")
+    (folder / name).symlink_to(f"{name}.utf8")
+
+
 @contextmanager
 def with_locales(plain: Postgres, locales: Sequence[str]) -> Iterator[Postgres]:
     """Run a server that has these locales in UTF-8, whatever its machine has."""
-    folders = [
-        cached(
-            f"locale-{name}",
-            lambda folder, name=name: call("localedef", "-i", name, "-f", "UTF-8", folder / f"{name}.utf8"),
-        )
-        for name in locales
-    ]
+    folders = [cached(f"locale-{name}", partial(_compile_locale, name)) for name in locales]
     with ExitStack() as running:
         with patch.dict(os.environ, {"LOCPATH": os.pathsep.join(map(str, folders))} if folders else {}):
             running.enter_context(plain)
