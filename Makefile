@@ -173,7 +173,7 @@ soak-suites: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --sanitizers
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression --tiny
-	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites isolation serializable django --all-serve
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites isolation serializable searches django --all-serve
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 2000
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 1000 --tiny
 

@@ -16,7 +16,13 @@ def test_the_manual_keeps_to_its_length() -> None:
 
 
 @pytest.mark.parametrize(
-    "page", ["ARCHITECTURE.md", "docs/internals/postgresql.md", "docs/internals/servers.md"]
+    "page",
+    [
+        "ARCHITECTURE.md",
+        "docs/internals/postgresql.md",
+        "docs/internals/servers.md",
+        "docs/internals/sql-indexes.md",
+    ],
 )
 def test_the_design_names_files_that_are_there(page: str) -> None:
     sources = "".join(f"{path}\n" for path in (ROOT / "src/ourodb").rglob("*"))

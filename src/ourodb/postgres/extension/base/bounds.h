@@ -38,7 +38,7 @@ enum {
 /* Searches of GIN indexes. */
 enum {
     FEW_CANDIDATES = BOUND(16, 1),  /* So many rows cost less than the entries of a further term. */
-    EARLY_TERMS_MAX = BOUND(64, 3), /* After each of so many terms, a search asks whether it needs the others. */
+    EARLY_TERMS_MAX = BOUND(64, 3), /* Of so many terms a search asks singly whether they decide it. */
 };
 
 /* Long values. */
