@@ -9,6 +9,7 @@
  *   commands/copyfrom_internal.h   the table, line and defaults of COPY          check_copy
  *   access/toast_internals.h       a function that compresses (long_values.c)    the linker, which names what it lacks
  *   replication/walsender_private.h  the parser of commands (walsender.c)        the same
+ *   access/gin_private.h           calls of GIN's operator classes               the compiler and the linker
  *
  *   borrowed field of a snapshot   holds (transaction.c)
  *   snapXactCompletionCount        the moment of a copied snapshot               check_snapshots

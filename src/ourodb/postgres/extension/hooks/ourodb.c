@@ -32,6 +32,7 @@
 #include "../feed/slot_functions.h"
 #include "../feed/trimmer.h"
 #include "../format/layouts.h"
+#include "../format/weights.h"
 #include "../scan/cursor.h"
 #include "../servers/launcher.h"
 #include "../servers/lock_hook.h"
@@ -122,6 +123,7 @@ void _PG_init(void) {
     taken_rows_init();
     handles_init();
     long_reads_init();
+    weights_init();
     layouts_init(descriptor_of, claims_settle);
     executor_hooks_init();
     explain_init();
