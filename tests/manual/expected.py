@@ -147,6 +147,7 @@ INSTALLS = NotTyped("it takes a package registry", "make tests-compiled")
 NEWCOMER = NotTyped(
     "it takes a package registry", "tests/deploy/test_newcomer.py::test_the_demo_and_the_readme_run"
 )
+NO_POSTGRES = "the pages' ring has no PostgreSQL"
 FETCHES = "it may fetch PostgreSQL"
 AT_PSQL = NotTyped(FETCHES, "tests/postgres/test_psql.py::test_the_tour_answers_after_the_kill")
 WHEEL = NotTyped("it takes a package registry, and minutes", "make wheel-tried")
@@ -159,6 +160,26 @@ DSBULK = NotTyped("it takes Java and dsbulk", "tests/clients/test_cqlsh.py::test
 MANY_SEEDS = NotTyped("it takes minutes to hours", "make sweep")
 
 EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
+    "docs/moving/postgresql-feed.md": {
+        "CREATE PUBLICATION": NotTyped(
+            NO_POSTGRES, "tests/postgres/feed/test_readers.py::test_a_subscribers_sums_agree_at_every_read"
+        ),
+    },
+    "docs/applications/postgresql-past.md": {
+        "RESET": NotTyped(
+            NO_POSTGRES,
+            "tests/postgres/servers/test_as_of.py::test_newer_indexes_and_constraints_hide_no_row",
+        ),
+        "TEMPLATE": NotTyped(
+            NO_POSTGRES, "tests/postgres/servers/test_as_of.py::test_a_rescue_has_the_dump_of_its_moment"
+        ),
+    },
+    "docs/applications/postgresql-shards.md": {
+        "CREATE EXTENSION": NotTyped(
+            NO_POSTGRES,
+            "tests/postgres/servers/test_shards.py::test_the_manuals_people_lie_in_their_locations",
+        ),
+    },
     "README.md": {
         "make demo": NotTyped("it takes a package registry, and minutes", "make tests-demo"),
         "make test": NotTyped("it runs this test", "make test"),
@@ -442,7 +463,7 @@ def meant_by(page: str, key: str) -> list[Command]:
 def can_be_typed(command: Command) -> bool:
     """Whether it needs only what the test's terminal has, and changes nothing outside its folder."""
     if command.language != "shell":
-        return True
+        return command.language != "postgresql"
     for words in simple_commands(command.text):
         if not any(words[: len(program.split())] == program.split() for program in PROGRAMS):
             return False

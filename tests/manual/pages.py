@@ -35,7 +35,7 @@ class Command:
     """What a reader types.
 
     Attributes:
-        language: "shell", "cql" or "python"; of a file that the page shows, "toml" or "yaml".
+        language: "shell", "cql", "postgresql" or "python"; of a file that the page shows, "toml" or "yaml".
         text: with its comment.
         printed: what a transcript shows after it.
     """

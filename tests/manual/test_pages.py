@@ -149,7 +149,7 @@ def test_what_reaches_beyond_the_folder_is_not_typed(text: str) -> None:
 
 def test_each_command_is_typed_or_has_a_reason() -> None:
     found = [command for page in pages() for command in (*commands(page), *rows(page))]
-    assert {command.language for command in found} == {"shell", "cql", "python", "toml", "yaml"}
+    assert {command.language for command in found} == {"shell", "cql", "postgresql", "python", "toml", "yaml"}
     left = [str(one) for one in found if not can_be_typed(one) and not isinstance(expected_of(one), NotTyped)]
     assert not left, "add them to tests/manual/expected.py, as NotTyped, or their programs to PROGRAMS"
 

@@ -5,15 +5,19 @@ from __future__ import annotations
 import subprocess
 
 import pytest
+from tests.postgres.catalog.servers import open_store
 from tests.postgres.feed.messages import changes, create_slot, inserted, replication_cursor
 from tests.postgres.servers.sessions import ended, waiting
 from tests.postgres.tables.sessions import outcome, run
 
+from ourodb.postgres.folder import SPACE
+from ourodb.replication.kv.messages.bulletins import end_of
 from ourodb.testing.process import until
 
 CREATE = "SELECT 1 FROM pg_create_logical_replication_slot(current_database(), 'pgoutput')"
 DROP = "SELECT 1 FROM pg_drop_replication_slot(current_database())"
 STATES = "SELECT active, wal_status FROM pg_replication_slots"
+FEED_SPACE = SPACE.pack(0, 5)
 OPTIONS = {"proto_version": "1", "publication_names": "p"}
 
 
@@ -124,3 +128,24 @@ def test_only_a_slot_with_old_changes_is_lost(servers, name, all_serving):
         all_serving.psql("ALTER SYSTEM RESET ourodb.slot_timeout", "SELECT pg_reload_conf()", DROP)
     with pytest.raises(Exception, match="has lost changes"):
         changes(servers.a)
+
+
+def test_the_store_keeps_changes_only_until_the_slowest_slot_has_them(postgres_node, url, connect):
+    one = connect(url)
+    run(one, "CREATE TABLE t (n int PRIMARY KEY, body text); CREATE PUBLICATION p FOR TABLE t")
+    [(database,)] = run(one, "SELECT oid FROM pg_database WHERE datname = current_database()")
+
+    def stored(kind):
+        prefix = FEED_SPACE + kind + database.to_bytes(4)
+        with open_store(postgres_node) as store:
+            return len(list(store.scan(prefix, end_of(prefix))))
+
+    create_slot(one)
+    run(one, "INSERT INTO t VALUES (0)")
+    run(one, "SELECT pg_create_logical_replication_slot('slow', 'pgoutput')")
+    run(one, "INSERT INTO t SELECT n, repeat('x', 1000) FROM generate_series(1, 3000) n")
+    assert len(inserted(changes(one))) == 3001
+    until(lambda: stored(b"r") == 1)
+    assert stored(b"p") > 0
+    run(one, "SELECT pg_drop_replication_slot('slow')")
+    until(lambda: stored(b"r") == stored(b"p") == 0)

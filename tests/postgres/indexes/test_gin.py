@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 from string import Formatter
 
 import pytest
+from psycopg2.errors import UndefinedFunction
 from tests.postgres.catalog.servers import open_store, value
 from tests.postgres.indexes.twins import keys_read, plan_of
 from tests.postgres.tables.sessions import blocked, outcome, run
@@ -213,16 +214,42 @@ def test_the_beginning_of_many_words_reads_the_table_beyond_work_mem(url, connec
         assert (keys_read(one, query) > 9000) == reads_table
 
 
-def test_an_expression_is_computed_again_only_for_an_entry_that_is_left_over(url, connect):
+def test_a_search_does_not_compute_a_built_in_expression_again(url, connect):
+    one = connect(url)
+    run(one, f"{TAGGED.format(rows=3)}; ALTER TABLE t ADD body text DEFAULT 'cat ' || repeat('x', 3000)")
+    run(one, "CREATE INDEX ON t USING gin (to_tsvector('english', body))")
+    assert "word is too long" in one.notices.pop()
+    one.notices.clear()
+    assert value(one, "SELECT count(*) FROM t WHERE to_tsvector('english', body) @@ 'cat'") == 3
+    assert one.notices == []
+
+
+def test_entries_that_a_replaced_function_left_over_find_nothing(url, connect):
     one = connect(url)
     function = """CREATE OR REPLACE FUNCTION shifted(int[]) RETURNS int[] IMMUTABLE LANGUAGE plpgsql
-        AS $$BEGIN RAISE NOTICE 'called'; RETURN ARRAY[$1[2] + {}]; END$$"""
+        AS $$BEGIN RETURN ARRAY[$1[2] + {}]; END$$"""
     run(one, f"{TAGGED.format(rows=3)}; {function.format(0)}; CREATE INDEX ON t USING gin (shifted(tags))")
     run(one, f"{function.format(10)}; UPDATE t SET tags = '{{0,5}}' WHERE id = 1; DELETE FROM t WHERE id = 2")
-    for term, rows, calls in ((1, [], 1), (2, [], 0), (3, [(3,)], 0), (15, [(1,)], 0)):
-        one.notices.clear()
+    run(one, "INSERT INTO t VALUES (2, '{0,2}')")
+    for term, rows in ((1, []), (2, []), (12, [(2,)]), (15, [(1,)])):
         assert run(one, f"SELECT id FROM t WHERE shifted(tags) @> '{{{term}}}'") == rows
-        assert len(one.notices) == calls
+
+
+def test_a_partial_index_computes_nothing_for_the_rows_of_another_branch(url, connect):
+    one = connect(url)
+    run(
+        one, f"{TAGGED.format(rows=3)}; {INDEX}; ALTER TABLE t ADD kind text, ADD body text DEFAULT 'no JSON'"
+    )
+    run(one, "CREATE INDEX ON t USING gin ((body::jsonb)) WHERE kind = 'json'")
+    for other in ("id = 2", "tags @> '{2}'"):
+        query = f"SELECT id FROM t WHERE (body::jsonb @> '[1]' AND kind = 'json') OR {other}"
+        assert "BitmapOr" in plan_of(one, query)
+        assert run(one, query) == [(2,)]
+
+
+def test_terms_without_an_order_are_refused_for_an_empty_table_too(url, connect):
+    with pytest.raises(UndefinedFunction):
+        run(connect(url), "CREATE TABLE t (a json[]); CREATE INDEX ON t USING gin (a)")
 
 
 def test_entries_follow_long_values_and_rewrites(postgres_node, url, connect):

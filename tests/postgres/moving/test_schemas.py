@@ -7,6 +7,7 @@ from tests.harness.postgres import Postgres
 from tests.postgres.moving.moves import mended, sql
 
 from ourodb.base import limits
+from ourodb.connectors.moving.stages import Move
 from ourodb.testing.process import until
 
 SCHEMA, CHANGES = (Path(__file__).with_name(name).read_text() for name in ("schema.sql", "changes.sql"))
@@ -76,3 +77,62 @@ def test_an_older_server_takes_the_rows_back_after_a_failed_subscription(older, 
     assert "doesn't follow" in move.run("--go-back", code=2)
     assert mended(move.run("--go-back", "--overwrite")) == {"items": 2}
     move.assert_equal_dumps()
+
+
+def test_a_forced_policy_does_not_stop_the_way_back(moving):
+    move = moving(
+        """CREATE TABLE items (id int PRIMARY KEY); ALTER TABLE items OWNER TO pg_monitor;
+        ALTER TABLE items ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY"""
+    )
+    move.run("--switch", "--way-back")
+    sql(move.target, "INSERT INTO items VALUES (1)")
+    until(lambda: sql(move.source, "TABLE items") == [(1,)])
+
+
+def test_the_rehearsal_names_functions_that_rely_on_a_search_path(older, moving):
+    move = moving(
+        """CREATE SCHEMA app; SET search_path = app; CREATE FUNCTION twice(int) RETURNS int RETURN 2 * $1;
+        CREATE FUNCTION own(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN twice($1); END';
+        CREATE TABLE plain AS SELECT 1 AS n; CREATE MATERIALIZED VIEW shown AS SELECT own(n) FROM plain;
+        CREATE TABLE checked AS TABLE plain; ALTER TABLE checked ADD CHECK (own(n) > 0);
+        CREATE TABLE indexed AS TABLE plain; CREATE INDEX ON indexed (own(n))""",
+        older,
+    )
+    report = str(move.run(code=1))
+    for title in ("table app.checked", "table app.indexed", "materialized view app.shown"):
+        assert f"{title}: function twice(integer) does not exist" in report
+
+
+def test_a_migration_of_both_sides_counts_though_a_restored_check_prints_differently(moving):
+    move = moving("CREATE TABLE items (id int PRIMARY KEY, state varchar CHECK (state IN ('a', 'b')))")
+    move.follow()
+    move.kill()
+    for url in (move.source, move.target):
+        sql(url, "ALTER TABLE items ADD kind varchar CHECK (kind IN ('c', 'd'))")
+    assert move.run("--switch")["state"] == "switched"
+
+
+def test_only_the_switch_itself_can_accept_rows_that_differ(moving):
+    move = moving("CREATE TABLE items (id int PRIMARY KEY, price numeric(10, 2))")
+    move.follow()
+    move.kill()
+    sql(
+        move.source, "ALTER TABLE items ALTER price TYPE numeric(10, 4); INSERT INTO items VALUES (1, 1.2345)"
+    )
+    move.start("--follow", "--accept-loss")
+    move.wait_for("DIFFERENT, and in step")
+    assert "rows of items differ" in move.run("--switch", code=2)
+
+
+def test_a_single_copy_starts_over_for_a_table_that_is_filled_anew(moving, monkeypatch):
+    move = moving("CREATE TABLE items AS SELECT 1 AS id")
+    align = Move.align
+
+    def after_a_truncation(*arguments):
+        monkeypatch.setattr(Move, "align", align)
+        sql(move.source, "TRUNCATE items; INSERT INTO items VALUES (2)")
+        align(*arguments)
+
+    monkeypatch.setattr(Move, "align", after_a_truncation)
+    move.run("--yes")
+    assert sql(move.target, "TABLE items") == [(2,)]

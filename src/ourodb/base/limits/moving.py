@@ -29,6 +29,9 @@ MOVE_IN_TRIAL_TABLES_MAX: Final = 8
 MOVE_IN_TRIAL_ROWS_MAX: Final = 1_000
 """The busiest tables, and the rows of each, with which a rehearsal times the replay."""
 
+MOVE_IN_SAMPLE_ROWS_MAX: Final = 10
+"""Of each other table, so that the schema's functions are called."""
+
 MOVE_IN_LARGE_OBJECTS_BYTES_MAX: Final = 128 * MIB
 MOVE_IN_LARGE_OBJECT_BYTES_MAX: Final = 24 * MIB
 """What the cluster takes in a database, and in one transaction."""

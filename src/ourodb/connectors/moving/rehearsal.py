@@ -8,19 +8,22 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, replace
-from typing import get_args
+from typing import Final, get_args
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Display
-from ourodb.connectors.moving import database, replay, schema
+from ourodb.connectors.moving import database, objects, replay, schema
 from ourodb.connectors.moving.batch import Batch, Row, fetch
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.moving.tables import Table, read_tables
 from ourodb.connectors.postgresql_session import Session, StatementFailed, identifier
 from ourodb.connectors.problems import SourceAway
+
+_UNDEFINED: Final = ("42883", "42P01", "42704")
+"""SQLSTATEs: a function, a table, another object."""
 
 
 @dataclass
@@ -51,6 +54,28 @@ def clean_up(ends: Ends) -> None:
         database.drop_stand_ins(scratch.server)
 
 
+@contextmanager
+def _cleaned_scratch(ends: Ends) -> Iterator[Ends]:
+    clean_up(ends)
+    try:
+        with closing(_scratch(ends)) as scratch:
+            yield scratch
+    finally:
+        with suppress(SourceAway):
+            clean_up(ends)
+
+
+def reprint(ends: Ends, display: Display, entries: Sequence[schema.Entry]) -> list[schema.Entry]:
+    with _cleaned_scratch(ends) as scratch:
+        database.create(scratch)
+        ledger = Ledger(scratch)
+        ledger.create({})
+        schema.restore(
+            scratch.target, ledger, entries, display, limits.MOVE_IN_ENTRIES_MAX, schema.Findings()
+        )
+        return schema.dump(scratch.target)
+
+
 def rehearse(ends: Ends, display: Display) -> Rehearsal:
     display.say("Rehearsing in a scratch database.")
     tables, _ = read_tables(ends.source)
@@ -59,13 +84,8 @@ def rehearse(ends: Ends, display: Display) -> Rehearsal:
     )
     found.refusals += _too_large(ends.source, tables, display)
     found.warnings += _warnings(ends.source, tables)
-    clean_up(ends)
-    try:
-        with closing(_scratch(ends)) as scratch:
-            _try(scratch, tables, found, display)
-    finally:
-        with suppress(SourceAway):
-            clean_up(ends)
+    with _cleaned_scratch(ends) as scratch:
+        _try(scratch, tables, found, display)
     return found
 
 
@@ -93,8 +113,39 @@ def _try(scratch: Ends, tables: Sequence[Table], found: Rehearsal, display: Disp
             _time_replay(
                 scratch, ledger, {one: rates[one] for one in tables if one.logged != "nothing"}, found
             )
+            display.show("Trying some rows of each table")
+            _try_functions(scratch, ledger, tables, entries, found)
         wanted = schema.pending(ledger, entries, stage)
         schema.restore(scratch.target, ledger, wanted, display, limits.MOVE_IN_ENTRIES_MAX, found)
+
+
+def _try_functions(
+    scratch: Ends, ledger: Ledger, tables: Sequence[Table], entries: Sequence[schema.Entry], found: Rehearsal
+) -> None:
+    """Only rows make a check, an index or a view call its functions. These don't get the application's search path."""
+
+    @contextmanager
+    def trying(title: str) -> Iterator[None]:
+        try:
+            yield
+        except StatementFailed as failure:
+            if failure.code in _UNDEFINED and title not in found.refused.values():
+                advice = "if a function of yours names it, use ALTER FUNCTION ... SET search_path"
+                found.refusals.append(f"{title}: {failure.reason}; {advice}")
+
+    computed = scratch.source.rows(
+        "SELECT indrelid FROM pg_index WHERE coalesce(indexprs, indpred) IS NOT NULL"
+    )
+    for table in tables:
+        with trying(f"table {table.name}"):
+            sample = _sample(scratch.source, table, limits.MOVE_IN_SAMPLE_ROWS_MAX)
+            if sample and not scratch.target.rows(f"SELECT FROM ONLY {table.sql} LIMIT 1"):
+                _write(scratch, ledger, {table: sample}, replaces=False)
+            if sample and (table.oid,) in computed:
+                scratch.target.rows(f"REINDEX TABLE {table.sql}")
+    for title, statement in objects.refreshes(scratch.source, entries).values():
+        with trying(title):
+            scratch.target.rows(statement)
 
 
 def _writes(source: Session) -> dict[int, int]:
@@ -173,6 +224,11 @@ def _warnings(source: Session, tables: Sequence[Table]) -> Iterator[str]:
             yield (
                 f"The log lacks the {lacks} of {table.name}, so the switch may have to read it"
                 f" (about {table.relation.rows:,} rows){advice}"
+            )
+        elif not (table.key or table.relation.key) and table.relation.rows > limits.MOVE_IN_BATCH_ROWS_MAX:
+            yield (
+                f"The replay reads all of {table.name} for each batch with updates or deletions of it, and may then"
+                " fall behind. To avoid that, give it a primary key"
             )
     if not database.shows_passwords(source):
         yield "Roles arrive without their passwords, which only a superuser of the source can read"

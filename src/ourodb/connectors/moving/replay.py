@@ -31,10 +31,10 @@ from ourodb.connectors.problems import ImportProblem, LogLost
 
 
 def needs(source: Session) -> list[str]:
-    """The statements that the source lacks for a log."""
+    """The statements that the source lacks for a log, and for a cut beside it."""
     tables, catalog = read_tables(source)
     published: dict[str, list[str]] = {one.name: [] for one in tables if one.logged != "nothing"}
-    return [*server_needs(source), *table_needs(source, catalog, published)]
+    return [*server_needs(source, slots=2), *table_needs(source, catalog, published)]
 
 
 def check_needs(source: Session) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -50,6 +51,7 @@ def run(command: Command, display: Display, report: Callable[[rehearsal.Rehearsa
     with closing(_connect(command)) as ends:
         move = Move(ends, display, accepts_loss=command.accepts_loss)
         away_s = failed_s = 0.0
+        outages: Counter[str] = Counter()
         is_log_lost = False
         while True:
             try:
@@ -75,10 +77,15 @@ def run(command: Command, display: Display, report: Callable[[rehearsal.Rehearsa
                 move.rows_max = max(1, move.rows_max // 8)
             except SourceAway as away:
                 now_s = time.monotonic()
-                away_s, failed_s = (
-                    (now_s if now_s - failed_s > limits.IMPORT_SCHEMA_CHECK_S else away_s),
-                    now_s,
-                )
+                if now_s - failed_s > limits.IMPORT_SCHEMA_CHECK_S:
+                    away_s = now_s
+                    outages[str(away)] += 1
+                failed_s = now_s
+                # A full disk, say, ends each attempt only after a while.
+                if outages[str(away)] > limits.MOVE_IN_RESTARTS_MAX and command.verb != "follow":
+                    raise ImportProblem(
+                        f"{away}, again and again; remove the cause, and repeat the command"
+                    ) from None
                 if now_s - away_s > limits.IMPORT_PATIENCE_SECONDS and command.verb != "follow":
                     raise ImportProblem(f"{away}. Once it is back, run the same command again") from None
                 display.show(f"Trying again: {away}")

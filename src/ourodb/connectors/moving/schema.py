@@ -15,7 +15,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Final, Literal
@@ -168,8 +168,19 @@ def restore(
             del rest[:at_once]
 
 
-def reconcile(target: Session, ledger: Ledger, entries: Sequence[Entry], *, accepts_loss: bool) -> None:
-    """Raises ImportProblem if the source has changed or lost a restored entry, and the cluster hasn't."""
+def reconcile(
+    target: Session,
+    ledger: Ledger,
+    entries: Sequence[Entry],
+    reprint: Callable[[Sequence[Entry]], list[Entry]],
+    *,
+    accepts_loss: bool,
+) -> None:
+    """Raises ImportProblem if the source has changed or lost a restored entry, and the cluster hasn't.
+
+    Args:
+        reprint: restores entries and dumps them again, since a restore changes how some expressions print.
+    """
     wanted = {one.fact: one.title for one in entries}
     restored = {fact: title for fact, title in ledger.facts.items() if fact.startswith(_PREFIX) and title}
     if not restored or restored.keys() == {
@@ -177,12 +188,17 @@ def reconcile(target: Session, ledger: Ledger, entries: Sequence[Entry], *, acce
     }:
         return
     gone = {fact: title for fact, title in restored.items() if fact not in wanted}
-    present = {one.fact: one.title for one in dump(target)}
-    differing = sorted({title for _, title in wanted.items() ^ present.items() if title in gone.values()})
-    if differing and not accepts_loss:
+    own = dump(target)
+    present = {one.fact: one.title for one in own}
+    differing = {title for _, title in wanted.items() ^ present.items() if title in gone.values()}
+    unlike = set() if accepts_loss else set(differing)
+    if unlike & {*wanted.values()} & {*present.values()}:
+        theirs, ours = set(reprint(entries)), set(reprint(own))
+        unlike -= {one.title for one in theirs} - {one.title for one in theirs ^ ours}
+    if unlike:
         raise ImportProblem(
-            f"the source's schema has changed: {', '.join(differing)}. Make the same change in the cluster, or undo"
-            " it, and run this command again. --accept-loss keeps the cluster's version, and --abandon gives up"
+            f"the source's schema has changed: {', '.join(sorted(unlike))}. Make the same change in the cluster, or"
+            " undo it, and run this command again. --accept-loss keeps the cluster's version, and --abandon gives up"
         )
     taken = {fact: title for fact, title in wanted.items() if fact in present or title in differing}
     ledger.store(

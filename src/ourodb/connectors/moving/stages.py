@@ -23,12 +23,12 @@ from typing import Any, Literal, NamedTuple, NoReturn
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Compared, Display, Meter
-from ourodb.connectors.moving import database, objects, replay, rows, schema
+from ourodb.connectors.moving import database, objects, rehearsal, replay, rows, schema
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import Ledger
-from ourodb.connectors.moving.tables import Table, read_marks, read_tables
+from ourodb.connectors.moving.tables import Table, read_marks, read_storage, read_tables
 from ourodb.connectors.postgresql_session import Session, StatementFailed, identifier
-from ourodb.connectors.problems import ImportProblem
+from ourodb.connectors.problems import ImportProblem, LogLost
 from ourodb.cql.types.base import quote_string
 
 
@@ -89,7 +89,8 @@ class Move:
         """Read the source's schema anew."""
         self.tables, _ = read_tables(self.ends.source)
         self.entries = schema.dump(self.ends.source)
-        schema.reconcile(self.ends.target, self.ledger, self.entries, accepts_loss=self.accepts_loss)
+        reprint = partial(rehearsal.reprint, self.ends, self.display)
+        schema.reconcile(self.ends.target, self.ledger, self.entries, reprint, accepts_loss=self.accepts_loss)
         for warning in database.copy_roles(self.ends):
             self.display.say(warning)
         self._restore("tables", limits.MOVE_IN_ENTRIES_MAX)
@@ -125,8 +126,9 @@ class Move:
             self.ledger.store({"is built": True})
 
     def refresh_views(self, marks: Marks) -> None:
+        present = dict(objects.refreshes(self.ends.target, self.entries).values())
         for oid, (title, statement) in objects.refreshes(self.ends.source, self.entries).items():
-            if self.ledger.facts.get(title) != marks.by_oid.get(oid):
+            if title in present and self.ledger.facts.get(title) != marks.by_oid.get(oid):
                 self.display.say(f"Computing the {title} anew.")
                 with self.ledger.commit({title: marks.by_oid.get(oid)}):
                     self.ends.target.rows(statement)
@@ -134,7 +136,11 @@ class Move:
     # The rows
 
     def copy_once(self) -> None:
-        """Make the cluster's database equal to one snapshot, without a log."""
+        """Make the cluster's database equal to one snapshot, without a log.
+
+        A snapshot sees a table as empty once it is rewritten. A lock against that could deadlock with the threads.
+        """
+        storage = read_storage(self.ends.source)
         self.create_tables()
         self.forget_log()
         self._distrust_touched()
@@ -142,6 +148,8 @@ class Move:
         with self.ends.snapshot() as snapshot:
             self.align(self.tables, snapshot, marks)
             self.align(self._in_state("copied"), snapshot, marks)
+        if changed := storage ^ read_storage(self.ends.source):
+            raise LogLost(f"the source has created, truncated or rewritten {min(changed)[0]} during the copy")
         self._build()
         self.refresh_views(marks)
         self.copy_objects()
@@ -179,6 +187,7 @@ class Move:
             one
             for one in self.tables
             if self.progress(one).state != "verified"
+            or not (self.accepts_loss or Compared(**self.progress(one).compared).is_equal)
             or again == "all"
             or (again == "changed" and self.progress(one).mark != now.get(one.oid))
         ]:
@@ -260,7 +269,8 @@ class Move:
                     f"rows of {table.name} differ even after they were written again. Stop the cluster's other"
                     f" writers; if both versions only print a value differently, add --accept-loss{which}"
                 )
-            self.display.say(f"{table.name}: rows differed, {compared.mended:,} mended.{which}")
+            end = f"{compared.mended:,} mended" if compared.is_equal else "and can't be mended"
+            self.display.say(f"{table.name}: rows differed, {end}.{which}")
         compared.mended += self.progress(table).compared.get("mended", 0)
         found = {"mark": marks.by_oid.get(table.oid), "marked_s": marks.at_s, "compared": asdict(compared)}
         self.ledger.store(self._advance([table], state="verified", **found), target)
@@ -279,8 +289,9 @@ class Move:
         for lag_s in running.run(None):
             if not is_ready and lag_s <= limits.IMPORT_GUARD_S:
                 is_ready, self.restarts = True, 0
+                verdict = "Verified" if all(one.is_equal for one in self.compared()) else "DIFFERENT"
                 self.display.say(
-                    "Verified, and in step. Stop the source's writers, and run this with --switch."
+                    f"{verdict}, and in step. Stop the source's writers, and run this with --switch."
                 )
             self.display.show(f"Following: {running.changes:,} changes, lag {lag_s:,.1f} s")
             if self.ledger.is_touched():

@@ -111,6 +111,16 @@ def publication(name: str, tables: Iterable[Table], logged: Logged) -> str:
     return f"CREATE PUBLICATION {name}{' FOR TABLE ' if names else ''}{names}{actions}"
 
 
+def read_storage(session: Session) -> set[tuple[str, int]]:
+    """Each table's name, and the number of its file."""
+    return set(
+        session.rows(
+            f"""SELECT {NAME}, relfilenode FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+            WHERE relkind = 'r' AND {USER_SCHEMAS}"""
+        )
+    )
+
+
 def read_marks(session: Session, tables: Iterable[Table]) -> dict[int, str]:
     """By OID, for the tables whose log lacks changes, and for materialized views."""
     partial = [one for one in tables if one.logged != "all"]

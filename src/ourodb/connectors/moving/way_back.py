@@ -30,7 +30,7 @@ from ourodb.connectors.problems import ImportProblem, SourceAway
 from ourodb.cql.types.base import quote_string
 
 _POLL_S = 0.1
-_BALANCING_SINCE = 160_000
+_BALANCING_SINCE = _APPLIES_AS_TABLES_OWNER_SINCE = 160_000
 
 
 def _name(ends: Ends) -> str:
@@ -88,11 +88,19 @@ def prepare(ends: Ends, tables: Sequence[Table]) -> None:
                 f"not switched: {away}. End the cluster's open transactions, and switch again"
             ) from None
     with _old_database(ends) as old:
+        options = "create_slot = false, copy_data = false, enabled = false"
+        if old.connection.server_version >= _APPLIES_AS_TABLES_OWNER_SINCE and old.rows(
+            "SELECT FROM pg_class WHERE relforcerowsecurity"
+        ):
+            options += ", run_as_owner = true"
+        # The next statement has a password.
+        old.rows(
+            "SET log_min_error_statement = panic; SET log_statement = none; SET log_min_duration_statement = -1"
+        )
         try:
             old.rows(
                 f"CREATE SUBSCRIPTION {name} CONNECTION {quote_string(make_dsn(**parameters))}"
-                f" PUBLICATION {name}, {name}_inserts"
-                " WITH (create_slot = false, copy_data = false, enabled = false)"
+                f" PUBLICATION {name}, {name}_inserts WITH ({options})"
             )
         except ImportProblem as problem:
             raise ImportProblem(

@@ -107,7 +107,7 @@ def could_be_standby(session: Session) -> bool:
     return any((bare or quoted.replace('""', '"')) in ("*", own.lower()) for quoted, bare in names)
 
 
-def server_needs(session: Session) -> Iterator[str]:
+def server_needs(session: Session, slots: int = 1) -> Iterator[str]:
     """What the server and the user lack for following any table, as statements with comments."""
     [(level, is_standby, may_replicate, may_create, user, database)] = session.rows(
         """SELECT current_setting('wal_level'), pg_is_in_recovery(),
@@ -130,9 +130,9 @@ def server_needs(session: Session) -> Iterator[str]:
         ("max_wal_senders", "pg_stat_replication", "WAL senders"),
     ):
         [(count, most)] = session.rows(f"SELECT count(*), current_setting('{setting}')::int FROM {used}")
-        if count >= most:
-            yield f"-- all {things} are in use: free one, or"
-            yield f"ALTER SYSTEM SET {setting} = {most + 1}; -- on the standbys first, and restart the servers"
+        if count + slots > most:
+            yield f"-- {'all' if count >= most else 'too many'} {things} are in use: free one, or"
+            yield f"ALTER SYSTEM SET {setting} = {count + slots}; -- on the standbys first, and restart the servers"
     if not may_replicate:
         yield f"ALTER ROLE {identifier(user)} REPLICATION;"
     if not may_create:

@@ -232,16 +232,37 @@ static bool is_ordered(const IndexPath *path) {
     return true;
 }
 
-static void check_bitmap(Path *path) {
+/* The executor tests rows that a partial index lacks, and its expressions may fail for those. So the predicate comes
+ * first. Under COALESCE the planner doesn't recognize it, and plans the rest as usual.
+ */
+static Path *with_predicate_first(const IndexPath *path) {
+    CoalesceExpr *predicate = makeNode(CoalesceExpr);
+    predicate->coalescetype = BOOLOID;
+    predicate->args = list_make2(make_ands_explicit(path->indexinfo->indpred), makeBoolConst(false, false));
+    IndexClause *first = makeNode(IndexClause);
+    first->rinfo = makeNode(RestrictInfo);
+    first->rinfo->clause = (Expr *)predicate;
+    IndexPath *copy = memcpy(makeNode(IndexPath), path, sizeof *path);
+    copy->indexclauses = lcons(first, list_copy(path->indexclauses));
+    return &copy->path;
+}
+
+static Path *adapt_bitmap(Path *path) {
     if (IsA(path, BitmapAndPath)) elog(ERROR, "the planner intersects the searches of a stored table");
-    if (!IsA(path, BitmapOrPath)) return;
-    foreach_ptr(Path, branch, ((BitmapOrPath *)path)->bitmapquals) check_bitmap(branch);
+    if (IsA(path, IndexPath)) {
+        IndexOptInfo *index = ((IndexPath *)path)->indexinfo;
+        return index->indpred && index->indexprs ? with_predicate_first((IndexPath *)path) : path;
+    }
+    ListCell *branch;
+    foreach(branch, ((BitmapOrPath *)path)->bitmapquals) lfirst(branch) = adapt_bitmap(lfirst(branch));
+    return path;
 }
 
 static void adapt_path(Path *path) {
     path->startup_cost += REQUEST_COST * seq_page_cost;
     path->total_cost += REQUEST_COST * seq_page_cost;
-    if (IsA(path, BitmapHeapPath)) check_bitmap(((BitmapHeapPath *)path)->bitmapqual);
+    if (IsA(path, BitmapHeapPath))
+        ((BitmapHeapPath *)path)->bitmapqual = adapt_bitmap(((BitmapHeapPath *)path)->bitmapqual);
     if (!IsA(path, IndexPath)) return;
     /* The planner makes an index-only scan of any index for a query that needs no column. */
     if (!stands_alone(layout_of_path((IndexPath *)path))) path->pathtype = T_IndexScan;

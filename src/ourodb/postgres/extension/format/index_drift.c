@@ -71,3 +71,17 @@ bool index_may_drift(Relation index) {
     return expression_may_drift(stored_expression(index, Anum_pg_index_indexprs), NULL) ||
            expression_may_drift(stored_expression(index, Anum_pg_index_indpred), NULL);
 }
+
+static bool is_of_user(Oid object, void *context) { return object >= FirstNormalObjectId; }
+
+static bool has_users_part(Node *node, void *context) {
+    if (!node) return false;
+    if ((IsA(node, Const) || IsA(node, Var)) && exprType(node) == REGCONFIGOID)
+        return IsA(node, Var) || is_of_user(DatumGetObjectId(((Const *)node)->constvalue), NULL);
+    return check_functions_in_node(node, is_of_user, NULL) || expression_tree_walker(node, has_users_part, NULL);
+}
+
+bool index_is_built_in(Relation index) {
+    return !has_users_part(stored_expression(index, Anum_pg_index_indexprs), NULL) &&
+           !has_users_part(stored_expression(index, Anum_pg_index_indpred), NULL);
+}

@@ -83,7 +83,7 @@ static void describe_weights(Relation index, IndexLayout *layout, int position, 
 static void describe_classes(Relation index, IndexLayout *layout) {
     GinState *gin = layout->gin = palloc_object(GinState);
     initGinState(gin, index);
-    layout->has_stamps = layout->info->ii_Expressions != NIL;
+    layout->has_stamps = layout->info->ii_Expressions && index_is_built_in(index);
     FmgrInfo *called[] = {gin->extractValueFn, gin->extractQueryFn, gin->consistentFn, gin->triConsistentFn};
     for (int i = 0; i < layout->column_count; i++) {
         layout->columns[i].type = type_of_terms(index, i);

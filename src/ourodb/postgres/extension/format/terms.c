@@ -5,8 +5,8 @@
  * A term is a column of keys.c, cut at TERM_BYTES_MAX. A value without terms has 00 in its place, and a null value has
  * no entry. The executor tests the rows again, so terms may be cut or hashed, and an entry may be left over by drift.
  *
- * For an expression such as to_tsvector, that test costs more than the search. So only an index with expressions has
- * stamps, in the byte order of the machine. An entry with its row's stamp is not left over, and can spare the test.
+ * For an expression such as to_tsvector, that test costs more than the search. So an index with built-in expressions
+ * has stamps, in the byte order of the machine. An entry with its row's stamp can spare the test.
  */
 
 #include "terms.h"

@@ -25,7 +25,6 @@ struct Candidates {
     MemoryContext memory;
     Bytes space;
     ReadView view;
-    List *layouts;
     List *sources;
     binaryheap *waiting; /* The sources with a further row. NULL before the first step. */
     bool reads_table;
@@ -50,7 +49,6 @@ void candidates_add(Candidates *candidates, TermQuery query, MemoryContext memor
     Source *source = palloc_object(Source);
     *source = (Source){.query = query};
     candidates->sources = lappend(candidates->sources, source);
-    candidates->layouts = list_append_unique_ptr(candidates->layouts, query.layout);
     MemoryContextSwitchTo(caller);
 }
 
@@ -104,18 +102,6 @@ static void start_batch(Candidates *candidates, Cursor *cursor) {
     MemoryContextSwitchTo(caller);
 }
 
-/* The executor would compute the expression of a partial index before its predicate, and may fail for such a row. */
-static bool is_outside_indexes(const Candidates *candidates, const Cursor *cursor) {
-    foreach_ptr(IndexLayout, layout, candidates->layouts) {
-        if (!layout->info->ii_Predicate || !layout->info->ii_Expressions) return false;
-        scratch_begin();
-        bool is_inside = layout_values(layout, row_slot(cursor->table, cursor->current->value), &(IndexValues){0});
-        scratch_end();
-        if (is_inside) return false;
-    }
-    return true;
-}
-
 bool candidates_prove(const Candidates *candidates, const Cursor *cursor) {
     if (candidates->reads_table) return false;
     Proof proof = candidates->proofs[search_span_of(&cursor->search, cursor->current->key)];
@@ -129,9 +115,7 @@ bool candidates_prove(const Candidates *candidates, const Cursor *cursor) {
 bool candidates_step(Candidates *candidates, Cursor *cursor) {
     if (!candidates->waiting) begin(candidates, cursor);
     for (;;) {
-        while (cursor->view.moment && cursor_step(cursor, ForwardScanDirection)) {
-            if (!candidates->reads_table || !is_outside_indexes(candidates, cursor)) return true;
-        }
+        if (cursor->view.moment && cursor_step(cursor, ForwardScanDirection)) return true;
         if (binaryheap_empty(candidates->waiting)) return false;
         start_batch(candidates, cursor);
     }

@@ -24,11 +24,13 @@ enum { TABLE_FACTOR_MAX = 50, USUAL_ROW_BYTES = 200 };
 /* The catalog and the feed add their keys later. */
 static const double SHARE_BESIDE_THOSE = 63.0 / 64;
 
-static bool is_worth_moving(Oid oid) {
+/* `space` is of the table or of an index, whose terms may outnumber the rows. */
+static bool is_worth_moving(Oid oid, const Space *space) {
     Relation table = table_open(oid, AccessShareLock);
     Space *rows = buffer_space(relation_space(table));
     double written = rows ? Max((Size)rows->write_count, rows->written_bytes / USUAL_ROW_BYTES) : 0;
-    bool is_worth = escalation_is_wanted() || table->rd_rel->reltuples <= TABLE_FACTOR_MAX * written;
+    bool is_worth =
+        escalation_is_wanted() || table->rd_rel->reltuples <= TABLE_FACTOR_MAX * Max(written, space->write_count);
     table_close(table, NoLock);
     return is_worth;
 }
@@ -44,7 +46,8 @@ static Space *largest_space(Burden *all) {
         Burden own = {0};
         burden_add(&own, space);
         burden_add(all, space);
-        bool can_shrink = (!space->is_escalated && space->held_count > space->write_count) || is_worth_moving(table);
+        bool can_shrink =
+            (!space->is_escalated && space->held_count > space->write_count) || is_worth_moving(table, space);
         if (own.keys == 0 || !can_shrink || burden_share(own) <= largest_share) continue;
         largest = space;
         largest_share = burden_share(own);

@@ -270,6 +270,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     if (space ? !is_untouched(space) : !relation_has_new_storage(index) && !info->ii_Concurrent) build_new_space(index);
     else if (!space) buffer_make_space(relation_space(index));
     descriptor_give_to_index(index);
+    if (index_is_gin(index)) layout_of_index(index); /* Refuses terms without an order, also for an empty table. */
     if (!is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
     /* PostgreSQL checks the constraint next, and tells a row from its conflicts by the ctid. */
     if (info->ii_ExclusionOps) current_statement->keeping = KEEP_IDENTITY;
