@@ -250,7 +250,7 @@ class Config:
     )
     postgres_keys: int = _option(
         0,
-        "Rows and index entries that one of PostgreSQL's transactions may lock and write; give all nodes the same."
+        "Rows and index entries beyond which a transaction of PostgreSQL locks whole tables; give all nodes the same."
         f" 0 for {limits.OPEN_KEYS_PER_MB} for each MiB of --memory-mb.",
         least=limits.OPEN_KEYS_MIN,
         most=limits.OPEN_KEYS_MAX,
