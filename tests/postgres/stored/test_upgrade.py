@@ -26,6 +26,9 @@ CREATE TRIGGER note AFTER INSERT ON history FOR EACH ROW EXECUTE FUNCTION note()
 """
 """Each transfer also writes to an index whose form depends on the version of an extension."""
 UPDATE = "ALTER EXTENSION ltree UPDATE"
+TAGGED = """CREATE TABLE tagged (name text COLLATE "unicode", tags int[]); INSERT INTO tagged VALUES ('a', '{1}');
+    CREATE INDEX ON tagged (name); CREATE INDEX ON tagged USING gin (tags)"""
+"""0.3.0 can read and write these indexes only without weights and terms."""
 
 
 def wait_for_commit(pgbench: Pgbench, node) -> None:
@@ -51,6 +54,10 @@ def assert_whole(ring, pgbench: Pgbench) -> None:
         lost = f"SELECT id FROM history WHERE (SELECT id FROM events WHERE {condition}) IS NULL"
         assert ring.psql("SET enable_seqscan = off", lost) == ""
     assert ring.psql("SELECT id FROM held WHERE path = 'new'") == "1"
+    ring.psql("INSERT INTO tagged VALUES ('a', '{1}')")
+    for condition in ("name = 'a'", "tags @> '{1}'"):
+        found = ring.psql("SET enable_seqscan = off", f"SELECT count(*) FROM tagged WHERE {condition}")
+        assert found == ring.psql("SELECT count(*) FROM tagged")
 
 
 def test_forth_and_back_and_forth_under_pgbench(postgres_programs, tmp_path):
@@ -63,7 +70,7 @@ def test_forth_and_back_and_forth_under_pgbench(postgres_programs, tmp_path):
             wait_for_commit(pgbench, ring.nodes[0])
             restart_all(ring, pgbench, is_released=False)
             ring.psql("CREATE TABLE held (LIKE events INCLUDING ALL); INSERT INTO held VALUES (1, 'new')")
-            ring.psql("CREATE EXTENSION citext")
+            ring.psql("CREATE EXTENSION citext", TAGGED)
             with pytest.raises(RingError, match=r"events_path_key.* needs OuroDB 0\.4\.0"):
                 ring.psql(UPDATE)
             restart_all(ring, pgbench, is_released=True)
