@@ -16,7 +16,7 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, cached_property
 from typing import IO, Any, Final
 
 import psycopg2
@@ -146,6 +146,11 @@ class Session:
     def encoding(self) -> str:
         """The database's, as PostgreSQL calls it."""
         return str(self.connection.get_parameter_status("server_encoding"))
+
+    @cached_property
+    def is_one_of_many(self) -> bool:
+        """Whether the server is of an OuroDB whose nodes all serve. Each has its own counters and transaction ids."""
+        return bool(self.rows("SELECT WHERE current_setting('ourodb.all_serve', true)::bool"))
 
     @property
     def charset(self) -> Charset:

@@ -57,10 +57,13 @@ class Ends:
         return self._session(self.source_address, _SETTINGS, LogicalReplicationConnection)
 
     def new_target(self) -> Session:
-        """The server ends the transaction of a run that is dead or frozen."""
+        """The server ends the transaction of a run that is dead or frozen.
+
+        A batch with too many index entries fails and shrinks, which costs less than a copy of its table.
+        """
         settings = (
             f"{_SETTINGS}; SET client_connection_check_interval = '1s';"
-            " SET idle_in_transaction_session_timeout = '1min'"
+            " SET idle_in_transaction_session_timeout = '1min'; SET ourodb.escalation_keys = 0"
         )
         return self._session(self.target_address, settings)
 

@@ -32,6 +32,8 @@ from ourodb.connectors.problems import ImportProblem, LogLost
 
 def needs(source: Session) -> list[str]:
     """The statements that the source lacks for a log, and for a cut beside it."""
+    if source.is_one_of_many:
+        return ["-- the switch can't see the writers of other servers: run `ouro servers one` on the source"]
     tables, catalog = read_tables(source)
     published: dict[str, list[str]] = {one.name: [] for one in tables if one.logged != "nothing"}
     return [*server_needs(source, slots=2), *table_needs(source, catalog, published)]

@@ -219,9 +219,13 @@ def _drain(move: Move) -> None:
     cluster = move.ends.target
     end = cluster.value("SELECT pg_current_wal_lsn()::text")
     query = f"SELECT '{end}' - confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = '{_name(move.ends)}'"
+    # Within a large transaction nothing is confirmed, but one worker keeps writing. A failing one is replaced.
+    applies = f"""SELECT FROM pg_stat_subscription JOIN pg_stat_activity USING (pid)
+        WHERE subname = '{_name(move.ends)}' AND backend_start < '{move.ends.source.value("SELECT now()::text")}'
+            AND backend_xid IS NOT NULL AND wait_event_type IS DISTINCT FROM 'Lock'"""
     before, moved_s = None, time.monotonic()
     while (rest := cluster.value(query)) is None or rest > 0:
-        if rest != before:
+        if rest != before or move.ends.source.rows(applies):
             before, moved_s = rest, time.monotonic()
         if rest is None or time.monotonic() > moved_s + limits.MOVE_IN_RETURN_STALL_S:
             raise ImportProblem(

@@ -29,6 +29,7 @@ typedef struct {
     StringInfoData tail;
     uint64 count;
     List *marks;
+    FeedRecord record; /* What the commit has of it so far. */
 } Items;
 
 typedef struct {
@@ -73,6 +74,7 @@ static void mark_subtransaction(void) {
 }
 
 void outbox_add(StringInfo item) {
+    if (items.record.head.piece_count > 0) elog(ERROR, "the transaction's changes are stored already");
     finish_item(item);
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     if (!items.tail.data) initStringInfo(&items.tail);
@@ -109,8 +111,12 @@ static void take_place(FeedRecord *record) {
     is_flying = true;
 }
 
-/* Their place is only a name, whose time tells the trimmer their age. */
-static void store_pieces(const Items *list, FeedRecord *record) {
+/* Of a long list, once. Their place is only a name, whose time tells the trimmer their age. */
+static void store_pieces(Items *list) {
+    FeedRecord *record = &list->record;
+    record->database = MyDatabaseId;
+    record->seat = gateway_seat();
+    if (record->head.piece_count > 0 || (list->file_bytes == 0 && list->tail.len <= FEED_PIECE_BYTES)) return;
     /* A full disk would take them, as it takes the catalog. */
     if (gateway_cluster().has_full_disk)
         ereport(ERROR, errcode(ERRCODE_DISK_FULL),
@@ -132,15 +138,15 @@ static void store_pieces(const Items *list, FeedRecord *record) {
     }
 }
 
-static Pair record_of(const Items *list) {
-    FeedRecord record = {.database = MyDatabaseId, .seat = gateway_seat()};
-    record.head = (RecordHead){.item_count = list->count, .xid = GetTopTransactionId()};
-    bool is_long = list->file_bytes > 0 || list->tail.len > FEED_PIECE_BYTES;
-    if (is_long) store_pieces(list, &record);
+static Pair record_of(Items *list) {
+    store_pieces(list);
+    FeedRecord record = list->record;
+    record.head.item_count = list->count;
+    record.head.xid = GetTopTransactionId();
     take_place(&record);
     Bytes head = {(char *)&record.head, sizeof(RecordHead)};
     return (Pair){feed_record_key(MyDatabaseId, record.seat, record.place),
-                  bytes_join(head, (Bytes){list->tail.data, is_long ? 0 : list->tail.len})};
+                  bytes_join(head, (Bytes){list->tail.data, record.head.piece_count > 0 ? 0 : list->tail.len})};
 }
 
 Moment outbox_commit_alone(StringInfo item) {
@@ -149,6 +155,10 @@ Moment outbox_commit_alone(StringInfo item) {
     Moment time = gateway_commit(CONNECTION_SIDE, NULL, 0, &record, 1);
     land();
     return time;
+}
+
+void outbox_store_ahead(void) {
+    if (items.count > 0 && slots_are_listening()) store_pieces(&items);
 }
 
 void outbox_before_commit(void) {

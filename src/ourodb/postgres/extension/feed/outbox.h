@@ -19,6 +19,8 @@ uint64 outbox_edition(void);
 
 bool outbox_is_empty(void);
 
+/* Does the slow part of the next, once the list is complete. */
+void outbox_store_ahead(void);
 void outbox_before_commit(void);
 void outbox_roll_back(SubTransactionId first);
 void outbox_end(void);

@@ -87,7 +87,7 @@ static Bytes key_at(Target target, Oid type, Datum value) {
     if (!target.order)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("the keys of \"%s\" are in no order of values", get_rel_name(target.oid)),
-                errhint("Give the table a primary key, or partition it and place each partition whole."));
+                errhint("Borders need a primary key or a btree index. Or partition the table, and place each part."));
     KeyColumn *column = target.order->columns;
     Oid function, parameter;
     getTypeInputInfo(IsPolymorphicType(column->type) ? get_atttype(column->index, 1) : column->type, &function,

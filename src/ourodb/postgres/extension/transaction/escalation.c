@@ -35,8 +35,8 @@ static List *windows; /* The spaces that have one, the oldest first. */
 
 void escalation_init(void) {
     DefineCustomIntVariable("ourodb.escalation_keys", "With more keys, a transaction locks and copies whole tables.",
-                            NULL, &escalation_keys, TRANSACTION_KEYS_MAX, 1, TRANSACTION_KEYS_MAX, PGC_SUSET, 0, NULL,
-                            NULL, NULL);
+                            "With 0 it never does, and fails if it is too large.", &escalation_keys,
+                            TRANSACTION_KEYS_MAX, 0, TRANSACTION_KEYS_MAX, PGC_SUSET, 0, NULL, NULL, NULL);
 }
 
 void burden_add(Burden *burden, const Space *space) {
@@ -46,6 +46,7 @@ void burden_add(Burden *burden, const Space *space) {
 }
 
 double burden_share(Burden burden) {
+    if (escalation_keys == 0) return 0;
     double keys = burden.keys - Min(burden.long_values, UNCOUNTED_LONG_VALUES_MAX);
     return Max(keys / Min(gateway_keys_max(), escalation_keys),
                (double)(REQUEST_HEAD_BYTES + burden.bytes) / COMMIT_BYTES_MAX);

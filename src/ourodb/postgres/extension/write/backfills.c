@@ -107,5 +107,6 @@ void backfills_before_commit(void) {
                        gateway_keys_max(), COMMIT_BYTES_MAX >> 20),
                 errdetail("OuroDB would have to copy a table with over %d times the written rows.", TABLE_FACTOR_MAX),
                 errhint("Use several transactions, or allow the copy with a lower ourodb.escalation_keys."));
+    outbox_store_ahead();
     foreach_oid(table, moved) lock_out_readers(table);
 }

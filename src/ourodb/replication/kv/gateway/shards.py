@@ -111,7 +111,7 @@ class Shards:
             return space + key[SPACE_BYTES:] if key.startswith(former) else end_of(space)
 
         # CONCURRENTLY commits an index before it makes its space.
-        if former and former != space:
+        if former and former != space and self._of(former):
             return [
                 structs.replace(each, first=moved(each.first), end=moved(each.end))
                 for each in self._of(former)
