@@ -12,9 +12,11 @@ import psycopg2
 import pytest
 from tests.clients import BUILD_S, output_of
 from tests.clients.test_other_drivers import java
+from tests.connectors.importing.test_postgresql import planned
 from tests.harness.postgres import Postgres
 from tests.postgres.tables.sessions import PATIENCE_S, outcome, run
 
+from ourodb.connectors.importing.source import Change, open_source
 from ourodb.testing.process import until
 
 BANK = "CREATE TABLE accounts (id int PRIMARY KEY, balance int); CREATE TABLE history (amount int)"
@@ -102,3 +104,16 @@ def test_debezium_that_halts_inside_a_transaction_loses_nothing(servers, tmp_pat
     assert ids_up_to(3000, servers.b) == list(range(1001, 3001))
     run(servers.b, "INSERT INTO t VALUES (3001)")
     assert ids_up_to(3001, servers.c) == [3001]
+
+
+def test_an_import_to_cql_follows_all_servers(all_serving, servers, tmp_path):
+    name = servers.a.info.dbname
+    run(servers.a, "CREATE TABLE t (id int PRIMARY KEY, n int)")
+    with closing(open_source(all_serving.postgres_url(name, node=0))) as source:
+        log = source.log(name, list(map(planned, source.describe().tables)), str(tmp_path))
+        position = log.begin()
+        run(servers.b, "INSERT INTO t VALUES (1, 1)")
+        run(servers.c, "UPDATE t SET n = 2")
+        found = [one for one in log.changes(position, until_now=True) if isinstance(one, Change)]
+        log.drop()
+    assert [one.new for one in found] == [{"id": 1, "n": 1}, {"id": 1, "n": 2}]

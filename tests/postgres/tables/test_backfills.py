@@ -122,9 +122,10 @@ def test_the_table_lock_outlasts_its_savepoint(busy):
     assert ended(writer) == [[(6,)]]
 
 
-def test_the_feed_has_each_changed_row_once(url, connect):
+@pytest.mark.parametrize("length", [1, 1900])
+def test_the_feed_has_each_changed_row_once(url, connect, length):
     one = connect(url)
-    run(one, f"{TABLE}; CREATE PUBLICATION p FOR TABLE t")
+    run(one, f"{TABLE}; ALTER TABLE t ADD note text; CREATE PUBLICATION p FOR TABLE t")
     create_slot(one)
-    run(one, f"{SOON}; UPDATE t SET n = 1 WHERE id <= 200")
+    run(one, f"{SOON}; UPDATE t SET note = repeat('x', {length}) WHERE id <= 200")
     assert "".join(each[0] for each in changes(one)) == "B" + "U" * 200 + "C"

@@ -77,6 +77,16 @@ def test_little_memory_bounds_only_a_small_change_of_a_huge_table(little_url, co
     assert run(one, "SELECT count(*) FROM t WHERE n = 2") == [(33_001,)]
 
 
+def test_terms_make_a_backfill_of_few_rows_unless_the_session_wants_none(little_url, connect):
+    one = connect(little_url)
+    run(one, "CREATE TABLE t (tags int[]); CREATE INDEX ON t USING gin (tags)")
+    run(one, "UPDATE pg_class SET reltuples = 1e6 WHERE relname = 't'")
+    insert = "INSERT INTO t SELECT ARRAY(SELECT generate_series(1, 100)) FROM generate_series(1, 650)"
+    assert outcome(one, f"SET LOCAL ourodb.escalation_keys = 0; {insert}") == "54000"
+    run(one, insert)
+    assert run(one, "SET enable_seqscan = off; SELECT count(*) FROM t WHERE tags @> '{7}'") == [(650,)]
+
+
 def test_a_large_migration_goes_on_after_a_rewrite(little_url, connect):
     one = connect(little_url)
     run(one, "CREATE TABLE a AS SELECT generate_series(1, 33000) n; CREATE TABLE b AS TABLE a")
