@@ -8,6 +8,7 @@
 
 #include "../base/activity.h"
 #include "../base/cache.h"
+#include "../base/spill.h"
 #include "neighbours.h"
 
 #include "access/xact.h"
@@ -32,11 +33,13 @@ bool cached_reads_serve(Moment moment, Bytes key) {
 
 void cached_reads_renew_share(void) { filled_bytes = 0; }
 
-/* A client's statement fills only a share of the cache, so that one large scan leaves the others their rows. */
+/* A client's statement fills only a share of the cache, so that one large scan leaves the others their rows.
+ * A backfill is about to replace what it scans, so its share is only that of a look ahead.
+ */
 static bool may_fill(const Pair *pairs, int count) {
     if (filling_statement != GetCurrentStatementStartTimestamp()) filled_bytes = 0;
     filling_statement = GetCurrentStatementStartTimestamp();
-    if (filled_bytes >= cache_bytes() / SHARES) return false;
+    if (filled_bytes >= cache_bytes() / SHARES || (is_spilling && filled_bytes >= PREFETCH_BYTES_MAX)) return false;
     for (int i = 0; i < count; i++) filled_bytes += sizeof(Pair) + pairs[i].key.length + pairs[i].value.length;
     return true;
 }
