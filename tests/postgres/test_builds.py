@@ -27,9 +27,10 @@ def test_assertions_move_no_field_of_the_server(postgres_programs, tmp_path):
         return set(STRUCTURE.findall(subprocess.check_output(command, input=includes, text=True)))
 
     stock, checking = structures(), structures(ASSERTIONS)
-    (before,), (after,) = stock - checking, checking - stock
-    # Only the server has instances of this one, and the new field comes last.
-    assert after.startswith(before.removesuffix("} MemoryContextMethods;"))
+    # Only the server has instances of these, and the new field comes last.
+    longer = ("JumbleState", "MemoryContextMethods")
+    for name, before, after in zip(longer, sorted(stock - checking), sorted(checking - stock), strict=True):
+        assert after.startswith(before.removesuffix(f"}} {name};"))
 
 
 @pytest.mark.parametrize(
