@@ -89,7 +89,8 @@ def kill_at_each_stage(ring: Ring, rows: int, seconds: dict[str, float]) -> None
     for victim, kills in enumerate([KILLS, KILLS[1::2]]):
         for stage, share in kills:
             has_answer = is_acknowledged(ring, stage, share * seconds[stage], victim)
-            ring.make_whole()
+            ring.nodes[victim].start()
+            ring.let_all_serve()
             before, balance = balance, balance_of_all(ring, rows)
             if balance - before not in {1, int(has_answer)}:
                 sys.exit(f"the balance has gone from {before} to {balance}")

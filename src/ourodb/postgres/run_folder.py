@@ -18,9 +18,11 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.postgres.account import Account
-from ourodb.postgres.library import SOURCES
 
-EXTENSION_FILES: Final = {name: (SOURCES / name).read_bytes() for name in ("ourodb.control", "ourodb--1.sql")}
+EXTENSION_FILES: Final = {
+    name: (Path(__file__).with_name("extension") / name).read_bytes()
+    for name in ("ourodb.control", "ourodb--1.sql")
+}
 """Read at once, since an upgrade may replace the package under a running node."""
 
 

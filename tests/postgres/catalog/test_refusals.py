@@ -58,9 +58,15 @@ def test_statement_is_refused(statement, postgres_node, connect):
     assert said.message_hint
 
 
-@pytest.mark.parametrize("options", [{"options": "-c track_counts=off"}, {"replication": "true"}])
-def test_login_is_refused(options, postgres_node):
-    with pytest.raises(psycopg2.OperationalError, match="OuroDB does not support"):
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"options": "-c track_counts=off"}, "OuroDB does not support"),
+        ({"replication": "true"}, "replication connection"),
+    ],
+)
+def test_login_is_refused(options, words, postgres_node):
+    with pytest.raises(psycopg2.OperationalError, match=words):
         psycopg2.connect(postgres_node.postgres_url(), **options)
 
 
