@@ -86,7 +86,8 @@ def test_a_forced_policy_does_not_stop_the_way_back(moving):
     )
     move.run("--switch", "--way-back")
     sql(move.target, "INSERT INTO items VALUES (1)")
-    until(lambda: sql(move.source, "TABLE items") == [(1,)])
+    until(lambda: sql(move.source, "TABLE items"))
+    assert sql(move.source, "TABLE items") == [(1,)]
 
 
 def test_the_rehearsal_names_functions_that_rely_on_a_search_path(older, moving):

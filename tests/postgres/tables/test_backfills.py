@@ -129,3 +129,20 @@ def test_the_feed_has_each_changed_row_once(url, connect, length):
     create_slot(one)
     run(one, f"{SOON}; UPDATE t SET note = repeat('x', {length}) WHERE id <= 200")
     assert "".join(each[0] for each in changes(one)) == "B" + "U" * 200 + "C"
+
+
+def test_what_a_trigger_rolls_back_reaches_neither_terms_nor_feed(url, connect):
+    one = connect(url)
+    run(
+        one,
+        f"""{TABLE}; CREATE TABLE log (ids int[]); CREATE INDEX ON log USING gin (ids);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN
+            INSERT INTO log VALUES (ARRAY[0, new.id]); PERFORM 1 / (new.id % 2); RETURN new;
+            EXCEPTION WHEN division_by_zero THEN RETURN new; END$$;
+        CREATE TRIGGER note BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note();
+        CREATE PUBLICATION p FOR TABLE t, log""",
+    )
+    create_slot(one)
+    run(one, f"{SOON}; UPDATE t SET n = 1 WHERE id <= 200")
+    assert run(one, "SET enable_seqscan = off; SELECT count(*) FROM log WHERE ids @> '{0}'") == [(100,)]
+    assert "".join(each[0] for each in changes(one)) == "B" + "IUU" * 100 + "C"
