@@ -60,6 +60,23 @@ def test_a_deleted_key_leaves_after_a_restart(tmp_path: Path, monkeypatch: pytes
         until(lambda: not files_with(tmp_path, SECRET))
 
 
+def test_the_bounds_of_files_and_compactions_keep_no_key(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The engine would log them in hexadecimal digits. A restart writes its MANIFEST anew."""
+    monkeypatch.setattr(limits, "ERASE_AFTER_S", 0)
+    key, value = b"a1" + SECRET, Random(2).randbytes(limits.RECLAIM_BYTES_MIN + 1)
+    with closing(open_store(tmp_path)) as store:
+        for record in (value, None):
+            store.apply([(DATA, key, record)])
+            store.settle()
+            list(store.write_out())
+        store.note_garbage(DATA, key, key + b"\0", len(value))
+        until(lambda: all(name.startswith("MANIFEST") for name in files_with(tmp_path, SECRET)))
+    open_store(tmp_path).close()
+    assert files_with(tmp_path, SECRET) + files_with(tmp_path, SECRET.hex().upper().encode()) == []
+
+
 def test_a_full_disk_keeps_what_is_owed(tmp_path: Path) -> None:
     def started() -> Eraser:
         return Eraser(tmp_path, lambda *span: True, lambda: True, lambda: 0)

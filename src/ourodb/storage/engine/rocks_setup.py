@@ -55,6 +55,8 @@ ERASE: Final = "ERASE"
 LOADING: Final = "LOADING"
 """Another: a data file that the engine is about to ingest (``storage.engine.sorted_files``)."""
 
+DEFAULTS: Final = Path(__file__).with_name("defaults")
+
 ENDED: Final = "Shutdown in progress"
 """The start of the engine's error after its background work was cancelled."""
 
@@ -218,7 +220,7 @@ def _options(memtable_bytes: int, cache: Any, *, has_gets: bool = True) -> Any:
     Args:
         has_gets: False if the family is only scanned, so that Bloom filters are useless.
     """
-    options = Options(raw_mode=True)
+    options, _ = Options.load_latest(str(DEFAULTS))
     options.create_if_missing(True)
     options.create_missing_column_families(True)
     options.set_wal_recovery_mode(DBRecoveryMode.tolerate_corrupted_tail_records())
