@@ -40,7 +40,7 @@ def _open_files(folder: Path) -> Counter[str]:
 
 
 def of_folder(folder: Path) -> Counter[str]:
-    """Bytes by kind of file. A file with several links counts once."""
+    """Bytes by kind of file. A file with several links counts once, so a backup has only what the store gave up."""
     found: Counter[str] = Counter()
     seen = set()
     for parent, _, names in os.walk(folder):
@@ -49,7 +49,9 @@ def of_folder(folder: Path) -> Counter[str]:
                 status = Path(parent, name).stat()
                 if status.st_ino not in seen:
                     seen.add(status.st_ino)
-                    found[_kind(Path(name))] += status.st_size
+                    found[
+                        "backup" if Path(parent).is_relative_to(folder / "backup") else _kind(Path(name))
+                    ] += status.st_size
     return found
 
 

@@ -5,6 +5,9 @@ If this fails, a search index or a cache that follows a table has rows that the 
 
 from __future__ import annotations
 
+import gc
+import weakref
+
 import pytest
 from tests.query.feed.follower import LEADERS, Follower, put, ring_with
 
@@ -112,6 +115,22 @@ def test_large_rows_come_in_bounded_pieces(monkeypatch: pytest.MonkeyPatch) -> N
     follower.open(0)
     assert follower.values() == dict.fromkeys(range(12), "x" * 4_000)
     assert len({line["version"] for line in follower.having("op")}) == 12
+
+
+def test_an_ended_feed_is_freed_without_a_collection() -> None:
+    ring = ring_with(nodes=1, factor=1)
+    follower = Follower(ring)
+    put(ring, {1: 1})
+    follower.catch_up()
+    seen = weakref.ref(follower.feed)
+    gc.disable()
+    try:
+        follower.close()
+        follower.open(0)
+        follower.catch_up()
+        assert seen() is None
+    finally:
+        gc.enable()
 
 
 def test_a_follower_that_does_not_read_holds_the_feed_up(monkeypatch: pytest.MonkeyPatch) -> None:

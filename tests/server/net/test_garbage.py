@@ -100,6 +100,28 @@ def test_frozen_cycles_go_once_the_heap_has_grown(monkeypatch: pytest.MonkeyPatc
     assert seen() is None
 
 
+@pytest.mark.parametrize("is_small", [False, True])
+def test_a_small_heap_loses_its_frozen_cycles_in_time(
+    monkeypatch: pytest.MonkeyPatch, is_small: bool
+) -> None:
+    scheduler, now_s = Scheduler(), 0
+    monkeypatch.setattr(garbage, "monotonic", lambda: now_s)
+    monkeypatch.setattr(sys, "getallocatedblocks", lambda: garbage.SMALL_HEAP_BLOCKS - is_small)
+    collector = Garbage(scheduler, lambda: False)
+    collector.start()
+    knots = [Knot() for _ in range(garbage.SCANNED_MAX + 1)]
+    seen = weakref.ref(knots[0])
+    gc.collect(1)
+    collector.end_pass()
+    del knots
+    now_s = garbage.THAW_AFTER_S - 1
+    scheduler.run()
+    assert seen() is not None
+    now_s += 1
+    scheduler.run()
+    assert (seen() is None) == is_small
+
+
 def test_counting_disturbs_no_thread_that_builds_a_tuple() -> None:
     gc.freeze()
     interval = sys.getswitchinterval()

@@ -74,6 +74,8 @@ class Outlet:
         if error:
             self._receive(line(error=error, retry=retry))
         self._receive(b"")
+        # Both refer to the feed, and the collector rarely scans objects of its age.
+        self._ended, self._receive = lambda: None, lambda lines: None
 
     def _send(self, lines: bytes, position: str) -> None:
         self._is_taken, self._sent_ms = False, self._peers.now_ms()

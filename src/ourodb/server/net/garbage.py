@@ -2,13 +2,14 @@
 
 Requests and plans leave no cycles, so there is little to find, and much that stays: a full cache of statements has
 millions of objects. So a collection *freezes* its survivors once they are many, and later ones skip them. A frozen
-object is still freed with its last reference. Only a frozen cycle stays, until the heap has grown so far beyond the
-caches that the node scans all of it.
+object is still freed with its last reference. Only a frozen cycle stays, such as the routes of a former schema, until
+the node scans all of its heap: a small one now and then, a large one once it has grown far beyond the caches.
 """
 
 from __future__ import annotations
 
 import gc
+import math
 import sys
 from collections.abc import Callable
 from time import monotonic
@@ -33,6 +34,9 @@ SCANNED_MAX: Final = 20_000
 """With more old objects a collection is due, and freezes its survivors."""
 CACHED_BLOCKS: Final = 6_000_000
 """Above the blocks of Python's allocator that full caches take."""
+SMALL_HEAP_BLOCKS: Final = 1_000_000
+THAW_AFTER_S: Final = 900
+"""A small heap is scanned so long after the first freeze since its last scan."""
 LOCK_BLOCKS: Final = 16
 """Above those of a row lock or an intent, at its replica and its gateway."""
 
@@ -77,6 +81,7 @@ class Garbage:
         self._look_s = 0.0
         self._promotions = 0
         self._blocks_max = 0
+        self._thaw_s = math.inf
 
     def start(self) -> None:
         """Freeze all current objects, and start collecting later ones."""
@@ -96,6 +101,7 @@ class Garbage:
             gc.collect()
             if count(2) > SCANNED_MAX // 2:
                 gc.freeze()
+                self._thaw_s = min(self._thaw_s, monotonic() + THAW_AFTER_S)
         self._promotions = gc.get_count()[2]
         self._look_s, self._look_plans = monotonic() + LOOK_S, self._planned() + LOOK_PLANS
 
@@ -108,7 +114,9 @@ class Garbage:
             self._scheduler.after(RETRY_MS, self._collect)
             return
         self._retries = 0
-        if sys.getallocatedblocks() > self._blocks_max + LOCK_BLOCKS * self._locks():
+        blocks = sys.getallocatedblocks()
+        is_due = blocks < SMALL_HEAP_BLOCKS and monotonic() >= self._thaw_s
+        if is_due or blocks > self._blocks_max + LOCK_BLOCKS * self._locks():
             gc.unfreeze()
             self._collect_and_freeze()
         else:
@@ -120,3 +128,4 @@ class Garbage:
         gc.collect()
         gc.freeze()
         self._blocks_max = 2 * sys.getallocatedblocks() + CACHED_BLOCKS
+        self._thaw_s = math.inf
