@@ -17,7 +17,7 @@ import tempfile
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -225,7 +225,7 @@ def flood() -> None:
         }
         for name, options in kinds.items():
             cluster.keyspace(name, EVERYWHERE, options)
-        cluster.spread(NARROW_S, FLOODED_BYTES_PER_S)
+        wires = cluster.spread(NARROW_S, FLOODED_BYTES_PER_S)
         for name, load in itertools.product(kinds, (LOADED, 2, 10)):
             insert, size = cluster.insert(name), 16 << 10
             count = int(load * FLOODED_BYTES_PER_S * LOAD_S / size)
@@ -233,10 +233,22 @@ def flood() -> None:
             for key in range(count):
                 time.sleep(max(began + key * LOAD_S / count - time.monotonic(), 0))
                 writes.append(cluster.session.execute_async(insert, (key, os.urandom(size))))
-            outcomes = Counter(outcome(write.result) for write in writes)
+            in_order = [outcome(write.result) for write in writes]
+            outcomes = Counter(in_order)
+            late_s = [at * LOAD_S / count for at, one in enumerate(in_order) if "Timeout" in one]
             share = outcomes["ok"] * size / (time.monotonic() - began) / FLOODED_BYTES_PER_S
             print(f"{name}, {load} x the link: {dict(outcomes)}; acknowledged rows are {share:.0%} of it")
-            time.sleep(5)
+            if late_s:
+                print(f"  those that timed out were sent from {late_s[0]:.1f} to {late_s[-1]:.1f} s")
+            drain(wires.values())
+
+
+def drain(wires: Collection[Wire]) -> None:
+    """Wait until backlogs and hints have crossed, and the nodes have forgotten the flood."""
+    carried = -FLOODED_BYTES_PER_S
+    while (by_now := sum(wire.carried for wire in wires)) - carried >= FLOODED_BYTES_PER_S:
+        carried = by_now
+        time.sleep(6)
 
 
 def outcome(work: Callable[[], object]) -> str:

@@ -5,11 +5,15 @@ If these fail, a narrow link makes all writes time out, or a node refuses writes
 
 from __future__ import annotations
 
+from contextlib import AbstractContextManager
+from unittest.mock import patch
+
 import pytest
 from tests.harness.floods import INSERT, Flooded
 from tests.harness.seated import Seated, cells_of, key
 
 from ourodb.cql.wire.codes import Consistency
+from ourodb.replication.backlog import Backlog
 from ourodb.replication.kv.messages import protocol
 
 pytestmark = pytest.mark.slow
@@ -24,6 +28,10 @@ def clog(ring: Flooded, kind: str) -> None:
     timeout_s = 2 if kind == "ring" else 5
     ring.offer(8 * timeout_s * RATE, 0.5, size=50_000)
     ring.offer(10, timeout_s + 2, size=1)
+
+
+def without_echoes() -> AbstractContextManager[object]:
+    return patch.object(Backlog, "echoed")
 
 
 def terms(ring: Flooded) -> list[int]:
@@ -163,6 +171,52 @@ def test_shedding_outlasts_a_pause_of_the_flood() -> None:
     ring.offer(2 * RATE, 9)
     ring.run_for(3)
     assert set(ring.outcomes(ring.offer(5 * RATE, 1))) == {"ok", "Overloaded"}
+
+
+def test_a_leader_keeps_shedding_on_links_that_differ() -> None:
+    """The writes that the better link admits keep the other full. On the ring they would become hints."""
+    ring = Flooded(KINDS["leaders"], 40, RATE)
+    ring.world.network.set_link(0, 2, 40, RATE * 2 // 3)
+    ring.offer(2 * RATE, 4)
+    steady = ring.offer(2 * RATE, 8)
+    assert set(ring.outcomes(steady)) == {"ok", "Overloaded"}
+    assert max(write.answered_s - write.sent_s for write in steady) < 1
+
+
+def test_shedding_returns_after_a_silence() -> None:
+    ring = Flooded("", 40, RATE)
+    clog(ring, "leaders")
+    with without_echoes():
+        ring.run_for(7)
+    ring.run_for(3)
+    assert set(ring.outcomes(ring.offer(2 * RATE, 1))) == {"Overloaded"}
+
+
+def test_a_link_that_has_drained_takes_writes_though_its_echoes_were_lost() -> None:
+    ring = Flooded("", 40, RATE)
+    clog(ring, "ring")
+    ring.set_rate(20 * RATE)
+    with without_echoes():
+        ring.run_for(1)
+    ring.run_for(1.5)
+    assert set(ring.outcomes(ring.offer(RATE, 1))) == {"ok"}
+
+
+def test_the_replicas_refuse_an_increment_that_another_node_forwards() -> None:
+    ring = Flooded("", 40, RATE)
+    ring.done(
+        0, "CREATE KEYSPACE two WITH replication = {'class': 'NetworkTopologyStrategy', 'dc2': 1, 'dc3': 1}"
+    )
+    ring.done(0, "CREATE TABLE two.c (k int, v blob, n counter, PRIMARY KEY (k, v))")
+    for other in (1, 2):
+        ring.world.network.set_link(0, other, 40)
+    ring.offer(40 * RATE, 0.5, Consistency.ALL, size=50_000, through=[1, 2])
+    add = "UPDATE two.c SET n = n + 1 WHERE k = ? AND v = ?"
+    ring.run_for(3)
+    assert set(ring.outcomes(ring.offer(100, 0.1, size=1, statement=add))) == {"Overloaded"}
+    ring.set_rate(20 * RATE)
+    ring.rest()
+    assert not ring.done(0, "SELECT n FROM two.c", Consistency.ALL).rows
 
 
 def test_commits_of_postgresql_wait_for_a_narrow_link() -> None:

@@ -74,7 +74,7 @@ class Backlog:
         """(the backlog, the time) at the ends of the last periods with writes; with the leaders' logs, and without."""
         self._sheds_until_ms: dict[RequestClass, int] = {}
         self._justified_ms: dict[RequestClass, int] = {}
-        """When a class that is shed last found room, or overdue bytes."""
+        """When a class that is shed last got a write through, or found overdue bytes."""
         self._forget()
         self._watch()
 
@@ -97,9 +97,13 @@ class Backlog:
 
     def tick(self) -> None:
         """Forget a rate that no echo has confirmed lately; called every round."""
-        silent_ms = self._peers.now_ms() - self._echoed_ms
-        if self._queued_ms is not None and silent_ms > limits.BACKLOG_SHEDDING_MS:
-            self.reset()
+        if self._queued_ms is None:
+            return
+        if self._peers.now_ms() - self._echoed_ms > limits.BACKLOG_SHEDDING_MS:
+            self._forget()
+        elif self._beacons:
+            # Their echoes may be lost, and refused writes bring no new ones.
+            self._send_beacon()
 
     # Measuring
 
@@ -116,10 +120,16 @@ class Backlog:
         if not is_busy:
             self._watch()
             return
-        if self._peers.send(self._node, DATA, Verb.PING, sent.to_bytes(8, "big"), BEACON):
-            self._beacons.append((sent, now_ms))
+        self._send_beacon()
         is_quick = not is_watched and self._peers.round_trips.of_ms(self._node) < limits.BACKLOG_BEACON_MS
-        self._scheduler.after(limits.BACKLOG_PERIOD_MS if is_quick else limits.BACKLOG_BEACON_MS, self._watch)
+        # A long queue gets fewer, so that none is forgotten before its echo.
+        pause_ms = max(limits.BACKLOG_BEACON_MS, len(self._beacons) // 4)
+        self._scheduler.after(limits.BACKLOG_PERIOD_MS if is_quick else pause_ms, self._watch)
+
+    def _send_beacon(self) -> None:
+        sent = self.link.sent_bytes
+        if self._peers.send(self._node, DATA, Verb.PING, sent.to_bytes(8, "big"), BEACON):
+            self._beacons.append((sent, self._peers.now_ms()))
 
     def echoed(self, read_bytes: int) -> None:
         """Handle the echo of a beacon."""
@@ -199,6 +209,9 @@ class Backlog:
         if is_full:
             self._sheds_until_ms[kind] = now_ms + trip_ms + limits.BACKLOG_SHEDDING_MS
         return is_full
+
+    def admitted(self, kind: RequestClass) -> None:
+        self._justified_ms[kind] = self._peers.now_ms()
 
     def refusal(self) -> Overloaded:
         return Overloaded(

@@ -129,6 +129,10 @@ class SaturatedLink(Protocol):
         """Whether a write of this class is to be shed; a leader adds the bytes that its ranges have yet to commit."""
         ...
 
+    def admitted(self, kind: RequestClass) -> None:
+        """Note a write that adds to it though it is full, since enough other links have room."""
+        ...
+
     def refusal(self) -> Overloaded:
         """The error of a write that needs the link while it is full."""
         ...

@@ -302,6 +302,8 @@ class Counters:
         try:
             route = self._routing.find(increments.keyspace, increments.position)
             if route.reads_here:
+                if peers.saturated:
+                    route.check_links(increments.level)
                 self._lead(addition, route, done, again)
             elif epoch > peers.epoch:
                 # The range is moving, and one of the two nodes is behind.

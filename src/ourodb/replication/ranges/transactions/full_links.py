@@ -3,7 +3,7 @@
 Entries wait in the logs, and not in the lane. So a link's backlog includes the uncommitted changes of all ranges in
 which its peer votes. A follower that no majority needs only lags.
 
-The later steps of a transaction always pass, since they free locks. So do the steps of PostgreSQL, whose sessions wait
+The steps that end a transaction always pass, since they free locks. So do the steps of PostgreSQL, whose sessions wait
 for each commit, and thus slow down by themselves.
 """
 
@@ -50,6 +50,8 @@ class FullLinks:
         ]
         if full and len(live) - len(full) < majority(replica.voters):
             return full[0].refusal()
+        for link in full:
+            link.admitted(kind)
         self._add(replica, size)
         return None
 
