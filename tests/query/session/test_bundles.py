@@ -16,6 +16,7 @@ from tests.harness.pipelines import Bundled, Pipeline, encoded, settled_ring
 from tests.harness.virtual_ring import HOLD, LOSE, PASS, Fate, Ring, everything_passes
 
 from ourodb.base import limits
+from ourodb.base.ports import DiskRoom
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.cql.wire.connection import ServerConnection
@@ -552,3 +553,17 @@ def test_bundles_leave_no_garbage(rings: Any, layout: tuple[int, bool]) -> None:
     finally:
         gc.enable()
     assert min(left) < times // 3
+
+
+@pytest.mark.parametrize(("nodes", "has_leaders"), [(1, False), (3, False), (3, True)])
+def test_full_disks_take_the_deletions_that_come_with_an_insert(nodes: int, has_leaders: bool) -> None:
+    ring, delete = new_ring(nodes, has_leaders=has_leaders), "DELETE FROM ks.t WHERE k = ?"
+    client = Pipeline(ring)
+    client.prepare(INSERT, delete)
+    for machine in ring.machines[-2:]:
+        machine.disk.conditions.space = DiskRoom.LOW
+    ring.run_for(4)
+    asked = [(delete, [1]), (INSERT, [2, 2]), (delete, [3])]
+    streams = [client.execute(text, values, Consistency.QUORUM) for text, values in asked]
+    client.send()
+    assert [isinstance(result, Exception) for result in client.results(streams)] == [False, True, False]

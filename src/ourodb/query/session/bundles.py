@@ -332,7 +332,12 @@ class Bundles:
                 continue
             bundle = Bundle(session, statement, level, skips_metadata, now_s, taken, positions, items)
             bundles.append((bundle, is_allowed))
-            if is_plain_write:
+            # A full disk takes deletions, but refuses a bundle that also has other writes.
+            if (
+                is_plain_write
+                and self._rows.store.read_only is None
+                and not self._coordinator.peers.full_disks
+            ):
                 writing = bundle
         return bundles
 
