@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import resource
-from contextlib import closing
+import shutil
+import time
+from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 from tests.durability.folders import open_store
 from tests.harness.remains import files_with
 
 from ourodb.base import limits
+from ourodb.errors import StoreDamaged
 from ourodb.storage.engine.eraser import Eraser, Span
 from ourodb.storage.engine.families import DATA, EXPIRY, HINTS, METADATA
 from ourodb.testing.process import until
@@ -95,31 +100,76 @@ def test_a_full_disk_keeps_what_is_owed(tmp_path: Path) -> None:
 
 
 def test_what_is_rewritten_and_when(tmp_path: Path) -> None:
-    """Every other flush and compaction fails, and the store restarts before each step."""
+    """The first flush, and the first compaction of each span, fails, and the store restarts before each step."""
     files = {b"ab": 10, b"c": limits.ERASE_BYTES_MAX + 1, b"d": limits.ERASE_BYTES_MAX, b"e": 10}
-    now_s, calls = 0, 0
+    now_s, tried = 0, set()
     done: list[tuple[object, ...]] = []
 
     def work(*span: object) -> bool:
-        nonlocal calls
-        calls += 1
-        done.extend([] if calls % 2 else [span])
-        return not calls % 2
+        succeeds = span in tried
+        tried.add(span)
+        done.extend([span] * succeeds)
+        return succeeds
 
     def file_bytes(span: Span) -> int:
         met = [size for tables, size in files.items() if tables[:1] < span[2] and tables[-1:] >= span[1]]
         return sum(met) if span[0] == DATA else 0
 
-    eraser = Eraser(tmp_path, work, work, lambda: now_s)
+    started = partial(Eraser, tmp_path, work, work, lambda: now_s)
+    eraser = started()
     for table in b"abcd":
         eraser.note((DATA, bytes([table]), bytes([table + 1])))
         now_s = limits.ERASE_AFTER_S - 1
     assert not eraser.is_due
     now_s += 1
-    while eraser.is_due:
+    while eraser.is_owed:
+        now_s += 0 if eraser.is_due else limits.ERASE_AFTER_S
         eraser.step(file_bytes)
         eraser.save()
-        eraser = Eraser(tmp_path, work, work, lambda: now_s)
+        eraser = started()
     assert done[0] == ()
-    assert sorted(span for span in done[1:] if span[0] == DATA) == [(DATA, b"a", b"c"), (DATA, b"d", b"e")]
-    assert not eraser.is_owed
+    assert sorted(span for span in done if span[:1] == (DATA,)) == [(DATA, b"a", b"c"), (DATA, b"d", b"e")]
+
+
+@pytest.mark.parametrize("spare_bytes", [999, 1_000])
+def test_a_table_without_room_waits_and_holds_up_no_other(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spare_bytes: int
+) -> None:
+    usage = SimpleNamespace(total=0, free=limits.DISK_FREE_BYTES_MIN + spare_bytes)
+    monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
+    small, large, now_s = (DATA, b"a", b"b"), (DATA, b"x", b"y"), 0
+    done = []
+    eraser = Eraser(tmp_path, lambda *span: not done.append(span), lambda: True, lambda: now_s)
+    eraser.note(small)
+    eraser.note(large)
+    now_s = limits.ERASE_AFTER_S
+    while eraser.is_due:
+        eraser.step(lambda span: {small: 10, large: 1_000}.get(span, 5_000 * (span[0] == DATA)))
+    assert small in done
+    assert (large in done, eraser.is_owed) == (spare_bytes == 1_000, spare_bytes < 1_000)
+
+
+def test_a_damaged_block_is_reported_and_not_met_again_after_the_restart(tmp_path: Path) -> None:
+    def takes_writes() -> bool:
+        with suppress(StoreDamaged):
+            store.apply([(DATA, b"z", b"")])
+            store.settle()
+        return store.read_only is None
+
+    with closing(open_store(tmp_path)) as store:
+        store.apply([(DATA, b"a%03d" % at, Random(at).randbytes(1_000)) for at in range(300)])
+        store.settle()
+        list(store.write_out())
+    with max(tmp_path.glob("*.sst"), key=lambda path: path.stat().st_size).open("r+b") as file:
+        file.seek(100_000)
+        file.write(b"rotten")
+    long_ago = Eraser(tmp_path, lambda *span: True, lambda: True, lambda: 0)
+    long_ago.note((DATA, b"a", b"b"))
+    long_ago.save()
+    with closing(open_store(tmp_path)) as store:
+        until(lambda: not takes_writes())
+        assert "damaged data" in store.read_only
+    later = Eraser(tmp_path, lambda *span: True, lambda: True, time.time)
+    assert (later.is_owed, later.is_due) == (True, False)
+    with closing(open_store(tmp_path)) as store:
+        assert takes_writes()

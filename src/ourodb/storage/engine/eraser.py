@@ -5,22 +5,30 @@ an *erasure*. That flushes the memtables, which frees the write-ahead logs. It t
 and all other families, since these hold copies of keys and values. It leaves out a table or a family whose files exceed
 ERASE_BYTES_MAX: each rewrite would also be uploaded by the next backup.
 
+A rewrite that lacks room or fails waits for the next erasure, and holds up no other. One that meets a damaged block
+ends the engine's writes, and must not do so again right after the restart.
+
 The file ``ERASE`` keeps what is owed over a restart.
 """
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 import msgspec
+import structlog
 
 from ourodb.base import limits
 from ourodb.base.secret import replace_file
 from ourodb.storage.engine.families import DATA, NAMES
+from ourodb.storage.engine.reserve import reserve_bytes
 from ourodb.storage.engine.rocks_setup import ERASE
+
+log = structlog.get_logger()
 
 Span = tuple[int, bytes, bytes]
 """(family, start, end)."""
@@ -89,7 +97,7 @@ class Eraser:
             debt.tables.add(table)
 
     def step(self, file_bytes: Callable[[Span], int]) -> None:
-        """Begin the erasure that is due, or go on with it for ERASE_BYTES_MAX. The next step repeats what fails.
+        """Begin the erasure that is due, or go on with it for ERASE_BYTES_MAX.
 
         Args:
             file_bytes: returns the size of the files that a compaction of a span would rewrite.
@@ -102,8 +110,21 @@ class Eraser:
                 self._debt = _Debt(left=_joined([*sorted(debt.tables), *others], file_bytes))
             return
         done_bytes = 0
-        while debt.left and done_bytes < limits.ERASE_BYTES_MAX and self._rewrite(*debt.left[-1]):
-            done_bytes += file_bytes(debt.left.pop())
+        while debt.left and done_bytes < limits.ERASE_BYTES_MAX:
+            span = debt.left[-1]
+            is_done = self._has_room(file_bytes(span)) and self._rewrite(*span)
+            debt.left.pop()
+            if not is_done:
+                log.warning(
+                    "a rewrite lacked room or failed; some deleted values stay until the next erasure"
+                )
+                self.note(span)
+                return
+            done_bytes += file_bytes(span)
+
+    def _has_room(self, size: int) -> bool:
+        usage = shutil.disk_usage(self._file.parent)
+        return size <= usage.free - reserve_bytes(usage.total)
 
     def save(self) -> None:
         """Write the file if it is out of date. After a failure the next call tries again."""

@@ -608,6 +608,8 @@ class RocksStore:
             refusal = self._told(error)
             if isinstance(refusal, Overloaded) and self._stalled_ms < limits.STALL_MS_MAX:
                 return False
+            if isinstance(refusal, StoreDamaged):
+                self._give_up("a compaction has met damaged data, which a restore or a replacement mends")
             raise refusal from error
         self.puts += puts
         self.unflushed.entries += len(written)
