@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import os
 import resource
-import shutil
 import time
 from contextlib import closing, suppress
 from functools import partial
@@ -124,7 +124,7 @@ def test_what_is_rewritten_and_when(tmp_path: Path) -> None:
     now_s += 1
     while eraser.is_owed:
         now_s += 0 if eraser.is_due else limits.ERASE_AFTER_S
-        eraser.step(file_bytes)
+        eraser.step(file_bytes, lambda: False)
         eraser.save()
         eraser = started()
     assert done[0] == ()
@@ -135,8 +135,8 @@ def test_what_is_rewritten_and_when(tmp_path: Path) -> None:
 def test_a_table_without_room_waits_and_holds_up_no_other(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, spare_bytes: int
 ) -> None:
-    usage = SimpleNamespace(total=0, free=limits.DISK_FREE_BYTES_MIN + spare_bytes)
-    monkeypatch.setattr(shutil, "disk_usage", lambda path: usage)
+    usage = SimpleNamespace(f_frsize=1, f_blocks=0, f_bavail=limits.DISK_FREE_BYTES_MIN + spare_bytes)
+    monkeypatch.setattr(os, "statvfs", lambda path: usage)
     small, large, now_s = (DATA, b"a", b"b"), (DATA, b"x", b"y"), 0
     done = []
     eraser = Eraser(tmp_path, lambda *span: not done.append(span), lambda: True, lambda: now_s)
@@ -144,9 +144,18 @@ def test_a_table_without_room_waits_and_holds_up_no_other(
     eraser.note(large)
     now_s = limits.ERASE_AFTER_S
     while eraser.is_due:
-        eraser.step(lambda span: {small: 10, large: 1_000}.get(span, 5_000 * (span[0] == DATA)))
+        eraser.step(
+            lambda span: {small: 10, large: 1_000}.get(span, 1_010 * (span[0] == DATA)), lambda: False
+        )
     assert small in done
     assert (large in done, eraser.is_owed) == (spare_bytes == 1_000, spare_bytes < 1_000)
+
+
+def test_a_stop_puts_nothing_off(tmp_path: Path) -> None:
+    eraser = Eraser(tmp_path, lambda *span: False, lambda: True, lambda: 0)
+    for _ in range(20):
+        eraser.step(lambda span: 0, lambda: True)
+        assert eraser.is_due
 
 
 def test_a_damaged_block_is_reported_and_not_met_again_after_the_restart(tmp_path: Path) -> None:
@@ -169,7 +178,8 @@ def test_a_damaged_block_is_reported_and_not_met_again_after_the_restart(tmp_pat
     with closing(open_store(tmp_path)) as store:
         until(lambda: not takes_writes())
         assert "damaged data" in store.read_only
-    later = Eraser(tmp_path, lambda *span: True, lambda: True, time.time)
-    assert (later.is_owed, later.is_due) == (True, False)
+        later = partial(Eraser, tmp_path, lambda *span: True, lambda: True, time.time)
+        until(lambda: not later().is_due)
+    assert later().is_owed
     with closing(open_store(tmp_path)) as store:
         assert takes_writes()

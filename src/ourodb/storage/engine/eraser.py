@@ -13,7 +13,6 @@ The file ``ERASE`` keeps what is owed over a restart.
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
@@ -25,8 +24,7 @@ import structlog
 from ourodb.base import limits
 from ourodb.base.secret import replace_file
 from ourodb.storage.engine.families import DATA, NAMES
-from ourodb.storage.engine.reserve import reserve_bytes
-from ourodb.storage.engine.rocks_setup import ERASE
+from ourodb.storage.engine.rocks_setup import ERASE, spare_bytes
 
 log = structlog.get_logger()
 
@@ -44,11 +42,13 @@ class _Debt(msgspec.Struct):
         since_s: the wall time of the first report since the last erasure began; None: there was none.
         tables: the spans of DATA that have had garbage since.
         left: the spans that the running erasure has yet to rewrite.
+        begun: that erasure's spans before they were joined.
     """
 
     since_s: float | None = None
     tables: set[Span] = msgspec.field(default_factory=set)
     left: list[Span] = msgspec.field(default_factory=list)
+    begun: list[Span] = msgspec.field(default_factory=list)
 
 
 class Eraser:
@@ -96,35 +96,39 @@ class Eraser:
             self._is_saved &= table in debt.tables
             debt.tables.add(table)
 
-    def step(self, file_bytes: Callable[[Span], int]) -> None:
+    def step(self, file_bytes: Callable[[Span], int], is_stopped: Callable[[], bool]) -> None:
         """Begin the erasure that is due, or go on with it for ERASE_BYTES_MAX.
 
         Args:
             file_bytes: returns the size of the files that a compaction of a span would rewrite.
+            is_stopped: whether the store is closing, which cancels a rewrite.
         """
         debt = self._debt
         self._is_saved = False
         if not debt.left:
             if self._release_logs():
                 others = [(family, b"", _END) for family in range(len(NAMES)) if family != DATA]
-                self._debt = _Debt(left=_joined([*sorted(debt.tables), *others], file_bytes))
+                spans = [*sorted(debt.tables), *others]
+                self._debt = _Debt(
+                    left=_joined(spans, file_bytes, spare_bytes(self._file.parent)), begun=spans
+                )
             return
         done_bytes = 0
         while debt.left and done_bytes < limits.ERASE_BYTES_MAX:
             span = debt.left[-1]
-            is_done = self._has_room(file_bytes(span)) and self._rewrite(*span)
+            is_done = file_bytes(span) <= spare_bytes(self._file.parent) and self._rewrite(*span)
+            if is_stopped():
+                return
             debt.left.pop()
             if not is_done:
                 log.warning(
                     "a rewrite lacked room or failed; some deleted values stay until the next erasure"
                 )
-                self.note(span)
+                for part in debt.begun:
+                    if part[0] == span[0] and span[1] <= part[1] < span[2]:
+                        self.note(part)
                 return
             done_bytes += file_bytes(span)
-
-    def _has_room(self, size: int) -> bool:
-        usage = shutil.disk_usage(self._file.parent)
-        return size <= usage.free - reserve_bytes(usage.total)
 
     def save(self) -> None:
         """Write the file if it is out of date. After a failure the next call tries again."""
@@ -134,7 +138,7 @@ class Eraser:
                 self._is_saved = True
 
 
-def _joined(spans: list[Span], file_bytes: Callable[[Span], int]) -> list[Span]:
+def _joined(spans: list[Span], file_bytes: Callable[[Span], int], room_bytes: int) -> list[Span]:
     """Leave out the large ones of some sorted spans, and join neighbours that share files."""
     joined: list[Span] = []
     for span in spans:
@@ -143,7 +147,7 @@ def _joined(spans: list[Span], file_bytes: Callable[[Span], int]) -> list[Span]:
             continue
         if joined and joined[-1][0] == span[0]:
             both = span[0], joined[-1][1], max(joined[-1][2], span[2])
-            if file_bytes(both) <= min(file_bytes(joined[-1]) + size, limits.ERASE_BYTES_MAX):
+            if file_bytes(both) <= min(file_bytes(joined[-1]) + size, limits.ERASE_BYTES_MAX, room_bytes):
                 joined[-1] = both
                 continue
         joined.append(span)

@@ -115,7 +115,8 @@ class Reclaimer:
                     began_s = self._now_s()
                     if is_erasing:
                         # Before the latest reports are taken: their deletions may not have reached the engine.
-                        self._eraser.step(partial(self._file_bytes, self._columns[0].live_files()))
+                        file_bytes = partial(self._file_bytes, self._columns[0].live_files())
+                        self._eraser.step(file_bytes, self._stopped.is_set)
                     self._take_reports()
                     self._reclaim()
                     rested_s = began_s + (self._now_s() - began_s) / limits.RECLAIM_TIME_FRACTION_MAX

@@ -42,6 +42,7 @@ from ourodb.storage.engine.families import (
     PAST,
     PAST_SINCE,
 )
+from ourodb.storage.engine.reserve import reserve_bytes
 
 SYNCED: Final = "SYNCED"
 """File beside RocksDB's own: the last sequence number that is known to be on disk (u64, big-endian)."""
@@ -155,6 +156,12 @@ def destroy(path: Path) -> None:
             (path / name).unlink(missing_ok=True)
     except Exception as error:
         raise StoreError(f"the store in {path} can't be deleted: {error}") from error
+
+
+def spare_bytes(path: Path) -> int:
+    """What is free on a store's disk beyond the reserve."""
+    disk = os.statvfs(path)
+    return disk.f_bavail * disk.f_frsize - reserve_bytes(disk.f_blocks * disk.f_frsize)
 
 
 def _step_back() -> None:
