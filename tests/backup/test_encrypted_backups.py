@@ -164,6 +164,7 @@ def test_harm_to_any_file_is_named_before_anything_is_written(ring, saved, harm,
         for options in ((), keys):
             done = ouro("backup", "verify", target, *options)
             assert (done.returncode, path.name in done.stdout) == (1, True)
+            assert "--encrypt-to" in done.stdout
         what = (*both[2:], "--at", saved.before) if path in past else both
         for way in ((), ("--merge",)):
             assert path.name in refusal(ouro("restore", target, *home(ring), *keys, *what, *way))
@@ -184,6 +185,8 @@ def test_a_schedule_prunes_without_the_key_and_the_key_changes(ring, tmp_path):
     eventually(lambda: first not in names(), "a prune")
     eventually(lambda: len(names()) > 3 and not any(target.glob("runs/*")), "three scheduled backups")
     assert new.public[:16] in " ".join(ring.nodes[1].status()["backups"]["texts"])
+    plain = ouro("backup", tmp_path / "plain", *home(ring), "--every", "1h")
+    assert (plain.returncode, "--encrypt-to" in plain.stderr) == (2, True)
     report("backup", "--every", "off", *home(ring))
     assert not re.search(rb"warehouse|drafts", all_in(target))
     prune = ("backup", "prune", target, *home(ring), "--keep", "1s", "--now")
@@ -193,7 +196,7 @@ def test_a_schedule_prunes_without_the_key_and_the_key_changes(ring, tmp_path):
 
     restore = ("restore", target, *home(ring), "--table", "warehouse.drafts", "--merge")
     assert f"{last_copy} is encrypted to {old.public[:16]}" in refusal(ouro(*restore, *new.identity))
-    assert f"is encrypted to {new.public[:16]}" in refusal(ouro(*restore, *old.identity))
+    assert re.search(f"is encrypted to {new.public[:16]}.*--backup", refusal(ouro(*restore, *old.identity)))
     report(*restore, *old.identity, *new.identity)
     assert rows(ring, "warehouse.drafts") == [(7,)]
 

@@ -225,12 +225,31 @@ def test_a_full_disk_leaves_no_file_that_passes_for_a_key(tmp_path, monkeypatch)
     assert not list(tmp_path.iterdir())
 
 
-def test_a_missing_manifest_keeps_its_objects_until_it_is_reported(place):
+@pytest.mark.parametrize("deletions", range(4))
+def test_a_killed_prune_leaves_no_damage(place, monkeypatch, deletions):
     for name in "abcd":
         back_up(place, name)
-    # A killed prune leaves the oldest like this.
-    place.delete("backups/000001-ab.json", "backups/000003-ab.json")
+    delete, left = place.delete, iter(range(deletions))
+
+    def delete_some(*paths):
+        for path in paths:
+            next(left)
+            delete(path)
+
+    with monkeypatch.context() as patch, pytest.raises(StopIteration):
+        patch.setattr(place, "delete", delete_some)
+        retention.prune(place, 1, lambda: 1 << 60)
+    assert verify(place, Meter()).damaged == []
+    assert retention.prune_at_once(place, 1, lambda: 1 << 60).kept == 3
+    assert not place.list(f"{OBJECTS}/000001-ab")
+
+
+@pytest.mark.parametrize("lost", ["000001-ab", "000003-ab"])
+def test_a_missing_manifest_keeps_its_objects_until_it_is_reported(place, lost):
+    for name in "abcd":
+        back_up(place, name)
+    place.delete(f"backups/{lost}.json")
     for is_there in (True, False):
         retention.prune_at_once(place, 0, lambda: 1)
-        assert bool(place.list(f"{OBJECTS}/000003-ab")) == is_there
-        assert verify(place, Meter()).damaged == ["000003-ab"] * is_there
+        assert bool(place.list(f"{OBJECTS}/{lost}")) == is_there
+        assert verify(place, Meter()).damaged == [lost] * is_there

@@ -92,7 +92,7 @@ def find(
                 break
             if backup.is_outline:
                 if not backups:
-                    raise KeyNeeded(target, backup)
+                    raise KeyNeeded(target, backup, has_older=backup.name != names[0])
                 unopened.append(f"older backups weren't searched: {KeyNeeded(target, backup)}")
                 break
             backups.append(backup)

@@ -139,6 +139,10 @@ class BackupSchedule:
         command = ScheduleBackups()
         if wanted.every_s:
             self._check(wanted)
+            if former is not None and former.recipients and not wanted.recipients:
+                raise InvalidRequest(
+                    "the present schedule is encrypted; add --encrypt-to, or end it first with --every off"
+                )
             command = ScheduleBackups(
                 wanted.target,
                 wanted.every_s,

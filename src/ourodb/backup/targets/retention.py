@@ -18,6 +18,7 @@ of an encrypted backup counts as damaged.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 import msgspec
@@ -28,12 +29,14 @@ from ourodb.backup.targets.encryption import pseudonym
 from ourodb.backup.targets.target import (
     BACKUPS,
     DAMAGED,
+    ENCRYPTED,
     NAME,
     OBJECTS,
     RETIRED,
     RUNS,
     Missing,
     Target,
+    TargetError,
     in_order,
     lacking,
     manifest_path,
@@ -118,8 +121,15 @@ def prune(
         elif still != paths:
             target.put(note, msgspec.json.encode(sorted(still)))
         noted |= still
+    is_encrypted = ENCRYPTED in target.list(BACKUPS)
     for name in survey.removed:
+        if is_encrypted:
+            # Else a kill between two deletions would look like a lost manifest. A full disk must not stop a prune.
+            with suppress(TargetError):
+                target.put(run_path(name), b"")
         target.delete(manifest_path(name), schema_path(name), mark_of(manifest_path(name)))
+        if is_encrypted:
+            target.delete(run_path(name))
     target.delete(*_strays(target, survey))
     if new := unused - noted:
         # The day begins now that the manifests are gone, however long this prune has taken.

@@ -3,7 +3,7 @@
     backups/000017-5f3a9c01.json        a backup's manifest, written after all its objects
     backups/000017-5f3a9c01.schema.cql  its schema, for people
     objects/000017-5f3a9c01/CHECKSUM    the files that run 17 uploaded; later backups name them, too
-    runs/000017-5f3a9c01                the run is under way, or was killed
+    runs/000017-5f3a9c01                the run, or the prune of an encrypted backup, is under way, or was killed
     damaged/PATH                        ``verification`` found the file at PATH damaged
     retired/MICROSECONDS.json           the objects that ``retention`` is going to delete
     owner/NUMBERS                       which copy of the cluster writes here (``ownership``)
@@ -62,13 +62,14 @@ class TargetError(StoreError):
 class KeyNeeded(TargetError):
     """None of the operator's private keys opens a backup."""
 
-    def __init__(self, target: Target, outline: Backup) -> None:
+    def __init__(self, target: Target, outline: Backup, *, has_older: bool = False) -> None:
         assert outline.encryption is not None
         given = target.identities
         wrong = "" if given is None else f", not to the given key {' or '.join(given.hints)}"
+        older = ", or an older backup with --backup" if has_older and wrong else ""
         super().__init__(
             f"backup {outline.name} is encrypted to {' and '.join(outline.encryption.hints)}{wrong}; name the file"
-            " of its private key with --identity"
+            f" of its private key with --identity{older}"
         )
 
 
@@ -159,14 +160,13 @@ class Target:
         return in_order(path.removesuffix(".json") for path in paths if path.endswith(".json"))
 
     def lost(self) -> list[str]:
-        """The encrypted backups that have ended, and have a schema but no manifest. A prune leaves the oldest so."""
+        """The encrypted backups that have ended, and have a schema but no manifest."""
         running, paths = self.list(RUNS), self.list(BACKUPS)
         if ENCRYPTED not in paths:
             return []
-        names = self.names()
-        oldest = number_of(names[0]) if names else 0
+        running |= self.list(RUNS)
         named = in_order(path.removeprefix(f"{BACKUPS}/").removesuffix(".schema.cql") for path in paths)
-        ended = [name for name in named if number_of(name) > oldest and run_path(name) not in running]
+        ended = [name for name in named if run_path(name) not in running]
         return [name for name in ended if manifest_path(name) not in paths]
 
     def read(self, name: str) -> Backup:

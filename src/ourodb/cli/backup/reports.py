@@ -15,7 +15,7 @@ from ourodb.backup.manifest import FORCED, Backup
 from ourodb.backup.runner.runner import Outcome
 from ourodb.backup.runner.upload_job import Progress
 from ourodb.backup.targets.retention import Pruned
-from ourodb.backup.targets.target import DAMAGED, OBJECTS, Target, lacking, mark_of
+from ourodb.backup.targets.target import BACKUPS, DAMAGED, ENCRYPTED, OBJECTS, Target, lacking, mark_of
 from ourodb.backup.targets.verification import Verified
 from ourodb.base.ports import MICROS
 from ourodb.cli.backup.amounts import rounded
@@ -193,7 +193,7 @@ def print_list(target: Target, *, as_json: bool) -> None:
         if any(one["needs_key"] for one in found):
             say("with --identity this shows how far an encrypted backup reaches back, and what it leaves out")
     elif not warnings:
-        say(f"{target.address} has no backups; ouro backup {quote(target.address)} takes one")
+        say(f"{target.address} has no backups; {_command(target)} takes one")
     for text in warnings:
         say(f"! {text}")
 
@@ -226,6 +226,12 @@ def _as_listed(at_us: int) -> str:
     return moment_text(at_us).removesuffix(" UTC").removesuffix(".000000")
 
 
+def _command(target: Target) -> str:
+    """The one that takes a backup."""
+    keys = " --encrypt-to THE_SAME_PUBLIC_KEY" if ENCRYPTED in target.list(BACKUPS) else ""
+    return f"ouro backup {quote(target.address)}{keys}"
+
+
 def print_verified(target: Target, verified: Verified, *, as_json: bool) -> None:
     read = f"read {verified.objects} objects, {size(verified.bytes)}"
     lines = [f"! {one.path} {one.reason}; it concerns {_backups(one.backups)}" for one in verified.damage]
@@ -235,8 +241,7 @@ def print_verified(target: Target, verified: Verified, *, as_json: bool) -> None
         lines.append(
             f"! the damage couldn't be noted, so later backups may inherit it: {verified.unmarked}"
             if verified.unmarked
-            else "The next backup will be whole, and mends the files that the nodes still have: ouro backup"
-            f" {quote(target.address)}"
+            else f"The next backup will be whole, and mends the files that the nodes still have: {_command(target)}"
         )
     else:
         lines.append(f"{read}; no damage in {_backups(verified.whole)}")
