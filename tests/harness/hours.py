@@ -31,6 +31,7 @@ if __name__ == "__main__":
     # A node lags for at least so long after a hint for it was dropped.
     missed.NOTED_AGAIN_S = WINDOW_S
     limits.ERASE_AFTER_S = WINDOW_S
+    limits.RANGE_LOG_AGING_TICKS = WINDOW_S
     # The options take their bounds when they are imported.
     limits.HINT_WINDOW_S_MIN = WINDOW_S
     from ourodb.cli import main

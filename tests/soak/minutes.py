@@ -8,7 +8,7 @@ from ourodb.storage.purge import expiry, purge, upkeep
 
 if __name__ == "__main__":
     limits.PURGE_MARGIN_S = limits.PAXOS_SETTLED_S_MIN = 60
-    limits.ERASE_AFTER_S = limits.DEAD_SPANS_KEPT_S = 300
+    limits.ERASE_AFTER_S = limits.DEAD_SPANS_KEPT_S = limits.RANGE_LOG_AGING_TICKS = 300
     expiry.HOUR_S = purge.HOUR_S = upkeep.HOUR_S = 60
     purge.DAY_HOURS = 3
     from ourodb.cli import main

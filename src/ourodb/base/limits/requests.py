@@ -493,6 +493,9 @@ PURGE_EARLY_SLICES: Final = 500
 PURGE_KEY_BYTES: Final = 8 * KIB
 """A record counts as one more key for each so many bytes."""
 
+RANGE_LOG_AGING_TICKS: int = 3_600
+"""Of a second each. An entry that all replicas have is compacted within twice so many. The ranges take turns."""
+
 RESTING_LOG_BYTES_MAX: Final = 256 * KIB
 """The log of an idle range is compacted to this size, if all its replicas are up."""
 

@@ -129,6 +129,7 @@ class RangeStore:
         self._logs = logs
         self._truncated = truncated
         self._is_shortening = False
+        self._ticks = 0
         logs.crowded = self._crowded
         self._ports = ports
         self._rows = rows
@@ -429,7 +430,7 @@ class RangeStore:
         for replica in self.replicas.values():
             live = [node for node in replica.voters if node != self._peers.me and self._peers.up.get(node)]
             if live:
-                replica.hand_over(min(live, key=replica.rank))
+                replica.hand_over(min(live, key=replica.group.rank))
 
     @property
     def is_draining(self) -> bool:
@@ -475,14 +476,17 @@ class RangeStore:
                 self._next_step.arm()
 
     def _save_space(self) -> None:
-        """Compact the logs of idle ranges, which may hold deleted rows; on a full disk, let other nodes lead."""
+        """Compact idle and old logs, which may hold deleted rows; on a full disk, let other nodes lead."""
         is_full, is_up = self._ports.store.read_only is not None, self._peers.up.get
+        self._ticks += 1
         for replica in list(self.replicas.values()):
             holders = replica.range.holders
             # An only replica never rests, and keeps its log for no other.
             is_idle = replica.rests_at is not None or len(holders) == 1
             if replica.log_bytes > limits.RESTING_LOG_BYTES_MAX and is_idle and all(map(is_up, holders)):
                 replica.shorten()
+            if not is_full and not (self._ticks + replica.range.id) % limits.RANGE_LOG_AGING_TICKS:
+                replica.age()
             if (
                 is_full
                 and replica.leads

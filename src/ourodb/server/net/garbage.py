@@ -36,7 +36,7 @@ CACHED_BLOCKS: Final = 6_000_000
 """Above the blocks of Python's allocator that full caches take."""
 SMALL_HEAP_BLOCKS: Final = 1_000_000
 THAW_AFTER_S: Final = 900
-"""A small heap is scanned so long after the first freeze since its last scan."""
+"""A smaller heap is scanned so long after the first freeze since its last scan. Half as many blocks take 0.1 s."""
 LOCK_BLOCKS: Final = 16
 """Above those of a row lock or an intent, at its replica and its gateway."""
 

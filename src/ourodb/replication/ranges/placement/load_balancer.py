@@ -199,7 +199,7 @@ class LoadBalancer:
         return [
             node
             for node in replica.range.nodes
-            if node != me and up.get(node) and not replica.rank(node) and self._is_near(node)
+            if node != me and up.get(node) and not replica.group.rank(node) and self._is_near(node)
             if node not in self._peers.slow
         ]
 

@@ -121,7 +121,7 @@ class PreferredLeader:
         near = [node for node, lag in lags.items() if lag <= min(lags.values()) + ENTRIES_BEHIND_MAX]
         # Equal heirs take turns, so that none gets all ranges.
         turn = replica.range.id % len(near)
-        heir = min(near[turn:] + near[:turn], key=lambda node: (replica.rank(node), lags[node]))
+        heir = min(near[turn:] + near[:turn], key=lambda node: (replica.group.rank(node), lags[node]))
         if replica.hangs:
             log.warning("the leader hands over, since its disk hangs", range=replica.range.id, node=heir)
         replica.hand_over(heir)
@@ -144,10 +144,13 @@ class PreferredLeader:
 def has_claim(replica: RangeReplica, node: NodeId) -> bool:
     """Whether a node is a range's preferred leader, or has a better rank than its leader."""
     nodes = replica.range.final_replicas
-    return node == nodes[0] or (node in nodes and replica.rank(node) < replica.rank(replica.leader))
+    return node == nodes[0] or (
+        node in nodes and replica.group.rank(node) < replica.group.rank(replica.leader)
+    )
 
 
 def _is_ready(replica: RangeReplica) -> bool:
     if replica.full_disks.is_full_here:
         return False
-    return bool(replica.leader) and replica.unapplied <= ENTRIES_BEHIND_MAX and not replica.hangs
+    unapplied = replica.group.entries_after(replica.applied)
+    return bool(replica.leader) and unapplied <= ENTRIES_BEHIND_MAX and not replica.hangs

@@ -12,7 +12,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from ourodb.cluster.raft.messages import Entry
+from ourodb.cluster.raft.messages import Entry, EntryKind
 from ourodb.storage.records.mutation import Mutation, decode_mutations
 
 FORMAT: Final = 1
@@ -80,6 +80,10 @@ def head_of(entry: Entry) -> Head:
     """The header of a command entry."""
     _, floor, stamp, epoch = _HEAD.unpack_from(entry.payload)
     return Head(floor, stamp, epoch)
+
+
+def has_changes(entry: Entry) -> bool:
+    return entry.kind is EntryKind.COMMAND and len(entry.payload) > _HEAD.size
 
 
 def changes_of(entry: Entry) -> list[Mutation]:

@@ -16,6 +16,10 @@ class Group:
         self.turn = (0, 1)
         """``Raft.turn`` of this replica."""
 
+    def rank(self, node: NodeId) -> int:
+        """How many data centres with replicas the range prefers to a node's for its leader."""
+        return self.ranks.get(node, len(self.ranks))
+
     def set_ranks(self, ranks: dict[NodeId, int], me: NodeId) -> None:
         """Have this replica campaign after those with better ranks."""
         self.ranks = ranks
@@ -40,6 +44,11 @@ class Group:
         """Whether this replica has learners to replicate to when it leads."""
         raft = self._driver.raft
         return raft is not None and bool(raft.learners)
+
+    def entries_after(self, index: int) -> int:
+        """How many this replica's log has."""
+        raft = self._driver.raft
+        return 0 if raft is None else raft.last_index - index
 
     def lag(self, node: NodeId) -> int | None:
         """How many entries a follower lacks, as far as the leader knows; None: this replica doesn't lead."""

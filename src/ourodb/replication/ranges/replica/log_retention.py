@@ -10,6 +10,10 @@ the leader waits up to twice the bound for replicas that answer.
 
 Logs that are each within their bound may still exceed the node's total. Then the largest are compacted first. While
 that doesn't help, since most entries aren't committed yet, a range has one entry in flight at a time.
+
+Entries hold clients' values, so now and then even a short log is compacted up to the floor. Only a later entry raises
+that, so a leader adds an empty one. It repeats the last stamp and epoch: no clock or schema change gets into an idle
+range by it. It stays in the log, from which a restart learns how recent the rows are.
 """
 
 from __future__ import annotations
@@ -27,6 +31,7 @@ from ourodb.cluster.raft.leadership import Winners
 from ourodb.cluster.raft.messages import Append, Entry
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.raft.window import Window
+from ourodb.replication.ranges.replica.entries import has_changes
 
 ENTRIES_KEPT: Final = 256
 """Entries that all replicas have are compacted once there are so many."""
@@ -125,7 +130,7 @@ class LogRetention:
 
     def needless(self, raft: Raft, applied: int, now_ms: int) -> int:
         """The index to compact up to: what all replicas have, or the older half of a log that is too large."""
-        start = self._start
+        start = self.start
         most = self._awaited(raft, applied, now_ms) if self._given else applied
         index = min(self.floor, most)
         if index - start < ENTRIES_KEPT:
@@ -142,6 +147,16 @@ class LogRetention:
         most = self._awaited(raft, applied, now_ms) if is_small and self._given else applied
         return max(min(self.floor, most), self._half(raft, most, now_ms, waits=is_small))
 
+    def shared(self, raft: Raft, applied: int, now_ms: int) -> int:
+        """The index up to which no replica needs the entries, however few they are."""
+        return min(self.floor, self._awaited(raft, applied, now_ms))
+
+    def is_floor_behind(self, raft: Raft) -> bool:
+        """Whether all replicas have changes of which no entry says so. Others may keep those in the snapshot."""
+        return self.floor < self.start <= raft.least_match or any(
+            map(has_changes, self._log.between(self.floor, raft.least_match))
+        )
+
     def _awaited(self, raft: Raft, applied: int, now_ms: int) -> int:
         """The index after which replicas that fetch rows, or just have, still need the entries."""
         for node, (index, until_ms) in list(self._given.items()):
@@ -154,7 +169,7 @@ class LogRetention:
         return min([applied, *[index for index, _ in self._given.values()]])
 
     @property
-    def _start(self) -> int:
+    def start(self) -> int:
         snapshot = self._log.snapshot
         assert snapshot is not None
         return snapshot.index
@@ -165,7 +180,7 @@ class LogRetention:
         Args:
             waits: keep the entries that a responsive follower lacks.
         """
-        index = self._start
+        index = self.start
         if waits and raft.role is Role.LEADER:
             most = min(most, raft.answered_match(now_ms))
         if (most - index) * PART_MIN <= self._log.last_index - index:

@@ -57,6 +57,7 @@ from ourodb.replication.ranges.replica.entries import (
     Head,
     State,
     changes_of,
+    encode_changes,
     head_of,
 )
 from ourodb.replication.ranges.replica.epoch_wait import EpochWait
@@ -191,11 +192,6 @@ class RangeReplica:
         if self._position[0] != self.applied:
             self._position = self.applied, self._log.term_at(self.applied) or 0
         return self._position
-
-    @property
-    def unapplied(self) -> int:
-        """How many entries of the log aren't applied yet."""
-        return 0 if self._raft is None else self._raft.last_index - self.applied
 
     @property
     def voters(self) -> tuple[NodeId, ...]:
@@ -365,10 +361,6 @@ class RangeReplica:
     def _end_failure(self, error: Exception) -> None:
         if self.state is ReplicaState.FAILED:
             self._begin_again(error)
-
-    def rank(self, node: NodeId) -> int:
-        """How many data centres with replicas the range prefers to a node's for its leader."""
-        return self.group.ranks.get(node, len(self.group.ranks))
 
     def hand_over(self, to: NodeId) -> None:
         """Transfer the leadership to another replica, if this one leads; after a ``drain``."""
@@ -886,6 +878,15 @@ class RangeReplica:
         if raft is not None and self.can_give:
             self._forget_up_to(raft, self._retention.older_half(raft, self.applied, self._now_ms))
 
+    def age(self) -> None:
+        """Compact all that the replicas are known to have, and tell them of the rest."""
+        raft = self._raft
+        if raft is not None and self.may_grant and self.may_split and self._retention.is_floor_behind(raft):
+            empty = encode_changes(Head(raft.least_match, self._stamp, self._epoch_noted), ())
+            self._driver.feed(raft.propose(self._now_ms, empty)[1])
+        if raft is not None and self.can_give:
+            self._forget_up_to(raft, self._retention.shared(raft, self.applied, self._now_ms))
+
     def compact(self, index: int) -> bool:
         """Compact the log up to an applied entry, unless a follower lacks it; return whether the log begins there."""
         raft = self._raft
@@ -894,7 +895,5 @@ class RangeReplica:
         return self.can_give and self._log.snapshot is not None and self._log.snapshot.index >= index
 
     def _forget_up_to(self, raft: Raft, index: int) -> None:
-        snapshot = self._log.snapshot
-        assert snapshot is not None
-        if index > snapshot.index:
+        if index > self._retention.start:
             self._driver.feed(raft.compact(index, self._snapshot_data, trailing_max=0))

@@ -273,7 +273,7 @@ class Scrub:
             return
         now_s = self._ports.clock.wall_us() // MICROS + limits.SCRUB_AHEAD_S
         # No follower can have applied an entry after this one yet.
-        last = replica.applied + replica.unapplied
+        last = replica.applied + replica.group.entries_after(replica.applied)
         asked = Compare(number, last, replica.term, comparison.incarnation, comparison.slice, now_s)
         comparison.tries += 1
         self._is_busy = True
