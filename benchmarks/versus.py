@@ -76,7 +76,7 @@ YCSB: Final = {
     "a1": Row("A, one thread", "a1"),
     "d": Row("D: newest rows", "d", target=2.5),
     "e": Row("E: short scans", "e", warm_up=2, target=2.5),
-    "load": Row("load", "load", target=2.5),
+    "load": Row("load", "load", warm_up=4, target=2.5),
 }
 """Workloads that insert come last, since they leave the faster server with more rows."""
 OWN: Final = {
