@@ -127,7 +127,7 @@ def test_files_that_only_a_backup_holds_count_and_links_count_once(tmp_path):
     for name in ("1.sst", "backup/2.sst", "3.log", "audit.log"):
         (tmp_path / name).write_bytes(bytes(10))
     (tmp_path / "backup/1.sst").hardlink_to(tmp_path / "1.sst")
-    assert samples.of_folder(tmp_path) == {"data": 20, "wal": 10, "audit": 10}
+    assert samples.of_folder(tmp_path) == {"data": 10, "backup": 10, "wal": 10, "audit": 10}
 
 
 def test_the_plot_has_every_sample():
