@@ -28,7 +28,6 @@ from ourodb.backup.manifest import (
 from ourodb.backup.targets.encryption import encrypt, hints_of, is_encrypted, pseudonym
 from ourodb.backup.targets.retention import hidden_contents
 from ourodb.backup.targets.target import (
-    BACKUPS,
     DAMAGED,
     ENCRYPTED,
     OBJECTS,
@@ -106,7 +105,7 @@ def _hidden(cluster_id: UUID) -> UUID:
 
 def check_kind(target: Target, *, encrypts: bool) -> None:
     """Raises TargetError if the target would get both plain and encrypted backups."""
-    has_encrypted = ENCRYPTED in target.list(BACKUPS)
+    has_encrypted = target.is_for_encrypted()
     if not has_encrypted and (newest := target.newest()) is not None:
         has_encrypted = newest.encryption is not None
     if has_encrypted and not encrypts:

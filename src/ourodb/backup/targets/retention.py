@@ -29,7 +29,6 @@ from ourodb.backup.targets.encryption import pseudonym
 from ourodb.backup.targets.target import (
     BACKUPS,
     DAMAGED,
-    ENCRYPTED,
     NAME,
     OBJECTS,
     RETIRED,
@@ -121,7 +120,7 @@ def prune(
         elif still != paths:
             target.put(note, msgspec.json.encode(sorted(still)))
         noted |= still
-    is_encrypted = ENCRYPTED in target.list(BACKUPS)
+    is_encrypted = target.is_for_encrypted()
     for name in survey.removed:
         if is_encrypted:
             # Else a kill between two deletions would look like a lost manifest. A full disk must not stop a prune.

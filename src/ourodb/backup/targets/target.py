@@ -159,11 +159,15 @@ class Target:
         paths = (path.removeprefix(f"{BACKUPS}/") for path in self.list(BACKUPS) if path != ENCRYPTED)
         return in_order(path.removesuffix(".json") for path in paths if path.endswith(".json"))
 
+    def is_for_encrypted(self) -> bool:
+        return ENCRYPTED in self.list(BACKUPS)
+
     def lost(self) -> list[str]:
         """The encrypted backups that have ended, and have a schema but no manifest."""
         running, paths = self.list(RUNS), self.list(BACKUPS)
         if ENCRYPTED not in paths:
             return []
+        # A prune may have begun between the two lists.
         running |= self.list(RUNS)
         named = in_order(path.removeprefix(f"{BACKUPS}/").removesuffix(".schema.cql") for path in paths)
         ended = [name for name in named if run_path(name) not in running]

@@ -15,7 +15,7 @@ from ourodb.backup.manifest import FORCED, Backup
 from ourodb.backup.runner.runner import Outcome
 from ourodb.backup.runner.upload_job import Progress
 from ourodb.backup.targets.retention import Pruned
-from ourodb.backup.targets.target import BACKUPS, DAMAGED, ENCRYPTED, OBJECTS, Target, lacking, mark_of
+from ourodb.backup.targets.target import DAMAGED, OBJECTS, Target, lacking, mark_of
 from ourodb.backup.targets.verification import Verified
 from ourodb.base.ports import MICROS
 from ourodb.cli.backup.amounts import rounded
@@ -228,7 +228,7 @@ def _as_listed(at_us: int) -> str:
 
 def _command(target: Target) -> str:
     """The one that takes a backup."""
-    keys = " --encrypt-to THE_SAME_PUBLIC_KEY" if ENCRYPTED in target.list(BACKUPS) else ""
+    keys = " --encrypt-to THE_SAME_PUBLIC_KEY" if target.is_for_encrypted() else ""
     return f"ouro backup {quote(target.address)}{keys}"
 
 
