@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import pytest
-from tests.harness.virtual_ring import Ring
+from tests.harness.virtual_ring import LOSE, PASS, Ring, everything_passes
 
 from ourodb.base import limits
+from ourodb.cluster.raft.messages import TimeoutNow
 from ourodb.sim.__main__ import judged
 from ourodb.sim.profiles import drawn
-from ourodb.storage.engine.families import LOG
+from ourodb.storage.engine.families import DATA, LOG
 
 pytestmark = pytest.mark.slow
 
@@ -72,6 +73,57 @@ def test_they_stay_while_a_replica_is_down(ring: Ring) -> None:
     ring.run_for(4 * AGE_S)
     assert ring.here(2, "t", 1)["v"] == b"a secret"
     assert not any(is_logged(ring, index) for index in range(3))
+
+
+def test_a_leader_whose_empty_entry_was_replaced_adds_another(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "RANGE_LOG_AGING_TICKS", 1 << 40)
+    ring.done(0, "INSERT INTO ks.t (k, v) VALUES (1, 'a secret')")
+    ring.run_for(1)
+    replicas = [
+        next(
+            one
+            for one in ring.node(index).range_store.replicas.values()
+            if one.range.has(ring.position("t", 1))
+        )
+        for index in range(3)
+    ]
+    first = next(index for index in range(3) if replicas[index].leads)
+    ring.fate = lambda message: LOSE if first in (message.sender, message.receiver) else PASS
+    replicas[first].age()
+    other = replicas[first - 1]
+    other.step(ring.id(first), TimeoutNow(other._raft.term))
+    assert ring.world.run_until(lambda: other.leads and not replicas[first].leads, 30)
+    ring.fate = everything_passes
+    ring.run_for(5)
+    other.hand_over(ring.id(first))
+    ring.run_for(5)
+    assert replicas[first].leads
+    monkeypatch.setattr(limits, "RANGE_LOG_AGING_TICKS", AGE_S)
+    ring.run_for(3 * AGE_S)
+    assert not any(is_logged(ring, index) for index in range(3))
+
+
+def test_an_intent_that_was_saved_is_reported_to_the_eraser(
+    ring: Ring, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    store, replicas = ring.node(0).ports.store, ring.node(0).range_store.replicas.values()
+    reports = []
+
+    def find_saved() -> list[bytes]:
+        for replica in replicas:
+            replica.save_intents()
+        return [key for key, record in store.scan(DATA, b"", b"\xff") if b"a secret" in record]
+
+    inserts = " ".join(f"INSERT INTO ks.t (k, v) VALUES ({key}, 'a secret');" for key in range(20))
+    ring.ask(0, f"BEGIN TRANSACTION {inserts} COMMIT TRANSACTION")
+    assert ring.world.run_until(lambda: bool(find_saved()), 5)
+    saved = set(find_saved())
+    monkeypatch.setattr(type(store), "note_garbage", lambda *report: reports.append(report))
+    ring.run_for(3 * AGE_S)
+    key = min(saved - set(find_saved()))
+    assert any((by, family) == (store, DATA) and start <= key < end for by, family, start, end, _ in reports)
 
 
 @pytest.mark.parametrize("workload", ["transaction", "open-all"])

@@ -197,9 +197,14 @@ class Intents:
             for key in {**self._saved, **rows}
             if self._saved.get(key) != rows.get(key) and is_ours(key[0])
         ]
+        self._write(store, writes)
+        self._saved = rows
+
+    def _write(self, store: Store, writes: list[Write]) -> None:
         if writes:
             apply_with_reserve(store, writes)
-        self._saved = rows
+            # Intents hold clients' values, so the next erasure has to rewrite the ledger.
+            store.note_garbage(DATA, self._start, (self.incarnation + 1).to_bytes(4, "big"), 0)
 
     @property
     def should_save(self) -> bool:

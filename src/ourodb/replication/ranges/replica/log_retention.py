@@ -28,10 +28,10 @@ from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.raft.leadership import Winners
-from ourodb.cluster.raft.messages import Append, Entry
+from ourodb.cluster.raft.messages import Append, Entry, EntryKind
 from ourodb.cluster.raft.raft import Raft, Role
 from ourodb.cluster.raft.window import Window
-from ourodb.replication.ranges.replica.entries import has_changes
+from ourodb.replication.ranges.replica.entries import has_changes, head_of
 
 ENTRIES_KEPT: Final = 256
 """Entries that all replicas have are compacted once there are so many."""
@@ -96,9 +96,12 @@ class LogRetention:
         self._logs.hold(by)
 
     def weigh(self) -> None:
-        """Recount the log's size."""
+        """Recount the log's size. Also find its floor again: the others never learn that of a replaced entry."""
         kept = self._log.between(0, self._log.last_index)
         self.hold(sum([len(entry.payload) for entry in kept]) - self.bytes)
+        self.floor = max(
+            [head_of(entry).floor for entry in kept if entry.kind is EntryKind.COMMAND], default=0
+        )
 
     def is_crowded(self, applied: int) -> bool:
         """Whether the node's logs are too large together, and this one has entries that aren't applied yet."""

@@ -21,7 +21,6 @@ from ourodb.replication.ranges.replica.intents import Intents, Noted
 from ourodb.replication.ranges.replica.pieces import LEDGER, LedgerPiece
 from ourodb.replication.ranges.replica.transaction_records import LARGE, WRITES
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.engine.reserve import apply_with_reserve
 from ourodb.storage.records.mutation import Mutation
 
 
@@ -126,8 +125,7 @@ class RowIntents(Intents):
             for place, row in rows.items()
             if self._saved.get(place) != row and is_ours(place[0])
         ]
-        if changes:
-            apply_with_reserve(store, changes)
+        self._write(store, changes)
         self._changed.clear()
         for place, row in rows.items():
             if row is None:
