@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import resource
+import shutil
 import time
 from contextlib import closing, suppress
 from functools import partial
@@ -15,10 +16,13 @@ import pytest
 from tests.durability.folders import open_store
 from tests.harness.remains import files_with
 
+from ourodb.backup.taking.checkpoints import copy_store
 from ourodb.base import limits
 from ourodb.errors import StoreDamaged
+from ourodb.storage.engine.compactor import Compactor
 from ourodb.storage.engine.eraser import Eraser, Span
 from ourodb.storage.engine.families import DATA, EXPIRY, HINTS, METADATA
+from ourodb.storage.engine.rocks_setup import SYNCED
 from ourodb.testing.process import until
 
 pytestmark = pytest.mark.slow
@@ -68,7 +72,8 @@ def test_a_deleted_key_leaves_after_a_restart(tmp_path: Path, monkeypatch: pytes
 def test_the_bounds_of_files_and_compactions_keep_no_key(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The engine would log them in hexadecimal digits. A restart writes its MANIFEST anew."""
+    """The engine would log them in hexadecimal digits, and its MANIFEST has them."""
+    monkeypatch.setattr(limits, "ENGINE_MANIFEST_BYTES_MAX", 1 << 20)
     monkeypatch.setattr(limits, "ERASE_AFTER_S", 0)
     key, value = b"a1" + SECRET, Random(2).randbytes(limits.RECLAIM_BYTES_MIN + 1)
     with closing(open_store(tmp_path)) as store:
@@ -77,9 +82,46 @@ def test_the_bounds_of_files_and_compactions_keep_no_key(
             store.settle()
             list(store.write_out())
         store.note_garbage(DATA, key, key + b"\0", len(value))
-        until(lambda: all(name.startswith("MANIFEST") for name in files_with(tmp_path, SECRET)))
-    open_store(tmp_path).close()
+        until(lambda: not files_with(tmp_path, SECRET))
     assert files_with(tmp_path, SECRET) + files_with(tmp_path, SECRET.hex().upper().encode()) == []
+
+
+def test_a_renewal_of_the_manifest_spoils_no_row_hint_or_copy(tmp_path: Path) -> None:
+    """Each copy is the store as a crash would leave it."""
+    keys = [bytes(11) + bytes([at]) for at in range(100)]
+    with closing(open_store(tmp_path / "store")) as store:
+        (old,) = store.path.glob("MANIFEST-*")
+        for at, has_succeeded in enumerate(Compactor(store, store._columns, lambda: False).renew_manifest()):
+            assert has_succeeded
+            store.apply([(DATA, keys[at], b"kept"), (HINTS, keys[at], b"kept")])
+            store.sync_now()
+            if at % 12 == 0:
+                copy_store(store, tmp_path / str(at))
+                shutil.copy(store.path / SYNCED, tmp_path / str(at))
+                with closing(open_store(tmp_path / str(at))) as copy:
+                    for family in (DATA, HINTS):
+                        assert dict(copy.scan(family, b"", b"\xff")) == dict.fromkeys(keys[: at + 1], b"kept")
+        until(lambda: not old.exists() and len(list(store.path.glob("*.log"))) == 1)
+        assert next(store.path.glob("MANIFEST-*")).stat().st_size < 4_096
+
+
+def test_many_hints_put_the_renewal_off_and_no_table_is_rewritten_for_it(tmp_path: Path) -> None:
+    families, now_s = [], 0
+    with closing(open_store(tmp_path / "store")) as store:
+        store.apply([(HINTS, bytes(12), Random(2).randbytes(limits.RECLAIM_BYTES_MIN))])
+        store.settle()
+        list(store.write_out())
+        renew = Compactor(store, store._columns, lambda: False).renew_manifest
+        eraser = Eraser(
+            tmp_path, lambda *span: not families.append(span[0]), lambda: True, lambda: now_s, renew
+        )
+        eraser.note((DATA, b"a", b"b"))
+        for _ in range(2):
+            now_s += limits.ERASE_AFTER_S
+            while eraser.is_due:
+                eraser.step(lambda span: 0, lambda: False)
+            assert eraser.is_owed
+    assert families.count(DATA) == 1
 
 
 def test_a_full_disk_keeps_what_is_owed(tmp_path: Path) -> None:

@@ -4,21 +4,29 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
 from typing import Any, Final, Protocol
 
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom
+from ourodb.errors import OuroError
 from ourodb.storage.engine import memtables
-from ourodb.storage.engine.families import DATA
-from ourodb.storage.engine.rocks_setup import compact_options
+from ourodb.storage.engine.families import DATA, HINTS
+from ourodb.storage.engine.rocks_setup import compact_options, spare_bytes
 
 COMPACTION_BYTES: Final = 25 * 64 * 1024 * 1024
 """The engine's default for ``max_compaction_bytes``."""
+
+PADDING_BYTES_MIN: Final = 128
+PADDING_BYTES_MAX: Final = 256 * 1024
+"""The zeros of a key that only fills ``MANIFEST``. All keys of hints are shorter."""
 
 
 class CompactedStore(Protocol):
     """See ``RocksStore``."""
 
+    path: Path
     read_only: str | None
     space: DiskRoom
 
@@ -26,6 +34,8 @@ class CompactedStore(Protocol):
     def is_behind(self) -> bool: ...
 
     def write_out(self) -> Iterator[None]: ...
+
+    def delete_unused(self, family: int, key: bytes) -> None: ...
 
 
 class Compactor:
@@ -59,6 +69,39 @@ class Compactor:
                 return False
             time.sleep(0.001)
         return True
+
+    def renew_manifest(self) -> Iterator[bool]:
+        """Have the engine begin a new ``MANIFEST``: the present one has the first and last key of each former file.
+
+        A running engine does that only when the file is full. So this fills it, with the records of files that hold
+        nothing but the deletion of a long key. The keys shrink towards the end, since the new file gets the last one.
+        Pause after each step: a backup can copy the store only while ``MANIFEST`` stands still.
+        """
+        current = self._store.path / "CURRENT"
+        name = current.read_text()
+        # The engine deletes the file once it has the next.
+        with suppress(FileNotFoundError):
+            while current.read_text() == name:
+                left_bytes = limits.ENGINE_MANIFEST_BYTES_MAX - current.with_name(name.strip()).stat().st_size
+                # A record has the key twice.
+                yield self._pad(min(max(left_bytes // 3, PADDING_BYTES_MIN), PADDING_BYTES_MAX))
+        self.release_logs()
+
+    def _pad(self, key_bytes: int) -> bool:
+        """Make such a file and drop it, in HINTS: that is mostly empty, and so costs nothing to compact."""
+        if (
+            self._is_halted()
+            or spare_bytes(self._store.path) < limits.ENGINE_MANIFEST_BYTES_MAX
+            or self._columns[HINTS].property_int_value("rocksdb.live-sst-files-size")
+            > limits.RECLAIM_BYTES_MIN
+        ):
+            return False
+        try:
+            self._store.delete_unused(HINTS, bytes(key_bytes))
+        except OuroError:
+            return False
+        least = bytes(PADDING_BYTES_MIN)
+        return self.compact(HINTS, least, least + b"\x01", is_forced=True)
 
     def _count_errors(self) -> int:
         """The engine counts them all in its default family."""

@@ -3,7 +3,8 @@
 The reclaimer compacts only what is worth the space. So ERASE_AFTER_S after the first report of garbage, its thread runs
 an *erasure*. That flushes the memtables, which frees the write-ahead logs. It then rewrites the tables with garbage,
 and all other families, since these hold copies of keys and values. It leaves out a table or a family whose files exceed
-ERASE_BYTES_MAX: each rewrite would also be uploaded by the next backup.
+ERASE_BYTES_MAX: each rewrite would also be uploaded by the next backup. At last the engine renews its ``MANIFEST``,
+which names keys, too. A restart does that by itself.
 
 A rewrite that lacks room or fails waits for the next erasure, and holds up no other. One that meets a damaged block
 ends the engine's writes, and must not do so again right after the restart.
@@ -13,7 +14,7 @@ The file ``ERASE`` keeps what is owed over a restart.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -23,7 +24,7 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.secret import replace_file
-from ourodb.storage.engine.families import DATA, NAMES
+from ourodb.storage.engine.families import DATA, HINTS, NAMES
 from ourodb.storage.engine.rocks_setup import ERASE, spare_bytes
 
 log = structlog.get_logger()
@@ -60,15 +61,19 @@ class Eraser:
         rewrite: Callable[[int, bytes, bytes], bool],
         release_logs: Callable[[], bool],
         wall_s: Callable[[], float],
+        renew_manifest: Callable[[], Iterable[bool]] = tuple,
     ) -> None:
         """
         Args:
             rewrite, release_logs: compact a span in all levels; flush all memtables. They return whether they did.
+            renew_manifest: yields after each of its steps whether that has succeeded.
         """
         self._file = path / ERASE
         self._rewrite = rewrite
         self._release_logs = release_logs
         self._wall_s = wall_s
+        self._renew_manifest = renew_manifest
+        self._renewal: Iterator[bool] | None = None
         self._debt = _Debt()
         self._is_saved = True
         with suppress(OSError, msgspec.DecodeError):
@@ -80,6 +85,10 @@ class Eraser:
 
     @property
     def is_due(self) -> bool:
+        return self._has_rewrites or self._renewal is not None
+
+    @property
+    def _has_rewrites(self) -> bool:
         since_s = self._debt.since_s
         is_old = since_s is not None and abs(self._wall_s() - since_s) >= limits.ERASE_AFTER_S
         return is_old or bool(self._debt.left)
@@ -103,6 +112,9 @@ class Eraser:
             file_bytes: returns the size of the files that a compaction of a span would rewrite.
             is_stopped: whether the store is closing, which cancels a rewrite.
         """
+        if self._renewal is not None and not self._has_rewrites:
+            self._renew(self._renewal)
+            return
         debt = self._debt
         self._is_saved = False
         if not debt.left:
@@ -120,6 +132,8 @@ class Eraser:
             if is_stopped():
                 return
             debt.left.pop()
+            if not debt.left:
+                self._renewal = iter(self._renew_manifest())
             if not is_done:
                 log.warning(
                     "a rewrite lacked room or failed; some deleted values stay until the next erasure"
@@ -129,6 +143,13 @@ class Eraser:
                         self.note(part)
                 return
             done_bytes += file_bytes(span)
+
+    def _renew(self, renewal: Iterator[bool]) -> None:
+        has_succeeded = next(renewal, None)
+        if not has_succeeded:
+            self._renewal = None
+        if has_succeeded is False:
+            self.note((HINTS, b"", _END))
 
     def save(self) -> None:
         """Write the file if it is out of date. After a failure the next call tries again."""

@@ -182,7 +182,8 @@ class RocksStore:
         self._flusher.start()
         self._readers: Readers | None = None
         compactor = Compactor(self, columns, lambda: self._closed)
-        eraser = Eraser(path, partial(compactor.compact, is_forced=True), compactor.release_logs, time.time)
+        rewrite = partial(compactor.compact, is_forced=True)
+        eraser = Eraser(path, rewrite, compactor.release_logs, time.time, compactor.renew_manifest)
         self._reclaimer = Reclaimer(
             path, columns, compactor.compact, compactor.release_logs, eraser, time.monotonic
         )
@@ -550,6 +551,13 @@ class RocksStore:
         except Exception as error:
             raise self._told(error) from error
         self.make_room(family, start, end)
+
+    def delete_unused(self, family: int, key: bytes) -> None:
+        """Write the deletion of a key that nothing reads or writes, from any thread. Raises OuroError."""
+        try:
+            self._columns[family].delete(key, self._write_options)
+        except Exception as error:
+            raise self._told(error) from error
 
     def make_room(self, family: int, start: bytes, end: bytes) -> None:
         self._reclaimer.report((family, start, end), ALL)

@@ -36,6 +36,7 @@ from ourodb.storage.engine.families import (
     FIRST_FORMAT,
     FORMAT,
     FORMAT_KEY,
+    HINTS,
     LOG,
     METADATA,
     NAMES,
@@ -68,6 +69,7 @@ COMPACTING_THREAD: Final = "rocksdb:low"
 
 BLOOM_BITS: Final = 10
 BLOCK_BYTES: Final = 8 * 1024
+HINTS_CACHE_BYTES: Final = 16 * BLOCK_BYTES
 BASE_LEVEL_MEMTABLES: Final = 8
 """The greatest size of the level into which four flushed memtables are compacted."""
 WRITTEN_BACK_BYTES: Final = 2 << 20
@@ -98,6 +100,8 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
     families = dict.fromkeys(NAMES, small) | {
         NAMES[DATA]: main,
         NAMES[LOG]: _options_of_logs(cache),
+        # Hints are read once, and the long keys of ``Compactor.renew_manifest`` never.
+        NAMES[HINTS]: _options(limits.SMALL_FAMILY_MEMTABLE_BYTES, Cache(HINTS_CACHE_BYTES)),
         NAMES[PAST]: _options_of_past(memtable_bytes, cache),
     }
     try:
@@ -236,7 +240,7 @@ def _options(memtable_bytes: int, cache: Any, *, has_gets: bool = True) -> Any:
     options.set_max_write_buffer_number(limits.MEMTABLES_MAX)
     added_bytes = max(memtable_bytes - limits.MEMTABLE_BYTES, 0)
     options.set_max_total_wal_size(limits.WAL_BYTES_MAX + limits.MEMTABLES_MAX * added_bytes)
-    # Only the loop writes.
+    # A write holds the GIL.
     options.set_allow_concurrent_memtable_write(False)
     # Else the loop deletes a compaction's inputs, if its iterator was the last to use them.
     options.set_avoid_unnecessary_blocking_io(True)
