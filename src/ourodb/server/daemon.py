@@ -163,7 +163,7 @@ class Daemon:
             self.functions.check()
         self.admin_port = self.admin.take_port(config.listen, config.admin_port)
         self._handovers: Handovers | None = None
-        self.heap = Heap()
+        self.heap = Heap(caches_mb=config.row_cache_mb + config.cache_mb)
         self._postgres: Supervisor | None = None
         self._extra_gateway: ExtraGateway | None = None
         if config.postgres:
@@ -615,7 +615,7 @@ class Daemon:
     def check_disk(self) -> None:
         usage = shutil.disk_usage(self.config.data_path)
         self.store.check_disk(usage.free, usage.total)
-        self.heap.follow(self.store.sorted_files.large_pieces)
+        self.heap.follow(self.store.sorted_files.large_pieces, self.store.puts)
         if self.node.member is not None:
             self.member.change_indexes.free_bytes = usage.free
             vitals.tell(self.member, usage.free, resident_bytes())

@@ -10,7 +10,9 @@ import asyncio
 import gc
 import time
 import tracemalloc
+from contextlib import nullcontext
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from tests.harness.virtual_ring import Ring
@@ -121,6 +123,13 @@ class LargeReads(Processor):
         answer.result(bytes(limits.OUTGOING_BYTES_HIGH // 8))
 
 
+class SmallReads(Processor):
+    """A processor that answers at once."""
+
+    def query(self, session: Session, request: object, answer: Answer) -> None:
+        answer.result(b"")
+
+
 class Door:
     """A server with one client, whose handshake is over.
 
@@ -128,7 +137,7 @@ class Door:
         processor: where its requests come.
     """
 
-    def __init__(self, processor: LongReads | LargeReads | None = None) -> None:
+    def __init__(self, processor: Processor | None = None) -> None:
         loop = asyncio.get_running_loop()
         self.processor: Any = processor or LongReads()
         passes = Passes(loop)
@@ -176,6 +185,37 @@ def test_nothing_is_begun_for_a_client_at_the_end_and_all_that_was_asked_is_answ
         assert [stream for stream, opcode, *_ in answers if opcode == ERROR] == [READS, READS + 1]
         assert len(answers) == READS + 2
         assert len(door.processor.answers) == READS
+        door.protocol.connection_lost(None)
+        await door.server.stop()
+
+    run(test)
+
+
+@pytest.mark.parametrize("case", ["alone", "few", "not alone", "waited", "same pass", "unsettled", "broken"])
+def test_a_lone_client_gets_half_of_its_responses_before_the_rest_begin(case: str) -> None:
+    async def test() -> None:
+        door = await Door(SmallReads()).open()
+        passes, count = door.server.passes, limits.HALVED_REQUESTS_MIN - (case == "few")
+        with patch.object(door.processor, "query", LongReads().query) if case == "waited" else nullcontext():
+            door.protocol.data_received(door.asked(count))
+        await asyncio.sleep(0)
+        door.socket.received = b""
+        if case == "not alone":
+            other = await Door(SmallReads()).open()
+            other.protocol._server = door.server
+            other.protocol.data_received(other.asked(0))
+        data = b"".join(door.asked(stream) for stream in range(count))
+        if case == "same pass":
+            door.protocol.data_received(door.asked(count))
+            count += 1
+        with patch.object(passes, "settle", side_effect=OSError) if case == "unsettled" else nullcontext():
+            door.protocol.data_received(data + b"no segment" * (case == "broken"))
+        early = door.client.receive(door.socket.received)
+        assert len(early) == (count // 2 if case == "alone" else 0)
+        door.socket.received = b""
+        await asyncio.sleep(0)
+        answers = early + door.client.receive(door.socket.received)
+        assert sorted(stream for stream, opcode, *_ in answers if opcode != ERROR) == list(range(count))
         door.protocol.connection_lost(None)
         await door.server.stop()
 

@@ -10,6 +10,8 @@ import pytest
 from tests.harness.nodes import NodeProcess
 from tests.harness.raw import Raw
 
+from ourodb.server.net.huge_heap import CACHES_MB_MIN, HugeHeap
+
 AT_ONCE = 4
 STATEMENT = "SELECT key FROM system.local -- " + "x" * (10 << 20)
 KEPT_MIB_MAX = 40
@@ -71,6 +73,39 @@ rocksdict.Options()
 def test_the_heap_shrinks_some_time_after_a_peak() -> None:
     sooner_mib, later_mib = map(int, subprocess.check_output([sys.executable, "-c", PEAK]).split())
     assert sooner_mib > 25 > 5 > later_mib
+
+
+WRITES = """
+import pathlib, re, sys
+from ourodb.server.net.heap import Heap, resident_bytes
+
+caches_mb, heap_mib, busy_turns, idle_turns = map(int, sys.argv[1:])
+heap = Heap(trim_every_s=0, caches_mb=caches_mb)
+last = [b"x" * (1 << 16) for _ in range(16 * heap_mib)].pop()
+for turn in range(1, busy_turns + idle_turns + 1):
+    heap.follow(0, 10_000 * min(turn, busy_turns))
+flags = re.search(r"(?s)\\[heap\\].*?VmFlags:([a-z ]*)", pathlib.Path("/proc/self/smaps").read_text())[1]
+print("hg" in flags, resident_bytes() >> 20 > heap_mib)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("arguments", "is_huge"),
+    [
+        ("2048 260 14 0", True),
+        ("2048 260 15 0", False),
+        ("2048 260 1 1", False),
+        ("2048 240 1 0", False),
+        ("2047 260 1 0", False),
+    ],
+)
+def test_only_a_large_heap_under_writes_is_advised_and_keeps_its_free_pages(
+    arguments: str, is_huge: bool
+) -> None:
+    is_huge &= HugeHeap.find(CACHES_MB_MIN) is not None
+    printed = subprocess.check_output([sys.executable, "-c", WRITES, *arguments.split()], text=True)
+    assert printed.split() == [str(is_huge)] * 2
 
 
 @pytest.mark.slow

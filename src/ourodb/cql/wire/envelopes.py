@@ -149,7 +149,6 @@ class EnvelopeDecoder:
 
     def _walk(self, data: bytes, envelopes: list[Envelope]) -> int:
         """Deliver the envelopes in ``data``; returns where the first incomplete one starts."""
-        append = envelopes.append
         version_byte, opcodes, body_bytes_max = self.version_byte, self.opcodes, self.body_bytes_max
         segments = self._segments
         offset = 0
@@ -174,7 +173,7 @@ class EnvelopeDecoder:
                 if end > size:
                     self._needed = HEADER_BYTES + length
                     return offset
-                append((stream, opcode, 0, data[start:end], None))
+                envelopes.append((stream, opcode, 0, data[start:end], None))
                 offset = end
                 continue
             owner = self._owner
@@ -194,7 +193,7 @@ class EnvelopeDecoder:
                 return offset
             envelope = owner.on_envelope(version, flags, stream, opcode, data[start:end])
             if envelope is not None:
-                append(envelope)
+                envelopes.append(envelope)
             if self.stopped or self._segments is not segments:
                 return end
             version_byte, opcodes, body_bytes_max = self.version_byte, self.opcodes, self.body_bytes_max

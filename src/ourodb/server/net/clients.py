@@ -2,7 +2,9 @@
 
 Everything that arrived in one loop pass is handled before anything is answered: the requests of all connections run,
 their writes go to the store as one batch, and each connection is written to once, at the end of the pass
-(``server.net.loop.Passes``).
+(``server.net.loop.Passes``). A lone client and the node would so take turns, and each would wait while the other works.
+So the node answers the first half of such a client's requests before it starts the second. It doesn't if the responses
+wait for an fsync or for peers, since the halves would need twice as many of those.
 
 A client can hurt only itself. Its requests start when there is room for them (``query.session.admission``). If its
 responses of one pass are large, or too many of its requests are running or queued, the rest wait and the node stops
@@ -20,7 +22,7 @@ from collections.abc import Callable
 import structlog
 
 from ourodb.base import limits
-from ourodb.cql.wire.connection import ServerConnection, State
+from ourodb.cql.wire.connection import Request, ServerConnection, State
 from ourodb.query.session.dispatch import ServedSession
 from ourodb.server.net.loop import Passes
 from ourodb.server.net.sockets import bind
@@ -49,7 +51,7 @@ class ClientProtocol(asyncio.Protocol):
     """
 
     __slots__ = (
-        "_server", "_transport", "connection", "dirty", "held", "idle_since", "is_ended",
+        "_has_asked", "_is_prompt", "_server", "_transport", "connection", "dirty", "held", "idle_since", "is_ended",
         "is_paused", "is_quiet", "partial_bytes", "session", "unread_since",
     )  # fmt: skip
 
@@ -65,6 +67,8 @@ class ClientProtocol(asyncio.Protocol):
         self.unread_since: int | None = None
         self.partial_bytes = 0
         self.held = False
+        self._has_asked = self._is_prompt = False
+        """Requests have come in this pass; the last such pass has answered them all."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         assert isinstance(transport, asyncio.Transport) or hasattr(transport, "pause_reading")
@@ -85,6 +89,9 @@ class ClientProtocol(asyncio.Protocol):
         if requests:
             self.idle_since = self._server.tick
             intake = self.session.intake
+            if len(requests) >= limits.HALVED_REQUESTS_MIN and self._server.last_asker is self:
+                requests = self._answer_half(requests)
+            self._server.last_asker, self._has_asked = self, True
             intake.take(requests)
             if intake.is_full or intake.waiting_bytes > limits.WAITING_BYTES_MAX:
                 self._stop_reading()
@@ -97,6 +104,20 @@ class ClientProtocol(asyncio.Protocol):
             self._stop_reading()
         if not self.dirty:
             self.mark_dirty()
+
+    def _answer_half(self, requests: list[Request]) -> list[Request]:
+        """Returns the requests that are left."""
+        if self._has_asked or not self._is_prompt or self.connection.closing:
+            return requests
+        half = len(requests) // 2
+        self.session.intake.take(requests[:half])
+        self.mark_dirty()
+        try:
+            self._server.passes.answer()
+        except Exception:
+            # Else the loop would close this connection. The end of the pass tries again.
+            log.exception("a pass has failed")
+        return requests[half:]
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_ended = True
@@ -122,6 +143,9 @@ class ClientProtocol(asyncio.Protocol):
     def flush(self) -> None:
         """Write what is outgoing: at the end of a pass, or sooner if it is much."""
         self.dirty = False
+        if self._has_asked:
+            self._has_asked = False
+            self._is_prompt = not self.session.unanswered and not self.session.intake.waiting
         transport = self._transport
         if transport.is_closing() or self.is_ended:
             return
@@ -239,6 +263,7 @@ class ClientServer:
         tick: seconds counted while there are connections.
         partial_bytes: of large messages that are half received, all clients together.
         authenticator: the authenticator announced to clients; None if they needn't log in.
+        last_asker: the client whose requests came last.
         tls: None: connections are plain.
         open_session: makes the session of a new connection, given the connection, the client's address and a callback
             that schedules a write.
@@ -264,7 +289,8 @@ class ClientServer:
         self.partial_bytes = 0
         self._partial = 0
         self._held: dict[ClientProtocol, None] = {}
-        self._passes = passes
+        self.passes = passes
+        self.last_asker: ClientProtocol | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._socket: socket.socket | None = None
         self._server: asyncio.AbstractServer | Mixed | None = None
@@ -331,6 +357,7 @@ class ClientServer:
 
     def forget(self, protocol: ClientProtocol) -> None:
         self._connections.pop(protocol, None)
+        self.last_asker = None
         if protocol.partial_bytes or protocol.held:
             protocol.held = False
             self._held.pop(protocol, None)
@@ -353,7 +380,7 @@ class ClientServer:
 
     def mark_dirty(self, protocol: ClientProtocol) -> None:
         self._dirty.append(protocol)
-        self._passes.arm()
+        self.passes.arm()
 
     def _flush(self) -> None:
         dirty, self._dirty = self._dirty, []

@@ -24,6 +24,9 @@ from pathlib import Path
 from time import monotonic
 from typing import Final
 
+from ourodb.base import limits
+from ourodb.server.net.huge_heap import HugeHeap
+
 LARGE_BLOCK_BYTES: Final = 1 << 20
 """Above what small requests take, whose blocks would cost more to map than to fill."""
 
@@ -34,6 +37,7 @@ LOAD_FACTOR: Final = 4
 """Both are so much greater during a load, whose pieces of up to 3 MiB are copied a dozen times."""
 
 TRIM_EVERY_S: Final = 60
+SKIPPED_TRIMS_MAX: Final = 14
 
 M_TRIM_THRESHOLD: Final = -1
 M_MMAP_THRESHOLD: Final = -3
@@ -65,24 +69,44 @@ class Heap:
     """Returns the free pages between live blocks now and then, or the heap would stay at the highest of all its peaks.
 
     While PostgreSQL loads it keeps large blocks, too: mapping each anew would take a fifth of the node's time.
+    While many rows are written it has huge pages, and is seldom trimmed: a trim breaks up those of the next memtable.
     """
 
-    def __init__(self, trim_every_s: float = TRIM_EVERY_S) -> None:
-        self._pieces = 0
+    def __init__(self, trim_every_s: float = TRIM_EVERY_S, *, caches_mb: int = 0) -> None:
+        is_set = any(name in os.environ for name in SETTINGS)
+        self._huge = None if is_set else HugeHeap.find(caches_mb)
+        self._was_advised = False
+        """Since a trim was last due."""
+        self._pieces = self._puts = self._skipped_trims = 0
         self._is_loading = False
         self._trim_every_s = trim_every_s
         self._trimmed_s = monotonic()
 
-    def follow(self, pieces: int) -> None:
-        """Take the store's count of large pieces, every few seconds."""
+    def follow(self, pieces: int, puts: int = 0) -> None:
+        """Take the store's counts of large pieces and of written keys, every few seconds."""
+        is_busy, self._puts = puts - self._puts >= limits.BURST_WRITES_MIN, puts
         was_loading, self._is_loading, self._pieces = self._is_loading, pieces != self._pieces, pieces
         if self._is_loading:
             keep_large_blocks_apart(factor=LOAD_FACTOR)
-        elif was_loading or monotonic() >= self._trimmed_s + self._trim_every_s:
+        elif was_loading:
+            self.trim()
+        else:
+            if is_busy and self._huge is not None:
+                self._was_advised |= self._huge.advise()
+            if monotonic() >= self._trimmed_s + self._trim_every_s:
+                self._trim_unless_busy()
+
+    def _trim_unless_busy(self) -> None:
+        if self._was_advised and self._skipped_trims < SKIPPED_TRIMS_MAX:
+            self._trimmed_s, self._was_advised = monotonic(), False
+            self._skipped_trims += 1
+        else:
             self.trim()
 
     def trim(self) -> None:
-        self._trimmed_s = monotonic()
+        self._trimmed_s, self._skipped_trims = monotonic(), 0
+        if self._huge is not None:
+            self._huge.revoke()
         if keep_large_blocks_apart():
             _LIBC.malloc_trim(0)
 

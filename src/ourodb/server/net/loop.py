@@ -102,7 +102,12 @@ class Passes:
         self.arm_flushers()
 
     def _end(self) -> None:
-        self._armed, self._is_settling = False, True
+        self._armed = False
+        self.answer()
+
+    def answer(self) -> None:
+        """Settle and flush. Only a callback of the loop may call it, between two requests."""
+        self._is_settling = True
         try:
             self.settle()
         except BaseException:
