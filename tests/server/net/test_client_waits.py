@@ -162,9 +162,9 @@ class Door:
         self.socket.received = b""
         return self
 
-    def asked(self, stream: int) -> bytes:
+    def asked(self, stream: int, body: bytes = COUNT) -> bytes:
         """The bytes of one more request."""
-        self.client.send(stream, QUERY, COUNT)
+        self.client.send(stream, QUERY, body)
         return self.client.take_outgoing()
 
 
@@ -195,7 +195,7 @@ def test_nothing_is_begun_for_a_client_at_the_end_and_all_that_was_asked_is_answ
 def test_a_lone_client_gets_half_of_its_responses_before_the_rest_begin(case: str) -> None:
     async def test() -> None:
         door = await Door(SmallReads()).open()
-        passes, count = door.server.passes, limits.HALVED_REQUESTS_MIN - (case == "few")
+        passes, count, door.server.halves = door.server.passes, 16, True
         with patch.object(door.processor, "query", LongReads().query) if case == "waited" else nullcontext():
             door.protocol.data_received(door.asked(count))
         await asyncio.sleep(0)
@@ -204,7 +204,11 @@ def test_a_lone_client_gets_half_of_its_responses_before_the_rest_begin(case: st
             other = await Door(SmallReads()).open()
             other.protocol._server = door.server
             other.protocol.data_received(other.asked(0))
-        data = b"".join(door.asked(stream) for stream in range(count))
+        padding = " " * (limits.HALVED_BYTES_MIN // count - len(door.asked(0)) - (case == "few"))
+        body = encode_query(
+            5, f"SELECT count(*) FROM ks.t{padding}", QueryParameters(Consistency.ONE, False, [])
+        )
+        data = b"".join(door.asked(stream, body) for stream in range(count))
         if case == "same pass":
             door.protocol.data_received(door.asked(count))
             count += 1

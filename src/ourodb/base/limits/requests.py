@@ -114,8 +114,8 @@ REQUESTS_PER_PASS: Final = 256
 TURNS_MS: Final = 10
 """How long one loop pass keeps starting queued requests, after the first REQUESTS_PER_PASS."""
 
-HALVED_REQUESTS_MIN: int = 16
-"""So many requests of a lone client are answered in two halves. Fewer don't pay for the second write."""
+HALVED_BYTES_MIN: Final = 16 * KIB
+"""A lone client's requests of this total size are answered in two halves. Less doesn't pay for the second write."""
 
 REQUESTS_PER_TURN: Final = 16
 """Queued requests of one client that start before the next client's turn, unless they form bundles."""

@@ -21,6 +21,7 @@ from collections.abc import Callable
 
 import structlog
 
+from ourodb import is_compiled
 from ourodb.base import limits
 from ourodb.cql.wire.connection import Request, ServerConnection, State
 from ourodb.query.session.dispatch import ServedSession
@@ -89,7 +90,11 @@ class ClientProtocol(asyncio.Protocol):
         if requests:
             self.idle_since = self._server.tick
             intake = self.session.intake
-            if len(requests) >= limits.HALVED_REQUESTS_MIN and self._server.last_asker is self:
+            if (
+                len(data) >= limits.HALVED_BYTES_MIN
+                and self._server.halves
+                and self._server.last_asker is self
+            ):
                 requests = self._answer_half(requests)
             self._server.last_asker, self._has_asked = self, True
             intake.take(requests)
@@ -107,9 +112,9 @@ class ClientProtocol(asyncio.Protocol):
 
     def _answer_half(self, requests: list[Request]) -> list[Request]:
         """Returns the requests that are left."""
-        if self._has_asked or not self._is_prompt or self.connection.closing:
-            return requests
         half = len(requests) // 2
+        if not half or self._has_asked or not self._is_prompt or self.connection.closing:
+            return requests
         self.session.intake.take(requests[:half])
         self.mark_dirty()
         try:
@@ -263,6 +268,7 @@ class ClientServer:
         tick: seconds counted while there are connections.
         partial_bytes: of large messages that are half received, all clients together.
         authenticator: the authenticator announced to clients; None if they needn't log in.
+        halves: a lone client may get its responses in halves, which pays only in compiled code.
         last_asker: the client whose requests came last.
         tls: None: connections are plain.
         open_session: makes the session of a new connection, given the connection, the client's address and a callback
@@ -290,6 +296,7 @@ class ClientServer:
         self._partial = 0
         self._held: dict[ClientProtocol, None] = {}
         self.passes = passes
+        self.halves = is_compiled()
         self.last_asker: ClientProtocol | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._socket: socket.socket | None = None
