@@ -106,6 +106,15 @@ def test_a_sawtooth_and_more_live_data_are_no_leaks():
     assert verdict.problems(journal_of()) == verdict.problems(journal_of("disk", "live")) == []
 
 
+@pytest.mark.parametrize(("every", "is_leak"), [(4, False), (1, True)])
+def test_a_job_is_a_leak_only_if_it_stays(every, is_leak):
+    journal = journal_of()
+    for at, sample in enumerate(journal[1:-1]):
+        count = 2 if sample["at_s"] > 3600 and at % every == 0 else 1
+        sample["nodes"][0]["children"] = [{"anonymous": 1e8, "files": {}, "children": []}] * count
+    assert bool(verdict.problems(journal)) == is_leak
+
+
 def test_a_cluster_that_gets_slower_or_falls_behind_fails():
     assert verdict.problems(journal_of(late_ms=7, late_requests=280)) == []
     assert verdict.problems(journal_of(late_ms=8)) == ["on_ring got slower: p99 from 5 to 8 ms"]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from statistics import fmean
+from statistics import fmean, median
 
 from tests.soak.journal import Entry, of_kind
 from tests.soak.meter import answered, p99_ms
@@ -27,12 +27,13 @@ GROWTH_SECONDS_MIN = 7200
 WINDOWS = ((3 / 8, 4 / 8), (7 / 8, 1))
 MIB = 1 << 20
 
+CHILDREN = "that of PostgreSQL and other children, MiB"
+"""Its median counts. A backup's job adds two thirds while it runs, so the mean follows the machine's speed."""
+
 MEASURES: dict[str, Callable[[Entry], float]] = {
     # The kernel takes the pages of mapped files away when it likes, which would hide a leak.
     "anonymous memory, MiB": lambda node: node["anonymous"] / MIB,
-    "that of PostgreSQL and other children, MiB": lambda node: (
-        sum(one["anonymous"] for one in _descendants(node)) / MIB
-    ),
+    CHILDREN: lambda node: sum(one["anonymous"] for one in _descendants(node)) / MIB,
     "open files": lambda node: sum(sum(one["files"].values()) for one in (node, *_descendants(node))),
     "disk, MiB": lambda node: sum(node["disk"].values()) / MIB,
 }
@@ -49,12 +50,13 @@ def windows(entries: Sequence[Entry], bounds: Sequence[tuple[float, float]] = WI
 
 
 def growths(entries: Sequence[Entry]) -> Iterator[tuple[str, float, float, float]]:
-    """Each measure, its two means, and its growth. Only the disk may follow the live data."""
+    """Each measure, its two averages, and its growth. Only the disk may follow the live data."""
     both = windows(entries)
     if all(both):
         live_before, live_after = (fmean(one["live"] for one in window) for window in both)
         for name, measure in MEASURES.items():
-            before, after = (fmean(measure(one["nodes"][0]) for one in window) for window in both)
+            average = median if name == CHILDREN else fmean
+            before, after = (average(measure(one["nodes"][0]) for one in window) for window in both)
             expected = before * live_after / live_before if "disk" in name and live_before else before
             yield name, before, after, after / expected - 1
 
