@@ -28,7 +28,8 @@ WINDOWS = ((3 / 8, 4 / 8), (7 / 8, 1))
 MIB = 1 << 20
 
 CHILDREN = "that of PostgreSQL and other children, MiB"
-"""Its median counts. A backup's job adds two thirds while it runs, so the mean follows the machine's speed."""
+"""Its median counts. A backup's job adds two thirds while it runs, so the mean follows the machine's speed.
+A job that grows from run to run passes unseen."""
 
 MEASURES: dict[str, Callable[[Entry], float]] = {
     # The kernel takes the pages of mapped files away when it likes, which would hide a leak.

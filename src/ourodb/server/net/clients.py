@@ -3,8 +3,8 @@
 Everything that arrived in one loop pass is handled before anything is answered: the requests of all connections run,
 their writes go to the store as one batch, and each connection is written to once, at the end of the pass
 (``server.net.loop.Passes``). A lone client and the node would so take turns, and each would wait while the other works.
-So the node answers the first half of such a client's requests before it starts the second. It doesn't if the responses
-wait for an fsync or for peers, since the halves would need twice as many of those.
+So if such a client sends much at once, a compiled node answers the first half before it starts the second. It doesn't
+if the responses wait for an fsync or for peers, since the halves would need twice as many of those.
 
 A client can hurt only itself. Its requests start when there is room for them (``query.session.admission``). If its
 responses of one pass are large, or too many of its requests are running or queued, the rest wait and the node stops

@@ -149,6 +149,9 @@ class Eraser:
         if not has_succeeded:
             self._renewal = None
         if has_succeeded is False:
+            log.warning(
+                "the store is full, behind or has many hints; deleted keys may stay in MANIFEST until the next erasure"
+            )
             self.note((HINTS, b"", _END))
 
     def save(self) -> None:
