@@ -85,7 +85,7 @@ LEADERS: Final = f"{replication(3)} AND consistency = 'global'"
 SUM: Final = "SELECT count(*), sum(row) FROM small.wide"
 
 LOADS: Final = {
-    "reads": Load("nothing bundles recipe.c row_cache", READS, 8_000),
+    "reads": Load("nothing bundles recipe.c usual.c row_cache", READS, 8_000),
     "reads of 200,000 cached rows": Load("huge_pages.c", replace(READS, keys=200_000), 20_000),
     "reads by a function's value": Load(
         "point_reads",
@@ -93,7 +93,7 @@ LOADS: Final = {
         2_000,
         statement="SELECT c0 FROM small.kv WHERE key = blobAsBigint(?)",
     ),
-    "inserts": Load("bundles plain_writes", WRITES, 4_000),
+    "inserts": Load("bundles plain_writes recent.c", WRITES, 4_000),
     "one leader: inserts of 8 columns": Load(
         "overwrites plain.c",
         replace(WRITES, columns=8, keys=5_000),
@@ -111,6 +111,7 @@ LOADS: Final = {
     "counters": Load("bundles increments.c", COUNTERS, 2_500),
     "slices of 10": Load("bundles", replace(SLICES, slice_rows=10), 1_500),
     "slices of 100": Load("slice_cache", SLICES, 800),
+    "reads of 1 KiB": Load("free_lists.c", replace(READS, row_bytes=1_024), 8_000),
     "reads of 8 KiB": Load("zlib_ng", replace(READS, keys=1_000, row_bytes=8_192), 3_000),
     "scan": Load("runs row_copier.c", SCAN, 8),
     "scan with a limit for each partition": Load(

@@ -48,7 +48,7 @@ PATCHES: Final = (
     Patch("copied_cells", "query/plan/row_encoding", "is_regular:"),
     Patch("subtotals", "query/coordinator/totals", "totals_of(table", OR_NONE),
     Patch("plain_digests", "storage/read/canonical_form", "(plain := joined_if_plain("),
-    Patch("blind_writes", "storage/write/apply", "record[0] == ROW_FORMAT and self.parts"),
+    Patch("blind_writes", "storage/write/apply", "record[0] != ROW_FORMAT or self.parts", "not ON or "),
     Patch("plain_writes", "storage/write/apply", "use.is_followed:", "not ON or "),
     Patch("overwrites", "storage/records/merge", "overwritten(stored", OR_NONE),
     Patch("counter_merges", "storage/records/merge", "not incoming[1] | stored[1]"),

@@ -46,6 +46,8 @@ SHORTCUTS: Final = {
     "PyObject_IsTrue": "truth_of",
     "PyObject_RichCompare": "compare_objects",
     "PyObject_IsInstance": "is_instance",
+    "PyList_Append": "append_item",
+    "CPyTagged_Multiply": "PRODUCT_OF",
     "PyDict_Size": "PyDict_GET_SIZE",
 }
 RARE: Final = (

@@ -8,6 +8,8 @@
 #include <stdint.h>
 #include <string.h>
 
+#include "lists.h"
+
 static inline uint16_t get16(const uint8_t *at) { return (uint16_t)(at[0] << 8 | at[1]); }
 static inline uint32_t get32(const uint8_t *at) { return (uint32_t)get16(at) << 16 | get16(at + 2); }
 static inline uint64_t get64(const uint8_t *at) { return (uint64_t)get32(at) << 32 | get32(at + 4); }
@@ -45,6 +47,12 @@ static inline uint8_t *put_bytes(uint8_t *at, const uint8_t *from, Py_ssize_t si
 }
 
 static inline uint8_t *bytes_of(PyObject *bytes) { return (uint8_t *)PyBytes_AS_STRING(bytes); }
+
+/* Fetches the start of a cached record into the processor at once. A walk over its cells would wait for each in turn. */
+static inline void prefetch(PyObject *record) {
+    enum { LINE_BYTES = 64, BYTES_MAX = 2048 };
+    for (Py_ssize_t at = 0; at < Py_MIN(PyBytes_GET_SIZE(record), BYTES_MAX); at += LINE_BYTES) __builtin_prefetch(bytes_of(record) + at);
+}
 
 /* What `forward` of storage/engine/pairs.c returns. The copier steps it without pairs, and asks only for the keys that it needs. */
 #define FORWARD_NAME "ourodb.storage.engine.pairs.Forward"
@@ -106,4 +114,28 @@ static inline PyObject *imported(const char *module_name, const char *name) {
     PyObject *found = module ? PyObject_GetAttrString(module, name) : NULL;
     Py_XDECREF(module);
     return found;
+}
+
+/* Raises the error of `struct`, as the twins in Python do. */
+static inline PyObject *out_of_range(void) {
+    PyObject *error = imported("struct", "error");
+    if (error) PyErr_SetString(error, "a number or a length is out of range");
+    Py_XDECREF(error);
+    return NULL;
+}
+
+/* Reads an int from `least` to `most`. Returns 0 with an exception. */
+static inline int read_number(PyObject *object, int64_t least, int64_t most, int64_t *number) {
+    int overflow;
+    *number = PyLong_AsLongLongAndOverflow(object, &overflow);
+    if (*number == -1 && PyErr_Occurred()) return 0;
+    if (!overflow && least <= *number && *number <= most) return 1;
+    out_of_range();
+    return 0;
+}
+
+/* Puts a new object into a new tuple or list. If it is NULL, the container may still be freed. */
+static inline int fill(PyObject *container, Py_ssize_t index, PyObject *item) {
+    PySequence_Fast_ITEMS(container)[index] = item;
+    return item != NULL;
 }

@@ -11,6 +11,8 @@
 
 #include <Python.h>
 
+#include "lists.h"
+
 /* Every module includes this file, and the linker keeps one copy of these. */
 #define SHARED __attribute__((weak, noinline))
 #define SHARED_DATA __attribute__((weak))
@@ -124,6 +126,19 @@ SHARED PyObject *call_partial(PyObject *callable, PyObject *const *args, size_t 
     PyObject_GC_Track(made);
     return (PyObject *)made;
 }
+
+/* Items and numbers */
+
+SHARED int append_item(PyObject *list, PyObject *item) { return append_to(list, item); }
+
+/* mypyc doubles a short integer, and sets the lowest bit of any other. It multiplies only those below 2**30 itself, and
+ * so no time. Returns whether the product is short, too. */
+static inline int multiply_short(size_t left, size_t right, Py_ssize_t *product) {
+    return !((left | right) & 1) && !__builtin_mul_overflow((Py_ssize_t)left, (Py_ssize_t)right >> 1, product);
+}
+
+#define PRODUCT_OF(left, right) \
+    ({ Py_ssize_t product; multiply_short(left, right, &product) ? (CPyTagged)product : CPyTagged_Multiply_(left, right); })
 
 /* Questions */
 

@@ -48,6 +48,17 @@ static PyObject *compare(PyObject *module, PyObject *const *args, Py_ssize_t cou
     return compare_objects(args[0], args[1], PyLong_AsLong(args[2]));
 }
 
+static PyObject *append(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    return append_item(args[0], args[1]) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
+/* Of integers as mypyc tags them; None if it has to compute that itself. */
+static PyObject *multiply(PyObject *module, PyObject *const *args, Py_ssize_t count) {
+    Py_ssize_t product;
+    if (!multiply_short(PyLong_AsSsize_t(args[0]), PyLong_AsSsize_t(args[1]), &product)) Py_RETURN_NONE;
+    return PyLong_FromSsize_t(product);
+}
+
 static PyMethodDef functions[] = {
     {"reset", reset, METH_NOARGS, NULL},
     {"global_", (PyCFunction)(void (*)(void))global, METH_FASTCALL, NULL},
@@ -59,6 +70,8 @@ static PyMethodDef functions[] = {
     {"truth", truth, METH_O, NULL},
     {"instance", (PyCFunction)(void (*)(void))instance, METH_FASTCALL, NULL},
     {"compare", (PyCFunction)(void (*)(void))compare, METH_FASTCALL, NULL},
+    {"append", (PyCFunction)(void (*)(void))append, METH_FASTCALL, NULL},
+    {"multiply", (PyCFunction)(void (*)(void))multiply, METH_FASTCALL, NULL},
     {NULL},
 };
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "lookups_probe", NULL, -1, functions};

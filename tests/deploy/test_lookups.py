@@ -131,6 +131,23 @@ def test_callbacks_are_freed_in_cycles_and_in_long_chains(probe):
     assert watched() is None
 
 
+def test_lists_grow_and_own_their_items(probe):
+    for items in [], type("Special", (list,), {})():
+        for number in range(100):
+            probe.append(items, [number])
+        assert items == [[number] for number in range(100)]
+
+
+def test_products_are_exact_or_left_to_mypyc(probe):
+    short = range(-(2**62), 2**62)
+    numbers = [
+        sign * 2**bits + off for sign in (1, -1) for bits in (0, 1, 30, 31, 61, 62) for off in (-1, 0, 1)
+    ]
+    for left, right in product(filter(short.__contains__, numbers), repeat=2):
+        assert probe.multiply(2 * left, 2 * right) == (2 * left * right if left * right in short else None)
+        assert probe.multiply(2 * left + 1, 2 * right) is probe.multiply(2 * left, 2 * right + 1) is None
+
+
 def test_questions_get_pythons_answers(probe):
     message = msgspec.defstruct("Message", [])
     objects = [

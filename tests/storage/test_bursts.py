@@ -73,6 +73,25 @@ def test_cached_reads_and_a_few_others_end_no_burst_but_too_many_files_do(store)
     eventually(lambda: not files(store), "they are compacted")
 
 
+def test_a_burst_begins_before_the_next_look_at_the_disk(store):
+    for _ in range(3):
+        write(store, KEYS[:2])
+    for keys, holds in (KEYS[1:], False), (KEYS[:1], True):
+        store.apply([(DATA, key, b"value") for key in keys])
+        store.settle()
+        assert store.bursts.is_holding is holds
+    list(store.write_out())
+    write(store)
+    assert files(store) == 5
+
+
+def test_writes_that_take_turns_with_reads_begin_no_burst(store):
+    ENDS["gets"](store)
+    store.apply([(DATA, key, b"value") for key in KEYS])
+    store.settle()
+    assert not store.bursts.is_holding
+
+
 def test_a_restart_ends_a_burst(store, tmp_path):
     pile_up(store)
     store.close()

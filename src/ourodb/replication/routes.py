@@ -435,6 +435,12 @@ class KeyspaceRoutes:
             self._sets.append(read)
             self._others.append(None if sorted(old.nodes) == sorted(new.nodes) else other)
 
+    def first(self, position: bytes) -> Route:
+        """The route that stands for all if they ``are_alike``: the first that was made, or else the position's."""
+        for route in self._first.values():
+            return route
+        return self.find(position)
+
     def find(self, position: bytes) -> Route:
         """The route of a position; the hot path of every request."""
         index = bisect_right(self._bounds, position)

@@ -235,7 +235,7 @@ class Rows:
         """
         self.check_open(mutations)
         if mutations and not keeps_past:
-            if apply_plain(self.store, self.known(mutations[0].incarnation).use, mutations, now_s):
+            if apply_plain(self.store, self.known(mutations[0].incarnation).use, list(mutations), now_s):
                 return None
         kept = self._kept if keeps_past else {}
         changes = [((kept.get(one.incarnation) or self.known(one.incarnation)).use, one) for one in mutations]
@@ -517,7 +517,7 @@ class TableRows:
         Raises:
             Overloaded, StoreReadOnly: from the store.
         """
-        if apply_plain(self.store, self.use, (mutation,), now_s):
+        if apply_plain(self.store, self.use, [mutation], now_s):
             return None
         return apply_all(self.store, ((self.use, mutation),), now_s)
 

@@ -100,6 +100,10 @@ class RowsMetadata:
         """The metadata as they stand in a RESULT Prepared."""
         return self._full[4:]
 
+    def head(self, row_count: int, skip_metadata: bool) -> bytes:
+        """What ``rows`` puts before the rows."""
+        return (self._skipped if skip_metadata else self._full) + pack_int(row_count)
+
     def rows(self, row_count: int, rows: Iterable[bytes], skip_metadata: bool = False) -> bytes:
         """Body of a RESULT Rows, last page. ``rows``: encoded rows (each cell a [bytes]), in any grouping."""
         return b"".join((self._skipped if skip_metadata else self._full, pack_int(row_count), *rows))

@@ -72,6 +72,7 @@ from ourodb.cql.wire.responses import (
     encode_supported,
 )
 from ourodb.cql.wire.segments import encode_segments
+from ourodb.cql.wire.usual import result, voids
 from ourodb.errors import InvalidRequest, ProtocolError, RequestError
 
 Request: TypeAlias = Envelope
@@ -82,7 +83,7 @@ EVENT_STREAM: Final = -1
 _LENGTH_NEGATIVE: Final = 1 << 31
 
 _pack_legacy_header = struct.Struct(">BBbBI").pack
-_pack_void: Final = struct.Struct(">BBhBII").pack
+_VOID: Final = RESULT_VOID.to_bytes(4, "big")
 
 
 class State(IntEnum):
@@ -355,22 +356,23 @@ class ServerConnection:
         self.outgoing_bytes += len(body)
         self._outgoing.append(pack_header(self._version_byte, flags, stream, opcode, len(body)) + body)
 
-    def send_result(self, stream: int, body: bytes) -> None:
-        """Answer with a RESULT without prefix: the hot path."""
-        if self._compress is not None and len(body) >= COMPRESS_BYTES_MIN:
-            self.send(stream, RESULT, body)
+    def send_result(self, stream: int, body: bytes, rest: bytes = b"") -> None:
+        """Answer with a RESULT without prefix: the hot path. ``rest`` continues the body."""
+        size = len(body) + len(rest)
+        if self._compress is not None and size >= COMPRESS_BYTES_MIN:
+            self.send(stream, RESULT, body + rest)
             return
-        self.outgoing_bytes += len(body)
-        self._outgoing.append(pack_header(self._version_byte, 0, stream, RESULT, len(body)) + body)
+        self.outgoing_bytes += size
+        self._outgoing.append(result(self._version_byte, stream, body, rest))
 
     def send_void(self, stream: int) -> None:
         """Answer with a RESULT Void: the hot path of writes."""
-        self._outgoing.append(_pack_void(self._version_byte, 0, stream, RESULT, 4, RESULT_VOID))
+        self._outgoing.append(result(self._version_byte, stream, _VOID, b""))
 
     def send_voids(self, requests: list[Request]) -> None:
-        """Answer each of these requests with a RESULT Void."""
-        for request in requests:
-            self._outgoing.append(_pack_void(self._version_byte, 0, request[0], RESULT, 4, RESULT_VOID))
+        """Answer each request of a bundle with a RESULT Void. Together these have to fit into a segment."""
+        if requests:
+            self._outgoing.append(voids(self._version_byte, requests))
 
     def send_error(self, stream: int, error: RequestError, flags: int = 0, prefix: bytes = b"") -> None:
         """Answer with an ERROR; a fatal ``ProtocolError`` also sets ``closing``."""

@@ -1,7 +1,7 @@
 """From a stream of bytes to envelopes, for both ends of a connection and for all versions.
 
 ``EnvelopeDecoder`` walks over what arrived with one offset, and copies nothing but the bodies. An envelope that is what
-its owner expects (version, opcode, no flags, size) becomes a tuple right in the loop. Everything else is put to the
+its owner expects (version, opcode, no flags, size) becomes a tuple at once (``usual``). Everything else is put to the
 owner, who knows the state of the connection: first the header, as soon as it is there, then the whole envelope.
 
 In v3 and v4 the bytes are envelopes. In v5 they become segments after the handshake (``begin_segments``, which may
@@ -18,6 +18,7 @@ from typing import Protocol
 from ourodb.base.limits import LARGE_MESSAGE_BYTES, SEGMENT_PAYLOAD_BYTES_MAX
 from ourodb.cql.wire.frames import HEADER_BYTES, unpack_header
 from ourodb.cql.wire.segments import SegmentDecoder
+from ourodb.cql.wire.usual import take_expected
 from ourodb.errors import ProtocolError
 
 Envelope = tuple[int, int, int, bytes, dict[str, bytes | None] | None]
@@ -155,6 +156,7 @@ class EnvelopeDecoder:
         size = len(data)
         length: int
         while True:
+            offset = take_expected(data, offset, version_byte, opcodes, body_bytes_max, envelopes)
             start = offset + HEADER_BYTES
             if start > size:
                 self._needed = HEADER_BYTES
@@ -163,19 +165,6 @@ class EnvelopeDecoder:
                 return offset
             version, flags, stream, opcode, length = unpack_header(data, offset)
             end = start + length
-            if (
-                version == version_byte
-                and opcode in opcodes
-                and not flags
-                and stream >= 0
-                and length <= body_bytes_max
-            ):
-                if end > size:
-                    self._needed = HEADER_BYTES + length
-                    return offset
-                envelopes.append((stream, opcode, 0, data[start:end], None))
-                offset = end
-                continue
             owner = self._owner
             assert owner is not None
             if version != version_byte or length > body_bytes_max or stream < self.stream_min:

@@ -21,7 +21,6 @@ Source: native_protocol_v5.spec, section 2; CASSANDRA-15299; org.apache.cassandr
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
 from typing import Final
 
 import lz4.block
@@ -45,8 +44,8 @@ _HEADER_LZ4_BYTES: Final = 8
 _TRAILER_BYTES: Final = 4
 _COMPRESS_BYTES_MIN: Final = 64
 
-_crc32_of = struct.Struct("<I").unpack_from
-_pack_crc32 = struct.Struct("<I").pack
+_crc32_of: Final = struct.Struct("<I").unpack_from
+_pack_crc32: Final = struct.Struct("<I").pack
 
 Payload = tuple[bytes, bool]
 """(payload, uncompressed; whether it is self-contained)"""
@@ -189,10 +188,12 @@ def encode_segment(payload: bytes, self_contained: bool, compressed: bool) -> tu
     return header, payload, _pack_crc32(crc32(payload, CRC32_INITIAL))
 
 
-def encode_segments(envelopes: Sequence[bytes], compressed: bool) -> bytes:
+def encode_segments(envelopes: list[bytes], compressed: bool) -> bytes:
     """All ``envelopes``, in order, in as few segments as their order allows."""
     parts: list[bytes] = []
-    total = sum(map(len, envelopes))
+    total = 0
+    for envelope in envelopes:
+        total += len(envelope)
     if total <= SEGMENT_PAYLOAD_BYTES_MAX:
         return b"".join(encode_segment(b"".join(envelopes), True, compressed))
     batch: list[bytes] = []

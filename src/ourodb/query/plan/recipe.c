@@ -20,7 +20,7 @@ enum { HEAD_BYTES = 18, TTL_BYTES = 12, MARKER_BYTES = 20, CELL_BYTES = 21 };
 /* What a step returns. FAILED comes with an exception. */
 typedef enum { FAILED = -1, NOT_MINE, DONE } Outcome;
 
-static PyObject *Mutation, *merge, *OuroError, *Unset, *row_byte, *header_byte;
+static PyObject *new_mutation, *merge, *OuroError, *Unset, *row_byte, *header_byte;
 static Py_ssize_t requests_max, bytes_max, execute_bytes_max, query_bytes_max, ttl_max;
 
 enum { IS_NULL = -1, IS_UNSET = -2 };
@@ -90,9 +90,11 @@ static uint64_t shifted_token(const uint8_t *key, Py_ssize_t size) {
 /* --- Keys --- */
 
 static int is_ascii(Value value) {
-    uint8_t all = 0;
-    for (Py_ssize_t i = 0; i < value.size; i++) all |= value.at[i];
-    return all < 0x80;
+    uint64_t all = 0, word;
+    Py_ssize_t at = 0;
+    for (; value.size - at >= 8; at += 8) all |= (memcpy(&word, value.at + at, 8), word);
+    for (; at < value.size; at++) all |= value.at[at];
+    return !(all & 0x8080808080808080u);
 }
 
 static Outcome check(const Source *source, Value value) {
@@ -274,7 +276,7 @@ static PyObject *mutation_of(
     }
     PyList_SET_ITEM(writes, 0, write);
     PyObject *arguments[] = {recipe->incarnation, position, writes, now_s};
-    PyObject *mutation = PyObject_Vectorcall(Mutation, arguments, 4, NULL);
+    PyObject *mutation = PyObject_Vectorcall(new_mutation, arguments, 4, NULL);
     Py_DECREF(writes);
     return mutation;
 }
@@ -462,7 +464,9 @@ typedef struct {
 } Binding;
 
 static int are_equal(Value left, Value right) {
-    return left.size == right.size && !memcmp(left.at, right.at, (size_t)left.size);
+    /* Positions and heads begin with hashes, so most need no call. */
+    if (left.size != right.size || (left.size >= 8 && memcmp(left.at, right.at, 8))) return 0;
+    return !memcmp(left.at, right.at, (size_t)left.size);
 }
 
 static int is_in_another(const Binding *binding, const Taken *next) {
@@ -509,20 +513,27 @@ static PyObject *item_of(const Binding *binding, const Taken *next, PyObject *su
     return mutation_of(next->recipe, binding->values, next->position, suffix, stamp, binding->now_s);
 }
 
+/* A Bound with its first request, position and item. */
+static PyObject *new_bound(const Head *head, PyObject *const *added) {
+    PyObject *bound = PyTuple_New(7), *list;
+    int is_whole = bound && fill(bound, 0, bytes_from(head->id)) && fill(bound, 1, bytes_from(head->metadata_id)) &&
+                   fill(bound, 2, PyLong_FromLong(head->level)) &&
+                   fill(bound, 3, Py_NewRef(head->flags & SKIP_METADATA ? Py_True : Py_False));
+    for (int i = 0; is_whole && i < 3; i++) is_whole = fill(bound, 4 + i, list = PyList_New(1)) && fill(list, 0, Py_NewRef(added[i]));
+    if (!is_whole) Py_CLEAR(bound);
+    return bound;
+}
+
 static Outcome add(Binding *binding, const Head *head, Taken *next, PyObject *request, PyObject *item) {
-    if (!next->bound) {
-        PyObject *bound = Py_BuildValue(
-            "y#y#IO[][][]", head->id.at, head->id.size, head->metadata_id.at, head->metadata_id.size, head->level,
-            head->flags & SKIP_METADATA ? Py_True : Py_False
-        );
-        int failed = !bound || PyList_Append(binding->result, bound) < 0;
-        Py_XDECREF(bound);
-        if (failed) return FAILED;
-        next->bound = bound;
-    }
     PyObject *added[] = {request, next->position, item};
+    if (!next->bound) {
+        next->bound = new_bound(head, added);
+        int failed = !next->bound || append_to(binding->result, next->bound) < 0;
+        Py_XDECREF(next->bound);
+        return failed ? FAILED : DONE;
+    }
     for (int i = 0; i < 3; i++)
-        if (PyList_Append(PyTuple_GET_ITEM(next->bound, 4 + i), added[i]) < 0) return FAILED;
+        if (append_to(PyTuple_GET_ITEM(next->bound, 4 + i), added[i]) < 0) return FAILED;
     return DONE;
 }
 
@@ -574,11 +585,12 @@ static PyObject *bind(PyObject *module, PyObject *const *arguments, Py_ssize_t c
     };
     if (PyErr_Occurred()) return NULL;
     if (start < 0) return PyErr_Format(PyExc_ValueError, "start is below 0");
-    binding.taken = PyMem_New(Taken, requests_max);
+    Py_ssize_t most = Py_MIN(requests_max, PyList_GET_SIZE(requests));
+    binding.taken = PyMem_New(Taken, most);
     binding.result = binding.taken ? PyList_New(0) : PyErr_NoMemory();
 
     Outcome outcome = binding.result ? DONE : FAILED;
-    while (outcome == DONE && binding.count < requests_max && binding.count < PyList_GET_SIZE(requests) - start) {
+    while (outcome == DONE && binding.count < most && binding.count < PyList_GET_SIZE(requests) - start) {
         PyObject *request = PyList_GET_ITEM(requests, start + binding.count);
         if (!PyTuple_Check(request) || PyTuple_GET_SIZE(request) != 5) break;
         PyObject *body = PyTuple_GET_ITEM(request, 3);
@@ -598,7 +610,9 @@ static PyObject *bind(PyObject *module, PyObject *const *arguments, Py_ssize_t c
     }
     PyMem_Free(binding.values);
     PyMem_Free(binding.taken);
-    PyObject *result = PyErr_Occurred() ? NULL : Py_BuildValue("nO", start + binding.count, binding.result);
+    PyObject *end = PyErr_Occurred() ? NULL : PyLong_FromSsize_t(start + binding.count);
+    PyObject *result = end ? PyTuple_Pack(2, end, binding.result) : NULL;
+    Py_XDECREF(end);
     Py_XDECREF(binding.result);
     return result;
 }
@@ -705,7 +719,7 @@ static PyObject *bind_batch(PyObject *module, PyObject *arguments) {
     PyObject *writes = outcome == DONE ? PyDict_Items(batch.records) : NULL;
     if (writes && PyList_Sort(writes) == 0) {
         PyObject *parts[] = {batch.incarnation, batch.position, writes, binding->now_s};
-        PyObject *mutation = PyObject_Vectorcall(Mutation, parts, 4, NULL);
+        PyObject *mutation = PyObject_Vectorcall(new_mutation, parts, 4, NULL);
         if (mutation) result = Py_BuildValue("y#IN", first_id.at, first_id.size, end.level, mutation);
     }
     PyObject *owned[] = {writes, batch.recipe, batch.position, batch.incarnation, batch.records};
@@ -731,7 +745,7 @@ static PyMethodDef functions[] = {
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "ourodb.query.plan.recipe", NULL, -1, functions};
 
 PyMODINIT_FUNC PyInit_recipe(void) {
-    Mutation = imported("ourodb.storage.records.mutation", "Mutation");
+    new_mutation = imported("ourodb.storage.records.mutation", "new_mutation");
     merge = imported("ourodb.storage.records.merge", "merge");
     OuroError = imported("ourodb.errors", "OuroError");
     Unset = imported("ourodb.cql.wire.primitives", "UNSET");

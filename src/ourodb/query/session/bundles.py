@@ -49,7 +49,6 @@ from ourodb.query.plan.recipe import Recipe, bind, bind_batch
 from ourodb.query.plan.select import SelectPlan
 from ourodb.query.session.answer import Answer
 from ourodb.query.session.compiler import Compiler
-from ourodb.query.session.plans import outdated
 from ourodb.query.session.preparation import Preparer
 from ourodb.query.session.session import Session
 from ourodb.query.session.shapes import Queries, Shapes
@@ -69,7 +68,6 @@ from ourodb.storage.rows import Rows, TableRows
 if TYPE_CHECKING:
     from ourodb.query.plan.recipe import Bound
 
-_SERIAL_LEVELS: Final = (codes.SERIAL, codes.LOCAL_SERIAL)
 _SIZE_DECAY: Final = 64
 """``SelectPlan.record_bytes`` loses one of so many parts with each bundle that is declined for it."""
 
@@ -143,13 +141,16 @@ class Bundle:
     ) -> None:
         """Take the writes of another statement along."""
         self._added[statement.id] = statement
-        self.requests.extend(requests)
-        self.positions.extend(positions)
-        self.items.extend(items)
+        for at, request in enumerate(requests):
+            self.requests.append(request)
+            self.positions.append(positions[at])
+            self.items.append(items[at])
 
     def divide(self, routes: KeyspaceRoutes) -> list[tuple[Route, Bundle]]:
         """Return a bundle for each set of replicas."""
-        if len(self.positions) == 1 or routes.are_alike:
+        if routes.are_alike:
+            return [(routes.first(self.positions[0]), self)]
+        if len(self.positions) == 1:
             route = routes.find(self.positions[0])
             return [(route.alike or route, self)]
         by_route = routes.divide(self.positions)
@@ -258,7 +259,8 @@ class Bundles:
         random: Random,
     ) -> None:
         self._compiler = compiler
-        self._prepared = prepared
+        self._statement_of: Callable[[bytes], PreparedStatement[Any] | None] = prepared.get
+        self._touch: Callable[[bytes], None] = prepared.touch
         self._preparer = preparer
         self._shapes = shapes
         self._coordinator = coordinator
@@ -319,7 +321,7 @@ class Bundles:
         bundles: list[tuple[Bundle, bool]] = []
         writing: Bundle | None = None
         for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
-            statement = self._prepared.get(id) if queries is None else queries.statement_of(id)
+            statement = self._statement_of(id) if queries is None else queries.statement_of(id)
             assert statement is not None
             plan, is_plain_write = statement.plan, False
             is_allowed = self._is_allowed(session, statement, level, metadata_id if queries is None else None)
@@ -342,13 +344,13 @@ class Bundles:
         return bundles
 
     def _find_recipe(self, id: bytes) -> Recipe | None:
-        statement = self._prepared.get(id)
+        statement = self._statement_of(id)
         if statement is None or statement.epoch != self._compiler.epoch:
             return None
         plan = statement.plan
         if not isinstance(plan, (SelectPlan, ModificationPlan)):
             return None
-        self._prepared.touch(id)
+        self._touch(id)
         if isinstance(plan, ModificationPlan) and plan.increments is not None:
             return plan.increments
         if isinstance(plan, ModificationPlan) and plan.condition_recipe is not None:
@@ -392,7 +394,7 @@ class Bundles:
 
     def _find_known_recipe(self, session: Session, id: bytes) -> Recipe | None:
         """The recipe of a plain write in a batch, unless the client has to prepare it again."""
-        statement = self._prepared.get(id)
+        statement = self._statement_of(id)
         if statement is None or self._find_recipe(id) is None:
             return None
         plan = statement.plan
@@ -402,8 +404,11 @@ class Bundles:
     def _is_allowed(
         self, session: Session, statement: PreparedStatement[Any], level: int, metadata_id: bytes | None
     ) -> bool:
-        version = session.connection.version
-        if level in _SERIAL_LEVELS or (version >= 5 and outdated(statement.plan, version, metadata_id)):
+        version, plan = session.connection.version, statement.plan
+        if level in (codes.SERIAL, codes.LOCAL_SERIAL):
+            return False
+        sends_id = version >= 5 and metadata_id is not None
+        if sends_id and isinstance(plan, SelectPlan) and metadata_id != plan.metadata(version).id:
             return False
         if statement.turn and not self._preparer.is_known(statement, session, metadata_id):
             return False
@@ -634,7 +639,7 @@ class Bundles:
             return []
         connection, answered, declined = session.connection, [], []
         metadata = plan.metadata(connection.version)
-        one, none = metadata.rows(1, (), bundle.skips_metadata), metadata.rows(0, (), bundle.skips_metadata)
+        head = metadata.head(1, bundle.skips_metadata)
         for at in range(count):
             if at and connection.outgoing_bytes > limits.OUTGOING_BYTES_HIGH:
                 count = at
@@ -649,7 +654,10 @@ class Bundles:
                     declined.append(request)
                     continue
                 row = resolved
-            connection.send_result(request[0], none if row is None else one + row)
+            if row is None:
+                connection.send_result(request[0], metadata.head(0, bundle.skips_metadata))
+            else:
+                connection.send_result(request[0], head, row)
             answered.append(request)
         bundle.count(answered)
         bundle.decline(declined)

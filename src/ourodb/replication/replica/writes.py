@@ -118,7 +118,10 @@ class Writes:
         again: Callable[[], None] | None = None,
     ) -> None:
         """Apply mutations in one atomic write; ``again`` as in ``write``."""
-        if sum([len(mutation.writes) for mutation in mutations]) > limits.LARGE_WRITE_RECORDS:
+        records = 0
+        for mutation in mutations:
+            records += len(mutation.writes)
+        if records > limits.LARGE_WRITE_RECORDS:
             self._write_large(mutations, now_s, done, again)
             return
         try:

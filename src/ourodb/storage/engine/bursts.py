@@ -26,27 +26,49 @@ class Bursts:
         is_holding: the engine starts no compaction of DATA by itself.
     """
 
-    __slots__ = ("_columns", "_memtable_bytes", "is_awaited", "is_holding", "reads", "writes")
+    __slots__ = (
+        "_columns",
+        "_memtable_bytes",
+        "_spare_bytes",
+        "_was_quiet",
+        "is_awaited",
+        "is_holding",
+        "reads",
+        "writes",
+    )
 
     def __init__(self, columns: Sequence[Any], memtable_bytes: int) -> None:
         self.writes = self.reads = 0
         self.is_awaited = self.is_holding = False
         self._columns = columns
         self._memtable_bytes = memtable_bytes
+        self._spare_bytes = 0
+        self._was_quiet = False
+        """Before the last ``follow``. Writes and reads that take turns must not switch the engine each time."""
+
+    def count(self, writes: int) -> None:
+        """Take the keys of a batch. A burst begins at once: its first flush may already start a compaction."""
+        before, self.writes = self.writes, self.writes + writes
+        if before < limits.BURST_WRITES_MIN <= self.writes and self._was_quiet:
+            self._decide()
 
     def follow(self, spare_bytes: int) -> None:
         """Take the disk's free bytes beyond its reserve, every few seconds."""
+        self._spare_bytes, self._was_quiet = spare_bytes, self.writes < limits.BURST_WRITES_MIN
+        self._decide()
+        self.writes, self.reads, self.is_awaited = 0, 0, False
+
+    def _decide(self) -> None:
         column = self._columns[DATA]
         holds = (
             self.writes >= max(limits.BURST_WRITES_MIN, limits.BURST_WRITES_PER_READ * self.reads)
             # Smaller ones could make too many files between two calls.
             and self._memtable_bytes >= limits.MEMTABLE_BYTES
-            and spare_bytes > limits.BURST_ROOM_FACTOR * limits.BURST_FILES_MAX * self._memtable_bytes
+            and self._spare_bytes > limits.BURST_ROOM_FACTOR * limits.BURST_FILES_MAX * self._memtable_bytes
             and not self.is_awaited
             and int(column.property_value("rocksdb.num-files-at-level0")) < limits.BURST_FILES_MAX
             and (self.is_holding or not self._has_work())
         )
-        self.writes, self.reads, self.is_awaited = 0, 0, False
         if holds != self.is_holding:
             # An engine that fails to write its file of options may follow them all the same. So a release is repeated.
             self.is_holding = True

@@ -65,7 +65,7 @@ from ourodb.storage.engine.pairs import forward, put_each
 from ourodb.storage.engine.readers import OnRead, Readers
 from ourodb.storage.engine.reclaimer import ALL, Reclaimer
 from ourodb.storage.engine.reserve import Trouble, is_housekeeping, reserve_bytes, space_of
-from ourodb.storage.engine.rocks_batch import Keys, RocksBatch
+from ourodb.storage.engine.rocks_batch import EmptyBatches, Keys, RocksBatch
 from ourodb.storage.engine.rocks_setup import (
     FULL_DISK,
     check_format,
@@ -146,6 +146,7 @@ class RocksStore:
         self._handles = [self._db.get_column_family_handle(name) for name in NAMES]
         self._gets = [column.get for column in columns]
         self._pending: list[dict[bytes, bytes | None]] = [{} for _ in NAMES]
+        self._batches = EmptyBatches()
         self._dirty = False
         self._stalled_ms = 0
         """How long the loop has waited for the engine since it last took the overlay."""
@@ -593,7 +594,7 @@ class RocksStore:
 
     def _offer_pending(self) -> bool:
         """One try of ``_write_pending``; False if the engine stalls, and the batch may wait for it."""
-        batch, puts = WriteBatch(raw_mode=True), 0
+        batch, puts = self._batches.take(), 0
         for family, changed in enumerate(self._pending):
             if not changed:
                 continue
@@ -621,12 +622,12 @@ class RocksStore:
             raise refusal from error
         self.puts += puts
         self.unflushed.entries += len(written)
-        self.bursts.writes += len(written)
         self._cache.follow(written)
         if self._fetching:
             for key in written:
                 self._fetching.pop(key, None)
         self._end_batch(None)
+        self.bursts.count(len(written))
         return True
 
     def _end_batch(self, error: OuroError | None) -> None:

@@ -1,9 +1,9 @@
-"""A batch of RocksDB that grows over several passes of the loop."""
+"""Batches of RocksDB: empty ones, and one that grows over several passes of the loop."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from typing import Any, Final
 
 from rocksdict import WriteBatch
 
@@ -11,6 +11,22 @@ from ourodb.base.ports import Write
 
 Keys = dict[tuple[int, bytes], None]
 """Each with its family."""
+
+MADE_AT_ONCE: Final = 64
+
+
+class EmptyBatches:
+    """Makes batches in groups. The binding imports a module for each, which is slow unless that code has just run."""
+
+    __slots__ = ("_made",)
+
+    def __init__(self) -> None:
+        self._made: list[Any] = []
+
+    def take(self) -> Any:
+        if not self._made:
+            self._made = [WriteBatch(raw_mode=True) for _ in range(MADE_AT_ONCE)]
+        return self._made.pop()
 
 
 class RocksBatch:

@@ -327,6 +327,7 @@ static PyObject *copy_one(const Copier *self, Reading *reading, PyObject *key, P
     if (!PyBytes_Check(key) || (record != Py_None && !PyBytes_Check(record))) {
         return PyErr_Format(PyExc_TypeError, "keys and records are bytes");
     }
+    if (record != Py_None) prefetch(record);
     int found = record == Py_None ? LEFT : read_row(self, reading, &(Cursor){key, record});
     if (found != TAKEN) return found == LEFT ? Py_NewRef(Py_None) : NULL;
     PyObject *row = PyBytes_FromStringAndSize(NULL, row_size(self, reading->cells));
@@ -341,7 +342,7 @@ static PyObject *copy_all(const Copier *self, Reading *reading, PyObject *keys, 
     PyObject *rows = PyList_New(0);
     for (Py_ssize_t index = 0; rows && index < PyTuple_GET_SIZE(keys); index++) {
         PyObject *row = copy_one(self, reading, PyTuple_GET_ITEM(keys, index), PyTuple_GET_ITEM(records, index));
-        if (!row || PyList_Append(rows, row) < 0) Py_CLEAR(rows);
+        if (!row || append_to(rows, row) < 0) Py_CLEAR(rows);
         Py_XDECREF(row);
     }
     end_reading(self, reading);

@@ -99,6 +99,11 @@ class Mutation:
         return b"".join(parts)
 
 
+def new_mutation(incarnation: int, position: bytes, writes: list[KeyedRecord], stamped_at: int) -> Mutation:
+    """For modules in C: a compiled function takes its arguments several times as fast as a compiled class."""
+    return Mutation(incarnation, position, writes, stamped_at)
+
+
 def encoded_bytes(mutation: Mutation) -> int:
     """Return the length of ``Mutation.encode``, without encoding."""
     size = _HEAD_BYTES + len(mutation.position)

@@ -10,19 +10,7 @@ enum { LEAST_AT = 2, GREATEST_AT = 10, HEAD_BYTES = 18, TTL_BYTES = 12, MARKER_B
 /* storage/records/mutation.py: the incarnation and the number of writes. Position, suffix and record follow, each with a length. */
 enum { NUMBERS_BYTES = 8, PARTS = 3 };
 
-static PyObject *StructError;
-
 static PyObject *misused(void) { return PyErr_Format(PyExc_TypeError, "see the arguments in plain.py"); }
-
-/* Reads an int from `least` to `most`. Returns 0 with an exception, which is that of `struct` if it doesn't fit. */
-static int read_number(PyObject *object, int64_t least, int64_t most, int64_t *number) {
-    int overflow;
-    *number = PyLong_AsLongLongAndOverflow(object, &overflow);
-    if (*number == -1 && PyErr_Occurred()) return 0;
-    if (!overflow && least <= *number && *number <= most) return 1;
-    PyErr_SetString(StructError, "a number is out of range");
-    return 0;
-}
 
 static PyObject *encoded(PyObject *module, PyObject *const *arguments, Py_ssize_t count) {
     int64_t incarnation;
@@ -31,7 +19,7 @@ static PyObject *encoded(PyObject *module, PyObject *const *arguments, Py_ssize_
     PyObject *parts[PARTS] = {arguments[1], PyTuple_GET_ITEM(arguments[2], 0), PyTuple_GET_ITEM(arguments[2], 1)};
     Py_ssize_t size = NUMBERS_BYTES;
     for (int index = 0; index < PARTS; index++) size += 4 + PyBytes_GET_SIZE(parts[index]);
-    if (size > UINT32_MAX) return PyErr_Format(StructError, "a mutation is too large");
+    if (size > UINT32_MAX) return out_of_range();
     PyObject *joined = PyBytes_FromStringAndSize(NULL, size);
     if (!joined) return NULL;
     uint8_t *to = put32(put32(bytes_of(joined), (uint32_t)incarnation), 1);
@@ -40,12 +28,6 @@ static PyObject *encoded(PyObject *module, PyObject *const *arguments, Py_ssize_
         to = put_bytes(put32(to, (uint32_t)length), bytes_of(parts[index]), length);
     }
     return joined;
-}
-
-/* Puts a new object into a new tuple or list. If it is NULL, the container may still be freed. */
-static inline int fill(PyObject *container, Py_ssize_t index, PyObject *item) {
-    PySequence_Fast_ITEMS(container)[index] = item;
-    return item != NULL;
 }
 
 static PyObject *decoded(PyObject *module, PyObject *const *arguments, Py_ssize_t count) {
@@ -165,6 +147,7 @@ static PyObject *updated(const Parts *old, const Parts *new) {
 static PyObject *overwritten(PyObject *module, PyObject *const *arguments, Py_ssize_t count) {
     if (count != 2 || !PyBytes_Check(arguments[0]) || !PyBytes_Check(arguments[1])) return misused();
     Parts old, new;
+    prefetch(arguments[0]);
     if (!take_apart(arguments[0], &old) || !take_apart(arguments[1], &new)) Py_RETURN_NONE;
     if (!new.is_uniform || new.greatest == old.greatest) Py_RETURN_NONE;
     int are_alike = old.count == new.count && !memcmp(old.ids, new.ids, 2 * (size_t)new.count);
@@ -181,7 +164,4 @@ static PyMethodDef functions[] = {
 };
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "ourodb.storage.records.plain", NULL, -1, functions};
 
-PyMODINIT_FUNC PyInit_plain(void) {
-    StructError = imported("struct", "error");
-    return StructError ? PyModule_Create(&definition) : NULL;
-}
+PyMODINIT_FUNC PyInit_plain(void) { return PyModule_Create(&definition); }

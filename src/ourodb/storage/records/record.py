@@ -272,11 +272,6 @@ def parts_of(record: bytes) -> int:
     return parts
 
 
-def plain_ids(record: bytes) -> bytes:
-    """The column ids of a plain row."""
-    return record[20 : 20 + 2 * (record[18] << 8 | record[19])]
-
-
 def is_of_counters(record: bytes) -> bool:
     """Whether a record is a row with nothing but counters. Nothing in it will ever be due, either."""
     if record[0] != ROW_FORMAT or record[1]:
@@ -304,11 +299,6 @@ def greatest_timestamp(record: bytes) -> int:
     """Return the greatest timestamp of a row record."""
     timestamp: int = _timestamp_at(record, 10)[0]
     return timestamp
-
-
-def timestamps_of(record: bytes) -> tuple[int, int]:
-    """Return the least and the greatest timestamp of a row record."""
-    return _TIMESTAMPS.unpack_from(record, 2)
 
 
 def uniform_cells(record: bytes) -> dict[int, tuple[bytes, int, int, int]]:

@@ -17,12 +17,10 @@ from array import array
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
-from ourodb.base.checksum import crc32
 from ourodb.base.limits import (
     FETCHES_AT_ONCE_MAX,
     MARK_LAG_US_MAX,
     RECENT_AHEAD_S_MAX,
-    RECENT_SLOTS,
 )
 from ourodb.base.ports import LATER, DiskRoom, Later, Store, Write, value_of
 from ourodb.cql.schema.tombstone_gc import TIMEOUT
@@ -46,13 +44,11 @@ from ourodb.storage.records.record import (
     encode_range,
     is_of_counters,
     is_plain,
-    parts_of,
-    plain_ids,
     restamp,
-    timestamps_of,
 )
 from ourodb.storage.write.past import Past
 from ourodb.storage.write.range_deletion import Cleared, is_empty
+from ourodb.storage.write.recent import overtakes, summary_of
 
 INDEXED_MAX: Final = 4096
 """Entries of the purge index remembered per table, so that steady writes to a partition don't write them again."""
@@ -117,8 +113,6 @@ class TableUse:
         self.parts = ANY_PARTS
         self.marked_us = self.earlier_us = 0
         self.recent = _NO_SLOTS
-        self._whole_flags, self._whole_ids, self._whole_parts = -1, b"", 0
-        """Of the last plain row that had all parts."""
 
     @classmethod
     def stored(cls, store: Store, incarnation: bytes, gc_grace_s: int, recent: array[int]) -> TableUse:
@@ -159,29 +153,21 @@ class TableUse:
         if suffix[0] != ROW and not self.has_headers:
             self.has_headers = True
             self._renew_mark()
-        is_newest = False
-        if record[0] == ROW_FORMAT and self.parts != ANY_PARTS:
-            is_like_last = record[1] == self._whole_flags and plain_ids(record) == self._whole_ids
-            parts = self._whole_parts if is_like_last else parts_of(record)
-            least_us, greatest_us = timestamps_of(record)
-            if parts & ~self.parts or greatest_us > self.marked_us + MARK_LAG_US_MAX:
-                self.parts |= parts
-                self.marked_us = max(self.marked_us, greatest_us)
-                self._renew_mark()
-            if self.past is not None:
-                return False
-            slot = crc32(key) % RECENT_SLOTS
-            recent_us = self.recent[slot]
-            is_whole = parts == self.parts and parts != ANY_PARTS
-            is_newest = is_whole and least_us > recent_us and least_us > self.earlier_us
-            if is_whole and not is_like_last and is_plain(record):
-                self._whole_flags, self._whole_ids, self._whole_parts = record[1], plain_ids(record), parts
-            if greatest_us > (now_s + RECENT_AHEAD_S_MAX) * 1_000_000:
-                # In ``recent`` it would make the writes of other tables read, too.
-                self.earlier_us = max(self.earlier_us, greatest_us)
-            elif greatest_us > recent_us:
-                self.recent[slot] = greatest_us
-        return is_newest and self.indexes is None
+        if record[0] != ROW_FORMAT or self.parts == ANY_PARTS:
+            return False
+        parts, least_us, greatest_us = summary_of(record)
+        if parts & ~self.parts or greatest_us > self.marked_us + MARK_LAG_US_MAX:
+            self.parts |= parts
+            self.marked_us = max(self.marked_us, greatest_us)
+            self._renew_mark()
+        if self.past is not None:
+            return False
+        # In ``recent`` such a row would make the writes of other tables read, too.
+        is_ahead = greatest_us > (now_s + RECENT_AHEAD_S_MAX) * 1_000_000
+        is_newest = overtakes(self.recent, key, record, not is_ahead) and least_us > self.earlier_us
+        if is_ahead:
+            self.earlier_us = max(self.earlier_us, greatest_us)
+        return is_newest and parts == self.parts and parts != ANY_PARTS and self.indexes is None
 
     def _renew_mark(self) -> None:
         mark = bytes((HAS_HEADERS if self.has_headers else 0,)) + self.marked_us.to_bytes(8, "big")
@@ -263,7 +249,7 @@ def apply_all(
     return None
 
 
-def apply_plain(store: Store, use: TableUse, mutations: Sequence[Mutation], now_s: int) -> bool:
+def apply_plain(store: Store, use: TableUse, mutations: list[Mutation], now_s: int) -> bool:
     """``apply_all`` for plain rows of one table that nothing else follows; False if it has applied nothing."""
     if use.is_followed:
         return False
