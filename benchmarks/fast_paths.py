@@ -111,7 +111,6 @@ LOADS: Final = {
     "counters": Load("bundles increments.c", COUNTERS, 2_500),
     "slices of 10": Load("bundles", replace(SLICES, slice_rows=10), 1_500),
     "slices of 100": Load("slice_cache", SLICES, 800),
-    "reads of 1 KiB": Load("free_lists.c", replace(READS, row_bytes=1_024), 8_000),
     "reads of 8 KiB": Load("zlib_ng", replace(READS, keys=1_000, row_bytes=8_192), 3_000),
     "scan": Load("runs row_copier.c", SCAN, 8),
     "scan with a limit for each partition": Load(

@@ -17,8 +17,7 @@ from ourodb.cql.wire.client_messages import (
 )
 from ourodb.cql.wire.codes import EXECUTE, PREPARE, QUERY, READY, SUPPORTED, Consistency
 from ourodb.cql.wire.connection import State
-from ourodb.cql.wire.envelopes import Envelope
-from ourodb.cql.wire.frames import pack_header
+from ourodb.cql.wire.frames import Envelope, pack_header
 from ourodb.cql.wire.requests import Execute, QueryParameters
 from ourodb.errors import RequestError
 

@@ -31,8 +31,7 @@ from tests.hostile.mutations import (
 
 from ourodb.cql.wire.client_messages import decode_response
 from ourodb.cql.wire.codes import ERROR, FLAG_COMPRESSED, OPTIONS
-from ourodb.cql.wire.envelopes import Envelope
-from ourodb.cql.wire.frames import COMPRESSIONS, HEADER_BYTES
+from ourodb.cql.wire.frames import COMPRESSIONS, HEADER_BYTES, Envelope
 from ourodb.cql.wire.segments import CRC32_INITIAL, crc24
 from ourodb.errors import ProtocolError, ServerError
 

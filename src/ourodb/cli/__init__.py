@@ -14,7 +14,6 @@ import gc
 import sys
 
 from ourodb import require_linux
-from ourodb.cli.free_lists import use_free_lists
 from ourodb.cli.huge_pages import use_huge_pages
 
 
@@ -27,7 +26,6 @@ def main() -> None:
     if arguments[:1] == ["serve"]:
         # Before the imports: most requests touch the classes and constants that these make.
         use_huge_pages()
-        use_free_lists()
         from ourodb.cli.serve import serve
 
         sys.exit(serve(arguments[1:]))

@@ -21,7 +21,7 @@ from ourodb.cql.wire import codes
 from ourodb.cql.wire.client import ClientConnection
 from ourodb.cql.wire.client_messages import Page, Prepared, Response, Rows
 from ourodb.cql.wire.connection import State
-from ourodb.cql.wire.envelopes import Envelope
+from ourodb.cql.wire.frames import Envelope
 from ourodb.cql.wire.requests import QueryParameters
 from ourodb.errors import BadCredentials, ConfigurationProblem, OuroError, RequestError
 

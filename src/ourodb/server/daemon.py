@@ -327,6 +327,14 @@ class Daemon:
         transport.claim = self.guard.claim
         self.passes.settle = node.settle
         self.store.at_end_of_pass = self.passes.flush_once
+        self.clients.settle_reads = self._settle_reads
+
+    def _settle_reads(self) -> bool:
+        if self.store.is_dirty:
+            return False
+        self.member.processor.tallies.settle()
+        self._audit_file.flush()
+        return True
 
     def _build_admin(self, node: Member) -> None:
         self._activity = Activity(node)

@@ -21,7 +21,7 @@ from ourodb.cql.wire.client import ClientConnection
 from ourodb.cql.wire.client_messages import NodeChange, decode_response
 from ourodb.cql.wire.codes import REGISTER
 from ourodb.cql.wire.connection import ServerConnection
-from ourodb.cql.wire.envelopes import Envelope
+from ourodb.cql.wire.frames import Envelope
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.server.admin.operations import operations_report, rebalance

@@ -191,11 +191,14 @@ def test_nothing_is_begun_for_a_client_at_the_end_and_all_that_was_asked_is_answ
     run(test)
 
 
-@pytest.mark.parametrize("case", ["alone", "few", "not alone", "waited", "same pass", "unsettled", "broken"])
+@pytest.mark.parametrize(
+    "case", ["alone", "few", "more in flight", "not alone", "waited", "same pass", "unsettled", "broken"]
+)
 def test_a_lone_client_gets_half_of_its_responses_before_the_rest_begin(case: str) -> None:
     async def test() -> None:
         door = await Door(SmallReads()).open()
-        passes, count, door.server.halves = door.server.passes, 16, True
+        passes, count = door.server.passes, 16
+        door.protocol.window = 2 * count if case == "more in flight" else 0
         with patch.object(door.processor, "query", LongReads().query) if case == "waited" else nullcontext():
             door.protocol.data_received(door.asked(count))
         await asyncio.sleep(0)

@@ -117,6 +117,12 @@ TURNS_MS: Final = 10
 HALVED_BYTES_MIN: Final = 16 * KIB
 """A lone client's requests of this total size are answered in two halves. Less doesn't pay for the second write."""
 
+HALVED_PERCENT_MIN: Final = 75
+"""Of the client's window. With less, the client is busy with its other requests meanwhile."""
+
+OVERTAKEN_WRITES_MIN: Final = 4
+"""Reads that come with so many writes are answered before these start. Fewer don't pay for the second write."""
+
 REQUESTS_PER_TURN: Final = 16
 """Queued requests of one client that start before the next client's turn, unless they form bundles."""
 

@@ -36,8 +36,8 @@ from ourodb.cql.wire.codes import (
     VERSION_MAX,
 )
 from ourodb.cql.wire.connection import State
-from ourodb.cql.wire.envelopes import Envelope, EnvelopeDecoder
-from ourodb.cql.wire.frames import COMPRESSIONS, Compress, Decompress, pack_header
+from ourodb.cql.wire.envelopes import EnvelopeDecoder
+from ourodb.cql.wire.frames import COMPRESSIONS, Compress, Decompress, Envelope, pack_header
 from ourodb.cql.wire.segments import encode_segments
 from ourodb.errors import ProtocolError, RequestError
 

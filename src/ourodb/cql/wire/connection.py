@@ -62,8 +62,8 @@ from ourodb.cql.wire.codes import (
     VERSION_MAX,
     VERSIONS,
 )
-from ourodb.cql.wire.envelopes import Envelope, EnvelopeDecoder
-from ourodb.cql.wire.frames import COMPRESSIONS, Compress, Decompress, pack_header, too_large
+from ourodb.cql.wire.envelopes import EnvelopeDecoder
+from ourodb.cql.wire.frames import COMPRESSIONS, Compress, Decompress, Envelope, pack_header, too_large
 from ourodb.cql.wire.primitives import Reader
 from ourodb.cql.wire.responses import (
     PROTOCOL_VERSIONS,
@@ -142,7 +142,8 @@ class ServerConnection:
         closing: the protocol was broken beyond repair, or the owner called ``close``: write what is outgoing, then
             close the socket.
         outgoing_bytes: about as much as waits for ``take_outgoing``; acknowledgements aren't counted.
-        writes: how often ``take_outgoing`` has given answers.
+        writes: how often ``take_outgoing`` has given answers. The owner puts off a count that comes between
+            requests that arrived together, since their client knew none of these answers.
         options: what STARTUP said, keys in upper case (DRIVER_NAME, ...); empty before.
         compression: "lz4", "snappy" or "".
         follows_leaders: the client wants to know who leads what it asks for.

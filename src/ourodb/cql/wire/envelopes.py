@@ -16,13 +16,10 @@ from __future__ import annotations
 from typing import Protocol
 
 from ourodb.base.limits import LARGE_MESSAGE_BYTES, SEGMENT_PAYLOAD_BYTES_MAX
-from ourodb.cql.wire.frames import HEADER_BYTES, unpack_header
+from ourodb.cql.wire.frames import HEADER_BYTES, Envelope, unpack_header
 from ourodb.cql.wire.segments import SegmentDecoder
 from ourodb.cql.wire.usual import take_expected
 from ourodb.errors import ProtocolError
-
-Envelope = tuple[int, int, int, bytes, dict[str, bytes | None] | None]
-"""(stream, opcode, header flags, body, custom payload or None)"""
 
 VERSION_OPEN = -1
 """As ``EnvelopeDecoder.version_byte``: every header is put to the owner."""

@@ -22,6 +22,9 @@ import lz4.block
 
 from ourodb.errors import InvalidRequest, ProtocolError
 
+Envelope = tuple[int, int, int, bytes, dict[str, bytes | None] | None]
+"""(stream, opcode, header flags, body, custom payload or None)"""
+
 HEADER_BYTES: Final = 9
 
 unpack_header: Final = struct.Struct(">BBhBI").unpack_from

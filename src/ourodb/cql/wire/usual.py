@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from ourodb.cql.wire.codes import RESULT, RESULT_VOID
-from ourodb.cql.wire.frames import HEADER_BYTES, pack_header, unpack_header
-
-if TYPE_CHECKING:
-    from ourodb.cql.wire.envelopes import Envelope
+from ourodb.cql.wire.frames import HEADER_BYTES, Envelope, pack_header, unpack_header
 
 _pack_void: Final = struct.Struct(">BBhBII").pack
 

@@ -13,6 +13,7 @@ the bytes made.
 
 from __future__ import annotations
 
+import itertools
 import struct
 from collections.abc import Callable, Sequence
 from operator import itemgetter
@@ -21,6 +22,7 @@ from typing import Any, Final, TypeAlias
 from ourodb.base import limits
 from ourodb.cql.wire import codes
 from ourodb.cql.wire.connection import Request
+from ourodb.cql.wire.layouts import COUNTS, Layouts
 from ourodb.cql.wire.primitives import UNSET, Value
 from ourodb.cql.wire.requests import read_parameters, read_values
 from ourodb.errors import OuroError
@@ -66,12 +68,13 @@ _BATCH_FLAGS: Final = codes.QUERY_SERIAL_CONSISTENCY | codes.QUERY_TIMESTAMP
 _PREPARED: Final = 1
 """Stands before a statement of a BATCH that is given by its id."""
 
+_layouts: Final = Layouts()
 _short: Final = struct.Struct(">H").unpack_from
 _int: Final = struct.Struct(">i").unpack_from
 _long: Final = struct.Struct(">q").unpack_from
 _pack_int: Final = struct.Struct(">i").pack
-_level_flags_count_v4: Final = struct.Struct(">HBH").unpack_from
-_level_flags_count_v5: Final = struct.Struct(">HIH").unpack_from
+_LEVEL_FLAGS_COUNT_V4: Final = struct.Struct(">HBH")
+_LEVEL_FLAGS_COUNT_V5: Final = struct.Struct(">HIH")
 
 
 class Recipe:
@@ -105,10 +108,14 @@ class Recipe:
         self._incarnation = incarnation
         self._markers = markers
         sources = [*partition, *clustering, *cells, *[each or (-1, UNSET, -1, False, None) for each in using]]
-        self._constants = [source[1] for source in sources]
+        self._constants = [source[1] for source in sources if source[0] < 0]
+        constant_places = itertools.count(markers)
         self._take = itemgetter(
-            *[markers + at if source[0] < 0 else source[0] for at, source in enumerate(sources)]
+            *[next(constant_places) if source[0] < 0 else source[0] for source in sources]
         )
+        self._read_values = _layouts.read_values if markers in COUNTS else read_values
+        self._is_in_order = [source[0] for source in sources[:-2]] == list(range(markers))
+        """A request has the key and then the cells, so its values end as the row's record does."""
         self._checks: list[Any] = [
             (at, *source[2:]) for at, source in enumerate(sources) if source[4] is not None
         ]
@@ -130,13 +137,13 @@ class Recipe:
             timestamp: the request's, in microseconds.
         """
         found = self._row(values)
-        return None if found is None else self._mutation(*found, timestamp, now_s)
+        return None if found is None else self._mutation(*found[:3], timestamp, now_s, b"")
 
-    def _row(self, values: Sequence[Value]) -> tuple[bytes, bytes, list[Any]] | None:
-        """Check the values. Returns the position, the suffix of the row's key, and the values that are no key."""
+    def _row(self, values: Sequence[Value]) -> tuple[bytes, bytes, tuple[Any, ...], int] | None:
+        """Check the values. Returns the position, the key's suffix, each source's value, and the key's bytes."""
         if len(values) != self._markers:
             return None
-        taken = [*self._take([*values, *self._constants])]
+        taken = self._take((*values, *self._constants))
         try:
             are_ascii = self._texts is not None and b"".join(self._texts(taken)).isascii()
         except TypeError:
@@ -152,21 +159,27 @@ class Recipe:
                     validator(value)
                 except OuroError:
                     return None
-        size = 0
-        for value in taken[: self._key_end]:
-            if value.__class__ is not bytes:
+        size, key_end, partition_end = 0, self._key_end, self._partition_end
+        key = taken[:key_end]
+        for value in key:
+            if type(value) is not bytes:
                 return None
-            size += len(value) + 3
-        partition, clustering = taken[: self._partition_end], taken[self._partition_end : self._key_end]
-        if size > KEY_BYTES_MAX or partition == [b""]:
+            size += len(value)
+        if size + 3 * key_end > KEY_BYTES_MAX or (partition_end == 1 and not key[0]):
             return None
-        suffix = ROW_BYTE + self._clustering_key(clustering) if clustering else ROW_BYTE
-        return self._position(partition), suffix, taken[self._key_end :]
+        if key_end == partition_end:
+            return self._position(key), ROW_BYTE, taken, size
+        suffix = ROW_BYTE + self._clustering_key(key[partition_end:])
+        return self._position(key[:partition_end]), suffix, taken, size
 
     def _mutation(
-        self, position: bytes, suffix: bytes, values: list[Any], timestamp: int, now_s: int
+        self, position: bytes, suffix: bytes, taken: tuple[Any, ...], timestamp: int, now_s: int, cells: bytes
     ) -> Mutation | None:
-        using_timestamp, using_ttl, ttl = values.pop(), values.pop(), self._default_ttl
+        """Args:
+        cells: the length and the value of each, if the request has them in a row; else empty.
+        """
+        using_timestamp, using_ttl, ttl = taken[-1], taken[-2], self._default_ttl
+        values = taken[self._key_end : -2]
         if using_timestamp is not UNSET:
             timestamp = _long(using_timestamp)[0] if using_timestamp and len(using_timestamp) == 8 else NEVER
         if using_ttl is not UNSET:
@@ -189,9 +202,11 @@ class Recipe:
                 return None
             record = encode_row(row)
         else:
-            cells = values * 2
-            cells[::2], cells[1::2] = map(_pack_int, map(len, values)), values
-            record = self._shape.record(timestamp, b"".join(cells))
+            if not cells:
+                parts = [*values, *values]
+                parts[::2], parts[1::2] = map(_pack_int, map(len, values)), values
+                cells = b"".join(parts)
+            record = self._shape.record(timestamp, cells)
         return Mutation(self._incarnation, position, [(suffix, record)], now_s)
 
 
@@ -214,41 +229,36 @@ def bind(
         next_us: gives a write its timestamp if the client has sent none.
         as_execute: if given, QUERYs are bound instead of EXECUTEs; it turns their bodies into those of EXECUTEs.
     """
-    by_head: dict[bytes, tuple[Recipe, Bound]] = {}
+    by_head: dict[bytes, tuple[Recipe, Bound, int]] = {}
     heads: dict[tuple[int, bytes], bytes] = {}
     room = limits.BUNDLE_BYTES_MAX
     body_bytes_max = limits.BUNDLED_EXECUTE_BYTES_MAX if as_execute is None else limits.LARGE_REQUEST_BYTES
-    end = start
+    wanted_opcode = codes.EXECUTE if as_execute is None else codes.QUERY
+    end, head = start, b""
+    known: tuple[Recipe, Bound, int] | None = None
     for request in requests[start : start + limits.BUNDLE_REQUESTS_MAX]:
         _, opcode, header_flags, body, _ = request
         room -= len(body)
         if (
-            opcode != (codes.EXECUTE if as_execute is None else codes.QUERY)
+            opcode != wanted_opcode
             or header_flags & codes.FLAG_TRACING
+            or len(body) > body_bytes_max
+            or room < 0
         ):
-            break
-        if len(body) > body_bytes_max or room < 0:
             break
         if as_execute is not None and not (body := as_execute(body) or b""):
             break
         try:
-            offset = id_end = 2 + _short(body)[0]
-            if version >= 5:
-                offset = metadata_end = offset + 2 + _short(body, offset)[0]
-                level, flags, count = _level_flags_count_v5(body, offset)
-                offset += 8
-            else:
-                metadata_end = 0
-                level, flags, count = _level_flags_count_v4(body, offset)
-                offset += 5
-            if level > codes.CONSISTENCY_MAX or flags & ~_KNOWN_FLAGS or not flags & codes.QUERY_VALUES:
-                break
-            head = body[:offset]
-            known = by_head.get(head)
-            recipe = recipe_of(body[2:id_end]) if known is None else known[0]
-            if recipe is None:
-                break
-            values, offset = read_values(version, body, offset, count)
+            if known is None or not body.startswith(head):
+                # Most heads have one size, and none begins with another.
+                known = by_head.get(head := body[: len(head)])
+            if known is None:
+                if (first := _read_head(body, version, recipe_of)) is None:
+                    break
+                head, known = first[0], by_head.setdefault(*first)
+            recipe, bound, flags = known
+            values, values_end = recipe._read_values(version, body, len(head), recipe._markers)
+            offset = values_end
             if flags & codes.QUERY_PAGE_SIZE:
                 # One row fills a page of one, which then has a paging state.
                 if 0 <= _int(body, offset)[0] <= 1:
@@ -264,22 +274,41 @@ def bind(
         found = None if offset > len(body) or timestamp == NEVER else recipe._row(values)
         if found is None or heads.setdefault((recipe._incarnation, found[0]), head) != head:
             break
+        position, suffix, taken, key_bytes = found
         item: bytes | Mutation | None
         if recipe._kind == READ:
-            item = _pack_int(recipe._incarnation) + found[0] + found[1]
+            item = _pack_int(recipe._incarnation) + position + suffix
         else:
-            item = recipe._mutation(*found, next_us() if timestamp is None else timestamp, now_s)
+            cells = (
+                body[len(head) + 4 * recipe._key_end + key_bytes : values_end] if recipe._is_in_order else b""
+            )
+            timestamp = next_us() if timestamp is None else timestamp
+            item = recipe._mutation(position, suffix, taken, timestamp, now_s, cells)
         if item is None:
             break
-        if known is None:
-            ids = body[2:id_end], body[id_end + 2 : metadata_end]
-            known = by_head[head] = recipe, (*ids, level, bool(flags & codes.QUERY_SKIP_METADATA), [], [], [])
-        bound = known[1]
         bound[4].append(request)
-        bound[5].append(found[0])
+        bound[5].append(position)
         bound[6].append(item)
         end += 1
-    return end, [bound for _, bound in by_head.values()]
+    return end, [bound for _, bound, _ in by_head.values() if bound[4]]
+
+
+def _read_head(
+    body: bytes, version: int, recipe_of: Callable[[bytes], Recipe | None]
+) -> tuple[bytes, tuple[Recipe, Bound, int]] | None:
+    """Return what stands before an EXECUTE's values, with its recipe, an empty ``Bound``, and its flags."""
+    offset = id_end = 2 + _short(body)[0]
+    if version >= 5:
+        offset += 2 + _short(body, offset)[0]
+    numbers = _LEVEL_FLAGS_COUNT_V5 if version >= 5 else _LEVEL_FLAGS_COUNT_V4
+    level, flags, count = numbers.unpack_from(body, offset)
+    if level > codes.CONSISTENCY_MAX or flags & ~_KNOWN_FLAGS or not flags & codes.QUERY_VALUES:
+        return None
+    recipe = recipe_of(id := body[2:id_end])
+    if recipe is None or count != recipe._markers:
+        return None
+    bound: Bound = (id, body[id_end + 2 : offset], level, flags & codes.QUERY_SKIP_METADATA != 0, [], [], [])
+    return body[: offset + numbers.size], (recipe, bound, flags)
 
 
 def bind_batch(

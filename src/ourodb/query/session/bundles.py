@@ -295,9 +295,14 @@ class Bundles:
         except Exception as error:
             log_if_bug(error)
             return at
-        self._slices_left = limits.REQUESTS_PER_TURN
+        session.requests += end - at
+        self._slices_left, has_read = limits.REQUESTS_PER_TURN, False
         for bundle, is_allowed in self._bundles(session, bound, queries, now_s):
             plan = bundle.statement.plan
+            if isinstance(plan, SelectPlan):
+                has_read = True
+            elif has_read and session.flush_reads is not None:
+                session.flush_reads(len(bundle.requests))
             parts = self._parts(bundle) if is_allowed else []
             left = [] if parts else bundle.decline_some()
             for route, part in parts:
@@ -312,13 +317,15 @@ class Bundles:
             if left:
                 requests[end - len(left) : end] = left
                 end -= len(left)
+                session.requests -= len(left)
         return end
 
     def _bundles(
         self, session: Session, bound: list[Bound], queries: Queries | None, now_s: int
     ) -> list[tuple[Bundle, bool]]:
-        """Return the bundles of these requests, each with whether it may run as one."""
-        bundles: list[tuple[Bundle, bool]] = []
+        """Return the bundles of these requests, reads first, each with whether it may run as one."""
+        reads: list[tuple[Bundle, bool]] = []
+        writes: list[tuple[Bundle, bool]] = []
         writing: Bundle | None = None
         for id, metadata_id, level, skips_metadata, taken, positions, items in bound:
             statement = self._statement_of(id) if queries is None else queries.statement_of(id)
@@ -333,7 +340,7 @@ class Bundles:
                 writing.add(statement, taken, positions, items)
                 continue
             bundle = Bundle(session, statement, level, skips_metadata, now_s, taken, positions, items)
-            bundles.append((bundle, is_allowed))
+            (reads if isinstance(plan, SelectPlan) else writes).append((bundle, is_allowed))
             # A full disk takes deletions, but refuses a bundle that also has other writes.
             if (
                 is_plain_write
@@ -341,7 +348,7 @@ class Bundles:
                 and not self._coordinator.peers.full_disks
             ):
                 writing = bundle
-        return bundles
+        return reads + writes
 
     def _find_recipe(self, id: bytes) -> Recipe | None:
         statement = self._statement_of(id)

@@ -105,7 +105,6 @@ class ServedSession(Session):
         if requests[at][1] in _BUNDLED and self.begun_ns <= processor.pause_detector.until_ns:
             end = processor.bundles.start(self, requests, at)
             if end > at:
-                self.requests += end - at
                 return end
         self.handle(requests[at])
         return at + 1
@@ -240,7 +239,7 @@ class ServedSession(Session):
             self._processor.users.pop(self.user, None)
         # Nothing refers to itself from here on. Where clients come and go by the thousand the garbage collector would
         # hold up all others for tens of milliseconds.
-        self.wake = _wake_nobody
+        self.wake, self.flush_reads = _wake_nobody, None
         del self.intake
 
     def _query(self, body: bytes, answer: Answer) -> None:

@@ -29,6 +29,7 @@ class Session:
         unanswered: the number of these requests.
         large_reads: how many of them are large reads, of which a node runs only a few at a time.
         wake: signals that there is output, outside a loop pass that this client started.
+        flush_reads: may write the output at once; it gets the number of writes that are about to start.
         events: the event types that the client registered for.
         requests: counts the requests since the client connected.
         number: identifies the session within the node's process.
@@ -44,6 +45,7 @@ class Session:
         "begun_ns",
         "connection",
         "events",
+        "flush_reads",
         "held_back",
         "in_flight",
         "is_open",
@@ -83,6 +85,7 @@ class Session:
         self.is_unread = False
         self.held_back: deque[Callable[[], None]] = deque()
         self.wake = wake
+        self.flush_reads: Callable[[int], None] | None = None
         self.events: tuple[str, ...] = ()
         self.requests = 0
         self.number = number

@@ -2,9 +2,12 @@
 
 Everything that arrived in one loop pass is handled before anything is answered: the requests of all connections run,
 their writes go to the store as one batch, and each connection is written to once, at the end of the pass
-(``server.net.loop.Passes``). A lone client and the node would so take turns, and each would wait while the other works.
-So if such a client sends much at once, a compiled node answers the first half before it starts the second. It doesn't
-if the responses wait for an fsync or for peers, since the halves would need twice as many of those.
+(``server.net.loop.Passes``). A client and the node would so take turns, and each would wait while the other works. So
+some responses leave sooner:
+
+- Reads that come with several writes are answered before these start, unless the store has writes that it may lose.
+- If a lone client sends most of its window at once, the node answers the first half before it starts the second. It
+  doesn't if the responses wait for an fsync or for peers, since the halves would need twice as many of those.
 
 A client can hurt only itself. Its requests start when there is room for them (``query.session.admission``). If its
 responses of one pass are large, or too many of its requests are running or queued, the rest wait and the node stops
@@ -21,7 +24,6 @@ from collections.abc import Callable
 
 import structlog
 
-from ourodb import is_compiled
 from ourodb.base import limits
 from ourodb.cql.wire.connection import Request, ServerConnection, State
 from ourodb.query.session.dispatch import ServedSession
@@ -49,11 +51,12 @@ class ClientProtocol(asyncio.Protocol):
         is_ended: this node has ended its side; further input is discarded.
         is_quiet: nothing has come from the client since this was set.
         unread_since: the tick since which the client leaves its responses unread, or None.
+        window: the most requests that came at once lately: about as many as the client keeps in flight.
     """
 
     __slots__ = (
-        "_has_asked", "_is_prompt", "_server", "_transport", "connection", "dirty", "held", "idle_since", "is_ended",
-        "is_paused", "is_quiet", "partial_bytes", "session", "unread_since",
+        "_early_writes", "_has_asked", "_is_prompt", "_server", "_transport", "connection", "dirty", "held",
+        "idle_since", "is_ended", "is_paused", "is_quiet", "partial_bytes", "session", "unread_since", "window",
     )  # fmt: skip
 
     _transport: asyncio.Transport
@@ -66,7 +69,7 @@ class ClientProtocol(asyncio.Protocol):
         self.idle_since = server.tick
         self.is_paused = self.is_ended = self.is_quiet = False
         self.unread_since: int | None = None
-        self.partial_bytes = 0
+        self.partial_bytes = self.window = self._early_writes = 0
         self.held = False
         self._has_asked = self._is_prompt = False
         """Requests have come in this pass; the last such pass has answered them all."""
@@ -76,6 +79,7 @@ class ClientProtocol(asyncio.Protocol):
         self._transport = transport  # type: ignore[assignment]
         peer = transport.get_extra_info("peername") or NAMELESS
         self.session = self._server.open_session(self.connection, (peer[0], peer[1]), self.mark_dirty)
+        self.session.flush_reads = self._flush_reads
         self._transport.set_write_buffer_limits(
             high=limits.OUTGOING_BYTES_HIGH, low=limits.OUTGOING_BYTES_LOW
         )
@@ -90,11 +94,7 @@ class ClientProtocol(asyncio.Protocol):
         if requests:
             self.idle_since = self._server.tick
             intake = self.session.intake
-            if (
-                len(data) >= limits.HALVED_BYTES_MIN
-                and self._server.halves
-                and self._server.last_asker is self
-            ):
+            if len(data) >= limits.HALVED_BYTES_MIN and self._server.last_asker is self:
                 requests = self._answer_half(requests)
             self._server.last_asker, self._has_asked = self, True
             intake.take(requests)
@@ -112,17 +112,38 @@ class ClientProtocol(asyncio.Protocol):
 
     def _answer_half(self, requests: list[Request]) -> list[Request]:
         """Returns the requests that are left."""
-        half = len(requests) // 2
+        half, self.window = len(requests) // 2, max(self.window, len(requests))
+        if 100 * len(requests) < limits.HALVED_PERCENT_MIN * self.window:
+            return requests
         if not half or self._has_asked or not self._is_prompt or self.connection.closing:
             return requests
         self.session.intake.take(requests[:half])
         self.mark_dirty()
+        writes = self.connection.writes
         try:
             self._server.passes.answer()
         except Exception:
             # Else the loop would close this connection. The end of the pass tries again.
             log.exception("a pass has failed")
+        self._put_off_count(writes)
         return requests[half:]
+
+    def _flush_reads(self, writes: int) -> None:
+        """Write the responses to reads before so many writes start, unless a flush is due already."""
+        connection, server = self.connection, self._server
+        if self.dirty or writes < limits.OVERTAKEN_WRITES_MIN or self.is_ended:
+            return
+        if not 0 < connection.outgoing_bytes <= limits.WRITE_BYTES or self._transport.is_closing():
+            return
+        if server.settle_reads():
+            self.mark_dirty()
+            self._transport.write(connection.take_outgoing())
+            self._put_off_count(connection.writes - 1)
+
+    def _put_off_count(self, writes: int) -> None:
+        """Keep the connection at so many ``writes`` until the pass ends: the other requests came before this one."""
+        self._early_writes += self.connection.writes - writes
+        self.connection.writes = writes
 
     def connection_lost(self, exc: Exception | None) -> None:
         self.is_ended = True
@@ -148,6 +169,8 @@ class ClientProtocol(asyncio.Protocol):
     def flush(self) -> None:
         """Write what is outgoing: at the end of a pass, or sooner if it is much."""
         self.dirty = False
+        self.connection.writes += self._early_writes
+        self._early_writes = 0
         if self._has_asked:
             self._has_asked = False
             self._is_prompt = not self.session.unanswered and not self.session.intake.waiting
@@ -268,8 +291,8 @@ class ClientServer:
         tick: seconds counted while there are connections.
         partial_bytes: of large messages that are half received, all clients together.
         authenticator: the authenticator announced to clients; None if they needn't log in.
-        halves: a lone client may get its responses in halves, which pays only in compiled code.
         last_asker: the client whose requests came last.
+        settle_reads: audits the responses so far, so that they may leave; False if the store has writes to settle.
         tls: None: connections are plain.
         open_session: makes the session of a new connection, given the connection, the client's address and a callback
             that schedules a write.
@@ -296,7 +319,7 @@ class ClientServer:
         self._partial = 0
         self._held: dict[ClientProtocol, None] = {}
         self.passes = passes
-        self.halves = is_compiled()
+        self.settle_reads: Callable[[], bool] = bool
         self.last_asker: ClientProtocol | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._socket: socket.socket | None = None
@@ -397,6 +420,7 @@ class ClientServer:
     def _on_tick(self) -> None:
         self.tick += TICK_S
         for protocol in list(self._connections):
+            protocol.window //= 2
             reason = protocol.cut_off_reason(self.tick)
             if reason is not None:
                 self.cut_off += 1

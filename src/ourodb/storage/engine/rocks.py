@@ -95,6 +95,7 @@ class RocksStore:
 
     Attributes:
         read_only, space: see ``ports.Store``.
+        is_dirty: the overlay has writes.
         damaged: reads that met damage, counted.
         puts, syncs, laters: counted since it was opened.
         at_end_of_pass: takes a callback. If it is set, all ``sync`` of a loop pass share one batch and one fsync.
@@ -147,7 +148,7 @@ class RocksStore:
         self._gets = [column.get for column in columns]
         self._pending: list[dict[bytes, bytes | None]] = [{} for _ in NAMES]
         self._batches = EmptyBatches()
-        self._dirty = False
+        self.is_dirty = False
         self._stalled_ms = 0
         """How long the loop has waited for the engine since it last took the overlay."""
         self._batch_followers: list[Callable[[OuroError | None], None]] = []
@@ -349,7 +350,7 @@ class RocksStore:
     def _try_to_write(self) -> bool:
         """Return whether the engine has all writes. If it stalls, they are read from the overlay until ``settle``."""
         try:
-            if self._dirty:
+            if self.is_dirty:
                 self._write_pending()
         except Overloaded:
             return False
@@ -398,8 +399,8 @@ class RocksStore:
         pending = self._pending
         for family, key, value in writes:
             pending[family][key] = value
-        if not self._dirty:
-            self._dirty = True
+        if not self.is_dirty:
+            self.is_dirty = True
             self._sync_soon()
 
     def _sync_soon(self) -> None:
@@ -423,7 +424,7 @@ class RocksStore:
         """Write a batch behind the overlay. It has so many entries of DATA, which ``unflushed`` covers."""
         if self.read_only is not None:
             raise self._refusal()
-        if self._dirty:
+        if self.is_dirty:
             self._write_pending()
         puts = len(batch)
         try:
@@ -493,7 +494,7 @@ class RocksStore:
 
     def _ingest_last(self, path: Path) -> bool:
         """``ingest`` once all earlier writes are on disk, so that no crash keeps the file without them."""
-        if self._dirty:
+        if self.is_dirty:
             self._write_pending()
         try:
             if self._db.latest_sequence_number() > self._synced:
@@ -513,7 +514,7 @@ class RocksStore:
         """
         if self.read_only is not None:
             raise self._refusal()
-        if self._dirty:
+        if self.is_dirty:
             self._write_pending()
         self.file_scans.is_outdated = True
         try:
@@ -568,7 +569,7 @@ class RocksStore:
 
     def settle(self) -> None:
         self._sought_ns, self.is_held_up = 0, False
-        if not self._dirty:
+        if not self.is_dirty:
             return
         try:
             self._write_pending()
@@ -635,13 +636,13 @@ class RocksStore:
         for family, changed in enumerate(self._pending):
             if changed:
                 self._pending[family] = {}
-        self._dirty = False
+        self.is_dirty = False
         for ended in self._batch_followers:
             ended(error)
 
     def sync(self, done: Callable[[Exception | None], None]) -> None:
         self._gathered.append(done)
-        if self.at_end_of_pass is None or not self._dirty:
+        if self.at_end_of_pass is None or not self.is_dirty:
             self._sync_gathered()
         elif len(self._gathered) == 1:
             self.at_end_of_pass(self._sync_gathered)
@@ -798,7 +799,7 @@ class RocksStore:
         """
         if self._trouble is Trouble.FULL:
             raise self._refusal()
-        if self._dirty:
+        if self.is_dirty:
             self._write_pending()
         try:
             self._db.flush_wal(True)
