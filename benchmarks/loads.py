@@ -12,7 +12,7 @@ import signal
 import sys
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -139,9 +139,20 @@ def settle(pids: Sequence[int], idle_s: float = LOOK_S, seconds_max: float = SET
     while pids and time.monotonic() < until:
         before = processor_s(pids)
         time.sleep(idle_s)
-        if processor_s(pids) - before < IDLE_SHARE * idle_s * len(pids):
+        if processor_s(pids) - before < IDLE_SHARE * idle_s * len(pids) and not any(
+            map(waits_for_disk, pids)
+        ):
             return True
     return not pids
+
+
+def waits_for_disk(pid: int) -> bool:
+    """Whether one of its threads does, as a compaction may for tenths of a second. Source: proc_pid_stat(5)."""
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):
+            if (thread / "stat").read_text().rpartition(") ")[2].startswith("D"):
+                return True
+    return False
 
 
 def ask(options: Options, *statements: str, node: int = 0) -> list[list[bytes | None]]:

@@ -36,7 +36,8 @@ JIT_BUSY_MAX: Final = 0.15
 """A JVM is warm when its JIT wants a core for less than this share of a step."""
 FILLING_MIB_MIN: Final = 4
 """A server that grows by more in a step is still filling its caches."""
-IDLE_S: Final = 0.2
+IDLE_S: Final = 1.0
+"""Longer than the lulls of a compaction, whose rest would else slow its server's next turn."""
 SETTLE_S_MAX: Final = 90.0
 REJOIN_S: Final = 1.0
 """Nodes of a ring that were paused get so long to hear from each other."""
