@@ -40,6 +40,7 @@ METHOD: Final = f"""\
 - **Not warm**: Cassandra's JIT took more than {JIT_SHARE_MAX * 100:.0f} % of its time. It would be faster later, so the row has no ratio.
 - **Below**: the median misses the project's target.
 - A server's processor time is that of one operation on all nodes, with the compaction that it leaves, and without the JIT.
+  That compaction would slow a longer load of writes.
 
 ## Method
 
