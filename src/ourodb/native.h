@@ -1,4 +1,4 @@
-/* What the modules in C share: big-endian numbers at any alignment, the steps of a scan, and imports.
+/* What the modules in C share: big-endian numbers at any alignment, the steps of a scan, imports, and arguments.
  *
  * Each of these modules has a twin in Python of the same name, which documents it and is its oracle in the tests.
  */

@@ -414,6 +414,7 @@ class Bundles:
         version, plan = session.connection.version, statement.plan
         if level in (codes.SERIAL, codes.LOCAL_SERIAL):
             return False
+        # As ``plans.outdated``, which isn't compiled.
         sends_id = version >= 5 and metadata_id is not None
         if sends_id and isinstance(plan, SelectPlan) and metadata_id != plan.metadata(version).id:
             return False

@@ -141,7 +141,7 @@ class ClientProtocol(asyncio.Protocol):
             self._put_off_count(connection.writes - 1)
 
     def _put_off_count(self, writes: int) -> None:
-        """Keep the connection at so many ``writes`` until the pass ends: the other requests came before this one."""
+        """Keep the connection at so many ``writes`` until the pass ends: the other requests knew no early response."""
         self._early_writes += self.connection.writes - writes
         self.connection.writes = writes
 

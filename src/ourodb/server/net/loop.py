@@ -65,7 +65,7 @@ class LoopScheduler:
 class Passes:
     """Ends a loop pass: after all input is handled, it settles the store and flushes each connection once.
 
-    A process has one. Code that has received input, or has output, arms it. ``settle`` runs before any flush, so
+    A process has one. Code that has received input, or has output, arms it. ``settle`` runs before its flushes, so
     nothing is acknowledged that the store doesn't have. An idle node pays nothing for it.
 
     Attributes:
