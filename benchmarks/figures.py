@@ -261,7 +261,9 @@ def parser() -> argparse.ArgumentParser:
         "--compiled", type=Path, default=ROOT / "build" / "compiled", metavar="DIR", help="the unpacked wheel"
     )
     add("--seconds", type=float, default=SECONDS, help="length of a run")
-    add("--warm-up", type=float, default=WARM_UP_S, help="most seconds before a row; some rows get up to 4 x")
+    add(
+        "--warm-up", type=float, default=WARM_UP_S, help="most seconds before a row; some rows get up to 12 x"
+    )
     add("--size", type=float, default=1.0, help="factor for the rows of each table")
     add("--estimate", action="store_true", help="only say how long it would take")
     add("--write", action="store_true", help="only write the page from the saved results")

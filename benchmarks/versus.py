@@ -58,6 +58,7 @@ class Row(NamedTuple):
         table: the load whose preload it needs; rows share it.
         warm_up: a factor for the shortest and the longest warm-up. The first rows fill the caches, and let the JIT
             compile what all rows need.
+        warm_up_operations: the fewest in a warm-up, unless its time runs out.
         target: the wheel's throughput to Cassandra's.
     """
 
@@ -65,6 +66,7 @@ class Row(NamedTuple):
     load: Options | str
     table: Options | None = None
     warm_up: int = 1
+    warm_up_operations: int = 0
     target: float = 2.0
     writes: bool = True
 
@@ -77,7 +79,8 @@ YCSB: Final = {
     "a1": Row("A, one thread", "a1"),
     "d": Row("D: newest rows", "d", target=2.5),
     "e": Row("E: short scans", "e", warm_up=2, target=2.5),
-    "load": Row("load", "load", warm_up=4, target=2.5),
+    # Cassandra compacts once in a million rows. After the first time its JIT compiles the path of writes anew.
+    "load": Row("load", "load", warm_up=12, warm_up_operations=2_000_000, target=2.5),
 }
 """Workloads that insert come last, since they leave the faster server with more rows."""
 OWN: Final = {
@@ -214,14 +217,16 @@ class Side:
         compilers = [*self._compilers, *jvm.compiler_threads([self._client.pid])]
         with resumed(self._server), jvm.compilers_first(compilers):
             _patiently(self._client.prepare, row)
-            seconds, busy_max = 0.0, JIT_BUSY_MAX * len(self._server.hosts)
+            seconds, done, busy_max = 0.0, 0, JIT_BUSY_MAX * len(self._server.hosts)
             while (left_s := seconds_max * row.warm_up - seconds) > 0.1:
                 before_s, before_mib = sum(jvm.compilers_s(compilers)), self._memory_mib()
-                step_s = _patiently(self._client.run, row, min(WARM_UP_STEP_S, left_s)).seconds
-                seconds += step_s
-                is_warm = sum(jvm.compilers_s(compilers)) - before_s < busy_max * step_s
+                step = _patiently(self._client.run, row, min(WARM_UP_STEP_S, left_s))
+                seconds += step.seconds
+                done += step.done
+                is_warm = sum(jvm.compilers_s(compilers)) - before_s < busy_max * step.seconds
                 is_filling = self._memory_mib() - before_mib > FILLING_MIB_MIN
-                if is_warm and not is_filling and round(seconds / WARM_UP_STEP_S) >= row.warm_up:
+                is_long = round(seconds / WARM_UP_STEP_S) >= row.warm_up and done >= row.warm_up_operations
+                if is_warm and is_long and not is_filling:
                     break
             self._settle(row)
         return seconds

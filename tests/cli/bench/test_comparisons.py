@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import importlib
+import os
 import xml.etree.ElementTree as ET
 from pathlib import Path
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
@@ -137,6 +138,28 @@ def test_a_load_that_fails_on_one_side_is_still_measured_on_the_other(
         assert [len(found["wheel"]["runs"]) for _ in turns] == [1, 2]
     assert "x Overloaded" in found["Cassandra"]["failed"]
     assert [run["per_s"] > 0 for run in found["wheel"]["runs"]] == [True, True]
+
+
+@pytest.mark.parametrize(("per_s", "seconds"), [(1_000_000, 12), (20_000, 100), (19_999, 101), (100, 180)])
+def test_the_warm_up_for_the_load_inserts_two_million_rows_unless_its_time_runs_out(
+    versus: ModuleType, per_s: int, seconds: int
+) -> None:
+    step = versus.ycsb.Outcome(per_s, 1.0, [per_s], 1.0, 0)
+    client = SimpleNamespace(pid=os.getpid(), prepare=lambda row: None, run=lambda row, length_s: step)
+    side = versus.Side(versus.Server((("127.0.0.1", 0),), ()), client)
+    assert side.warm_up(versus.YCSB["load"], 15.0) == seconds
+
+
+@pytest.mark.parametrize(("seconds_max", "expected"), [(90, (True, 5)), (4, (False, 4))])
+def test_a_server_that_waits_for_the_disk_is_not_idle(
+    monkeypatch: pytest.MonkeyPatch, seconds_max: int, expected: tuple[bool, int]
+) -> None:
+    loads, slept = importlib.import_module("loads"), []
+    states = "RDDRSS"
+    monkeypatch.setattr(loads, "time", SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append))
+    monkeypatch.setattr(loads, "processor_s", lambda pids: states[: sum(slept)].count("R"))
+    monkeypatch.setattr(loads, "waits_for_disk", lambda pid: states[sum(slept) - 1] == "D")
+    assert (loads.settle([os.getpid()], 1, seconds_max), sum(slept)) == expected
 
 
 def test_without_java_the_comparison_says_so(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
