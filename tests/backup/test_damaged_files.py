@@ -10,6 +10,7 @@ from tests.backup.by_hand import KEYSPACE, backup_of, view_of
 from tests.backup.commands import answer, home, ouro_here
 from tests.backup.test_reading import TABLES, source_of
 from tests.backup.test_target import flip
+from tests.durability.folders import data_files
 
 from ourodb.backup.contents.files import describe, needed
 from ourodb.backup.manifest import Span, encode_backup
@@ -51,7 +52,7 @@ def test_another_replica_serves_and_a_snapshot_is_refused(tmp_path: Path) -> Non
         for key in range(20):
             session.execute("INSERT INTO k.t (id, v) VALUES (%s, %s)", (key, draw.randbytes(20_000)))
         node.status("/snapshot", {"name": "flushed"})
-        flip(max(node.data.glob("*.sst"), key=lambda path: path.stat().st_size), 800_000)
+        flip(data_files(node.data)[0], 800_000)
         made = answer(ouro_here("backup", str(tmp_path), *home(ring), "--json"))
         assert (made["nodes"], "node 1: its store is damaged" in made["warnings"][0]) == ([2], True)
         assert verify(Target(str(tmp_path)), Meter()).whole == [made["name"]]

@@ -19,6 +19,7 @@ from tests.backup.everything import run
 from tests.durability.folders import open_store
 from tests.harness import fork
 from tests.harness.mutations import START_S, TABLES, Changes, Copy
+from tests.harness.remains import files_with
 from tests.storage.tables import PLAIN
 
 from ourodb.backup.contents.files import run_of
@@ -215,8 +216,9 @@ def test_real_nodes_ingest(
     )
     assert sorted(map(tuple, run(session, f"SELECT k, c, v FROM {name}.rows"))) == rows
     assert bool(refused) == (not scheme)
-    files = [file for node in target.nodes for file in node.data.glob("*.sst")]
-    assert any(b"SST Writer" in file.read_bytes() for file in files)
+    assert any(
+        name.endswith(".sst") for node in target.nodes for name in files_with(node.data, b"SST Writer")
+    )
 
 
 @pytest.mark.thorough

@@ -6,7 +6,7 @@ import queue
 import random
 import shutil
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -89,7 +89,17 @@ def logs(folder: Path) -> list[Path]:
 
 def data_files(folder: Path) -> list[Path]:
     """The data files, largest first."""
-    return sorted(folder.glob("*.sst"), key=lambda path: path.stat().st_size, reverse=True)
+    found = sizes(folder.glob("*.sst"))
+    return sorted(found, key=found.__getitem__, reverse=True)
+
+
+def sizes(paths: Iterable[Path]) -> dict[Path, int]:
+    """Of the files that the engine hasn't deleted meanwhile."""
+    found = {}
+    for path in paths:
+        with suppress(FileNotFoundError):
+            found[path] = path.stat().st_size
+    return found
 
 
 def flip(path: Path, offset: int, bit: int = 0) -> None:
@@ -110,6 +120,12 @@ def flip_somewhere(path: Path, draw: random.Random, first: float = 0.0, last: fl
 
 
 def copy(folder: Path, to: Path) -> Path:
+    """An open store may delete obsolete files meanwhile."""
+
+    def copy_file(source: str, target: str) -> None:
+        with suppress(FileNotFoundError):
+            shutil.copy2(source, target)
+
     shutil.rmtree(to, ignore_errors=True)
-    shutil.copytree(folder, to)
+    shutil.copytree(folder, to, copy_function=copy_file)
     return to

@@ -10,7 +10,6 @@ from __future__ import annotations
 import gc
 import json
 import os
-import shutil
 import subprocess
 import threading
 import urllib.request
@@ -20,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.durability.folders import HandScheduler, open_store, sync
+from tests.durability.folders import HandScheduler, copy, open_store, sync
 from tests.durability.small_disk import SmallDisk, small_disk
 from tests.harness.nodes import NodeProcess
 
@@ -242,7 +241,7 @@ def test_the_engine_in_the_midst_of_a_write(
     sync(store)
     # As a crash would leave it. A compaction would delete files under the copy.
     until(lambda: not any(store.compactions()))
-    shutil.copytree(store.path, tmp_path / "copy")
+    copy(store.path, tmp_path / "copy")
     store.close()
     # The engine keeps the folder until nothing refers to it: here the frames of the errors that were raised.
     gc.collect()

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.durability.folders import HandScheduler, logs, open_store
+from tests.durability.folders import HandScheduler, logs, open_store, sizes
 
 from ourodb.errors import Overloaded, StoreDamaged
 from ourodb.storage.engine.families import DATA
@@ -49,7 +49,7 @@ class WatchedEngine:
         self.synced: dict[str, int] = {}
 
     def flush_wal(self, wait: bool) -> None:
-        lengths = {path.name: path.stat().st_size for path in logs(self._folder)}
+        lengths = {path.name: size for path, size in sizes(logs(self._folder)).items()}
         if not self._syncs:
             return
         self._engine.flush_wal(wait)

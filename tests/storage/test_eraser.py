@@ -90,7 +90,8 @@ def test_a_renewal_of_the_manifest_spoils_no_row_hint_or_copy(tmp_path: Path) ->
     """Each copy is the store as a crash would leave it."""
     keys = [bytes(11) + bytes([at]) for at in range(100)]
     with closing(open_store(tmp_path / "store")) as store:
-        (old,) = store.path.glob("MANIFEST-*")
+        # A new store may still have its very first one: the engine deletes files in the background.
+        old = list(store.path.glob("MANIFEST-*"))
         for at, has_succeeded in enumerate(Compactor(store, store._columns, lambda: False).renew_manifest()):
             assert has_succeeded
             store.apply([(DATA, keys[at], b"kept"), (HINTS, keys[at], b"kept")])
@@ -101,7 +102,7 @@ def test_a_renewal_of_the_manifest_spoils_no_row_hint_or_copy(tmp_path: Path) ->
                 with closing(open_store(tmp_path / str(at))) as copy:
                     for family in (DATA, HINTS):
                         assert dict(copy.scan(family, b"", b"\xff")) == dict.fromkeys(keys[: at + 1], b"kept")
-        until(lambda: not old.exists() and len(list(store.path.glob("*.log"))) == 1)
+        until(lambda: not any(map(Path.exists, old)) and len(list(store.path.glob("*.log"))) == 1)
         assert next(store.path.glob("MANIFEST-*")).stat().st_size < 4_096
 
 

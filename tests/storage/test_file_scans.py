@@ -70,7 +70,7 @@ def stored(store: RocksStore, numbers: range = range(ROWS)) -> Path:
     write(store, numbers)
     flush(store)
     look(store)
-    return max(store.path.glob("*.sst"), key=lambda path: path.stat().st_size)
+    return store.path / max(store._db.live_files(), key=lambda file: file["size"])["name"].lstrip("/")
 
 
 def take_step(store: RocksStore, random: Random) -> None:
@@ -205,7 +205,12 @@ def test_the_older_entries_of_a_key_stay_hidden(store: RocksStore) -> None:
 
 
 def holds_deleted(file: Path) -> bool:
-    return any(str(each.resolve()) == f"{file} (deleted)" for each in Path("/proc/self/fd").iterdir())
+    """The engine closes files in the background."""
+    for each in Path("/proc/self/fd").iterdir():
+        with suppress(FileNotFoundError):
+            if str(each.readlink()) == f"{file} (deleted)":
+                return True
+    return False
 
 
 @pytest.mark.parametrize("is_closed", [False, True])
@@ -222,9 +227,9 @@ def test_a_scan_goes_on_where_a_compaction_has_taken_the_file(store: RocksStore,
         store.file_scans.last_file.close()
     assert [first, *rows] == list(store.scan(DATA, key_at(0), key_at(ROWS)))
     assert stretches_of(store) == 1
-    assert holds_deleted(file) != is_closed
+    until(lambda: holds_deleted(file) != is_closed)
     look(store)
-    assert not holds_deleted(file)
+    until(lambda: not holds_deleted(file))
 
 
 @pytest.mark.parametrize("share", [0, 0.5])
