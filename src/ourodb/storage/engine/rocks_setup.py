@@ -16,6 +16,7 @@ from typing import Any, Final
 
 import structlog
 from rocksdict import (
+    AccessType,
     BlockBasedIndexType,
     BlockBasedOptions,
     BottommostLevelCompaction,
@@ -292,13 +293,20 @@ def _check_logs(path: Path) -> bool:
     """
     if not path.is_dir():
         return False
-    walks = [wal.inspect(log_file) for log_file in wal.logs_of(path)]
+    # The mark comes first, and logs may vanish: a store that another node writes must not look damaged.
     mark = path / SYNCED
     synced = _sequence(mark.read_bytes()[:8]) if mark.exists() else 0
+    walks = []
+    for log_file in wal.logs_of(path):
+        with suppress(FileNotFoundError):
+            walks.append(wal.inspect(log_file))
     # An interrupted restore has logs or data files, an interrupted first start has none.
-    if not (path / "CURRENT").exists() and (synced or wal.logs_of(path) or any(path.glob("*.sst"))):
+    if not (path / "CURRENT").exists() and (synced or walks or any(path.glob("*.sst"))):
         reason = f"{path / 'CURRENT'} is missing"
-    else:
+    elif reason := wal.check(walks, synced):
+        # The engine deletes obsolete logs in any order, so a crash may leave one before a gap.
+        first = _first_needed_log(path)
+        walks = [walk for walk in walks if int(walk.path.stem) >= first]
         reason = wal.check(walks, synced)
     if reason:
         raise StoreDamaged(
@@ -306,6 +314,17 @@ def _check_logs(path: Path) -> bool:
             " Restore it from a snapshot with 'ouro restore'"
         )
     return wal.has_gap(walks)
+
+
+def _first_needed_log(path: Path) -> int:
+    """The number below which the engine replays no log; 0 if it can't tell. Source: ``DBImpl::RecoverLogFiles``."""
+    options = Options(raw_mode=True)
+    # This folder has no logs, so the engine replays none.
+    options.set_wal_dir(str(DEFAULTS))
+    with suppress(Exception):
+        engine = Rdict(str(path), options, column_families={}, access_type=AccessType.read_only())
+        return int(engine.property_int_value("rocksdb.min-log-number-to-keep") or 0)
+    return 0
 
 
 def _sequence(known: bytes) -> int:
