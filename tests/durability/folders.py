@@ -120,7 +120,7 @@ def flip_somewhere(path: Path, draw: random.Random, first: float = 0.0, last: fl
 
 
 def copy(folder: Path, to: Path) -> Path:
-    """An open store may delete obsolete files meanwhile."""
+    """An open store may delete obsolete files meanwhile, but must not flush or compact."""
 
     def copy_file(source: str, target: str) -> None:
         with suppress(FileNotFoundError):

@@ -54,11 +54,13 @@ def test_a_store_opens_whichever_are_left(
             until(lambda: len(logs(tmp_path / "left")) == 1)
 
 
-@pytest.mark.parametrize("damage", ["lost", "cut", "type", "manifest"])
+@pytest.mark.parametrize("damage", ["lost", "cut", "length", "type", "manifest"])
 def test_they_hide_no_damage_to_logs_that_a_single_family_needs(
     tmp_path: Path, obsolete: dict[str, bytes], damage: str
 ) -> None:
     with closing(open_store(tmp_path / "store")) as store:
+        # A compaction would change the files under the copy.
+        store._columns[DATA].set_options({"disable_auto_compactions": "true"})
         for key in KEYS:
             store._columns[DATA].flush()
             write(store, [(DATA, key, key)])
@@ -71,6 +73,8 @@ def test_they_hide_no_damage_to_logs_that_a_single_family_needs(
         second.unlink()
     elif damage == "cut":
         first.write_bytes(first.read_bytes()[:-1])
+    elif damage == "length":
+        flip(first, TYPE_AT - 1, 4)
     elif damage == "type":
         flip(first, TYPE_AT, 2)
     else:
@@ -99,3 +103,15 @@ def test_a_store_whose_logs_change_during_the_check_is_in_use(
         monkeypatch.setattr(wal, "inspect", inspect_meanwhile)
         with pytest.raises(StoreInUse):
             open_store(tmp_path)
+
+
+def test_a_log_whose_first_record_was_torn_may_outlast_the_recovery(tmp_path: Path) -> None:
+    open_store(tmp_path / "store").close()
+    torn, content = logs(tmp_path / "store")[-1], wal.HEADER.pack(0, 100, wal.FULL)
+    torn.write_bytes(content)
+    with closing(open_store(tmp_path / "store")) as store:
+        write(store, [(DATA, b"a", b"kept")])
+        folder = copy(store.path, tmp_path / "crashed")
+    (folder / torn.name).write_bytes(content)
+    with closing(open_store(folder)) as store:
+        assert store.get(DATA, b"a") == b"kept"

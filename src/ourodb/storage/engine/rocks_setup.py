@@ -105,8 +105,18 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
         NAMES[HINTS]: _options(limits.SMALL_FAMILY_MEMTABLE_BYTES, Cache(HINTS_CACHE_BYTES)),
         NAMES[PAST]: _options_of_past(memtable_bytes, cache),
     }
+    engine = _open(path, main, families, AccessType.read_write())
+    if has_gap:
+        # The ranges' logs bring the lost rows back, but not their old values.
+        engine.get_column_family(NAMES[METADATA]).delete_range(PAST_SINCE, PAST_SINCE + b"\xff" * 5)
+        engine.flush_wal(True)
+    _step_back()
+    return engine
+
+
+def _open(path: Path, options: Any, families: dict[str, Any], access: Any) -> Any:
     try:
-        engine = Rdict(str(path), main, column_families=families)
+        return Rdict(str(path), options, column_families=families, access_type=access)
     except Exception as error:
         text = str(error)
         if "lock" in text.lower() and ("LOCK" in text or "Resource temporarily" in text):
@@ -123,12 +133,6 @@ def open_engine(path: Path, memtable_bytes: int, cache_bytes: int) -> Any:
                 f"the store in {path} can't be opened: its disk is full. Make room, and start the node again"
             ) from error
         raise StoreError(f"the store in {path} can't be opened: {text}") from error
-    if has_gap:
-        # The ranges' logs bring the lost rows back, but not their old values.
-        engine.get_column_family(NAMES[METADATA]).delete_range(PAST_SINCE, PAST_SINCE + b"\xff" * 5)
-        engine.flush_wal(True)
-    _step_back()
-    return engine
 
 
 def check_format(path: Path, column: Any) -> None:
@@ -290,6 +294,7 @@ def _check_logs(path: Path) -> bool:
         ``wal.has_gap``.
     Raises:
         StoreDamaged: the logs can't be trusted.
+        StoreError: the engine can't tell which of them it needs.
     """
     if not path.is_dir():
         return False
@@ -317,14 +322,12 @@ def _check_logs(path: Path) -> bool:
 
 
 def _first_needed_log(path: Path) -> int:
-    """The number below which the engine replays no log; 0 if it can't tell. Source: ``DBImpl::RecoverLogFiles``."""
+    """The number below which the engine replays no log. Source: ``DBImpl::RecoverLogFiles``."""
     options = Options(raw_mode=True)
     # This folder has no logs, so the engine replays none.
     options.set_wal_dir(str(DEFAULTS))
-    with suppress(Exception):
-        engine = Rdict(str(path), options, column_families={}, access_type=AccessType.read_only())
-        return int(engine.property_int_value("rocksdb.min-log-number-to-keep") or 0)
-    return 0
+    engine = _open(path, options, {}, AccessType.read_only())
+    return int(engine.property_int_value("rocksdb.min-log-number-to-keep"))
 
 
 def _sequence(known: bytes) -> int:

@@ -12,6 +12,7 @@ All three show in the headers alone, without checksums. Every record begins with
 and the count of its writes. So the records of all logs must be contiguous, and must reach the number that was current
 when the last sync began (``rocks_setup.SYNCED``). ``inspect`` walks the headers, and leaves the contents to RocksDB's
 checksums. A log of 64 MiB takes about a tenth of a second, and exists only after a crash.
+If somebody deletes or empties the oldest of several logs, nothing shows it.
 
 Source: RocksDB, db/log_format.h: blocks of 32 KiB; header crc32c (4), length (2), type (1); FULL, FIRST, MIDDLE, LAST.
 A record is a write batch: sequence (8), count (4), all little-endian.
@@ -141,10 +142,12 @@ def check(walks: list[Walk], synced: int) -> str:
         synced: the sequence number that the last sync is known to have reached.
     """
     following = 0
-    for walk in walks:
+    for at, walk in enumerate(walks):
         if walk.broken:
             return f"{walk.path} has {walk.broken} after offset {walk.end}"
         if not walk.first:
+            if walk.size and any(0 < later.first <= synced for later in walks[at:]):
+                return f"acknowledged writes are lost: the first record of {walk.path} can't be read"
             continue
         if following and walk.first != following and following <= synced:
             return f"acknowledged writes are lost: {following} to {walk.first - 1}, before {walk.path}"
