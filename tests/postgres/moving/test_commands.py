@@ -1,11 +1,13 @@
 """If these fail, a move says "Switched" with wrong rows, harms the source, or leaves its operator without a way on."""
 
+import subprocess
+
 import pytest
 from tests.backup.commands import ouro_here
 from tests.postgres.moving.moves import READY, mended, sql
 
 from ourodb.base import limits
-from ourodb.connectors.moving import batch, switch
+from ourodb.connectors.moving import batch, stages, switch
 from ourodb.connectors.problems import SourceAway
 
 SHOP = """
@@ -142,6 +144,29 @@ def test_a_move_outlasts_migrations_and_a_lost_slot(moving):
     )
     move.run("--switch")
     move.assert_equal_dumps()
+
+
+@pytest.mark.parametrize(
+    ("verb", "is_new"), [("--abandon", True), ("--abandon", False), ("--switch", True), ("", True)]
+)
+def test_a_follower_reports_a_failure_only_while_it_owns_the_move(
+    moving, destination, monkeypatch, verb, is_new
+):
+    def follow(follower):
+        follower.ends.close()
+        if verb:
+            subprocess.run(move.command(verb), check=True)
+        follower.ledger.store({})
+        follower.ends.target.rows("SELECT 1 / 0")
+
+    move = moving(SHOP)
+    if not is_new:
+        destination.psql(f'CREATE DATABASE "{move.source.rpartition("/")[2]}"')
+    monkeypatch.setattr(stages.Move, "follow", follow)
+    if verb:
+        assert move.run("--follow")["state"] == "taken over"
+    else:
+        assert "division by zero" in move.run("--follow", code=2)
 
 
 def test_an_owner_moves_into_an_existing_database_and_gives_up(moving, destination, monkeypatch):

@@ -82,9 +82,12 @@ class Ledger:
         found = self._target.rows("SELECT name, value FROM ouro_import.facts WHERE value <> 'null'")
         self.facts = {name: json.loads(value) for name, value in found}
 
-    def check_owner(self, session: Session) -> None:
+    def is_owner(self, session: Session) -> bool:
         owner = f"SELECT run FROM ouro_import.owner WHERE move = '{self._ends.name}' FOR SHARE"
-        if session.value(owner) != self._ends.run:
+        return bool(session.value(owner) == self._ends.run)
+
+    def check_owner(self, session: Session) -> None:
+        if not self.is_owner(session):
             raise Replaced
 
     @contextmanager

@@ -6,7 +6,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -25,6 +25,8 @@ from ourodb.connectors.problems import ImportProblem, LogLost, SourceAway
 Verb = Literal["rehearse", "copy", "follow", "switch", "go back", "abandon"]
 
 _TOO_LARGE = "54000"
+_OWNER_LOOKS_MAX = 3
+"""``DROP DATABASE`` may end the session of one look, and refuse that of the next."""
 
 
 @dataclass(frozen=True)
@@ -50,47 +52,66 @@ def run(command: Command, display: Display, report: Callable[[rehearsal.Rehearsa
     """Raises ImportProblem."""
     with closing(_connect(command)) as ends:
         move = Move(ends, display, accepts_loss=command.accepts_loss)
-        away_s = failed_s = 0.0
-        outages: Counter[str] = Counter()
-        is_log_lost = False
-        while True:
-            try:
-                if is_log_lost and move.ledger.exists():
-                    move.ledger.claim()
-                    move.forget_log()
-                is_log_lost = False
-                return _attempt(command, move, report)
-            except Replaced:
-                if command.verb != "follow":
-                    raise ImportProblem("another command has taken this move over") from None
-                return Outcome("taken over", ["Another command has taken this move over."])
-            except LogLost as lost:
-                is_log_lost, move.restarts = True, move.restarts + 1
-                if move.restarts > limits.MOVE_IN_RESTARTS_MAX:
-                    raise ImportProblem(
-                        f"{lost}, again and again; remove the cause, or --abandon the move"
-                    ) from None
-                display.say(f"All tables are compared again, because {lost}.")
-            except StatementFailed as failure:
-                if failure.code != _TOO_LARGE or move.rows_max == 1:
-                    raise
-                move.rows_max = max(1, move.rows_max // 8)
-            except SourceAway as away:
-                now_s = time.monotonic()
-                if now_s - failed_s > limits.IMPORT_SCHEMA_CHECK_S:
-                    away_s = now_s
-                    outages[str(away)] += 1
-                failed_s = now_s
-                # A full disk, say, ends each attempt only after a while.
-                if outages[str(away)] > limits.MOVE_IN_RESTARTS_MAX and command.verb != "follow":
-                    raise ImportProblem(
-                        f"{away}, again and again; remove the cause, and repeat the command"
-                    ) from None
-                if now_s - away_s > limits.IMPORT_PATIENCE_SECONDS and command.verb != "follow":
-                    raise ImportProblem(f"{away}. Once it is back, run the same command again") from None
-                display.show(f"Trying again: {away}")
-                time.sleep(min(0.2 + (now_s - away_s) / 4, 5.0))
-            ends.close()
+        try:
+            return _keep_trying(command, move, report)
+        except Replaced:
+            if command.verb != "follow":
+                raise ImportProblem("another command has taken this move over") from None
+        except ImportProblem:
+            if command.verb != "follow" or not move.ledger.was_claimed or not _is_replaced(move):
+                raise
+        return Outcome("taken over", ["Another command has taken this move over."])
+
+
+def _is_replaced(move: Move) -> bool:
+    """A later command drops what this one uses, so any statement may fail before the next look at the owner."""
+    move.ends.close()
+    for _ in range(_OWNER_LOOKS_MAX):
+        with suppress(ImportProblem):
+            return not (
+                database.exists(move.ends) and move.ledger.exists() and move.ledger.is_owner(move.ends.target)
+            )
+    return False
+
+
+def _keep_trying(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal], None]) -> Outcome:
+    away_s = failed_s = 0.0
+    outages: Counter[str] = Counter()
+    is_log_lost = False
+    while True:
+        try:
+            if is_log_lost and move.ledger.exists():
+                move.ledger.claim()
+                move.forget_log()
+            is_log_lost = False
+            return _attempt(command, move, report)
+        except LogLost as lost:
+            is_log_lost, move.restarts = True, move.restarts + 1
+            if move.restarts > limits.MOVE_IN_RESTARTS_MAX:
+                raise ImportProblem(
+                    f"{lost}, again and again; remove the cause, or --abandon the move"
+                ) from None
+            move.display.say(f"All tables are compared again, because {lost}.")
+        except StatementFailed as failure:
+            if failure.code != _TOO_LARGE or move.rows_max == 1:
+                raise
+            move.rows_max = max(1, move.rows_max // 8)
+        except SourceAway as away:
+            now_s = time.monotonic()
+            if now_s - failed_s > limits.IMPORT_SCHEMA_CHECK_S:
+                away_s = now_s
+                outages[str(away)] += 1
+            failed_s = now_s
+            # A full disk, say, ends each attempt only after a while.
+            if outages[str(away)] > limits.MOVE_IN_RESTARTS_MAX and command.verb != "follow":
+                raise ImportProblem(
+                    f"{away}, again and again; remove the cause, and repeat the command"
+                ) from None
+            if now_s - away_s > limits.IMPORT_PATIENCE_SECONDS and command.verb != "follow":
+                raise ImportProblem(f"{away}. Once it is back, run the same command again") from None
+            move.display.show(f"Trying again: {away}")
+            time.sleep(min(0.2 + (now_s - away_s) / 4, 5.0))
+        move.ends.close()
 
 
 def _connect(command: Command) -> Ends:
