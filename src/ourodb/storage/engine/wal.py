@@ -12,7 +12,7 @@ All three show in the headers alone, without checksums. Every record begins with
 and the count of its writes. So the records of all logs must be contiguous, and must reach the number that was current
 when the last sync began (``rocks_setup.SYNCED``). ``inspect`` walks the headers, and leaves the contents to RocksDB's
 checksums. A log of 64 MiB takes about a tenth of a second, and exists only after a crash.
-If somebody deletes or empties the oldest of several logs, nothing shows it.
+The check misses the loss if an operator deletes or empties the oldest of several logs.
 
 Source: RocksDB, db/log_format.h: blocks of 32 KiB; header crc32c (4), length (2), type (1); FULL, FIRST, MIDDLE, LAST.
 A record is a write batch: sequence (8), count (4), all little-endian.
