@@ -11,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import os
 import platform
+import re
 import shlex
 import shutil
 import subprocess
@@ -44,6 +45,7 @@ FLAGS: Final = (
     "-D_GNU_SOURCE", "-fwrapv", "-fno-strict-aliasing",
 )  # fmt: skip
 ERROR_LINES: Final = 20
+INCLUDE: Final = re.compile(rb'^\s*#\s*include\s*"([^"]+)"', re.MULTILINE)
 
 Progress = Callable[[int, int], None]
 """Gets the finished steps of a build, and their total."""
@@ -136,11 +138,8 @@ def build(
         *(f"-idirafter{folder}" for folder in (*headers[1:], cache)),
     ]
     # These have PostgreSQL's version and all choices of its build.
-    included = [*sorted(headers[0].glob("pg_config*.h")), *sorted(sources.rglob("*.h"))]
-    common = _digest(shlex.join(compiler), *included)
-    objects = {
-        cache / f"{path.stem}-{_digest(common, path)}.o": path for path in sorted(sources.rglob("*.c"))
-    }
+    common = _digest(shlex.join(compiler), *sorted(headers[0].glob("pg_config*.h")))
+    objects = {cache / f"{path.stem}-{digest}.o": path for path, digest in _source_digests(sources, common)}
     library = cache / f"ourodb-{_digest(' '.join(path.name for path in objects))}.so"
     # Root may have built it for a service, which has no cache of its own.
     for built in (library, MACHINE_CACHE / CACHED / library.name):
@@ -164,6 +163,24 @@ def build(
             " as root, or name another folder in XDG_CACHE_HOME"
         ) from error
     return library
+
+
+def _source_digests(sources: Path, common: str) -> list[tuple[Path, str]]:
+    """Each C file, with a hash of it and of our headers that it includes, directly or through others."""
+    files = {os.path.normpath(path): path for path in sorted(sources.rglob("*.[ch]"))}
+    digests = {name: _digest(common, path) for name, path in files.items()}
+    includes = {
+        name: {os.path.normpath(path.parent / one.decode()) for one in INCLUDE.findall(path.read_bytes())}
+        for name, path in files.items()
+    }
+
+    def digest_with_headers(name: str) -> str:
+        reached = [name]
+        for one in reached:
+            reached += sorted((includes[one] & files.keys()).difference(reached))
+        return _digest(" ".join(digests[one] for one in reached))
+
+    return [(path, digest_with_headers(name)) for name, path in files.items() if path.suffix == ".c"]
 
 
 def _digest(text: str, *files: Path) -> str:

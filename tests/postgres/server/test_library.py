@@ -19,7 +19,11 @@ def test_only_what_has_changed_is_built_again(tmp_path: Path) -> None:
     headers.mkdir()
     (headers / "pg_config.h").write_text("#define THEIRS 100")
     (sources / "own.h").write_text("#include <pg_config.h>\n#define OURS 10\nint one(void);")
-    (sources / "sum.c").write_text('#include "own.h"\nint sum(void) { return THEIRS + OURS + one(); }')
+    (sources / "inner").mkdir()
+    (sources / "inner/between.h").write_text('#pragma once\n#include "between.h"\n#include "../own.h"')
+    (sources / "sum.c").write_text(
+        '#include "inner/between.h"\nint sum(void) { return THEIRS + OURS + one(); }'
+    )
     (sources / "one.c").write_text("int one(void) { return 1; }")
 
     def sum_and_objects(changed: str, digit: str) -> tuple[int, int]:
@@ -29,8 +33,8 @@ def test_only_what_has_changed_is_built_again(tmp_path: Path) -> None:
 
     assert sum_and_objects("one.c", "1") == sum_and_objects("own.h", "1") == (111, 2)
     assert sum_and_objects("one.c", "2") == (112, 3)
-    assert sum_and_objects("own.h", "3") == (132, 5)
-    assert sum_and_objects("../include/pg_config.h", "4") == (432, 7)
+    assert sum_and_objects("own.h", "3") == (132, 4)
+    assert sum_and_objects("../include/pg_config.h", "4") == (432, 6)
     (sources / "one.c").write_text("#error a wrong source")
     with pytest.raises(ConfigurationProblem, match="a wrong source"):
         sum_and_objects("one.c", "1")
