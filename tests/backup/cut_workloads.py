@@ -167,7 +167,7 @@ class Refetches(Transfers):
         followers = [replica for replica in replicas if replica.leader and not replica.leads]
         if followers and not self._stage.is_over and self.runner.chance.one_in(4):
             replica = self.runner.chance.choice(followers)
-            machine.process.post(Kind.RECEIVE, replica.fetch_anew, replica.leader)
+            machine.process.post(Kind.RECEIVE, replica.lifecycle.fetch_anew, replica.leader)
         return 600
 
 

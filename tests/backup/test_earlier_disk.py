@@ -58,7 +58,7 @@ def test_what_only_a_restored_copy_and_the_leader_had_is_not_lost() -> None:
         "they lack what was done"
     )
     leader.start()
-    assert led.world.run_until(lambda: all(group.remembers for group in groups(victim)), 60)
+    assert led.world.run_until(lambda: all(group.lifecycle.remembers for group in groups(victim)), 60)
     leader.kill()
     led.world.run_for(2)
     leader.start()

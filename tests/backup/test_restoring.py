@@ -372,7 +372,7 @@ def test_a_source_that_has_not_heard_of_the_end_gives_no_empty_table(monkeypatch
     monkeypatch.undo()
     ring.end(fetching)
     for replica in ring.node(fetching).range_store.replicas.values():
-        replica.fetch_anew(ring.id(lagging))
+        replica.lifecycle.fetch_anew(ring.id(lagging))
     ring.await_replicas(fetching)
     assert ring.ids_here(fetching) == IDS
 
@@ -383,7 +383,7 @@ def test_a_fetch_that_began_before_the_end_keeps_no_loaded_row(monkeypatch: pyte
     (incarnation,) = ring.hold_the_end(monkeypatch, ring.back_up().request())
     ring.fate = lambda message: LOSE if message.verb == Verb.REFILL else PASS
     for replica in ring.node(2).range_store.replicas.values():
-        replica.fetch_anew(ring.id(0))
+        replica.lifecycle.fetch_anew(ring.id(0))
     ring.run_for(0.2)
     monkeypatch.undo()
     for index in range(3):

@@ -126,9 +126,9 @@ def test_a_follower_that_is_emptied_meanwhile_misses_no_row(
     streams = client.start(text, values, Consistency.ONE)
     assert ring.world.run_until(lambda: len(ring.node(node).slicer.not_begun) > 4, 5)
     for replica in followers(node):
-        replica.fetch_anew(replica.leader)
+        replica.lifecycle.fetch_anew(replica.leader)
         # As if its mark were on disk already.
-        replica._task._empty()
+        replica.lifecycle._task._empty()
     assert client.results(streams) == [[encoded([key])] for key in KEYS]
     monkeypatch.undo()
     ring.run_for(2)

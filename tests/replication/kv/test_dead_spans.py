@@ -59,7 +59,7 @@ def test_no_replica_reads_old_tombstones_after(event: str) -> None:
     ring.run_for(2)
     if event == "fetch":
         ring.node(2).rows.dead_spans.forget_up_to(1 << 61)
-        ring.soon(2, lambda: ring.replica(2, KEYS[0]).fetch_anew(ring.id(0)))
+        ring.soon(2, lambda: ring.replica(2, KEYS[0]).lifecycle.fetch_anew(ring.id(0)))
         ring.run_for(3)
     assert max(len(met(ring, index)) for index in range(3)) < 2 * limits.DEAD_SPAN_KEYS
     ring.take_seat(2)

@@ -109,7 +109,7 @@ def test_a_replica_that_fetches_later_keys_takes_a_load_from_the_entries() -> No
     ring.lead(key(0), 1)
     client, replica = ring.connect(), ring.replica(2, key(0))
     client.load({key(number, 2): bytes(100_000) for number in range(30)})
-    ring.soon(2, lambda: replica.fetch_anew(ring.id(1)))
+    ring.soon(2, lambda: replica.lifecycle.fetch_anew(ring.id(1)))
     ring.until(lambda: 0 < len(ring.stored(2, space(2))) < 30)
     ring.fate = lambda message: HOLD if message.receiver == 2 else PASS
     client.load(rows(9))

@@ -204,7 +204,7 @@ def test_a_replica_that_has_fetched_its_rows_forgets_its_copy(ring: Seated) -> N
     )
     silence(ring, A, 1)
     holder(ring, A).commit({A: NEW})
-    ring.soon(2, lambda: replica.fetch_anew(ring.id(1)))
+    ring.soon(2, lambda: replica.lifecycle.fetch_anew(ring.id(1)))
     ring.until(lambda: not replica.can_give)
     ring.until(lambda: replica.can_give)
     ring.fate = everything_passes

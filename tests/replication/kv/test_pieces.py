@@ -40,7 +40,7 @@ def test_the_intents_of_a_piece_outlast(
         ring.kill(2)
         ring.start(2)
     elif event == "fetch":
-        ring.soon(0, lambda: ring.replica(0, C).fetch_anew(ring.id(2)))
+        ring.soon(0, lambda: ring.replica(0, C).lifecycle.fetch_anew(ring.id(2)))
     else:
         ring.gateway.close()
         ring.take_seat(1)

@@ -116,7 +116,7 @@ def test_a_replica_that_fetched_its_rows_claims_a_dropped_table_only_with_its_hi
     ring.run_for(1)
     replicas = ring.node(2).range_store.replicas.values()
     for replica in replicas:
-        replica.fetch_anew(ring.id(0))
+        replica.lifecycle.fetch_anew(ring.id(0))
     assert ring.world.run_until(lambda: all(replica.can_give for replica in replicas), 20)
     if gets_history:
         assert max(since_us(ring, 2)) < before_us
@@ -218,8 +218,8 @@ def test_a_backdated_row_at_the_end_of_a_fetch_ends_the_known_past() -> None:
     write(ring, 1)
     before_us, position = moment(ring), ring.position("notes", 0)
     (replica,) = [one for one in ring.node(2).range_store.replicas.values() if one.range.has(position)]
-    replica.fetch_anew(ring.id(0))
-    fetch = replica._task
+    replica.lifecycle.fetch_anew(ring.id(0))
+    fetch = replica.lifecycle._task
 
     def hold_the_last_request(message: Message) -> str:
         has_history = fetch._history.exact_at and fetch._history.cursor is None

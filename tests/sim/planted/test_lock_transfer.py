@@ -130,7 +130,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         schedules.test_a_failed_transfer_keeps_the_locks_and_voids_their_copy,
     ),
     "a copy outlasts a fetch": (
-        around(RangeReplica, "_halt", kept_through_a_halt),
+        around(RangeReplica, "_stop_raft", kept_through_a_halt),
         schedules.test_a_replica_that_has_fetched_its_rows_forgets_its_copy,
     ),
     "a leader doesn't freeze": (

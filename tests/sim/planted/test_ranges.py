@@ -17,19 +17,19 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.commands import SplitRange
 from ourodb.replication.ranges.placement import leftovers
-from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.lifecycle import Lifecycle
 from ourodb.server.admin import bodies
 from ourodb.server.admin.ranges import move
 
 
 def new_ranges_without_a_clock(patch: pytest.MonkeyPatch) -> None:
     """What is split off is led by a node whose clock is behind, and gives changes a time before those of the rows."""
-    take = RangeReplica.join_group
+    take = Lifecycle.join_group
 
-    def afresh(self: RangeReplica, stamp: int | None = None) -> None:
+    def afresh(self: Lifecycle, stamp: int | None = None) -> None:
         take(self, None if stamp is None else 0)
 
-    patch.setattr(RangeReplica, "join_group", afresh)
+    patch.setattr(Lifecycle, "join_group", afresh)
 
 
 def leftovers_that_are_none(patch: pytest.MonkeyPatch) -> None:
@@ -100,7 +100,7 @@ def test_a_new_range_without_a_clock_is_found(monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_restored_copy_that_votes_as_if_it_remembered(monkeypatch: pytest.MonkeyPatch) -> None:
     never = property(lambda self: False, lambda self, value: None)
-    monkeypatch.setattr(RangeReplica, "has_forgotten", never, raising=False)
+    monkeypatch.setattr(Lifecycle, "has_forgotten", never, raising=False)
     led = Led("register")
     leader, _, _ = begin_with_a_backup(led)
     leader.start()

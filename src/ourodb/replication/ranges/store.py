@@ -1,6 +1,6 @@
 """Holds a node's range replicas, and routes other nodes' messages to them.
 
-COPY       u32 range | [u32 ``RangeReplica.forced``, if the highest bit of the range is set] | a message of consensus
+COPY       u32 range | [u32 ``Lifecycle.forced``, if the highest bit of the range is set] | a message of consensus
 COPIES     see ``census``
 SUCCEED    u32 range; see ``preferred_leader``
 """
@@ -248,7 +248,7 @@ class RangeStore:
         self._held.update(held)
         for number in [each.id for each in ended if each.id in self._held and each.id not in held]:
             del self._held[number]
-            self.replicas.pop(number).stop()
+            self.replicas.pop(number).lifecycle.stop()
             self.affinity.forget(number)
         self._leftovers.view_changed(view, self._held)
         for number, each in held.items():
@@ -342,7 +342,7 @@ class RangeStore:
         for number in list(self._starting)[:STARTED_AT_ONCE]:
             replica = self._starting.pop(number)
             if self.replicas.get(number) is replica:
-                replica.begin()
+                replica.lifecycle.begin()
         self._is_starting = bool(self._starting)
         if self._is_starting:
             self._ports.scheduler.soon(self._start_more)
@@ -359,14 +359,14 @@ class RangeStore:
         for number in list(self._early):
             if number in self.replicas and not self._is_to_begin(number):
                 for sender, forced, message in self._early.pop(number):
-                    if forced == self.replicas[number].forced:
+                    if forced == self.replicas[number].lifecycle.forced:
                         self.replicas[number].step(sender, message)
             elif number not in self._view.ranges and number < self._view.next_range:
                 del self._early[number]
 
     def _is_to_begin(self, number: int) -> bool:
         """Whether this node's replica of a range is about to start."""
-        return self.replicas[number].state in (ReplicaState.NEW, ReplicaState.UNBORN)
+        return self.replicas[number].lifecycle.state in (ReplicaState.NEW, ReplicaState.UNBORN)
 
     def _may_be_absorbed(self, range_: Range) -> bool:
         """Whether a replica to the left of a range is ahead of the view, or has yet to read its log.
@@ -375,7 +375,8 @@ class RangeStore:
         """
         epoch = self.applied_epoch()
         return any(
-            left.state is ReplicaState.NEW or max(left.machine.epoch_applied, left.epoch_fetched) > epoch
+            left.lifecycle.state is ReplicaState.NEW
+            or max(left.machine.epoch_applied, left.epoch_fetched) > epoch
             for left in self.replicas.values()
             if left.range.keyspace == range_.keyspace and left.range.start < range_.start
         )
@@ -411,7 +412,7 @@ class RangeStore:
         ]
         for number in numbers:
             if number in self.replicas:
-                self.replicas[number].lacks_rows()
+                self.replicas[number].lifecycle.lacks_rows()
         for number in numbers:
             mark_unfinished(self._ports.store, number)
 
@@ -427,7 +428,7 @@ class RangeStore:
 
     def _check_amnesia(self) -> None:
         done = self._on_caught_up
-        if done is not None and all(replica.remembers for replica in self.replicas.values()):
+        if done is not None and all(replica.lifecycle.remembers for replica in self.replicas.values()):
             self._on_caught_up = None
             self.memory.announce_recovery()
             done()
@@ -480,7 +481,7 @@ class RangeStore:
         self.quiescence.stop()
         self.seals.stop()
         for replica in self.replicas.values():
-            replica.stop()
+            replica.lifecycle.stop()
 
     def _tick(self) -> None:
         # This runs without any replica, too: history and truncated tables have to expire.
@@ -542,7 +543,7 @@ class RangeStore:
     def _on_batch_ended(self, error: OuroError | None) -> None:
         if error is not None:
             for replica in self.replicas.values():
-                replica.lost(error)
+                replica.lifecycle.lost(error)
 
     def _on_logs_full(self) -> None:
         """Schedule the compaction of the largest logs, since all together are too large."""
@@ -572,7 +573,7 @@ class RangeStore:
     def _send(self, node: NodeId, number: int, message: Message) -> None:
         link = self._peers.links.get(node)
         if link is not None:
-            forced = self.replicas[number].forced
+            forced = self.replicas[number].lifecycle.forced
             head = _FORCED_RANGE.pack(number | _IS_FORCED, forced) if forced else _RANGE.pack(number)
             body = head + encode_message(message)
             lane = DATA if is_ordered(message) else URGENT
@@ -586,7 +587,7 @@ class RangeStore:
         message = decode_message(body[start:])
         replica = self.replicas.get(number)
         if replica is not None and not self._is_to_begin(number):
-            if forced == replica.forced and not self._declines(replica, message):
+            if forced == replica.lifecycle.forced and not self._declines(replica, message):
                 replica.step(node, message)
         elif replica is not None or epoch > self._view.epoch:
             self._early[number] = [*self._early.get(number, [])[-8:], (node, forced, message)]

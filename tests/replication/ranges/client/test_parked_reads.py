@@ -31,7 +31,7 @@ def test_a_replica_that_has_begun_to_fetch_its_rows_sends_the_read_elsewhere() -
     assert ring.world.run_until(lambda: leaders(ring)[0] == gateway, 1)
     ring.done(gateway, "INSERT INTO bank.notes (id, v) VALUES (5, 7)")
     ring.fate = lambda message: LOSE if message.verb == Verb.REFILL else PASS
-    replica.fetch_anew(ring.id(gateway))
+    replica.lifecycle.fetch_anew(ring.id(gateway))
     ring.run_for(0.1)
     assert not read.is_kept
     ring.lagging.clear()

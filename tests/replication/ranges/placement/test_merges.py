@@ -157,7 +157,7 @@ def test_a_node_that_lost_the_sealed_rows_fetches_the_merged_range(restarts: boo
     finish = prepared(ring)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(SnapshotFetch, "_ask", lambda *_: None)
-        ring.replica(2, RIGHT).lacks_rows()
+        ring.replica(2, RIGHT).lifecycle.lacks_rows()
         ring.run_for(0.2)
         assert ring.here(2, "t", RIGHT) is None
     if restarts:
@@ -188,7 +188,7 @@ def test_a_range_that_an_old_view_brings_back_replaces_no_rows(monkeypatch: pyte
     ring.machines[stale].start()
     ring.run_for(2)
     replicas = ring.node(stale).range_store.replicas
-    replicas[finish.range].lacks_rows()
+    replicas[finish.range].lifecycle.lacks_rows()
     ring.run_for(1)
     assert not replicas[finish.range].is_whole
     ring.lagging = set()
@@ -283,7 +283,7 @@ def test_pages_and_moments_outlast_a_merge(monkeypatch: pytest.MonkeyPatch, gets
     ring.run_for(0.5)
     ring.write(0, RIGHT, 5)
     # Without the history of the right rows, this replica must not answer for them.
-    ring.replica(2, RIGHT).lacks_rows()
+    ring.replica(2, RIGHT).lifecycle.lacks_rows()
     ring.run_for(3)
     ring.merge()
     ring.write(0, RIGHT, 6)

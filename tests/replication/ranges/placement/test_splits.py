@@ -116,7 +116,7 @@ def test_a_copy_that_is_fetching_its_rows_when_the_range_is_split(monkeypatch: p
     late.start()
     led.stage.leisure = 8
     assert led.world.run_until(
-        lambda: any(not group.is_whole and group._task.rows > 2 for group in groups(late)), 30
+        lambda: any(not group.is_whole and group.lifecycle._task.rows > 2 for group in groups(late)), 30
     )
     assert split_all(led, led.machines[0])
     assert led.world.run_until(lambda: set(ranges_of(led).values()) == {3}, 30)

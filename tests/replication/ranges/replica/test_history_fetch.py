@@ -49,7 +49,7 @@ def refetch(ring, index, meanwhile):
     """Have a node's replicas fetch their rows, and act before each batch of answers."""
     node = ring.node(index)
     replicas = list(node.range_store.replicas.values())
-    node.ports.scheduler.soon(lambda: [replica.fetch_anew(NodeId(0)) for replica in replicas])
+    node.ports.scheduler.soon(lambda: [replica.lifecycle.fetch_anew(NodeId(0)) for replica in replicas])
     ring.fate = lambda message: HOLD if message.verb == Verb.REFILL and message.is_reply else PASS
     ring.run_for(3)
     assert not any(replica.is_whole for replica in replicas)

@@ -48,19 +48,19 @@ def test_every_state_but_the_last_leads_to_running() -> None:
 
 def test_a_replica_serves_nothing_once_the_store_has_lost_a_batch() -> None:
     replica = new_replica()
-    replica.lost(Overloaded("the disk is full"))
-    assert replica.state is ReplicaState.NEW
-    replica.start()
-    assert (replica.state, replica.can_give) == (ReplicaState.RUNNING, True)
-    replica.lost(Overloaded("the disk is full"))
-    assert (replica.state, replica.can_give) == (ReplicaState.FAILED, False)
+    replica.lifecycle.lost(Overloaded("the disk is full"))
+    assert replica.lifecycle.state is ReplicaState.NEW
+    replica.lifecycle.start()
+    assert (replica.lifecycle.state, replica.can_give) == (ReplicaState.RUNNING, True)
+    replica.lifecycle.lost(Overloaded("the disk is full"))
+    assert (replica.lifecycle.state, replica.can_give) == (ReplicaState.FAILED, False)
 
 
 def test_a_replica_that_runs_or_has_stopped_cannot_be_started() -> None:
     replica = new_replica()
-    replica.start()
+    replica.lifecycle.start()
     with pytest.raises(AssertionError, match="a running replica can't become running"):
-        replica.start()
-    replica.stop()
+        replica.lifecycle.start()
+    replica.lifecycle.stop()
     with pytest.raises(AssertionError, match="a stopped replica can't become running"):
-        replica.start()
+        replica.lifecycle.start()

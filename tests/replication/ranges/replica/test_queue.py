@@ -119,7 +119,7 @@ def test_a_change_that_was_cut_off_the_log_holds_nobody_up() -> None:
         group.step(OTHER, message)
         group.settle()
 
-    group.start()
+    group.lifecycle.start()
     hear(VoteReply(2, True))
     assert group.leads
     before = Condition()

@@ -78,9 +78,9 @@ def test_a_copy_that_stops_while_it_fetches_rows_begins_anew(
     led.world.run_for(4)
     victim.start()
     assert led.world.run_until(
-        lambda: any(not group.is_whole and group._task.rows > 8 for group in groups(victim)), 30
+        lambda: any(not group.is_whole and group.lifecycle._task.rows > 8 for group in groups(victim)), 30
     )
-    begun = [group.range.id for group in groups(victim) if not group.is_whole and group._task.rows]
+    begun = [group.range.id for group in groups(victim) if not group.is_whole and group.lifecycle._task.rows]
     end(victim)
     led.world.run_for(1)
     victim.start()

@@ -88,7 +88,7 @@ def test_an_intent_outlasts_its_entry_and_is_gone_once_resolved(
 def test_a_replica_that_fetches_its_rows_gets_the_intent(ring: Ring) -> None:
     _, second, third = leaders(ring)
     fetching = replica(ring, third, 1)
-    fetching.fetch_anew(ring.id(second))
+    fetching.lifecycle.fetch_anew(ring.id(second))
     assert ring.world.run_until(lambda: fetching.can_give, 10)
     assert fetching.intents.by_position
 

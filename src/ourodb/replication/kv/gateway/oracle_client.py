@@ -95,7 +95,12 @@ class OracleClient:
 
     def _make_request(self, range_: Range) -> TimestampRequest:
         own = self._client.range_store.replicas.get(range_.id)
-        may_vouch = own is not None and own.can_give and own.remembers and own.forced == range_.forced
+        may_vouch = (
+            own is not None
+            and own.can_give
+            and own.lifecycle.remembers
+            and own.lifecycle.forced == range_.forced
+        )
         term = own.term if own is not None and may_vouch else 0
         since_us = self.moment_us if self._ranges.all_serve and not self._ranges.is_extra else 0
         return TimestampRequest(

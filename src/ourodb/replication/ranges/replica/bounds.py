@@ -13,7 +13,7 @@ def follow_bounds(replica: RangeReplica, before: Range) -> None:
     """Carry out the split or merge by which the replica's range differs from ``before``, if any."""
     range_ = replica.range
     if range_.merged != before.merged and before.end is not None and replica.can_give:
-        replica.begin_with(partial(_widen, replica, before.end))
+        replica.lifecycle.begin_with(partial(_widen, replica, before.end))
     if range_.since != before.since:
         # The coordinators retry these at the half that has the partitions now.
         replica.proposer.refuse(
@@ -25,7 +25,7 @@ def follow_bounds(replica: RangeReplica, before: Range) -> None:
 def _widen(replica: RangeReplica, border: bytes) -> None:
     """Take over the rows from a position on, since the range has absorbed its neighbour."""
     if not replica.absorb_neighbour():
-        replica.fetch_anew(NodeId(0))
+        replica.lifecycle.fetch_anew(NodeId(0))
         return
     # Such locks are from before a split, and the other range has ignored them.
     replica.locks.drop_from(border)

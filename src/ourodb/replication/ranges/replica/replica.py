@@ -1,10 +1,10 @@
 """One node's replica of a range: a member of the range's Raft group, and the rows that the log amounts to.
 
-It starts, halts and recovers, and connects its Raft driver to the ``proposer`` and the ``state_machine``. Splits and
+It connects its Raft driver to the ``proposer`` and the ``state_machine``. Splits and
 merges are in ``bounds`` and ``split_replicas``, and planned changes of leader in ``handover``.
 
 Entries that all replicas have are compacted away; those that one lacks are kept up to a bound. Past it that replica
-leaves the group and fetches the rows themselves. ``lifecycle`` has the states in which a replica can be.
+leaves the group and fetches the rows themselves. ``lifecycle`` starts, halts and recovers a replica.
 """
 
 from __future__ import annotations
@@ -13,8 +13,6 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Protocol
-
-import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import DiskRoom, NodeId
@@ -37,28 +35,25 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.messages import NotKept
-from ourodb.replication.ranges.replica.amnesia import Amnesia
 from ourodb.replication.ranges.replica.census import UNBORN
 from ourodb.replication.ranges.replica.commit_marks import mark_of, with_mark
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.entries import CLOSING, Head, State, encode_changes, head_of
 from ourodb.replication.ranges.replica.group import Group
 from ourodb.replication.ranges.replica.intents import Intents
-from ourodb.replication.ranges.replica.lifecycle import ReplicaState, moved
+from ourodb.replication.ranges.replica.lifecycle import Lifecycle, ReplicaState
 from ourodb.replication.ranges.replica.locks import Locks
-from ourodb.replication.ranges.replica.log_archive import LogArchive, drop_archive
+from ourodb.replication.ranges.replica.log_archive import LogArchive
 from ourodb.replication.ranges.replica.log_retention import LogRetention
 from ourodb.replication.ranges.replica.proposer import Proposer
 from ourodb.replication.ranges.replica.put_off import PutOff
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.ranges.replica.scrub_slices import AtIndex
-from ourodb.replication.ranges.replica.snapshot_fetch import SnapshotFetch, end_of_log, finish
-from ourodb.replication.ranges.replica.startup import began_late, is_untouched, open_log, state_of
+from ourodb.replication.ranges.replica.snapshot_fetch import end_of_log
+from ourodb.replication.ranges.replica.startup import state_of
 from ourodb.replication.ranges.replica.state_machine import StateMachine
 from ourodb.storage.write.past import Past, known_since
-
-log = structlog.get_logger()
 
 
 class Transfer(Protocol):
@@ -90,7 +85,6 @@ class RangeReplica:
         """
         ports, peers, logs = context.bulk.ports, context.bulk.peers, context.logs
         self.range = range_
-        self.state = ReplicaState.NEW
         self.me = peers.me
         self.ports = ports
         self._epoch = context.epoch
@@ -104,10 +98,6 @@ class RangeReplica:
         self.rests_at: tuple[int, int] | None = None
         """Term and last index while the range rests; None while it is awake."""
         self.began_ms = 0
-        self._task: SnapshotFetch | Amnesia | None = None
-        """The work of the state FETCHING or RECOVERING."""
-        self.has_forgotten = context.memory.is_lost
-        """The store was restored from a snapshot, so votes and entries may be missing from it."""
         self._log = EntryLog(ports.store, range_.id)
         self._retention = LogRetention(self._log, logs)
         self.archive = LogArchive(self._log, logs, ports)
@@ -122,8 +112,6 @@ class RangeReplica:
             overlaps=True,
         )
         self.group = Group(self.driver)
-        self._trouble = ""
-        """The reason of the last restart, which is logged only once."""
         self.intents = intents
         self.has_pieces = range_.keyspace == POSTGRES_KEYSPACE
         self._past = past
@@ -143,8 +131,16 @@ class RangeReplica:
         self.put_off = PutOff(self.changes, ports.scheduler, recheck)
         self.epoch_fetched = 0
         """The rows were fetched without the ranges that were split off up to this epoch."""
-        self.forced = 0
-        """The ``Range.forced`` that the log follows, or will once the rows are fetched."""
+        self.lifecycle = Lifecycle(
+            context,
+            self.driver,
+            self._log,
+            past,
+            self.machine,
+            lambda: self.range,
+            self._start_raft,
+            self._stop_raft,
+        )
         self.applied = 0
         """Index of the last applied entry."""
         self._position = (-1, 0)
@@ -182,12 +178,12 @@ class RangeReplica:
     @property
     def is_whole(self) -> bool:
         """Whether the rows are complete as of some moment; if not, they are being fetched."""
-        return self.state is not ReplicaState.FETCHING
+        return self.lifecycle.state is not ReplicaState.FETCHING
 
     @property
     def is_unborn(self) -> bool:
         """Whether the range was split off, and waits for its parent's replica here to apply the split."""
-        return self.state is ReplicaState.UNBORN
+        return self.lifecycle.state is ReplicaState.UNBORN
 
     @property
     def hangs(self) -> bool:
@@ -208,66 +204,11 @@ class RangeReplica:
         """Term and index of the last entry of the log; ``UNBORN`` or ``NOT_WHOLE`` without one."""
         return UNBORN if self.is_unborn else end_of_log(self._log, self.ports.store)
 
-    # Starting and stopping
+    # Joining and leaving the group
 
-    def start(self) -> None:
-        """Start from what is on disk, or as a new replica."""
-        if self.has_forgotten:
-            if_all_forgot = partial(self.begin_with, self.join_group)
-            self.state = moved(self.state, ReplicaState.RECOVERING)
-            self._task = amnesia = Amnesia(
-                self.context.bulk, self.context.memory, lambda: self.range, if_all_forgot, self._catch_up
-            )
-            amnesia.check()
-        else:
-            self.join_group()
-
-    @property
-    def remembers(self) -> bool:
-        """Whether the replica has recovered from a restore, and may restart like any other."""
-        if self._raft is not None and not self._raft.needs_all:
-            self.has_forgotten = False
-        return not self.has_forgotten and self.is_whole
-
-    def begin(self) -> None:
-        """Start; retry later if the store refuses writes."""
-        self.begin_with(self.start)
-
-    def begin_with(self, step: Callable[[], None]) -> None:
-        """Run a step that uses the store; restart later if it fails."""
-        try:
-            step()
-        except OuroError as error:
-            self._restart_after_error(error)
-
-    def _catch_up(self, least: int, leader: NodeId) -> None:
-        """Fetch the rows from a leader that has applied ``least``, which covers all that the restore lost."""
-        self.has_forgotten = False
-        self.fetch_rows(least, leader)
-
-    @property
-    def awaits_rest(self) -> bool:
-        """Whether the range was split off, and is still to start from its parent's rows on this node."""
-        if self.is_unborn or self._raft is not None or not self.is_whole or began_late(self.range, self.me):
-            return self.is_unborn
-        return is_untouched(self._log, self.ports.store)
-
-    def join_group(self, stamp: int | None = None) -> None:
-        """Read the log and join the group; or fetch the rows, or wait for the parent, if that has to come first.
-
-        Args:
-            stamp: the parent's last timestamp, which lets a range that was split off start.
-        """
-        least = open_log(
-            self._log, self.range, self.me, self.ports, self._past, has_forgotten=self.has_forgotten
-        )
-        is_new, self.forced = self._log.snapshot is None, state_of(self._log).forced
-        if least is not None:
-            self.fetch_rows(least, NodeId(0))
-            return
-        if is_new and self.range.parent and stamp is None:
-            self._enter(ReplicaState.UNBORN)
-            return
+    def _start_raft(self, stamp: int | None) -> None:
+        """Load the state that the log implies, and start the Raft machine (``Lifecycle.join_group``)."""
+        is_new = self._log.snapshot is None
         if is_new:
             # Every replica starts from the same log.
             data = self._encoded(State(stamp or 0, forced=self.range.forced))
@@ -277,7 +218,7 @@ class RangeReplica:
         self.applied = snapshot.index
         self._position = (-1, 0)
         state = State.decode(snapshot.data)
-        self.proposer.stamp, self.machine.epoch_applied, self.epoch_fetched, self.forced = state[:4]
+        self.proposer.stamp, self.machine.epoch_applied, self.epoch_fetched, self.lifecycle.forced = state[:4]
         self.intents.mark = mark_of(state, self._now_ms) or self.intents.mark
         self.proposer.epoch_noted = self.machine.epoch_applied
         self.intents.load(self.ports.store, self.range)
@@ -306,55 +247,26 @@ class RangeReplica:
             winners=self.context.logs.winners,
             group=self.range.id,
             archive=self.archive,
-            needs_all=self.has_forgotten
+            needs_all=self.lifecycle.has_forgotten
             or (stamp is not None and self.context.memory.is_everyones(self.range, self.me)),
         )
-        self._enter(ReplicaState.RUNNING)
+        self.lifecycle.enter(ReplicaState.RUNNING)
         self.driver.start(raft)
         if is_new and self.range.nodes[0] == self.me and not self.range.parent and self._raft is raft:
             # The preferred leader of a new range campaigns at once.
             self.driver.feed(raft.step(self._now_ms, self.me, TimeoutNow(1)))
 
-    def stop(self) -> None:
-        """Stop for good."""
-        self._halt(ReplicaState.STOPPED)
-
-    def lost(self, error: Exception) -> None:
-        """Restart in the next loop pass: the store has lost a batch, which may have had rows of this range."""
-        if self.state is ReplicaState.RUNNING:
-            self._enter(ReplicaState.FAILED)
-            self.driver.is_frozen = True
-            self.ports.scheduler.soon(partial(self._end_failure, error))
-
-    def _end_failure(self, error: Exception) -> None:
-        if self.state is ReplicaState.FAILED:
-            self._restart_after_error(error)
-
     def follow(self, range_: Range) -> None:
         """Adopt the range as the metadata has it now, and restart the replica or its fetch if that requires it."""
         before, self.range = self.range, range_
-        if range_.forced != before.forced and (self._raft or self._task):
-            self._halt(ReplicaState.HALTED)
-            self.driver.restart(self.start)
-        if isinstance(self._task, SnapshotFetch):
-            self._task.follow(range_)
-            if range_.since != before.since:
-                self._task.begin()
+        self.lifecycle.on_range_changed(before)
 
     def absorb_neighbour(self) -> bool:
         """Take over the state of a range that has merged into this one; False: its rows are missing here."""
         return self.machine.absorb(self.range, state_of(self._log))
 
-    def _enter(self, state: ReplicaState) -> None:
-        """Move to a state, and cancel the task of the one before."""
-        self.state = moved(self.state, state)
-        if self._task is not None:
-            self._task.stop()
-            self._task = None
-
-    def _halt(self, state: ReplicaState) -> None:
-        """Leave the group for a state without a Raft machine, and fail the requests that wait."""
-        self._enter(state)
+    def _stop_raft(self) -> None:
+        """Stop the Raft machine, and fail the requests that wait."""
         self.driver.stop()
         self.machine.epoch_wait.cancel()
         self.at_index.stop()
@@ -367,14 +279,7 @@ class RangeReplica:
         self.read_gate.refuse()
 
     def _restart_after_error(self, error: Exception) -> None:
-        """Restart a little later from what the store has, as after a crash."""
-        if self.state is ReplicaState.STOPPED:
-            return
-        if str(error) != self._trouble:
-            self._trouble = str(error)
-            log.error("a replica restarts after a store error", range=self.range.id, reason=self._trouble)
-        self._halt(ReplicaState.HALTED)
-        self.driver.restart(self.start, limits.METADATA_RESUME_MS)
+        self.lifecycle.restart_after_error(error)
 
     # Quiescence
 
@@ -389,52 +294,12 @@ class RangeReplica:
             self.rests_at = rests_at
             self._rest_changed(self)
 
-    # Fetching rows
-
-    def fetch_rows(self, least: int, source: NodeId) -> None:
-        """Leave the group and fetch all rows, since the log can't bring this replica up to date."""
-        self._halt(ReplicaState.FETCHING)
-        log.info("a replica fetches its rows", range=self.range.id, source=source)
-        is_last = self.forced < self.range.forced and self.range.is_left_to(self.me)
-        self.forced = self.range.forced
-        self._task = fetch = SnapshotFetch(
-            self.context, self.range, self._past, least, source, self._on_rows_fetched, is_last=is_last
-        )
-        if self._log.snapshot is not None:
-            fetch.had(self.applied_us or state_of(self._log).stamp)
-        elif not began_late(self.range, self.me):
-            fetch.had(0)
-        fetch.begin()
-
-    def fetch_anew(self, source: NodeId) -> None:
-        """Replace rows that were found to be wrong with those of another replica."""
-        if self._raft is not None:
-            self.fetch_rows(self._raft.last_index, source)
-
-    def lacks_rows(self) -> None:
-        """Fetch all rows, since some are missing. A replica that neither runs nor fetches goes by the mark."""
-        if isinstance(self._task, SnapshotFetch):
-            self._task.begin()
-        else:
-            self.fetch_anew(NodeId(0))
-
-    def _on_rows_fetched(self, snapshot: Snapshot, past_since_us: int) -> None:
-        """Restart with a log that begins at the snapshot whose rows have been fetched."""
-        self._halt(ReplicaState.HALTED)
-        try:
-            drop_archive(self.ports.store, self._log)
-            finish(self._log, self.range, snapshot, self._past.emptied_us, past_since_us)
-        except OuroError as error:
-            self._restart_after_error(error)
-            return
-        self.driver.restart(self.start)
-
     # Serving rows to replicas that fetch them
 
     @property
     def can_give(self) -> bool:
         """Whether the replica runs, so that its rows reflect all applied entries."""
-        return self.state is ReplicaState.RUNNING
+        return self.lifecycle.state is ReplicaState.RUNNING
 
     def snapshot(self) -> Snapshot:
         """Return a Raft snapshot as of the last applied entry."""
@@ -445,7 +310,7 @@ class RangeReplica:
     def _snapshot_data(self) -> bytes:
         """The data of a snapshot as of the last applied entry."""
         epochs = (self.machine.epoch_applied, self.epoch_fetched) if self._keeps_epochs() else (0, 0)
-        return self._encoded(State(self.proposer.stamp, *epochs, self.forced))
+        return self._encoded(State(self.proposer.stamp, *epochs, self.lifecycle.forced))
 
     def _keeps_epochs(self) -> bool:
         """Whether a split, or the fence of a seat, has to outlast its entry."""
@@ -469,13 +334,13 @@ class RangeReplica:
         """Handle a Raft message of another replica."""
         raft = self._raft
         if raft is None:
-            if isinstance(self._task, SnapshotFetch) and isinstance(message, Append | InstallSnapshot):
-                self._task.heard(sender)
+            if isinstance(message, Append | InstallSnapshot):
+                self.lifecycle.on_leader_heard(sender)
             return
         if self.driver.is_clogged:
             return
         if isinstance(message, InstallSnapshot) and raft.lacks(message):
-            self.fetch_rows(message.snapshot.index, sender)
+            self.lifecycle.fetch_rows(message.snapshot.index, sender)
             return
         if isinstance(message, Append) and message.entries:
             message = self._retention.trim(message, self.applied)

@@ -425,7 +425,7 @@ class Scrub:
             if replica.leads or not replica.leader:
                 self._ports.scheduler.after(limits.REFILL_RETRY_MS, lambda: self._replace(told))
                 return
-            replica.fetch_anew(replica.leader)
+            replica.lifecycle.fetch_anew(replica.leader)
         del self._mending[told.range]
 
 

@@ -28,12 +28,12 @@ def start_from_parent(replica: RangeReplica, rest: RangeReplica | None) -> None:
         rest: the parent's replica; None: this node no longer has one.
     """
     if rest is None or rest.epoch_fetched >= replica.range.born:
-        replica.fetch_rows(0, NodeId(0))
+        replica.lifecycle.fetch_rows(0, NodeId(0))
         return
     known_since(replica.ports.store, replica.range.id, rest.machine.moments.since_us)
     replica.intents.mark = rest.intents.mark
     replica.closed_us = rest.closed_us
-    replica.join_group(rest.proposer.stamp)
+    replica.lifecycle.join_group(rest.proposer.stamp)
     if rest.leads and replica.driver.raft is not None:
         if (row_locks := rest.row_locks) is not None:
             replica.locks.rows = row_locks.split_off(replica.range.id, replica.range.start, replica.intents)
@@ -84,7 +84,7 @@ class SplitReplicas:
         # A parent keeps its start, so a range that was split off later starts earlier.
         _, part = max((each for each in self._parts.get(number, ()) if each[0] <= position), default=(b"", 0))
         replica = self._replicas.get(part)
-        if replica is None or not replica.awaits_rest:
+        if replica is None or not replica.lifecycle.awaits_rest:
             return False
         # That range may have been split in turn.
         return replica.range.has(position) or self.awaits(part, position)
