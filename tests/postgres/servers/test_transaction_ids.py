@@ -178,6 +178,28 @@ def test_the_feed_has_ids_that_snapshots_can_judge(servers):
     assert value(servers.c, "SELECT xmin FROM t") == xid
 
 
+def test_an_order_by_a_copy_of_xmin_is_refused(servers):
+    run(
+        servers.a,
+        f"""{TABLE}; INSERT INTO t VALUES (1);
+        CREATE FUNCTION is_new(x xid) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN age(x) < 5; END';
+        CREATE FUNCTION version_of(int) RETURNS xid RETURN (SELECT xmin FROM t WHERE id = $1)""",
+    )
+    block = "DO $$DECLARE v xid; r record; BEGIN {}; END$$".format
+    for query in (
+        "SELECT FROM t WHERE is_new(xmin)",
+        "SELECT FROM t ORDER BY version_of(id)::text::bigint",
+        block("SELECT xmin INTO v FROM t; ASSERT v::text::bigint > 5"),
+        block("FOR r IN EXECUTE 'SELECT xmin AS x FROM t' LOOP PERFORM age(r.x); END LOOP"),
+        "CREATE TEMP TABLE copied AS SELECT xmin AS x FROM t; SELECT max(x::text::bigint) FROM copied",
+    ):
+        assert outcome(servers.b, query) == "0A000", query
+    run(servers.b, block("SELECT xmin INTO v FROM t; UPDATE t SET id = 2 WHERE xmin = v; ASSERT FOUND"))
+    assert value(servers.b, "SELECT max(age(datfrozenxid)) FROM pg_database") >= 0
+    assert value(servers.b, "SELECT count(age(backend_xmin)) FROM pg_stat_activity") >= 0
+    run(servers.c, block("SELECT datfrozenxid INTO v FROM pg_database; ASSERT age(v) >= 0"))
+
+
 def test_an_order_by_xmin_is_refused_and_equality_is_not(servers):
     run(
         servers.a,

@@ -30,6 +30,9 @@ static set_rel_pathlist_hook_type next_paths;
 /* The text of the query that is being checked, or NULL. */
 static const char *query_text;
 
+/* The session has planned a query that reads a stored row's xmin, so it may hold copies of one. */
+static bool has_read_xmin;
+
 static bool stems_from_xmin(Node *node, List *levels);
 
 static List *levels_in(Query *query, List *levels) { return lcons(query, list_copy(levels)); }
@@ -52,9 +55,19 @@ static bool is_xmin_of_trigger(Node *node) {
     return false;
 }
 
+/* Whether a variable, a parameter, a column or the result of a user's function may hold a copy of an xmin. */
+static bool may_be_copy(Node *node) {
+    if (!has_read_xmin) return false;
+    bool is_opaque = (IsA(node, Param) && ((Param *)node)->paramkind == PARAM_EXTERN) ||
+                     (IsA(node, Var) && ((Var *)node)->varattno > 0) ||
+                     (IsA(node, FuncExpr) && ((FuncExpr *)node)->funcid >= FirstNormalObjectId);
+    return is_opaque && (exprType(node) == XIDOID || exprType(node) == XIDARRAYOID);
+}
+
 static bool names_any_xmin(Node *node, void *context) {
     if (node && IsA(node, Query)) return query_tree_walker((Query *)node, names_any_xmin, NULL, 0);
-    return node && (is_xmin(node) || is_xmin_of_trigger(node) || expression_tree_walker(node, names_any_xmin, NULL));
+    return node && (is_xmin(node) || is_xmin_of_trigger(node) || may_be_copy(node) ||
+                    expression_tree_walker(node, names_any_xmin, NULL));
 }
 
 /* Column 0 is the whole row. */
@@ -84,8 +97,9 @@ static bool column_stems_from_xmin(Var *var, List *levels) {
     List *aliases = entry->rtekind == RTE_JOIN ? entry->joinaliasvars : entry->groupexprs;
     switch (entry->rtekind) {
     case RTE_RELATION:
-        return is_xmin((Node *)var) && entry->relid >= FirstNormalObjectId &&
-               get_rel_persistence(entry->relid) != RELPERSISTENCE_TEMP;
+        if (entry->relid < FirstNormalObjectId) return false;
+        return is_xmin((Node *)var) ? get_rel_persistence(entry->relid) != RELPERSISTENCE_TEMP
+                                    : may_be_copy((Node *)var);
     case RTE_SUBQUERY: return entry->subquery && returns_xmin(entry->subquery, column, levels);
     case RTE_CTE: return cte_returns_xmin(entry, column, levels);
     case RTE_FUNCTION: return stems_from_xmin((Node *)entry->functions, levels);
@@ -97,6 +111,7 @@ static bool column_stems_from_xmin(Var *var, List *levels) {
 /* A truth value or a count tells nothing of the order. */
 static bool stems_from_xmin(Node *node, List *levels) {
     if (!node) return false;
+    if (!IsA(node, Var) && may_be_copy(node)) return true;
     switch (nodeTag(node)) {
     case T_Var: return column_stems_from_xmin((Var *)node, levels);
     case T_Param: return is_xmin_of_trigger(node);
@@ -206,6 +221,7 @@ static void check_node(Node *node, List *levels) {
 static bool refuse_order(Node *node, List *levels) {
     if (!node || (IsA(node, OpExpr) && is_harmless((OpExpr *)node))) return false;
     if (IsA(node, Query)) levels = levels_in((Query *)node, levels);
+    if ((is_xmin(node) || is_xmin_of_trigger(node)) && stems_from_xmin(node, levels)) has_read_xmin = true;
     check_node(node, levels);
     if (IsA(node, Query)) return query_tree_walker((Query *)node, refuse_order, levels, 0);
     return expression_tree_walker(node, refuse_order, levels);
