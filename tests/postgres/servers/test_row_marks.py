@@ -65,3 +65,22 @@ def test_many_locked_rows_leave_room_in_the_table_of_locks(servers):
     run(servers.a, "BEGIN; SELECT FROM pg_proc FOR UPDATE")
     [(count,)] = run(servers.b, "SELECT count(*) FROM pg_locks WHERE classid = 'pg_proc'::regclass")
     assert 0 < count <= 32
+
+
+def test_locks_exclude_others_after_many_rollbacks_beyond_the_bound_and_without_an_oid(anywhere):
+    labels = ", ".join(f"'{n}'" for n in range(40))
+    run(anywhere.a, f"CREATE TYPE many AS ENUM ({labels}); CREATE TABLE t (only_here int)")
+    label = "SELECT 1 FROM pg_enum WHERE enumlabel = '{}' FOR UPDATE NOWAIT".format
+    column = "SELECT 1 FROM pg_attribute WHERE attname = 'only_here' FOR UPDATE NOWAIT"
+    run(anywhere.a, "BEGIN; SAVEPOINT s;" + f"{label(0)}; ROLLBACK TO s;" * 40 + label(0))
+    assert [outcome(anywhere.b, label(n)) for n in (0, 39)] == ["55P03", [(1,)]]
+    run(anywhere.a, f"SELECT FROM pg_enum ORDER BY enumsortorder FOR UPDATE; {column}")
+    assert [outcome(anywhere.b, query) for query in (label(39), column)] == ["55P03"] * 2
+
+
+def test_the_only_sharer_of_a_row_changes_it_ahead_of_a_waiter(anywhere):
+    run(anywhere.a, "CREATE TABLE t (n int)")
+    run(anywhere.a, f"BEGIN; {READ} FOR SHARE")
+    later = waiting(anywhere.b, "SELECT relnatts FROM pg_class WHERE relname = 't' FOR UPDATE")
+    run(anywhere.a, "ALTER TABLE t ADD m int; COMMIT")
+    assert ended(later) == [[(2,)]]

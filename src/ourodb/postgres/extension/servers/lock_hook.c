@@ -172,14 +172,14 @@ static void lock_catalog_row(const LOCKTAG *place) {
 static void lock_changed_row(Oid relation) {
     char kind = is_follower || !is_shared_relation(relation) ? 0 : get_rel_relkind(relation);
     if (kind == 0 || kind == RELKIND_INDEX || kind == RELKIND_PARTITIONED_INDEX || kind == RELKIND_TOASTVALUE) return;
-    if (row_marks_has(RelationRelationId, relation)) return;
+    if (row_marks_upgrade(RelationRelationId, relation)) return;
     int part = PART_ALL_OF_KIND + (kind == RELKIND_SEQUENCE ? OBJECT_SEQUENCE : OBJECT_TABLE);
     LOCKTAG tag;
     SET_LOCKTAG_OBJECT(tag, MyDatabaseId, NamespaceRelationId, get_rel_namespace(relation), part);
     LockAcquire(&tag, RowShareLock, false, false);
     SET_LOCKTAG_OBJECT(tag, MyDatabaseId, RelationRelationId, relation, PART_ROW);
     if (changed_rows < CHANGED_ROWS_MAX)
-        changed_rows += LockAcquire(&tag, RowShareLock, false, false) == LOCKACQUIRE_OK;
+        changed_rows += LockAcquire(&tag, RowExclusiveLock, false, false) == LOCKACQUIRE_OK;
     row_marks_await(RelationRelationId, relation);
     AcceptInvalidationMessages();
 }

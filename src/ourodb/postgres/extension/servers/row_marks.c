@@ -2,6 +2,7 @@
  *
  * PostgreSQL queues for a row at its tuple lock, and then holds it by its xmax. Here two broadcast locks on the row's
  * object do the same: PART_ROW, which GRANT and a table's DDL also take (lock_hook.c), and PART_ROW_MARK.
+ * Many rows, and rows without an OID, escalate to PART_ALL_MARKS, on which each mark holds a local intention lock.
  *
  * The applier replaces a row by a deletion and an insertion, so no t_ctid leads to the new version. The wrappers find
  * it by its key, and PostgreSQL then checks the query's conditions again.
@@ -24,7 +25,7 @@
 
 static TableAmRoutine heap; /* PostgreSQL's own functions. */
 static LockFilter is_shared;
-static int marked_rows;
+static LOCKTAG marks[MARKED_ROWS_MAX]; /* Some may have been released since. */
 
 static LOCKTAG tag_of(Oid catalog, Oid object, int part) {
     LOCKTAG tag;
@@ -32,24 +33,50 @@ static LOCKTAG tag_of(Oid catalog, Oid object, int part) {
     return tag;
 }
 
+/* The lock that stands for all rows of a catalog. */
+static LOCKTAG tag_of_all(Oid catalog) {
+    LOCKTAG tag = tag_of(catalog, catalog, PART_ALL_MARKS);
+    tag.locktag_field2 = RelationRelationId;
+    return tag;
+}
+
 static bool acquire(LOCKTAG tag, LOCKMODE mode, LockWaitPolicy policy) {
+    if (mode < ShareLock) return LockAcquire(&tag, mode, false, policy != LockWaitBlock) != LOCKACQUIRE_NOT_AVAIL;
     if (policy != LockWaitBlock && !lock_broadcasts_try(tag, mode)) return false;
     LockAcquire(&tag, mode, false, false);
     return true;
 }
 
+/* NULL if the transaction holds as many marks as it may. */
+static LOCKTAG *free_mark(void) {
+    for (int i = 0; i < MARKED_ROWS_MAX; i++) {
+        if (!LockHeldByMe(&marks[i], ShareLock, true)) return &marks[i];
+    }
+    return NULL;
+}
+
 bool row_marks_take(Oid catalog, Oid object, LOCKMODE mode, LockWaitPolicy policy) {
     LOCKTAG queue = tag_of(catalog, object, PART_ROW), mark = tag_of(catalog, object, PART_ROW_MARK);
-    if (LockHeldByMe(&mark, mode, true)) return true;
+    LOCKTAG all = tag_of_all(catalog);
+    if (LockHeldByMe(&mark, mode, true) || LockHeldByMe(&all, mode, true)) return true;
+    if (!is_shared(OidIsValid(object) ? &mark : &all, mode)) return true;
+    bool is_upgrade = LockHeldByMe(&mark, ShareLock, false);
+    LOCKTAG *place = OidIsValid(object) ? free_mark() : NULL;
+    if (!is_upgrade && !place) return acquire(all, mode, policy);
+    if (!acquire(all, mode == ShareLock ? RowShareLock : RowExclusiveLock, policy)) return false;
     /* The head of the queue may be waiting for this transaction. */
-    if (LockHeldByMe(&mark, ShareLock, false)) return acquire(mark, mode, policy);
-    if (marked_rows >= MARKED_ROWS_MAX || !is_shared(&mark, mode)) return true;
-    if (!acquire(queue, ExclusiveLock, policy)) return false;
+    if (is_upgrade) return acquire(mark, mode, policy);
+    if (!acquire(queue, mode, policy)) return false;
     bool is_taken = acquire(mark, mode, policy);
-    marked_rows += is_taken;
-    LockRelease(&queue, ExclusiveLock, false);
+    *place = mark;
+    LockRelease(&queue, mode, false);
     lock_broadcasts_release();
     return is_taken;
+}
+
+bool row_marks_upgrade(Oid catalog, Oid object) {
+    LOCKTAG mark = tag_of(catalog, object, PART_ROW_MARK);
+    return LockHeldByMe(&mark, ShareLock, true) && row_marks_take(catalog, object, ExclusiveLock, LockWaitBlock);
 }
 
 bool row_marks_has(Oid catalog, Oid object) {
@@ -76,7 +103,7 @@ static HeapTuple shared_row_at(Relation table, ItemPointer place) {
     return copy;
 }
 
-/* InvalidOid in a catalog whose rows have no OID. These get no mark. */
+/* InvalidOid in a catalog whose rows have no OID. */
 static Oid object_of(Relation catalog, HeapTuple row) {
     bool has_oid = namestrcmp(&TupleDescAttr(RelationGetDescr(catalog), 0)->attname, "oid") == 0;
     return has_oid ? *(Oid *)GETSTRUCT(row) : InvalidOid;
@@ -151,7 +178,7 @@ static TM_Result lock_row(Relation table, ItemPointer place, Snapshot snapshot, 
     return result;
 }
 
-static void on_transaction(XactEvent event, void *argument) { marked_rows = 0; }
+static void on_transaction(XactEvent event, void *argument) { memset(marks, 0, sizeof marks); }
 
 void row_marks_init(LockFilter is_broadcast) {
     is_shared = is_broadcast;

@@ -7,12 +7,15 @@
 #include "nodes/lockoptions.h"
 
 /* The parts of an object that stand for its catalog row. PostgreSQL locks only the part 0. */
-enum { PART_ROW = 1, PART_ALL_OF_KIND, PART_ROW_MARK = 999 };
+enum { PART_ROW = 1, PART_ALL_OF_KIND, PART_ALL_MARKS = 998, PART_ROW_MARK };
 
 void row_marks_init(LockFilter is_broadcast);
 
 /* Marks an object's row until the transaction ends. False: it isn't free, and the policy forbids a wait. */
 bool row_marks_take(Oid catalog, Oid object, LOCKMODE mode, LockWaitPolicy policy);
+
+/* Makes this transaction's mark on an object's row exclusive. False: it has none. */
+bool row_marks_upgrade(Oid catalog, Oid object);
 
 /* Whether this transaction has an exclusive mark on an object's row. */
 bool row_marks_has(Oid catalog, Oid object);
