@@ -123,6 +123,11 @@ static IndexScanDesc begin_scan(Relation index, int key_count, int order_count) 
     Cursor *cursor = cursor_open(NULL);
     cursor->plan.keeping = KEEP_IDENTITY;
     scan->opaque = cursor;
+    scan->xs_recheckorderby = false;
+    if (order_count > 0) {
+        scan->xs_orderbyvals = palloc0_array(Datum, order_count);
+        scan->xs_orderbynulls = palloc0_array(bool, order_count);
+    }
     return scan;
 }
 
@@ -132,6 +137,7 @@ static void rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orde
         return;
     }
     if (keys && scan->numberOfKeys > 0) memmove(scan->keyData, keys, scan->numberOfKeys * sizeof(ScanKeyData));
+    if (orders && order_count > 0) memmove(scan->orderByData, orders, order_count * sizeof(ScanKeyData));
     cursor_reset(scan->opaque);
 }
 
@@ -246,6 +252,7 @@ static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
     if (fetch->is_shown) scan->xs_heaptid = slot->tts_tid;
     else cursor_ctid(cursor, &scan->xs_heaptid);
     scan->xs_recheck = !cursor->search.is_exact;
+    if (cursor->source && cursor->source->show) cursor->source->show(cursor->source, cursor->position - 1, scan);
     if (cursor->plan.locker && cursor_seeks_one_row(cursor))
         current_statement->sought_version = row_head(cursor->current->value).version;
     return true;

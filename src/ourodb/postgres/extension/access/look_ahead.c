@@ -303,7 +303,7 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
         if (node.computed[i].scan_key->sk_flags & SK_ROW_MEMBER) return (Rows){0};
         expressions = lappend(expressions, node.computed[i].key_expr->expr);
     }
-    if (!expressions || count == 0) return (Rows){0};
+    if (!expressions || count == 0 || !layout_has_plain_entries(layout_of_index(node.index))) return (Rows){0};
     Coming coming = look_ahead(cursor->plan.root, &cursor->plan.node->ps, expressions, count);
     ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
     Batch batch = cursor_batch(cursor);

@@ -68,7 +68,7 @@ static IndexLayout *layout_of_path(const IndexPath *path) {
 
 /* Whether entries can be used without their rows. Primary keys come with them, and drifting entries need them. */
 static bool stands_alone(const IndexLayout *layout) {
-    return layout->has_entries && !layout->may_drift && !layout->gin;
+    return layout->has_entries && !layout->may_drift && layout_has_plain_entries(layout);
 }
 
 static List *conditions_on(const IndexPath *path, int position) {
@@ -266,7 +266,7 @@ static void adapt_path(Path *path) {
     if (!IsA(path, IndexPath)) return;
     /* The planner makes an index-only scan of any index for a query that needs no column. */
     if (!stands_alone(layout_of_path((IndexPath *)path))) path->pathtype = T_IndexScan;
-    if (path->pathkeys && !is_ordered((IndexPath *)path)) path->pathkeys = NIL;
+    if (path->pathkeys && !((IndexPath *)path)->indexorderbys && !is_ordered((IndexPath *)path)) path->pathkeys = NIL;
 }
 
 static void on_paths(PlannerInfo *root, RelOptInfo *relation, Index number, RangeTblEntry *entry) {

@@ -118,9 +118,13 @@ static Cursor *open_scan(ScanState *node) {
         node->ss_currentScanDesc = table_beginscan_sampling(table, snapshot, 0, NULL, false, false, false);
     if (node->ss_currentScanDesc) return ((TableScan *)node->ss_currentScanDesc)->cursor;
     IndexNode index = index_node_of(node);
-    IndexScanDesc scan = *index.scan = index_beginscan(table, index.index, snapshot, index.counts, index.key_count, 0);
+    /* No stored index orders an index-only scan by distance. */
+    ScanKey orders = IsA(node, IndexScanState) ? ((IndexScanState *)node)->iss_OrderByKeys : NULL;
+    int order_count = orders ? ((IndexScanState *)node)->iss_NumOrderByKeys : 0;
+    IndexScanDesc scan = *index.scan =
+        index_beginscan(table, index.index, snapshot, index.counts, index.key_count, order_count);
     scan->xs_want_itup = IsA(node, IndexOnlyScanState);
-    if (index.computed_count == 0) index_rescan(scan, index.keys, index.key_count, NULL, 0);
+    if (index.computed_count == 0) index_rescan(scan, index.keys, index.key_count, orders, order_count);
     return scan->opaque;
 }
 

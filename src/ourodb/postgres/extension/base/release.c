@@ -32,3 +32,9 @@ void require_release_5(const char *feature) {
                 errmsg("%s needs OuroDB 0.4.0 on all nodes, and that upgrade is not finished", feature),
                 errhint("`ouro upgrade` shows what it waits for."));
 }
+
+bool has_release_6(void) {
+    static bool has_it;
+    if (!has_it) has_it = has_release_5() && gateway_cluster().level >= RELEASE_6;
+    return has_it;
+}

@@ -13,3 +13,6 @@ bool has_release_5(void);
 
 /* Refuses a feature, such as "a database in this locale", unless has_release_5(). */
 void require_release_5(const char *feature);
+
+/* Whether the server may store what 0.4.0 can't read. Once true it stays true. Until then each call asks the node. */
+bool has_release_6(void);

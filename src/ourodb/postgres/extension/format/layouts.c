@@ -123,6 +123,7 @@ static void *describe_index(Relation index) {
     IndexLayout *layout = palloc0(offsetof(IndexLayout, columns) + form->indnkeyatts * sizeof(KeyColumn));
     layout->index = RelationGetRelid(index);
     SpaceDescriptor descriptor = read_descriptor(index);
+    layout->format = descriptor.format;
     if (descriptor.format == FORMAT_EMPTY) return layout;
     layout->owner = index->rd_rel->relowner;
     layout->schema = RelationGetNamespace(index);
@@ -166,7 +167,7 @@ static void *describe_table(Relation table) {
 static void *describe_use(Relation index) {
     SpaceDescriptor descriptor = read_descriptor(index);
     bool *is_usable = palloc_object(bool);
-    *is_usable = descriptor.format != FORMAT_EMPTY;
+    *is_usable = descriptor.format == FORMAT_PLAIN ? index_is_searchable(index) : descriptor.format != FORMAT_EMPTY;
     for (int i = 0; *is_usable && i < index->rd_index->indnkeyatts; i++) {
         if (!has_other_weights(index, i, descriptor.columns[i])) continue;
         *is_usable = false;
@@ -204,8 +205,7 @@ TableLayout *layout_of_table(Relation table) {
 }
 
 bool index_is_usable(Relation index) {
-    bool depends_on_descriptor = index_is_gin(index);
-    if (!depends_on_descriptor && !index_is_searchable(index)) return false;
+    bool depends_on_descriptor = !index_is_searchable(index);
     for (int i = 0; i < index->rd_index->indnkeyatts; i++)
         depends_on_descriptor |= OidIsValid(index->rd_indcollation[i]);
     return !depends_on_descriptor || *(bool *)recall(&known_uses, index, describe_use);

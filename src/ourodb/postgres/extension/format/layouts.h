@@ -23,13 +23,15 @@ typedef struct {
     Oid index;
     Oid owner;
     Oid schema;
-    Bytes space;      /* The keys' space: the table's, if the index holds the rows. */
-    bool has_entries; /* It has entries in a space of its own. */
-    bool holds_rows;  /* It is a strict primary key, and its keys are those of the rows. */
-    bool is_strict;   /* It is unique, immediate and exact, so the claim of one key checks a row. */
-    bool is_guarded;  /* It has another constraint, which needs a lock on the values and a scan. */
-    bool is_invalid;  /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
-    bool may_drift;   /* Its expressions may come to give something else (index_drift.h). */
+    Format format;
+    int payload_bytes; /* What follows the row's key in the value of each entry. */
+    Bytes space;       /* The keys' space: the table's, if the index holds the rows. */
+    bool has_entries;  /* It has entries in a space of its own. */
+    bool holds_rows;   /* It is a strict primary key, and its keys are those of the rows. */
+    bool is_strict;    /* It is unique, immediate and exact, so the claim of one key checks a row. */
+    bool is_guarded;   /* It has another constraint, which needs a lock on the values and a scan. */
+    bool is_invalid;   /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
+    bool may_drift;    /* Its expressions may come to give something else (index_drift.h). */
     bool is_btree;
     bool has_weights; /* Some column has weights. */
     bool has_other_weights;
@@ -70,6 +72,11 @@ TableLayout *layout_of_table(Relation table);
 
 /* Whether this server can search an index. It needs no layout, and so none of the index's expressions. */
 bool index_is_usable(Relation index);
+
+/* Whether the index has the keys of keys.c, which search.c can search. */
+static inline bool layout_has_plain_entries(const IndexLayout *layout) {
+    return layout->column_count > 0 && !layout->gin && layout->payload_bytes == 0;
+}
 
 /* The first weighed column from a position on, or the count of the columns. */
 static inline int layout_next_weighed(const IndexLayout *layout, int position) {

@@ -67,6 +67,7 @@ void cursor_reset(Cursor *cursor) {
     drop_page(cursor);
     MemoryContextReset(cursor->search_memory);
     cursor->view.moment = NULL;
+    cursor->source = NULL;
     cursor->direction = NoMovementScanDirection;
 }
 
@@ -75,6 +76,12 @@ void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entri
     cursor->view = view;
     cursor->search = search;
     cursor->row_space = finds_entries ? relation_space(cursor->table) : NO_BYTES;
+}
+
+/* The search has one empty span, in which the cursor stays until the source ends. */
+void cursor_start_source(Cursor *cursor, ReadView view, EntrySource *source) {
+    cursor_start(cursor, view, (Search){palloc0_object(Span), .count = 1}, true);
+    cursor->source = source;
 }
 
 Cursor *cursor_over(Relation table, Bytes space) {
@@ -208,8 +215,25 @@ static void name_rows(Cursor *cursor) {
     cursor->count = count;
 }
 
+static void read_source(Cursor *cursor) {
+    Assert(ScanDirectionIsForward(cursor->direction));
+    drop_page(cursor);
+    Row *rows = NULL;
+    cursor->count = cursor->source->read(cursor->source, cursor->page_rows, &cursor->page, &rows);
+    cursor->page_rows = Min(PAGE_GROWTH * cursor->page_rows, PAGE_ROWS_MAX);
+    if (cursor->count == 0) cursor->span++;
+    name_rows(cursor);
+    if (!rows) return;
+    cursor->rows = cursor_expect(cursor, (Rows){rows, cursor->count}).rows;
+    cursor->fetched = cursor->count;
+}
+
 static void read_page(Cursor *cursor) {
     CHECK_FOR_INTERRUPTS();
+    if (cursor->source) {
+        read_source(cursor);
+        return;
+    }
     bool begins_span = cursor->rest.first.data == cursor->search.spans[cursor->span].first.data;
     if (!cursor->search.is_of_points && begins_span) prefetch_spans(cursor);
     uint64 misses = cache_counts.misses;

@@ -9,6 +9,7 @@
 #include "prefilter.h"
 #include "runs.h"
 
+#include "access/genam.h"
 #include "access/sdir.h"
 
 typedef struct Cursor Cursor;
@@ -32,6 +33,18 @@ typedef struct {
     void (*lock_ahead)(Cursor *cursor, Row *rows, int count);
 } ScanPlan;
 
+/* Finds entries for a cursor, in an order of its own. It lies in the cursor's `search_memory`. */
+typedef struct EntrySource EntrySource;
+struct EntrySource {
+    /* Gives the next entries, about as many as wanted, without their payloads. Returns their count, and 0 after the
+     * last. They must last until the next call, as the current memory context does. If the source has read their rows,
+     * it sets `rows`.
+     */
+    int (*read)(EntrySource *source, int wanted, Pair **entries, Row **rows);
+    /* Tells the executor more of the entry at a position of the last page, such as its distance. May be NULL. */
+    void (*show)(EntrySource *source, int position, IndexScanDesc scan);
+};
+
 struct Cursor {
     Relation table;
     ScanPlan plan;
@@ -42,9 +55,10 @@ struct Cursor {
     BorrowedRows *borrowed;
     ReadView view;
     Search search;
-    Bytes row_space;   /* The table's space, if the search finds entries, and not rows. */
-    bool skips_rows;   /* An index-only scan: in place of its value, each row has its entry's key. */
-    bool has_own_rows; /* The buffer may have rows that the page's entries name. If not, skipped rows get no keys. */
+    EntrySource *source; /* Finds the entries in place of the search; or NULL. */
+    Bytes row_space;     /* The table's space, if the search finds entries, and not rows. */
+    bool skips_rows;     /* An index-only scan: in place of its value, each row has its entry's key. */
+    bool has_own_rows;   /* The buffer may have rows that the page's entries name. If not, skipped rows get no keys. */
     Pace pace;
     ScanDirection direction;
     int span; /* Where the next page begins: in `rest`, which is a part of this span. */
@@ -70,6 +84,9 @@ Cursor *cursor_open(Relation table);
 void cursor_reset(Cursor *cursor);
 
 void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entries);
+
+/* Starts a cursor that moves only forward, over the rows of a source's entries. */
+void cursor_start_source(Cursor *cursor, ReadView view, EntrySource *source);
 
 /* Whether the search is for one value of the primary key. */
 static inline bool cursor_seeks_one_row(const Cursor *cursor) {

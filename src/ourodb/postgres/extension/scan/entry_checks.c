@@ -8,7 +8,7 @@
 
 #include "entry_checks.h"
 
-#include "../format/keys.h"
+#include "../format/index_entries.h"
 #include "../format/terms.h"
 
 #include "utils/lsyscache.h"
@@ -16,9 +16,7 @@
 
 /* The key of the entry that a row calls for, if it calls for one. */
 static Bytes wanted_key(Relation table, IndexLayout *layout, Row row) {
-    IndexValues own;
-    if (row.value.length == 0 || !layout_values(layout, row_slot(table, row.value), &own)) return NO_BYTES;
-    return key_of_entry(layout, key_of_values(layout, own.values, own.nulls), own.nulls, row.key);
+    return row.value.length > 0 ? entry_of_slot(layout, row_slot(table, row.value), row.key).key : NO_BYTES;
 }
 
 bool entry_is_of_row(Relation table, IndexLayout *layout, Bytes key, Row row) {
@@ -27,13 +25,14 @@ bool entry_is_of_row(Relation table, IndexLayout *layout, Bytes key, Row row) {
     return bytes_equal(key, wanted_key(table, layout, row));
 }
 
-static bool leads_to(ReadView view, Bytes key, Row row) {
-    return bytes_equal(transaction_get_one(view, key), bytes_from(row.key, SPACE_BYTES));
+static bool leads_to(const IndexLayout *layout, ReadView view, Bytes key, Row row) {
+    Bytes value = transaction_get_one(view, key);
+    return value.data && bytes_equal(entry_without_payload(layout, value), bytes_from(row.key, SPACE_BYTES));
 }
 
 bool entry_exists(Relation table, IndexLayout *layout, ReadView view, Row row) {
     Bytes wanted = wanted_key(table, layout, row);
-    return wanted.data && leads_to(view, wanted, row);
+    return wanted.data && leads_to(layout, view, wanted, row);
 }
 
 typedef enum { CURRENT, LEFT_OVER, OUTSIDE, OUTDATED } Standing;
@@ -43,7 +42,7 @@ static Standing standing_of(Relation table, IndexLayout *layout, ReadView view, 
     Bytes wanted = wanted_key(table, layout, row);
     if (!wanted.data) return OUTSIDE;
     if (bytes_equal(key, wanted)) return CURRENT;
-    return leads_to(view, wanted, row) ? LEFT_OVER : OUTDATED;
+    return leads_to(layout, view, wanted, row) ? LEFT_OVER : OUTDATED;
 }
 
 Row entry_owner(Relation table, IndexLayout *layout, Pair entry) {

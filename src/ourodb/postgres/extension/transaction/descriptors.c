@@ -12,6 +12,7 @@
 #include "../base/relations.h"
 #include "../base/release.h"
 #include "../format/catalog_keys.h"
+#include "../format/index_formats.h"
 #include "../format/layouts.h"
 #include "transaction.h"
 
@@ -57,8 +58,8 @@ static SpaceDescriptor decode(Relation relation, Bytes stored) {
     StringInfoData value;
     initReadOnlyStringInfo(&value, (char *)stored.data, stored.length);
     SpaceDescriptor descriptor = {.format = pq_getmsgbyte(&value)};
-    bool is_known = descriptor.format == (index_is_gin(relation) ? FORMAT_TERMS : FORMAT_PLAIN) ||
-                    descriptor.format == (relation->rd_index ? FORMAT_EMPTY : FORMAT_APART);
+    bool is_known = relation->rd_index ? index_can_have_format(relation, descriptor.format)
+                                       : descriptor.format == FORMAT_PLAIN || descriptor.format == FORMAT_APART;
     if (!is_known) refuse_unknown(relation, "format", descriptor.format);
     int count = count_columns(relation, descriptor.format);
     if (stored.length != 1 + count * COLUMN_BYTES) refuse_unknown(relation, "a variant of format", descriptor.format);
@@ -81,7 +82,7 @@ static Bytes describe(Relation relation, Format format, ColumnForm (*form_of)(Re
 }
 
 static Format first_format_of(Relation relation) {
-    return relation->rd_index && !index_gets_keys(relation) ? FORMAT_EMPTY : FORMAT_PLAIN;
+    return relation->rd_index ? index_first_format(relation) : FORMAT_PLAIN;
 }
 
 static Bytes by_catalog(Relation relation) { return describe(relation, first_format_of(relation), form_by_catalog); }
@@ -136,7 +137,7 @@ void descriptor_give_to_table(RelFileLocator locator) {
 }
 
 void descriptor_give_to_index(Relation index) {
-    Format format = index_is_gin(index) ? FORMAT_TERMS : first_format_of(index);
+    Format format = index_format_of_build(index);
     give(index->rd_locator, has_release_5() ? describe(index, format, form_of_new_index) : by_catalog(index));
 }
 

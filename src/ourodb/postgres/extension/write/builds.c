@@ -12,6 +12,8 @@
 
 #include "../base/relations.h"
 #include "../base/release.h"
+#include "../format/index_entries.h"
+#include "../format/index_formats.h"
 #include "../format/keys.h"
 #include "../format/terms.h"
 #include "../transaction/descriptors.h"
@@ -125,6 +127,13 @@ static void sort_row(Build *build, Row row, TupleTableSlot *slot) {
     build->counts->index_tuples++;
 }
 
+static void sort_entry(Build *build, Row row, TupleTableSlot *slot) {
+    Pair entry = entry_of_slot(build->layout, slot, row.key);
+    if (!entry.key.data) return;
+    sort_pair(build, (Pair){bytes_from(entry.key, SPACE_BYTES), entry.value}, 0);
+    build->counts->index_tuples++;
+}
+
 static void sort_terms(Build *build, Row row, TupleTableSlot *slot) {
     Keys terms = terms_of_row(build->layout, slot, row.key);
     Bytes value = terms.count > 0 ? terms_value(build->layout, build->table, row) : NO_BYTES;
@@ -147,6 +156,7 @@ static void sort_rows(Build *build) {
     for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
         row_show(RelationGetRelid(build->table), row->value, NULL, slot);
         if (build->layout->gin) sort_terms(build, *row, slot);
+        else if (build->layout->payload_bytes > 0) sort_entry(build, *row, slot);
         else sort_row(build, *row, slot);
         MemoryContextReset(CurrentMemoryContext);
         if (cursor->position == cursor->count) moment = gateway_propose_moment();
@@ -249,7 +259,7 @@ static void fill_index(Build *build) {
     }
 }
 
-bool build_fills(Relation index) { return index_gets_keys(index) || (index_is_gin(index) && has_release_5()); }
+bool build_fills(Relation index) { return index_format_of_build(index) != FORMAT_EMPTY; }
 
 IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     Build build = {.table = table, .index = index, .counts = palloc0_object(IndexBuildResult)};
@@ -258,7 +268,9 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
             ereport(WARNING, errcode(ERRCODE_WARNING),
                     errmsg("OuroDB accepts the %s index \"%s\", but no query will use it",
                            get_am_name(index->rd_rel->relam), RelationGetRelationName(index)),
-                    index_is_gin(index) ? errhint("Run REINDEX INDEX once the cluster's upgrade is finished.") : 0);
+                    index_newest_format(index) != FORMAT_EMPTY
+                        ? errhint("Run REINDEX INDEX once the cluster's upgrade is finished.")
+                        : 0);
         descriptor_give_to_copy(index, &(SpaceDescriptor){.format = FORMAT_EMPTY});
         build.counts->heap_tuples = -1;
         return build.counts;

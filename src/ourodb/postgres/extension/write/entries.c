@@ -10,6 +10,7 @@
 
 #include "entries.h"
 
+#include "../format/index_entries.h"
 #include "../format/keys.h"
 #include "../format/terms.h"
 #include "../scan/entry_checks.h"
@@ -175,11 +176,12 @@ static void put_entry(Relation table, IndexLayout *layout, const Datum *values, 
     } else if (layout_has_lapsed(layout)) {
         lapse_mark(layout);
     } else if (layout->has_entries) {
-        Bytes key = key_of_entry(layout, key_of_values(layout, values, nulls), nulls, row.key);
-        Row owner = layout->is_strict && layout->is_invalid ? claim_or_find(table, layout, key) : (Row){0};
+        Pair entry = entry_of_values(layout, values, nulls, row.key);
+        if (!entry.key.data) return;
+        Row owner = layout->is_strict && layout->is_invalid ? claim_or_find(table, layout, entry.key) : (Row){0};
         if (owner.value.data && !bytes_equal(owner.key, row.key))
             report_duplicate(table, layout->index, values, nulls, false);
-        item = buffer_put(key, bytes_from(row.key, SPACE_BYTES), write->seen_from);
+        item = buffer_put(entry.key, entry.value, write->seen_from);
     }
     if (layout->is_strict && !layout->is_invalid && layout_constrains(layout, nulls))
         claim_written(table, layout, item, write);
@@ -205,14 +207,14 @@ static void delete_entry(IndexLayout *layout, Row row, TupleTableSlot *slot, Com
     Assert(layout->has_entries);
     IndexValues old;
     if (!layout_values(layout, slot, &old)) return;
-    Bytes key = key_of_values(layout, old.values, old.nulls);
-    Bytes entry = key_of_entry(layout, key, old.nulls, row.key);
+    Bytes entry = entry_of_values(layout, old.values, old.nulls, row.key).key;
+    if (!entry.data) return;
     bool may_be_foreign = layout->is_strict && (layout->is_invalid || layout->may_drift);
     if (may_be_foreign && !bytes_equal(lock_entry(entry).value, bytes_from(row.key, SPACE_BYTES))) return;
     BufferItem *item = buffer_put(entry, NO_BYTES, command + 1);
     if (!layout_constrains(layout, old.nulls)) return;
     if (layout->is_strict) claim_deleted(item);
-    else lock_guard(key);
+    else lock_guard(key_of_values(layout, old.values, old.nulls));
 }
 
 static void delete_from(IndexLayout *layout, Row row, TupleTableSlot *slot, CommandId command) {

@@ -6,6 +6,7 @@
 
 #include "index_validation.h"
 
+#include "../format/index_entries.h"
 #include "../format/keys.h"
 #include "../format/terms.h"
 #include "../scan/entry_checks.h"
@@ -64,6 +65,16 @@ static void repair_plain(Repairs *repairs, Pair entry) {
     put(repairs, entry, entry_is_of_row(repairs->table, repairs->layout, entry.key, row));
 }
 
+/* A row may have changed its payload since the comparison, and kept its key. */
+static void repair_with_payload(Repairs *repairs, Pair entry) {
+    Bytes named = entry_without_payload(repairs->layout, entry.value);
+    Row row = lock(repairs, bytes_join(relation_space(repairs->table), named));
+    Pair wanted = {0};
+    if (row.value.length > 0) wanted = entry_of_slot(repairs->layout, row_slot(repairs->table, row.value), row.key);
+    if (repairs->write_count > 0 && bytes_equal(repairs->writes[repairs->write_count - 1].key, entry.key)) return;
+    put(repairs, (Pair){entry.key, bytes_copy(repairs->memory, wanted.value)}, bytes_equal(wanted.key, entry.key));
+}
+
 static void repair_strict(Repairs *repairs, Pair entry) {
     if (repairs->write_count > 0 && bytes_equal(repairs->writes[repairs->write_count - 1].key, entry.key))
         commit(repairs);
@@ -105,7 +116,8 @@ static void run_batch(Repairs *repairs, void (*step)(Repairs *, Pair)) {
 }
 
 void repairs_carry_out(Repairs *repairs) {
-    run_batch(repairs, repairs->layout->is_strict ? repair_strict : repair_plain);
+    if (repairs->layout->payload_bytes > 0) run_batch(repairs, repair_with_payload);
+    else run_batch(repairs, repairs->layout->is_strict ? repair_strict : repair_plain);
     if (repairs->layout->is_guarded) run_batch(repairs, check_guarded);
     repairs->entry_count = 0;
     MemoryContextReset(repairs->memory);

@@ -1,0 +1,24 @@
+/* Chooses the format of an index. A format waits until all nodes run the release that brought it. */
+
+#include "index_formats.h"
+
+#include "../base/relations.h"
+#include "../base/release.h"
+
+Format index_first_format(Relation index) { return index_gets_keys(index) ? FORMAT_PLAIN : FORMAT_EMPTY; }
+
+Format index_newest_format(Relation index) {
+    if (index_is_gin(index)) return FORMAT_TERMS;
+    return index_first_format(index);
+}
+
+Format index_format_of_build(Relation index) {
+    Format first = index_first_format(index);
+    Format newest = index_newest_format(index);
+    if (newest == first) return first;
+    return (newest == FORMAT_TERMS ? has_release_5() : has_release_6()) ? newest : first;
+}
+
+bool index_can_have_format(Relation index, Format format) {
+    return format == FORMAT_EMPTY || format == index_first_format(index) || format == index_newest_format(index);
+}
