@@ -154,7 +154,7 @@ def test_options_that_promise_too_much_get_warnings(secured):
         ('"OuroDB".demands_tls = off', "The node sets it"),
         ("pre_auth_delay = 60", "--postgres-settings"),
         ("dynamic_library_path = '/opt'", "--postgres-settings"),
-        ("shared_preload_libraries = auto_explain", "other libraries"),
+        ("shared_preload_libraries = auto_explain, pg_prewarm", "other libraries"),
         ("ourodb.hba = '# none'", "has no rule"),
         (f"ourodb.hba = '{OWNER}\nhost all all all guess'", "line 2 of ourodb.hba: invalid authentication"),
         ("ourodb.hba = 'host all all all trust'", "--postgres-password"),
@@ -233,7 +233,10 @@ def test_settings_return_with_a_backup_and_the_option_ends_a_lockout(tmp_path, c
         values = {"max_connections": "44", "app.odd": ODD, "log_line_prefix": ""}
         alter(ring, *(f"SET {name} = $${value}$$" for name, value in values.items()))
         alter(
-            ring, "SET shared_preload_libraries = pg_stat_statements", "SET sort_mem = 99", "RESET work_mem"
+            ring,
+            "SET shared_preload_libraries = pg_stat_statements, auto_explain, passwordcheck",
+            "SET sort_mem = 99",
+            "RESET work_mem",
         )
         answer(ouro_here("backup", str(tmp_path), *home(ring), "--json"))
         alter(ring, "RESET ALL", "SET ourodb.hba = 'host all all all reject'")
@@ -250,6 +253,19 @@ def test_settings_return_with_a_backup_and_the_option_ends_a_lockout(tmp_path, c
         ring.wait_for_postgres()
         values |= {"work_mem": "4MB", "pg_stat_statements.max": "5000"}
         assert {name: login(ring, ask=f"SHOW {name}") for name in values} == values
+        assert_preloaded_libraries_work(connect(ring.postgres_url()))
+
+
+def assert_preloaded_libraries_work(session):
+    assert code_of(session, "CREATE ROLE ann PASSWORD 'short'") == "22023"
+    session.cursor().execute(
+        """SET auto_explain.log_min_duration = 0; SET auto_explain.log_analyze = on;
+        SET auto_explain.log_level = notice;
+        CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1), (2); DELETE FROM t WHERE id = 2"""
+    )
+    assert "Index Scan using t_pkey" in session.notices[-1]
+    assert "rows=1.00 loops=1" in session.notices[-1]
+    assert code_of(session, "INSERT INTO t VALUES (1)") == "23505"
 
 
 def test_a_node_tries_its_settings_at_its_start(tmp_path):

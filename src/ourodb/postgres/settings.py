@@ -43,8 +43,9 @@ FIXED: Final = {
     "password_encryption": "scram-sha-256",
 }
 PRELOADED: Final = "shared_preload_libraries"
-STATEMENTS: Final = "pg_stat_statements"
-"""The one library that an operator may preload."""
+TESTED_LIBRARIES: Final = ("pg_stat_statements", "auto_explain", "passwordcheck")
+"""The libraries that an operator may preload. Another's background worker would run on every server, and its DDL would
+lock only that one."""
 RULES: Final = "ourodb.hba"
 MAPS: Final = "ourodb.ident"
 RESERVED: Final = ("ourodb.*", "unix_socket_*", "data_directory", "hba_file", "ssl_ca_file")
@@ -93,6 +94,7 @@ def own_settings(config: Config, folder: RunFolder) -> dict[str, str]:
         "ourodb.trial": str(folder.trial),
         "ourodb.useless_settings": " ".join(USELESS),
         "ourodb.local_settings": " ".join(LOCAL),
+        "ourodb.tested_libraries": " ".join(TESTED_LIBRARIES),
     }
 
 
@@ -114,8 +116,10 @@ def chosen_settings(text: str, reserved: Collection[str]) -> dict[str, str]:
             )
         name = found[1].lower()
         if name == PRELOADED:
-            if found[2] != STATEMENTS:
-                raise ConfigurationProblem(f"--postgres-settings: {name} can only be {STATEMENTS}")
+            if not all(library.strip() in TESTED_LIBRARIES for library in found[2].split(",")):
+                raise ConfigurationProblem(
+                    f"--postgres-settings: {name} can only be {', '.join(TESTED_LIBRARIES)} or a list of these"
+                )
         elif name not in FREE and _matches(name, (*reserved, *RESERVED)):
             raise ConfigurationProblem(f"--postgres-settings: OuroDB sets {name} itself; leave it out")
         chosen[name] = found[2]
@@ -131,7 +135,7 @@ def useless_among(chosen: Mapping[str, str]) -> list[str]:
 
 
 def merged(chosen: dict[str, str], fixed: dict[str, str], folder: RunFolder) -> dict[str, str]:
-    """Return the command line's settings. The operator's library loads after ours, so that its hooks call ours."""
+    """Return the command line's settings. The operator's libraries load after ours, so their hooks call ours."""
     libraries = ",".join(each[PRELOADED] for each in (fixed, chosen) if PRELOADED in each)
     names = " ".join([*RESERVED, *(name for name in fixed if not _matches(name, RESERVED))])
     paths = {name: f"{chosen.get(name, usual)}:{folder.path}" for name, usual in SEARCH_PATHS.items()}

@@ -56,6 +56,7 @@ def test_a_node_that_needs_passwords_needs_the_superusers(options: dict[str, str
         ({"postgres_password": "@/dev/null"}, "an empty file"),
         ({"postgres_password": "@/no/such/file"}, "can't be read"),
         ({"postgres_settings": "Restart_After_Crash=on"}, "sets restart_after_crash itself"),
+        ({"postgres_settings": "shared_preload_libraries=auto_explain,pg_cron"}, "can only be"),
         ({"postgres_settings": "shared_preload_libraries="}, "can only be pg_stat_statements"),
         ({"postgres_settings": "ourodb.seat=1"}, "sets ourodb.seat itself"),
         ({"postgres_settings": "hba-file=x"}, "isn't NAME=VALUE"),

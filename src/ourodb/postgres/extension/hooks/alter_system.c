@@ -25,6 +25,7 @@
 #include "utils/acl.h"
 #include "utils/formatting.h"
 #include "utils/guc_tables.h"
+#include "utils/varlena.h"
 
 #define PRELOADED "shared_preload_libraries"
 
@@ -35,6 +36,7 @@ static char *trial_script;
 static char *fixed_names;
 static char *useless_names;
 static char *local_names;
+static char *tested_libraries;
 
 static void define(const char *name, const char *meaning, char **value) {
     DefineCustomStringVariable(name, meaning, NULL, value, "", PGC_POSTMASTER, GUC_SUPERUSER_ONLY | GUC_NO_SHOW_ALL,
@@ -46,6 +48,7 @@ void alter_system_init(void) {
     define("ourodb.fixed_settings", "Patterns for what the node sets itself.", &fixed_names);
     define("ourodb.useless_settings", "Patterns for what copies the local log.", &useless_names);
     define("ourodb.local_settings", "Patterns for what only a node's option may set.", &local_names);
+    define("ourodb.tested_libraries", "The libraries that may be preloaded.", &tested_libraries);
 }
 
 static bool matches(const char *name, const char *patterns) {
@@ -90,11 +93,19 @@ static void check_name(const char *name) {
         ereport(ERROR, errcode(ERRCODE_CANT_CHANGE_RUNTIME_PARAM), errmsg("parameter \"%s\" cannot be changed", name));
 }
 
+static void check_libraries(const char *value) {
+    List *libraries;
+    bool are_tested = SplitDirectoriesString(pstrdup(value), ',', &libraries) && libraries;
+    foreach_ptr(char, library, libraries) are_tested &= matches(library, tested_libraries);
+    if (!are_tested)
+        refuse(psprintf("preloading other libraries than these: %s", tested_libraries),
+               "Write several as a, b without quotes. For none, use ALTER SYSTEM RESET.");
+}
+
 static void check_value(const char *name, const char *value) {
     const char *what = psprintf("ALTER SYSTEM SET %s", name);
     if (strcmp(name, PRELOADED) == 0) {
-        if (strcmp(value, "pg_stat_statements") != 0)
-            refuse("preloading other libraries than pg_stat_statements", "For none, use ALTER SYSTEM RESET.");
+        check_libraries(value);
     } else if (!setting_has_rules(name) && strcmp(name, "ourodb.slot_timeout") != 0) {
         if (matches(name, useless_names))
             refuse(what, "PostgreSQL's write-ahead log has no rows here. For a copy elsewhere, use ouro backup.");
