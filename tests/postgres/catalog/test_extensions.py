@@ -19,7 +19,11 @@ INDEXED = {
     "bloom": ("n % 7", ["bloom (v)"], "WHERE v = 3 ORDER BY n"),
     "vector": (
         "ARRAY[n, 1]::vector(2)",
-        ["hnsw (v vector_l2_ops)", "ivfflat (v vector_cosine_ops) WITH (lists = 1)"],
+        [
+            "hnsw (v vector_l2_ops)",
+            "ivfflat (v vector_cosine_ops) WITH (lists = 1)",
+            "hnsw (v vector_l1_ops)",
+        ],
         "ORDER BY v <-> '[20.3,1]' LIMIT 5",
     ),
     "postgis": (

@@ -1,7 +1,7 @@
 """The scripts of PostgreSQL and pgvector about collations and searches, in databases with en_US.UTF-8.
 
 Those about GIN run with ``enable_seqscan = off``, until a script sets it otherwise. Both sides search vectors
-exactly: pgvector's own indexes leave out nulls, zero vectors and far rows, and OuroDB doesn't use them.
+exactly: pgvector's own indexes leave out nulls, zero vectors and far rows, and OuroDB scans tables as small as these.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 /* PostgreSQL's own index methods, which turn to the store if the index's table is there. So the catalog, dumps and
  * clients see plain btree indexes with their usual operator classes. An index's own file stays empty.
  *
- * The methods of extensions take the same way. Like BRIN, they index nothing of a stored table.
+ * The methods of extensions take the same way. Only pgvector's index anything of a stored table.
  */
 
 #include "index_method.h"
@@ -14,6 +14,7 @@
 #include "../format/keys.h"
 #include "../scan/entry_checks.h"
 #include "../scan/lapses.h"
+#include "../scan/vector_search.h"
 #include "../servers/name_locks.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
@@ -182,6 +183,9 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
     cursor->table = scan->heapRelation;
     if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY) {
         start_search_for_conflicts(scan);
+    } else if (layout->format == FORMAT_LISTS) {
+        vector_search_start(cursor, view_of(scan->xs_snapshot), scan);
+        scan_plan_read_by_lock(cursor);
     } else {
         ReadView view = view_of(scan->xs_snapshot);
         if (layout->may_lapse) lapse_check(scan->indexRelation, view);

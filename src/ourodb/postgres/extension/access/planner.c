@@ -18,6 +18,7 @@
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "../write/builds.h"
+#include "vector_costs.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -181,6 +182,18 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     *pages = 0;
 }
 
+static void estimate_vectors(PlannerInfo *root, IndexPath *path, double loops, Cost *startup, Cost *total,
+                             Selectivity *selectivity, double *correlation, double *pages) {
+    RelOptInfo *table = path->indexinfo->rel;
+    VectorCost cost = vector_cost_of(root, path, layout_of_path(path));
+    Selectivity share = clauselist_selectivity(root, path->indexinfo->indpred, table->relid, JOIN_INNER, NULL);
+    Cost of_row = (SCANNED_ROW_COST + FETCHED_ROW_COST) * seq_page_cost + cpu_tuple_cost;
+    *startup = REQUEST_COST * seq_page_cost + cost.first_rows * of_row;
+    *total = *startup + share * table->tuples * (cost.rows_per_row * of_row + table->baserestrictcost.per_tuple);
+    *selectivity = *pages = 0;
+    *correlation = 1;
+}
+
 /* An index has the rows of the time of its build. A STABLE function plans under the moment of its caller. */
 static bool is_ahead_of_moment(Relation table, Relation index) {
     Bytes space = relation_space(index);
@@ -208,7 +221,8 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
         index_close(index, NoLock);
         info->amcanparallel = false;
         info->amcanmarkpos = false;
-        info->amcostestimate = estimate_index;
+        /* Of extensions' methods, only pgvector's are usable. */
+        info->amcostestimate = info->relam >= FirstNormalObjectId ? estimate_vectors : estimate_index;
     }
 }
 

@@ -41,6 +41,12 @@ enum {
     EARLY_TERMS_MAX = BOUND(64, 3), /* Terms that are each tested for deciding a search. */
 };
 
+/* Vector indexes. */
+enum {
+    CENTRES_BYTES_MAX = BOUND(64 << 20, 8 << 10), /* A backend that has more drops all at its transaction's end. */
+    TRAINING_DATABASES_MAX = 256,                 /* A further one gets into the trainer's queue by a later use. */
+};
+
 /* Long values. */
 enum {
     INLINE_BYTES_MAX = BOUND(2000, 1), /* A value that is longer after compression lies apart from its row. */

@@ -24,6 +24,7 @@ typedef enum {
     STATUS_ADD_COUNTERS,
     STATUS_WRITERS,
     STATUS_QUEUE_USAGE,
+    STATUS_TRAINING,
     STATUS_KINDS,
 } StatusKind;
 

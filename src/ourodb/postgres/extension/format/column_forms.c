@@ -8,6 +8,7 @@
 #include "column_forms.h"
 
 #include "../base/relations.h"
+#include "vectors.h"
 #include "weights.h"
 
 #include "access/genam.h"
@@ -155,6 +156,7 @@ static ColumnForm form_of_terms(Relation index, int position) {
 
 ColumnForm form_of_new_index(Relation index, const IndexInfo *info, int position) {
     if (index_is_gin(index)) return form_of_terms(index, position);
+    if (vector_class_of(index).metric != METRIC_NONE) return (ColumnForm){.form = FORM_NOTHING};
     ColumnForm form = form_by_catalog(index, info, position);
     Oid collation = index->rd_indcollation[position];
     if (form.form != FORM_EXACT || !OidIsValid(collation)) return form;

@@ -26,6 +26,7 @@ typedef enum {
     FORMAT_PLAIN = 2, /* The rows of rows.h, and the keys and entries of keys.c. */
     FORMAT_APART = 3, /* As FORMAT_PLAIN, for a table whose rows may have long values. */
     FORMAT_TERMS = 4, /* A GIN index with the entries of terms.c. Its columns have the forms of their terms. */
+    FORMAT_LISTS = 7, /* An hnsw or ivfflat index with the keys of vector_lists.h. */
 } Format;
 
 typedef struct {

@@ -4,11 +4,13 @@
 
 #include "../base/relations.h"
 #include "../base/release.h"
+#include "vectors.h"
 
 Format index_first_format(Relation index) { return index_gets_keys(index) ? FORMAT_PLAIN : FORMAT_EMPTY; }
 
 Format index_newest_format(Relation index) {
     if (index_is_gin(index)) return FORMAT_TERMS;
+    if (vector_class_of(index).metric != METRIC_NONE) return FORMAT_LISTS;
     return index_first_format(index);
 }
 

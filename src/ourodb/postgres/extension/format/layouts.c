@@ -5,6 +5,7 @@
 #include "../base/relations.h"
 #include "index_drift.h"
 #include "owner_rights.h"
+#include "vector_codes.h"
 #include "weights.h"
 
 #include "access/genam.h"
@@ -138,6 +139,10 @@ static void *describe_index(Relation index) {
         if (layout->columns[i].form == FORM_WEIGHED) describe_weights(index, layout, i, descriptor.columns[i]);
     }
     if (descriptor.format == FORMAT_TERMS) describe_classes(index, layout);
+    if (descriptor.format == FORMAT_LISTS) {
+        layout->vectors = vector_class_of(index);
+        layout->payload_bytes = code_bytes(&layout->vectors);
+    }
     layout->is_guarded = !layout->is_strict && (form->indisunique || form->indisexclusion);
     layout->holds_rows = layout->is_strict && form->indisprimary;
     layout->has_entries = !layout->holds_rows;

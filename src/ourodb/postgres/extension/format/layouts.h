@@ -5,6 +5,7 @@
 
 #include "column_forms.h"
 #include "rows.h"
+#include "vectors.h"
 
 #include "nodes/execnodes.h"
 
@@ -43,6 +44,8 @@ typedef struct {
     IndexInfo *info;
     EState *executor; /* For expressions and predicate, in the transaction `executor_of`. */
     LocalTransactionId executor_of;
+    VectorClass vectors; /* These two are for FORMAT_LISTS. The centres are NULL until centres_of reads them. */
+    const struct Centres *centres;
     int column_count;
     KeyColumn columns[FLEXIBLE_ARRAY_MEMBER];
 } IndexLayout;

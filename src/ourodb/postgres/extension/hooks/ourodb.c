@@ -34,6 +34,7 @@
 #include "../feed/trimmer.h"
 #include "../format/layouts.h"
 #include "../format/weights.h"
+#include "../scan/centres.h"
 #include "../scan/cursor.h"
 #include "../servers/advisory_locks.h"
 #include "../servers/cancels.h"
@@ -46,6 +47,7 @@
 #include "../servers/signals.h"
 #include "../servers/status_worker.h"
 #include "../servers/table_counters.h"
+#include "../servers/training_launcher.h"
 #include "../transaction/as_of.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/catalog_version.h"
@@ -110,6 +112,7 @@ static void on_transaction(XactEvent event, void *argument) {
         long_reads_end();
         long_values_end();
         bitmap_scan_end();
+        centres_end();
         layouts_end();
     }
 }
@@ -166,6 +169,7 @@ void _PG_init(void) {
     long_reads_init();
     weights_init();
     layouts_init(descriptor_of, claims_settle);
+    vector_lists_init(centres_of);
     executor_hooks_init();
     explain_init();
     planner_init();
@@ -204,6 +208,7 @@ void _PG_init(void) {
     /* Notifications leave before global and broadcast locks end. */
     notifications_init();
     launcher_init();
+    training_launcher_init();
     if (all_serve) share_sessions();
     if (gateway_is_configured()) activity_init();
 }

@@ -11,6 +11,7 @@
 #include "../catalog/sequences.h"
 #include "../feed/slots.h"
 #include "../servers/notifications.h"
+#include "../servers/training_copies.h"
 #include "../transaction/as_of.h"
 #include "../transaction/catalog_version.h"
 #include "../transaction/descriptors.h"
@@ -180,6 +181,7 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     descriptors_before_statement(statement);
     if (all_serve && GetCommandLogLevel(statement) == LOGSTMT_DDL) oids_prepare();
     if (may_make_spaces(statement)) oids_skip_taken(IsA(statement, CreatedbStmt) ? InvalidOid : MyDatabaseId);
+    if (IsA(statement, AlterTableStmt)) training_copies_before_alter((AlterTableStmt *)statement);
     if (IsA(statement, ReindexStmt) && reindex_one_by_one(planned, text, context)) return;
     if (IsA(statement, VacuumStmt) && skip_locked_run(planned, text, context)) return;
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);

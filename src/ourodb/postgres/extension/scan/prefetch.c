@@ -98,6 +98,22 @@ Rows batch_fetch(Batch batch, Moment *moment, Pace *pace) {
     return batch.skips_rows ? found : get_values(moment, found);
 }
 
+int spans_prefetch(Moment *moment, const Span *spans, int count) {
+    if (count == 0 || !is_cached(*moment, spans->first)) return count;
+    count = Min(count, BATCH_KEYS_MAX);
+    cached_reads_renew_share();
+    scratch_begin();
+    Span *rest = memcpy(palloc_array(Span, count), spans, count * sizeof(Span));
+    int done = 0;
+    while (done < count && has_room()) {
+        Bytes reached = cached_scan_spans(moment, rest + done, count - done, false, PAGE_ROWS_MAX).reached;
+        while (done < count && bytes_compare(rest[done].end, reached) <= 0) done++;
+        if (done < count && span_has(rest[done], reached)) rest[done].first = reached;
+    }
+    scratch_end();
+    return done;
+}
+
 bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags) {
     Row *wanted = palloc_array(Row, rows.count);
     int count = 0;

@@ -42,6 +42,8 @@ void batch_add(Batch *batch, Search search);
 void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key);
 /* Returns the first of the store's rows, without the transaction's own writes; perhaps none. `pace` may be NULL. */
 Rows batch_fetch(Batch batch, Moment *moment, Pace *pace);
+/* Brings ascending spans of one space into the cache, as far as a batch may. Returns how many it has finished. */
+int spans_prefetch(Moment *moment, const Span *spans, int count);
 /* Locks the keys that the transaction hasn't written, and gives only these values. False: one is held; it
  * locks none.
  */

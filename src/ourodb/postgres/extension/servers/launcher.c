@@ -99,6 +99,14 @@ static List *blockers_of(PGPROC *waiter, LOCKTAG *tag) {
     return blockers;
 }
 
+bool launcher_is_blocked_by(PGPROC *waiter, pid_t leader, LOCKTAG *tag) {
+    bool is_blocked = false;
+    List *blockers = blockers_of(waiter, tag);
+    foreach_ptr(Blocker, blocker, blockers) is_blocked |= blocker->leader == leader;
+    list_free_deep(blockers);
+    return is_blocked;
+}
+
 static void clear_way(pid_t pid) {
     PGPROC *process = BackendPidGetProc(pid);
     TimestampTz since;

@@ -4,6 +4,11 @@
 
 #include "postgres.h"
 
+#include "storage/lock.h"
+
 void launcher_init(void);
+
+/* Whether a process waits for a member of a lock group, and if so for which lock. */
+bool launcher_is_blocked_by(PGPROC *waiter, pid_t leader, LOCKTAG *tag);
 
 PGDLLEXPORT void ourodb_launcher(Datum argument);

@@ -217,9 +217,13 @@ static void *on_new_lock(void *entry, const void *key, Size size) {
 }
 
 /* Each backend makes its table after the fork. */
+void lock_hook_install(void) {
+    if (all_serve) local_locks_functions()->keycopy = on_new_lock;
+}
+
 static void on_login(Port *port, int status) {
     if (next_login_hook) next_login_hook(port, status);
-    local_locks_functions()->keycopy = on_new_lock;
+    lock_hook_install();
 }
 
 static void on_object_access(ObjectAccessType access, Oid catalog, Oid oid, int column, void *argument) {

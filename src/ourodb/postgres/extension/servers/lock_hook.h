@@ -8,5 +8,8 @@
 
 void lock_hook_init(void);
 
+/* A login does this, and a background worker must before it runs DDL. */
+void lock_hook_install(void);
+
 /* Whether a strong lock has to be taken on all servers. */
 bool lock_hook_is_broadcast(const LOCKTAG *tag, LOCKMODE mode);

@@ -58,6 +58,9 @@ static SpaceDescriptor decode(Relation relation, Bytes stored) {
     StringInfoData value;
     initReadOnlyStringInfo(&value, (char *)stored.data, stored.length);
     SpaceDescriptor descriptor = {.format = pq_getmsgbyte(&value)};
+    /* ALTER TABLE keeps an index whose column loses its number of dimensions. The way back rewrites the table. */
+    if (descriptor.format == FORMAT_LISTS && relation->rd_index && index_newest_format(relation) == FORMAT_EMPTY)
+        return (SpaceDescriptor){.format = FORMAT_EMPTY};
     bool is_known = relation->rd_index ? index_can_have_format(relation, descriptor.format)
                                        : descriptor.format == FORMAT_PLAIN || descriptor.format == FORMAT_APART;
     if (!is_known) refuse_unknown(relation, "format", descriptor.format);

@@ -22,6 +22,7 @@
 #include "../transaction/statement.h"
 #include "entries.h"
 #include "index_validation.h"
+#include "kmeans.h"
 #include "long_values.h"
 #include "unique_checks.h"
 
@@ -58,6 +59,8 @@ typedef struct {
     StringInfoData last; /* The unique bytes of the last sorted row. */
     IndexBuildResult *counts;
     bool allows_duplicates; /* VACUUM FULL and CLUSTER do in an index that stays invalid. */
+    VectorSample *sample;
+    ListTally *tallies; /* Those of new centres, which the sort fills in; or NULL. */
 } Build;
 
 Bytes build_new_space(Relation relation) {
@@ -130,6 +133,7 @@ static void sort_row(Build *build, Row row, TupleTableSlot *slot) {
 static void sort_entry(Build *build, Row row, TupleTableSlot *slot) {
     Pair entry = entry_of_slot(build->layout, slot, row.key);
     if (!entry.key.data) return;
+    if (build->tallies) list_tally_add(&build->tallies[list_of_entry(entry)], build->layout, entry);
     sort_pair(build, (Pair){bytes_from(entry.key, SPACE_BYTES), entry.value}, 0);
     build->counts->index_tuples++;
 }
@@ -141,10 +145,7 @@ static void sort_terms(Build *build, Row row, TupleTableSlot *slot) {
     build->counts->index_tuples += terms.count > 0;
 }
 
-static void sort_rows(Build *build) {
-    Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
-    build->sort = tuplesort_begin_datum(BYTEAOID, less, InvalidOid, false, maintenance_work_mem, NULL, TUPLESORT_NONE);
-    initStringInfo(&build->last);
+static void read_rows(Build *build, void (*visit)(Build *, Row, TupleTableSlot *)) {
     TupleTableSlot *slot = MakeSingleTupleTableSlot(RelationGetDescr(build->table), &TTSOpsHeapTuple);
     Cursor *cursor = cursor_over(build->table, relation_space(build->table));
     /* Without writers any new moment has the newest rows. It may use the cache, and one for each page needs no history.
@@ -155,16 +156,50 @@ static void sort_rows(Build *build) {
     scratch_begin();
     for (const Row *row; (row = cursor_step(cursor, ForwardScanDirection)); build->counts->heap_tuples++) {
         row_show(RelationGetRelid(build->table), row->value, NULL, slot);
-        if (build->layout->gin) sort_terms(build, *row, slot);
-        else if (build->layout->payload_bytes > 0) sort_entry(build, *row, slot);
-        else sort_row(build, *row, slot);
+        visit(build, *row, slot);
         MemoryContextReset(CurrentMemoryContext);
         if (cursor->position == cursor->count) moment = gateway_propose_moment();
     }
     scratch_end();
     ExecDropSingleTupleTableSlot(slot);
     cursor_close(cursor);
+}
+
+static void sort_rows(Build *build) {
+    Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
+    build->sort = tuplesort_begin_datum(BYTEAOID, less, InvalidOid, false, maintenance_work_mem, NULL, TUPLESORT_NONE);
+    initStringInfo(&build->last);
+    read_rows(build, build->layout->gin ? sort_terms : build->layout->payload_bytes > 0 ? sort_entry : sort_row);
     tuplesort_performsort(build->sort);
+}
+
+static void sample_row(Build *build, Row row, TupleTableSlot *slot) {
+    IndexValues own;
+    if (layout_values(build->layout, slot, &own) && !own.nulls[0]) kmeans_add(build->sample, own.values[0]);
+}
+
+static void put_centres(Bytes space, const Centres *centres) {
+    build_put(centres_key(space, 0), (Bytes){(char *)&centres->head, sizeof centres->head});
+    for (int at = 0; at < centres->body.length; at += CENTRES_PIECE_BYTES) {
+        Bytes piece = {centres->body.data + at, Min(centres->body.length - at, CENTRES_PIECE_BYTES)};
+        build_put(centres_key(space, 1 + at / CENTRES_PIECE_BYTES), piece);
+    }
+}
+
+/* Trains a vector index in a first pass, whose rows need not be of one moment, and then sorts the entries. */
+static void sort_vectors(Build *build) {
+    Build sampling = {
+        .table = build->table, .layout = build->layout, .view = view_newest(), .counts = &(IndexBuildResult){0}};
+    sampling.sample = kmeans_begin(&build->layout->vectors);
+    read_rows(&sampling, sample_row);
+    Centres *centres = kmeans_finish(sampling.sample);
+    /* These centres end with the build, so nobody else may get this layout. */
+    layouts_outdate();
+    build->layout->centres = centres;
+    build->tallies = centres ? centres->tallies : NULL;
+    sort_rows(build);
+    if (centres) put_centres(build->layout->space, centres);
+    layouts_outdate();
 }
 
 /* Whether the unique columns of the sorted row have the same bytes as those of the one before. */
@@ -249,7 +284,8 @@ static bool is_untouched(const Space *space) {
 static void fill_index(Build *build) {
     build->layout = layout_of_index(build->index);
     if (build->layout->has_entries) {
-        sort_rows(build);
+        if (build->layout->format == FORMAT_LISTS) sort_vectors(build);
+        else sort_rows(build);
         load_sorted(build, build->layout->space);
     } else if (statement_is(T_ReindexStmt) || statement_is(T_VacuumStmt) || statement_is(T_ClusterStmt)) {
         /* These leave the rows under their primary key. */
@@ -296,6 +332,8 @@ static void compare_sorted(Build *build, Repairs *repairs) {
     Cursor *cursor = cursor_over(build->table, build->layout->space);
     cursor->view = build->view;
     const Pair *stored = cursor_step(cursor, ForwardScanDirection);
+    while (stored && build->layout->format == FORMAT_LISTS && key_is_of_centres(stored->key))
+        stored = cursor_step(cursor, ForwardScanDirection);
     while (next_sorted(build)) {
         scratch_begin();
         Pair wanted = {bytes_join(build->layout->space, build->sorted.key), build->sorted.value};

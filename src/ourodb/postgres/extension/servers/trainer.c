@@ -1,0 +1,164 @@
+/* Rebuilds the vector indexes that have outgrown their centres, and drops the copies of interrupted rebuilds.
+ *
+ * It runs REINDEX and DROP INDEX CONCURRENTLY as a session would, so safety rests on these statements and their locks.
+ * Any server's trainer may find work, and tells all servers. They look again until it is done, so it outlasts each of
+ * them. Only the lowest seat does it: all strong locks queue there first, so its launcher sees whom the trainer blocks.
+ */
+
+#include "trainer.h"
+
+#include "../base/gateway.h"
+#include "../base/relations.h"
+#include "../base/servers.h"
+#include "../base/status.h"
+#include "../base/training_queue.h"
+#include "../base/workers.h"
+#include "../transaction/descriptors.h"
+#include "../transaction/lock_broadcasts.h"
+#include "lock_hook.h"
+#include "training_checks.h"
+#include "training_copies.h"
+
+#include "access/genam.h"
+#include "access/table.h"
+#include "access/xact.h"
+#include "catalog/index.h"
+#include "common/pg_prng.h"
+#include "miscadmin.h"
+#include "storage/lmgr.h"
+#include "tcop/utility.h"
+#include "utils/backend_status.h"
+#include "utils/builtins.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+/* So long a rebuild waits for an old transaction, before other indexes get their turn. */
+#define WAIT_MAX "10min"
+
+typedef enum { TASK_NONE, TASK_LOOK_AGAIN, TASK_DROP, TASK_REBUILD } Task;
+
+static void begin_transaction(void) {
+    SetCurrentStatementStartTimestamp();
+    StartTransactionCommand();
+    PushActiveSnapshot(GetTransactionSnapshot());
+}
+
+static void commit_transaction(void) {
+    if (ActiveSnapshotSet()) PopActiveSnapshot();
+    CommitTransactionCommand();
+}
+
+/* Lists the indexes of extensions' methods in random order, so that one that always fails starves no other. */
+static List *list_indexes(void) {
+    List *indexes = NIL;
+    begin_transaction();
+    Relation catalog = table_open(RelationRelationId, AccessShareLock);
+    SysScanDesc scan = systable_beginscan(catalog, InvalidOid, false, NULL, 0, NULL);
+    MemoryContextSwitchTo(TopMemoryContext);
+    for (HeapTuple row; (row = systable_getnext(scan));) {
+        Form_pg_class form = (Form_pg_class)GETSTRUCT(row);
+        if (form->relkind == RELKIND_INDEX && form->relam >= FirstNormalObjectId &&
+            form->relpersistence != RELPERSISTENCE_TEMP)
+            indexes = list_insert_nth_oid(indexes, pg_prng_uint64_range(&pg_global_prng_state, 0, list_length(indexes)),
+                                          form->oid);
+    }
+    systable_endscan(scan);
+    table_close(catalog, AccessShareLock);
+    commit_transaction();
+    return indexes;
+}
+
+static bool may_rebuild(Relation index) {
+    Relation table = table_open(index->rd_index->indrelid, NoLock);
+    bool is_enabled = !table->rd_options || ((StdRdOptions *)table->rd_options)->autovacuum.enabled;
+    table_close(table, NoLock);
+    return is_enabled && index->rd_index->indisvalid && index_is_stored(index) &&
+           descriptor_of(index).format == FORMAT_LISTS;
+}
+
+/* Checks whether an index needs one kind of work. It waits for no lock. */
+static Task task_for(Oid oid, Task kind) {
+    Oid table = IndexGetRelation(oid, true);
+    if (!OidIsValid(table)) return TASK_NONE;
+    if (!ConditionalLockRelationOid(table, AccessShareLock) || !ConditionalLockRelationOid(oid, AccessShareLock))
+        return TASK_LOOK_AGAIN;
+    Relation index = try_index_open(oid, NoLock);
+    if (!index) return TASK_NONE;
+    bool is_copy = is_training_copy(index);
+    bool is_due = kind == TASK_DROP ? is_copy : !is_copy && may_rebuild(index) && training_is_due(index);
+    index_close(index, NoLock);
+    return is_due ? kind : TASK_NONE;
+}
+
+/* Extra gateways take their seats after their server, so the lowest is a server's. */
+static bool has_lowest_seat(void) {
+    Bytes seats = all_serve ? gateway_cluster().seats : NO_BYTES;
+    for (int at = sizeof(uint64); at < seats.length; at += sizeof(uint64)) {
+        if (bytes_word(seats, at) < gateway_seat()) return false;
+    }
+    return true;
+}
+
+static bool try_lock(Oid relation) {
+    LOCKTAG tag;
+    SET_LOCKTAG_RELATION(tag, MyDatabaseId, relation);
+    return lock_broadcasts_try(tag, ShareUpdateExclusiveLock) &&
+           ConditionalLockRelationOid(relation, ShareUpdateExclusiveLock);
+}
+
+/* These statements span transactions, and expect a portal's memory. */
+static void run_statement(const char *command, Oid index) {
+    PortalContext = AllocSetContextCreate(TopMemoryContext, "OuroDB training", ALLOCSET_DEFAULT_SIZES);
+    MemoryContextSwitchTo(PortalContext);
+    char *name = quote_qualified_identifier(get_namespace_name(get_rel_namespace(index)), get_rel_name(index));
+    debug_query_string = psprintf("%s %s", command, name);
+    pgstat_report_activity(STATE_RUNNING, debug_query_string);
+    ereport(LOG, errmsg("the trainer of vector indexes runs %s", debug_query_string), errhidestmt(true));
+    PlannedStmt planned = {.type = T_PlannedStmt, .commandType = CMD_UTILITY};
+    planned.utilityStmt = linitial_node(RawStmt, pg_parse_query(debug_query_string))->stmt;
+    ProcessUtility(&planned, debug_query_string, false, PROCESS_UTILITY_TOPLEVEL, NULL, NULL, None_Receiver, NULL);
+    debug_query_string = NULL;
+}
+
+/* The weak locks of the check are still held, so only a concurrent statement can have changed the index since. */
+static void carry_out(Task task, Oid index) {
+    if (!try_lock(IndexGetRelation(index, false)) || !try_lock(index)) return;
+    if (task == TASK_DROP) {
+        if (task_for(index, task) == task) run_statement("DROP INDEX CONCURRENTLY", index);
+    } else if (get_index_isvalid(index)) {
+        training_copies_follow(index);
+        run_statement("REINDEX INDEX CONCURRENTLY", index);
+        training_copies_follow(InvalidOid);
+    }
+}
+
+/* Returns whether the trainer should go on, or has left the work to another server. */
+static bool visit(Oid index, Task kind) {
+    begin_transaction();
+    Task task = task_for(index, kind);
+    if (task != TASK_NONE) training_queue_add(MyDatabaseId);
+    if (task == kind && all_serve) status_ask(ALL_SERVERS, STATUS_TRAINING, &MyDatabaseId, sizeof MyDatabaseId);
+    bool is_own = task == kind && has_lowest_seat();
+    if (is_own) carry_out(task, index);
+    commit_transaction();
+    return task != kind || is_own;
+}
+
+void ourodb_trainer(Datum argument) {
+    is_trainer = true;
+    pqsignal(SIGTERM, die);
+    BackgroundWorkerUnblockSignals();
+    worker_connect(DatumGetObjectId(argument));
+    SetConfigOption("lock_timeout", WAIT_MAX, PGC_SUSET, PGC_S_OVERRIDE);
+    SetConfigOption("event_triggers", "off", PGC_SUSET, PGC_S_OVERRIDE);
+    SetConfigOption("search_path", "", PGC_SUSET, PGC_S_OVERRIDE);
+    SetConfigOption("role", "none", PGC_SUSET, PGC_S_OVERRIDE);
+    lock_hook_install();
+    List *indexes = list_indexes();
+    for (Task kind = TASK_DROP; kind <= TASK_REBUILD; kind++) {
+        foreach_oid(index, indexes) {
+            if (!visit(index, kind)) return;
+        }
+    }
+}
