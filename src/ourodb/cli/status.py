@@ -110,6 +110,7 @@ def rendered(
         head,
         _tables(report, columns, names or {}),
         _postgres(report),
+        _history_holders(report),
         _servers(report, columns),
         _hot_tables(report, columns),
         _hot_rows(report, columns),
@@ -146,6 +147,22 @@ def _postgres(report: Mapping[str, Any]) -> list[RenderableType]:
     if (postgres := report.get("postgres")) is None:
         return []
     return [sentence(postgres["text"]), Text(postgres["url"], "bold", no_wrap=True, overflow="ignore")]
+
+
+def _history_holders(report: Mapping[str, Any]) -> list[RenderableType]:
+    lines: list[RenderableType] = []
+    for one in report.get("postgres", {}).get("history_holders", ()):
+        names = ", ".join(f"{name} {one[name]}" for name in ("user", "database", "application") if one[name])
+        session = f"Session {one['pid']} on node {one['node']} ({names or 'a background worker'})"
+        lines.append(
+            sentence(
+                f"{session} holds the history back: its snapshot is {one['snapshot_age_s'] // 60} min old"
+            )
+        )
+        lines.append(
+            sentence(f"{INDENT}> If the disks fill up, end it: SELECT pg_terminate_backend({one['pid']})")
+        )
+    return lines
 
 
 def _servers(report: Mapping[str, Any], columns: int) -> list[RenderableType]:

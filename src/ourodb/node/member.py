@@ -335,6 +335,7 @@ class Member:
             round_trips=peers.round_trips,
         )
         gossip.update(**ANNOUNCED)
+        self.range_store.safe_point.states = gossip.states
         self.upgrade = Upgrade(view, gossip, store, holds=config.upgrade == "hold")
         gossip.update(**{ASKS: demands(config)})
         self.former_peers: FormerPeers = FormerPeers(store, gossip, self.identity.had_former_peers)

@@ -15,6 +15,7 @@ from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.gossip.state import POSTGRES, POSTGRES_TROUBLES
 from ourodb.node.member import Member
+from ourodb.postgres.snapshot_holder import history_holders
 
 STANDBY: Final = "standby"
 STARTING: Final = "starting"
@@ -118,6 +119,7 @@ def postgres_report(node: Member) -> dict[str, Any]:
             "node": None if serving is None else serving.id,
             "all_serve": node.view.all_serve,
             "candidates": [one._asdict() for one in found],
+            "history_holders": history_holders(node),
             "text": text,
         }
     }

@@ -32,6 +32,7 @@ from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
 from ourodb.postgres.installation import Installation
 from ourodb.postgres.option_warnings import announce_options, ignored_servers_notice, passwords_agree
 from ourodb.postgres.server import Server
+from ourodb.postgres.snapshot_holder import SafePointAnnouncer
 from ourodb.postgres.status import (
     FAILED,
     NOT_DURABLE,
@@ -90,6 +91,7 @@ class Supervisor:
         self._state = STANDBY
         self._fingerprint = installation.password_fingerprint(node.view.cluster_id.bytes)
         self._troubles = Troubles()
+        self._safe_point = SafePointAnnouncer(node, activity.sessions)
         node.seat.prefers_all_serve = config.postgres_servers == "all"
         calls.serve(HAND_OVER, int, self._on_request)
         calls.serve(RESTART, int, self._restart)
@@ -297,6 +299,7 @@ class Supervisor:
                 self._give_up(successor, "it was slow")
                 self._hand_over(successor, "its node is slow")
         self._announce_troubles()
+        self._safe_point.tick(has_server=self._server is not None)
         self._print_url()
         self._log_ignored_option()
 

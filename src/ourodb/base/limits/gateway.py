@@ -62,6 +62,17 @@ GATEWAY_RETRY_TIMEOUT_MS: Final = 1_000
 SEAT_HISTORY_S_MIN: Final = 60
 """The least history of PostgreSQL's keyspace. Every statement reads as of a moment."""
 
+SNAPSHOT_HOLD_S_MAX: Final = 86_400
+"""How long beyond the retention a snapshot in use holds the history back."""
+
+SAFE_POINT_STEP_S: Final = 5
+"""A safe point moves in such steps, and stays one behind: a snapshot may be a little earlier than it was proposed."""
+
+SAFE_POINT_TICKS_KEPT: Final = 20
+"""For so many seconds a former safe point still counts: another server may just have imported its snapshot."""
+
+assert 2 * SAFE_POINT_STEP_S + SAFE_POINT_TICKS_KEPT < SEAT_HISTORY_S_MIN
+
 CLEANER_TICK_MS: Final = 1_000
 """How often the cleaner looks for work while spaces await their clearing."""
 

@@ -87,6 +87,8 @@ POSTGRES_TROUBLES: Final = "postgres_troubles"
 """The count of its servers' recent crashes, a blank, and why it has lately handed PostgreSQL over, if it has."""
 POSTGRES_OPTIONS: Final = "postgres_options"
 """A fingerprint of its --postgres-password, and a warning (``postgres.status_options``)."""
+SAFE_POINT: Final = "safe_point"
+"""The second before which its PostgreSQL reads nothing, and the session that holds it back (``snapshot_holder``)."""
 APPROXIMATE: Final = (LOAD_BYTES, HINTS)
 """Fields for display, whose small changes aren't worth sending to a thousand nodes."""
 APPROXIMATE_PARTS: Final = 64

@@ -75,6 +75,7 @@ from ourodb.replication.ranges.replica.snapshot_source import SnapshotSource
 from ourodb.replication.ranges.replica.split_replicas import SplitReplicas
 from ourodb.replication.ranges.replica.thrift import Thrift
 from ourodb.replication.ranges.replica.truncated import Truncated
+from ourodb.replication.ranges.safe_point import SafePoint
 from ourodb.replication.replica.replica import Handler, Replica
 from ourodb.storage.spans import uncovered
 from ourodb.storage.tokens import FIRST_BOUND, PositionRange
@@ -118,6 +119,7 @@ class RangeStore:
         scrub: compares the rows here with those of other replicas.
         sampled: the keys that requests name, while the load balancer looks for a split point.
         affinity: the nodes that send the ranges their steps.
+        safe_point: how far back PostgreSQL's snapshots need the history.
         is_past_held: no old values or truncated tables expire, since a backup is about to copy the store.
         on_locks_adopted: called with the row locks that a replica has taken over from the leader before it.
     """
@@ -142,6 +144,7 @@ class RangeStore:
         ports, rows, peers = bulk.ports, bulk.rows, bulk.peers
         self.replicas: dict[int, RangeReplica] = {}
         self.is_past_held = False
+        self.safe_point = SafePoint(ports)
         self.on_locks_adopted: Callable[[RowLocks], None] = lambda table: None
         self._logs = logs
         self._truncated = truncated
@@ -332,6 +335,29 @@ class RangeStore:
             if history is not None:
                 past.schema_us, past.emptied_us = history.changed_us, history.emptied_us
         self._rows.follow_pasts(self._pasts, tables)
+        if POSTGRES_KEYSPACE in names:
+            self._follow_safe_point()
+
+    def _follow_safe_point(self) -> None:
+        if POSTGRES_KEYSPACE in self._pasts:
+            self.safe_point.hold_back(self._pasts[POSTGRES_KEYSPACE], self._view)
+
+    def held_since_us(self) -> int:
+        """Return the earliest moment that a snapshot of PostgreSQL may need."""
+        if self._timer is None:
+            # A node that has had no replica doesn't tick.
+            self._follow_safe_point()
+        return self.safe_point.held_us
+
+    def has_full_disk(self, keyspace: str) -> bool:
+        """Whether a live node with a replica of a keyspace needs room."""
+        ranges = self._view.ranges.values()
+        return any(
+            node in one.holders
+            for node in self.full_disks.nodes()
+            for one in ranges
+            if one.keyspace == keyspace
+        )
 
     def intent_table_of(self, keyspace: str) -> int:
         """The incarnation of a keyspace's intent table."""
@@ -488,6 +514,7 @@ class RangeStore:
         self._timer = self._ports.scheduler.after(TICK_MS, self._tick)
         stirred = self.quiescence.take_awake()
         self.loads.tick(stirred)
+        self._follow_safe_point()
         if not self.is_past_held:
             for past in self._pasts.values():
                 # If the store refuses writes, the next call tries again.

@@ -106,8 +106,8 @@ class Upkeep:
     def _forget_dead_spans(self) -> None:
         for _, use in self._rows.registered():
             if use.dead_spans is not None and use.past is not None:
-                kept_s = use.past.kept_s + limits.DEAD_SPANS_KEPT_S
-                use.dead_spans.forget_up_to(self._clock.wall_us() - kept_s * MICROS)
+                needed_us = use.past.needed_since_us(self._clock.wall_us())
+                use.dead_spans.forget_up_to(needed_us - limits.DEAD_SPANS_KEPT_S * MICROS)
 
     def _watch_disk(self) -> None:
         self._check_disk()

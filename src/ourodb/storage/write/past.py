@@ -10,7 +10,7 @@ If one key is a prefix of another, the longer continues with a byte above zero, 
 changes of a key are contiguous.
 
 Old values are deleted a whole period at a time, without being read. The retention spans only a few periods, so a read
-searches few.
+searches few. While a snapshot holds the history back, new periods grow with its age for the same reason.
 """
 
 from __future__ import annotations
@@ -30,6 +30,8 @@ from ourodb.storage.records.mutation import Mutation
 
 PERIODS: Final = 8
 """The number of periods in the retention."""
+
+NOT_HELD_US: Final = 1 << 62
 
 GROUPS: Final = b"\xff\xff\xff\xfd"
 """In place of a table: the entry has the old values of many keys (``past_groups``)."""
@@ -135,6 +137,8 @@ class Past:
             keyspace: a number that no other keyspace has.
         """
         self.kept_s = kept_s
+        self._held_us = NOT_HELD_US
+        self._period_factor = 1
         self._store = store
         self._keyspace = keyspace
         self._periods: list[Period] = sorted(self._find_periods())
@@ -175,9 +179,21 @@ class Past:
             self.kept_s = kept_s
             self._now = _NO_PERIOD
 
+    def hold(self, since_us: int, age_s: int) -> None:
+        """Keep the old values after a time, whatever the retention, for a snapshot of this age."""
+        self._held_us = since_us
+        # A period is deleted whole, so a longer one than the retention would keep its disk space for too long.
+        factor = min(1 << (max(age_s // self.kept_s, 1).bit_length() - 1), PERIODS)
+        if factor != self._period_factor:
+            self._period_factor, self._now = factor, _NO_PERIOD
+
+    def needed_since_us(self, now_us: int) -> int:
+        """Return the earliest moment that the retention or a snapshot asks for."""
+        return min(now_us - self.kept_s * MICROS, self._held_us)
+
     def _begin(self, at_us: int) -> bytes:
         """Switch to the period of a change, creating it if needed; return the prefix of its keys."""
-        length_s = self._period_s
+        length_s = self._period_s * self._period_factor
         start = at_us - at_us % (length_s * MICROS)
         if (start, length_s) not in self._periods:
             self._periods.append((start, length_s))
@@ -201,7 +217,7 @@ class Past:
         ]
 
     def around(self, at_us: int) -> list[bytes]:
-        """The same for the changes at a time. Periods overlap if the retention has changed."""
+        """The same for the changes at a time. Periods overlap if their length has changed."""
         return [
             _PERIOD.pack(self._keyspace, start, length_s)
             for start, length_s in self._periods
@@ -219,7 +235,7 @@ class Past:
             now_s: this node's time, seconds.
         """
         # One period of slack, as for old values, so that a read that began just in time can finish.
-        until_us = (now_s - self.kept_s - self._period_s) * MICROS
+        until_us = self.needed_since_us(now_s * MICROS) - self._period_s * MICROS
         if until_us > self.forgotten_us:
             self.forget_up_to(until_us)
         # What was deleted within that very second may be asked for.
@@ -247,10 +263,10 @@ class Past:
         self._store.apply(((METADATA, self._spoiled_key, _time(self.spoiled_us)),))
 
     def forget(self, now_us: int) -> None:
-        """Delete the periods that are past the retention."""
+        """Delete the periods that are past the retention, and that no snapshot needs."""
         for period in list(self._periods):
             start, length_s = period
-            if start + (length_s + self.kept_s) * MICROS < now_us:
+            if start + length_s * MICROS < self.needed_since_us(now_us):
                 self.forget_up_to(start + length_s * MICROS)
                 prefix = _PERIOD.pack(self._keyspace, *period)
                 self._delete(prefix, _PERIOD.pack(self._keyspace, start, length_s + 1))

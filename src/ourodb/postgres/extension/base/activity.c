@@ -17,6 +17,7 @@
 #include <unistd.h>
 
 #include "masking.h"
+#include "oldest_moments.h"
 #include "process_ids.h"
 #include "protocol.h"
 #include "session_monitor.h"
@@ -230,6 +231,7 @@ static void note_ready(void) {
         on_proc_exit(on_exit_of_client, 0);
     }
     has_client = true;
+    oldest_moment_release_unused();
     if (cache_counts.hits > counted.hits) add(&shared->hits, cache_counts.hits - counted.hits);
     if (cache_counts.misses > counted.misses) add(&shared->misses, cache_counts.misses - counted.misses);
     counted = cache_counts;

@@ -4,6 +4,7 @@
 
 #include "activity.h"
 #include "cache.h"
+#include "oldest_moments.h"
 #include "servers.h"
 #include "shared_memory.h"
 #include "timestamp_requests.h"
@@ -62,6 +63,7 @@ Moment moments_note_present(Moment present, TimestampTz sent) {
 Moment gateway_propose_moment(void) {
     Moment wall = moment_at(GetCurrentTimestamp());
     Moment heard = gateway_last_heard();
+    oldest_moment_note(Max(wall, heard));
     return Max(wall, heard) | MOMENT_PROPOSED;
 }
 
@@ -75,6 +77,7 @@ static void close_moment(Moment *moment, Moment answered) {
     note_time(answered);
     if (!moment_is_open(*moment)) return;
     *moment = answered;
+    oldest_moment_note(answered);
     /* A cursor's old moment would not wait for a commit whose client has left since. */
     if (answered >= moment_at(GetCurrentStatementStartTimestamp())) note_confirmed(answered);
 }
@@ -188,6 +191,7 @@ static void fix_among_servers(Moment *moment) {
     Moment last = gateway_last_heard();
     servers_await_head();
     *moment = last;
+    oldest_moment_note(last);
     observation_count += last != former;
     former = last;
 }

@@ -1,4 +1,4 @@
-/* Answers each byte from the node with one line of JSON (session_monitor.py). Literals are masked before they leave.
+/* Answers each request of the node with a line of JSON (session_monitor.py). Literals are masked before they leave.
  *
  * The worker is no session: it reads only shared memory, and backends leave their names there. So it needs no password,
  * works while all connections are taken or a catalog is locked, and doesn't show in pg_stat_activity.
@@ -9,6 +9,7 @@
 #include <sys/socket.h>
 
 #include "masking.h"
+#include "oldest_moments.h"
 #include "process_ids.h"
 #include "shared_memory.h"
 #include "sockets.h"
@@ -29,7 +30,7 @@
 #include "utils/timestamp.h"
 #include "utils/wait_event.h"
 
-enum { RESTART_S = 1, LONG_STATEMENT_MS = 200 };
+enum { RESTART_S = 1, LONG_STATEMENT_MS = 200, LIST_SESSIONS = 0 };
 
 typedef struct {
     pid_t pid;
@@ -146,9 +147,43 @@ static void write_report(StringInfo line) {
     pgstat_clear_backend_activity_snapshot();
 }
 
-static void send_report(pgsocket node) {
+static void write_holder(StringInfo line, ProcNumber backend) {
+    pid_t pid = GetPGProcByNumber(backend)->pid;
+    const Login *login = logins[backend].pid == pid ? &logins[backend] : NULL;
+    appendStringInfo(line, ",\"pid\":%d", cluster_pid(pid));
+    if (!login) return;
+    write_text(line, "user", login->user);
+    write_text(line, "database", login->database);
+    const PgBackendStatus *status = pgstat_get_beentry_by_proc_number(backend);
+    if (status) write_text(line, "application", status->st_appname);
+    pgstat_clear_backend_activity_snapshot();
+}
+
+static void write_oldest_snapshot(StringInfo line, uint64 after) {
+    static uint64 last_oldest;
+    uint64 oldest = PG_UINT64_MAX;
+    ProcNumber holder = INVALID_PROC_NUMBER;
+    for (ProcNumber backend = 0; backend < MaxBackends; backend++) {
+        uint64 moment = oldest_moment_of(backend);
+        if (moment <= after || moment >= oldest) continue;
+        oldest = moment;
+        holder = backend;
+    }
+    if (holder == INVALID_PROC_NUMBER) {
+        appendStringInfoString(line, "null\n");
+        return;
+    }
+    appendStringInfo(line, "{\"moment_us\":" UINT64_FORMAT, oldest);
+    /* The name costs a copy of all sessions' states, which no short transaction is worth. */
+    if (oldest == last_oldest) write_holder(line, holder);
+    last_oldest = oldest;
+    appendStringInfoString(line, "}\n");
+}
+
+static void send_answer(pgsocket node, uint64 request) {
     StringInfo line = makeStringInfo();
-    write_report(line);
+    if (request == LIST_SESSIONS) write_report(line);
+    else write_oldest_snapshot(line, request);
     while (line->cursor < line->len) {
         ssize_t count = send(node, line->data + line->cursor, line->len - line->cursor, 0);
         if (count >= 0) line->cursor += count;
@@ -162,13 +197,13 @@ void ourodb_session_monitor(Datum argument) {
     local_views = false;
     pgsocket node = sockets_connect(psprintf("%s.m", GetConfigOption("ourodb.socket", false, false)));
     MemoryContextSwitchTo(AllocSetContextCreate(TopMemoryContext, "OuroDB session monitor", ALLOCSET_DEFAULT_SIZES));
-    for (char request; !ShutdownRequestPending; MemoryContextReset(CurrentMemoryContext)) {
+    for (uint64 request; !ShutdownRequestPending; MemoryContextReset(CurrentMemoryContext)) {
         WaitLatchOrSocket(MyLatch, WL_LATCH_SET | WL_SOCKET_READABLE | WL_EXIT_ON_PM_DEATH, node, -1,
                           PG_WAIT_EXTENSION);
         ResetLatch(MyLatch);
-        ssize_t count = recv(node, &request, 1, MSG_DONTWAIT);
-        if (count > 0) send_report(node);
-        else if (count == 0 || (errno != EINTR && errno != EAGAIN)) return;
+        ssize_t count = recv(node, &request, sizeof request, MSG_DONTWAIT);
+        if (count == sizeof request) send_answer(node, request);
+        else if (count >= 0 || (errno != EINTR && errno != EAGAIN)) return;
     }
 }
 

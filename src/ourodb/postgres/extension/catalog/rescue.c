@@ -10,6 +10,7 @@
 
 #include "../base/errors.h"
 #include "../base/files.h"
+#include "../base/oldest_moments.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../format/catalog_keys.h"
@@ -289,6 +290,7 @@ static void name_remains(void *name) {
 }
 
 ErrorData *rescue_fill(Rescue rescue, const char *name) {
+    oldest_moment_pin(rescue.moment);
     rescue.target = get_database_oid(name, false);
     char *tables = pg_server_to_any(copied_tables, strlen(copied_tables), PG_UTF8);
     file_write(file_of(&rescue, "tables"), (Bytes){tables, strlen(tables)});

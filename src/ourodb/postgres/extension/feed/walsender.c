@@ -9,6 +9,7 @@
 #include "walsender.h"
 
 #include "../base/errors.h"
+#include "../base/oldest_moments.h"
 #include "../transaction/snapshots.h"
 #include "slot_functions.h"
 #include "streaming.h"
@@ -143,6 +144,7 @@ static void create_slot(CreateReplicationSlotCmd *command) {
     if (exports && !pg_strong_random(&slot.snapshot, sizeof slot.snapshot))
         elog(ERROR, "could not draw a random number");
     slot = slot_create(slot, NULL);
+    if (exports) oldest_moment_export(time_before(slot.confirmed));
     if (uses) snapshot_set_moment(time_before(slot.confirmed));
     send_row((const char *[][2]){{"slot_name", NameStr(slot.name)},
                                  {"consistent_point", lsn_text(slot.confirmed)},
@@ -228,6 +230,8 @@ pg_noreturn static void loop(void) {
     gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
     for (;; ReadyForQuery(DestRemote)) {
         debug_query_string = read_query();
+        /* PostgreSQL promises a slot's snapshot until the next command. */
+        oldest_moment_export(0);
         SetCurrentStatementStartTimestamp();
         pgstat_report_activity(STATE_RUNNING, debug_query_string);
         run_query(debug_query_string);

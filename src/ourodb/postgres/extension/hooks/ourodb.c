@@ -18,6 +18,7 @@
 #include "../base/activity.h"
 #include "../base/cache.h"
 #include "../base/internals.h"
+#include "../base/oldest_moments.h"
 #include "../base/process_ids.h"
 #include "../base/servers.h"
 #include "../catalog/catalog.h"
@@ -149,6 +150,7 @@ void _PG_init(void) {
     /* A later hook runs first, and calls the earlier one. Those of extensions.c and utility.c must be the earliest. */
     servers_init();
     process_ids_init();
+    oldest_moments_init();
     gateway_init();
     cache_init();
     cached_reads_init();

@@ -3,6 +3,7 @@
 #include "as_of.h"
 
 #include "../base/errors.h"
+#include "../base/oldest_moments.h"
 #include "../base/release.h"
 #include "../format/catalog_keys.h"
 #include "../format/rows.h"
@@ -97,6 +98,8 @@ Moment *as_of_moment(void) {
         if (!catalog_stored_row(InvalidOid, DatabaseRelationId, MyDatabaseId, moment) &&
             MyDatabaseId >= FirstNormalObjectId)
             ereport(ERROR, errcode(ERRCODE_UNDEFINED_DATABASE), errmsg("this database is newer than ourodb.as_of"));
+        /* Only now, since a moment that was refused must hold nothing back. */
+        oldest_moment_pin(moment);
         own.moment = moment;
         own.wanted = *wanted;
     } else if (!own.is_decided) {

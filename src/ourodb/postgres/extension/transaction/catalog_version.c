@@ -11,6 +11,7 @@
 
 #include "catalog_version.h"
 
+#include "../base/oldest_moments.h"
 #include "../base/relations.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
@@ -225,6 +226,7 @@ void catalog_version_limit_moment(const CatalogVersion *version, EState *state, 
     bool has_later_space = uses_later_space(state, limit);
     bool goes_back = !has_later_space && limit >= version->least;
     if (goes_back) *moment = limit | (*moment & MOMENT_PROPOSED);
+    if (goes_back) oldest_moment_note(limit);
     /* A lock returns its row's newest version, whatever the moment. */
     bool locks_rows = writes(state->es_plannedstmt) || state->es_plannedstmt->rowMarks;
     if (goes_back && without_barrier > limit && !locks_rows) return;

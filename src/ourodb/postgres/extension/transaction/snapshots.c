@@ -11,6 +11,7 @@
 
 #include "../base/builtins.h"
 #include "../base/errors.h"
+#include "../base/oldest_moments.h"
 #include "../base/process_ids.h"
 #include "../base/servers.h"
 #include "../base/status.h"
@@ -82,6 +83,7 @@ void snapshot_import_moment(const char *name) {
         ereport(ERROR, errcode_for_file_access(), errmsg("could not read the snapshot \"%s\": %m", name));
     }
     FreeFile(file);
+    oldest_moment_note(*view.moment);
     last_to_import = MyProc->vxid.lxid;
     ResetPlanCache();
 }
@@ -95,6 +97,7 @@ void snapshot_check_settable(void) {
 
 void snapshot_set_moment(Moment moment) {
     snapshot_check_settable();
+    oldest_moment_note(moment);
     gateway_catch_up(moment);
     *view_of(GetTransactionSnapshot()).moment = moment;
     ResetPlanCache();

@@ -1,6 +1,6 @@
 """Gives back the disk space of abandoned and dead spaces.
 
-A dead space stays for as long as the keyspace's history, as a truncated table does, so every moment that a read or a
+A dead space stays for as long as the keyspace's history, which a snapshot may extend, so every moment that a read or a
 backup may name has its rows. Only a full disk cuts that short. One entry in each of its ranges then deletes it
 (``replica.clearing``), together with other spaces. Each step may be repeated, also by the next seat. The spaces of a
 range without a majority are put off, so that the other ranges still give their disks back. Of many seats,
@@ -51,7 +51,7 @@ class Cleaner:
         """Follow the retention. Raising it doesn't bring back moments whose spaces are already cleared."""
         before_s, self._retained_s = self._retained_s, self._retention_s()
         if before_s < self._retained_s:
-            self._forget_before(self._ranges.clock.now_us() - before_s * MICROS)
+            self._forget_before(self._or_held(self._ranges.clock.now_us() - before_s * MICROS))
 
     def _forget_before(self, at_us: int) -> None:
         self.spaces.forgotten_us = max(self.spaces.forgotten_us, at_us)
@@ -84,7 +84,7 @@ class Cleaner:
     def _choose(self) -> None:
         now_us, most = self._wall_us(), limits.CLEARED_SPACES_MAX
         abandoned = self.spaces.take_ended(ABANDONED, now_us - limits.CLEANER_ABANDONED_MS * 1000, most)
-        dead = self.spaces.take_ended(DEAD, now_us - self._kept_s() * MICROS, most - len(abandoned))
+        dead = self.spaces.take_ended(DEAD, self._needed_since_us(now_us), most - len(abandoned))
         if dead and self._needs_space():
             self._forget_before(max(dead.values()))
         if not self._ranges.is_lowest:
@@ -101,8 +101,14 @@ class Cleaner:
         self._chosen = sorted(spans)
         self._spans = {each: spans[each] for each in self._chosen}
 
-    def _kept_s(self) -> int:
-        return limits.CLEANER_FULL_DISK_S if self._needs_space() else self._retention_s()
+    def _needed_since_us(self, now_us: int) -> int:
+        if self._needs_space():
+            return now_us - limits.CLEANER_FULL_DISK_S * MICROS
+        return self._or_held(now_us - self._retention_s() * MICROS)
+
+    def _or_held(self, at_us: int) -> int:
+        """Return a time, or the safe point if that is earlier."""
+        return min(at_us, self._ranges.client.range_store.held_since_us())
 
     def _retention_s(self) -> int:
         view = self._ranges.client.range_store.view
@@ -111,8 +117,7 @@ class Cleaner:
     def _needs_space(self) -> bool:
         """Whether a replica's disk is full, and no backup under way needs the dead spaces."""
         store = self._ranges.client.range_store
-        full = store.full_disks.nodes() if store.view.backups.run is None else []
-        return any(node in range_.holders for node in full for range_ in self._ranges.all())
+        return store.view.backups.run is None and store.has_full_disk(POSTGRES_KEYSPACE)
 
     def _clear(self) -> None:
         """Clear the spans in the first range that has any."""

@@ -35,8 +35,8 @@ OnRead = Callable[[int, list[bytes], int], None]
 
 NO_MAJORITY: Final = "too few nodes of the cluster answer; see 'ouro status', and run the transaction again"
 NO_HISTORY: Final = (
-    "no replica keeps these rows as they were when the snapshot was taken: it is older than the history, or the rows"
-    " have changed and moved to other nodes since; run the transaction again"
+    "no replica keeps these rows as they were when the snapshot was taken: it is older than the history, which a"
+    " snapshot in use extends by up to a day unless a disk is full; run the transaction again"
 )
 
 

@@ -53,7 +53,10 @@ class Versions:
         if self._may_be_newer or is_strict:
             past = self._rows.use.past
             assert past is not None
-            if self._at_us < max(past.forgotten_us, wall_us - past.kept_s * MICROS):
+            if self._at_us < max(past.forgotten_us, past.needed_since_us(wall_us)):
+                raise NotKept
+            # The replica that gave the rows may not have kept more than the retention.
+            if self._at_us < wall_us - past.kept_s * MICROS and self._at_us < self._replica.past_since_us:
                 raise NotKept
 
     def get(self, item: Get, answer: Answer) -> Wait | None:

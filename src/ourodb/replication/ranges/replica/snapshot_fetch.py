@@ -371,7 +371,7 @@ class SnapshotFetch:
     def _source_for_history(self, given: SnapshotChunk) -> NodeId:
         """The source of this answer, unless it lacks history that another replica may have."""
         peers = self._bulk.peers
-        kept_since_us = self._bulk.ports.clock.wall_us() - self._past.kept_s * MICROS
+        kept_since_us = self._past.needed_since_us(self._bulk.ports.clock.wall_us())
         if given.past_since_us is None or given.past_since_us <= kept_since_us:
             return self._asked
         live = [node for node in self._range.nodes if node != peers.me and peers.up.get(node)]
