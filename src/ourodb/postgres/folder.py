@@ -36,7 +36,8 @@ from ourodb.storage.records.catalog_rows import (
 )
 
 FIRST_FORMAT: Final = 1
-FORMAT: Final = 2
+RELEASE_5_FORMAT: Final = 2
+FORMAT: Final = 3
 """The format of the keyspace's image, catalog, rows and indexes. Each format includes the earlier ones."""
 
 SPACE: Final = struct.Struct(">II")
@@ -173,7 +174,7 @@ def has_release_5(store: KeyClient) -> bool:
     if store.ask(LEVEL).moment < RELEASE_5:
         return False
     if stored:
-        store.commit({FORMAT_KEY: json.dumps(stored | {"format": FORMAT}).encode()})
+        store.commit({FORMAT_KEY: json.dumps(stored | {"format": RELEASE_5_FORMAT}).encode()})
     return True
 
 

@@ -44,7 +44,7 @@ class Measured:
         whole = total(self.sizes.values()) if self.sizes else None
         size = whole if in_range is None else self.sizes.get(in_range)
         names = self.relation._asdict()
-        del names["oid"]
+        del names["oid"], names["is_secondary"]
         first_key = f"0x{names.pop('space').hex()}"
         return names | {"first_key": first_key} | (size._asdict() if size else dict.fromkeys(Size._fields))
 
@@ -112,7 +112,11 @@ class Relations:
     def key_indexes(self) -> dict[bytes, Relation]:
         """Return the index that describes the keys of each space: a table's primary key, or an index itself."""
         known = self.by_space()
-        primary = {(*one[:2], one.table): one for one in known.values() if one.kind == "primary key"}
+        primary = {
+            (*one[:2], one.table): one
+            for one in known.values()
+            if one.kind == "primary key" and not one.is_secondary
+        }
         indexes = {
             space: one if one.name != one.table else primary.get(one[:3]) for space, one in known.items()
         }

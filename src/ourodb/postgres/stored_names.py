@@ -46,6 +46,8 @@ FORMAT_APART: Final = 3
 """The first byte of a table's descriptor (``descriptors.h``), if long values are stored apart from its rows."""
 FORMAT_TERMS: Final = 4
 """The first byte of the descriptor of a GIN index with entries."""
+FORMAT_SECONDARY: Final = 9
+"""The first byte of the descriptor of an index that has entries even if it is the primary key."""
 GIN_METHOD: Final = 2742
 BTREE_METHOD: Final = 403
 COLUMN_FORM_BYTES: Final = 9
@@ -68,6 +70,7 @@ class Relation(NamedTuple):
     space: bytes
     has_old_format: bool
     oid: int
+    is_secondary: bool
 
 
 def read_databases(scan: Scanner) -> SlicedWork[dict[int, str]]:
@@ -91,7 +94,10 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
             newest = FORMAT_APART if kind != b"i" else FORMAT_TERMS if method == GIN_METHOD else 0
             is_old = formats.get(storage, 0) < newest
             space = prefix[:4] + storage.to_bytes(4)
-            found.append(Relation(*names, called, decode_name(classes[table][0]), space, is_old, oid))
+            is_secondary = formats.get(storage) == FORMAT_SECONDARY
+            found.append(
+                Relation(*names, called, decode_name(classes[table][0]), space, is_old, oid, is_secondary)
+            )
         yield 1
     return found
 

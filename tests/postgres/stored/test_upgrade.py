@@ -35,6 +35,16 @@ UPDATE = "ALTER EXTENSION ltree UPDATE"
 TAGGED = """CREATE TABLE tagged (name text COLLATE "unicode", tags int[]); INSERT INTO tagged VALUES ('a', '{1}');
     CREATE INDEX ON tagged (name); CREATE INDEX ON tagged USING gin (tags)"""
 """0.3.0 can read and write these indexes only without weights and terms."""
+INDEXED = "CREATE TABLE {0} AS SELECT 1 AS id; CREATE UNIQUE INDEX {0}_key ON {0} (id)"
+
+
+def adoption_rewrites(ring, table: str) -> bool:
+    """Make an index of the older release the primary key, and return whether the table got new storage."""
+    storage = f"SELECT pg_relation_filenode('{table}')"
+    before = ring.psql(storage)
+    ring.psql(f"ALTER TABLE {table} ADD PRIMARY KEY USING INDEX {table}_key")
+    assert ring.psql("SET enable_seqscan = off", f"SELECT id FROM {table} WHERE id = 1") == "1"
+    return ring.psql(storage) != before
 
 
 def wait_for_commit(pgbench: Pgbench, node) -> None:
@@ -107,7 +117,7 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
     over = threading.Event()
     with released_cluster(3, release=RELEASE_5) as ring, ThreadPoolExecutor(1) as pool:
         ring.let_all_serve()
-        ring.psql(TABLES)
+        ring.psql(TABLES, *map(INDEXED.format, ("held", "finished")))
         urls = [ring.postgres_url(node=node.number) for node in ring.nodes]
         anywhere = f"{ring.postgres_url()}&load_balance_hosts=random"
         pgbench, migrators = (
@@ -164,6 +174,7 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
                     ring.wait_until_all_up()
                     check(node)
             until(lambda: len(node.status("/upgrade")["held_by"]) == 3)
+            assert adoption_rewrites(ring, "held")
             early, reader, snapshot = connect(urls[1]), connect(urls[2]), "SELECT pg_current_snapshot()"
             assert outcome(reader, snapshot) == "0A000"
             run(early, "BEGIN; SELECT txid_current()")
@@ -173,6 +184,7 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
             check(node)
             assert max(labels[:-3]) < labels[-3] < labels[-2] < labels[-1]
             run(reader, snapshot)
+            assert not adoption_rewrites(ring, "finished")
         finally:
             over.set()
             writer.result()

@@ -13,6 +13,7 @@
 #include "../format/keys.h"
 #include "../scan/search.h"
 #include "../scan/term_query.h"
+#include "../transaction/as_of.h"
 #include "../transaction/buffer.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/snapshots.h"
@@ -200,7 +201,8 @@ static bool is_ahead_of_moment(Relation table, Relation index) {
     if (space_is_private(buffer_space(space)))
         return IsolationUsesXactSnapshot() && !space_is_private(buffer_space(relation_space(table)));
     return ActiveSnapshotSet() && rewrites_is_later(space, *view_of(GetActiveSnapshot()).moment) &&
-           !(index->rd_index->indisprimary && layout_of_index(index)->holds_rows);
+           !(index->rd_index->indisprimary && layout_of_index(index)->holds_rows &&
+             !as_of_was_secondary(RelationGetRelid(index)));
 }
 
 /* The layout of an expression runs its owner's functions, which a query that can't use the index should not. */

@@ -44,6 +44,7 @@
  * These files use public names, and rely on how PostgreSQL behaves around them. That shows only in whole statements, so
  * tests/postgres judges it, and the start doesn't:
  *
+ *   adopted_indexes.c      a rebuilt index's former storage is the first of the pending deletes
  *   builds.c               CREATE INDEX CONCURRENTLY reads its snapshot's xmin after the validation
  *   catalog_changes.c      a catalog's changed page has a new LSN, and isn't all-visible
  *   catalog_hooks.c        a cached plan locks its tables before it checks that it is valid

@@ -7,23 +7,28 @@
 
 #include "gateway.h"
 
-/* How the JSON under FORMAT_KEY begins in the first format. */
-static const char FIRST_FORMAT[] = "{\"format\": 1,";
+/* How the JSON under FORMAT_KEY begins. One digit follows. */
+static const char FORMAT_START[] = "{\"format\": ";
 
-bool has_release_5(void) {
-    static bool has_it;
-    if (has_it) return true;
+/* Gives the data at least this format. False: that has to wait for a feature level. */
+static bool raise_format(char digit, uint64 level) {
     Pair format = {.key = FORMAT_KEY};
     gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &format, 1);
     char *text = pnstrdup(format.value.data ? format.value.data : "", format.value.length);
-    if (strncmp(text, FIRST_FORMAT, strlen(FIRST_FORMAT)) == 0) {
-        if (gateway_cluster().level < RELEASE_5) return false;
-        Assert(!gateway_has_locks(CONNECTION_SIDE));
-        text[strcspn(text, "1")] = '2';
-        format.value.data = text;
-        gateway_commit(CONNECTION_SIDE, NULL, 0, &format, 1);
-    }
-    return has_it = true;
+    size_t at = strlen(FORMAT_START);
+    if (strncmp(text, FORMAT_START, at) != 0 || text[at] >= digit) return true;
+    if ((uint64)gateway_cluster().level < level) return false;
+    Assert(!gateway_has_locks(CONNECTION_SIDE));
+    text[at] = digit;
+    format.value.data = text;
+    gateway_commit(CONNECTION_SIDE, NULL, 0, &format, 1);
+    return true;
+}
+
+bool has_release_5(void) {
+    static bool has_it;
+    if (!has_it) has_it = raise_format('2', RELEASE_5);
+    return has_it;
 }
 
 void require_release_5(const char *feature) {
@@ -38,3 +43,5 @@ bool has_release_6(void) {
     if (!has_it) has_it = has_release_5() && gateway_cluster().level >= RELEASE_6;
     return has_it;
 }
+
+bool raise_to_format_3(void) { return raise_format('3', RELEASE_6); }

@@ -16,3 +16,6 @@ void require_release_5(const char *feature);
 
 /* Whether the server may store what 0.4.0 can't read. Once true it stays true. Until then each call asks the node. */
 bool has_release_6(void);
+
+/* Like has_release_6, for what 0.4.0 could damage: if true, the data has a format that it refuses, also in a backup. */
+bool raise_to_format_3(void);

@@ -27,6 +27,8 @@ typedef enum {
     FORMAT_APART = 3, /* As FORMAT_PLAIN, for a table whose rows may have long values. */
     FORMAT_TERMS = 4, /* A GIN index with the entries of terms.c. Its columns have the forms of their terms. */
     FORMAT_LISTS = 7, /* An hnsw or ivfflat index with the keys of vector_lists.h. */
+    /* As FORMAT_PLAIN, for a unique index that has entries even if it is the primary key (adopted_indexes.c). */
+    FORMAT_SECONDARY = 9,
 } Format;
 
 typedef struct {

@@ -6,6 +6,8 @@
 #include "../base/release.h"
 #include "vectors.h"
 
+#include "utils/rel.h"
+
 Format index_first_format(Relation index) { return index_gets_keys(index) ? FORMAT_PLAIN : FORMAT_EMPTY; }
 
 Format index_newest_format(Relation index) {
@@ -22,5 +24,6 @@ Format index_format_of_build(Relation index) {
 }
 
 bool index_can_have_format(Relation index, Format format) {
+    if (format == FORMAT_SECONDARY) return index->rd_index->indisunique;
     return format == FORMAT_EMPTY || format == index_first_format(index) || format == index_newest_format(index);
 }

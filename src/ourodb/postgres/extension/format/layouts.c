@@ -124,7 +124,7 @@ static void *describe_index(Relation index) {
     IndexLayout *layout = palloc0(offsetof(IndexLayout, columns) + form->indnkeyatts * sizeof(KeyColumn));
     layout->index = RelationGetRelid(index);
     SpaceDescriptor descriptor = read_descriptor(index);
-    layout->format = descriptor.format;
+    layout->format = descriptor.format == FORMAT_SECONDARY ? FORMAT_PLAIN : descriptor.format;
     if (descriptor.format == FORMAT_EMPTY) return layout;
     layout->owner = index->rd_rel->relowner;
     layout->schema = RelationGetNamespace(index);
@@ -144,7 +144,7 @@ static void *describe_index(Relation index) {
         layout->payload_bytes = code_bytes(&layout->vectors);
     }
     layout->is_guarded = !layout->is_strict && (form->indisunique || form->indisexclusion);
-    layout->holds_rows = layout->is_strict && form->indisprimary;
+    layout->holds_rows = layout->is_strict && form->indisprimary && descriptor.format != FORMAT_SECONDARY;
     layout->has_entries = !layout->holds_rows;
     layout->is_invalid = layout->has_entries && !form->indisvalid;
     layout->may_drift = index_may_drift(index);

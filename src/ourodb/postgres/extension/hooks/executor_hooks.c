@@ -218,7 +218,7 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
         lock_broadcasts_end_batch();
         if (statement.copied) copying_finish(!IsInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL));
         claims_settle();
-        if (statement_is(T_AlterTableStmt)) build_after_alter((AlterTableStmt *)utility);
+        if (statement_is(T_AlterTableStmt)) build_after_alter();
         gateway_await_load();
         /* The last transaction of such a statement commits after it. */
         if (!statement.outer->memory) lock_broadcasts_end_concurrently();

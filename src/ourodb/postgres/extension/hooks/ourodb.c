@@ -69,6 +69,7 @@
 #include "../transaction/xid_functions.h"
 #include "../transaction/xids.h"
 #include "../transaction/xmins.h"
+#include "../write/adopted_indexes.h"
 #include "../write/backfills.h"
 #include "../write/foreign_keys.h"
 #include "../write/long_values.h"
@@ -198,6 +199,7 @@ void _PG_init(void) {
     claims_init();
     outside_calls_init();
     foreign_keys_init();
+    adopted_indexes_init();
     index_method_init();
     sizes_init();
     ages_init();

@@ -88,9 +88,11 @@ static char *text_of(Oid type, Datum value) {
 
 static Bytes key_at(Target target, Oid type, Datum value) {
     if (!target.order)
-        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-                errmsg("the keys of \"%s\" are in no order of values", get_rel_name(target.oid)),
-                errhint("Borders need a primary key or a btree index. Or partition the table, and place each part."));
+        ereport(
+            ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+            errmsg("the keys of \"%s\" are in no order of values", get_rel_name(target.oid)),
+            errhint(
+                "Borders need a primary key or a btree index. After ADD PRIMARY KEY USING INDEX, run CLUSTER first. Or partition the table, and place each part."));
     KeyColumn *column = target.order->columns;
     Oid function, parameter;
     getTypeInputInfo(IsPolymorphicType(column->type) ? get_atttype(column->index, 1) : column->type, &function,

@@ -6,6 +6,7 @@
 #include "../base/oldest_moments.h"
 #include "../base/release.h"
 #include "../format/catalog_keys.h"
+#include "../format/column_forms.h"
 #include "../format/rows.h"
 
 #include "access/table.h"
@@ -149,6 +150,15 @@ static bool has_same_columns(Oid relation) {
         if (OidIsValid(fields) && !has_same_columns(fields)) return false;
     }
     return true;
+}
+
+bool as_of_was_secondary(Oid index) {
+    if (own.moment == MOMENT_NEW) return false;
+    HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, index, own.moment);
+    if (!row) return false;
+    Pair descriptor = {.key = catalog_key(MyDatabaseId, KEY_DESCRIPTOR, ((Form_pg_class)GETSTRUCT(row))->relfilenode)};
+    gateway_get(CONNECTION_MAIN, &own.moment, &descriptor, 1);
+    return descriptor.value.data && *descriptor.value.data == FORMAT_SECONDARY;
 }
 
 /* Whether today's catalog describes the keys and rows of a table's former space. */

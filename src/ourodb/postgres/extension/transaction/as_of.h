@@ -27,3 +27,6 @@ const char *as_of_space(Bytes key);
 pg_noreturn void as_of_refuse(Oid relation, const char *change);
 
 void as_of_end(void);
+
+/* Whether the transaction reads a past in which a primary key had FORMAT_SECONDARY, and so didn't hold the rows. */
+bool as_of_was_secondary(Oid index);

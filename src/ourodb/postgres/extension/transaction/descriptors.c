@@ -148,6 +148,19 @@ void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original)
     give(relation->rd_locator, encode(relation, original));
 }
 
+/* The local copy may have disowned its weights, so the stored one counts. */
+void descriptor_make_secondary(Relation index) {
+    Bytes stored = read_stored(index->rd_locator.relNumber);
+    SpaceDescriptor descriptor = decode(index, stored.data ? stored : value_of(index));
+    descriptor.format = FORMAT_SECONDARY;
+    descriptor_give_to_copy(index, &descriptor);
+}
+
+bool descriptor_is_secondary(RelFileNumber number) {
+    Bytes stored = read_stored(number);
+    return stored.data && *stored.data == FORMAT_SECONDARY;
+}
+
 void descriptor_disown_weights(Relation index) {
     SpaceDescriptor descriptor = descriptor_of(index);
     for (int i = 0; i < count_columns(index, descriptor.format); i++) {

@@ -1,5 +1,5 @@
 /* A descriptor says how the keys and values of one space are to be read. The commit that makes the space stores it, and
- * it never changes. Its key is KEY_DESCRIPTOR of catalog_keys.h. Its value is a stored format, with big-endian numbers:
+ * only descriptor_make_secondary changes it. Its key is KEY_DESCRIPTOR of catalog_keys.h. Its value is a stored format, with big-endian numbers:
  *
  *   u8 format | for each key column of an index:  u8 form | u32 hash function | u32 fingerprint
  *
@@ -23,6 +23,11 @@ static inline void descriptor_check(Relation relation) { descriptor_of(relation)
 void descriptor_give_to_table(RelFileLocator locator);
 void descriptor_give_to_index(Relation index);
 void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original);
+
+/* Gives a unique index FORMAT_SECONDARY. No other transaction may be using it. */
+void descriptor_make_secondary(Relation index);
+/* Whether an index's storage has FORMAT_SECONDARY, also if this transaction has dropped it. */
+bool descriptor_is_secondary(RelFileNumber number);
 
 /* Deletes the descriptor of a space that the commit drops. */
 void descriptor_delete(RelFileNumber number);

@@ -34,6 +34,7 @@ typedef struct Statement {
     Oid user;
     int security_context;
     MemoryContext batch_memory; /* Holds COPY's current batch, or an upsert's keys. */
+    List *outdated_indexes;     /* The OIDs of the indexes whose new constraints need other keys. */
     List *rekeyed;              /* The OIDs of the tables whose rows got new keys. */
     List *copied;               /* The OIDs of the tables that COPY has filled. */
     List *truncated;            /* The tables that TRUNCATE is about to empty. */

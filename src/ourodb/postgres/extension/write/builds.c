@@ -20,6 +20,7 @@
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/oids.h"
 #include "../transaction/statement.h"
+#include "adopted_indexes.h"
 #include "entries.h"
 #include "index_validation.h"
 #include "kmeans.h"
@@ -29,7 +30,6 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/index.h"
-#include "catalog/namespace.h"
 #include "commands/defrem.h"
 #include "commands/trigger.h"
 #include "miscadmin.h"
@@ -61,6 +61,7 @@ typedef struct {
     bool allows_duplicates; /* VACUUM FULL and CLUSTER do in an index that stays invalid. */
     VectorSample *sample;
     ListTally *tallies; /* Those of new centres, which the sort fills in; or NULL. */
+    bool replaces_adopted_key;
 } Build;
 
 Bytes build_new_space(Relation relation) {
@@ -281,14 +282,18 @@ static bool is_untouched(const Space *space) {
     return space_is_private(space) && !space->last_loaded.data && space->item_count == 0;
 }
 
+/* Whether the statement builds indexes over rows that have the same keys as before it. */
+static bool has_kept_row_keys(void) {
+    return statement_is(T_ReindexStmt) || statement_is(T_VacuumStmt) || statement_is(T_ClusterStmt);
+}
+
 static void fill_index(Build *build) {
     build->layout = layout_of_index(build->index);
     if (build->layout->has_entries) {
         if (build->layout->format == FORMAT_LISTS) sort_vectors(build);
         else sort_rows(build);
         load_sorted(build, build->layout->space);
-    } else if (statement_is(T_ReindexStmt) || statement_is(T_VacuumStmt) || statement_is(T_ClusterStmt)) {
-        /* These leave the rows under their primary key. */
+    } else if (has_kept_row_keys() && !build->replaces_adopted_key) {
         build->counts->heap_tuples = -1;
     } else {
         rekey(build);
@@ -315,13 +320,16 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     scratch_begin();
     build.allows_duplicates = !info->ii_Unique && !index->rd_index->indisvalid;
     build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
+    build.replaces_adopted_key = has_kept_row_keys() && adopted_key_is_replaced_by(table, index, info->ii_Concurrent);
     Space *space = buffer_space(relation_space(index));
     /* TRUNCATE empties the indexes of a table with new storage in place, also those whose own storage is old. */
     if (space ? !is_untouched(space) : !relation_has_new_storage(index) && !info->ii_Concurrent) build_new_space(index);
     else if (!space) buffer_make_space(relation_space(index));
     descriptor_give_to_index(index);
+    /* CLUSTER moves the rows under an adopted primary key. */
+    if (build.replaces_adopted_key && !statement_is(T_ClusterStmt)) descriptor_make_secondary(index);
     if (index_is_gin(index)) layout_of_index(index); /* Refuses terms without an order, also for an empty table. */
-    if (!is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
+    if (build.replaces_adopted_key || !is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
     /* PostgreSQL checks the constraint next, and tells a row from its conflicts by the ctid. */
     if (info->ii_ExclusionOps) current_statement->keeping = KEEP_IDENTITY;
     scratch_end();
@@ -392,23 +400,10 @@ double build_copy(Relation from, Relation to) {
     return count;
 }
 
-/* ADD CONSTRAINT ... USING INDEX can make an index primary or deferrable, and gives it the constraint's name. */
-static List *adopted_names(AlterTableStmt *statement) {
-    List *names = NIL;
-    foreach_node(AlterTableCmd, command, statement->cmds) {
-        if (command->subtype != AT_AddConstraint) continue;
-        Constraint *constraint = castNode(Constraint, command->def);
-        if (constraint->indexname && (constraint->contype == CONSTR_PRIMARY || constraint->deferrable))
-            names = lappend(names, makeString(constraint->conname ? constraint->conname : constraint->indexname));
-    }
-    return names;
-}
-
-static void rebuild_adopted(RangeVar *name, const char *index) {
+static void rebuild_outdated(Oid index) {
     CommandCounterIncrement();
-    Relation table = table_openrv_extended(name, AccessExclusiveLock, true);
-    if (!table) return;
-    if (table_is_stored(table)) rebuild(table, get_relname_relid(index, RelationGetNamespace(table)));
+    Relation table = table_open(IndexGetRelation(index, false), AccessExclusiveLock);
+    rebuild(table, index);
     table_close(table, NoLock);
 }
 
@@ -429,16 +424,15 @@ static void rebuild_returned(Oid oid) {
 bool build_is_due(Relation table, Relation index) {
     for (Statement *statement = current_statement; statement; statement = statement->outer) {
         if (statement->kind != T_AlterTableStmt) continue;
-        List *adopted = adopted_names((AlterTableStmt *)statement->utility);
-        if (list_member(adopted, makeString(RelationGetRelationName(index)))) return true;
+        if (list_member_oid(statement->outdated_indexes, RelationGetRelid(index))) return true;
         if (list_member_oid(statement->rekeyed, RelationGetRelid(table)) && has_returned(table, layout_of_index(index)))
             return true;
     }
     return false;
 }
 
-void build_after_alter(AlterTableStmt *statement) {
+void build_after_alter(void) {
     Assert(statement_is(T_AlterTableStmt));
-    foreach_node(String, index, adopted_names(statement)) rebuild_adopted(statement->relation, strVal(index));
+    foreach_oid(index, current_statement->outdated_indexes) rebuild_outdated(index);
     foreach_oid(table, current_statement->rekeyed) rebuild_returned(table);
 }

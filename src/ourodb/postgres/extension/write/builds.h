@@ -35,4 +35,4 @@ double build_copy(Relation from, Relation to);
 bool build_is_due(Relation table, Relation index);
 
 /* Builds the indexes anew that PostgreSQL has kept through ALTER TABLE, although their keys have changed. */
-void build_after_alter(AlterTableStmt *statement);
+void build_after_alter(void);

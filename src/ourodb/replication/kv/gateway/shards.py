@@ -91,7 +91,9 @@ class Shards:
             ]
             answer(
                 OK,
-                0,
+                sum(
+                    (one.first, one.end) != (cells[0], end_of(cells[0])) for one in self._shards_in(cells[0])
+                ),
                 [
                     cell
                     for one in sorted(met, key=lambda one: one.start)

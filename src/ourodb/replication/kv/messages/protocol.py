@@ -80,7 +80,7 @@ and ends them for good.
 """
 SHARDS: Final = 13
 """Carries out the task ``mode``. Answers in ``moment`` whether it has changed any span; without cells, with the
-count of all.
+count of all; for ``SHOW``, with the count of those that cover only a part of the space.
 """
 HEARD: Final = 14
 """While all nodes serve: the server's last ``moment``, and a cell with its head and that moment's era (u64 each). The

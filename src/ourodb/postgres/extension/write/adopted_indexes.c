@@ -1,0 +1,99 @@
+/* Makes an index the primary key without reading its table.
+ *
+ * Rows are usually stored under their primary key, so a new one would move them all, under ACCESS EXCLUSIVE. Instead
+ * the index gets FORMAT_SECONDARY and keeps its entries. The rows keep their keys, and new ones get hidden keys, as in
+ * any table whose primary key was dropped.
+ *
+ * After a rollback that format stays in this server's copy of the descriptor. It does no harm there: it means nothing
+ * for an index that isn't primary, and each adoption either stores it again or gives the index new storage.
+ */
+
+#include "adopted_indexes.h"
+
+#include "../base/relations.h"
+#include "../base/release.h"
+#include "../format/keys.h"
+#include "../transaction/descriptors.h"
+#include "../transaction/statement.h"
+#include "../transaction/transaction.h"
+
+#include "access/genam.h"
+#include "access/table.h"
+#include "catalog/objectaccess.h"
+#include "catalog/storage.h"
+#include "storage/lmgr.h"
+#include "utils/fmgroids.h"
+#include "utils/snapmgr.h"
+
+static object_access_hook_type next_access_hook;
+
+/* An empty table's rewrite is free. Shards that a user has bounded by values must go on following the primary key. */
+static bool prefers_rewrite(Oid oid) {
+    Relation table = table_open(oid, NoLock);
+    Bytes space = relation_space(table);
+    table_close(table, NoLock);
+    Span rows = {key_after_long_values(space), span_under(space).end};
+    if (transaction_scan(view_newest(), &rows, false, 1, &(Pair *){NULL}) == 0 && span_is_empty(rows)) return true;
+    return gateway_shards(SHARDS_SHOW, &space, 1).shard_count > 0;
+}
+
+/* Returns the row of pg_index that this command has just written. The caches still have the one before. */
+static Form_pg_index changed_form_of(Oid index) {
+    Relation catalog = table_open(IndexRelationId, AccessShareLock);
+    ScanKeyData key;
+    ScanKeyInit(&key, Anum_pg_index_indexrelid, BTEqualStrategyNumber, F_OIDEQ, ObjectIdGetDatum(index));
+    SysScanDesc scan = systable_beginscan(catalog, IndexRelidIndexId, true, SnapshotSelf, 1, &key);
+    HeapTuple row = heap_copytuple(systable_getnext(scan));
+    systable_endscan(scan);
+    table_close(catalog, AccessShareLock);
+    if (!row) elog(ERROR, "could not find the row of index %u", index);
+    return (Form_pg_index)GETSTRUCT(row);
+}
+
+/* The entries of a deferrable index have other keys than those of an immediate one. */
+static void follow_change(Relation index) {
+    Form_pg_index form = changed_form_of(RelationGetRelid(index));
+    if (form->indisprimary == index->rd_index->indisprimary && form->indimmediate == index->rd_index->indimmediate)
+        return;
+    LockRelation(index, AccessExclusiveLock);
+    if (form->indimmediate && !prefers_rewrite(form->indrelid) && raise_to_format_3()) {
+        descriptor_make_secondary(index);
+        return;
+    }
+    MemoryContext caller = MemoryContextSwitchTo(current_statement->memory);
+    current_statement->outdated_indexes = lappend_oid(current_statement->outdated_indexes, RelationGetRelid(index));
+    MemoryContextSwitchTo(caller);
+}
+
+static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, int column, void *argument) {
+    if (next_access_hook) next_access_hook(access, catalog, object, column, argument);
+    if (access != OAT_POST_ALTER || catalog != IndexRelationId || !statement_is(T_AlterTableStmt)) return;
+    Relation index = index_open(object, AccessShareLock);
+    if (index_is_stored(index)) follow_change(index);
+    index_close(index, AccessShareLock);
+}
+
+static bool has_adopted_key(Relation table) {
+    Oid oid = RelationGetPrimaryKeyIndex(table, false);
+    if (!OidIsValid(oid)) return false;
+    Relation primary = index_open(oid, AccessShareLock);
+    bool is_adopted = descriptor_of(primary).format == FORMAT_SECONDARY;
+    index_close(primary, AccessShareLock);
+    return is_adopted;
+}
+
+bool adopted_key_is_replaced_by(Relation table, Relation index, bool is_concurrent) {
+    /* The copy becomes primary only with the swap. */
+    if (is_concurrent) return index->rd_index->indisunique && index_is_searchable(index) && has_adopted_key(table);
+    if (!index->rd_index->indisprimary) return false;
+    /* PostgreSQL has dropped the index's former storage last. */
+    RelFileLocator *dropped;
+    if (smgrGetPendingDeletes(true, &dropped) == 0)
+        elog(ERROR, "index \"%s\" is rebuilt in its former storage", RelationGetRelationName(index));
+    return descriptor_is_secondary(dropped[0].relNumber);
+}
+
+void adopted_indexes_init(void) {
+    next_access_hook = object_access_hook;
+    object_access_hook = on_object_access;
+}

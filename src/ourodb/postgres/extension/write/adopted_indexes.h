@@ -1,0 +1,14 @@
+/* ADD CONSTRAINT ... USING INDEX *adopts* a unique index, and may make it primary or deferrable. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "utils/relcache.h"
+
+void adopted_indexes_init(void);
+
+/* Whether the index that REINDEX, VACUUM FULL or CLUSTER now builds may replace a primary key of FORMAT_SECONDARY.
+ * Call it before the build drops any storage.
+ */
+bool adopted_key_is_replaced_by(Relation table, Relation index, bool is_concurrent);
