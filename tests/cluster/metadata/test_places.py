@@ -14,6 +14,7 @@ from tests.cluster.metadata.changes import applied, newcomer, ring_of, schema_ch
 from tests.cluster.metadata.test_ranges import grown, refused
 
 from ourodb.base.ports import NodeId
+from ourodb.base.time_slices import finish
 from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_2, RELEASE_3
 from ourodb.cluster.metadata.commands import (
     AddMember,
@@ -40,6 +41,8 @@ from ourodb.cql.schema.changes import AlterKeyspace
 from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
 from ourodb.errors import InvalidRequest
 
+AT_ONCE = SimpleNamespace(begin=lambda work, failed: finish(work))
+
 
 def ring_that_knows(count: int, copies: int = 3) -> ClusterView:
     return grown(ring_of(count), AllKnow(RELEASE_2), schema_change(with_leaders("bank", copies)))
@@ -47,7 +50,7 @@ def ring_that_knows(count: int, copies: int = 3) -> ClusterView:
 
 def moved(view: ClusterView) -> ClusterView:
     """All that should be elsewhere is, step by step."""
-    while places := wanted_places(view, view.members):
+    while places := finish(wanted_places(view, view.members)):
         view = grown(view, PlaceRanges(tuple(places)))
         for number, nodes in places:
             assert set(nodes) <= {*view.ranges[number].holders}
@@ -154,7 +157,7 @@ def test_the_leader_records_the_level_that_all_members_have(common: int) -> None
         is_leader=True, is_live=lambda node: True, view=ring_of(3), log=log, wall_us=1
     )
     reports = NO_REPORTS._replace(all_know=lambda level: level <= common)
-    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), lambda: reports)
+    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), lambda: reports, AT_ONCE)
     placing.tick(0)
     assert consensus.view.feature_level == RELEASE_1, "the last entry may admit an older node"
     log.applied = 6
@@ -203,7 +206,7 @@ def test_a_node_gets_its_copies_though_others_were_just_on_their_way_to_another_
 
     log = SimpleNamespace(applied=5, last_index=5)
     consensus = SimpleNamespace(is_leader=True, is_live=lambda node: True, view=view, log=log)
-    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), lambda: NO_REPORTS)
+    placing = RangePlacer(consensus, SimpleNamespace(submit_command=decide), lambda: NO_REPORTS, AT_ONCE)
     for number in (4, 5, 6):
         consensus.view = grown(consensus.view, AddMember(newcomer(number, knows=RELEASE_2)))
         placing.tick(0)

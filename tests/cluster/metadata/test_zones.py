@@ -14,6 +14,7 @@ from tests.cluster.metadata.test_ranges import grown
 from tests.harness.seated import Seated, key
 from tests.harness.virtual_ring import Doorkeeper
 
+from ourodb.base.time_slices import Slicer
 from ourodb.cluster.gossip.features import NEWEST, RELEASE_5
 from ourodb.cluster.metadata import commands
 from ourodb.cluster.metadata.peers import NO_REPORTS
@@ -51,7 +52,9 @@ class Leader:
     def __init__(self, view: ClusterView) -> None:
         self.view, self.is_leader, self.is_live = view, True, lambda node: True
         self.log = SimpleNamespace(applied=0, last_index=0)
-        self.placer = RangePlacer(self, self, lambda: NO_REPORTS)
+        self.passes: list = []
+        slicer = Slicer(SimpleNamespace(monotonic_ns=lambda: 0), SimpleNamespace(soon=self.passes.append))
+        self.placer = RangePlacer(self, self, lambda: NO_REPORTS, slicer)
 
     def submit_command(self, command, done, *, spreads) -> None:
         self.view = grown(self.view, command)
@@ -60,6 +63,9 @@ class Leader:
     def settle(self, *first: commands.Command) -> ClusterView:
         self.view = grown(self.view, *first)
         self.placer.tick(0)
+        while self.passes:
+            self.passes.pop()()
+            self.placer.tick(0)
         moving = [one for one in self.view.ranges.values() if one.target_replicas]
         placed = [commands.RangePlaced(one.id, one.target_replicas, one.generation) for one in moving]
         return self.settle(*placed) if placed else self.view
@@ -137,3 +143,16 @@ def test_a_new_server_commits_without_the_zone_that_has_most_nodes() -> None:
     client = ring.connect()
     client.commit({key(n): b"after" for n in (1, 5)})
     assert client.get(key(1), key(3), key(5)) == [b"after", b"before", b"after"]
+
+
+def test_a_plan_for_many_ranges_takes_several_passes_and_follows_a_change_between_them() -> None:
+    splits = [commands.SplitRange(n, position_of(key(n))) for n in range(RANGES, 400)]
+    joined = commands.AddMember(newcomer(4, rack="a", knows=NEWEST))
+    leader = Leader(grown(cluster_in("abc"), *splits, joined))
+    before = leader.view
+    leader.placer.tick(0)
+    assert (leader.view is before, len(leader.passes), leader.placer.is_needed) == (True, 1, True)
+    leader.placer._is_live = lambda node: node != 4
+    assert leader.settle().ranges == before.ranges
+    leader.placer._is_live = leader.is_live
+    assert sum(4 in one.nodes for one in leader.settle().ranges.values()) == 200

@@ -16,11 +16,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ourodb.base.ports import NodeId
+from ourodb.base.time_slices import finish
+from ourodb.cluster.topology import range_planner
 from ourodb.cluster.topology.model import Member
-from ourodb.cluster.topology.range_planner import plan
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE
 from ourodb.cql.schema.model import Replication
+
+
+def plan(*arguments):
+    return finish(range_planner.plan(*arguments))
 
 
 def member(number: int, rack: str = "rack1", dc: str = "dc1") -> Member:

@@ -269,6 +269,9 @@ MERGE_SEALED_MS_MAX: Final = 5_000
 MERGE_POLL_MS: Final = 20
 """Between two looks at the replicas of a sealed range."""
 
+RANGE_SIZE_DOUBLES_AT: Final = (2_000, 4_000, 8_000, 8_500, 9_000, 9_500)
+"""At each of these numbers of ranges, the size at which they split doubles, so that they don't reach RANGES_MAX."""
+
 RANGES_MOVED_AT_ONCE: Final = 16
 """Ranges whose replicas move to other nodes at the same time."""
 

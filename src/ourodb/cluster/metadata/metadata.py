@@ -14,6 +14,7 @@ from uuid import UUID
 
 from ourodb.base import limits
 from ourodb.base.ports import Link, NodeId, Ports, Timer
+from ourodb.base.time_slices import Slicer
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.round_trips import RoundTrips
 from ourodb.cluster.gossip.state import LEADS
@@ -91,7 +92,9 @@ class Metadata:
         self.admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up, reports)
         self._inquiries = Inquiries(self._consensus, self._peers, ports.scheduler, self._submissions.live)
         self.moves = MoveDriver(self._consensus, self._submissions, reports, lambda: self._upkeep.is_at_rest)
-        self.range_placer = RangePlacer(self._consensus, self._submissions, reports)
+        self.range_placer = RangePlacer(
+            self._consensus, self._submissions, reports, Slicer(ports.clock, ports.scheduler)
+        )
         self._healing = Healing(self._consensus, self._submissions)
         self._amnesia = Amnesia(self._consensus, self._submissions, self._catch_up, ports.clock)
         self._joining = Joiner(self._consensus, self._peers, ports.transport)

@@ -3,6 +3,8 @@
 Only a few ranges move at a time. All state is in the log, so the next leader continues where the last one stopped. The
 leader plans again whenever an input of the plan changes. It also raises the view's feature level after an upgrade.
 Before it moves ranges, it splits those that reach across the border of a span.
+
+A plan for thousands of ranges takes longer than followers wait for a heartbeat, so it is made in time slices.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.cluster.gossip.features import NEWEST, RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5
 from ourodb.cluster.metadata.commands import AllKnow, Command, PlaceRanges, SplitRange
 from ourodb.cluster.metadata.consensus import Consensus
@@ -33,13 +36,15 @@ class RangePlacer:
     """Submits ``PlaceRanges``, ``SplitRange`` and ``AllKnow`` while this node leads the metadata log."""
 
     def __init__(
-        self, consensus: Consensus, submissions: Submissions, reports: Callable[[], Reports]
+        self, consensus: Consensus, submissions: Submissions, reports: Callable[[], Reports], slicer: Slicer
     ) -> None:
         self._reports = reports
         self._consensus = consensus
         self._is_live = consensus.is_live
         self._submissions = submissions
         self._is_submitting = False
+        self._slicer = slicer
+        self._planning: SlicedWork[None] | None = None
         self._key: object = None
         """The inputs of the current plan."""
         self._left: Places = deque()
@@ -52,7 +57,9 @@ class RangePlacer:
     @property
     def is_needed(self) -> bool:
         """Whether this node leads, and ranges are moving or planned to."""
-        return self._consensus.is_leader and (bool(self._left) or bool(_moving(self._consensus.view)))
+        return self._consensus.is_leader and bool(
+            self._planning or self._left or _moving(self._consensus.view)
+        )
 
     def on_leader(self) -> None:
         """Restart all timeouts: a new leader doesn't know how long members have been down."""
@@ -111,10 +118,21 @@ class RangePlacer:
         # Meanwhile a merge may have moved a range to the former nodes of its neighbour, and then failed.
         has_spread = self._is_spreading and not self._left and not _moving(view)
         if key != self._key or has_spread:
-            self._key = key
-            self._left = deque(wanted_places(view, live))
-            crowded = crowded_ranges(view) if self._left else {}
-            self._is_spreading = any(number in crowded for number, _ in self._left)
+            if self._planning is not None:
+                self._planning.close()
+            self._key, self._left, self._is_spreading = key, deque(), False
+            self._planning = self._make_plan(view, live)
+            self._slicer.begin(self._planning, self._on_plan_failed)
+
+    def _make_plan(self, view: ClusterView, live: frozenset[NodeId]) -> SlicedWork[None]:
+        self._left = deque((yield from wanted_places(view, live)))
+        crowded = crowded_ranges(view) if self._left else {}
+        self._is_spreading = any(number in crowded for number, _ in self._left)
+        self._planning = None
+
+    def _on_plan_failed(self, error: Exception) -> None:
+        self._planning = None
+        raise error
 
     def _given_up(self, moving: list[Range], now_ms: int) -> list[tuple[int, tuple[NodeId, ...]]]:
         """The ranges whose move is cancelled because a target replica has been down for too long."""

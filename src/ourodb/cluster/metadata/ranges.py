@@ -24,6 +24,7 @@ from msgspec import structs
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.features import RELEASE_4, RELEASE_5, RELEASE_6
 from ourodb.cluster.metadata.commands import ForceRanges, LeadRange, PlaceRanges, RangePlaced, SplitRange
 from ourodb.cluster.metadata.view import ClusterView
@@ -337,7 +338,9 @@ def going_nodes(view: ClusterView) -> set[NodeId]:
     return going
 
 
-def wanted_places(view: ClusterView, live: Collection[NodeId]) -> list[tuple[int, tuple[NodeId, ...]]]:
+def wanted_places(
+    view: ClusterView, live: Collection[NodeId]
+) -> SlicedWork[list[tuple[int, tuple[NodeId, ...]]]]:
     """The ranges that should move, with their target replicas; see ``range_planner.plan``."""
     ranges, keyspaces = tuple(view.ranges.values()), view.schema.keyspaces
     replications = {name: keyspaces[name].replication for name in {one.keyspace for one in ranges}}

@@ -15,7 +15,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
+from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.topology.failure_domains import failure_domains
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.ranges import Range
@@ -34,7 +36,7 @@ def plan(
     sites: Sites = ALIKE,
     *,
     simple_ignores_racks: bool = False,
-) -> list[tuple[int, tuple[NodeId, ...]]]:
+) -> SlicedWork[list[tuple[int, tuple[NodeId, ...]]]]:
     """The ranges that should move, by id, with their target replicas.
 
     Args:
@@ -54,6 +56,7 @@ def plan(
     for one in ranges:
         for zone in zones[planner.kinds[one.id]]:
             planner.fit(one, zone)
+        yield from planner.count_step()
     # A node that is in no zone of the range any more loses its replica.
     for one in ranges:
         placed = planner.placed[one.id]
@@ -61,8 +64,14 @@ def plan(
             one,
             [node for node in placed if not any(node in zone.nodes for zone in zones[planner.kinds[one.id]])],
         )
-    planner.even_out(ranges, zones)
-    return [(one.id, planner.led(one, rules[one.id].leaders)) for one in ranges if planner.has_moved(one)]
+        yield from planner.count_step()
+    yield from planner.even_out(ranges, zones)
+    moves = []
+    for one in ranges:
+        if planner.has_moved(one):
+            moves.append((one.id, planner.led(one, rules[one.id].leaders)))
+        yield from planner.count_step()
+    return moves
 
 
 _Kind = tuple[object, ...]
@@ -112,6 +121,7 @@ class _Planner:
         self.placed = {one.id: list(one.final_replicas) for one in ranges}
         self.kinds: dict[int, _Kind] = {}
         self._sites = sites
+        self._steps = 0
         self._live = live
         self._held: dict[NodeId, set[int]] = {node: set() for node in members}
         self._leads = dict.fromkeys(members, 0)
@@ -121,6 +131,12 @@ class _Planner:
             for node in one.final_replicas:
                 self._held.setdefault(node, set()).add(one.id)
             self._leads[one.final_replicas[0]] = self._leads.get(one.final_replicas[0], 0) + 1
+
+    def count_step(self) -> SlicedWork[None]:
+        """Count the work on one range, and now and then let the slice end. A plan for few ranges is made at once."""
+        self._steps += 1
+        if len(self.placed) > limits.STEP_UNITS and self._steps % limits.STEP_UNITS == 0:
+            yield limits.STEP_UNITS
 
     def fit(self, one: Range, zone: _Zone) -> None:
         """Give a range the right number of replicas in a zone, spread over its failure domains."""
@@ -168,7 +184,7 @@ class _Planner:
                 return node
         return None
 
-    def even_out(self, ranges: Sequence[Range], zones: Mapping[_Kind, Sequence[_Zone]]) -> None:
+    def even_out(self, ranges: Sequence[Range], zones: Mapping[_Kind, Sequence[_Zone]]) -> SlicedWork[None]:
         """Move replicas from the nodes with the most to those with the fewest, for their sizes."""
         by_id = {one.id: one for one in ranges}
         has_moved = True
@@ -176,12 +192,12 @@ class _Planner:
             # A range that can't move now may fit once others have moved; the next round tries it again.
             offers: _Offers = {}
             has_moved = False
-            while self._even_one(by_id, zones, offers):
+            while (yield from self._even_one(by_id, zones, offers)):
                 has_moved = True
 
     def _even_one(
         self, ranges: Mapping[int, Range], zones: Mapping[_Kind, Sequence[_Zone]], offers: _Offers
-    ) -> bool:
+    ) -> SlicedWork[bool]:
         receivers = sorted((self._cost(node), node) for node in self._held if node in self._live)
         for gain, giver in sorted(((self._gain(node), node) for node in self._held), reverse=True):
             for cost, receiver in receivers:
@@ -189,7 +205,7 @@ class _Planner:
                     break
                 if (giver, receiver) not in offers:
                     offers[giver, receiver] = self._offer(giver, receiver, ranges, zones)
-                number = self._movable(giver, receiver, zones, offers[giver, receiver])
+                number = yield from self._movable(giver, receiver, zones, offers[giver, receiver])
                 if number is not None:
                     self.drop(ranges[number], [giver])
                     self._add(ranges[number], receiver)
@@ -224,9 +240,10 @@ class _Planner:
         receiver: NodeId,
         zones: Mapping[_Kind, Sequence[_Zone]],
         offer: list[int],
-    ) -> int | None:
+    ) -> SlicedWork[int | None]:
         """Pop ranges off an offer until one can move without worsening its spread, and return that."""
         while offer:
+            yield from self.count_step()
             number = offer.pop()
             if number not in self._held[giver] or number in self._held[receiver]:
                 continue

@@ -56,6 +56,20 @@ def test_ranges_that_split_by_size_merge_only_once_they_are_emptied() -> None:
     ring.until(lambda: len(ring.ranges) == 3)
 
 
+def test_the_size_of_ranges_grows_with_their_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "RANGE_SIZE_DOUBLES_AT", (4, 5, 6))
+    ring = Neighbours(1, 1)
+    ring.node(0).range_store.split_past(500)
+    for key in range(100, 200):
+        ring.write(0, key, key)
+    ring.run_for(90)
+    assert 4 < len(ring.ranges) <= 6
+    monkeypatch.setattr(limits, "RANGE_SIZE_DOUBLES_AT", ())
+    for key in range(100, 200):
+        ring.write(0, key, key)
+    ring.until(lambda: len(ring.ranges) > 7)
+
+
 def test_the_borders_of_an_operator_stay() -> None:
     ring = Neighbours(1, 1)
     split_at(ring, 3)

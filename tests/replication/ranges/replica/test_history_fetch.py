@@ -136,7 +136,7 @@ def test_a_range_that_needs_the_vote_does_not_wait_for_the_history():
 
 @pytest.mark.parametrize("short", [(0,), (0, 1), (0, 1, 2)])
 def test_a_move_copies_the_longest_history_although_the_leader_has_less(monkeypatch, short):
-    monkeypatch.setattr(range_placement, "wanted_places", lambda *_: [])
+    monkeypatch.setattr(range_placement.RangePlacer, "_plan", lambda *_: None)
     ring = Seated(4)
     ring.move(KEYS[0], 0, 1, 2)
     commits = Commits(ring, 6)

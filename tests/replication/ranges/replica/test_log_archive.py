@@ -136,7 +136,7 @@ def test_an_archive_that_an_older_release_has_not_continued_is_deleted(monkeypat
 
 
 def test_a_range_that_moves_away_leaves_no_entry(monkeypatch):
-    monkeypatch.setattr(range_placement, "wanted_places", lambda *_: [])
+    monkeypatch.setattr(range_placement.RangePlacer, "_plan", lambda *_: None)
     ring = short_logs(4)
     ring.run_for(limits.REFILL_KEPT_MS / 1000)
     target = tuple(map(ring.id, (0, 3, 2)))

@@ -6,6 +6,7 @@ the middle (``split_point``), and then asks the metadata log for the split.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Final
@@ -33,7 +34,7 @@ class AutoSplit:
     """Splits the large ranges that one node leads.
 
     Attributes:
-        bytes_max: the size limit of keys and values in a range.
+        bytes_max: the size limit of keys and values in a range, while the cluster has few.
     """
 
     def __init__(
@@ -59,6 +60,11 @@ class AutoSplit:
         self._is_busy = False
         self._again: dict[int, int] = {}
         """For each range that was scanned and not split: the estimate at which it is scanned again."""
+
+    @property
+    def split_bytes(self) -> int:
+        """The size above which a range is split now. It grows with the number of ranges."""
+        return self.bytes_max << bisect_right(limits.RANGE_SIZE_DOUBLES_AT, len(self._view().ranges))
 
     def tick(self, stirred: Sequence[int]) -> None:
         """Estimate sizes if that is due; called about once a second.
@@ -93,13 +99,13 @@ class AutoSplit:
 
     def _is_put_off(self, number: int, size: int) -> bool:
         """Whether a split waits for large transactions, which it does unless the range is far too large."""
-        return self._replicas[number].locks.are_many and size < self.bytes_max + limits.RANGE_BYTES_MAX
+        return self._replicas[number].locks.are_many and size < self.split_bytes + limits.RANGE_BYTES_MAX
 
     def _on_sizes(self, sizes: Mapping[int, tuple[int, int]]) -> None:
         large = [
             number
             for number, (_, size) in sizes.items()
-            if size > self._again.get(number, self.bytes_max) and self._can_split(number)
+            if size > self._again.get(number, self.split_bytes) and self._can_split(number)
         ]
         # Only one is split at a time, so all are measured again, even if they go idle.
         self._written.update(dict.fromkeys(large))
@@ -116,10 +122,10 @@ class AutoSplit:
         view = self._view()
         range_ = view.ranges[number]
         at, size = yield from middle(self._store, view.schema.keyspaces[range_.keyspace], range_)
-        if at is None or size <= self.bytes_max or not self._can_split(number):
+        if at is None or size <= self.split_bytes or not self._can_split(number):
             # A single partition can't be split. A range that is small enough is scanned again once it has used half
             # of its remaining room.
-            self._again[number] = 2 * seemed if at is None else seemed + (self.bytes_max - size) // 2
+            self._again[number] = 2 * seemed if at is None else seemed + (self.split_bytes - size) // 2
             self._is_busy = False
             return
         self._again.pop(number, None)
