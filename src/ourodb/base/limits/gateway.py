@@ -111,6 +111,24 @@ SIZE_CHANGE_PARTS: Final = 32
 SIZE_KEPT_KEYS_PER_MS: Final = 10
 """A size is outdated once one in so many keys was written. After fewer writes it lasts 1 ms for so many of its keys."""
 
+SIZE_BLOCKS_MAX: int = 1_024
+SIZE_SCAN_SPANS_MAX: Final = 96
+"""The blocks that a size function reads of a space, and how many of them in one scan."""
+
+SIZE_SUM_KEPT_MS: Final = 300_000
+"""So long a database's size uses its list of spaces, and sizes whose changes are small beside the whole."""
+
+UNFLUSHED_FENCE_KEYS: Final = 32
+SAMPLE_GROUP_BLOCKS: Final = 128
+"""The keys of a memtable that a sample takes for one block, and the blocks that it takes for one group."""
+
+SAMPLE_GROUP_PARTS: Final = 32
+"""A sample takes one in so many blocks of each chosen group."""
+
+SAMPLE_GROUPS_MIN: Final = 8
+SAMPLE_GROUPS_MAX: int = 32
+"""The groups that a replica chooses for one answer. Each costs a read in the index of each file that overlaps it."""
+
 SIZES_KEPT_MAX: Final = 50_000
 """Spaces whose sizes a gateway keeps."""
 

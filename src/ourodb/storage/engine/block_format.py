@@ -112,6 +112,9 @@ class Index:
                 high = middle
         return low
 
+    def bounds_between(self, start: bytes, end: bytes) -> list[bytes]:
+        return [self.entry(place)[0] for place in range(self.find(start + b"\x00"), self.find(end))]
+
     def entry(self, place: int) -> tuple[bytes, Handle]:
         """Return a block's bound and handle."""
         block, offset_at = self._block, self._offsets_at + 4 * place

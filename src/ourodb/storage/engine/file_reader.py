@@ -96,6 +96,17 @@ class FileReader:
                     most_bytes = min(4 * len(data), limits.FILE_READ_BYTES_MAX)
                 yield block_at(data, offset - data_at, size), bound
 
+    def upper_fences(self, start: bytes, end: bytes) -> list[bytes]:
+        """Return the keys of the index's upper level between two keys. That reads nothing."""
+        return self._index.bounds_between(start, end)
+
+    def fences(self, start: bytes, end: bytes) -> list[bytes]:
+        """Return the bounds of the blocks of rows between two keys."""
+        found: list[bytes] = []
+        for place in range(self._index.find(start), min(self._index.find(end) + 1, self._index.count)):
+            found += Index(self._block(self._index.entry(place)[1])).bounds_between(start, end)
+        return found
+
     def _entries(self, encoded_handle: bytes | None) -> list[tuple[bytes, bytes]]:
         return list(entries_of(self._block(handle_at(encoded_handle, 0)[0]))) if encoded_handle else []
 

@@ -134,7 +134,7 @@ class FileScans:
     def _stretch(self, start: bytes, end: bytes) -> Stretch | None:
         """Return the stretch with which [start, end) begins, if any. It holds until the next write."""
         end = self.unflushed.first_in(start, end)
-        if start >= end or (self.is_outdated and not self._list_files()):
+        if start >= end or (self.is_outdated and not self._list_files_if_cheap()):
             return None
         lowest: FileReader | None = None
         lowest_key = end
@@ -166,11 +166,24 @@ class FileScans:
         self.stretches += 1
         return Stretch(lowest, start, end)
 
-    def _list_files(self) -> bool:
-        """List them in the order of their first keys, unless that costs more than it has lately saved."""
+    def readers_in(self, start: bytes, end: bytes) -> list[FileReader]:
+        """Return the readers of DATA's files that overlap [start, end). Raises as they do."""
+        if self.is_outdated:
+            self._list_files()
+        readers = [
+            file.reader(self.last_file) for file in self._files if file.first < end and file.last >= start
+        ]
+        return [reader for reader in readers if reader.family in _FAMILIES]
+
+    def _list_files_if_cheap(self) -> bool:
+        """List the files, unless that costs more than it has lately saved."""
         self._refused += 1
         if self._refused * limits.FILES_LISTED_PER_SCAN < len(self._files):
             return False
+        self._list_files()
+        return True
+
+    def _list_files(self) -> None:
         known = {file.path: file for file in self._files}
         self._files = []
         for file in sorted(self._columns[DATA].live_files(), key=itemgetter("start_key")):
@@ -179,4 +192,3 @@ class FileScans:
                 known.get(path) or ListedFile(path, file["size"], file["start_key"], file["end_key"])
             )
         self.is_outdated, self._refused = False, 0
-        return True

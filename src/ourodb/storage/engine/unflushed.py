@@ -2,6 +2,8 @@
 
 Each table has a *hull*: the first and the last key that were written. In PostgreSQL's table each space has one. A
 generation of hulls is forgotten once the memtables have no more entries than were written after it.
+
+Each generation also keeps a few of PostgreSQL's keys, which serve samples as the fence keys of a data file do.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.checksum import crc32
 from ourodb.storage.records.key_values import space_prefix
 
 _TABLE_BYTES: Final = 4
@@ -32,7 +35,16 @@ class Unflushed:
         divided: the prefix of PostgreSQL's table.
     """
 
-    __slots__ = ("_closed_entries", "_last", "_newer", "_older", "divided", "entries")
+    __slots__ = (
+        "_closed_entries",
+        "_last",
+        "_newer",
+        "_newer_fences",
+        "_older",
+        "_older_fences",
+        "divided",
+        "entries",
+    )
 
     def __init__(self) -> None:
         self.entries = 0
@@ -42,16 +54,24 @@ class Unflushed:
         # The engine may have replayed its log.
         self._older = {b"": Hull(b"", _AFTER_ALL)}
         self._last: Hull | None = None
+        self._newer_fences: list[bytes] = []
+        self._older_fences: list[bytes] = []
 
     def cover(self, keys: Iterable[bytes]) -> None:
+        divided = self.divided
         for key in keys:
             hull = self._last
             if hull is None or key > hull.last or key < hull.first:
                 self.cover_span(key, key)
+            if divided and key.startswith(divided) and not crc32(key) % limits.UNFLUSHED_FENCE_KEYS:
+                self._newer_fences.append(key)
 
     def cover_ascending(self, keys: list[bytes]) -> None:
         if keys and self._group_of(keys[0]) == self._group_of(keys[-1]):
             self.cover_span(keys[0], keys[-1])
+            if keys[0][:_TABLE_BYTES] == self.divided:
+                step = limits.UNFLUSHED_FENCE_KEYS
+                self._newer_fences += keys[crc32(keys[0]) % step :: step]
         else:
             self.cover(keys)
 
@@ -80,6 +100,10 @@ class Unflushed:
                     end = max(hull.first, start)
         return end
 
+    def fences_in(self, start: bytes, end: bytes) -> list[bytes]:
+        """Return the fence keys between two keys, ascending."""
+        return sorted({key: None for key in self._older_fences + self._newer_fences if start < key < end})
+
     def forget_flushed(self, entries_in_memory: int) -> bool:
         """Return whether any hull has gone."""
         has_gone = False
@@ -88,5 +112,6 @@ class Unflushed:
         ):
             has_gone = has_gone or bool(self._older)
             self._older, self._newer, self._last = self._newer, {}, None
+            self._older_fences, self._newer_fences = self._newer_fences, []
             self._closed_entries = self.entries
         return has_gone
