@@ -46,6 +46,7 @@ def header() -> str:
         "ANSWER_HEAD_BYTES": protocol.ANSWER.size,
         "SPACE_BYTES": protocol.SPACE_BYTES,
         "SHARD_CELLS": protocol.SHARD_CELLS,
+        "FRACTION_BITS": protocol.FRACTION_BITS,
         "LOCAL_PID_BITS": protocol.LOCAL_PID_BITS,
         "KEY_BYTES_MAX": limits.GATEWAY_KEY_BYTES_MAX,
         "VALUE_BYTES_MAX": limits.GATEWAY_VALUE_BYTES_MAX,
@@ -81,6 +82,7 @@ def header() -> str:
         "XID_COUNTER_KEY": protocol.XID_COUNTER_KEY,
         "OPEN_XIDS_PREFIX": protocol.OPEN_XIDS,
         "ABORTED_XIDS_PREFIX": protocol.ABORTED_XIDS,
+        "COUNTERS_KEY": protocol.COUNTERS_KEY,
         "SETTINGS_PREFIX": stored_settings.SETTINGS_PREFIX,
     }
     moments = _section("Moments", "MOMENT_")

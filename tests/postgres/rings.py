@@ -10,12 +10,13 @@ from contextlib import AbstractContextManager
 from functools import cache
 from pathlib import Path
 from typing import Any
+from urllib.request import ProxyHandler, build_opener
 
 from tests.harness import conda
 
 from ourodb.postgres.account import find_account
 from ourodb.testing import cluster
-from ourodb.testing.ring import Ring
+from ourodb.testing.ring import Ring, RingNode
 
 INITDB = """#!/bin/bash
 set -e
@@ -57,3 +58,10 @@ def postgres_ring(*options: str, nodes: int = 1, **more: Any) -> AbstractContext
 def unstarted_ring(*options: str, nodes: int) -> Ring:
     """For nodes with options of their own."""
     return Ring(nodes, postgres=True, options=[f"--postgres-bin={shared_programs()}", *options])
+
+
+def counted_by(node: RingNode, *counters: str) -> int:
+    """The sum of some of a node's metrics, named without ``ouro_`` and ``_total``."""
+    with build_opener(ProxyHandler({})).open(f"http://{node.admin}/metrics") as page:
+        values = dict(line.rsplit(" ", 1) for line in page.read().decode().splitlines())
+    return round(sum(float(values[f"ouro_{name}_total"]) for name in counters))

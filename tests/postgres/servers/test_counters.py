@@ -2,7 +2,14 @@
 
 from __future__ import annotations
 
-from tests.postgres.tables.sessions import run
+import time
+
+import pytest
+from tests.postgres.rings import postgres_ring
+from tests.postgres.servers.sessions import serving_ring
+from tests.postgres.tables.sessions import TIMEOUT_S, outcome, planned_rows, run
+
+from ourodb.testing.process import until
 
 TABLE = (
     "CREATE TABLE t (id int PRIMARY KEY, n int) WITH (autovacuum_enabled = off); CREATE INDEX by_n ON t (n)"
@@ -10,7 +17,10 @@ TABLE = (
 
 
 def counted(session, statement):
-    run(session, statement)
+    """Leaders change after a restart, so it may take several tries."""
+    while (result := outcome(session, statement)) == "40001":
+        continue
+    assert not isinstance(result, str), result
     run(session, "SELECT pg_stat_force_next_flush()")
 
 
@@ -52,14 +62,56 @@ def test_live_rows_count_once_whichever_server_changes_or_counts_them(anywhere):
         assert anywhere.everywhere("SELECT n_live_tup FROM pg_stat_user_tables") == [(rows,)], statement
 
 
-def test_counters_outlast_a_clean_restart(servers, all_serving):
-    """The server that stops has a negative share of the live rows, and more relations than one cell takes."""
+def test_sizes_follow_the_writes_of_other_servers(servers):
     run(servers.a, TABLE)
-    counted(servers.a, "INSERT INTO t SELECT generate_series(1, 10)")
-    run(servers.b, "; ".join(f"CREATE SEQUENCE s{number}" for number in range(80)))
-    counted(servers.b, "DELETE FROM t WHERE id <= 3; SET enable_seqscan = off; SELECT id FROM t WHERE n = 7")
-    all_serving.nodes[1].stop()
-    all_serving.make_whole()
-    shown = """SELECT n_live_tup, n_tup_del, i.idx_scan
+    sizes = "SELECT pg_relation_size('t'), pg_database_size(current_database())"
+    [(table, database)] = run(servers.b, sizes)
+    for first, last in (1, 500), (501, 5000):
+        run(servers.a, f"INSERT INTO t SELECT generate_series({first}, {last})")
+        before, [(table, database)] = (table, database), run(servers.b, sizes)
+        assert min(table - before[0], database - before[1]) > 50 * (last - first)
+    run(servers.c, "CREATE TABLE twin AS TABLE t")
+    assert run(servers.b, sizes)[0][1] >= database + table
+
+
+def test_counts_of_all_servers_cause_one_analysis_and_outlast_stops_and_crashes(postgres_programs, connect):
+    shown = """SELECT n_live_tup, n_tup_del >= 30, n_mod_since_analyze, autoanalyze_count, i.idx_scan
         FROM pg_stat_user_tables JOIN pg_stat_user_indexes i USING (relid) WHERE indexrelname = 'by_n'"""
-    assert run(servers.on(1), shown) == [(7, 3, 1)]
+    search = "SET enable_seqscan = off; SELECT id FROM t WHERE n = 7"
+    with serving_ring("--postgres-settings=autovacuum_naptime=1") as ring:
+        sessions = [connect(ring.postgres_url(node=node)) for node in range(3)]
+        counted(sessions[0], f"{TABLE}; INSERT INTO t SELECT generate_series(1, 5000)")
+        counted(sessions[0], "ANALYZE t; ALTER TABLE t RESET (autovacuum_enabled)")
+        for number, session in enumerate(sessions):
+            counted(session, f"DELETE FROM t WHERE id % 500 = {number}")
+            counted(session, search)
+        # The last node to stop has no majority.
+        for node in ring.nodes:
+            node.stop()
+        ring.make_whole()
+        sessions = [connect(ring.postgres_url(node=node)) for node in range(3)]
+        assert run(sessions[1], shown) == [(4970, True, 30, 0, 3)]
+
+        # The threshold is 550, so it takes the changes of all servers, and those from before the stop.
+        for number, session in enumerate(sessions, 1):
+            counted(session, f"INSERT INTO t SELECT {number}0000 + generate_series(1, 180)")
+        until(lambda: run(sessions[2], shown) == [(5510, True, 0, 1, 3)], seconds=TIMEOUT_S)
+
+        counted(sessions[2], "INSERT INTO t SELECT generate_series(-199, 0)")
+        until(lambda: planned_rows(sessions[0], "t") == 5710, seconds=TIMEOUT_S)
+        ring.nodes[2].kill()
+        ring.make_whole()
+        assert run(connect(ring.postgres_url(node=2)), shown) == [(5710, True, 200, 1, 3)]
+
+
+@pytest.mark.soak
+def test_a_lone_server_keeps_its_counters_over_a_stop_and_those_of_a_minute_ago_over_a_crash(
+    postgres_programs, connect
+):
+    with postgres_ring() as ring:
+        run(connect(ring.postgres_url()), f"{TABLE}; CREATE TABLE dropped AS SELECT 1")
+        for scans, end in enumerate([ring.nodes[0].stop, lambda: (time.sleep(60), ring.nodes[0].kill())], 1):
+            run(connect(ring.postgres_url()), "DROP TABLE IF EXISTS dropped; SELECT id FROM t WHERE id = 7")
+            end()
+            ring.make_whole()
+            assert run(connect(ring.postgres_url()), "SELECT idx_scan FROM pg_stat_user_tables") == [(scans,)]

@@ -48,3 +48,9 @@ def requests_of(connection: Any, statement: str) -> int:
     """A statement's requests to the store, less the one that each 100 ms may add."""
     [([report],)] = run(connection, f"EXPLAIN (ANALYZE, FORMAT JSON) {statement}")
     return report["Store Requests"] - int(report["Execution Time"] / 100)
+
+
+def planned_rows(connection: Any, source: str) -> int:
+    """The planner's estimate for what follows a FROM."""
+    [([report],)] = run(connection, f"EXPLAIN (FORMAT JSON) SELECT FROM {source}")
+    return report["Plan"]["Plan Rows"]

@@ -6,7 +6,7 @@ from bisect import bisect_left
 from random import Random
 
 import pytest
-from tests.harness.seated import Client, Seated, key, space
+from tests.harness.seated import Client, Seated, Serving, key, space
 from tests.harness.virtual_ring import HOLD, PASS
 
 from ourodb.base import limits
@@ -64,6 +64,30 @@ def test_an_unchanged_size_is_kept_and_a_cancelled_one_holds_nothing_up() -> Non
     assert cancelled not in client.answers
     for cells, unit in (([], 1), ([None], 1), ([key(1)], 1), ([space(1)], 0)):
         assert client.ask(SIZE, cells, count=unit).status == FAILED
+
+
+def test_a_poll_reads_only_the_spaces_that_other_servers_have_changed_much(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(limits, "GATEWAY_SCAN_KEYS_MAX", 50)
+    ring = Serving(3)
+    ring.let_all_serve(0, 1)
+    poller, writer = ring.at(0).connect(), ring.at(1).connect()
+
+    def poll() -> tuple[int, int]:
+        """Return the database's size, and the keys that it took."""
+        servers = [ring.node(index).open_transactions.read_server for index in range(3)]
+        before = sum(server.keys_read for server in servers)
+        return size(poller, DATABASE), sum(server.keys_read for server in servers) - before
+
+    writer.commit(rows(200) | rows(10, 2))
+    assert (poll()[0], poll()) == (21_000, (21_000, 0))
+    writer.commit(rows(20, 2) | rows(1, 3))
+    assert poll() == (22_100, 21)
+    writer.commit(rows(2, 3))
+    assert poll() == (22_100, 0)
+    monkeypatch.setattr(limits, "SIZE_SUM_KEPT_MS", 0)
+    assert poll()[0] == 22_200
 
 
 def test_a_large_space_is_sampled_in_some_of_its_ranges(monkeypatch: pytest.MonkeyPatch) -> None:

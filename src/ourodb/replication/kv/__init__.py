@@ -22,7 +22,7 @@ into one piece of one range. That entry leaves a record, so the gateway can ask 
 Afterwards it has the intents resolved (``resolution``), and deletes the ``records``.
 
 **Spaces** that no other transaction sees yet are loaded without intents, at any size (``spaces``, ``loading``). The
-``cleaner`` clears those that are dropped or abandoned. Scans find their ``sizes`` (``weighing``).
+``cleaner`` clears those that are dropped or abandoned. Scans find their ``sizes`` (``sampling``, ``weighing``).
 
 What holds, whatever the clocks say:
 

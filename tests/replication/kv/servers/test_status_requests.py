@@ -12,7 +12,6 @@ from tests.replication.kv.locking import waits
 from tests.replication.kv.servers.serving import befall, is_fence, is_notice
 
 from ourodb.base import limits
-from ourodb.replication.kv.gateway.servers.status_requests import SUCCESSOR
 from ourodb.replication.kv.messages.protocol import FAILED, SERVE_STATUS, STATUS, WATCH
 from ourodb.replication.kv.messages.server_messages import ServerState, encode_message
 
@@ -93,27 +92,14 @@ def test_a_server_of_the_last_release_is_not_asked(many: Serving) -> None:
     assert (many.at(0).connect().ok(STATUS, [b"?"]).cells[2:], requests) == ([b"own"], [])
 
 
-def test_a_request_during_a_clean_stop_is_answered_after_the_counters_have_moved(many: Serving) -> None:
-    _, requests = start_worker(many, 0, 1, [b"own"])
+def test_a_request_waits_for_a_stopping_server_until_its_worker_has_left(many: Serving) -> None:
+    start_worker(many, 0, 1, [b"own"])
     worker, _ = start_worker(many, 4, 2, [b"far"])
     worker.on_answer = lambda answer: None
-    worker.send(STATUS, [b"while it goes on"], count=SUCCESSOR)
+    many.at(4).gateway.set_draining(True)
     client = many.at(0).connect()
     number = client.send(STATUS, [b"?"])
     assert waits(many, client, number)
-    many.at(4).gateway.set_draining(True)
-    worker.send(STATUS, [b"counters"], count=SUCCESSOR)
-    assert waits(many, client, number)
     worker.close()
     assert not waits(many, client, number, 1)
-    assert (client.answers[number].cells[2:], requests) == ([b"own"], [b"?", b"counters", b"?"])
-
-
-def test_two_servers_that_stop_together_do_not_wait_for_each_other(many: Serving) -> None:
-    for index in 0, 4:
-        many.at(index).connect().send(WATCH, moment=1 + index)
-        many.gateway.set_draining(True)
-    many.run_for(0.1)
-    workers = [many.at(index).connect() for index in (0, 4)]
-    sent = [(worker, worker.send(STATUS, [b"counters"], count=SUCCESSOR)) for worker in workers]
-    assert not any(waits(many, worker, number, 1) for worker, number in sent)
+    assert client.answers[number].cells[2:] == [b"own"]

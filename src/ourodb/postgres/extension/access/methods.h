@@ -14,7 +14,7 @@ typedef struct {
     int branch;
     struct Candidates *candidates; /* The candidates from GIN indexes, or NULL. */
     Sample *sample;
-    double row_weight; /* For ANALYZE. */
+    struct Analysis *analysis;
 } TableScan;
 
 typedef struct {

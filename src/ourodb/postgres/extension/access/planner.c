@@ -16,6 +16,7 @@
 #include "../transaction/as_of.h"
 #include "../transaction/buffer.h"
 #include "../transaction/rewrites.h"
+#include "../transaction/row_counts.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "../write/builds.h"
@@ -57,6 +58,7 @@ void planner_estimate_size(Relation table, int32 *widths, BlockNumber *pages, do
     *rows = table->rd_rel->reltuples;
     if (*rows < 0 && table->rd_rel->relhassubclass) *rows = 0;
     if (*rows < 0) *rows = UNKNOWN_TABLE_BYTES / (get_rel_data_width(table, widths) + ROW_OVERHEAD_BYTES);
+    *rows = fmax(*rows, row_counts_estimate(table));
     *pages = Min(floor(WHOLE_TABLE_COST + *rows * SCANNED_ROW_COST), MaxBlockNumber);
     *visible_share = 0;
 }

@@ -28,7 +28,8 @@ static List *analyzed;         /* The tables that this transaction has sampled. 
 
 static int64 bytes_of_space(Bytes prefix) {
     Space *space = buffer_space(prefix);
-    int64 stored = space_may_store(space, prefix) ? gateway_size(prefix, 1) : 0;
+    Connection connection = space_is_private(space) ? CONNECTION_MAIN : CONNECTION_SIDE;
+    int64 stored = space_may_store(space, prefix) ? gateway_size(connection, prefix, 1) : 0;
     return TYPEALIGN64(BLCKSZ, stored + (space ? space->written_bytes : 0));
 }
 
@@ -47,15 +48,12 @@ static BlockNumber pages_of(Relation relation) {
 
 BlockNumber size_in_pages(Relation table) { return last_pages = pages_of(table); }
 
-double size_take_sample(Relation table, ReadStream *pages) {
-    BufferAccessStrategy strategy;
-    double count = 0;
-    while (BlockNumberIsValid(read_stream_next_block(pages, &strategy))) count++;
+BlockNumber size_note_analysis(Relation table) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     analyzed = list_append_unique_oid(analyzed, RelationGetRelid(table));
     MemoryContextSwitchTo(caller);
     Assert(last_pages > 0);
-    return count / last_pages;
+    return last_pages;
 }
 
 static void note_pages(Oid oid) {
@@ -124,7 +122,7 @@ static Datum total_size(PG_FUNCTION_ARGS) {
 static Datum with_database(FunctionCallInfo fcinfo, PGFunction original, Oid database) {
     int64 local = DatumGetInt64(original(fcinfo));
     Bytes prefix = {space_of(database, InvalidOid).data, sizeof database};
-    PG_RETURN_INT64(fcinfo->isnull ? 0 : local + gateway_size(prefix, BLCKSZ));
+    PG_RETURN_INT64(fcinfo->isnull ? 0 : local + gateway_size(CONNECTION_SIDE, prefix, BLCKSZ));
 }
 
 static Datum database_size_by_oid(PG_FUNCTION_ARGS) {
@@ -137,7 +135,8 @@ static Datum database_size_by_name(PG_FUNCTION_ARGS) {
 
 static Datum with_tablespace(FunctionCallInfo fcinfo, PGFunction original, Oid tablespace) {
     int64 local = DatumGetInt64(original(fcinfo));
-    PG_RETURN_INT64(tablespace == DEFAULTTABLESPACE_OID ? local + gateway_size((Bytes){"", 0}, BLCKSZ) : local);
+    PG_RETURN_INT64(tablespace == DEFAULTTABLESPACE_OID ? local + gateway_size(CONNECTION_SIDE, (Bytes){"", 0}, BLCKSZ)
+                                                        : local);
 }
 
 static Datum tablespace_size_by_oid(PG_FUNCTION_ARGS) {

@@ -6,18 +6,17 @@
 
 #include "../base/builtins.h"
 #include "../base/errors.h"
-#include "../base/live_rows.h"
 #include "../base/relations.h"
-#include "../base/servers.h"
 #include "../feed/capture.h"
 #include "../transaction/buffer.h"
-#include "../transaction/catalog_log.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
+#include "../transaction/row_counts.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/modify.h"
 #include "../write/row_movement.h"
+#include "analyze.h"
 #include "bitmap_scan.h"
 #include "methods.h"
 #include "planner.h"
@@ -26,7 +25,6 @@
 #include "access/multixact.h"
 #include "catalog/storage.h"
 #include "commands/defrem.h"
-#include "commands/vacuum.h"
 #include "miscadmin.h"
 #include "pgstat.h"
 #include "storage/smgr.h"
@@ -118,13 +116,10 @@ static bool start_tablesample(TableScanDesc scan, SampleScanState *node) {
 
 static bool next_of_tablesample(TableScanDesc scan, SampleScanState *node, TupleTableSlot *slot) {
     Cursor *cursor = ((TableScan *)scan)->cursor;
-    while (cursor_step(cursor, ForwardScanDirection)) {
-        if (!sample_includes(((TableScan *)scan)->sample, node, *cursor->current)) continue;
-        show_current(cursor, slot);
-        pgstat_count_heap_getnext(scan->rs_rd);
-        return true;
-    }
-    return false;
+    if (!sample_step(((TableScan *)scan)->sample, node, cursor)) return false;
+    show_current(cursor, slot);
+    pgstat_count_heap_getnext(scan->rs_rd);
+    return true;
 }
 
 static bool next_of_bitmap(TableScanDesc scan, TupleTableSlot *slot, bool *needs_test, uint64 *lossy, uint64 *exact) {
@@ -204,6 +199,7 @@ static void create_storage(Relation table, const RelFileLocator *locator, char p
     buffer_make_space(space);
     if (persistence != RELPERSISTENCE_TEMP) descriptor_give_to_table(*locator);
     buffer_space(space)->past = PAST_NONE;
+    if (RelFileLocatorEquals(*locator, table->rd_locator)) row_counts_note_recount(table, 0);
     capture_truncation();
 }
 
@@ -222,69 +218,8 @@ static void copy_for_cluster(Relation from, Relation to, Relation index, bool so
     *rows = build_copy(from, to);
 }
 
-static int64 count_rows(Relation table) {
-    Cursor *cursor = cursor_over(table, relation_space(table));
-    int64 count = 0;
-    while (cursor_step(cursor, ForwardScanDirection)) count++;
-    cursor_close(cursor);
-    return count;
-}
-
-/* There is nothing to clean. A user's VACUUM renews the planner's count, and the report satisfies autovacuum. */
-static void report_vacuum(Relation table, VacuumParams *parameters, BufferAccessStrategy strategy) {
-    TimestampTz start = GetCurrentTimestamp();
-    int64 rows = -1;
-    if (!AmAutoVacuumWorkerProcess() && !(parameters->options & VACOPT_ANALYZE)) {
-        rows = count_rows(table);
-        vac_update_relstats(table, size_in_pages(table), rows, 0, 0, RelationGetIndexList(table) != NIL,
-                            InvalidTransactionId, InvalidMultiXactId, NULL, NULL, false);
-    }
-    PgStat_StatTabEntry *counts = pgstat_fetch_stat_tabentry(RelationGetRelid(table));
-    /* Each of many servers counts only its share of the rows (live_rows.h). */
-    if (rows < 0 || all_serve) rows = counts ? counts->live_tuples : 0;
-    pgstat_report_vacuum(RelationGetRelid(table), false, rows, 0, start);
-}
-
 static uint64 size_of_fork(Relation table, ForkNumber fork) {
     return fork == MAIN_FORKNUM ? (uint64)size_in_pages(table) * BLCKSZ : 0;
-}
-
-static bool next_sample_block(TableScanDesc scan, ReadStream *blocks) {
-    ((TableScan *)scan)->row_weight = size_take_sample(scan->rs_rd, blocks);
-    return ((TableScan *)scan)->row_weight > 0;
-}
-
-/* ANALYZE reads the newest rows, but only a moment keeps long values. From the first of them on, each page has one. */
-static bool step_for_sample(Cursor *cursor) {
-    bool has_moment = *cursor->view.moment != MOMENT_NEWEST;
-    if (has_moment && cursor->position == cursor->count) *cursor->view.moment = MOMENT_NEW;
-    if (!cursor_step(cursor, ForwardScanDirection)) return false;
-    if (has_moment || row_long_count(cursor->current->value) == 0) return true;
-    cursor->view.moment = MemoryContextAllocZero(cursor->search_memory, sizeof(Moment));
-    cursor_step(cursor, BackwardScanDirection);
-    return cursor_step(cursor, ForwardScanDirection);
-}
-
-/* The other servers hear of an ANALYZE by its new statistics, and an empty table gets none. */
-static void announce_empty(Oid table) {
-    PgStat_StatTabEntry *counts = pgstat_fetch_stat_tabentry(table);
-    if (!counts || live_rows_share(counts) == 0) return;
-    catalog_log_note(NOTE_EMPTY, (Bytes){(char *)&table, sizeof table}, NO_BYTES);
-    catalog_log_require_entry();
-    live_rows_clear_share(table);
-}
-
-static bool next_sample_row(TableScanDesc scan, TransactionId oldest, double *live, double *dead,
-                            TupleTableSlot *slot) {
-    Cursor *cursor = ((TableScan *)scan)->cursor;
-    if (!cursor->view.moment) start_scan(scan);
-    if (!step_for_sample(cursor)) {
-        if (all_serve && *live == 0) announce_empty(RelationGetRelid(scan->rs_rd));
-        return false;
-    }
-    show_current(cursor, slot);
-    *live += ((TableScan *)scan)->row_weight;
-    return true;
 }
 
 /* No index method gets here through its handler (index_method.c). */
@@ -326,9 +261,9 @@ static const TableAmRoutine routine = {
     .relation_nontransactional_truncate = truncate_new_table,
     .relation_copy_data = refuse_tablespace,
     .relation_copy_for_cluster = copy_for_cluster,
-    .relation_vacuum = report_vacuum,
-    .scan_analyze_next_block = next_sample_block,
-    .scan_analyze_next_tuple = next_sample_row,
+    .relation_vacuum = vacuum_table,
+    .scan_analyze_next_block = analyze_next_block,
+    .scan_analyze_next_tuple = analyze_next_row,
     .index_build_range_scan = refuse_index_method,
     .index_validate_scan = build_validate,
     .relation_size = size_of_fork,

@@ -132,8 +132,29 @@ _Static_assert((int)CHUNK_BYTES >= 2 * REQUEST_HEAD_BYTES, "the outbox holds a r
 /* A statement reuses the other servers' wait events and blockers for so long. */
 enum { WAITS_FRESH_MS = 100 };
 
-/* A server that stops hands its counters over, once its sessions have reported theirs or the time is up. */
-enum { HANDED_COUNTERS_MAX = BOUND(1024, 3), LAST_COUNTERS_MS = 2000 };
+/* The stored counters of tables and indexes. */
+enum {
+    COUNTERS_TURN_MS = 5000,
+    COUNTERS_SAVE_MS = 45 * 1000, /* An idle session takes another 10 s to report its scans. */
+    URGENT_CHANGES_MIN = 50, /* A table with so many changes, and one in so many rows, is saved at the next turn. */
+    URGENT_CHANGE_PARTS = 100,
+    COUNTERS_POLL_MS = 10,
+    COUNTERS_READ_MS = 10 * 1000, /* So long a reader looks for an instant at which no server saves. */
+    LAST_COUNTERS_MS = 2000,      /* So long a stopping server waits for its sessions' last counts. */
+    STATUS_LINGER_MS = 4000,      /* So long it answers status requests while it saves them. */
+};
+
+/* Samples of blocks. */
+enum {
+    SAMPLE_ROWS_PER_BLOCK = 3, /* So many rows of each block end up in ANALYZE's sample. */
+    SAMPLE_BLOCKS_MIN = 300,
+    SAMPLE_SPANS_MAX = BOUND(96, 3), /* Blocks in one scan. */
+    SAMPLE_WRITTEN_PARTS = 20,       /* A transaction that has written more than one in so many rows reads them all. */
+    VACUUM_SAMPLE_ROWS = 30 * 1000,
+    TABLESAMPLE_ROWS_MIN = BOUND(1000, 10), /* A smaller table is read whole, as is one for a greater percentage. */
+    TABLESAMPLE_PERCENT_MAX = 25,
+    TABLESAMPLE_SPARE_ROWS = 256, /* SYSTEM_ROWS chooses among twice its rows, and so many more. */
+};
 
 /* With one server, so long a commit of DDL holds up all statements. A commit waits longer for their keys. */
 enum { DDL_BARRIER_WAIT_MS = 1000 };

@@ -35,8 +35,8 @@ bool cluster_has_seat(const ClusterState *cluster, uint64 number) {
     return number > word_in(cluster->seats, 0);
 }
 
-int64 gateway_size(Bytes prefix, int unit) {
-    Line *line = connection_line(CONNECTION_MAIN);
+int64 gateway_size(Connection connection, Bytes prefix, int unit) {
+    Line *line = connection_line(connection);
     line_add_request(line, (Request){.verb = VERB_SIZE, .unit = unit}, &(Pair){.key = prefix}, 1);
     return answer_accepted(line_await(line)).bytes;
 }

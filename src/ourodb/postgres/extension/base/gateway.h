@@ -29,5 +29,7 @@ ClusterState gateway_cluster(void);
 /* Whether a seat stands, as far as the node knows. */
 bool cluster_has_seat(const ClusterState *cluster, uint64 number);
 
-/* The bytes of a space, or of the live spaces under a shorter prefix, each rounded up to the unit. */
-int64 gateway_size(Bytes prefix, int unit);
+/* The bytes of a space, or of the live spaces under a shorter prefix, each rounded up to the unit. The side
+ * connection leads to the gateway that keeps sizes, but only the main one knows the transaction's loads.
+ */
+int64 gateway_size(Connection connection, Bytes prefix, int unit);

@@ -5,7 +5,7 @@
  *   private header                 for                                           checked by
  *   utils/fmgrtab.h                the table of built-in functions (builtins.c)  check_builtins
  *   utils/guc_tables.h             the checks and sources of settings            check_settings
- *   utils/pgstat_internal.h        the counts of changed catalog rows            check_statistics
+ *   utils/pgstat_internal.h        the counts of changed rows, and scans         check_statistics
  *   commands/copyfrom_internal.h   the table, line and defaults of COPY          check_copy
  *   access/toast_internals.h       a function that compresses (long_values.c)    the linker, which names what it lacks
  *   replication/walsender_private.h  the parser of commands (walsender.c)        the same
@@ -45,6 +45,8 @@
  * tests/postgres judges it, and the start doesn't:
  *
  *   adopted_indexes.c      a rebuilt index's former storage is the first of the pending deletes
+ *   analyze.c              ANALYZE chooses as many pages as it wants rows, and scales their count by these
+ *   counters_worker.c      autovacuum goes by mod_since_analyze, which may be negative
  *   builds.c               CREATE INDEX CONCURRENTLY reads its snapshot's xmin after the validation
  *   catalog_changes.c      a catalog's changed page has a new LSN, and isn't all-visible
  *   catalog_hooks.c        a cached plan locks its tables before it checks that it is valid

@@ -39,6 +39,7 @@ typedef struct {
         uint32 savepoint;       /* LOCK, UNLOCK */
         uint32 fate_count;      /* COMMIT */
         uint32 unit;            /* SIZE */
+        uint32 seed;            /* SAMPLE */
         uint32 held_count;      /* BROADCAST_LOCKS */
         uint32 proxies_started; /* WATCH */
         uint32 recipient;       /* STATUS */
@@ -48,6 +49,7 @@ typedef struct {
         uint64 moment;
         uint64 seat;         /* HELLO */
         uint64 xid;          /* LOCK */
+        uint64 fraction;     /* SAMPLE */
         uint64 entry;        /* BROADCAST_LOCKS, ADOPT */
         uint64 server;       /* WATCH */
         uint64 lock_request; /* LOCK_PROXY */
@@ -63,6 +65,7 @@ typedef struct {
         uint64 moment;
         uint64 level;      /* LEVEL */
         uint64 bytes;      /* SIZE */
+        uint64 blocks;     /* SAMPLE */
         uint64 holder_xid; /* LOCK, while it waits */
     };
     StringInfoData cells;

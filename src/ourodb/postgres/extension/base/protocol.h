@@ -19,20 +19,21 @@ typedef enum {
     VERB_READ_SET = 11,
     VERB_RELEASE = 12,
     VERB_SHARDS = 13,
-    VERB_HEARD = 14,
-    VERB_COUNT = 15,
-    VERB_BROADCAST_LOCKS = 16,
-    VERB_ADOPT = 17,
-    VERB_WATCH = 18,
-    VERB_NOTIFY = 19,
-    VERB_LISTEN = 20,
-    VERB_STATUS = 21,
-    VERB_SERVE_STATUS = 22,
-    VERB_GLOBAL_LOCK = 23,
-    VERB_GLOBAL_UNLOCK = 24,
-    VERB_BEGIN_XID = 25,
-    VERB_END_XID = 26,
-    VERB_LOCK_PROXY = 27,
+    VERB_SAMPLE = 14,
+    VERB_HEARD = 15,
+    VERB_COUNT = 16,
+    VERB_BROADCAST_LOCKS = 17,
+    VERB_ADOPT = 18,
+    VERB_WATCH = 19,
+    VERB_NOTIFY = 20,
+    VERB_LISTEN = 21,
+    VERB_STATUS = 22,
+    VERB_SERVE_STATUS = 23,
+    VERB_GLOBAL_LOCK = 24,
+    VERB_GLOBAL_UNLOCK = 25,
+    VERB_BEGIN_XID = 26,
+    VERB_END_XID = 27,
+    VERB_LOCK_PROXY = 28,
 } Verb;
 
 typedef enum {
@@ -87,6 +88,7 @@ enum {
     ANSWER_HEAD_BYTES = 20,
     SPACE_BYTES = 8,
     SHARD_CELLS = 7,
+    FRACTION_BITS = 52,
     LOCAL_PID_BITS = 22,
     KEY_BYTES_MAX = 16384,
     VALUE_BYTES_MAX = 3145728,
@@ -126,4 +128,5 @@ enum {
 #define XID_COUNTER_KEY ((Bytes){"\0\0\0\0\0\0\0\1xids/sequence", 21})
 #define OPEN_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/open/", 18})
 #define ABORTED_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/aborted/", 21})
+#define COUNTERS_KEY ((Bytes){"\0\0\0\0\0\0\0\1counters/", 17})
 #define SETTINGS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1setting/", 16})

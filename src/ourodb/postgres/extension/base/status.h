@@ -21,7 +21,7 @@ typedef enum {
     STATUS_SNAPSHOT,
     STATUS_COUNTERS,
     STATUS_RESET_COUNTERS,
-    STATUS_ADD_COUNTERS,
+    STATUS_SAVE_COUNTERS,
     STATUS_WRITERS,
     STATUS_QUEUE_USAGE,
     STATUS_TRAINING,
@@ -40,8 +40,7 @@ typedef struct {
     Bytes row_waits;
 } ClusterStatus;
 
-/* A server that stops may ask its *successor*: any one that goes on. Otherwise nobody gets such a request. */
-enum { ALL_SERVERS = 0, SUCCESSOR = -1 };
+enum { ALL_SERVERS = 0 };
 
 /* Waits until the server with this number has replied or has ended. Results lie in the current memory context. */
 ClusterStatus status_ask(int server, StatusKind kind, const void *request, int length);

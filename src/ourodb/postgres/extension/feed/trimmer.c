@@ -28,8 +28,9 @@ void trimmer_init(void) {
 
 static bool fills_disk(const Slot *slot) {
     if (!gateway_cluster().has_full_disk) return false;
-    int64 feed_bytes = gateway_size((Bytes){feed_prefix(FEED_RECORD).data, SPACE_BYTES}, 1);
-    return feed_bytes > gateway_size((Bytes){space_of(slot->database, 0).data, sizeof(Oid)}, 1) / FULL_DISK_SHARE;
+    int64 feed_bytes = gateway_size(CONNECTION_SIDE, (Bytes){feed_prefix(FEED_RECORD).data, SPACE_BYTES}, 1);
+    return feed_bytes >
+           gateway_size(CONNECTION_SIDE, (Bytes){space_of(slot->database, 0).data, sizeof(Oid)}, 1) / FULL_DISK_SHARE;
 }
 
 /* About the time of the first commit that the slot needs. A quiet database gives its readers nothing to confirm. */

@@ -39,6 +39,7 @@
 #include "../scan/cursor.h"
 #include "../servers/advisory_locks.h"
 #include "../servers/cancels.h"
+#include "../servers/counters_worker.h"
 #include "../servers/launcher.h"
 #include "../servers/lock_hook.h"
 #include "../servers/lock_views.h"
@@ -64,6 +65,7 @@
 #include "../transaction/long_reads.h"
 #include "../transaction/oids.h"
 #include "../transaction/rewrites.h"
+#include "../transaction/row_counts.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "../transaction/xid_functions.h"
@@ -129,7 +131,6 @@ static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTrans
 static void share_sessions(void) {
     status_worker_init();
     sessions_init();
-    table_counters_init();
     session_views_init();
     lock_views_init();
     signals_init();
@@ -202,6 +203,7 @@ void _PG_init(void) {
     adopted_indexes_init();
     index_method_init();
     sizes_init();
+    row_counts_init();
     ages_init();
     ctid_ranges_init();
     if (all_serve) share_transaction_ids();
@@ -213,6 +215,8 @@ void _PG_init(void) {
     notifications_init();
     launcher_init();
     training_launcher_init();
+    counters_worker_init();
+    table_counters_init();
     if (all_serve) share_sessions();
     if (gateway_is_configured()) activity_init();
 }

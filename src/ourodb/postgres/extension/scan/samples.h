@@ -1,7 +1,8 @@
-/* TABLESAMPLE. The scan reads all rows, and returns those that PostgreSQL's sampling method chooses. */
+/* TABLESAMPLE. SYSTEM and SYSTEM_ROWS read some blocks of a large table. All others choose among all rows. */
 
 #pragma once
 
+#include "block_samples.h"
 #include "cursor.h"
 
 #include "access/htup_details.h"
@@ -16,10 +17,14 @@ typedef struct {
     BlockNumber offered_count; /* The method chooses among so many pages. */
     BlockNumber chosen_page;   /* Its latest choice, or InvalidBlockNumber after the last. */
     Bitmapset *chosen_rows;    /* By an extension's method, for which each row is a page. */
+    bool is_of_blocks;         /* The store chooses the blocks of a SYSTEM sample, and the fields above are unused. */
+    double fraction;
+    BlockSample blocks;
+    Span rest;
 } Sample;
 
 /* Begins a sample. An extension's method must know the table's size, so this counts the cursor's rows. */
-void sample_begin(Sample *sample, SampleScanState *node, const Cursor *cursor);
+void sample_begin(Sample *sample, SampleScanState *node, Cursor *cursor);
 
-/* Whether the sample includes a row. Called for each row of the scan in turn. */
-bool sample_includes(Sample *sample, SampleScanState *node, Row row);
+/* Moves the cursor to the sample's next row. False after the last. */
+bool sample_step(Sample *sample, SampleScanState *node, Cursor *cursor);

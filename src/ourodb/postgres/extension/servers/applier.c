@@ -10,7 +10,6 @@
 
 #include <unistd.h>
 
-#include "../base/live_rows.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../catalog/adoption.h"
@@ -23,6 +22,7 @@
 #include "../transaction/catalog_log.h"
 #include "../transaction/catalog_version.h"
 #include "../transaction/rewrites.h"
+#include "../transaction/row_counts.h"
 
 #include "access/genam.h"
 #include "access/htup_details.h"
@@ -32,7 +32,6 @@
 #include "catalog/pg_database.h"
 #include "catalog/pg_depend.h"
 #include "catalog/pg_publication.h"
-#include "catalog/pg_statistic.h"
 #include "catalog/pg_tablespace.h"
 #include "catalog/pg_type.h"
 #include "miscadmin.h"
@@ -237,23 +236,6 @@ static void drop_statistics(const Entry *entry) {
     }
 }
 
-/* ANALYZE shows in a table's new statistics, and TRUNCATE in its new storage that nobody has counted yet. */
-static void clear_shares_of_rows(const Entry *entry) {
-    foreach_ptr(Pair, note, entry->notes) {
-        Bytes table = catalog_log_object(note, NOTE_EMPTY);
-        if (table.data) live_rows_clear_share(oid_in(table));
-    }
-    foreach_ptr(Pair, pair, entry->own) {
-        Oid catalog = is_deletion(pair) ? InvalidOid : catalog_of_key(pair->key);
-        if (catalog == StatisticRelationId) live_rows_clear_share(object_of(pair));
-        if (catalog != RelationRelationId) continue;
-        Form_pg_class relation = (Form_pg_class)GETSTRUCT(catalog_row_decode(pair->value));
-        HeapTuple former = relation->reltuples <= 0 ? SearchSysCacheCopy1(RELOID, relation->oid) : NULL;
-        if (former && ((Form_pg_class)GETSTRUCT(former))->relfilenode != relation->relfilenode)
-            live_rows_clear_share(relation->oid);
-    }
-}
-
 /* Sends the origin's invalidation messages once the rows are visible, and before a waiter for the commit goes on. */
 static void invalidate_caches(XactEvent event, void *entry) {
     foreach_ptr(Pair, note, event == XACT_EVENT_COMMIT ? ((const Entry *)entry)->notes : NIL) {
@@ -272,10 +254,10 @@ static void adopt_entry(const Entry *entry, uint64 number) {
         Bytes database = catalog_log_object(note, NOTE_TEMPLATE);
         if (database.data) copy_folder(oid_in(note->value), oid_in(database));
         settings_adopt(note);
+        row_counts_adopt_note(note);
     }
     foreach_ptr(Pair, pair, entry->own) large_objects_adopt(pair);
     end_temporary_objects(entry);
-    clear_shares_of_rows(entry);
     adopt_pairs(InvalidOid, entry->shared);
     adopt_pairs(MyDatabaseId, entry->own);
     CommandCounterIncrement();

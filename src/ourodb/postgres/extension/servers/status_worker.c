@@ -10,8 +10,8 @@
 #include "../base/servers.h"
 #include "../base/status.h"
 #include "../base/workers.h"
+#include "counters_worker.h"
 #include "lock_proxy.h"
-#include "table_counters.h"
 
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
@@ -43,6 +43,12 @@ static void serve(Bytes body) {
     gateway_call((Request){.verb = VERB_SERVE_STATUS, .has_reply = 1}, cells, count);
 }
 
+static void serve_next(long timeout_ms) {
+    Reply reply;
+    if (gateway_take_reply(timeout_ms, &reply)) serve(reply.cells[0]);
+    MemoryContextReset(CurrentMemoryContext);
+}
+
 void ourodb_status_worker(Datum argument) {
     is_follower = true;
     pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
@@ -50,10 +56,10 @@ void ourodb_status_worker(Datum argument) {
     worker_connect(InvalidOid);
     MemoryContextSwitchTo(AllocSetContextCreate(TopMemoryContext, "OuroDB status", ALLOCSET_DEFAULT_SIZES));
     gateway_call((Request){.verb = VERB_SERVE_STATUS}, NULL, 0);
-    for (Reply reply; !ShutdownRequestPending; MemoryContextReset(CurrentMemoryContext)) {
-        if (gateway_take_reply(IDLE_MS, &reply)) serve(reply.cells[0]);
-    }
-    table_counters_hand_over();
+    while (!ShutdownRequestPending) serve_next(IDLE_MS);
+    /* The server must report its counters until they are saved. */
+    for (int ms = 0; ms < STATUS_LINGER_MS && counters_worker_is_running(); ms += COUNTERS_POLL_MS)
+        serve_next(COUNTERS_POLL_MS);
     /* The postmaster restarts no worker that has exited with 0. */
     proc_exit(1);
 }

@@ -1,160 +1,140 @@
 /* Replaces the built-in functions that read and reset the counters of relations.
  *
- * A transaction's first read fetches those of the whole database from all servers. Each server has its own copy of the
- * system catalogs, so their counters stay local. A server that stops cleanly hands the others over, so the sums last.
+ * A transaction's first read sums the stored counters of the whole database, and what each server has yet to save. Each
+ * server has its own system catalogs and temporary tables, so their counters stay local.
  */
 
 #include "table_counters.h"
 
-#include "../base/bounds.h"
 #include "../base/builtins.h"
-#include "../base/live_rows.h"
+#include "../base/gateway.h"
 #include "../base/process_ids.h"
+#include "../base/servers.h"
 #include "../base/status.h"
+#include "../format/rows.h"
+#include "counters_worker.h"
+#include "stored_counters.h"
 
-#include "access/transam.h"
 #include "access/xact.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
-#include "storage/procarray.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/hsearch.h"
 #include "utils/memutils.h"
-#include "utils/pgstat_internal.h"
 #include "utils/timestamp.h"
 
-/* Each function, its field of PgStat_StatTabEntry, how the servers' values combine, and how it returns the result. */
 #define EACH_COUNTER(X)                                                                                                \
-    X(F_PG_STAT_GET_NUMSCANS, numscans, sum, as_count)                                                                 \
-    X(F_PG_STAT_GET_TUPLES_RETURNED, tuples_returned, sum, as_count)                                                   \
-    X(F_PG_STAT_GET_TUPLES_FETCHED, tuples_fetched, sum, as_count)                                                     \
-    X(F_PG_STAT_GET_TUPLES_INSERTED, tuples_inserted, sum, as_count)                                                   \
-    X(F_PG_STAT_GET_TUPLES_UPDATED, tuples_updated, sum, as_count)                                                     \
-    X(F_PG_STAT_GET_TUPLES_DELETED, tuples_deleted, sum, as_count)                                                     \
-    X(F_PG_STAT_GET_TUPLES_HOT_UPDATED, tuples_hot_updated, sum, as_count)                                             \
-    X(F_PG_STAT_GET_TUPLES_NEWPAGE_UPDATED, tuples_newpage_updated, sum, as_count)                                     \
+    EACH_STORED_COUNTER(X)                                                                                             \
     X(F_PG_STAT_GET_LIVE_TUPLES, live_tuples, sum, as_count)                                                           \
     X(F_PG_STAT_GET_DEAD_TUPLES, dead_tuples, sum, as_count)                                                           \
     X(F_PG_STAT_GET_MOD_SINCE_ANALYZE, mod_since_analyze, sum, as_count)                                               \
-    X(F_PG_STAT_GET_INS_SINCE_VACUUM, ins_since_vacuum, sum, as_count)                                                 \
-    X(F_PG_STAT_GET_BLOCKS_FETCHED, blocks_fetched, sum, as_count)                                                     \
-    X(F_PG_STAT_GET_BLOCKS_HIT, blocks_hit, sum, as_count)                                                             \
-    X(F_PG_STAT_GET_VACUUM_COUNT, vacuum_count, sum, as_count)                                                         \
-    X(F_PG_STAT_GET_AUTOVACUUM_COUNT, autovacuum_count, sum, as_count)                                                 \
-    X(F_PG_STAT_GET_ANALYZE_COUNT, analyze_count, sum, as_count)                                                       \
-    X(F_PG_STAT_GET_AUTOANALYZE_COUNT, autoanalyze_count, sum, as_count)                                               \
-    X(F_PG_STAT_GET_TOTAL_VACUUM_TIME, total_vacuum_time, sum, as_duration)                                            \
-    X(F_PG_STAT_GET_TOTAL_AUTOVACUUM_TIME, total_autovacuum_time, sum, as_duration)                                    \
-    X(F_PG_STAT_GET_TOTAL_ANALYZE_TIME, total_analyze_time, sum, as_duration)                                          \
-    X(F_PG_STAT_GET_TOTAL_AUTOANALYZE_TIME, total_autoanalyze_time, sum, as_duration)                                  \
-    X(F_PG_STAT_GET_LASTSCAN, lastscan, latest, as_time)                                                               \
-    X(F_PG_STAT_GET_LAST_VACUUM_TIME, last_vacuum_time, latest, as_time)                                               \
-    X(F_PG_STAT_GET_LAST_AUTOVACUUM_TIME, last_autovacuum_time, latest, as_time)                                       \
-    X(F_PG_STAT_GET_LAST_ANALYZE_TIME, last_analyze_time, latest, as_time)                                             \
-    X(F_PG_STAT_GET_LAST_AUTOANALYZE_TIME, last_autoanalyze_time, latest, as_time)
+    X(F_PG_STAT_GET_INS_SINCE_VACUUM, ins_since_vacuum, sum, as_count)
 
 typedef struct {
-    Oid relation;
-    Oid database;
-    PgStat_StatTabEntry counters;
-} Counted;
-
-/* What a request is about. Without a relation, it means all of the database. */
-typedef struct {
-    Oid database;
-    Oid relation;
-} Scope;
+    Scope scope;
+    RowCounts recount;
+} Reset;
 
 static struct {
     HTAB *totals; /* A table of Counted. It ends with the transaction. */
     TimestampTz statement;
 } snapshot;
 
-/* Appends a Counted for each user's relation in a database, or in all if that is invalid. */
-static void collect_counters(Oid database, StringInfo found) {
-    dshash_seq_status scan;
-    dshash_seq_init(&scan, pgStatLocal.shared_hash, false);
-    for (PgStatShared_HashEntry *entry; (entry = dshash_seq_next(&scan));) {
-        if (entry->dropped || entry->key.kind != PGSTAT_KIND_RELATION) continue;
-        if ((OidIsValid(database) && entry->key.dboid != database) || entry->key.objid < FirstNormalObjectId) continue;
-        PgStatShared_Relation *shared = dsa_get_address(pgStatLocal.dsa, entry->body);
-        LWLockAcquire(&shared->header.lock, LW_SHARED);
-        Counted counted = {entry->key.objid, entry->key.dboid, shared->stats};
-        LWLockRelease(&shared->header.lock);
-        counted.counters.live_tuples = live_rows_share(&counted.counters);
-        pq_sendbytes(found, &counted, sizeof counted);
-    }
-    dshash_seq_term(&scan);
+static StringInfoData ask_all_servers(StatusKind kind, void *body, int length) {
+    if (all_serve) return status_ask(ALL_SERVERS, kind, body, length).replies;
+    StringInfoData request, reply;
+    initReadOnlyStringInfo(&request, body, length);
+    initStringInfo(&reply);
+    status_handlers[kind](&request, &reply);
+    return reply;
 }
 
-static void report_counters(StringInfo request, StringInfo reply) {
+/* Replies with a Counted for each relation that has unsaved counts, and with an empty one if a save was under way. */
+static void report_unsaved(StringInfo request, StringInfo reply) {
     Scope scope;
     pq_copymsgbytes(request, &scope, sizeof scope);
-    collect_counters(scope.database, reply);
+    uint32 save_count = counters_worker_save_count();
+    foreach_ptr(Scope, one, local_counters_list(scope)) {
+        Counted part = local_counters_unsaved(*one, false);
+        if (!counted_is_saved(&part) || part.counters.dead_tuples || part.counters.ins_since_vacuum)
+            pq_sendbytes(reply, &part, sizeof part);
+    }
+    if (save_count % 2 || save_count != counters_worker_save_count())
+        pq_sendbytes(reply, &(Counted){0}, sizeof(Counted));
 }
 
-static int64 sum(int64 one, int64 other) { return one + other; }
-
-static int64 latest(int64 one, int64 other) { return Max(one, other); }
-
-static void add_counters(PgStat_StatTabEntry *total, const PgStat_StatTabEntry *part) {
-#define COMBINE(function, field, combine, give) total->field = combine(total->field, part->field);
-    EACH_COUNTER(COMBINE)
+static void add_part(HTAB *totals, const Counted *part) {
+    bool is_known;
+    Counted *total = hash_search(totals, part, HASH_ENTER, &is_known);
+    if (is_known) counted_add(total, part);
+    else *total = *part;
 }
 
-static void take_counters_over(StringInfo request, StringInfo reply) {
-    while (request->cursor < request->len) {
-        Counted one;
-        pq_copymsgbytes(request, &one, sizeof one);
-        PgStat_EntryRef *entry = pgstat_get_entry_ref_locked(PGSTAT_KIND_RELATION, one.database, one.relation, false);
-        PgStat_StatTabEntry *own = &((PgStatShared_Relation *)entry->shared_stats)->stats;
-        add_counters(own, &one.counters);
-        if (own->live_tuples < 0) live_rows_set_share(own, own->live_tuples);
-        pgstat_unlock_entry(entry);
+static bool has_saving_server(StringInfoData replies) {
+    for (Counted part; replies.cursor < replies.len;) {
+        pq_copymsgbytes(&replies, &part, sizeof part);
+        if (!OidIsValid(part.relation)) return true;
+    }
+    return false;
+}
+
+/* Returns the unsaved parts, and a moment at which the store has all the rest. Like the reader of a sequence lock, it
+ * begins anew if a server has saved meanwhile.
+ */
+static StringInfoData fetch_unsaved(Scope scope, Moment *moment) {
+    MemoryContext caller = CurrentMemoryContext;
+    for (TimestampTz since = GetCurrentTimestamp();; pg_usleep(COUNTERS_POLL_MS * 1000)) {
+        CHECK_FOR_INTERRUPTS();
+        scratch_begin();
+        uint64 version = stored_counters_version(&(Moment){MOMENT_NEWEST});
+        StringInfoData replies = ask_all_servers(STATUS_COUNTERS, &scope, sizeof scope);
+        gateway_expire_timestamp();
+        *moment = MOMENT_NEW;
+        bool is_exact = version == stored_counters_version(moment) && !has_saving_server(replies);
+        bool is_last = is_exact || TimestampDifferenceExceeds(since, GetCurrentTimestamp(), COUNTERS_READ_MS);
+        if (is_last) replies.data = memcpy(MemoryContextAlloc(caller, replies.len), replies.data, replies.len);
+        scratch_end();
+        if (is_last) return replies;
     }
 }
 
-/* A session reports its last counts as it exits. Even an empty request tells the gateway that the server stops. */
-void table_counters_hand_over(void) {
-    enum { POLL_MS = 10, PIECE = HANDED_COUNTERS_MAX * sizeof(Counted) };
-    for (int ms = 0; ms < LAST_COUNTERS_MS && CountDBConnections(InvalidOid) > 0; ms += POLL_MS)
-        pg_usleep(POLL_MS * 1000);
-    StringInfo all = makeStringInfo();
-    collect_counters(InvalidOid, all);
-    for (int at = 0; at <= all->len; at += PIECE)
-        status_ask(SUCCESSOR, STATUS_ADD_COUNTERS, all->data + at, Min(all->len - at, PIECE));
-}
-
-static HTAB *fetch_totals(void) {
-    Scope scope = {MyDatabaseId, InvalidOid};
-    StringInfoData replies = status_ask(ALL_SERVERS, STATUS_COUNTERS, &scope, sizeof scope).replies;
-    HASHCTL layout = {.keysize = sizeof(Oid), .entrysize = sizeof(Counted), .hcxt = TopTransactionContext};
-    HTAB *totals = hash_create("OuroDB counters", 256, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
-    while (replies.cursor < replies.len) {
-        Counted one;
-        pq_copymsgbytes(&replies, &one, sizeof one);
-        bool is_known;
-        PgStat_StatTabEntry *total = &((Counted *)hash_search(totals, &one.relation, HASH_ENTER, &is_known))->counters;
-        if (!is_known) memset(total, 0, sizeof *total);
-        add_counters(total, &one.counters);
-    }
+static HTAB *fetch_totals(Scope scope) {
+    HASHCTL layout = {.keysize = sizeof(Scope), .entrysize = sizeof(Counted), .hcxt = TopTransactionContext};
+    HTAB *totals = hash_create("OuroDB counters", 16, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+    Moment moment;
+    StringInfoData unsaved = fetch_unsaved(scope, &moment);
+    foreach_ptr(Counted, stored, stored_counters_read(scope, moment)) add_part(totals, stored);
+    for (Counted part; unsaved.cursor < unsaved.len; add_part(totals, &part))
+        pq_copymsgbytes(&unsaved, &part, sizeof part);
     return totals;
 }
 
+static Counted total_of(HTAB *totals, Oid relation) {
+    const Counted *total = hash_search(totals, &(Scope){MyDatabaseId, relation}, HASH_FIND, NULL);
+    return total ? *total : (Counted){0};
+}
+
+RowCounts table_counters_rows(Oid table) {
+    HTAB *totals = fetch_totals((Scope){MyDatabaseId, table});
+    RowCounts rows = total_of(totals, table).rows;
+    hash_destroy(totals);
+    return rows;
+}
+
 static PgStat_StatTabEntry counters_of(Oid relation) {
-    if (local_views || relation < FirstNormalObjectId) {
+    if (local_views || !relation_has_shared_counts(relation)) {
         const PgStat_StatTabEntry *own = pgstat_fetch_stat_tabentry(relation);
-        PgStat_StatTabEntry counters = own ? *own : (PgStat_StatTabEntry){0};
-        counters.live_tuples = live_rows_share(&counters);
-        return counters;
+        return own ? *own : (PgStat_StatTabEntry){0};
     }
     bool is_new_statement = snapshot.statement != GetCurrentStatementStartTimestamp();
     if (is_new_statement && pgstat_fetch_consistency == PGSTAT_FETCH_CONSISTENCY_NONE) table_counters_clear_snapshot();
-    if (!snapshot.totals) snapshot.totals = fetch_totals();
+    if (!snapshot.totals) snapshot.totals = fetch_totals((Scope){MyDatabaseId, InvalidOid});
     snapshot.statement = GetCurrentStatementStartTimestamp();
-    const Counted *total = hash_search(snapshot.totals, &relation, HASH_FIND, NULL);
-    return total ? total->counters : (PgStat_StatTabEntry){0};
+    Counted total = total_of(snapshot.totals, relation);
+    total.counters.live_tuples = row_counts_live(total.rows);
+    total.counters.mod_since_analyze = total.rows.changed;
+    return total.counters;
 }
 
 static Datum as_count(FunctionCallInfo call, int64 value) { return Int64GetDatum(Max(value, 0)); }
@@ -173,28 +153,43 @@ EACH_COUNTER(DEFINE)
 static bool is_in_scope(PgStatShared_HashEntry *entry, Datum argument) {
     const Scope *scope = (Scope *)DatumGetPointer(argument);
     if (entry->key.dboid != scope->database) return false;
-    return !OidIsValid(scope->relation) ||
-           (entry->key.kind == PGSTAT_KIND_RELATION && entry->key.objid == scope->relation);
+    bool is_of_relation = entry->key.kind == PGSTAT_KIND_RELATION || entry->key.kind == KIND_OF_COUNTS;
+    return !OidIsValid(scope->relation) || (is_of_relation && entry->key.objid == scope->relation);
 }
 
 static void serve_reset(StringInfo request, StringInfo reply) {
-    Scope scope;
-    pq_copymsgbytes(request, &scope, sizeof scope);
-    pgstat_reset_matching_entries(is_in_scope, PointerGetDatum(&scope), GetCurrentTimestamp());
+    Reset reset;
+    pq_copymsgbytes(request, &reset, sizeof reset);
+    pgstat_reset_matching_entries(is_in_scope, PointerGetDatum(&reset.scope), GetCurrentTimestamp());
+    foreach_ptr(Scope, one, local_counters_list(reset.scope)) {
+        if (pgstat_have_entry(KIND_OF_COUNTS, one->database, one->relation))
+            row_counts_adopt(one->database, one->relation, reset.recount);
+    }
 }
 
+/* The lock keeps all servers from saving until both their own counters and the stored ones are reset. */
 static void reset_everywhere(Oid relation) {
-    if (!local_views) status_ask(ALL_SERVERS, STATUS_RESET_COUNTERS, &(Scope){MyDatabaseId, relation}, sizeof(Scope));
+    Reset reset = {{MyDatabaseId, relation}, {.counted_at = gateway_last_heard(), .counted_rows = ROWS_UNKNOWN}};
+    uint64 version = stored_counters_lock();
+    List *stored = stored_counters_read(reset.scope, MOMENT_NEWEST);
+    Bytes empty = stored_counters_encode(&(Counted){.rows = reset.recount});
+    Pair *pairs = palloc_array(Pair, list_length(stored));
+    foreach_ptr(Counted, one, stored) {
+        pairs[foreach_current_index(one)] = (Pair){stored_counters_key((Scope){one->database, one->relation}), empty};
+    }
+    ask_all_servers(STATUS_RESET_COUNTERS, &reset, sizeof reset);
+    stored_counters_commit(version, pairs, list_length(stored));
 }
 
 static Datum reset_database(PG_FUNCTION_ARGS) {
     reset_everywhere(InvalidOid);
-    return pg_stat_reset(fcinfo);
+    PG_RETURN_VOID();
 }
 
 static Datum reset_relation(PG_FUNCTION_ARGS) {
-    if (PG_GETARG_OID(0) >= FirstNormalObjectId) reset_everywhere(PG_GETARG_OID(0));
-    return pg_stat_reset_single_table_counters(fcinfo);
+    Datum result = pg_stat_reset_single_table_counters(fcinfo);
+    if (relation_has_shared_counts(PG_GETARG_OID(0))) reset_everywhere(PG_GETARG_OID(0));
+    return result;
 }
 
 void table_counters_clear_snapshot(void) {
@@ -202,11 +197,17 @@ void table_counters_clear_snapshot(void) {
     snapshot.totals = NULL;
 }
 
+static Datum clear_snapshot(PG_FUNCTION_ARGS) {
+    table_counters_clear_snapshot();
+    return pg_stat_clear_snapshot(fcinfo);
+}
+
 static void on_transaction(XactEvent event, void *argument) { table_counters_clear_snapshot(); }
 
 void table_counters_init(void) {
-    status_handlers[STATUS_COUNTERS] = report_counters;
-    status_handlers[STATUS_ADD_COUNTERS] = take_counters_over;
+    /* Among many servers, session_views.c replaces this function. */
+    if (!all_serve) builtin_replace(F_PG_STAT_CLEAR_SNAPSHOT, clear_snapshot);
+    status_handlers[STATUS_COUNTERS] = report_unsaved;
     status_handlers[STATUS_RESET_COUNTERS] = serve_reset;
     RegisterXactCallback(on_transaction, NULL);
     builtin_replace(F_PG_STAT_RESET, reset_database);

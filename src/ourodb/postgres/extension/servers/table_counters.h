@@ -2,12 +2,12 @@
 
 #pragma once
 
-#include "postgres.h"
+#include "../transaction/row_counts.h"
 
 /* Forgets the sums, so that the next reader asks the servers again. */
 void table_counters_clear_snapshot(void);
 
 void table_counters_init(void);
 
-/* If this server stops cleanly, has another one add its counters. */
-void table_counters_hand_over(void);
+/* Returns a table's row counts, with the latest commits of all servers. */
+RowCounts table_counters_rows(Oid table);

@@ -10,8 +10,8 @@
 
 typedef enum {
     NOTE_BARRIER = 'b',  /* No object, and no value: the commit had raised the DDL barrier. */
+    NOTE_RECOUNT = 'c',  /* A table: RowCounts. */
     NOTE_DATABASE = 'd', /* No object: the database of the commit. It comes first. */
-    NOTE_EMPTY = 'e',    /* A table in which ANALYZE has found no row. No value. */
     NOTE_FLAGS = 'f',    /* A relation: RelationFlags. */
     NOTE_CACHES = 'i',   /* No object: SharedInvalidationMessages of PostgreSQL 18. */
     NOTE_SPACE = 'm',    /* A space that it has made: its Past in one byte, and its source. */

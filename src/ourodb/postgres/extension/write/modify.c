@@ -7,7 +7,6 @@
 #include "modify.h"
 
 #include "../base/activity.h"
-#include "../base/live_rows.h"
 #include "../feed/capture.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
@@ -248,7 +247,6 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
         long_values_give_up(table, row.value);
         last_to_end_a_row = MyProc->vxid.lxid;
         pgstat_count_heap_delete(table);
-        live_rows_note_delete(table);
         activity_count_rows(table, ROWS_WRITTEN, 1);
     }
     scratch_end();

@@ -60,7 +60,7 @@ class SeatGateway:
             transactions,
             spaces,
             self.counters,
-            Sizes(ranges, spaces),
+            Sizes(ranges, spaces, oracle),
             self.cleaner.shards,
             self.servers,
         )

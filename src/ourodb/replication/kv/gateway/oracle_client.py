@@ -33,6 +33,7 @@ class OracleClient:
     Attributes:
         moment_us, head, invalidations: while all nodes serve, the last moment and the oracle's reports up to it.
         on_head: called when the head has risen.
+        on_invalidation: called with each invalidation of another seat.
     """
 
     def __init__(self, ranges: SeatRanges) -> None:
@@ -47,6 +48,7 @@ class OracleClient:
         self._allowance, self._renewed_s = Allowance(1, 1), -1
         self.moment_us, self.head = 1, 0
         self.invalidations = InvalidationLog(0)
+        self.on_invalidation: Callable[[bytes], None] | None = None
         self.on_head: Callable[[], None] | None = None
 
     def ask(self, flags: int, done: OnAnswer, invalidation: bytes = b"") -> None:
@@ -130,6 +132,8 @@ class OracleClient:
         else:
             for at_us, invalidation in answer.invalidations:
                 self.invalidations.add(at_us, 0, invalidation)
+                if self.on_invalidation is not None:
+                    self.on_invalidation(invalidation)
         is_new, self.head = answer.head > self.head, answer.head
         self.moment_us = max(self.moment_us, answer.last_us)
         if is_new and self.on_head is not None:

@@ -40,6 +40,7 @@ from ourodb.replication.kv.gateway.requests import (
     slices_of,
     writes_of,
 )
+from ourodb.replication.kv.gateway.sampling import ask_for_blocks
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.servers import Servers
 from ourodb.replication.kv.gateway.spaces import state_key
@@ -51,7 +52,9 @@ from ourodb.replication.kv.messages.protocol import (
     BROADCAST_LOCKS,
     COMMIT,
     COUNT,
+    COUNTERS_KEY,
     COUNTING,
+    FRACTION_BITS,
     GET,
     GIVE_UP,
     HEAD_AND_ERA,
@@ -74,6 +77,7 @@ from ourodb.replication.kv.messages.protocol import (
     READ_SET,
     RELEASE,
     REQUEST,
+    SAMPLE,
     SCAN,
     SHARDS,
     SIZE,
@@ -192,7 +196,7 @@ class Session:
                 self._cancel_wait()
             elif self._verb == COMMIT:
                 self._cancel_commit()
-            elif self._verb == SIZE or self._verb >= BROADCAST_LOCKS:
+            elif self._verb in (SIZE, SAMPLE) or self._verb >= BROADCAST_LOCKS:
                 self._verb = IDLE
             # A cancelled client leaves its answer unread, and must not keep its locks for that.
             if self._verb != IDLE or not (self._is_writable or self._requests.waiting[0][VERB_AT] == UNLOCK):
@@ -262,6 +266,8 @@ class Session:
             )
         elif verb == SIZE:
             self._measure(keys_of(cells_of(request, size)))
+        elif verb == SAMPLE:
+            self._sample(keys_of(cells_of(request, size)))
         elif verb == READ_SET:
             self._note_reads(request, size)
         elif verb == HEARD and self._context.servers is not None:
@@ -462,7 +468,7 @@ class Session:
         """Whether the transaction has loaded the key's space, which it then sees whatever its moment."""
         return bool(self._loader.building) and key[:SPACE_BYTES] in self._loader.building
 
-    # Sizes
+    # Sizes and samples
 
     def _measure(self, prefixes: list[bytes]) -> None:
         if len(prefixes) != 1 or len(prefixes[0]) > SPACE_BYTES or not self._count:
@@ -471,12 +477,23 @@ class Session:
         self._ranges.client.fetches.writes.slicer.add(work, partial(self._on_measure_failed, self._number))
 
     def _awaits_size(self, number: int) -> bool:
-        return self._verb == SIZE and self._number == number and not self._is_closed
+        return self._verb in (SIZE, SAMPLE) and self._number == number and not self._is_closed
 
     def _measuring(self, number: int, prefix: bytes, unit: int) -> SlicedWork[None]:
         size = yield from self._context.sizes.measure(prefix, unit, partial(self._awaits_size, number))
         if self._awaits_size(number):
             self._reply(OK, size, ())
+
+    def _sample(self, bounds: list[bytes]) -> None:
+        if len(bounds) != 2 or not b"" < bounds[0] < bounds[1] or self._moment > 1 << FRACTION_BITS:
+            raise Refused("a sample needs a span, and a probability")
+        work = self._sampling(self._number, bounds, self._moment / (1 << FRACTION_BITS), self._count)
+        self._ranges.client.fetches.writes.slicer.add(work, partial(self._on_measure_failed, self._number))
+
+    def _sampling(self, number: int, bounds: list[bytes], fraction: float, seed: int) -> SlicedWork[None]:
+        sample = yield from ask_for_blocks(self._ranges, bounds[0], bounds[1], fraction, seed)
+        if self._awaits_size(number):
+            self._reply(OK, sample.blocks, [sample.end, *sample.bounds])
 
     def _on_measure_failed(self, number: int, error: Exception) -> None:
         if self._awaits_size(number):
@@ -558,7 +575,7 @@ class Session:
         self._refuse(error)
 
     def _commit(self, fates: dict[bytes, bytes], keys: list[bytes], values: list[bytes | None]) -> None:
-        if self._ranges.is_draining:
+        if self._ranges.is_draining and keys[:1] != [COUNTERS_KEY]:
             raise Refused(SHUTDOWN, STOPPING)
         states = self._loader.states_of(fates) if fates else {}
         if states:

@@ -1,13 +1,15 @@
 """The sizes of spaces: what ``SIZE`` answers, and what the admin port reports.
 
-The asking node weighs each range's part of a space with ordinary scans (``weighing``). So a size includes the latest
-commit, has no deleted row, and needs nothing new of the replicas. An allowance of scans, which grows back with time,
-decides how much the node counts before it samples. The gateway hears all writes, and keeps a size until they matter.
+The asking node reads the rows with ordinary scans, so a size includes the latest commit, and has no deleted row. For
+``SIZE`` it reads a sample of the blocks (``sampling``). For the admin port, and while replicas can't tell their blocks,
+it weighs each range's part (``weighing``). An allowance of scans, which grows back with time, then decides how much it
+counts. A server's first gateway hears of all writes, and keeps a size until they matter.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import defaultdict
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from functools import partial
@@ -16,11 +18,13 @@ from itertools import pairwise
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork, waiting
 from ourodb.cql.types.text import BLOB
+from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.reads import Read, SpanRead
 from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.sampling import estimate_size
 from ourodb.replication.kv.gateway.spaces import Spaces
-from ourodb.replication.kv.gateway.weighing import Page, Scanner, Size, spread, total, weigh
+from ourodb.replication.kv.gateway.weighing import Page, Scanner, Size, size_of, spread, total, weigh
 from ourodb.replication.kv.messages.invalidations import end_of
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
@@ -37,6 +41,12 @@ def scan_newest(
     ranges: SeatRanges, is_wanted: Callable[[], bool], first: bytes, end: bytes, rows: int, is_backward: bool
 ) -> SlicedWork[Page]:
     """Read a page of the newest rows; a ``Scanner`` once two arguments are bound. Raises ``Refused``."""
+    return (yield from _scan_spans(ranges, is_wanted, rows, is_backward, [first, end]))
+
+
+def _scan_spans(
+    ranges: SeatRanges, is_wanted: Callable[[], bool], rows: int, is_backward: bool, bounds: list[bytes]
+) -> SlicedWork[Page]:
     if not is_wanted():
         raise Refused("the request was cancelled", ABORTED)
 
@@ -44,7 +54,7 @@ def scan_newest(
         read = Read(
             ranges, ranges.clock.now_us(), True, lambda status, body, flags: done((status, body, flags))
         )
-        SpanRead(read, [first, end], rows, is_backward).start()
+        SpanRead(read, bounds, rows, is_backward).start()
 
     status, body, flags = yield from waiting(begin)
     cells = [cell or b"" for cell in decode_cells(b"".join(body))]
@@ -96,76 +106,117 @@ class Scales:
 class _Kept:
     """A space's size once it is known, and the keys that were written since the weighing began."""
 
-    at_ms: int
+    at_ms: int = 0
     size: Size | None = None
     written: int = 0
 
-    def current(self, now_ms: int) -> Size | None:
+    def current(self, now_ms: int, summed_keys: int) -> Size | None:
+        """Return the size if it will do, by itself or as a part of a sum over so many keys."""
         if self.size is None or not self.written:
             return self.size
-        is_young = (now_ms - self.at_ms) * limits.SIZE_KEPT_KEYS_PER_MS < self.size.keys
-        is_small = self.size.keys <= limits.GATEWAY_SCAN_KEYS_MAX
-        has_changed = self.written * limits.SIZE_CHANGE_PARTS > self.size.keys
-        return self.size if is_young and not (is_small or has_changed) else None
+        age_ms, keys = now_ms - self.at_ms, max(self.size.keys, summed_keys)
+        most_ms = limits.SIZE_SUM_KEPT_MS if summed_keys else keys // limits.SIZE_KEPT_KEYS_PER_MS
+        is_small = keys <= limits.GATEWAY_SCAN_KEYS_MAX
+        has_changed = self.written * limits.SIZE_CHANGE_PARTS > keys
+        return self.size if age_ms < most_ms and not (is_small or has_changed) else None
 
 
 class Sizes:
-    """The sizes that one gateway knows."""
+    """The sizes that one gateway knows. It notes writes from the first ``SIZE`` on."""
 
-    def __init__(self, ranges: SeatRanges, spaces: Spaces) -> None:
+    def __init__(self, ranges: SeatRanges, spaces: Spaces, oracle: OracleClient) -> None:
         self._ranges = ranges
         self._spaces = spaces
+        self._oracle = oracle
         self._now_ms = ranges.client.peers.now_ms
         self._scales = Scales(self._now_ms)
-        self._kept: dict[bytes, _Kept] = {}
+        self._kept: defaultdict[bytes, _Kept] = defaultdict(_Kept)
+        self._listed_ms: dict[bytes, int] = {}
+        """When the spaces under each prefix were listed. Since then ``_kept`` has all of them that have keys."""
 
-    def note(self, keys: list[bytes], made_or_dropped: Iterable[bytes]) -> None:
-        """Count the ascending keys of a commit. A new space may have the number of a former one."""
-        for space in made_or_dropped:
-            self._kept.pop(space, None)
+    def note(self, keys: list[bytes], changed_spaces: Iterable[bytes]) -> None:
+        """Count the ascending keys of a commit, and forget the spaces that it has made, dropped or changed much."""
+        if self._oracle.on_invalidation is None:
+            return
+        for space in changed_spaces:
+            self._forget(space, end_of(space))
         at = 0
-        while self._kept and at < len(keys):
+        while at < len(keys):
             space = keys[at][:SPACE_BYTES]
             after = bisect_left(keys, end_of(space), at)
-            if space in self._kept:
-                self._kept[space].written += after - at
+            self._kept[space].written += after - at
             at = after
+
+    def _on_invalidation(self, invalidation: bytes) -> None:
+        cells = decode_cells(invalidation)
+        for key, end in zip(cells[::2], cells[1::2], strict=True):
+            if key and end is None:
+                self._kept[key[:SPACE_BYTES]].written += 1
+            elif key and end:
+                self._forget(key[:SPACE_BYTES], end)
+
+    def _forget(self, first: bytes, end: bytes) -> None:
+        """Forget the sizes of the spaces that have keys from a space or a shorter prefix on, and before an end."""
+        if len(self._kept) >= limits.SIZES_KEPT_MAX:
+            self._kept.clear()
+            self._listed_ms = {}
+        if len(first) == SPACE_BYTES and end <= end_of(first):
+            self._kept[first] = _Kept()
+            return
+        self._listed_ms = {}
+        for space in [space for space in self._kept if first <= space < end]:
+            del self._kept[space]
 
     def measure(self, prefix: bytes, unit: int, is_wanted: Callable[[], bool]) -> SlicedWork[int]:
         """Carry out ``SIZE``. Raises ``Refused``."""
-        scan = partial(scan_newest, self._ranges, is_wanted)
-        spaces = [prefix] if len(prefix) == SPACE_BYTES else (yield from self._list_live_spaces(scan, prefix))
-        units = 0
+        self._oracle.on_invalidation = self._on_invalidation
+        if self._ranges.all_serve:
+            yield from waiting(partial(self._oracle.ask, 0))
+        # An extra gateway gets no invalidations, and no gateway notes loads.
+        if self._ranges.is_extra or not self._spaces.is_live(prefix):
+            self._forget(prefix, end_of(prefix))
+        spaces, summed_keys = [prefix], 0
+        if len(prefix) < SPACE_BYTES:
+            spaces = yield from self._live_spaces(prefix, is_wanted)
+            summed_keys = sum(size.keys for space in spaces if (size := self._kept[space].size))
+        units, now_ms = 0, self._now_ms()
         for space in spaces:
-            size = yield from self._measure_space(scan, space)
+            size = self._kept[space].current(now_ms, summed_keys)
+            if size is None:
+                kept = self._kept[space] = _Kept(self._now_ms())
+                size = yield from self._measure_space(space, is_wanted)
+                kept.size = size
+                yield 1
             units += (size.bytes + unit - 1) // unit
-            yield 1
         return units * unit
 
-    def _list_live_spaces(self, scan: Scanner, prefix: bytes) -> SlicedWork[list[bytes]]:
-        found: list[bytes] = []
-        first, end = prefix, end_of(prefix)
-        while (bound := (yield from scan(first, end, 1, False)).bound) is not None:
-            space = bound[:SPACE_BYTES]
-            if not is_catalog_key(space) and self._spaces.is_live(space):
-                found.append(space)
-            first = end_of(space)
-        return found
+    def _live_spaces(self, prefix: bytes, is_wanted: Callable[[], bool]) -> SlicedWork[list[bytes]]:
+        listed_ms, now_ms, found = self._listed_ms, self._now_ms(), {}
+        if prefix not in listed_ms or now_ms - listed_ms[prefix] >= limits.SIZE_SUM_KEPT_MS:
+            first, end = prefix, end_of(prefix)
+            while bound := (yield from scan_newest(self._ranges, is_wanted, first, end, 1, False)).bound:
+                space = bound[:SPACE_BYTES]
+                found[space], first = self._kept[space], end_of(space)
+            # Another server's abandoned load ends without an invalidation.
+            for space, kept in self._kept.items():
+                if space.startswith(prefix) and space not in found and kept.size and kept.size.bytes:
+                    kept.size = None
+            listed_ms[prefix] = now_ms
+        spaces = [
+            space for space in found | self._kept if space.startswith(prefix) and not is_catalog_key(space)
+        ]
+        return self._spaces.live_among(spaces)
 
-    def _measure_space(self, scan: Scanner, space: bytes) -> SlicedWork[Size]:
-        kept = self._kept.get(space) if self._spaces.is_live(space) else None
-        if kept is not None and self._ranges.all_serve:
-            # Other servers may have written any number of keys.
-            kept.written = kept.written or 1
-        if kept is not None and (size := kept.current(self._now_ms())) is not None:
-            return size
-        if kept is None or kept.size is not None:
-            kept = _Kept(self._now_ms())
-        # Loads aren't noted, and an empty space may yet get one.
-        if self._spaces.is_live(space):
-            self._kept[space] = kept
-            if len(self._kept) > limits.SIZES_KEPT_MAX:
-                del self._kept[next(iter(self._kept))]
-        size = total((yield from self._scales.weigh(scan, parts_of(self._ranges, space))))
-        kept.size = size if size.keys else None
-        return size
+    def _measure_space(self, space: bytes, is_wanted: Callable[[], bool]) -> SlicedWork[Size]:
+        scan = partial(_scan_spans, self._ranges, is_wanted, limits.GATEWAY_SCAN_KEYS_MAX, False)
+        page = yield from scan([space, end_of(space)])
+        sizes = [size_of(page)]
+        # Long values come first. A few of them may outweigh all rows, so they get a sample of their own.
+        bounds = [page.bound, max(page.bound, space + b"\x01"), end_of(space)] if page.bound else []
+        for first, end in pairwise(dict.fromkeys(bounds)):
+            size = yield from estimate_size(self._ranges, scan, first, end)
+            if size is None:
+                by_span = partial(scan_newest, self._ranges, is_wanted)
+                return total((yield from self._scales.weigh(by_span, parts_of(self._ranges, space))))
+            sizes.append(size)
+        return total(sizes)

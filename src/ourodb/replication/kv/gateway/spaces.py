@@ -65,6 +65,12 @@ class Spaces:
         """Whether neither the space nor a prefix of it has a state."""
         return not any(space[: size + 1] in self.states for size in range(SPACE_BYTES))
 
+    def live_among(self, spaces: list[bytes]) -> list[bytes]:
+        dropped_prefixes = tuple(prefix for prefix in self.states if len(prefix) < SPACE_BYTES)
+        return [
+            space for space in spaces if space not in self.states and not space.startswith(dropped_prefixes)
+        ]
+
     def has_ended(self, key: bytes) -> bool:
         """Whether a key's space only waits for the cleaner."""
         return any(self.states.get(key[: size + 1]) in (ABANDONED, DEAD) for size in range(SPACE_BYTES))

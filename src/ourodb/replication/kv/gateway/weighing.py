@@ -49,7 +49,7 @@ def weigh(scan: Scanner, first: bytes, end: bytes, pages_max: int) -> SlicedWork
     size = Size()
     for _ in range(pages_max):
         page = yield from scan(first, end, limits.GATEWAY_SCAN_KEYS_MAX, False)
-        size = total([size, _size_of(page)])
+        size = total([size, size_of(page)])
         if page.bound is None:
             return size
         first = page.bound
@@ -66,7 +66,7 @@ def _sample(scan: Scanner, first: bytes, end: bytes, spans_max: int, rows: int) 
         for low, high in spans:
             head = yield from scan(low, high, rows, False)
             tail = Page([], None) if head.bound is None else (yield from scan(head.bound, high, 1, True))
-            read = total([_size_of(head), _size_of(tail)])
+            read = total([size_of(head), size_of(tail)])
             keys, size = keys + weight * read.keys, size + weight * read.bytes
             if head.bound is not None and tail.bound is not None:
                 middle = _between(head.bound, tail.bound)
@@ -86,7 +86,7 @@ def spread(items: list[T], count: int, seed: bytes) -> list[T]:
     return [items[(part * len(items) + draw) // count] for part, draw in enumerate(draws)]
 
 
-def _size_of(page: Page) -> Size:
+def size_of(page: Page) -> Size:
     apart = sum(is_of_long_value(key) for key in page.cells[::2])
     return Size(len(page.cells) // 2 - apart, sum(map(len, page.cells)))
 

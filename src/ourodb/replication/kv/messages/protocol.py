@@ -82,59 +82,64 @@ SHARDS: Final = 13
 """Carries out the task ``mode``. Answers in ``moment`` whether it has changed any span; without cells, with the
 count of all; for ``SHOW``, with the count of those that cover only a part of the space.
 """
-HEARD: Final = 14
+SAMPLE: Final = 14
+"""Cells: the first key, and the end. Chooses each block in a first part of this span with the probability ``moment``,
+which has ``FRACTION_BITS``, and by the seed ``count``. Answers with that part's end, then the first key and the end of
+each chosen block, and in ``moment`` with an estimate of all its blocks; 0: unknown. The next request cancels it.
+"""
+HEARD: Final = 15
 """While all nodes serve: the server's last ``moment``, and a cell with its head and that moment's era (u64 each). The
 next request waits until the gateway knows the spaces of the entries up to that head. It has no answer.
 """
-COUNT: Final = 15
+COUNT: Final = 16
 """Cells: the key of a sequence, and a ``COUNTING``. Answers with a ``COUNTED``. This and the following verbs exist only
 while all nodes serve.
 """
-BROADCAST_LOCKS: Final = 16
+BROADCAST_LOCKS: Final = 17
 """Cells: the list of all locks that the client is to hold on every server, of which it holds the first ``count``. A
 list is the number (u32) of first locks that stay from the last one, and then the others. Answers once all servers
 agree, and have adopted the entry ``moment``. Only lock proxies read a lock, but its first ``TAG_BYTES`` name its
 object. Behind the number stand the client's ``deadlock_timeout`` in ms (u32), and the locks whose lock broadcasts are
 to give way. Several new locks need ``NO_WAIT``. The next request cancels this one, as it does the following ones.
 """
-ADOPT: Final = 17
+ADOPT: Final = 18
 """The applier has adopted the entry ``moment``. Answers with the time of the next one that isn't this server's own, and
 with its number (u64) and its pieces.
 """
-WATCH: Final = 18
+WATCH: Final = 19
 """The launcher has started ``count`` lock proxies. Cells: a ``WAIT`` for each long wait on its server, and for each
 process that blocks it. Answers with a higher count as ``moment``, with cells that name waits to end as deadlocked, or
 with ``MORE`` if the server may take logins and the request lacks ``IS_OPEN``. The request's ``moment`` is the
 server's number.
 """
-NOTIFY: Final = 19
+NOTIFY: Final = 20
 """Cells: notifications of a commit, for the other servers; with ``MORE`` others follow. The first request comes before
 the commit, has no cells, and is answered at once. The others are answered once all servers have queued them. After an
 abort the last has no cells, and gets no answer.
 """
-LISTEN: Final = 20
+LISTEN: Final = 21
 """Answers with another server's next notifications; or without cells once some may have been lost."""
-STATUS: Final = 21
+STATUS: Final = 22
 """Cells: a status request for the server with the number ``count``, or for all if that is 0. Answers with two cells of
 ``PROCESS_PAIR``: the lock proxies with their origins, and the waiters for rows with the holders. The replies follow.
 """
-SERVE_STATUS: Final = 22
+SERVE_STATUS: Final = 23
 """Cells: the status worker's reply to the last request; ``count`` is 0 if it has had none. Answers with the next."""
-GLOBAL_LOCK: Final = 23
+GLOBAL_LOCK: Final = 24
 """Cell: a tag, and a byte that is 1 for a shared lock. Takes it at the lock manager; with ``NO_WAIT`` it may answer
 ``BUSY``, and else perhaps first ``WAITING``. With ``MORE`` servers of 0.4.0 may run, which know only broadcasts.
 """
-GLOBAL_UNLOCK: Final = 24
+GLOBAL_UNLOCK: Final = 25
 """Cells: global locks, held or awaited; without cells, all. Answers once the manager has released them."""
-BEGIN_XID: Final = 25
+BEGIN_XID: Final = 26
 """Answers with a new global transaction id (u64), and the time from which it is open. It aborts the client's last id,
 as the end of the connection does. With ``GIVE_UP`` it only uses an id up, and leaves the client's own alone.
 """
-END_XID: Final = 26
+END_XID: Final = 27
 """The client has committed its id; that has no answer. With ``GIVE_UP`` it aborts that id, and with other ids as cells
 those that are still open; it then answers once they have ended.
 """
-LOCK_PROXY: Final = 27
+LOCK_PROXY: Final = 28
 """A lock proxy has carried out the lock request ``moment``, or none yet; a cell says why it has failed. It gets an
 answer for each new request: its number, a cell, and a list as of ``BROADCAST_LOCKS``. That cell has a ``PROXY_HEADER``
 and its ``application_name``. After ``BUSY`` it is to end. With ``NO_WAIT`` it doesn't wait for the new locks.
@@ -244,6 +249,12 @@ OPEN_XIDS: Final = OWN_SPACE[:-1] + b"\x01xids/open/"
 XID_COUNTER_KEY: Final = OWN_SPACE[:-1] + b"\x01xids/sequence"
 XID_COUNTER: Final = struct.Struct(">QQ8s")
 """The value of ``XID_COUNTER_KEY``: the first id, the next one, and ``LEVEL``'s number that each restore changes."""
+
+COUNTERS_KEY: Final = OWN_SPACE[:-1] + b"\x01counters/"
+"""The first key of each commit that saves the counters of tables and indexes. A draining seat still takes these."""
+
+FRACTION_BITS: Final = 52
+"""The binary places of the probability in a ``SAMPLE``."""
 
 SHARD_CELLS: Final = 7
 """The number of cells for each range in the answer to ``SHOW``."""

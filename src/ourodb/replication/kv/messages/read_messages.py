@@ -51,6 +51,19 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
     is_strict: bool = False
 
 
+class Sample(msgspec.Struct, array_like=True, gc=False, tag=5):
+    """Asks the leader for a fraction of its blocks at the positions [start, end). Only from ``RELEASE_6`` on.
+
+    The answer has a ``BlockSample`` of positions: its end in ``last_key``, its count in ``rows``, and its bounds in
+    ``values``.
+    """
+
+    start: bytes
+    end: bytes
+    fraction: float
+    seed: int
+
+
 NEW_TIME: Final = 1
 """Asks for a commit timestamp. If the disks are too full to issue one, the answer has a ``reason``."""
 NEW_ERA: Final = 2
@@ -105,7 +118,7 @@ class Question(msgspec.Struct, array_like=True, gc=False):
     since: int
     index: int
     term: int
-    item: Get | Scan | Confirm | Advance | TimestampRequest
+    item: Get | Scan | Confirm | Advance | TimestampRequest | Sample
     era: int = 0
     applied: int = 0
 
@@ -154,7 +167,7 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
     invalidations: list[tuple[int, bytes]] = []
 
 
-Item = Get | Scan | Confirm | Advance | TimestampRequest
+Item = Get | Scan | Confirm | Advance | TimestampRequest | Sample
 OnAnswer = Callable[[Answer], None]
 
 encode = msgspec.msgpack.Encoder().encode

@@ -131,13 +131,6 @@ class LockMessages(msgspec.Struct, array_like=True, frozen=True):
     heard: int
 
 
-RUNNING: Final = 0
-HANDING_OVER: Final = 1
-"""The server stops cleanly, and its status worker is sending its counters to another."""
-STOPPED: Final = 2
-"""The server has no more sessions or counters to report."""
-
-
 class ServerState(msgspec.Struct, array_like=True):
     """All that one seat has to tell another at present.
 
@@ -150,7 +143,7 @@ class ServerState(msgspec.Struct, array_like=True):
         server_number: the prefix of its process ids, sent with ``is_serving``. Status requests need one.
         locks: the messages about global locks. None only from 0.4.0, which has no lock manager.
         queued: the recipient's last message of notifications that the listeners' queue here has. None only from 0.4.0.
-        phase: ``RUNNING``, ``HANDING_OVER`` or ``STOPPED``.
+        has_stopped: the server has no more sessions or counters to report.
     """
 
     is_serving: bool = False
@@ -164,7 +157,7 @@ class ServerState(msgspec.Struct, array_like=True):
     server_number: int = 0
     locks: LockMessages | None = None
     queued: int | None = None
-    phase: int = RUNNING
+    has_stopped: bool = False
 
 
 class Update(msgspec.Struct, array_like=True, tag=0):

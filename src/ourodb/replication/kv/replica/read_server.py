@@ -27,6 +27,7 @@ from ourodb.replication.kv.messages.read_messages import (
     Get,
     OnAnswer,
     Question,
+    Sample,
     Scan,
     TimestampRequest,
     decode_question,
@@ -42,13 +43,18 @@ from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.replica.replica import Handler, Replica
+from ourodb.storage.engine.block_samples import sample_blocks
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.keys import next_position
 from ourodb.storage.rows import TableRows
 
 
 class SeatReadServer:
-    """Serves SEAT_READ for all ranges of one node."""
+    """Serves SEAT_READ for all ranges of one node.
+
+    Attributes:
+        keys_read: the rows and values in its answers, counted.
+    """
 
     def __init__(self, client: RangeClient, replica: Replica, ports: Ports, oracle_host: OracleHost) -> None:
         self._peers = client.peers
@@ -57,6 +63,7 @@ class SeatReadServer:
         self._replica = replica
         self._ports = ports
         self._oracle_host = oracle_host
+        self.keys_read = 0
 
     def handlers(self) -> dict[int, Handler]:
         """The message handlers, by verb."""
@@ -99,6 +106,8 @@ class SeatReadServer:
             self._read(replica, question, item, done)
         elif isinstance(item, TimestampRequest):
             self._ask_oracle(replica, question, item, done)
+        elif isinstance(item, Sample):
+            done(self._sample(replica, item))
         else:
             done(_answer_of(replica))
 
@@ -228,7 +237,18 @@ class SeatReadServer:
             answer.outcome, answer.values = NOT_KEPT, []
         except OuroError as error:
             answer.outcome, answer.values, answer.reason = BROKEN, [], str(error)
+        self.keys_read += answer.rows + len(answer.values)
         done(answer)
+
+    def _sample(self, replica: RangeReplica, item: Sample) -> Answer:
+        """Choose blocks. A store without data files knows of none."""
+        answer, files = _answer_of(replica), getattr(self._ports.store, "file_scans", None)
+        if files is not None:
+            prefix = self._table().use.incarnation
+            sample = sample_blocks(files, prefix + item.start, prefix + item.end, item.fraction, item.seed)
+            answer.last_key, answer.rows = sample.end[len(prefix) :], sample.blocks
+            answer.values = [bound[len(prefix) :] for bound in sample.bounds]
+        return answer
 
     def _hidden_span(self, replica: RangeReplica, item: Get | Scan) -> tuple[bytes, bytes] | None:
         """Return positions of the read with an intent from before its moment."""

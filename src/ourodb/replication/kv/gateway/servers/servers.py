@@ -45,7 +45,6 @@ from ourodb.replication.kv.messages.protocol import (
 )
 from ourodb.replication.kv.messages.read_messages import DONE, Answer
 from ourodb.replication.kv.messages.server_messages import (
-    RUNNING,
     HolderAnswer,
     HolderQuestion,
     ServerState,
@@ -95,6 +94,7 @@ class Servers:
         self._deadlocks = Deadlocks(
             ranges, others, self._broadcasts, self._lock_proxies, self._locks, self._callers
         )
+        self._status_worker, self._has_stopped = 0, False
         self._status_client = StatusClient(ranges, self._notices, others)
         self._status_server = StatusServer(
             ranges, self._notices, others, self._callers, self._lock_proxies.origins
@@ -112,7 +112,10 @@ class Servers:
         del self._callers[caller.number]
         if caller.number == self._launcher and not self._ranges.is_draining:
             self._ranges.end_seat(LAUNCHER_LEFT)
-        self._status_client.leave(caller)
+        if caller.number == self._status_worker and self._ranges.is_draining:
+            self._has_stopped = True
+            self.others.changed()
+        self._status_client.cancel(caller)
         self._lock_proxies.leave(caller)
         self.notifications.leave(caller)
         self._xids.leave(caller)
@@ -130,7 +133,7 @@ class Servers:
         if call.verb == STATUS:
             self._status_client.begin(caller, call)
         elif call.verb == SERVE_STATUS:
-            self._status_client.phase = RUNNING
+            self._status_worker, self._has_stopped = caller.number, False
             self._status_server.on_worker_ready(caller, call)
         elif call.verb == BROADCAST_LOCKS:
             self._broadcasts.begin(caller, call)
@@ -207,7 +210,7 @@ class Servers:
             server_number=self._server_number,
             locks=self._locks.messages_for(other),
             queued=self.notifications.queued_of(other),
-            phase=self._status_client.phase,
+            has_stopped=self._has_stopped,
         )
 
     def _try_to_open(self) -> None:

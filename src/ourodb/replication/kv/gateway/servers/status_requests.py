@@ -4,8 +4,7 @@ The backend's gateway asks one server or all. It repeats the request until it ha
 no session that can still commit is left out. The other gateway has its server's *status worker* carry the request out
 once, and keeps the reply, which the asker fetches in pieces. Only the extension reads the bodies (``status.h``).
 
-A server that stops cleanly sends its counters to a *successor*, and then says that it has stopped. Requests that still
-wait for it begin anew without it, since the successor may have replied before it had these counters.
+A server that stops cleanly says so once it has saved its counters, and requests then no longer wait for it.
 See "Sessions" in docs/internals/servers.md.
 """
 
@@ -24,9 +23,6 @@ from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.other_seats import OtherSeats
 from ourodb.replication.kv.messages.protocol import FAILED, LOCAL_PID_BITS, NO_WAIT, OK, PROCESS_PAIR
 from ourodb.replication.kv.messages.server_messages import (
-    HANDING_OVER,
-    RUNNING,
-    STOPPED,
     Process,
     ServerState,
     Status,
@@ -36,9 +32,6 @@ from ourodb.replication.kv.messages.server_messages import (
     encode_message,
 )
 from ourodb.replication.ranges.transactions.notices import Notices
-
-SUCCESSOR: Final = 0xFFFF_FFFF
-"""In place of a server's number: any one server that goes on, if the asker's stops, and else none."""
 
 WORKER_FAILED: Final = (
     b"the server with the number %d has not reported on its sessions; try again, or see this server's"
@@ -70,21 +63,13 @@ class StatusClient:
         self._notices = notices
         self._others = others
         self._number = 0
-        self.phase = RUNNING
-        """How far this server has come in a clean stop."""
-        self._stopping_worker: Caller | None = None
         self._open: dict[int, _Request] = {}
         self._alarm = Alarm(ranges.client.scheduler, limits.STATUS_REPEAT_MS, self._repeat)
 
     def begin(self, caller: Caller, call: Call) -> None:
         """Carry out ``protocol.STATUS``."""
         self._number += 1
-        if call.count == SUCCESSOR and self._ranges.is_draining:
-            self.phase, self._stopping_worker = HANDING_OVER, caller
-        seats = [seat for seat in self._seats_to_ask(call.count) if self._can_reply(seat, call)]
-        if call.count == SUCCESSOR:
-            # In a rolling restart, the newest server stops last.
-            seats = seats[-1:] if self.phase == HANDING_OVER else []
+        seats = [seat for seat in self._seats_to_ask(call.count) if self._can_reply(seat)]
         self._open[self._number] = _Request(caller, call, {seat: bytearray() for seat in seats})
         for seat in seats:
             self._ask(self._number, seat)
@@ -93,13 +78,6 @@ class StatusClient:
     def cancel(self, caller: Caller) -> None:
         """Stop asking for a backend that has left, or has sent another request."""
         self._open = {number: each for number, each in self._open.items() if each.caller is not caller}
-
-    def leave(self, caller: Caller) -> None:
-        """Note the end of a connection. That of the status worker completes a clean stop."""
-        self.cancel(caller)
-        if caller is self._stopping_worker:
-            self.phase = STOPPED
-            self._others.changed()
 
     def _state_of_server(self, seat: int) -> ServerState:
         view = self._ranges.client.range_store.view
@@ -110,15 +88,11 @@ class StatusClient:
         """Return a seat's server number; 0 if the server is unknown, not started, or too old for status requests."""
         return self._state_of_server(seat).server_number
 
-    def _can_reply(self, seat: int, call: Call) -> bool:
-        """Whether a seat can still reply. Two servers that stop at the same time must not wait for each other."""
-        phase = self._state_of_server(seat).phase
-        return phase == RUNNING if call.count == SUCCESSOR else phase != STOPPED
+    def _can_reply(self, seat: int) -> bool:
+        return seat in self._others.all and not self._state_of_server(seat).has_stopped
 
     def _seats_to_ask(self, server_number: int) -> list[int]:
         posted = {seat: other.state.server_number for seat, other in self._others.all.items()}
-        if server_number == SUCCESSOR:
-            return [seat for seat, number in posted.items() if number and seat != self._ranges.seat]
         if server_number:
             return [seat for seat, number in posted.items() if number == server_number]
         # An extra gateway knows its backends' row locks, but its server state doesn't tell its release.
@@ -135,12 +109,8 @@ class StatusClient:
 
     def _repeat(self) -> None:
         for number, request in list(self._open.items()):
-            if not all(self._can_reply(seat, request.call) for seat in request.awaited):
-                del self._open[number]
-                self.begin(request.caller, request.call)
-                continue
             for seat in list(request.awaited):
-                if seat not in self._others.all:
+                if not self._can_reply(seat):
                     del request.awaited[seat]
                 elif seat not in request.just_asked:
                     self._ask(number, seat)

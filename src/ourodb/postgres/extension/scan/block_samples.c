@@ -1,0 +1,52 @@
+/* Sends SAMPLE, and turns its answers into searches. */
+
+#include "block_samples.h"
+
+#include <math.h>
+
+#include "../format/rows.h"
+#include "../transaction/buffer.h"
+#include "../transaction/row_counts.h"
+
+#include "common/pg_prng.h"
+#include "miscadmin.h"
+
+static Answer ask_for_blocks(Span *rest, double fraction) {
+    CHECK_FOR_INTERRUPTS();
+    Line *line = connection_line(CONNECTION_MAIN);
+    Request request = {.verb = VERB_SAMPLE, .seed = pg_prng_uint32(&pg_global_prng_state)};
+    request.fraction = ldexp(fraction, FRACTION_BITS);
+    line_add_request(line, request, (Pair[]){{.key = rest->first}, {.key = rest->end}}, 2);
+    Answer answer = answer_accepted(line_await(line));
+    rest->first = take_cell(&answer);
+    return answer;
+}
+
+double blocks_count(Relation table) {
+    double count = 0;
+    for (Span rest = *search_under(relation_space(table)).spans; !span_is_empty(rest);)
+        count += ask_for_blocks(&rest, 0).blocks;
+    return count;
+}
+
+BlockSample blocks_sample(Span *rest, double fraction) {
+    Bytes first = rest->first;
+    Answer answer = ask_for_blocks(rest, fraction);
+    Search search = {.spans = palloc_array(Span, 1 + answer.cells.len / (2 * SPACE_BYTES))};
+    while (has_cells(&answer)) {
+        search.spans[search.count].first = take_cell(&answer);
+        search.spans[search.count++].end = take_cell(&answer);
+    }
+    if (answer.blocks > 0) return (BlockSample){search, 1};
+    search.spans[search.count++] = (Span){first, rest->first};
+    return (BlockSample){search, fraction};
+}
+
+bool block_sample_keeps_row(const BlockSample *sample) {
+    return sample->row_fraction == 1 || pg_prng_double(&pg_global_prng_state) < sample->row_fraction;
+}
+
+bool blocks_cover(Relation table) {
+    if (space_is_private(buffer_space(relation_space(table)))) return false;
+    return row_counts_of_transaction(table).changed * SAMPLE_WRITTEN_PARTS <= row_counts_estimate(table);
+}

@@ -1,0 +1,183 @@
+/* Adds each commit's changes to the row counts in shared memory, and tells the other servers of recounts.
+ *
+ * PostgreSQL's own n_live_tup can't serve: sessions report it up to a minute late, and it never falls below 0, which
+ * one server's share must when it deletes another's rows.
+ */
+
+#include "row_counts.h"
+
+#include "catalog_log.h"
+
+#include "access/htup_details.h"
+#include "access/transam.h"
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+#include "utils/rel.h"
+#include "utils/syscache.h"
+
+typedef struct {
+    Oid table;
+    RowCounts counts;
+} TableChange;
+
+/* The open transaction's recounts, and from its commit on its changes. Both are lists of TableChange. */
+static List *recounts;
+static List *changes;
+
+SharedCounts *shared_counts_lock(Oid database, Oid relation, bool creates) {
+    PgStat_EntryRef *entry = pgstat_get_entry_ref(KIND_OF_COUNTS, database, relation, creates, NULL);
+    if (!entry) return NULL;
+    pgstat_lock_entry(entry, false);
+    return (SharedCounts *)entry->shared_stats;
+}
+
+void shared_counts_unlock(SharedCounts *counts) { LWLockRelease(&counts->header.lock); }
+
+/* A server that has yet to hear of any recount has started after the last one, so its changes count. */
+void row_counts_add(RowCounts *total, RowCounts part) {
+    if (part.counted_at > total->counted_at) {
+        *total = part;
+    } else if (part.counted_at == total->counted_at || part.counted_at == 0) {
+        total->added += part.added;
+        total->changed += part.changed;
+    }
+}
+
+RowCounts row_counts_known(Oid database, Oid table) {
+    PgStat_EntryRef *entry = pgstat_get_entry_ref(KIND_OF_COUNTS, database, table, false, NULL);
+    if (!entry) return (RowCounts){0};
+    pgstat_lock_entry_shared(entry, false);
+    const SharedCounts *counts = (SharedCounts *)entry->shared_stats;
+    RowCounts total = counts->stored;
+    row_counts_add(&total, counts->unsaved);
+    pgstat_unlock_entry(entry);
+    return total;
+}
+
+/* Sums the counts of a subtransaction and its parents, back to the last TRUNCATE. */
+static RowCounts sum_levels(const PgStat_TableXactStatus *level) {
+    RowCounts own = {0};
+    for (; level && !own.counted_at; level = level->upper) {
+        own.added += level->tuples_inserted - level->tuples_deleted;
+        own.changed += level->tuples_inserted + level->tuples_updated + level->tuples_deleted;
+        if (level->truncdropped) own.counted_at = PG_INT64_MAX;
+    }
+    return own;
+}
+
+RowCounts row_counts_of_transaction(Relation table) {
+    PgStat_EntryRef *entry = pgstat_fetch_pending_entry(PGSTAT_KIND_RELATION, MyDatabaseId, RelationGetRelid(table));
+    return sum_levels(entry ? ((PgStat_TableStatus *)entry->pending)->trans : NULL);
+}
+
+/* As in PostgreSQL, deletes don't lower the estimate before a VACUUM or ANALYZE. Without a recount the live rows are
+ * only the growth, and the greater of the two numbers is at least half of their sum.
+ */
+double row_counts_estimate(Relation table) {
+    RowCounts counts = row_counts_known(MyDatabaseId, RelationGetRelid(table));
+    row_counts_add(&counts, row_counts_of_transaction(table));
+    return Max(table->rd_rel->reltuples, (double)row_counts_live(counts));
+}
+
+static void add_change(List **list, Oid table, RowCounts counts) {
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    TableChange *change = palloc_object(TableChange);
+    *change = (TableChange){table, counts};
+    *list = lappend(*list, change);
+    MemoryContextSwitchTo(caller);
+}
+
+/* The commit adds the transaction's own changes, and counts a truncated table by itself. */
+void row_counts_note_recount(Relation table, int64 rows) {
+    RowCounts own = row_counts_of_transaction(table);
+    if (own.counted_at) return;
+    add_change(&recounts, RelationGetRelid(table), (RowCounts){.counted_rows = Max(rows - own.added, 0)});
+}
+
+void row_counts_adopt(Oid database, Oid table, RowCounts recount) {
+    SharedCounts *counts = shared_counts_lock(database, table, true);
+    if (recount.counted_at > counts->unsaved.counted_at) counts->unsaved = recount;
+    shared_counts_unlock(counts);
+    PgStat_EntryRef *entry = pgstat_get_entry_ref(PGSTAT_KIND_RELATION, database, table, false, NULL);
+    if (!entry) return;
+    pgstat_lock_entry(entry, false);
+    PgStat_StatTabEntry *own = &((PgStatShared_Relation *)entry->shared_stats)->stats;
+    own->dead_tuples = own->mod_since_analyze = 0;
+    pgstat_unlock_entry(entry);
+}
+
+void row_counts_adopt_note(const Pair *note) {
+    Bytes object = catalog_log_object(note, NOTE_RECOUNT);
+    if (!object.data) return;
+    TableChange recount;
+    bytes_require(object, sizeof recount.table, "OID");
+    bytes_require(note->value, sizeof recount.counts, "recount");
+    memcpy(&recount.table, object.data, sizeof recount.table);
+    memcpy(&recount.counts, note->value.data, sizeof recount.counts);
+    row_counts_adopt(MyDatabaseId, recount.table, recount.counts);
+}
+
+bool relation_has_shared_counts(Oid relation) {
+    HeapTuple row = relation >= FirstNormalObjectId ? SearchSysCache1(RELOID, ObjectIdGetDatum(relation)) : NULL;
+    if (!row) return false;
+    bool is_lasting = ((Form_pg_class)GETSTRUCT(row))->relpersistence != RELPERSISTENCE_TEMP;
+    ReleaseSysCache(row);
+    return is_lasting;
+}
+
+static void list_changes(void) {
+    for (const PgStat_TableXactStatus *level = pgstat_get_xact_stack_level(1)->first; level; level = level->next) {
+        if (!relation_has_shared_counts(level->parent->id)) continue;
+        if (level->truncdropped) add_change(&recounts, level->parent->id, (RowCounts){0});
+        add_change(&changes, level->parent->id, sum_levels(level));
+    }
+}
+
+/* A table's lock orders its recounts. Of several in this transaction, the last gets the latest time. */
+static void announce_recounts(void) {
+    int64 time = gateway_last_heard();
+    foreach_ptr(TableChange, recount, recounts) {
+        if (!relation_has_shared_counts(recount->table)) continue;
+        int64 former = row_counts_known(MyDatabaseId, recount->table).counted_at;
+        recount->counts.counted_at = time = Max(time, former) + 1;
+        catalog_log_note(NOTE_RECOUNT, (Bytes){(char *)&recount->table, sizeof(Oid)},
+                         (Bytes){(char *)&recount->counts, sizeof(RowCounts)});
+        catalog_log_require_entry();
+    }
+}
+
+static void count_commit(void) {
+    foreach_ptr(TableChange, recount, recounts) {
+        if (recount->counts.counted_at) row_counts_adopt(MyDatabaseId, recount->table, recount->counts);
+    }
+    foreach_ptr(TableChange, change, changes) {
+        SharedCounts *counts = shared_counts_lock(MyDatabaseId, change->table, true);
+        counts->unsaved.added += change->counts.added;
+        counts->unsaved.changed += change->counts.changed;
+        shared_counts_unlock(counts);
+    }
+}
+
+static void on_transaction(XactEvent event, void *argument) {
+    if (event == XACT_EVENT_PRE_COMMIT) {
+        if (recounts) CommandCounterIncrement();
+        if (TransactionIdIsValid(GetTopTransactionIdIfAny())) list_changes();
+        if (recounts) announce_recounts();
+        return;
+    }
+    if (event == XACT_EVENT_COMMIT) count_commit();
+    recounts = changes = NIL;
+}
+
+void row_counts_init(void) {
+    static const PgStat_KindInfo kind = {
+        .name = "ourodb",
+        .shared_size = sizeof(SharedCounts),
+        .shared_data_off = offsetof(SharedCounts, saved),
+        .shared_data_len = sizeof(SharedCounts) - offsetof(SharedCounts, saved),
+    };
+    pgstat_register_kind(KIND_OF_COUNTS, &kind);
+    /* Later callbacks run first, so this one precedes the commit in the store. */
+    RegisterXactCallback(on_transaction, NULL);
+}

@@ -1,0 +1,82 @@
+"""Asks the ranges for samples of their blocks (``storage.engine.block_samples``), and estimates sizes from them."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Callable
+from functools import partial
+from zlib import crc32
+
+from ourodb.base import limits
+from ourodb.base.time_slices import SlicedWork, waiting
+from ourodb.cluster.gossip.features import RELEASE_6
+from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
+from ourodb.replication.kv.gateway.reads import NO_MAJORITY
+from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.weighing import Page, Size, size_of, total
+from ourodb.replication.kv.messages.protocol import ABORTED
+from ourodb.replication.kv.messages.read_messages import ELSEWHERE, Answer, Sample
+from ourodb.storage.engine.block_samples import BlockSample
+from ourodb.storage.records.pieces import position_of
+
+SpansScanner = Callable[[list[bytes]], SlicedWork[Page]]
+"""Reads a page of ascending spans, given the first key and the end of each."""
+
+
+def ask_for_blocks(
+    ranges: SeatRanges, first: bytes, end: bytes, fraction: float, seed: int
+) -> SlicedWork[BlockSample]:
+    """Carry out ``SAMPLE``, at the range of the first key. Raises ``Refused``."""
+    if ranges.client.range_store.view.feature_level < RELEASE_6:
+        return BlockSample(end, 0, [])
+    while True:
+        range_ = ranges.at(position_of(first))
+        item = Sample(*within(range_, position_of(first), position_of(end)), fraction, seed)
+        answer: Answer = yield from waiting(partial(ranges.ask, range_, item, limits.GATEWAY_READ_MS_MAX))
+        if answer.outcome != ELSEWHERE:
+            break
+        present = ranges.at(item.start)
+        if (present.id, present.since) == (range_.id, range_.since):
+            raise Refused(NO_MAJORITY, ABORTED)
+    keys = [_key_at(position or b"") for position in answer.values]
+    bounds = [key for span in zip(keys[::2], keys[1::2], strict=True) if span[0] < span[1] for key in span]
+    reached = _key_at(answer.last_key or item.end)
+    return BlockSample(reached, answer.rows, bounds) if reached > first else BlockSample(end, 0, [])
+
+
+def _key_at(position: bytes) -> bytes:
+    """Return the key of a position. The engine shortens its fence keys, and the result is then a key's beginning."""
+    return position[1:].partition(b"\x00\x01")[0].replace(b"\x00\xff", b"\x00")
+
+
+def _sample_span(ranges: SeatRanges, first: bytes, end: bytes, fraction: float) -> SlicedWork[BlockSample]:
+    """Sample all ranges of a span. Unchanged blocks give the same sample, so that a size doesn't jitter."""
+    blocks, bounds = 0, []
+    while first < end:
+        part = yield from ask_for_blocks(ranges, first, end, fraction, crc32(first))
+        if not part.blocks:
+            return BlockSample(end, 0, [])
+        first, blocks = part.end, blocks + part.blocks
+        bounds += part.bounds
+        yield limits.STEP_UNITS
+    return BlockSample(end, blocks, bounds)
+
+
+def estimate_size(
+    ranges: SeatRanges, scan: SpansScanner, first: bytes, end: bytes
+) -> SlicedWork[Size | None]:
+    """Read about ``SIZE_BLOCKS_MAX`` blocks of a span at most. Returns None if its blocks are unknown."""
+    blocks = (yield from _sample_span(ranges, first, end, 0)).blocks
+    fraction, bounds = limits.SIZE_BLOCKS_MAX / max(blocks, limits.SIZE_BLOCKS_MAX), [first, end]
+    if fraction < 1:
+        _, blocks, bounds = yield from _sample_span(ranges, first, end, fraction)
+    if not blocks:
+        return None
+    size = Size()
+    while bounds:
+        some = bounds[: 2 * limits.SIZE_SCAN_SPANS_MAX]
+        page = yield from scan(some)
+        size, reached = total([size, size_of(page)]), page.bound or some[-1]
+        passed = bisect_right(bounds, reached)
+        bounds[:passed] = [reached] * (passed % 2)
+    return Size(round(size.keys / fraction), round(size.bytes / fraction), fraction == 1)
