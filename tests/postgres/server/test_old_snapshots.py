@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import io
+import subprocess
 from contextlib import closing
+from time import sleep
 
 import psycopg2
 import pytest
@@ -11,6 +13,7 @@ from psycopg2.extras import LogicalReplicationConnection
 from rich.console import Console
 from tests.harness.clocks import Clocks
 from tests.postgres.rings import postgres_ring
+from tests.postgres.servers.sessions import begun, serving_ring
 from tests.postgres.tables.sessions import TIMEOUT_S, outcome, run
 
 from ourodb.base import limits
@@ -91,3 +94,42 @@ def test_each_kind_of_snapshot_holds_the_history_in_turn_up_to_the_bound(ring, c
     await_holders(ring)
     until(lambda: outcome(forgotten, "TABLE t") == "72000", seconds=TIMEOUT_S)
     assert run(idle, "TABLE t") == [(2, 5)]
+
+
+@pytest.mark.soak
+@pytest.mark.timeout(1200)
+def test_statements_last_five_histories_under_writes_and_a_restart(postgres_programs, connect):
+    with serving_ring() as ring:
+        ring.session.execute('ALTER KEYSPACE "system-postgres" WITH history_seconds = 60')
+        urls = [ring.postgres_url(node=node) for node in range(2)]
+        writer = connect(urls[0])
+        run(
+            writer,
+            """CREATE TABLE t (id int PRIMARY KEY, n int, pad text);
+            INSERT INTO t SELECT i, 1, repeat('x', 500) FROM generate_series(1, 30000) i;
+            CREATE FUNCTION slow(id int) RETURNS int IMMUTABLE LANGUAGE plpgsql
+                AS 'BEGIN IF id = 5 THEN PERFORM pg_advisory_xact_lock_shared(1); END IF; RETURN id; END';
+            ALTER DATABASE postgres SET ourodb.use_cache = off; SELECT pg_advisory_lock(1)""",
+        )
+        [(time,)] = run(writer, "SELECT now()")
+        with subprocess.Popen([postgres_programs / "pg_dump", urls[1]], stdout=subprocess.PIPE) as dump:
+            dumped = dump.stdout.read(100_000)
+            copy = begun(connect(urls[0]), "CREATE TABLE sums AS SELECT sum(n), max(slow(id)) FROM t")
+            build = begun(connect(urls[1]), "CREATE INDEX CONCURRENTLY ON t (slow(id))")
+            for turn in range(30):
+                sleep(10)
+                run(
+                    writer,
+                    f"UPDATE t SET n = 9 WHERE id = {29_000 + turn}; DELETE FROM t WHERE id = {28_000 + turn}",
+                )
+                if turn == 12:
+                    ring.nodes[2].stop()
+                    ring.nodes[2].start()
+            assert len(ring.nodes[2].status()["postgres"]["history_holders"]) == 2
+            run(writer, "SELECT pg_advisory_unlock(1)")
+            assert (dumped + dump.stdout.read()).count(b"\t1\tx") == 30_000
+        assert (dump.returncode, copy.result(), build.result()) == (0, 1, -1)
+        assert run(writer, "TABLE sums") == [(30_000, 30_000)]
+        await_holders(ring)
+        run(writer, f"SET ourodb.as_of = '{time}'")
+        until(lambda: outcome(writer, "TABLE t LIMIT 1") == "72000", seconds=300, pause_s=30)
