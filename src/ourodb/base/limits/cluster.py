@@ -272,6 +272,12 @@ MERGE_POLL_MS: Final = 20
 RANGE_SIZE_DOUBLES_AT: Final = (2_000, 4_000, 8_000, 8_500, 9_000, 9_500)
 """At each of these numbers of ranges, the size at which they split doubles, so that they don't reach RANGES_MAX."""
 
+UNPACED_REPLICAS_MAX: int = 1_024
+"""A node with more replicas starts them, and wakes or hands over its idle leaders, at the following pace."""
+
+PACED_REPLICAS_AT_ONCE: int = 16
+PACED_REPLICAS_MS: int = 50
+
 RANGES_MOVED_AT_ONCE: Final = 16
 """Ranges whose replicas move to other nodes at the same time."""
 

@@ -63,6 +63,7 @@ from ourodb.replication.ranges.replica.intents import (
 )
 from ourodb.replication.ranges.replica.lifecycle import ReplicaState
 from ourodb.replication.ranges.replica.log_retention import LogBudget
+from ourodb.replication.ranges.replica.pacing import PacedReplicas
 from ourodb.replication.ranges.replica.queue import Change, OnCommitted
 from ourodb.replication.ranges.replica.quiescence import Quiescence
 from ourodb.replication.ranges.replica.replica import RangeReplica
@@ -183,6 +184,7 @@ class RangeStore:
         self._preferred_leader = PreferredLeader(self.replicas, peers, self._ask_to_lead)
         self.full_disks = FullDisks(ports.store, peers)
         self._is_leaving = False
+        self._paced_handovers = PacedReplicas(self.replicas, ports.scheduler, self._hand_to_successor)
         self._next_step = Alarm(ports.scheduler, MOVING_TICK_MS, self._advance_replica_changes)
         self._starting: dict[int, RangeReplica] = {}
         """Replicas to be started in the next loop passes."""
@@ -370,8 +372,14 @@ class RangeStore:
             if self.replicas.get(number) is replica:
                 replica.lifecycle.begin()
         self._is_starting = bool(self._starting)
-        if self._is_starting:
+        if self._is_starting and len(self.replicas) > limits.UNPACED_REPLICAS_MAX:
+            self._ports.scheduler.after(limits.PACED_REPLICAS_MS, self._start_more)
+        elif self._is_starting:
             self._ports.scheduler.soon(self._start_more)
+
+    def awaits_paced_start(self, number: int) -> bool:
+        """Whether a replica waits for its turn to start, on a node with so many that this may take seconds."""
+        return number in self._starting and len(self.replicas) > limits.UNPACED_REPLICAS_MAX
 
     def _start_more(self) -> None:
         if self._is_leaving:
@@ -479,14 +487,18 @@ class RangeStore:
         """Transfer the leadership of all ranges to other nodes, since this one is about to stop."""
         self._is_leaving = True
         for replica in self.replicas.values():
-            live = [node for node in replica.voters if node != self._peers.me and self._peers.up.get(node)]
-            if live:
-                hand_over(replica, min(live, key=partial(_rank_as_successor, replica)))
+            if not self._paced_handovers.defer(replica):
+                self._hand_to_successor(replica)
+
+    def _hand_to_successor(self, replica: RangeReplica) -> None:
+        live = [node for node in replica.voters if node != self._peers.me and self._peers.up.get(node)]
+        if live:
+            hand_over(replica, min(live, key=partial(_rank_as_successor, replica)))
 
     @property
     def is_draining(self) -> bool:
-        """Whether a leader copies its row locks, or waits for their holders, before it hands over."""
-        return any(
+        """Whether a leader copies its row locks, or waits for their holders or its turn, before it hands over."""
+        return bool(self._paced_handovers.waiting) or any(
             each.is_transferring or (each.row_locks is not None and each.row_locks.drains > 0)
             for each in self.replicas.values()
         )
@@ -504,6 +516,7 @@ class RangeStore:
         self._is_leaving = True
         if self._timer is not None:
             self._timer.cancel()
+        self._paced_handovers.waiting.clear()
         self.quiescence.stop()
         self.seals.stop()
         for replica in self.replicas.values():

@@ -97,6 +97,9 @@ class ReplicaLag:
             is_idle = replica.rests_at is not None and not (progress.is_catching_up or progress.lags_since_ms)
             if (replica.is_current or is_idle) and not progress.was_away(now_ms):
                 progress.compare(now_ms, replica, replica.applied)
+            elif self._node.range_store.awaits_paced_start(id):
+                # Thousands of such questions would hold up the other nodes.
+                progress.led_ms, progress.lags_since_ms = now_ms, progress.lags_since_ms or now_ms
             else:
                 asked[id] = replica
         others = sorted({holder for one in asked.values() for holder in one.range.holders} - {peers.me})

@@ -9,6 +9,8 @@ from collections.abc import Iterable
 
 import pytest
 
+from ourodb.base import limits
+from ourodb.replication.ranges import store
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.sim.faults.paths import between
 from ourodb.sim.machine import Machine
@@ -114,3 +116,31 @@ def test_a_leader_behind_a_broken_network_is_replaced(paths: list[Path], seconds
     idle.world.network.heal(paths)
     idle.await_rest(30)
     idle.await_leaders(idle.machines)
+
+
+def test_many_idle_ranges_are_handed_over_and_started_in_turns(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, value in (
+        ("UNPACED_REPLICAS_MAX", 4),
+        ("PACED_REPLICAS_AT_ONCE", 1),
+        ("PACED_REPLICAS_MS", 500),
+    ):
+        monkeypatch.setattr(limits, name, value)
+    idle = Idle()
+    idle.await_rest()
+    leaving, *others = idle.machines
+    member, led = leaving.program.member, [copy for copy in idle.copies([leaving]) if copy.leads]
+    member.ports.scheduler.soon(member.hand_over)
+    idle.world.run_for(0.9)
+    assert (sum(not copy.leads for copy in led), member.range_store.is_draining) == (1, True)
+    assert idle.world.run_until(lambda: not member.range_store.is_draining, 20)
+    idle.await_leaders(others)
+    idle.await_rest()
+    leaving.kill()
+    for _ in range(20):
+        idle.world.run_for(0.25)
+        assert sum(copy.leads and not copy.rests_at for copy in idle.copies(others)) < RANGES
+    monkeypatch.setattr(store, "STARTED_AT_ONCE", 2)
+    idle.world.start([leaving])
+    idle.world.run_for(1)
+    assert 0 < sum(copy.can_give for copy in idle.copies([leaving])) < RANGES
+    idle.await_rest(40)

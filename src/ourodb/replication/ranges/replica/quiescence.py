@@ -22,6 +22,7 @@ from ourodb.cluster.raft.quiescence_heartbeat import (
 )
 from ourodb.cluster.raft.timing import Timing
 from ourodb.replication.peers import Peers
+from ourodb.replication.ranges.replica.pacing import PacedReplicas
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.replica.replica import Handler
 
@@ -49,6 +50,8 @@ class Quiescence:
         """Acknowledgements that leave with the next heartbeat, since a send costs more than its bytes."""
         self._tired: dict[int, None] = {}
         """Replicas to be woken, in this order."""
+        self._paced = PacedReplicas(replicas, ports.scheduler, lambda replica: replica.wake())
+        """Idle leaders can wait, since a request wakes them. Followers can't: their range may have no leader."""
 
     def handlers(self) -> dict[int, Handler]:
         """The message handlers, by verb."""
@@ -69,6 +72,7 @@ class Quiescence:
     def stop(self) -> None:
         """Stop the heartbeats."""
         self._tired.clear()
+        self._paced.waiting.clear()
         if self._timer is not None:
             self._timer.cancel()
 
@@ -141,7 +145,7 @@ class Quiescence:
         for number in list(self._tired)[:WOKEN_AT_ONCE]:
             del self._tired[number]
             replica = self._replicas.get(number)
-            if replica is not None:
+            if replica is not None and not self._paced.defer(replica):
                 replica.wake()
         if self._tired:
             self._ports.scheduler.soon(self._wake_some)
