@@ -101,6 +101,20 @@ class Side:
         return 1000 * self.meter.work_s(start, self.meter.read()) / count
 
 
+def start_sides(stack: ExitStack) -> tuple[Side, Side]:
+    """Start a plain PostgreSQL and three serving nodes."""
+    server = stack.enter_context(
+        with_locales(Postgres(None, find_programs(), shared_preload_libraries="", **SETTINGS), ["en_US"])
+    )
+    settings = " ".join(f"{name}={value}" for name, value in SETTINGS.items())
+    ring = stack.enter_context(production_ring(f"--postgres-settings={settings}", nodes=3))
+    ring.let_all_serve()
+    assert server.process is not None
+    plain = Side([server.url()], [server.process.pid], stack)
+    urls = [ring.postgres_url(node=node.number) for node in ring.nodes]
+    return plain, Side(urls, [node.pid for node in ring.nodes], stack)
+
+
 def holds(name: str, plain: Side, ours: Side) -> bool:
     large, small = (f"SELECT id, title FROM {table} {QUERIES[name]} LIMIT 20" for table in ("large", "small"))
     wanted = run(plain.sessions[0], large)
@@ -122,16 +136,7 @@ def main(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--rows", type=int, default=50_000, help="of the large table")
     rows = parser.parse_args().rows
     with ExitStack() as stack:
-        server = stack.enter_context(
-            with_locales(Postgres(None, find_programs(), shared_preload_libraries="", **SETTINGS), ["en_US"])
-        )
-        settings = " ".join(f"{name}={value}" for name, value in SETTINGS.items())
-        ring = stack.enter_context(production_ring(f"--postgres-settings={settings}", nodes=3))
-        ring.let_all_serve()
-        assert server.process is not None
-        plain = Side([server.url()], [server.process.pid], stack)
-        urls = [ring.postgres_url(node=node.number) for node in ring.nodes]
-        ours = Side(urls, [node.pid for node in ring.nodes], stack)
+        plain, ours = start_sides(stack)
         for name, side in (("PostgreSQL", plain), ("OuroDB", ours)):
             print(f"{name} has made the tables and indexes in {side.fill(rows):.0f} processor seconds")
         rest([plain.meter, ours.meter], REST_S)
