@@ -179,6 +179,7 @@ soak-suites: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 1000 --tiny
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 500 --all-serve
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 500 --all-serve --migrations
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 160 --all-serve --gist
 
 SOAK_SECONDS ?= 7200
 

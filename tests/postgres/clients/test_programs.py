@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tests.clients import BUILD_S, output_of
 from tests.clients.test_other_drivers import java, javascript
+from tests.harness import conda
 from tests.postgres.packages import python_clients
 
 pytestmark = [pytest.mark.slow, pytest.mark.thorough, pytest.mark.timeout(2 * BUILD_S)]
@@ -35,6 +36,23 @@ def test_psql_copies_and_describes_as_on_postgresql(url, plain_url, postgres_pro
 def test_a_django_project_migrates_and_serves_its_admin(url):
     printed = output_of([sys.executable, "django_project.py", url], HERE, PYTHONPATH=str(python_clients()))
     assert printed.split() == ["django_migrations", "django_session"]
+
+
+def test_geodjango_searches_by_its_indexes(url, plain_url, postgres_programs):
+    conda.need_extension("postgis")
+    libraries = str(postgres_programs.parent / "lib")
+    ours, plain = (
+        output_of(
+            [sys.executable, "geodjango_project.py", one, libraries],
+            HERE,
+            LD_LIBRARY_PATH=libraries,
+            PYTHONPATH=str(python_clients()),
+        )
+        for one in (url, plain_url)
+    )
+    assert ours == plain
+    assert ours.count("by index") == 4
+    assert "[]" not in ours
 
 
 def test_pgjdbc_writes_batches_and_reads_cursors_and_metadata(url, tmp_path):

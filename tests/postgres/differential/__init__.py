@@ -10,4 +10,6 @@ index builds.
 
 ``migrations`` makes a second kind of script, from ``subjects``: DDL, privileges, sequences, table locks and advisory
 locks. Behind a balancer, the sessions of either kind run on different servers, since the player connects them in turn.
+
+``gist`` makes scripts of searches by place, range, path and word.
 """

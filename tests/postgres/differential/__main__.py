@@ -20,6 +20,7 @@ from tests.harness.authorities import hide_authorities
 from tests.harness.balancer import balanced_url
 from tests.harness.postgres import Postgres
 from tests.postgres.differential.generator import script_of
+from tests.postgres.differential.gist import searches_of
 from tests.postgres.differential.migrations import migration_of
 from tests.postgres.differential.mistakes import MISTAKES, plant
 from tests.postgres.differential.scripts import Step, as_text, parse
@@ -56,7 +57,11 @@ def arguments() -> argparse.Namespace:
     what.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="saved scripts")
     parser.add_argument("--tiny", action="store_true", help="make the node's inner bounds tiny")
     parser.add_argument("--all-serve", action="store_true", help="three nodes, and each session on another")
-    parser.add_argument(
+    kind = parser.add_mutually_exclusive_group()
+    kind.add_argument(
+        "--gist", action="store_true", help="scripts of searches by GiST indexes; needs PostGIS"
+    )
+    kind.add_argument(
         "--migrations", action="store_true", help="scripts of DDL, privileges, sequences and advisory locks"
     )
     parser.add_argument("--jobs", type=int, default=4, metavar="N", help="scripts at once")
@@ -67,6 +72,8 @@ def arguments() -> argparse.Namespace:
     given = parser.parse_args()
     if given.jobs < 1 or not (given.seeds or given.replay):
         parser.error("a run needs at least one job and one seed")
+    if given.gist and (given.tiny or given.plant):
+        parser.error("PostGIS takes too long to install under tiny bounds: run --gist without them")
     return given
 
 
@@ -124,8 +131,13 @@ def examine(source: int | Path, idle: queue.SimpleQueue[Judge], given: argparse.
     if isinstance(source, Path):
         steps, path = parse(source.read_text()), REPORTS / f"{source.stem}-again.txt"
     else:
-        kind = "-migration" * given.migrations + "-tiny" * given.tiny + "-all" * given.all_serve
-        steps = migration_of(source) if given.migrations else script_of(source)
+        kind = (
+            "-gist" * given.gist
+            + "-migration" * given.migrations
+            + "-tiny" * given.tiny
+            + "-all" * given.all_serve
+        )
+        steps = (searches_of if given.gist else migration_of if given.migrations else script_of)(source)
         path = REPORTS / f"seed-{source}{kind}.txt"
     judge = idle.get()
     try:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import time
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -23,6 +24,10 @@ INSERT INTO beats SELECT n, 0 FROM generate_series(0, 2) n;
 CREATE TABLE secrets (turn int PRIMARY KEY);
 CREATE TABLE outbox (writer xid8 PRIMARY KEY DEFAULT pg_current_xact_id());
 CREATE TABLE inbox (reader int, writer xid8, PRIMARY KEY (reader, writer));
+CREATE EXTENSION btree_gist;
+CREATE TABLE bookings (
+    id bigserial PRIMARY KEY, room int, during int8range, EXCLUDE USING gist (room WITH =, during WITH &&)
+);
 CREATE ROLE guest;
 """
 BREACHES = {
@@ -30,6 +35,14 @@ BREACHES = {
     "a job that has run is still there": "SELECT id FROM done INTERSECT SELECT id FROM jobs",
     "two owners have one badge": "SELECT badge FROM owners GROUP BY badge HAVING count(*) > 1",
     "a pet lacks its owner": "SELECT owner FROM pets EXCEPT SELECT id FROM owners",
+    "two bookings overlap": """
+        SELECT id FROM (SELECT *, lag(during) OVER (PARTITION BY room ORDER BY during) AS earlier FROM bookings) pairs
+        WHERE during && earlier
+    """,
+    "a booking's index doesn't find it once": """
+        SELECT id FROM (TABLE bookings ORDER BY id DESC LIMIT 30) latest
+        WHERE (SELECT count(*) FROM bookings WHERE room = latest.room AND during && latest.during) <> 1
+    """,
     "an outbox's reader has skipped a message": """
         SELECT reader, writer FROM outbox, (SELECT reader, max(writer) AS last FROM inbox GROUP BY reader) readers
         WHERE writer < last EXCEPT TABLE inbox
@@ -41,9 +54,9 @@ BREACHES = {
 }
 """Queries that must find nothing."""
 WORK = """
-SELECT format('%s jobs, %s owners, %s pets, %s revoked rights, %s messages', (SELECT count(*) FROM done),
+SELECT format('%s jobs, %s owners, %s pets, %s revoked rights, %s messages, %s bookings', (SELECT count(*) FROM done),
     (SELECT count(*) FROM owners), (SELECT count(*) FROM pets), (SELECT count(*) - 1 FROM secrets),
-    (SELECT count(*) FROM outbox))
+    (SELECT count(*) FROM outbox), (SELECT count(*) FROM bookings))
 """
 DELIVERED = "SELECT count(DISTINCT reader) = 3 FROM inbox WHERE writer > '{}'"
 """Whether all readers have passed an id. One that a fault has left open would stop them."""
@@ -136,6 +149,18 @@ def adopt(cursor: Any, node: int) -> None:
     ):
         with suppress(psycopg2.errors.UniqueViolation, psycopg2.errors.ForeignKeyViolation):
             cursor.execute(f"{statement}; SELECT pg_sleep(0.05)")
+
+
+def book(cursor: Any, node: int) -> None:
+    """Only the constraint keeps apart those who book the same time, for very different lengths, or prolong theirs."""
+    middle, reach = int(time.time()) * 1000 + random.choice([0, 0, 20]), random.choice([1, 9, 400])
+    during = f"int8range({middle - reach}, {middle + reach})"
+    for statement in (
+        f"INSERT INTO bookings (room, during) VALUES (1, {during})",
+        f"UPDATE bookings SET during = during + {during} WHERE room = 1 AND during @> {middle}",
+    ):
+        with suppress(psycopg2.errors.ExclusionViolation):
+            cursor.execute(f"{statement}; SELECT pg_sleep(0.2)")
 
 
 def send(cursor: Any, node: int) -> None:

@@ -28,6 +28,11 @@ SEARCHES = {
     "articles WHERE place <@ box '0,0,3,3' ORDER BY place <-> '3,3'": [2, 1],
     "folders WHERE path = 'tools'": [3],
 }
+GIST_INDEXES = {
+    "place <@ box '0,0,3,3'": "articles_place_idx",
+    "path <@ 'food'": "articles_path_idx",
+    "shelf = 1 AND pages @> 3": "articles_shelf_pages_excl",
+}
 CONFLICTS = {
     "articles (title) VALUES ('Äpfel')": "23505",
     "articles (title, slug) VALUES ('', 'ONE')": "23505",
@@ -63,6 +68,8 @@ def assert_gin(ring, session, database, *, is_used):
         in " ".join(told_of_old_indexes(report)).replace(",", "").split()
     ) != is_used
     assert ("articles_tags_idx" in plan_of(session, "SELECT FROM articles WHERE tags @> '{red}'")) == is_used
+    for condition, index in GIST_INDEXES.items():
+        assert (index in plan_of(session, f"SELECT FROM articles WHERE {condition}")) == is_used
     run(session, "UPDATE articles SET tags = tags || '{ripe}'")
     assert (count_entries(ring, session, "articles_tags_idx") > 0) == is_used
 
@@ -84,6 +91,8 @@ def test_indexes_without_births_keep_their_forms(postgres_programs, tmp_path, co
             assert_sound(session)
             assert_gin(ring, session, name, is_used=False)
             run(session, "REINDEX DATABASE" + " CONCURRENTLY" * (name == "unhashed"))
+            # CONCURRENTLY skips exclusion constraints.
+            run(session, "REINDEX INDEX articles_shelf_pages_excl")
             assert_gin(ring, session, name, is_used=True)
             run(session, "REINDEX DATABASE")
             assert_sound(session)

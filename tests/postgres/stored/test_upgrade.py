@@ -35,6 +35,9 @@ UPDATE = "ALTER EXTENSION ltree UPDATE"
 TAGGED = """CREATE TABLE tagged (name text COLLATE "unicode", tags int[]); INSERT INTO tagged VALUES ('a', '{1}');
     CREATE INDEX ON tagged (name); CREATE INDEX ON tagged USING gin (tags)"""
 """0.3.0 can read and write these indexes only without weights and terms."""
+BOOKINGS = """CREATE TABLE bookings (during int4range, EXCLUDE USING gist (during WITH &&));
+    CREATE INDEX ON bookings USING gist (during); INSERT INTO bookings VALUES ('[1,5)')"""
+"""0.4.0 can write these indexes only without cells."""
 INDEXED = "CREATE TABLE {0} AS SELECT 1 AS id; CREATE UNIQUE INDEX {0}_key ON {0} (id)"
 
 
@@ -117,7 +120,7 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
     over = threading.Event()
     with released_cluster(3, release=RELEASE_5) as ring, ThreadPoolExecutor(1) as pool:
         ring.let_all_serve()
-        ring.psql(TABLES, *map(INDEXED.format, ("held", "finished")))
+        ring.psql(TABLES, BOOKINGS, *map(INDEXED.format, ("held", "finished")))
         urls = [ring.postgres_url(node=node.number) for node in ring.nodes]
         anywhere = f"{ring.postgres_url()}&load_balance_hosts=random"
         pgbench, migrators = (
@@ -152,6 +155,15 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
                 return True
             return False
 
+        def check_bookings(node) -> bool:
+            """One server builds a constraint's index anew, and all must enforce it."""
+            with suppress(*INTERRUPTIONS):
+                run(connect(urls[node.number]), "REINDEX TABLE bookings")
+                return all(
+                    outcome(connect(url), "INSERT INTO bookings VALUES ('[4,9)')") == "23P01" for url in urls
+                )
+            return False
+
         def check(node) -> None:
             """One server changes the schema, and all must see that and each other's commits."""
             ring.wait_for_postgres()
@@ -160,6 +172,7 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
             for url in urls:
                 until(partial(audit, url, pgbench, *migrators), node.last_words)
             until(check_locks, node.last_words)
+            until(partial(check_bookings, node), node.last_words)
             labels.extend(int(ring.psql("SELECT txid_current()", url=url)) for url in urls)
 
         writer = pool.submit(pgbench.run, over)

@@ -9,8 +9,9 @@
 
 #include "bitmap_scan.h"
 
-#include "../format/keys.h"
+#include "../format/index_entries.h"
 #include "../scan/candidates.h"
+#include "../scan/cell_search.h"
 #include "../scan/entry_checks.h"
 #include "../scan/lapses.h"
 
@@ -20,7 +21,8 @@ typedef struct {
     MemoryContext memory;
     IndexLayout *layout;
     Search search;
-    TermQuery query; /* Replaces the search for a GIN index. */
+    TermQuery query;  /* Replaces the search for a GIN index. */
+    CellQuery *cells; /* Replaces it for an index of cells. */
 } Branch;
 
 /* The offered searches, by number. A scan leaves NULL for those that it takes. */
@@ -34,6 +36,7 @@ void bitmap_scan_add(IndexScanDesc scan, TIDBitmap *bitmap) {
     *branch = (Branch){.memory = memory, .layout = layout};
     if (layout->may_lapse) lapse_check(scan->indexRelation, view_of(scan->xs_snapshot));
     if (layout->gin) branch->query = term_query_of(layout, scan->keyData, scan->numberOfKeys);
+    else if (layout->boxes) branch->cells = cell_query_of(layout, scan->keyData, scan->numberOfKeys);
     else branch->search = search_for(layout, scan->keyData, scan->numberOfKeys);
     branch->search.sorting = NULL;
     MemoryContextSwitchTo(TopTransactionContext);
@@ -69,16 +72,17 @@ static bool was_found_before(TableScan *scan, Row row) {
     scratch_begin();
     TupleTableSlot *slot = row_slot(scan->base.rs_rd, row.value);
     IndexLayout *layout = NULL;
-    Bytes key = NO_BYTES;
+    Pair entry = {0};
     bool is_found = false;
     for (int i = 0; i < scan->branch && !is_found; i++) {
         Branch *earlier = list_nth(scan->branches, i);
         if (earlier->layout != layout) {
-            IndexValues own;
             layout = earlier->layout;
-            key = layout_values(layout, slot, &own) ? key_of_values(layout, own.values, own.nulls) : NO_BYTES;
+            entry = entry_of_slot(layout, slot, row.key);
         }
-        is_found = key.data && search_span_of(&earlier->search, key) >= 0;
+        if (!entry.key.data) continue;
+        is_found = earlier->cells ? cell_query_admits_entry(earlier->cells, entry)
+                                  : search_span_of(&earlier->search, entry.key) >= 0;
         if (is_found && layout->may_drift) is_found = entry_exists(scan->base.rs_rd, layout, scan->cursor->view, row);
     }
     scratch_end();
@@ -88,7 +92,9 @@ static bool was_found_before(TableScan *scan, Row row) {
 static void start_branch(TableScan *scan) {
     Branch *branch = list_nth(scan->branches, scan->branch);
     MemoryContext caller = MemoryContextSwitchTo(scan->cursor->search_memory);
-    cursor_start(scan->cursor, view_of(scan->base.rs_snapshot), branch->search, branch->layout->has_entries);
+    ReadView view = view_of(scan->base.rs_snapshot);
+    if (branch->cells) cursor_start_source(scan->cursor, view, cell_search_begin(branch->cells, view));
+    else cursor_start(scan->cursor, view, branch->search, branch->layout->has_entries);
     MemoryContextSwitchTo(caller);
 }
 

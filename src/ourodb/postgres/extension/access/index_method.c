@@ -12,8 +12,10 @@
 #include "../base/release.h"
 #include "../catalog/collations.h"
 #include "../format/keys.h"
+#include "../scan/cell_search.h"
 #include "../scan/entry_checks.h"
 #include "../scan/lapses.h"
+#include "../scan/nearest_search.h"
 #include "../scan/vector_search.h"
 #include "../servers/name_locks.h"
 #include "../transaction/statement.h"
@@ -151,7 +153,7 @@ static void start_search_for_conflicts(IndexScanDesc scan) {
         wanted.nulls[i] = scan->keyData[i].sk_flags & SK_ISNULL;
     }
     upserts_lock_ahead(scan->heapRelation, scan->indexRelation, &wanted);
-    entries_find_conflicts(scan->opaque, scan->indexRelation, wanted.values, wanted.nulls);
+    entries_find_conflicts(scan->opaque, scan->indexRelation, wanted.values, wanted.nulls, scan->keyData);
     /* The lock has waited for other writers, so the executor need not. */
     scan->xs_snapshot->xmin = InvalidTransactionId;
     scan->xs_snapshot->xmax = InvalidTransactionId;
@@ -176,6 +178,15 @@ static bool may_be_current(const Cursor *cursor) {
            stands_on(cursor->plan.root, cursor->plan.node);
 }
 
+static void start_search_of_cells(IndexScanDesc scan, IndexLayout *layout) {
+    ReadView view = view_of(scan->xs_snapshot);
+    CellQuery *query = cell_query_of(layout, scan->keyData, scan->numberOfKeys);
+    EntrySource *source = scan->numberOfOrderBys > 0 ? nearest_search_begin(query, scan->orderByData, view)
+                                                     : cell_search_begin(query, view);
+    cursor_start_source(scan->opaque, view, source);
+    scan_plan_read_by_lock(scan->opaque);
+}
+
 static void start_search(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     IndexLayout *layout = layout_of_index(scan->indexRelation);
@@ -183,6 +194,8 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
     cursor->table = scan->heapRelation;
     if (scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY) {
         start_search_for_conflicts(scan);
+    } else if (layout->boxes) {
+        start_search_of_cells(scan, layout);
     } else if (layout->format == FORMAT_LISTS) {
         vector_search_start(cursor, view_of(scan->xs_snapshot), scan);
         scan_plan_read_by_lock(cursor);

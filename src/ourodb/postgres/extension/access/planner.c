@@ -9,6 +9,7 @@
 #include <math.h>
 
 #include "../base/relations.h"
+#include "../format/gist_classes.h"
 #include "../format/index_drift.h"
 #include "../format/keys.h"
 #include "../scan/search.h"
@@ -20,6 +21,7 @@
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
 #include "../write/builds.h"
+#include "cell_paths.h"
 #include "vector_costs.h"
 
 #include "access/genam.h"
@@ -134,13 +136,15 @@ static double count_terms(PlannerInfo *root, const IndexPath *path, IndexLayout 
     if (layout->columns[position].form == FORM_NOTHING) return 0;
     ScalarArrayOpExpr *any = IsA(condition, ScalarArrayOpExpr) ? (ScalarArrayOpExpr *)condition : NULL;
     Oid comparison = any ? any->opno : castNode(OpExpr, condition)->opno;
+    int strategy = get_op_opfamily_strategy(comparison, path->indexinfo->opfamily[position]);
+    if (term_strategy_of(layout, position, strategy) == InvalidStrategy) return 0;
     Node *argument = estimate_expression_value(root, any ? lsecond(any->args) : get_rightop(condition));
     if (any || !IsA(argument, Const) || ((Const *)argument)->constisnull) {
         if (term_column_has_ranges(layout, position) && get_oprrest(comparison) != F_EQSEL) return 0;
         return any ? Max(1, estimate_array_length(root, argument)) : 1;
     }
     ScanKeyData key = {.sk_attno = position + 1, .sk_argument = ((Const *)argument)->constvalue};
-    key.sk_strategy = get_op_opfamily_strategy(comparison, path->indexinfo->opfamily[position]);
+    key.sk_strategy = strategy;
     scratch_begin();
     TermQuery query = term_query_of(layout, &key, 1);
     int count = term_query_narrows(&query) ? Max(1, query.count) : 0;
@@ -167,7 +171,9 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
                            Selectivity *selectivity, double *correlation, double *pages) {
     RelOptInfo *table = path->indexinfo->rel;
     IndexLayout *layout = layout_of_path(path);
-    Reach reach = layout->gin ? reach_of_terms(root, path, layout) : reach_of(root, path, layout);
+    Reach reach = {0};
+    if (layout->boxes) reach.conditions = cell_path_prepare(root, path, layout, &reach.spans);
+    else reach = layout->gin ? reach_of_terms(root, path, layout) : reach_of(root, path, layout);
     /* Without terms, even a partial GIN index reads the table. */
     List *conditions =
         layout->gin && !reach.conditions ? NIL : add_predicate_to_index_quals(path->indexinfo, reach.conditions);
@@ -222,6 +228,9 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
         if (is_ahead || !index_is_usable(index) || build_is_due(table, index))
             relation->indexlist = foreach_delete_current(relation->indexlist, info);
         else offer_columns(info, index);
+        /* Terms serve only what GIN can do. */
+        if (index_is_gist(index) && gist_format_of(index) == FORMAT_BORROWED_TERMS)
+            info->amhasgettuple = info->amcanorderbyop = info->amsearchnulls = false;
         index_close(index, NoLock);
         info->amcanparallel = false;
         info->amcanmarkpos = false;

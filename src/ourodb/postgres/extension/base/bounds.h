@@ -41,6 +41,14 @@ enum {
     EARLY_TERMS_MAX = BOUND(64, 3), /* Terms that are each tested for deciding a search. */
 };
 
+/* GiST indexes. */
+enum {
+    GROUP_HEAD_ROWS = BOUND(16, 2),    /* A search reads so many entries of a level before it turns to its cells. */
+    COVERING_CELLS_MAX = BOUND(32, 8), /* Cells in a covering with three axes. One with fewer axes has half as many. */
+    NEAREST_PAGE_ROWS = BOUND(32, 4),
+    CELL_LOCKS_MAX = BOUND(8192, 128), /* Beyond these, a transaction takes whole guards where they are free. */
+};
+
 /* Vector indexes. */
 enum {
     CENTRES_BYTES_MAX = BOUND(64 << 20, 8 << 10), /* A backend that has more drops all at its transaction's end. */

@@ -29,4 +29,6 @@ bool index_is_searchable(Relation index) {
 
 bool index_is_gin(Relation index) { return index->rd_amhandler == F_GINHANDLER; }
 
+bool index_is_gist(Relation index) { return index->rd_amhandler == F_GISTHANDLER; }
+
 bool index_gets_keys(Relation index) { return index_is_searchable(index) || index->rd_index->indisexclusion; }

@@ -18,5 +18,6 @@ bool index_is_stored(Relation index);
 /* Whether an index of this method finds rows by the values of its columns. */
 bool index_is_searchable(Relation index);
 bool index_is_gin(Relation index);
+bool index_is_gist(Relation index);
 /* Whether an index has one key for each row. Any other has terms, or stays empty. */
 bool index_gets_keys(Relation index);

@@ -14,6 +14,7 @@
 #include "access/genam.h"
 #include "access/gin.h"
 #include "catalog/dependency.h"
+#include "catalog/index.h"
 #include "catalog/pg_am.h"
 #include "catalog/pg_collation.h"
 #include "catalog/pg_operator.h"
@@ -75,6 +76,10 @@ static Oid type_of_column(Relation index, const IndexInfo *info, int position) {
     int expression = 0;
     for (int i = 0; i < position; i++) expression += info->ii_IndexAttrNumbers[i] == InvalidAttrNumber;
     return getBaseType(exprType(list_nth(info->ii_Expressions, expression)));
+}
+
+Oid index_column_type(Relation index, int position) {
+    return type_of_column(index, BuildDummyIndexInfo(index), position);
 }
 
 /* The hash function that agrees with an operator, if it has a lasting one. */

@@ -18,18 +18,23 @@ typedef enum {
 typedef struct {
     Form form;
     Oid hash_function;
-    uint32 fingerprint; /* Identifies the hash function, or the weights. */
+    uint32 fingerprint; /* Identifies the hash function, the weights, or the class of GiST. */
 } ColumnForm;
 
 typedef enum {
-    FORMAT_EMPTY = 1, /* An index without entries, which no query uses and no writer maintains. */
-    FORMAT_PLAIN = 2, /* The rows of rows.h, and the keys and entries of keys.c. */
-    FORMAT_APART = 3, /* As FORMAT_PLAIN, for a table whose rows may have long values. */
-    FORMAT_TERMS = 4, /* A GIN index with the entries of terms.c. Its columns have the forms of their terms. */
-    FORMAT_LISTS = 7, /* An hnsw or ivfflat index with the keys of vector_lists.h. */
+    FORMAT_EMPTY = 1,          /* An index without entries, which no query uses and no writer maintains. */
+    FORMAT_PLAIN = 2,          /* The rows of rows.h, and the keys and entries of keys.c. */
+    FORMAT_APART = 3,          /* As FORMAT_PLAIN, for a table whose rows may have long values. */
+    FORMAT_TERMS = 4,          /* A GIN index with the entries of terms.c. Its columns have the forms of their terms. */
+    FORMAT_CELLS = 5,          /* A GiST index with the entries of cells.c. */
+    FORMAT_BORROWED_TERMS = 6, /* A GiST index with the entries of terms.c (borrowed_terms.h). */
+    FORMAT_LISTS = 7,          /* An hnsw or ivfflat index with the keys of vector_lists.h. */
     /* As FORMAT_PLAIN, for a unique index that has entries even if it is the primary key (adopted_indexes.c). */
     FORMAT_SECONDARY = 9,
 } Format;
+
+/* Keys hold no more of a term. */
+enum { TERM_BYTES_MAX = 128 };
 
 typedef struct {
     Format format;
@@ -40,6 +45,9 @@ typedef struct {
 Oid key_kind_of(Oid type);
 /* Whether PostgreSQL itself implements a collation, so that it is the same on all machines. */
 bool collation_is_built_in(Oid collation);
+
+/* The type of the values in a column, without domains. The index's own descriptor has that of its keys. */
+Oid index_column_type(Relation index, int position);
 
 /* The form that the catalog gives a column now. */
 ColumnForm form_by_catalog(Relation index, const IndexInfo *info, int position);

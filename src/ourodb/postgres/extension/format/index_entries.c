@@ -2,10 +2,12 @@
 
 #include "index_entries.h"
 
+#include "cells.h"
 #include "keys.h"
 #include "vector_lists.h"
 
 Pair entry_of_values(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row_key) {
+    if (layout->boxes) return cells_entry(layout, values, nulls, row_key);
     if (layout->format == FORMAT_LISTS) return vector_entry(layout, values[0], nulls[0], row_key);
     Bytes key = key_of_entry(layout, key_of_values(layout, values, nulls), nulls, row_key);
     return (Pair){key, bytes_from(row_key, SPACE_BYTES)};

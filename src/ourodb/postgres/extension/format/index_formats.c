@@ -4,6 +4,7 @@
 
 #include "../base/relations.h"
 #include "../base/release.h"
+#include "gist_classes.h"
 #include "vectors.h"
 
 #include "utils/rel.h"
@@ -12,6 +13,7 @@ Format index_first_format(Relation index) { return index_gets_keys(index) ? FORM
 
 Format index_newest_format(Relation index) {
     if (index_is_gin(index)) return FORMAT_TERMS;
+    if (index_is_gist(index) && gist_format_of(index) != FORMAT_EMPTY) return gist_format_of(index);
     if (vector_class_of(index).metric != METRIC_NONE) return FORMAT_LISTS;
     return index_first_format(index);
 }

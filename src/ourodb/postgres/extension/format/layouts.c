@@ -3,6 +3,8 @@
 #include "layouts.h"
 
 #include "../base/relations.h"
+#include "borrowed_terms.h"
+#include "boxes.h"
 #include "index_drift.h"
 #include "owner_rights.h"
 #include "vector_codes.h"
@@ -93,6 +95,21 @@ static void describe_classes(Relation index, IndexLayout *layout) {
     }
 }
 
+static void describe_borrowed_classes(Relation index, IndexLayout *layout, const SpaceDescriptor *descriptor) {
+    layout->gin = palloc0_object(GinState);
+    layout->borrowed = palloc_array(BorrowedClass, layout->column_count);
+    layout->has_stamps = layout->info->ii_Expressions && index_is_built_in(index);
+    for (int i = 0; i < layout->column_count; i++) {
+        layout->borrowed[i] = borrowed_class_of(index, i, descriptor->columns[i].fingerprint, layout->gin);
+        layout->columns[i].type = layout->borrowed[i].term_type;
+    }
+}
+
+static void describe_boxes(Relation index, IndexLayout *layout, const SpaceDescriptor *descriptor) {
+    layout->boxes = box_column_of(index, descriptor);
+    layout->payload_bytes = box_bytes(layout->boxes);
+}
+
 static Bitmapset *inputs_of(const IndexInfo *info) {
     Bitmapset *inputs = NULL;
     for (int i = 0; i < info->ii_NumIndexKeyAttrs; i++) {
@@ -139,6 +156,8 @@ static void *describe_index(Relation index) {
         if (layout->columns[i].form == FORM_WEIGHED) describe_weights(index, layout, i, descriptor.columns[i]);
     }
     if (descriptor.format == FORMAT_TERMS) describe_classes(index, layout);
+    if (descriptor.format == FORMAT_BORROWED_TERMS) describe_borrowed_classes(index, layout, &descriptor);
+    if (descriptor.format == FORMAT_CELLS) describe_boxes(index, layout, &descriptor);
     if (descriptor.format == FORMAT_LISTS) {
         layout->vectors = vector_class_of(index);
         layout->payload_bytes = code_bytes(&layout->vectors);

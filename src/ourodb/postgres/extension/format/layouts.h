@@ -42,7 +42,9 @@ typedef struct {
     struct GinState *gin; /* The functions of its operator classes, if it has terms. Else NULL. */
     Bitmapset *inputs;    /* The table's columns that it reads, offset by FirstLowInvalidHeapAttributeNumber. */
     IndexInfo *info;
-    EState *executor; /* For expressions and predicate, in the transaction `executor_of`. */
+    struct BorrowedClass *borrowed; /* For each column of a GiST index with terms. Else NULL. */
+    struct BoxColumn *boxes;        /* For a GiST index of cells. Else NULL. */
+    EState *executor;               /* For expressions and predicate, in the transaction `executor_of`. */
     LocalTransactionId executor_of;
     VectorClass vectors; /* These two are for FORMAT_LISTS. The centres are NULL until centres_of reads them. */
     const struct Centres *centres;

@@ -18,7 +18,7 @@
 #include "lib/qunique.h"
 #include "utils/datum.h"
 
-enum { TERM_BYTES_MAX = 128, PREFIX_BYTES_MAX = SPACE_BYTES + 1 + TERM_BYTES_MAX, STRING_END_BYTES = 2 };
+enum { PREFIX_BYTES_MAX = SPACE_BYTES + 1 + TERM_BYTES_MAX, STRING_END_BYTES = 2 };
 
 static Bytes prefix_of_column(const IndexLayout *layout, int position) {
     return bytes_join(layout->space, (Bytes){&(char){position + 1}, 1});
@@ -96,7 +96,8 @@ static void add_column(Keys *all, IndexLayout *layout, int position, Datum value
 Keys terms_of_values(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row_key) {
     Keys all = {palloc_object(Bytes), 0};
     for (int i = 0; i < layout->column_count; i++) {
-        if (!nulls[i]) add_column(&all, layout, i, values[i], bytes_from(row_key, SPACE_BYTES));
+        if (!nulls[i] && layout->gin->extractValueFn[i].fn_addr)
+            add_column(&all, layout, i, values[i], bytes_from(row_key, SPACE_BYTES));
     }
     keys_sort(&all);
     return all;

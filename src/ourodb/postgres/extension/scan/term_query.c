@@ -2,6 +2,7 @@
 
 #include "term_query.h"
 
+#include "../format/borrowed_terms.h"
 #include "../format/terms.h"
 
 #include "access/gin_private.h"
@@ -14,6 +15,11 @@ bool term_column_has_ranges(const IndexLayout *layout, int position) {
             layout->columns[position].form != FORM_EXACT);
 }
 
+StrategyNumber term_strategy_of(const IndexLayout *layout, int position, StrategyNumber strategy) {
+    if (!layout->borrowed) return strategy;
+    return strategy <= RTMaxStrategyNumber ? layout->borrowed[position].strategies[strategy] : InvalidStrategy;
+}
+
 static Term term_of(IndexLayout *layout, int position, Datum value, bool is_null, bool is_partial) {
     if (!is_partial || !layout->gin->canPartialMatch[position])
         return (Term){.prefix = term_prefix(layout, position, value, is_null)};
@@ -24,9 +30,11 @@ static Term term_of(IndexLayout *layout, int position, Datum value, bool is_null
 /* Adds a condition as PostgreSQL's ginNewScanKey does, but without reading the index's file. */
 static void add_condition(TermQuery *query, IndexLayout *layout, ScanKey condition) {
     int position = condition->sk_attno - 1;
+    StrategyNumber strategy = term_strategy_of(layout, position, condition->sk_strategy);
+    query->is_incomplete |= strategy == InvalidStrategy;
+    if (strategy == InvalidStrategy) return;
     GinScanKey key = palloc_object(GinScanKeyData);
-    *key = (GinScanKeyData){
-        .query = condition->sk_argument, .strategy = condition->sk_strategy, .attnum = condition->sk_attno};
+    *key = (GinScanKeyData){.query = condition->sk_argument, .strategy = strategy, .attnum = condition->sk_attno};
     int32 count = 0;
     bool *partial = NULL;
     bool *nulls = NULL;
@@ -97,7 +105,7 @@ static bool holds_for_all(const TermQuery *query, bool (*judge)(GinScanKey, cons
 
 bool term_query_may_match(const TermQuery *query) { return holds_for_all(query, may_meet); }
 
-bool term_query_must_match(const TermQuery *query) { return holds_for_all(query, must_meet); }
+bool term_query_must_match(const TermQuery *query) { return !query->is_incomplete && holds_for_all(query, must_meet); }
 
 bool term_query_narrows(const TermQuery *query) {
     for (int i = 0; i < query->count; i++) query->terms[i].is_absent = query->terms[i].prefix.data != NULL;

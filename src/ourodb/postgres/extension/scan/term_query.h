@@ -20,11 +20,15 @@ typedef struct {
     Term *terms;
     int count;
     bool is_void;         /* A condition compares with null. */
+    bool is_incomplete;   /* It ignores a condition. */
     MemoryContext memory; /* Memory for judging one row. */
 } TermQuery;
 
 /* Returns the query for some conditions. It points into their arguments. */
 TermQuery term_query_of(IndexLayout *layout, ScanKey conditions, int count);
+
+/* The strategy of a column's GIN class for one of the index's own class. InvalidStrategy: terms don't help. */
+StrategyNumber term_strategy_of(const IndexLayout *layout, int position, StrategyNumber strategy);
 
 /* Whether a row without the absent terms may meet all conditions. */
 bool term_query_may_match(const TermQuery *query);

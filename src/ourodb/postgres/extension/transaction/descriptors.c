@@ -12,6 +12,7 @@
 #include "../base/relations.h"
 #include "../base/release.h"
 #include "../format/catalog_keys.h"
+#include "../format/gist_classes.h"
 #include "../format/index_formats.h"
 #include "../format/layouts.h"
 #include "transaction.h"
@@ -141,7 +142,9 @@ void descriptor_give_to_table(RelFileLocator locator) {
 
 void descriptor_give_to_index(Relation index) {
     Format format = index_format_of_build(index);
-    give(index->rd_locator, has_release_5() ? describe(index, format, form_of_new_index) : by_catalog(index));
+    if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS)
+        give(index->rd_locator, describe(index, format, gist_form_of));
+    else give(index->rd_locator, has_release_5() ? describe(index, format, form_of_new_index) : by_catalog(index));
 }
 
 void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original) {

@@ -1,7 +1,7 @@
 /* Adds and deletes the entries of indexes, and finds conflicting rows.
  *
  * A strict index has one key for equal values, and claims it (unique_checks.c). In a guarded index, rows that may
- * conflict have entries under one prefix. A transaction locks that prefix, the guard, before it adds or deletes one of
+ * conflict have entries under one prefix. A transaction locks its guard (guards.c) before it adds or deletes one of
  * them, and then compares the rows themselves.
  *
  * In a strict index that is invalid, a key may be another row's, or no row's any more. There a transaction locks each
@@ -13,9 +13,11 @@
 #include "../format/index_entries.h"
 #include "../format/keys.h"
 #include "../format/terms.h"
+#include "../scan/cell_search.h"
 #include "../scan/entry_checks.h"
 #include "../scan/lapses.h"
 #include "../transaction/statement.h"
+#include "guards.h"
 #include "unique_checks.h"
 
 #include "access/nbtree.h"
@@ -48,11 +50,6 @@ bool columns_differ(const Bitmapset *columns, TupleTableSlot *before, TupleTable
         if (was_null != is_null || (!is_null && !is_same_value(old, new, column))) return true;
     }
     return false;
-}
-
-static void lock_guard(Bytes guard) {
-    claims_settle();
-    if (!space_is_private(buffer_space(guard))) transaction_lock(guard, LockTupleExclusive, 0);
 }
 
 /* Earlier claims go first, so that all transactions lock the keys of a row in one order. */
@@ -138,17 +135,25 @@ Row entry_find_twin(Relation table, Relation index, ReadView view, const Datum *
 }
 
 static Row guard_and_find(Relation table, Relation index, const Datum *values, const bool *nulls, Bytes row_key) {
-    lock_guard(key_of_values(layout_of_index(index), values, nulls));
+    guard_lock(layout_of_index(index), values, nulls);
     return entry_find_twin(table, index, view_of(SnapshotSelf), values, nulls, row_key);
 }
 
-void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls) {
+void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls,
+                            ScanKey conditions) {
     IndexLayout *layout = layout_of_index(index);
+    if (layout->boxes) {
+        guard_lock(layout, values, nulls);
+        ReadView view = view_of(SnapshotSelf);
+        CellQuery *query = cell_query_of(layout, conditions, layout->column_count);
+        cursor_start_source(cursor, view, cell_search_begin(query, view));
+        return;
+    }
     Bytes key = key_of_values(layout, values, nulls);
     Search search = search_under(key);
     search.is_exact = !index->rd_index->indisexclusion;
     cursor_start(cursor, view_of(SnapshotSelf), search, layout->has_entries);
-    if (index->rd_index->indisexclusion) lock_guard(key);
+    if (index->rd_index->indisexclusion) guard_lock(layout, values, nulls);
     else if (layout->is_strict) cursor_answer(cursor, claim_or_find(cursor->table, layout, key));
     else cursor_answer(cursor, guard_and_find(cursor->table, index, values, nulls, NO_BYTES));
 }
@@ -214,7 +219,7 @@ static void delete_entry(IndexLayout *layout, Row row, TupleTableSlot *slot, Com
     BufferItem *item = buffer_put(entry, NO_BYTES, command + 1);
     if (!layout_constrains(layout, old.nulls)) return;
     if (layout->is_strict) claim_deleted(item);
-    else lock_guard(key_of_values(layout, old.values, old.nulls));
+    else guard_lock(layout, old.values, old.nulls);
 }
 
 static void delete_from(IndexLayout *layout, Row row, TupleTableSlot *slot, CommandId command) {
@@ -253,6 +258,7 @@ bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, Tu
             update_terms(layout, new.key, before, after, command);
             kept = lappend_oid(kept, layout->index);
         } else if (has_moved || may_await_check || renews_all || columns_differ(layout->inputs, before, after)) {
+            guard_lock_update(layout, before, after);
             delete_from(layout, old, before, command);
             needs_entries = true;
         } else {

@@ -22,7 +22,7 @@ Row entry_find_twin(Relation table, Relation index, ReadView view, const Datum *
                     Bytes row_key);
 
 /* Starts a cursor over the rows that may conflict with these values. Until the transaction ends, no more can come. */
-void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls);
+void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values, const bool *nulls, ScanKey conditions);
 
 /* Whether two rows differ in some columns, which are offset by FirstLowInvalidHeapAttributeNumber. */
 bool columns_differ(const Bitmapset *columns, TupleTableSlot *before, TupleTableSlot *after);

@@ -1,0 +1,113 @@
+"""Exclusion constraints. If this fails, overlapping bookings both commit, or separate ones wait for each other."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import pytest
+from tests.postgres.indexes.twins import keys_read
+from tests.postgres.tables.sessions import blocked, outcome, run
+
+TABLE = "CREATE EXTENSION IF NOT EXISTS btree_gist; CREATE TABLE t (room int, during {}, {})"
+RULE = "EXCLUDE USING gist (room WITH =, during WITH &&)"
+OVERLAPPING = {
+    "int8range": ["[-1,0)", "[-8,0)", "[-1,8)", "[-5000,0)", "[-1,90000000000)", "(,0)"],
+    "tsrange": [
+        "[1999-12-31 23:00,2000-01-01)",
+        "(1999-12-31 23:59:59.999999,2030-01-01)",
+        "[1999-01-01,infinity]",
+    ],
+    "nummultirange": ["{[0.3,0.3]}", "{[-9,-8],(0.29999999,0.4)}", "{[0.3,NaN]}"],
+}
+"""Ranges of very different lengths, which all have a point in common."""
+SEPARATE = {
+    "daterange": ["[2030-01-01,2030-01-08)", "[2030-01-08,2030-01-10)", "[2030-07-01,2030-08-01)"],
+    "tstzrange": ["[2030-01-01 9:00Z,2030-01-01 10:15Z)", "[2030-01-01 10:15Z,2030-01-01 12:00Z)", "empty"],
+}
+
+
+def book(during: str, room: int = 1) -> str:
+    return f"INSERT INTO t VALUES ({room}, '{during}')"
+
+
+@pytest.mark.parametrize("kind", OVERLAPPING)
+def test_overlapping_ranges_of_any_lengths_meet(url, connect, kind):
+    one, other = connect(url), connect(url)
+    run(one, TABLE.format(kind, RULE))
+    run(other, "SET lock_timeout = 1")
+    for first, second in product(OVERLAPPING[kind], repeat=2):
+        run(one, f"BEGIN; {book(first)}")
+        assert outcome(other, book(second)) == "55P03", (first, second)
+        assert outcome(one, book(second)) == "23P01", (first, second)
+        run(one, "ROLLBACK")
+
+
+@pytest.mark.parametrize("kind", SEPARATE)
+def test_separate_bookings_on_different_servers_do_not_wait(anywhere, kind):
+    sessions = [anywhere.on(number) for number in range(3)]
+    run(sessions[0], TABLE.format(kind, RULE))
+    for change in (
+        "INSERT INTO t VALUES (1, '{}')",
+        "UPDATE t SET room = 2 WHERE during = '{}'",
+        "DELETE FROM t WHERE during = '{}'",
+    ):
+        for session, during in zip(sessions, SEPARATE[kind], strict=True):
+            assert run(session, f"BEGIN; SET lock_timeout = '60s'; {change.format(during)}") == 1
+        for session in sessions:
+            run(session, "COMMIT")
+
+
+@pytest.mark.parametrize(
+    ("kind", "rule", "first", "second"),
+    [
+        ("int4range", "EXCLUDE USING gist (room WITH <>, during WITH &&)", book("[1,900)"), book("[5,6)", 2)),
+        ("int4range", "EXCLUDE USING gist (during WITH -|-)", book("[1,8)"), book("[8,9)")),
+        ("int4range", "EXCLUDE USING gist (during WITH =)", book("empty"), book("empty")),
+        ("int4range", f"{RULE} INITIALLY DEFERRED", book("[1,900)"), book("[5,6)")),
+        ("int4range", "PRIMARY KEY (room, during WITHOUT OVERLAPS)", book("[1,)"), book("[5,6)")),
+        ("words", RULE, book("[a,c)"), book("[b,d)")),
+        ("circle", RULE, book("0,0,5"), book("5,0,1")),
+    ],
+)
+def test_a_waiter_sees_what_the_holder_commits(either_url, connect, kind, rule, first, second):
+    one, other = connect(either_url), connect(either_url)
+    run(one, f"CREATE TYPE words AS RANGE (subtype = text); {TABLE.format(kind, rule)}")
+    run(other, "SET default_transaction_isolation = 'REPEATABLE READ'")
+    for change, wanted in ((first, "23P01"), ("DELETE FROM t", 1)):
+        run(one, f"BEGIN; {change}")
+        waiter = blocked(other, second, one)
+        run(one, "COMMIT")
+        assert waiter.result() == wanted
+
+
+def test_a_load_takes_the_whole_guard_only_while_that_is_free(tiny_url, connect):
+    loader, other = connect(tiny_url), connect(tiny_url)
+    load = "INSERT INTO t SELECT 1, int4range(n * 8, n * 8 + 8) FROM generate_series(1, 20) n"
+    run(loader, TABLE.format("int4range", RULE))
+    run(loader, f"BEGIN; SET lock_timeout = '60s'; SAVEPOINT s; {load}")
+    waiter = blocked(other, f"BEGIN; {book('[9000,9001)')}", loader)
+    run(loader, "ROLLBACK TO s")
+    assert waiter.result() == 1
+    assert run(loader, load) == 20
+    waiter = blocked(other, book("[160,161)"), loader)
+    run(loader, "COMMIT")
+    assert waiter.result() == "23P01"
+
+
+def test_a_temporal_key_serves_its_checks_and_queries(url, connect):
+    one = connect(url)
+    run(
+        one,
+        TABLE.format("int4range", "PRIMARY KEY (room, during WITHOUT OVERLAPS)")
+        + """; INSERT INTO t SELECT greatest(1, n - 900), int4range(n * 2, n * 2 + 1) FROM generate_series(1, 1000) n;
+        CREATE TABLE guests (LIKE t, FOREIGN KEY (room, PERIOD during) REFERENCES t); ANALYZE t""",
+    )
+    for statement in (
+        "SELECT FROM t WHERE room = 7",
+        "SELECT FROM t WHERE room IN (7, 8)",
+        f"{book('[1000,1001)')} ON CONFLICT DO NOTHING",
+        "INSERT INTO guests VALUES (1, '[1000,1001)')",
+    ):
+        assert 0 < keys_read(one, statement) < 50, statement
+    assert outcome(one, "INSERT INTO guests VALUES (1, '[1000,1003)')") == "23503"
+    assert outcome(one, "DELETE FROM t WHERE room = 1 AND during @> 1000") == "23503"
