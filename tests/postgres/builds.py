@@ -5,11 +5,10 @@ from __future__ import annotations
 import os
 import shutil
 import sys
-from pathlib import Path
 
 from ourodb.errors import ConfigurationProblem
 from ourodb.postgres import library
-from ourodb.postgres.programs import find_programs
+from ourodb.postgres.programs import cache_folder, find_programs
 
 QUICK_COMPILER = "cc -O0"
 ASSERTIONS = "-DUSE_ASSERT_CHECKING"
@@ -26,7 +25,6 @@ ANALYSER = [
     # A failed build shows only its last lines, and a path would fill them.
     "-fdiagnostics-path-format=none",
 ]
-ANALYSED = Path(__file__).parents[2] / "build/analysed"
 
 
 def checking_compiler() -> str:
@@ -43,6 +41,6 @@ def turn_assertions_on() -> None:
 
 if __name__ == "__main__":
     try:
-        library.build(ANALYSER, library.header_folders(find_programs()), ANALYSED)
+        library.build(ANALYSER, library.header_folders(find_programs()), cache_folder() / "analysed")
     except ConfigurationProblem as problem:
         sys.exit(str(problem))
