@@ -9,6 +9,7 @@
 #include "../base/internals.h"
 #include "../base/relations.h"
 #include "../format/keys.h"
+#include "../transaction/buffer.h"
 #include "methods.h"
 #include "origins.h"
 
@@ -18,6 +19,7 @@
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/datum.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
@@ -321,10 +323,32 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
     return cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, pace));
 }
 
+static bool locks_joined_rows;
+
+void look_ahead_init(void) {
+    DefineCustomBoolVariable("ourodb.lock_joined_rows",
+                             "Lets an UPDATE or DELETE that joins by a unique key lock its coming rows in batches.",
+                             "It may then also lock rows that a further condition rejects.", &locks_joined_rows, false,
+                             PGC_SUSET, 0, NULL, NULL, NULL);
+}
+
+/* Whether the scan searches for a row to change, and no batch is known to have locked it. Unlike a read, a lock on a
+ * wrong guess can be noticed, so the session must ask for this.
+ */
+static bool wants_locks(const Cursor *cursor) {
+    ScanState *node = cursor->plan.node;
+    if (!locks_joined_rows || !node || !cursor->search.is_of_points || cursor->search.count != 1) return false;
+    if (!ExecRelationIsTargetRelation(node->ps.state, ((Scan *)node->ps.plan)->scanrelid)) return false;
+    return !cursor->skips_rows && !buffer_find(cursor->search.spans[0].first);
+}
+
 void look_ahead_for_search(Cursor *cursor) {
+    bool locks = wants_locks(cursor);
+    cursor->pace.has_missed |= locks;
     int count = cursor->plan.node ? pace_next(&cursor->pace) : 0;
     if (count == 0) return;
     scratch_begin();
-    fetch_coming(cursor, count, &cursor->pace);
+    Rows rows = fetch_coming(cursor, locks ? BATCH_KEYS_MAX : count, &cursor->pace);
+    if (locks && rows.count > 0) rows_lock_if_free(rows, LockTupleExclusive, FLAG_IF_PRESENT);
     scratch_end();
 }

@@ -11,6 +11,9 @@ typedef struct {
     NullableDatum **columns; /* For each expression; NULL if its values are unknown. */
 } Coming;
 
+/* Defines ourodb.lock_joined_rows. */
+void look_ahead_init(void);
+
 Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count_max);
 /* Before the search of a join's inner scan or of a subquery: fetches the rows of its next searches too, if it misses. */
 void look_ahead_for_search(Cursor *cursor);

@@ -12,6 +12,7 @@
 #include "../access/ages.h"
 #include "../access/bitmap_scan.h"
 #include "../access/index_method.h"
+#include "../access/look_ahead.h"
 #include "../access/planner.h"
 #include "../access/sizes.h"
 #include "../access/table_method.h"
@@ -202,6 +203,7 @@ void _PG_init(void) {
     foreign_keys_init();
     adopted_indexes_init();
     index_method_init();
+    look_ahead_init();
     sizes_init();
     row_counts_init();
     ages_init();
