@@ -14,7 +14,8 @@ from typing import Any
 from ourodb.cli.import_progress import Progress
 from ourodb.cli.output import refuse, say, say_json
 from ourodb.cli.shell.output import harmless
-from ourodb.connectors.importing.job import Compared
+from ourodb.connectors.importing.job import Compared, duration_text
+from ourodb.connectors.moving.estimate import Estimate
 from ourodb.connectors.moving.rehearsal import Rehearsal
 from ourodb.connectors.moving.run import Command, run
 
@@ -66,6 +67,20 @@ def _comparison(tables: list[Compared]) -> list[str]:
     ]
 
 
+def _estimate_lines(estimate: Estimate) -> list[str]:
+    if not estimate.copy_s:
+        return []
+    copy, build, verify = map(duration_text, (estimate.copy_s, estimate.build_s, estimate.verify_s))
+    stages = f"Estimated from a sample: {copy} to copy, {build} for indexes, {verify} to verify"
+    log = f"The source writes {estimate.log_bytes_per_s * 3600 / 1e6:,.0f} MB of WAL an hour"
+    if estimate.total_s is None or estimate.log_bytes is None:
+        return [f"{stages}.", f"{log}, and must keep it until the move catches up."]
+    return [
+        f"{stages}; {duration_text(estimate.total_s)} with catching up.",
+        f"{log}, and must keep about {estimate.log_bytes / 1e6:,.0f} MB for the move.",
+    ]
+
+
 def _lines(found: Rehearsal) -> list[str]:
     lines = [f"Tables: {found.tables:,}, with about {found.rows:,} rows."]
     for head, items in (
@@ -77,6 +92,7 @@ def _lines(found: Rehearsal) -> list[str]:
             lines += [head, *(f"  {one}" for one in items)]
     if not found.refusals:
         lines.append("The cluster refuses nothing.")
+    lines += _estimate_lines(found.estimate)
     if found.can_catch_up is None:
         return [*lines, "The replay wasn't timed, for lack of suitable rows."]
     verdict = "can catch up" if found.can_catch_up else "CAN'T catch up until the source writes less"

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 import typer
 
+from ourodb.base import limits
 from ourodb.cli.arguments import HERE, AsJson, Data
 from ourodb.cli.output import refuse, say, say_json
 from ourodb.client.credentials import current, read_password
@@ -89,6 +90,22 @@ def import_(
             " postgresql://USER@CLUSTER/DATABASE for a whole PostgreSQL database.",
         ),
     ] = "",
+    exclude_table: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME",
+            help="With --into URL: leave this table in the source; * is a wildcard. May be repeated.",
+        ),
+    ] = None,
+    jobs: Annotated[
+        int | None,
+        typer.Option(
+            min=1,
+            max=limits.MOVE_IN_JOBS_MAX,
+            help="With --into URL: sessions that copy, verify and replay in parallel.",
+            show_default=f"one per host, at least {limits.MOVE_IN_JOBS_MIN}",
+        ),
+    ] = None,
     way_back: Annotated[
         bool,
         typer.Option(
@@ -141,7 +158,14 @@ def import_(
     mode = _mode(yes=yes, follow=follow, switch=switch, overwrite=mend, report=report)
     is_move = "://" in into
     if not is_move:
-        _refuse("it goes with --into postgresql://...", way_back=way_back, go_back=go_back, abandon=abandon)
+        _refuse(
+            "it goes with --into postgresql://...",
+            way_back=way_back,
+            go_back=go_back,
+            abandon=abandon,
+            exclude_table=exclude_table,
+            jobs=jobs,
+        )
     if accept_loss and not (switch or is_move):
         raise typer.BadParameter("it goes with --switch", param_hint="--accept-loss")
     access = cache(partial(_access, hosts, data))
@@ -170,7 +194,8 @@ def import_(
                 )
                 verb = _verb(mode, report=report, way_back=way_back, go_back=go_back, abandon=abandon)
                 ends = _ends(addresses.parse(_one_text(source), password), into)
-                return move(Command(*ends, verb, accept_loss, way_back, mend), as_json=json)
+                command = Command(*ends, verb, accept_loss, way_back, mend, exclude_table or (), jobs or 0)
+                return move(command, as_json=json)
 
             from ourodb.connectors.importing import planner
             from ourodb.connectors.importing.files.contents import is_pipe, save_pipe

@@ -38,6 +38,7 @@ def test_a_rehearsal_names_refusals_and_leaves_nothing(moving, destination):
     ]
     assert any('"history" REPLICA IDENTITY FULL' in one for one in found["warnings"])
     assert found["replayed_per_s"] > 0
+    assert found["estimate"]["total_s"] > found["estimate"]["copy_s"] > 0
     assert (destination.psql(names), move.leftovers()) == (known, [])
 
     sql(move.source, "DELETE FROM files; SELECT lo_unlink(9)")

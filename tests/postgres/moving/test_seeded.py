@@ -15,7 +15,7 @@ import pytest
 from tests.harness import conda
 from tests.postgres.moving.moves import before, sql
 
-from ourodb.connectors.moving import replay, schema, switch
+from ourodb.connectors.moving import schema, source_log, switch
 from ourodb.connectors.moving.stages import Move
 
 pytestmark = pytest.mark.usefixtures("short_waits")
@@ -66,7 +66,7 @@ MIGRATIONS = (
     "ALTER DEFAULT PRIVILEGES GRANT INSERT ON TABLES TO pg_monitor",
 )
 STEPS = (
-    (schema, "dump"), (replay, "cut"), (Move, "align"), (Move, "align"), (Move, "marks"), (Move, "copy_objects"),
+    (schema, "dump"), (source_log, "cut"), (Move, "align"), (Move, "align"), (Move, "marks"), (Move, "copy_objects"),
     (switch, "check_schemas"),
 )  # fmt: skip
 FRESH = int(os.environ.get("OURO_SEED", "100"))

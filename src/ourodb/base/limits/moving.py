@@ -6,9 +6,37 @@ from typing import Final
 
 from ourodb.base.limits.requests import KIB, MIB
 
-MOVE_IN_BATCH_ROWS_MAX: Final = 4_096
-MOVE_IN_BATCH_BYTES_MAX: Final = 4 * MIB
-"""Changes in one commit. A run takes fewer rows once the cluster has found a commit too large."""
+MOVE_IN_BATCH_ROWS_MAX: Final = 6_000
+MOVE_IN_BATCH_BYTES_MAX: Final = 2 * MIB
+"""Changes in one batch, and rows in one copied chunk. So many fit the log entry that decides a commit. A run takes
+fewer once a commit has been too large."""
+
+MOVE_IN_FETCHED_BYTES_MAX: Final = 32 * MIB
+"""Stored values that a batch reads back, to replace rows whose long values the log leaves out."""
+
+MOVE_IN_SHARE_ROWS_MIN: Final = 1_024
+"""A batch is written by one session for each so many of its rows, since each session's commit has a price."""
+
+MOVE_IN_JOBS_MIN: Final = 4
+MOVE_IN_JOBS_MAX: Final = 64
+"""Sessions that copy, compare or replay at once: the least that is the default, and the most."""
+
+MOVE_IN_PARTS_PER_JOB: Final = 4
+"""A large table has so many parts for each worker, so that all end at about the same time."""
+
+MOVE_IN_SAMPLE_PAGES: Final = 400
+"""Pages of a table from which its size and the bounds of its parts are estimated."""
+
+MOVE_IN_COMPARED_ROWS_MAX: Final = 65_536
+MOVE_IN_COMPARED_BYTES_MAX: Final = 32 * MIB
+"""One chunk of a verification."""
+
+MOVE_IN_BUCKET_ROWS: Final = 256
+MOVE_IN_BUCKETS_MAX: Final = 2**17
+"""A table that is compared whole has a checksum for each so many rows, up to this number."""
+
+MOVE_IN_CUT_S: Final = 900.0
+"""After so long, a copy or a verification gives up its snapshot, and lets the replay catch up."""
 
 MOVE_IN_ENTRIES_MAX: Final = 32
 """Entries of the schema in one commit, unless they read rows."""
@@ -20,7 +48,7 @@ MOVE_IN_KEYS_SHOWN_MAX: Final = 5
 """Differing rows of a table that a report names."""
 
 MOVE_IN_RESTARTS_MAX: Final = 3
-"""How often in a row a run begins a new log before it gives up."""
+"""How often in a row a run starts over for the same cause before it gives up."""
 
 MOVE_IN_WATCH_S: Final = 3.0
 """A rehearsal counts the source's writes for at least so long."""

@@ -179,14 +179,14 @@ class Meter:
         is_known = self.total >= self.done
         how = f"{rate:,.0f} rows/s" if rate > 0 else ""
         if rate > 0 and is_known:
-            how += f", {_span((self.total - self.done) / rate)} left"
+            how += f", {duration_text((self.total - self.done) / rate)} left"
         of = f" of about {self.total:,}" if is_known else ""
         self._display.show(
             f"{self._verb} {table}: {self.done:,}{of} rows", self.done, self.total * is_known, how
         )
 
 
-def _span(seconds: float) -> str:
+def duration_text(seconds: float) -> str:
     if seconds < 120:
         return f"{seconds:.0f} s"
     return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"

@@ -6,16 +6,19 @@ docs/internals/moving.md says what "Verified" and "Switched" rest on.
 
 | module | its part |
 | --- | --- |
-| ``ends`` | connections to both databases |
-| ``ledger`` | the progress, and which run may write |
+| ``ends``, ``workers`` | connections to both databases; threads with their own |
+| ``ledger``, ``progress`` | the stored facts, and which run may write; the state of each table |
 | ``tables`` | the source's tables, and what its log tells of each |
+| ``exclusions``, ``drops`` | tables that stay behind; tables that the source drops |
 | ``database``, ``schema``, ``objects`` | roles and settings; the dump; sequences, large objects, materialized views |
 | ``pg_dump``, ``schema_diff`` | dumping without a deadlock; comparing both schemas |
 | ``settings`` | the time zone and formats with which the copy computes |
 | ``batch``, ``rows`` | writing changes; copying, comparing and mending a table |
-| ``replay`` | the source's log, and snapshots at known positions of it |
+| ``chunks``, ``alignment`` | dividing a table; copying and verifying the chunks at a snapshot |
+| ``source_log`` | the slot and the publications, and snapshots at known positions of the log |
+| ``replay``, ``shares`` | reading the log; committing its batches in several sessions |
 | ``stages`` | copy, build, verify, follow |
-| ``rehearsal``, ``switch``, ``way_back`` | what comes before and after these |
+| ``rehearsal``, ``estimate``, ``switch``, ``way_back`` | what comes before and after these |
 | ``lost_cluster`` | going back or giving up without the cluster |
 | ``run`` | the commands, and their retries |
 """

@@ -1,28 +1,38 @@
-"""Folds a table's changes, and writes them with one DELETE and one INSERT.
+"""Folds a table's changes, and writes them with a DELETE, an UPDATE and an INSERT.
 
-Only each key's last row is written, and all old rows go first. So a hot row costs one write, and rows may swap their
-unique values. A COPY would be cheaper to parse, but in a large transaction it rewrites its table.
+Only each key's last row is written, so a hot row costs one write. An update in place leaves unchanged index entries and
+long values alone. A row whose key changes is *replaced*: deleted, and inserted anew. So are all updated rows if the
+caller asks for it, which lets them swap their unique values.
 """
 
 from __future__ import annotations
 
 import io
 import re
-from collections import Counter
+import zlib
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
+from itertools import compress
 from typing import Final
 
-from ourodb.connectors.moving.tables import Table
+from ourodb.base import limits
+from ourodb.connectors.moving.tables import ChangesLost, Table
 from ourodb.connectors.postgresql.pgoutput import UNCHANGED
-from ourodb.connectors.postgresql.session import Session, identifier
-from ourodb.connectors.problems import LogLost
+from ourodb.connectors.postgresql.session import Session, StatementFailed, identifier
 
 Row = tuple[bytes | None, ...]
 
+TOO_LARGE: Final = "54000"
+CONFLICTS: Final = ("23505", "23P01")
+"""SQLSTATEs: a unique index or an exclusion constraint has the value already."""
+
 _BY_INDEX: Final = (
-    "SET LOCAL enable_seqscan = off; SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;"
+    "SET LOCAL enable_seqscan = off; SET LOCAL enable_mergejoin = off; SET LOCAL cpu_operator_cost = 10;"
 )
-"""A table may have grown far beyond its statistics."""
+"""A table may have grown far beyond its statistics. The cost keeps a join from comparing each row with each key."""
+_ANY_PLAN: Final = (
+    "RESET enable_seqscan; RESET enable_mergejoin; RESET cpu_operator_cost; RESET enable_hashjoin"
+)
 _ESCAPE: Final = re.compile(rb"\\(.)")
 _ESCAPED: Final = {b"b": b"\b", b"f": b"\f", b"n": b"\n", b"r": b"\r", b"t": b"\t", b"v": b"\v"}
 
@@ -42,107 +52,223 @@ def fetch(session: Session, query: str, settings: str = "") -> list[Row]:
     return list(map(parse_line, file))
 
 
-def _literals(row: Row) -> bytes:
+def _literals(row: Iterable[bytes | None]) -> bytes:
     return b"(%b)" % b",".join(
         [b"NULL" if one is None else b"'%b'" % one.replace(b"'", b"''") for one in row]
     )
 
 
+def share_of(key: Row, count: int) -> int:
+    """Which of so many shares a key belongs to. Stored facts depend on this function."""
+    return zlib.crc32(b"".join(filter(None, key))) % count
+
+
+def _size(row: Row) -> int:
+    return sum([len(one) for one in row if one and one is not UNCHANGED])
+
+
+def _completed(new: Row, old: Row) -> Row:
+    """The log leaves out the long values that an update didn't touch."""
+    return tuple([before if value is UNCHANGED else value for before, value in zip(old, new, strict=True)])
+
+
 class Batch:
-    def __init__(self, session: Session, table: Table) -> None:
-        self._session, self._table = session, table
-        self._by_key = f"{_BY_INDEX} {table.relation.key_path}"
-        self._places = [table.columns.index(name) for name in table.key]
+    """Attributes:
+    is_divisible: the changes of each key can be written without those of the others.
+    """
+
+    def __init__(self, table: Table, *, is_partial: bool = False) -> None:
+        """``is_partial`` says that only some chunks of the table are copied, or verified."""
+        self.table, self.is_divisible, self._is_partial = table, bool(table.key), is_partial
+        self._is_key = [name in table.key for name in table.columns]
+        self._key = list(compress(table.columns, self._is_key))
         self._rows: dict[Row, Row] = {}
+        self._origins: dict[Row, Row] = {}
+        """The key that an updated row had before the batch, by its present key."""
         self._deleted: dict[Row, None] = {}
         self._counts: Counter[Row] = Counter()
         """Without a key: how many copies of each row the table gains."""
 
+    def __len__(self) -> int:
+        return len(self._rows) + len(self._deleted) + len(self._counts)
+
+    def oversized_row(self) -> Row | None:
+        """The largest new row, if its text is longer than the cluster's rows may be."""
+        largest = max([*self._rows.values(), *self._counts.elements()], key=_size, default=())
+        return largest if _size(largest) > limits.GATEWAY_VALUE_BYTES_MAX else None
+
     def key_of(self, row: Row) -> Row:
-        return tuple([row[at] for at in self._places])
+        """The values of the key's columns, in the table's order."""
+        return tuple(compress(row, self._is_key))
 
     def add(self, old: Row | None, new: Row | None) -> int:
         """Take a change, and return about its bytes. With a key, ``old`` needs no other columns."""
-        if old and new and UNCHANGED in new:
-            new = self._completed(old, new)
-        if not self._places:
+        if self._key:
+            self._fold(old, new)
+        else:
             if old is not None:
                 self._counts[old] -= 1
             if new is not None:
+                new = _completed(new, old) if old else new
                 self._counts[new] += 1
-        else:
-            if old is not None and self._rows.pop(key := self.key_of(old), None) is None:
-                self._deleted[key] = None
-            if new is not None:
-                self._rows[self.key_of(new)] = new
-        return sum(map(len, filter(None, new or old or ())))
+        return _size(new or old or ())
 
-    def _completed(self, old: Row, new: Row) -> Row:
-        """The log leaves out long values that an update didn't touch, unless it has the whole old row."""
-        table = self._table
-        if table.relation.identity != "f":
-            key = self.key_of(old)
-            if key in self._rows:
-                old = self._rows[key]
-            elif found := fetch(
-                self._session,
-                f"SELECT * FROM {table.rows} WHERE {self._among(table.key, [key])}",
-                self._by_key,
-            ):
-                old = found[0]
-            else:
-                raise LogLost(f"the cluster lacks a row of {table.name} that the source has updated")
-        return tuple(before if value is UNCHANGED else value for before, value in zip(old, new, strict=True))
+    def _fold(self, old: Row | None, new: Row | None) -> None:
+        origin = old_key = None if old is None else self.key_of(old)
+        if old_key in self._rows:
+            assert old_key is not None
+            former, origin = self._rows.pop(old_key), self._origins.pop(old_key, None)
+            new = new and _completed(new, former)
+        key = old_key if new is old else new and self.key_of(new)
+        if old and new and key and UNCHANGED in key:
+            known = [
+                before if is_key else now for before, now, is_key in zip(old, new, self._is_key, strict=True)
+            ]
+            new = _completed(new, tuple(known))
+            key = self.key_of(new)
+        if key != old_key:
+            if origin:
+                self._deleted[origin] = None
+            if old and new:
+                self.is_divisible = False
+                new = _completed(new, old) if self.table.relation.identity == "f" else new
+        if new and key:
+            self._rows[key] = new
+            if origin:
+                self._origins[key] = origin
 
-    def write(self) -> None:
-        """Within a transaction, which keeps the table's settings to its end."""
-        session, table = self._session, self._table
+    def divide(self, count: int) -> list[Batch]:
+        pieces = [Batch(self.table, is_partial=self._is_partial) for _ in range(count)]
+        for key, row in self._rows.items():
+            pieces[share_of(key, count)]._rows[key] = row
+        for key in self._deleted:
+            pieces[share_of(key, count)]._deleted[key] = None
+        for piece in pieces:
+            piece._origins = self._origins
+        return pieces
+
+    def join(self, piece: Batch) -> None:
+        """Take in another piece of the batch that this one was divided from."""
+        self._rows |= piece._rows
+        self._deleted |= piece._deleted
+
+    def write(self, session: Session, *, replaces: bool = False) -> None:
+        """Write within a transaction, which keeps the table's settings to its end. The batch stays as it is."""
+        table = self.table
+        if not self:
+            return
         if table.settings.for_rows:
             session.rows(table.settings.for_rows)
-        if self._deleted:
-            session.rows(
-                f"{self._by_key} DELETE FROM ONLY {table.sql} WHERE {self._among(table.key, self._deleted)};"
-                " RESET enable_seqscan; RESET enable_hashjoin; RESET enable_mergejoin"
-            )
-        if surplus := [row for row, count in self._counts.items() if count < 0]:
-            self._counts.update(self._delete_copies(surplus))
-        if not (rows := [*self._rows.values(), *self._counts.elements()]):
-            return
-        if table.columns:
-            head = session.charset.encode(f"INSERT INTO {table.with_columns} OVERRIDING SYSTEM VALUE VALUES ")
-            session.raw(head + b",".join(map(_literals, rows)))
+        if self._key:
+            rows = self._change_by_key(session, replaces=replaces)
         else:
+            counts = self._counts.copy()
+            if surplus := [row for row, count in counts.items() if count < 0]:
+                counts.update(self._delete_copies(session, surplus))
+            rows = list(counts.elements())
+        if rows and table.columns:
+            session.raw(session.charset.encode(table.insertion) + b",".join(map(_literals, rows)))
+        elif rows:
             session.rows(f"INSERT INTO {table.sql} SELECT FROM generate_series(1, {len(rows)})")
 
-    def _delete_copies(self, rows: list[Row]) -> list[Row]:
+    def _change_by_key(self, session: Session, *, replaces: bool) -> list[Row]:
+        """Delete and update, and return the rows to insert."""
+        table, deleted = self.table, self._deleted.copy()
+        if not deleted and not self._origins:
+            return list(self._rows.values())
+        inserted: dict[Row, Row] = {}
+        updated: dict[tuple[bool, ...], list[Row]] = defaultdict(list)
+        everything = (True,) * len(table.columns)
+        for key, row in self._rows.items():
+            if (origin := self._origins.get(key)) is None:
+                inserted[key] = row
+            elif replaces or origin in deleted:
+                inserted[key], deleted[origin] = row, None
+            else:
+                updated[
+                    tuple([one is not UNCHANGED for one in row]) if UNCHANGED in row else everything
+                ].append(row)
+        # Any other key has no index until the copy ends.
+        hashing = f"SET LOCAL enable_hashjoin = {not table.is_keyed_by_primary};"
+        session.rows(f"{_BY_INDEX} {hashing} {table.relation.key_path}")
+        self._fetch_long_values(session, inserted)
+        if deleted:
+            session.rows(f"DELETE FROM ONLY {table.sql} WHERE {self._among(session, self._key, deleted)}")
+        for is_given, rows in updated.items():
+            self._update(session, is_given, rows)
+        session.rows(_ANY_PLAN)
+        return list(inserted.values())
+
+    def _update(self, session: Session, is_given: Sequence[bool], rows: Sequence[Row]) -> None:
+        table = self.table
+        names = list(compress(table.columns, is_given))
+        given = {name: f"{identifier(name)} = new.column{number}" for number, name in enumerate(names, 1)}
+        tests = " AND ".join([f"own.{given.pop(name)}" for name in self._key])
+        if not given:
+            return
+        head = f"UPDATE ONLY {table.sql} AS own SET {', '.join(given.values())} FROM (VALUES {self._types(names)},"
+        values = b",".join([_literals(compress(row, is_given)) for row in rows])
+        encode = session.charset.encode
+        if session.change(encode(head) + values + encode(f") AS new WHERE {tests}")) != len(rows):
+            self._on_absent_row()
+
+    def _on_absent_row(self) -> None:
+        if not self._is_partial:
+            raise ChangesLost(self.table, "the cluster lacks a row that the source has updated")
+
+    def _fetch_long_values(self, session: Session, rows: dict[Row, Row]) -> None:
+        """Complete the rows that will replace others, from those."""
+        table = self.table
+        if not (origins := {key: self._origins[key] for key, row in rows.items() if UNCHANGED in row}):
+            return
+        if self._is_partial and any(key != origin for key, origin in origins.items()):
+            raise ChangesLost(table, "a row with long values may have left an unfinished chunk")
+        stored = f"FROM {table.rows} WHERE {self._among(session, self._key, origins.values())}"
+        size = " + ".join(f"coalesce(sum(pg_column_size({identifier(one)})), 0)" for one in table.columns)
+        if session.value(f"SELECT {size} {stored}") > limits.MOVE_IN_FETCHED_BYTES_MAX:
+            failure = StatementFailed(f"a batch replaces too many long values of {table.name}")
+            failure.code, failure.reason = TOO_LARGE, str(failure)
+            raise failure
+        found = {self.key_of(row): row for row in fetch(session, f"SELECT * {stored}", table.settings.undo)}
+        if table.settings.for_rows:
+            session.rows(table.settings.for_rows)
+        for key, origin in origins.items():
+            if origin in found:
+                rows[key] = _completed(rows[key], found[origin])
+            else:
+                self._on_absent_row()
+                del rows[key]
+
+    def _delete_copies(self, session: Session, rows: list[Row]) -> list[Row]:
         """Delete and return all rows that print like these. A deferrable key spares the scan."""
-        table, key = self._table, self._table.relation.key
+        table, key = self.table, self.table.relation.key
         if not table.columns:
-            return rows * len(self._session.rows(f"DELETE FROM ONLY {table.sql} RETURNING 1"))
-        texts = self._session.charset.decode(b",".join(b"(ROW%b::text)" % _literals(row) for row in rows))
+            return rows * len(session.rows(f"DELETE FROM ONLY {table.sql} RETURNING 1"))
+        texts = session.charset.decode(b",".join(b"(ROW%b::text)" % _literals(row) for row in rows))
         test = f"{table.row_text} IN (VALUES {texts})"
         if key and set(key) <= set(table.columns):
             keys = [tuple(row[table.columns.index(name)] for name in key) for row in rows]
-            test += f" AND {self._among(key, keys)}"
+            test += f" AND {self._among(session, key, keys)}"
         printing, computing = f"{table.settings.undo} {table.relation.key_path}", table.settings.for_rows
         if computing and table.has_computed_index:
             # The test needs the fixed format, but the deletion computes the index entries that it removes.
             query = f"SELECT ctid, {table.column_list} FROM ONLY {table.sql} WHERE {test}"
-            found = fetch(self._session, query, printing)
+            found = fetch(session, query, printing)
             places = b",".join(_literals(row[:1]) for row in found).decode()
-            self._session.rows(
+            session.rows(
                 f"{computing} DELETE FROM ONLY {table.sql} WHERE ctid = ANY (ARRAY[{places}]::tid[])"
             )
             return [row[1:] for row in found]
         deletion = f"DELETE FROM ONLY {table.sql} WHERE {test} RETURNING {table.column_list}"
-        found = fetch(self._session, deletion, printing)
+        found = fetch(session, deletion, printing)
         if computing:
-            self._session.rows(computing)
+            session.rows(computing)
         return found
 
-    def _among(self, columns: Sequence[str], keys: Iterable[Row]) -> str:
-        """A first row of nulls gives the literals their types."""
-        names, table = list(map(identifier, columns)), self._table
-        values = self._session.charset.decode(b",".join(map(_literals, keys)))
-        types = ", ".join(f"(NULL::{table.sql}).{name}" for name in names)
-        return f"({', '.join(names)}) IN (VALUES ({types}), {values})"
+    def _among(self, session: Session, columns: Sequence[str], keys: Iterable[Row]) -> str:
+        values = session.charset.decode(b",".join(map(_literals, keys)))
+        return f"({', '.join(map(identifier, columns))}) IN (VALUES {self._types(columns)}, {values})"
+
+    def _types(self, columns: Sequence[str]) -> str:
+        """A first row of nulls, which gives the literals of a VALUES list their types."""
+        return f"({', '.join(f'(NULL::{self.table.sql}).{identifier(name)}' for name in columns)})"

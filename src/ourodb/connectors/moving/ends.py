@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import hashlib
+import re
 import secrets
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import replace
 from typing import Final
 
 from psycopg2.extras import LogicalReplicationConnection
 
+from ourodb.base import limits
 from ourodb.connectors.addresses import Address
 from ourodb.connectors.postgresql.session import Session
 from ourodb.connectors.postgresql.slots import slot_name
 from ourodb.connectors.problems import ImportProblem, SourceAway
 
 APPLICATION: Final = "ouro import"
+EXCLUSION_SETTING: Final = "ouro_import.excluded"
 
 _SETTINGS: Final = """
     SET ROLE NONE; SET lc_monetary = 'C'; SET xmloption = content; SET quote_all_identifiers = off;
@@ -42,9 +45,14 @@ class Ends:
     name: of the slot and the publication. It follows from both databases, so it can be found without the ledger.
     run: tells this command from all others.
     server: a session on another database of the cluster.
+    jobs: how many sessions copy, compare or replay at once.
+    excluded: the patterns of the tables that stay in the source.
     """
 
-    def __init__(self, source: Address, target: Address, name: str) -> None:
+    def __init__(self, source: Address, target: Address, name: str, jobs: int = 0) -> None:
+        self._hosts = target.host.split(",")
+        self.jobs = jobs or min(max(limits.MOVE_IN_JOBS_MIN, len(self._hosts)), limits.MOVE_IN_JOBS_MAX)
+        self.excluded: list[str] = []
         self.name, self.run = name, secrets.token_hex(6)
         self.source_address, self.target_address = source, target
         self.source, self.target, self.server = self.new_source(), self.new_target(), _server(target)
@@ -54,22 +62,39 @@ class Ends:
         name = f"{APPLICATION} {self.name} {self.run}"
         return Session(address, factory, settings, application_name=name, tcp_user_timeout="0")
 
+    def exclude(self, patterns: Sequence[str]) -> None:
+        self.excluded = list(patterns)
+        self.source.close()
+        self.source = self.new_source()
+
     def new_source(self) -> Session:
-        return self._session(self.source_address, _SETTINGS)
+        pattern = "|".join(f"^{'.*'.join(map(re.escape, one.split('*')))}$" for one in self.excluded)
+        # A session's first statements must be in ASCII.
+        escaped = "".join(f"\\U{ord(one):08x}" for one in pattern)
+        return self._session(self.source_address, f"{_SETTINGS}; SET {EXCLUSION_SETTING} = E'{escaped}'")
 
     def new_replication(self) -> Session:
         return self._session(self.source_address, _SETTINGS, LogicalReplicationConnection)
 
-    def new_target(self) -> Session:
-        """The server ends the transaction of a run that is dead or frozen.
+    def new_target(self, worker: int | None = None) -> Session:
+        """A session whose transaction the server ends if this run is dead or frozen.
 
-        A batch with too many index entries fails and shrinks, which costs less than a copy of its table.
+        Each worker tries another of the address's hosts first. On a cluster of 0.4.0, a batch with too many index
+        entries is to fail and shrink, which costs less than a copy of its table.
         """
-        settings = (
-            f"{_SETTINGS}; SET client_connection_check_interval = '1s';"
-            " SET idle_in_transaction_session_timeout = '1min'; SET ourodb.escalation_keys = 0"
-        )
-        return self._session(self.target_address, settings)
+        settings = f"""{_SETTINGS}; SET client_connection_check_interval = '1s';
+            SET idle_in_transaction_session_timeout = '1min'; SET ourodb.escalation_keys = 0;
+            SELECT set_config(name, 'on', false) FROM pg_settings WHERE name = 'ourodb.lock_joined_rows'"""
+        address = self.target_address
+        if worker is not None and "hostaddr" not in address.parameters:
+            first = worker % len(self._hosts)
+            parameters = {
+                name: one for name, one in address.parameters.items() if name != "load_balance_hosts"
+            }
+            hosts = ",".join(self._hosts[first:] + self._hosts[:first])
+            # One name may stand for all servers.
+            address = replace(address, host=hosts, parameters=parameters) if "," in hosts else address
+        return self._session(address, settings)
 
     @contextmanager
     def snapshot(self) -> Iterator[str]:
@@ -94,7 +119,7 @@ class Ends:
             session.close()
 
 
-def connect(source: Address, target: Address) -> Ends:
+def connect(source: Address, target: Address, jobs: int = 0) -> Ends:
     """A target without a database gets the source's name."""
     with closing(Session(source)) as session, closing(_server(target)) as server:
         [(system, database)] = session.rows(f"SELECT ({_SYSTEM}), current_database()")
@@ -106,7 +131,7 @@ def connect(source: Address, target: Address) -> Ends:
             raise ImportProblem("--into needs a superuser, since the move creates roles and their objects")
         target = replace(target, database=target.database or database)
         return Ends(
-            source, target, slot_name(digest(system, database, server.value(_SYSTEM), target.database))
+            source, target, slot_name(digest(system, database, server.value(_SYSTEM), target.database)), jobs
         )
 
 

@@ -77,6 +77,15 @@ class Ledger:
     def ending(self) -> Ending | None:
         return self._target.value(f"SELECT ending FROM {_RECEIPT}") if self._has(_RECEIPT) else None
 
+    def excluded(self) -> list[str]:
+        """The patterns of ``--exclude-table`` that the move has stored, also after its end."""
+        stored = None
+        if self.exists():
+            stored = self._target.value("SELECT value FROM ouro_import.facts WHERE name = 'excluded'")
+        elif self.ending():
+            stored = self._target.value(f"SELECT to_json(r) ->> 'excluded' FROM {_RECEIPT} r")
+        return list(json.loads(stored or "[]"))
+
     def create(self, facts: Mapping[str, Any]) -> None:
         with self.commit(facts):
             self._target.rows(
@@ -108,14 +117,28 @@ class Ledger:
         session = session or self._target
         with transaction(session):
             yield
-            self.check_owner(session)
-            rows = [f"({quote_string(name)}, {quote_string(json.dumps(one))})" for name, one in facts.items()]
-            if rows:
-                session.rows(
-                    f"INSERT INTO ouro_import.facts VALUES {', '.join(rows)}"
-                    " ON CONFLICT (name) DO UPDATE SET value = excluded.value"
-                )
+            self._write(facts, session)
         self.facts.update(facts)
+
+    @contextmanager
+    def commit_rows(self, facts: Mapping[str, Any], session: Session) -> Iterator[None]:
+        """A short transaction of many rows, which stores the facts first.
+
+        The cluster decides a commit in the range of the last locked row, and logs only that range's rows just once.
+        """
+        with transaction(session):
+            self._write(facts, session)
+            yield
+        self.facts.update(facts)
+
+    def _write(self, facts: Mapping[str, Any], session: Session) -> None:
+        self.check_owner(session)
+        rows = [f"({quote_string(name)}, {quote_string(json.dumps(one))})" for name, one in facts.items()]
+        if rows:
+            session.rows(
+                f"INSERT INTO ouro_import.facts VALUES {', '.join(rows)}"
+                " ON CONFLICT (name) DO UPDATE SET value = excluded.value"
+            )
 
     def store(self, facts: Mapping[str, Any], session: Session | None = None) -> None:
         with self.commit(facts, session):
@@ -173,8 +196,9 @@ class Ledger:
             yield
 
     def write_receipt(self, ending: Ending) -> None:
+        more = f", {quote_string(json.dumps(self._ends.excluded))} AS excluded" if self._ends.excluded else ""
         self._target.rows(
-            f"CREATE OR REPLACE VIEW {_RECEIPT} AS SELECT '{self._ends.name}' AS move, '{ending}' AS ending"
+            f"CREATE OR REPLACE VIEW {_RECEIPT} AS SELECT '{self._ends.name}' AS move, '{ending}' AS ending{more}"
         )
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from ourodb.connectors.addresses import Address
-from ourodb.connectors.moving import replay, way_back
+from ourodb.connectors.moving import source_log, way_back
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import USER_SCHEMAS, transaction
 from ourodb.connectors.postgresql.cutover import next_value
@@ -77,7 +77,7 @@ def leave(source: Address, target: Address, cause: str, *, goes_back: bool, acce
                 " old database then goes on with the rows that it has got, and may lack the last commits"
             )
         ends.end_other_runs()
-        replay.drop_log(ends)
+        source_log.drop(ends)
         notes = _promote(ends) if has_way_back else []
     return [*notes, "The cluster is unchanged. If it returns, --abandon removes its part of the move."]
 

@@ -9,6 +9,7 @@ from typing import Any, Final, NamedTuple
 
 from ourodb.base import limits
 from ourodb.connectors.moving.database import grants
+from ourodb.connectors.moving.exclusions import EXCLUDED
 from ourodb.connectors.moving.ledger import USER_SCHEMAS
 from ourodb.connectors.moving.schema import Entry
 from ourodb.connectors.moving.settings import LocalSettings
@@ -35,7 +36,8 @@ def read(session: Session) -> Objects:
         f"SELECT {quote_string(name)}, last_value, is_called FROM {name}"
         for (name,) in session.rows(
             f"""SELECT '"' || replace(nspname, '"', '""') || '"."' || replace(relname, '"', '""') || '"'
-            FROM pg_class JOIN pg_namespace n ON n.oid = relnamespace WHERE relkind = 'S' AND {USER_SCHEMAS}"""
+            FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+            WHERE relkind = 'S' AND {USER_SCHEMAS} AND c.oid NOT IN {EXCLUDED}"""
         )
     ]
     step = limits.MOVE_IN_ENTRIES_MAX

@@ -15,6 +15,7 @@ from typing import Final
 from psycopg2.extensions import make_dsn
 
 from ourodb.base import limits
+from ourodb.connectors.moving import exclusions
 from ourodb.connectors.postgresql.session import Session
 from ourodb.connectors.problems import ImportProblem, SourceAway
 from ourodb.cql.types.base import quote_string
@@ -28,7 +29,10 @@ _SETTINGS: Final = "-c standard_conforming_strings=on -c TimeZone=UTC -c lc_mone
 
 
 def run(session: Session, *, gives_way: bool) -> str | None:
-    """Dump the schema of the session's database. Returns None if it has given way to another session's locks."""
+    """Dump the schema of the session's database.
+
+    Returns None if it has given way to another session's locks, or may have a new table that is excluded.
+    """
     parameters = session.parameters
     parameters["application_name"] += " dump"
     environment = {**os.environ, "PGOPTIONS": _SETTINGS, "PGTZ": "UTC"}
@@ -40,8 +44,10 @@ def run(session: Session, *, gives_way: bool) -> str | None:
     if gives_way:
         # This covers only the tables, but it also holds if this process is killed.
         options.append(f"--lock-wait-timeout={limits.MOVE_IN_LOCK_TIMEOUT_MS}")
+    excluded = {one.sql for one in exclusions.read(session)}
+    omissions = [session.charset.encode(f"--exclude-table={name}") for name in excluded]
     with subprocess.Popen(
-        [find_programs() / "pg_dump", *options],
+        [find_programs() / "pg_dump", *options, *omissions],
         env=environment,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -56,7 +62,11 @@ def run(session: Session, *, gives_way: bool) -> str | None:
         finally:
             process.terminate()
     if not process.returncode:
-        return session.charset.decode(text)
+        return (
+            session.charset.decode(text)
+            if {one.sql for one in exclusions.read(session)} <= excluded
+            else None
+        )
     reason = " ".join(errors.decode(errors="replace").partition("pg_dump: detail")[0].split())
     if re.search("permission denied|version mismatch|authentication|out of shared", reason):
         raise ImportProblem(f"{session.address.text}: {reason}")

@@ -1,6 +1,6 @@
 """Tries a move in a scratch database of the cluster. It only reads the source.
 
-The cluster itself judges the schema, so no second list of its features exists. Then the rehearsal replaces some of the
+The cluster itself judges the schema, so no second list of its features exists. Then the rehearsal changes some of the
 source's rows as the replay would, and sets that time against the source's counters of writes.
 """
 
@@ -9,14 +9,15 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Final, get_args
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Display
-from ourodb.connectors.moving import database, objects, replay, schema, settings
+from ourodb.connectors.moving import database, exclusions, objects, schema, settings, source_log
 from ourodb.connectors.moving.batch import Batch, Row, fetch
 from ourodb.connectors.moving.ends import Ends
+from ourodb.connectors.moving.estimate import Estimate, log_position, time_stages
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.moving.tables import Table, read_tables
 from ourodb.connectors.postgresql.session import Session, StatementFailed, identifier
@@ -38,6 +39,7 @@ class Rehearsal(schema.Findings):
     rows: int = 0
     written_per_s: float = 0
     replayed_per_s: float = 0
+    estimate: Estimate = field(default_factory=Estimate)
 
     @property
     def can_catch_up(self) -> bool | None:
@@ -45,7 +47,11 @@ class Rehearsal(schema.Findings):
 
 
 def _scratch(ends: Ends) -> Ends:
-    return Ends(ends.source_address, replace(ends.target_address, database=ends.name), ends.name)
+    scratch = Ends(
+        ends.source_address, replace(ends.target_address, database=ends.name), ends.name, ends.jobs
+    )
+    scratch.exclude(ends.excluded)
+    return scratch
 
 
 def clean_up(ends: Ends) -> None:
@@ -98,17 +104,19 @@ def rehearse(ends: Ends, display: Display) -> Rehearsal:
     display.say("Rehearsing in a scratch database.")
     tables, _ = read_tables(ends.source)
     found = Rehearsal(
-        needs=replay.needs(ends.source), tables=len(tables), rows=sum(one.relation.rows for one in tables)
+        needs=source_log.needs(ends.source), tables=len(tables), rows=sum(one.relation.rows for one in tables)
     )
     found.refusals += _too_large(ends.source, tables, display)
     found.warnings += _warnings(ends.source, tables)
+    if ends.excluded:
+        found.warnings.append(exclusions.describe(ends.source))
     with _cleaned_scratch(ends) as scratch:
         _try(scratch, tables, found, display)
     return found
 
 
 def _try(scratch: Ends, tables: Sequence[Table], found: Rehearsal, display: Display) -> None:
-    began_s, before = time.monotonic(), _writes(scratch.source)
+    began_s, before, logged = time.monotonic(), _writes(scratch.source), log_position(scratch.source)
     try:
         database.create(scratch)
     except StatementFailed as failure:
@@ -125,18 +133,33 @@ def _try(scratch: Ends, tables: Sequence[Table], found: Rehearsal, display: Disp
     found.warnings += settings.assumed_time_zone(scratch.source)
     entries = schema.dump(scratch.source)
     for stage in get_args(schema.Stage):
+        if stage == "indexes":
+            display.show("Timing the copy")
+            found.estimate = time_stages(scratch, tables)
         if stage == "last":
             time.sleep(max(0, began_s + limits.MOVE_IN_WATCH_S - time.monotonic()))
             after, seconds = _writes(scratch.source), time.monotonic() - began_s
             rates = {one: max(0, after.get(one.oid, 0) - before.get(one.oid, 0)) / seconds for one in tables}
+            log_bytes_per_s = (log_position(scratch.source) - logged) / seconds
             display.show("Timing the replay")
             _time_replay(
                 scratch, ledger, {one: rates[one] for one in tables if one.logged != "nothing"}, found
             )
+            replay_share = found.written_per_s / found.replayed_per_s if found.replayed_per_s else 0
+            found.estimate.add_writes(replay_share, log_bytes_per_s)
+            found.warnings += _log_warnings(scratch.source, found.estimate)
             display.show("Trying some rows of each table")
             _try_functions(scratch, ledger, tables, entries, found)
         wanted = schema.pending(ledger, entries, stage)
         schema.restore(scratch.target, ledger, wanted, display, limits.MOVE_IN_ENTRIES_MAX, found)
+
+
+def _log_warnings(source: Session, estimate: Estimate) -> Iterator[str]:
+    if most := source.value(
+        f"""SELECT current_setting(name) FROM pg_settings WHERE CASE name WHEN 'max_slot_wal_keep_size'
+            THEN setting::int8 << 20 BETWEEN 0 AND {(estimate.log_bytes or 0) - 1} END"""
+    ):
+        yield f"The source's max_slot_wal_keep_size of {most} is less than the move needs; raise it"
 
 
 def _try_functions(
@@ -157,7 +180,7 @@ def _try_functions(
         with trying(f"table {table.name}"):
             sample = _sample(scratch.source, table, limits.MOVE_IN_SAMPLE_ROWS_MAX)
             if sample and not scratch.target.rows(f"SELECT FROM ONLY {table.sql} LIMIT 1"):
-                _write(scratch, ledger, {table: sample}, replaces=False)
+                _write(scratch, ledger, [_insertion(table, sample)])
             if sample and table.has_computed_index:
                 scratch.target.rows(f"REINDEX TABLE {table.sql}")
     for view in objects.views(scratch.source, entries, settings.LocalSettings()).values():
@@ -180,13 +203,22 @@ def _time_replay(scratch: Ends, ledger: Ledger, rates: dict[Table, float], found
         # The table may be among the refusals.
         with suppress(StatementFailed):
             if sample := _sample(scratch.source, table, count):
-                _write(scratch, ledger, {table: sample}, replaces=False)
+                _write(scratch, ledger, [_insertion(table, sample)])
                 samples[table] = sample
                 folds = found.written_per_s and len(sample) >= table.relation.rows and table.key
                 changes += count if folds else len(sample)
     with suppress(StatementFailed):
+        in_place = dict(
+            scratch.source.rows(
+                "SELECT relid, n_tup_hot_upd / (1 + n_tup_ins + n_tup_upd + n_tup_del)::float8 FROM pg_stat_user_tables"
+            )
+        )
         began_s = time.monotonic()
-        _write(scratch, ledger, samples, replaces=True)
+        _write(
+            scratch,
+            ledger,
+            [_changes(one, sample, in_place.get(one.oid, 0)) for one, sample in samples.items()],
+        )
         found.replayed_per_s = round(changes / (time.monotonic() - began_s))
 
 
@@ -200,13 +232,30 @@ def _sample(source: Session, table: Table, count: int) -> list[Row]:
     )
 
 
-def _write(scratch: Ends, ledger: Ledger, samples: dict[Table, list[Row]], *, replaces: bool) -> None:
+def _insertion(table: Table, sample: Sequence[Row]) -> Batch:
+    batch = Batch(table)
+    for row in sample:
+        batch.add(None, row)
+    return batch
+
+
+def _changes(table: Table, sample: Sequence[Row], share_in_place: float) -> Batch:
+    """Update this share of the rows without touching an index, and write the others anew with all their entries."""
+    batch = Batch(table)
+    for number, row in enumerate(sample):
+        if table.key and number < share_in_place * len(sample):
+            batch.add(row, row)
+            continue
+        if table.is_unique:
+            batch.add(row, None)
+        batch.add(None, row)
+    return batch
+
+
+def _write(scratch: Ends, ledger: Ledger, batches: Sequence[Batch]) -> None:
     with ledger.commit({}):
-        for table, sample in samples.items():
-            batch = Batch(scratch.target, table)
-            for row in sample:
-                batch.add(row if replaces and table.is_unique else None, row)
-            batch.write()
+        for batch in batches:
+            batch.write(scratch.target)
 
 
 def _too_large(source: Session, tables: Sequence[Table], display: Display) -> Iterator[str]:
@@ -238,6 +287,8 @@ def _warnings(source: Session, tables: Sequence[Table]) -> Iterator[str]:
             lacks = "updates and deletions" if table.logged == "inserts" else "changes"
             can_mend = table.relation.is_logged and len(table.columns) == len(table.relation.attributes)
             advice = f". To avoid that: ALTER TABLE {table.sql} REPLICA IDENTITY FULL" if can_mend else ""
+            if table.needs_owner:
+                advice = ". To avoid that, import as its owner, or leave it out with --exclude-table"
             yield (
                 f"The log lacks the {lacks} of {table.name}, so the switch may have to read it"
                 f" (about {table.relation.rows:,} rows){advice}"

@@ -1,7 +1,8 @@
-"""Applies the source's log to the cluster, and takes snapshots of the source at known positions of that log.
+"""Applies the source's log to the cluster.
 
 A change's position is its commit's LSN and its number within the transaction. Each batch commits with its position, so
-every change is applied once, and a transaction may have any size.
+every change is applied once, and a transaction may have any size. A thread writes a full batch, in ``shares``, while
+the next one is read.
 
 The slot is confirmed only up to the start of the last applied commit, so each stream begins with that transaction
 again. If it begins with another, then the slot has skipped changes or the source has another history. This is the log
@@ -10,31 +11,25 @@ matching of Raft, with the commit's time in place of the term.
 
 from __future__ import annotations
 
-import math
-import secrets
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import compress
 from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.connectors.importing.source import Reached
+from ourodb.connectors.moving import progress, shares, source_log
 from ourodb.connectors.moving.batch import Batch
-from ourodb.connectors.moving.ends import Ends, digest
+from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import Ledger
-from ourodb.connectors.moving.tables import Table, publication, read_tables
+from ourodb.connectors.moving.source_log import marker
+from ourodb.connectors.moving.tables import ChangesLost, Table
 from ourodb.connectors.postgresql import pgoutput
-from ourodb.connectors.postgresql.guard import Publication
-from ourodb.connectors.postgresql.publication import (
-    could_be_standby,
-    server_needs,
-    table_needs,
-)
-from ourodb.connectors.postgresql.rewrites import is_rewritten, versions
-from ourodb.connectors.postgresql.session import Session, StatementFailed
-from ourodb.connectors.postgresql.slots import check_position, check_slot, drop_slot
-from ourodb.connectors.postgresql.stream import Stream, lsn_number, lsn_text
-from ourodb.connectors.problems import ImportProblem, LogLost
+from ourodb.connectors.postgresql.session import StatementFailed
+from ourodb.connectors.postgresql.slots import check_position
+from ourodb.connectors.postgresql.stream import Stream, lsn_text
+from ourodb.connectors.problems import LogLost
 from ourodb.cql.types.base import quote_string
 
 _MESSAGES_SINCE: Final = 140_000
@@ -46,75 +41,14 @@ _BROKEN: Final = (
 )
 
 
-def needs(source: Session) -> list[str]:
-    """The statements that the source lacks for a log, and for a cut beside it."""
-    if source.is_one_of_many:
-        return ["-- the switch can't see the writers of other servers: run `ouro servers one` on the source"]
-    tables, catalog = read_tables(source)
-    published: dict[str, list[str]] = {one.name: [] for one in tables if one.logged != "nothing"}
-    return [*server_needs(source, slots=2), *table_needs(source, catalog, published)]
-
-
-def check_needs(source: Session) -> None:
-    if found := needs(source):
-        raise ImportProblem(
-            "to follow this source, run this in it as a superuser, and import again:\n  " + "\n  ".join(found)
-        )
-
-
-def drop_log(ends: Ends) -> None:
-    for name in (f"{ends.name}_inserts", ends.name):
-        Publication(ends.source, name).drop()
-    drop_slot(ends.source, ends.name)
-
-
-def begin_log(ends: Ends, ledger: Ledger, tables: Sequence[Table]) -> None:
-    source, name = ends.source, ends.name
-    drop_log(ends)
-    check_needs(source)
-    log = {"tables": digest(tables), "versions": versions(source, read_tables(source)[1])}
-    whole = [f"ONLY {one.sql}" for one in tables if one.logged == "all"]
-    Publication(source, name).create(whole, math.inf, publication(f"{name}_inserts", tables, "inserts"))
-    start = source.value(f"SELECT lsn::text FROM pg_create_logical_replication_slot('{name}', 'pgoutput')")
-    ledger.store(
-        {"log": log | {"members": _members(ends)}, "position": [lsn_number(start), 0], "last commit": None}
-    )
-
-
-def _members(ends: Ends) -> str:
-    """It changes with any ALTER PUBLICATION, also one that was undone."""
-    return digest(
-        ends.source.rows(
-            f"""SELECT p.xmin::text, r.oid FROM pg_publication p LEFT JOIN pg_publication_rel r ON prpubid = p.oid
-            WHERE starts_with(pubname, '{ends.name}') ORDER BY p.oid, r.oid"""
-        )
-    )
-
-
 def last_commit(ledger: Ledger) -> list[float] | None:
     """The LSN and time of the commit at the stored position. None for a new log, and after a run of 0.4.0."""
     found: list[float] | None = ledger.facts.get("last commit")
     return found if found and found[0] == ledger.facts["position"][0] else None
 
 
-def marker(ends: Ends) -> int:
-    """A position after all commits so far. Its own commit flushes those that didn't wait for the disk."""
-    return lsn_number(ends.source.value(f"SELECT pg_logical_emit_message(true, '{ends.name}', '')::text"))
-
-
-@contextmanager
-def cut(ends: Ends) -> Iterator[tuple[str, int]]:
-    """A snapshot's name and a position: it sees exactly the commits before that. This waits for open writers."""
-    with closing(ends.new_replication()) as session:
-        [(_, position, snapshot, _)] = session.rows(
-            f"CREATE_REPLICATION_SLOT {ends.name}_{secrets.token_hex(4)} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT"
-        )
-        marker(ends)
-        yield snapshot, lsn_number(position)
-
-
 class Replay:
-    """Applies the changes of some tables. It is the ``Decoder`` of its own stream.
+    """Applies the changes of those tables that are in step. It is the ``Decoder`` of its own stream.
 
     Attributes:
         changes: how many it has read, of any table.
@@ -123,7 +57,14 @@ class Replay:
     def __init__(self, ends: Ends, ledger: Ledger, tables: Sequence[Table], rows_max: int) -> None:
         self.changes = 0
         self._ends, self._ledger, self._rows_max = ends, ledger, rows_max
-        self._tables = {one.oid: one for one in tables}
+        self._known = tables
+        self._tables = {
+            one.oid: one for one in tables if progress.of(ledger, one).state not in ("empty", "astray")
+        }
+        self._writer, self._thread = shares.Writer(ends, ledger, rows_max), ThreadPoolExecutor(1)
+        self._writing: tuple[Future[None], int] | None = None
+        """The batch that is being written, and the LSN to confirm after it."""
+        self._ahead = shares.committed_ahead(ledger)
         self._replication = ends.new_replication()
         self._stream: Stream | None = None
         self._position = self._stored = tuple(ledger.facts["position"])
@@ -131,7 +72,8 @@ class Replay:
         self._expected = self._last_commit = last_commit(ledger)
         self._heartbeat_s = time.monotonic()
         self._commit = self._number = self._rows = self._bytes = 0
-        self._places: dict[int, list[int]] = {}
+        self._wanted: dict[int, list[bool]] = {}
+        """By OID: which of the log's columns are written."""
         self._batches: dict[int, Batch] = {}
 
     def run(self, end: int | None) -> Iterator[float]:
@@ -141,16 +83,18 @@ class Replay:
                 self._stream = stream = self._stream or self._open()
                 for event in stream.events(end):
                     assert isinstance(event, Reached)
-                    if time.monotonic() > self._heartbeat_s + limits.MOVE_IN_HEARTBEAT_S:
+                    if is_due := time.monotonic() > self._heartbeat_s + limits.MOVE_IN_HEARTBEAT_S:
                         self._heartbeat_s = time.monotonic()
                         marker(self._ends)
+                    # Before the end of the committed shares, other rows may still have their unique values.
+                    if (is_due or self._rows) and not self._ahead:
                         self._write()
-                    elif self._rows:
-                        self._write()
+                    self._await_write()
                     yield event.lag_s
-                if self._expected:
+                if self._expected or self._ahead:
                     raise LogLost(_BROKEN)
                 self._write()
+                self._await_write()
         except StatementFailed as failure:
             self.check_schema()
             if failure.code.startswith(("22", "23")):
@@ -160,7 +104,7 @@ class Replay:
     def has_more(self) -> bool:
         """Whether the log has further changes by now. It applies and confirms none, and ends the replay."""
         assert self._stream is not None
-        before, self._tables, self._places = self.changes, {}, {}
+        before, self._tables, self._wanted = self.changes, {}, {}
         with self._replication.guarded():
             return any(self.changes > before for _ in self._stream.events(marker(self._ends)))
 
@@ -177,18 +121,35 @@ class Replay:
         return Stream(self._ends.source, cursor, self, start)
 
     def close(self) -> None:
+        self._thread.shutdown()
+        self._writer.close()
         self._replication.close()
 
     def _write(self, then: str = "") -> None:
-        with self._ledger.commit({"position": self._position, "last commit": self._last_commit}):
-            for batch in self._batches.values():
-                batch.write()
-            if then:
-                self._ends.target.rows(then)
-        self._batches.clear()
+        """Hand the batches to the thread. Until ``_await_write``, the session on the target is the thread's."""
+        self._await_write()
+        batches, divides = list(self._batches.values()), not (then or self._ahead)
+        written = self._thread.submit(
+            self._writer.write, batches, self._position, self._last_commit, divides=divides, then=then
+        )
+        self._writing = written, self._commit
+        self._batches = {}
         self._rows = self._bytes = 0
-        if self._commit:
-            self._cursor.send_feedback(flush_lsn=self._commit, force=True)
+
+    def _await_write(self) -> None:
+        if self._writing:
+            (written, commit), self._writing = self._writing, None
+            written.result()
+            if commit:
+                self._cursor.send_feedback(flush_lsn=commit, force=True)
+
+    def _pass_shares(self) -> None:
+        """Finish the batch of an earlier run, once its last change is read."""
+        if self._position >= tuple(self._ahead[0].end):
+            if self._last_commit != self._ahead[0].commit:
+                raise LogLost(_BROKEN)
+            self._write()
+            self._ahead = []
 
     def begin(self, transaction: pgoutput.Begin) -> None:
         commit = [transaction.commit, transaction.committed_s]
@@ -197,6 +158,8 @@ class Replay:
         self._expected, self._last_commit = None, commit
         self._commit, self._number = transaction.commit, 0
         self._position = max(self._position, (self._commit, 0))
+        if self._ahead:
+            self._pass_shares()
 
     def take(self, event: pgoutput.Shape | pgoutput.Write | pgoutput.Truncate) -> tuple[()]:
         if isinstance(event, pgoutput.Shape):
@@ -209,7 +172,10 @@ class Replay:
             if isinstance(event, pgoutput.Write):
                 self._take_write(event)
             elif tables := [self._tables[oid] for oid in event.oids if oid in self._tables]:
+                self._await_write()
                 self._write(self._truncation(tables))
+            if self._ahead:
+                self._pass_shares()
         return ()
 
     def _truncation(self, tables: Sequence[Table]) -> str:
@@ -238,17 +204,22 @@ class Replay:
                 and set(names) <= set(table.relation.attributes)
                 and needed <= identity
             ):
-                raise LogLost(f"the columns or the replica identity of {table.name} have changed")
-            self._places[shape.oid] = [names.index(name) for name in table.columns]
+                raise ChangesLost(table, "its columns or its replica identity have changed")
+            self._wanted[shape.oid] = [name in table.columns for name in names]
 
     def _take_write(self, write: pgoutput.Write) -> None:
-        if (places := self._places.get(write.oid)) is None:
+        oid, is_insert, old_values, new_values = write
+        if (wanted := self._wanted.get(oid)) is None:
             return
-        if write.oid not in self._batches:
-            self._batches[write.oid] = Batch(self._ends.target, self._tables[write.oid])
-        old = None if write.old is None else tuple([write.old[at] for at in places])
-        new = None if write.new is None else tuple([write.new[at] for at in places])
-        self._bytes += self._batches[write.oid].add(new if old is None and not write.is_insert else old, new)
+        if (batch := self._batches.get(oid)) is None:
+            table = self._tables[oid]
+            is_partial = progress.has_parts(self._ledger, table, "copy", "verify")
+            batch = self._batches[oid] = Batch(table, is_partial=is_partial)
+        old = None if old_values is None else tuple(compress(old_values, wanted))
+        new = None if new_values is None else tuple(compress(new_values, wanted))
+        if self._ahead and any(one.has(oid, batch.key_of(old or new or ())) for one in self._ahead):
+            return
+        self._bytes += batch.add(new if old is None and not is_insert else old, new)
         self._rows += 1
         if self._rows >= self._rows_max or self._bytes >= limits.MOVE_IN_BATCH_BYTES_MAX:
             self._write()
@@ -257,21 +228,9 @@ class Replay:
         return ()
 
     def check_source(self) -> None:
-        source, name = self._ends.source, self._ends.name
-        check_slot(source, name)
-        if not Publication(source, name).is_active():
-            raise LogLost("the publication was suspended while a table had no replica identity")
-        if could_be_standby(source):
-            raise LogLost("the source's synchronous_standby_names matches the import now")
+        source_log.check(self._ends)
 
     def check_schema(self) -> tuple[()]:
         self.check_source()
-        log, (tables, catalog) = self._ledger.facts["log"], read_tables(self._ends.source)
-        if digest(tables) != log["tables"]:
-            raise LogLost("the source has other tables, columns or keys now")
-        if _members(self._ends) != log["members"]:
-            raise LogLost("the import's publications were altered")
-        for name, now in versions(self._ends.source, catalog).items():
-            if is_rewritten(log["versions"].get(name, {}), now):
-                raise LogLost(f"a migration has rewritten values of {name}")
+        source_log.check_tables(self._ends, self._ledger, self._known)
         return ()

@@ -1,4 +1,4 @@
-"""Copies, compares and mends one table between two sessions.
+"""Copies, compares and mends one table, or one chunk of it, between two sessions.
 
 Each server sums the hashes of its rows' text into buckets. Only the rows of differing buckets travel: both servers sort
 them by hash, and a merge finds those that one side lacks. That needs no key, and constant memory.
@@ -10,21 +10,23 @@ import heapq
 import io
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from itertools import groupby
 from tempfile import TemporaryFile
-from typing import IO
+from typing import IO, Literal
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Compared
-from ourodb.connectors.moving.batch import Batch, parse_line
+from ourodb.connectors.moving.batch import TOO_LARGE, Batch, Row, parse_line
 from ourodb.connectors.moving.objects import Commit
 from ourodb.connectors.moving.tables import Table
-from ourodb.connectors.postgresql.session import Session
+from ourodb.connectors.postgresql.session import Session, StatementFailed
+from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.base import quote_string
 
+Step = Literal["delete", "insert"]
 Sums = dict[int, tuple[int, int]]
 """By bucket: its rows, and the sum of their hashes."""
 
@@ -58,6 +60,42 @@ def copy(source: Session, target: Session, table: Table, count: Callable[[int], 
         sent.result()
 
 
+def unload(source: Session, chunk: Table, file: IO[bytes]) -> int:
+    """Write a chunk to a file in COPY's text format, and return its number of rows."""
+    return source.copy(f"{_without_scan(chunk)} COPY (SELECT * FROM {chunk.rows}) TO STDOUT", file)
+
+
+def load(target: Session, table: Table, file: IO[bytes]) -> None:
+    file.seek(0)
+    target.copy(f"{table.settings.for_rows} COPY {table.with_columns} FROM STDIN", file)
+
+
+def insert_absent(target: Session, table: Table, file: IO[bytes]) -> None:
+    """Insert those rows of the file that the table lacks. COPY's escapes are also those of E'...'."""
+    file.seek(0)
+    head = target.charset.encode(f"{table.settings.for_rows} {table.insertion}")
+    while lines := file.readlines(limits.MOVE_IN_BATCH_BYTES_MAX):
+        fields = b"".join(lines)[:-1].replace(b"'", b"''").replace(b"\t", b"',E'").replace(b"\n", b"'),(E'")
+        target.raw(head + (b"(E'%b') ON CONFLICT DO NOTHING" % fields).replace(rb"E'\N'", b"NULL"))
+
+
+def refusal(what: str, failure: StatementFailed) -> ImportProblem:
+    return ImportProblem(
+        f"can't copy {what}: {failure.reason}. Correct that in the source, or leave the table out with"
+        " --exclude-table, and run this command again"
+    )
+
+
+def _without_scan(table: Table) -> str:
+    """The setting with which a chunk is read by its bounds, whatever the statistics say."""
+    return "SET LOCAL enable_seqscan = off;" if table.condition else ""
+
+
+def _bucket_mask(table: Table) -> int:
+    wanted = 0 if table.condition else table.relation.rows // limits.MOVE_IN_BUCKET_ROWS
+    return min(max(limits.IMPORT_BUCKETS, 1 << wanted.bit_length()), limits.MOVE_IN_BUCKETS_MAX) - 1
+
+
 def _with_generated(table: Table) -> Table:
     return replace(table, columns=table.columns + table.generated)
 
@@ -68,14 +106,26 @@ def _hash(table: Table) -> str:
 
 def sums(session: Session, table: Table) -> Sums:
     found = session.rows(
-        f"""SELECT hash & {limits.IMPORT_BUCKETS - 1}, count(*), sum(hash)
+        f"""{_without_scan(table)} SELECT hash & {_bucket_mask(table)}, count(*), sum(hash)
         FROM (SELECT {_hash(table)} AS hash FROM {_with_generated(table).rows} OFFSET 0) AS hashes GROUP BY 1"""
     )
-    return {bucket: (count, int(total)) for bucket, count, total in found}
+    return {bucket: (count, int(hashes)) for bucket, count, hashes in found}
+
+
+def total(session: Session, table: Table) -> tuple[int, int]:
+    """The number of rows, and the sum of their hashes."""
+    [(count, hashes)] = session.rows(
+        f"{_without_scan(table)} SELECT count(*), sum({_hash(table)}) FROM {_with_generated(table).rows}"
+    )
+    return count, int(hashes or 0)
+
+
+def printed(hashes: int) -> str:
+    return f"{hashes % 2**64:016x}"
 
 
 def checksum(found: Sums) -> str:
-    return f"{sum(total for _, total in found.values()) % 2**64:016x}"
+    return printed(sum(hashes for _, hashes in found.values()))
 
 
 def compare(source: Session, target: Session, table: Table) -> tuple[Compared, list[int]]:
@@ -89,34 +139,54 @@ def compare(source: Session, target: Session, table: Table) -> tuple[Compared, l
 
 
 def mend(
-    source: Session, target: Session, table: Table, buckets: list[int], commit: Commit, rows_max: int
+    source: Session,
+    target: Session,
+    table: Table,
+    buckets: list[int],
+    commit: Commit,
+    rows_max: int,
+    steps: Sequence[Step] = ("delete", "insert"),
 ) -> Compared:
     """Make these buckets equal, and compare again. All deletions come first, for the sake of unique indexes."""
-    query = f"""COPY (SELECT {_hash(table)}, * FROM {_with_generated(table).rows}
-        WHERE {_hash(table)} & {limits.IMPORT_BUCKETS - 1} = ANY ('{{{str(buckets)[1:-1]}}}') ORDER BY 1) TO STDOUT"""
+    query = f"""{_without_scan(table)} COPY (SELECT {_hash(table)}, * FROM {_with_generated(table).rows}
+        WHERE {_hash(table)} & {_bucket_mask(table)} = ANY ('{{{str(buckets)[1:-1]}}}') ORDER BY 1) TO STDOUT"""
     keys: dict[str, None] = {}
-    counts = {True: 0, False: 0}
+    counts = dict.fromkeys(steps, 0)
+
+    def write(batch: Batch, last: Row) -> None:
+        try:
+            with commit():
+                batch.write(target)
+        except StatementFailed as failure:
+            if failure.code == TOO_LARGE and len(batch) == 1:
+                which = f"the row {_key_text(source, table, last)}" if table.key else "a row"
+                raise refusal(f"{which} of {table.name}", failure) from None
+            raise
+
     with TemporaryFile() as theirs, TemporaryFile() as ours:
         source.copy(query, theirs)
         target.copy(query, ours)
-        for deletes, lines in ((True, _surplus(ours, theirs)), (False, _surplus(theirs, ours))):
-            batch, size = Batch(target, table), 0
-            for line in lines:
+        for step in steps:
+            batch, size = Batch(table), 0
+            for line in _surplus(ours, theirs) if step == "delete" else _surplus(theirs, ours):
                 row = parse_line(line)[1 : 1 + len(table.columns)]
-                size += batch.add(row, None) if deletes else batch.add(None, row)
-                counts[deletes] += 1
+                size += batch.add(row, None) if step == "delete" else batch.add(None, row)
+                counts[step] += 1
                 if table.key and len(keys) < limits.MOVE_IN_KEYS_SHOWN_MAX:
-                    values = source.charset.decode(b", ".join(one or b"" for one in batch.key_of(row)))
-                    keys[f"({', '.join(table.key)}) = ({values})"] = None
-                if counts[deletes] % rows_max == 0 or size >= limits.MOVE_IN_BATCH_BYTES_MAX:
-                    with commit():
-                        batch.write()
-                    batch, size = Batch(target, table), 0
-            with commit():
-                batch.write()
+                    keys[_key_text(source, table, row)] = None
+                if counts[step] % rows_max == 0 or size >= limits.MOVE_IN_BATCH_BYTES_MAX:
+                    write(batch, row)
+                    batch, size = Batch(table), 0
+            if batch:
+                write(batch, row)
     compared, _ = compare(source, target, table)
     compared.mended, compared.keys = max(counts.values()), list(keys)
     return compared
+
+
+def _key_text(source: Session, table: Table, row: Row) -> str:
+    values = b", ".join(row[table.columns.index(name)] or b"" for name in table.key)
+    return f"({', '.join(table.key)}) = ({source.charset.decode(values)})"
 
 
 def _surplus(file: IO[bytes], other: IO[bytes]) -> Iterator[bytes]:

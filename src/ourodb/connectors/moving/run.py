@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
 from typing import Literal
@@ -13,11 +13,22 @@ from typing import Literal
 from ourodb.base import limits
 from ourodb.connectors.addresses import Address
 from ourodb.connectors.importing.job import Compared, Display
-from ourodb.connectors.moving import database, lost_cluster, rehearsal, replay, rows, switch, way_back
+from ourodb.connectors.moving import (
+    database,
+    drops,
+    lost_cluster,
+    progress,
+    rehearsal,
+    rows,
+    source_log,
+    switch,
+    way_back,
+)
+from ourodb.connectors.moving.batch import TOO_LARGE
 from ourodb.connectors.moving.ends import ClusterAway, Ends, connect
 from ourodb.connectors.moving.ledger import Ending, Replaced
 from ourodb.connectors.moving.stages import Move
-from ourodb.connectors.moving.tables import read_tables
+from ourodb.connectors.moving.tables import ChangesLost, TablesChanged, read_tables
 from ourodb.connectors.postgresql.guard import watch
 from ourodb.connectors.postgresql.session import StatementFailed
 from ourodb.connectors.problems import ImportProblem, LogLost, SourceAway
@@ -25,7 +36,6 @@ from ourodb.connectors.problems import ImportProblem, LogLost, SourceAway
 Verb = Literal["rehearse", "copy", "follow", "switch", "go back", "abandon"]
 
 _WITHOUT_CLUSTER = ("go back", "abandon")
-_TOO_LARGE = "54000"
 _OWNER_LOOKS_MAX = 3
 """``DROP DATABASE`` may end the session of one look, and refuse that of the next."""
 
@@ -38,6 +48,8 @@ class Command:
     accepts_loss: bool = False
     keeps_way_back: bool = False
     overwrites: bool = False
+    excluded: Sequence[str] = ()
+    jobs: int = 0
 
 
 @dataclass
@@ -107,23 +119,27 @@ def _is_replaced(move: Move) -> bool:
 def _keep_trying(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal], None]) -> Outcome:
     away_s = failed_s = cluster_failed_s = 0.0
     outages: Counter[str] = Counter()
-    is_log_lost = False
+    loss: LogLost | ChangesLost | None = None
     while True:
         try:
-            if is_log_lost and move.ledger.exists():
-                move.ledger.claim()
-                move.forget_log()
-            is_log_lost = False
+            if loss:
+                _record_loss(move, loss)
+            loss = None
             return _attempt(command, move, report)
         except LogLost as lost:
-            is_log_lost, move.restarts = True, move.restarts + 1
-            if move.restarts > limits.MOVE_IN_RESTARTS_MAX:
-                raise ImportProblem(
-                    f"{lost}, again and again; remove the cause, or --abandon the move"
-                ) from None
+            loss = lost
+            _count_restart(move, "", str(lost))
             move.display.say(f"All tables are compared again, because {lost}.")
+        except ChangesLost as lost:
+            loss, move.rows_max = lost, limits.MOVE_IN_BATCH_ROWS_MAX
+            _count_restart(move, lost.table.sql, f"{lost.table.name}: {lost}")
+            move.display.say(f"{lost.table.name} is compared again, because {lost}.")
+        except TablesChanged as change:
+            if command.verb != "follow":
+                _count_restart(move, str(change), str(change))
+            move.display.say(f"Reading the schema again, because {change}.")
         except StatementFailed as failure:
-            if failure.code != _TOO_LARGE or move.rows_max == 1:
+            if failure.code != TOO_LARGE or move.rows_max == 1:
                 raise
             move.rows_max = max(1, move.rows_max // 8)
         except SourceAway as away:
@@ -153,9 +169,24 @@ def _keep_trying(command: Command, move: Move, report: Callable[[rehearsal.Rehea
         move.ends.close()
 
 
+def _count_restart(move: Move, cause: str, text: str) -> None:
+    move.restarts[cause] += 1
+    if move.restarts[cause] > limits.MOVE_IN_RESTARTS_MAX:
+        raise ImportProblem(f"{text}, again and again; remove the cause, or --abandon the move") from None
+
+
+def _record_loss(move: Move, loss: LogLost | ChangesLost) -> None:
+    if move.ledger.exists():
+        move.ledger.claim()
+        if isinstance(loss, ChangesLost):
+            move.ledger.store(progress.lead_astray(move.ledger, [loss.table.sql]))
+        else:
+            move.forget_log()
+
+
 def _connect(command: Command) -> Ends:
     try:
-        return connect(command.source, command.target)
+        return connect(command.source, command.target, command.jobs)
     except SourceAway as away:
         if command.verb != "abandon" or isinstance(away, ClusterAway):
             raise
@@ -172,8 +203,11 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
     is_begun = has_database and ledger.exists()
     if ledger.was_claimed and not is_begun and verb == "follow":
         raise Replaced
+    excluded = ledger.excluded() if has_database else []
     if has_database and not is_begun and (ending := ledger.ending()):
+        ends.exclude(excluded)
         return _after_ending(command, move, ending)
+    ends.exclude(command.excluded or excluded)
     if verb == "abandon":
         return _abandon(move, is_begun=is_begun)
     if verb == "go back":
@@ -186,7 +220,7 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
         way_back.check(ends)
     if verb == "rehearse" or not is_begun:
         if verb in ("follow", "switch"):
-            replay.check_needs(ends.source)
+            source_log.check_needs(ends.source, needs_owners=not command.accepts_loss)
         warnings = database.check_existing(ends) if has_database and not is_begun else []
         found = rehearsal.rehearse(ends, move.display)
         found.warnings += warnings
@@ -198,12 +232,12 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
                 "rehearsed", ["Nothing was imported. --follow begins the move, and --yes makes one copy."]
             )
         _begin(move, found, creates=not has_database)
-    ledger.claim()
-    ends.end_other_runs()
+    _take_over(move)
+    drops.store_exclusions(ends, ledger, accepts_loss=command.accepts_loss)
     rehearsal.drop_reprints(ends)
     way_back.remove(ends)
     if verb == "copy" and not ledger.facts.get("position"):
-        replay.drop_log(ends)
+        source_log.drop(ends)
         move.copy_once()
         notes = switch.check_schemas(move, "copied")
         switch.decide(move, "copied")
@@ -211,11 +245,19 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
     return _with_log(command, move)
 
 
+def _take_over(move: Move) -> None:
+    if not move.ledger.was_claimed:
+        # The commits of another run's workers may overlap without a gap, and the claim waits for all of them.
+        move.ends.end_other_runs()
+    move.ledger.claim()
+    move.ends.end_other_runs()
+
+
 def _begin(move: Move, found: rehearsal.Rehearsal, *, creates: bool) -> None:
     ends = move.ends
     if creates:
         database.create(ends)
-    facts = {"creates": creates, "database": database.state(ends), **found.refused}
+    facts = {"creates": creates, "database": database.state(ends), "excluded": ends.excluded, **found.refused}
     warnings = database.copy_roles(ends)
     warnings += ends.target.warnings_of("; ".join(map(database.leniently, database.properties(ends))))
     # Only a new session has the database's settings.
@@ -253,7 +295,7 @@ def _with_log(command: Command, move: Move) -> Outcome:
 
 
 def _after_switch(command: Command, move: Move) -> Outcome:
-    replay.drop_log(move.ends)
+    source_log.drop(move.ends)
     note = f"Switched. Start the writers on the cluster's database {move.ends.target_address.database}."
     if way_back.exists(move.ends):
         way_back.start(move)
@@ -273,13 +315,13 @@ def _after_ending(command: Command, move: Move, ending: Ending) -> Outcome:
     if verb == "switch" and ending == "switched":
         return _after_switch(command, move)
     if verb == "abandon":
-        replay.drop_log(ends)
+        source_log.drop(ends)
         way_back.remove(ends)
         return Outcome(ending, ["Neither database follows the other any more. Both keep their rows."])
     if verb == "go back":
         if ending != "returned" and not way_back.exists(ends):
             raise ImportProblem("this move has no way back; restore the cluster's pg_dump instead")
-        replay.drop_log(ends)
+        source_log.drop(ends)
         way_back.start(move)
         tables = way_back.go_back(move, overwrites=command.overwrites)
         way_back.remove(ends)
@@ -299,12 +341,11 @@ def _after_ending(command: Command, move: Move, ending: Ending) -> Outcome:
 def _abandon(move: Move, *, is_begun: bool) -> Outcome:
     ends = move.ends
     if is_begun:
-        move.ledger.claim()
+        _take_over(move)
         move.forget_log()
-        ends.end_other_runs()
         way_back.remove(ends)
     way_back.unsubscribe(ends)
-    replay.drop_log(ends)
+    source_log.drop(ends)
     rehearsal.drop_reprints(ends)
     rehearsal.clean_up(ends)
     notes = ["Abandoned. The source keeps nothing for this move."]

@@ -13,7 +13,8 @@ from __future__ import annotations
 from contextlib import closing
 
 from ourodb.connectors.importing.switchover import await_writers
-from ourodb.connectors.moving import database, objects, rows, schema, settings, way_back
+from ourodb.connectors.moving import database, exclusions, objects, rows, schema, settings, way_back
+from ourodb.connectors.moving.alignment import Cut
 from ourodb.connectors.moving.ledger import Ending
 from ourodb.connectors.moving.schema_diff import listed
 from ourodb.connectors.moving.stages import Move
@@ -37,7 +38,7 @@ def switch(move: Move, *, keeps_way_back: bool) -> list[str]:
         with ends.snapshot() as snapshot:
             move.catch_up(running)
             _require_rest(running.changes == changes)
-            _require_rest(not move.align(_doubtful(move), snapshot, marks))
+            _require_rest(not move.align(_doubtful(move), Cut(snapshot, marks)))
         move.refresh_views(marks)
         copied, notes = move.copy_objects(), _notes(move)
         notes += check_schemas(move, "switched")
@@ -136,6 +137,8 @@ def _require_rest(is_at_rest: bool) -> None:
 
 def _notes(move: Move) -> list[str]:
     notes = [f"{one}." for one in settings.left_behind(move.ends.source, move.ends.target)]
+    if move.ends.excluded:
+        notes.append(f"{exclusions.describe(move.ends.source)}.")
     if restrictions := {*move.ledger.facts.get("restrictions", ())} & {one.title for one in move.entries}:
         notes.append(
             "The source has revoked privileges, or added triggers, rules or policies, during the move, and the cluster"

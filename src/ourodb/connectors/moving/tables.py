@@ -2,7 +2,7 @@
 
 PostgreSQL refuses the updates of a table without a replica identity once these are published. So such a table
 publishes only inserts and truncations. With a unique index it publishes nothing, since an insert could meet a row whose
-deletion went unseen.
+deletion went unseen. Nor does a table of another owner, which the move's user can't publish.
 
 The server's counters show whether such a table has had other changes: a *mark* holds them, with all that resets them.
 """
@@ -11,13 +11,16 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from ourodb.connectors.moving.ends import APPLICATION
+from ourodb.connectors.moving.exclusions import EXCLUDED
 from ourodb.connectors.moving.ledger import USER_SCHEMAS
 from ourodb.connectors.moving.settings import LocalSettings
 from ourodb.connectors.postgresql.catalog import NAME, Catalog, Relation
 from ourodb.connectors.postgresql.session import Session, StatementFailed, identifier
+from ourodb.connectors.postgresql.slots import PREFIX
+from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.base import quote_string
 
 Logged = Literal["all", "inserts", "nothing"]
@@ -26,7 +29,7 @@ _EXACT_COUNTERS_SINCE: Final = 150_000
 """Older servers send their counts by UDP."""
 _SAME_STEMS_SINCE: Final = 180_000
 """Older servers stem some words differently, such as "added", so their generated tsvectors can't be compared."""
-_GONE: Final = ("42P01", "3F000")
+GONE: Final = ("42P01", "3F000")
 """SQLSTATEs: no such table, no such schema."""
 
 
@@ -37,10 +40,11 @@ class Table:
     Attributes:
         columns: without generated ones.
         key: columns that tell its rows apart after each single change; else empty.
-        condition: an extension's table has this WHERE clause for the rows that users have added; None for others.
+        condition: the WHERE clause of a chunk, or for the rows that users have added to an extension's table.
         constraints: their OIDs. While one was dropped, the log may have got changes that break it.
         generated: the stored generated columns, which are compared but not written.
         has_computed_index: an index has an expression or a condition.
+        needs_owner: it would be logged if the move's user owned it.
         settings: with which its copy is written.
     """
 
@@ -56,6 +60,7 @@ class Table:
     relation: Relation = field(repr=False, compare=False)
     generated: tuple[str, ...] = field(repr=False, compare=False)
     has_computed_index: bool = field(repr=False, compare=False)
+    needs_owner: bool = field(repr=False, compare=False)
     settings: LocalSettings = field(repr=False, compare=False, default_factory=LocalSettings)
 
     @property
@@ -67,6 +72,14 @@ class Table:
         return f"{self.sql} ({self.column_list})" if self.columns else self.sql
 
     @property
+    def insertion(self) -> str:
+        return f"INSERT INTO {self.with_columns} OVERRIDING SYSTEM VALUE VALUES "
+
+    @property
+    def is_keyed_by_primary(self) -> bool:
+        return self.relation.has_primary_key and self.key == self.relation.key
+
+    @property
     def rows(self) -> str:
         """For a FROM clause."""
         return f"(SELECT {self.column_list} FROM ONLY {self.sql} {self.condition or ''}) AS own"
@@ -76,16 +89,42 @@ class Table:
         return f'ROW({self.column_list})::text COLLATE "C"'
 
 
+class Marks(NamedTuple):
+    at_s: float
+    by_oid: dict[int, str]
+
+
+class TablesChanged(ImportProblem):
+    """The source has created, dropped or altered a table. The move reads its schema anew, and keeps the log."""
+
+
+class ChangesLost(ImportProblem):
+    """The replay can't apply a table's changes. It goes on without that table, which is mended at the next cut."""
+
+    def __init__(self, table: Table, cause: str) -> None:
+        super().__init__(cause)
+        self.table = table
+
+
+def check_unchanged(known: Iterable[Table], now: Iterable[Table]) -> None:
+    if changed := {one.name for one in set(known) ^ set(now)}:
+        raise TablesChanged(f"the source has created, dropped or altered {min(changed)}")
+
+
 def read_tables(session: Session) -> tuple[list[Table], Catalog]:
     found = session.rows(
         f"""SELECT {NAME}, c.oid, extcondition[array_position(extconfig, c.oid)],
             ARRAY(SELECT oid FROM pg_constraint WHERE conrelid = c.oid AND contype = 'f' ORDER BY 1)::text,
             EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND (indisunique OR indisexclusion)),
-            EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND coalesce(indexprs, indpred) IS NOT NULL)
+            EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND coalesce(indexprs, indpred) IS NOT NULL),
+            pg_has_role(relowner, 'USAGE') OR EXISTS (
+                SELECT FROM pg_publication_rel JOIN pg_publication p ON p.oid = prpubid
+                WHERE prrelid = c.oid AND starts_with(pubname, '{PREFIX}'))
         FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
         LEFT JOIN pg_depend ON classid = c.tableoid AND objid = c.oid AND deptype = 'e'
         LEFT JOIN pg_extension e ON e.oid = refobjid
-        WHERE relkind = 'r' AND {USER_SCHEMAS} AND (e.oid IS NULL OR c.oid = ANY (extconfig)) ORDER BY 1, 2"""
+        WHERE relkind = 'r' AND {USER_SCHEMAS} AND (e.oid IS NULL OR c.oid = ANY (extconfig))
+            AND c.oid NOT IN {EXCLUDED} ORDER BY 1, 2"""
     )
     catalog = Catalog(session, [row[0] for row in found])
     relations = {one.oid: one for one in catalog.tables.values()}
@@ -103,7 +142,12 @@ def _without_generated_tsvectors(table: Table) -> Table:
 
 
 def _table(
-    relation: Relation, condition: str | None, constraints: str, is_unique: bool, has_computed_index: bool
+    relation: Relation,
+    condition: str | None,
+    constraints: str,
+    is_unique: bool,
+    has_computed_index: bool,
+    may_publish: bool,
 ) -> Table:
     columns = tuple(name for name, one in relation.attributes.items() if not one.is_generated)
     key = () if relation.is_deferrable else relation.key
@@ -122,13 +166,14 @@ def _table(
         relation.sql,
         columns,
         key,
-        logged,
+        logged if may_publish else "nothing",
         condition,
         constraints,
         is_unique,
         relation,
         tuple(name for name, one in relation.attributes.items() if one.is_generated and not one.is_virtual),
         has_computed_index,
+        needs_owner=logged != "nothing" and not may_publish,
     )
 
 
@@ -150,7 +195,7 @@ def begin_reading(session: Session, table: Table, snapshot: str) -> bool:
             return True
         session.rows("ROLLBACK")
     except StatementFailed as failure:
-        if failure.code not in _GONE:
+        if failure.code not in GONE:
             raise
     return False
 
@@ -167,7 +212,7 @@ def read_storage(session: Session, kind: Literal["r", "m"] = "r") -> set[tuple[s
     return set(
         session.rows(
             f"""SELECT {NAME}, relfilenode FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
-            WHERE relkind = '{kind}' AND {USER_SCHEMAS}"""
+            WHERE relkind = '{kind}' AND {USER_SCHEMAS} AND c.oid NOT IN {EXCLUDED}"""
         )
     )
 

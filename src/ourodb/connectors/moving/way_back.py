@@ -20,7 +20,7 @@ from psycopg2.extensions import make_dsn
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Compared, Meter
-from ourodb.connectors.moving import objects, rows, schema
+from ourodb.connectors.moving import exclusions, objects, rows, schema
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import transaction
 from ourodb.connectors.moving.settings import local_settings
@@ -272,7 +272,8 @@ def go_back(move: Move, *, overwrites: bool) -> list[Compared]:
 
 
 def _same_tables(cluster: Session, old: Session) -> list[Table]:
-    tables = read_tables(cluster)[0]
+    excluded = {one.sql for one in exclusions.read(old)}
+    tables = [one for one in read_tables(cluster)[0] if one.sql not in excluded]
     theirs = {one.sql: set(one.columns) for one in read_tables(old)[0]}
     if differing := [one.name for one in tables if theirs.get(one.sql) != set(one.columns)]:
         raise ImportProblem(

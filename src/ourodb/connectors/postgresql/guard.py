@@ -12,6 +12,7 @@ Source: CheckCmdReplicaIdentity in PostgreSQL's src/backend/executor/execReplica
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Collection
 from contextlib import closing, suppress
@@ -46,18 +47,7 @@ class Publication:
         statement = f"CREATE PUBLICATION {self._name}" + (f" FOR TABLE {', '.join(tables)}" if tables else "")
         if session.connection.server_version >= GENERATED_SINCE:
             statement += " WITH (publish_generated_columns = stored)"
-        end_s = time.monotonic() + wait_s
-        while True:
-            # While this waits for one table it holds others, and writers would queue behind a migration of those.
-            try:
-                session.wait_for(
-                    f"BEGIN; SET LOCAL lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}; {statement}; {companion}"
-                )
-                break
-            except Locked:
-                if time.monotonic() > end_s:
-                    raise
-            time.sleep(limits.IMPORT_GUARD_S)
+        self._begin_with(f"{statement}; {companion}", wait_s)
         if table := self.unfit_table():
             session.rows("ROLLBACK")
             raise ImportProblem(
@@ -69,6 +59,27 @@ class Publication:
         ):
             self._create_trigger()
         session.rows("COMMIT")
+
+    def alter(self, statements: str) -> str:
+        """Change the members of this publication or its companion. Returns an unfit table's name if one prevents it."""
+        self._begin_with(statements, math.inf)
+        table = self.unfit_table()
+        self._session.rows("ROLLBACK" if table else "COMMIT")
+        return table
+
+    def _begin_with(self, statements: str, wait_s: float) -> None:
+        end_s = time.monotonic() + wait_s
+        while True:
+            # While this waits for one table it holds others, and writers would queue behind a migration of those.
+            try:
+                self._session.wait_for(
+                    f"BEGIN; SET LOCAL lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}; {statements}"
+                )
+                break
+            except Locked:
+                if time.monotonic() > end_s:
+                    raise
+            time.sleep(limits.IMPORT_GUARD_S)
 
     def _create_trigger(self) -> None:
         """The trigger goes with the publication, and its errors don't fail the statement that fired it."""

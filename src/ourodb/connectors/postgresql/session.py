@@ -221,6 +221,12 @@ class Session:
         rows = self.rows(statement)
         return rows[0][0] if rows else None
 
+    def change(self, statement: bytes) -> int:
+        """Run a statement, and return how many rows it has changed."""
+        with self.guarded(), self.connection.cursor() as cursor:
+            cursor.execute(statement)
+            return int(cursor.rowcount)
+
     def warnings_of(self, statement: str) -> list[str]:
         """Run a statement, and return the first line of each notice."""
         notices = self.connection.notices
