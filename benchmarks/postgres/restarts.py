@@ -60,6 +60,32 @@ class Transaction(NamedTuple):
     error: str = ""
 
 
+def run_pgbench(folder: Path, server: int, url: str, *options: str) -> list[Transaction]:
+    """Run two clients on one server. If pgbench aborts, that counts as a failed transaction."""
+    found = []
+    prefix = folder / f"pgbench{server}"
+    words = ["-n", "-c2", "--exit-on-abort", "-l", f"--log-prefix={prefix}", *options]
+    done = subprocess.run(
+        [find_programs() / "pgbench", *words, url],
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    for log in prefix.parent.glob(f"{prefix.name}.*"):
+        for line in log.read_text().splitlines():
+            _, _, took, _, seconds, micros, *lag = line.split()
+            ended = int(seconds) + int(micros) / 1e6
+            if took.isdigit():
+                found.append(Transaction(server, ended - (int(took) - sum(map(int, lag))) / 1e6, ended))
+            else:
+                found.append(Transaction(server, ended, ended, took))
+        log.unlink()
+    if done.returncode:
+        found.append(Transaction(server, time.time(), time.time(), done.stderr))
+        time.sleep(0.5)
+    return found
+
+
 class Clients:
     """pgbench, and a long transaction after the other, on each server."""
 
@@ -97,28 +123,9 @@ class Clients:
             self._run_pgbench(server, f"--rate={rate}")
 
     def _run_pgbench(self, server: int, *options: str) -> None:
-        prefix = self._ring.folder / f"pgbench{server}"
-        words = ["-n", "-c2", f"-T{ROUND_S}", "--exit-on-abort", "-l", f"--log-prefix={prefix}", *options]
-        done = subprocess.run(
-            [find_programs() / "pgbench", *words, self._urls[server]],
-            capture_output=True,
-            text=True,
-            check=False,
+        self.short.extend(
+            run_pgbench(self._ring.folder, server, self._urls[server], f"-T{ROUND_S}", *options)
         )
-        for log in prefix.parent.glob(f"{prefix.name}.*"):
-            for line in log.read_text().splitlines():
-                _, _, took, _, seconds, micros, *lag = line.split()
-                ended = int(seconds) + int(micros) / 1e6
-                if took.isdigit():
-                    self.short.append(
-                        Transaction(server, ended - (int(took) - sum(map(int, lag))) / 1e6, ended)
-                    )
-                else:
-                    self.short.append(Transaction(server, ended, ended, took))
-            log.unlink()
-        if done.returncode:
-            self.short.append(Transaction(server, time.time(), time.time(), done.stderr))
-            time.sleep(0.5)
 
     def _hold_locks(self, server: int) -> None:
         while not self._over.wait(0.5):
@@ -253,13 +260,13 @@ def lose_zone(ring: Ring, clients: Clients, rate: float, zone: str) -> bool:
 
 
 @contextmanager
-def kept_logs(ring: Ring) -> Iterator[None]:
+def kept_logs(ring: Ring, folder: Path = LOGS) -> Iterator[None]:
     try:
         yield
     finally:
-        LOGS.mkdir(parents=True, exist_ok=True)
+        folder.mkdir(parents=True, exist_ok=True)
         for node in ring.nodes:
-            shutil.copy(node.log_path, LOGS)
+            shutil.copy(node.log_path, folder)
 
 
 def main(parser: argparse.ArgumentParser) -> None:
