@@ -147,6 +147,7 @@ def _keep_trying(command: Command, move: Move, report: Callable[[rehearsal.Rehea
             if now_s - failed_s > limits.IMPORT_SCHEMA_CHECK_S:
                 away_s = now_s
                 outages[str(away)] += 1
+                move.display.say(f"Trying again: {away}")
             failed_s = now_s
             # A cluster without a majority may still take connections.
             if (
