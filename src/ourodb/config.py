@@ -259,7 +259,7 @@ class Config:
     )
     postgres_keys: int = _option(
         0,
-        "Number of rows and index entries above which a PostgreSQL transaction locks whole tables. By"
+        "Number of rows and index entries that PostgreSQL's commits keep in memory; larger ones use the disk. By"
         f" default {limits.OPEN_KEYS_PER_MB} per MiB of --memory-mb. Use the same value on all nodes.",
         least=limits.OPEN_KEYS_MIN,
         most=limits.OPEN_KEYS_MAX,

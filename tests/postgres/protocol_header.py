@@ -54,7 +54,6 @@ def header() -> str:
         "GET_KEYS_MAX": limits.GATEWAY_GET_KEYS_MAX,
         "SCAN_KEYS_MAX": limits.GATEWAY_SCAN_KEYS_MAX,
         "TRANSACTION_KEYS_MAX": limits.OPEN_KEYS_MAX,
-        "UNCOUNTED_LONG_VALUES_MAX": limits.OPEN_LONG_KEYS_MAX,
         "LOCK_PROXIES_MAX": limits.LOCK_PROXIES_MAX,
         "DEADLOCK_MS": limits.DEADLOCK_MS,
         "BLOCK_XIDS": xids.BLOCK,

@@ -107,13 +107,26 @@ def test_seeds(seed: int, name: str) -> None:
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("name", SEATED)
+@pytest.mark.parametrize("seed", [5, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(6, 40))])
+def test_seeds_with_flushes(seed: int, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    draw = workload.draw_setting
+    monkeypatch.setattr(
+        workload, "draw_setting", lambda chance: replace(draw(chance), held_ms=0, flushes_one_in=1 + seed % 2)
+    )
+    test_seeds(seed, name)
+
+
+@pytest.mark.thorough
 def test_a_replica_that_fetches_its_rows_keeps_no_old_ones_when_its_store_stalls(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """In this run the store loses the batch that deletes them."""
     draw = workload.draw_setting
     monkeypatch.setattr(
-        workload, "draw_setting", lambda chance: replace(draw(chance), cache_parts_max=0, nests_one_in=0)
+        workload,
+        "draw_setting",
+        lambda chance: replace(draw(chance), cache_parts_max=0, nests_one_in=0, flushes_one_in=0),
     )
     assert main(["--seed", "835435182211", "--workload", "open", "--consistency", "global"]) == 0
 

@@ -242,7 +242,9 @@ class Member:
         )
         parallel = ParallelTransactions(participants, notices)
         self.transactions = Gateway(writes, partial(OlderTransaction, participants), parallel.run)
-        seat_reads = SeatReadServer(writes.client, self.replica, self.ports, oracle_host)
+        seat_reads = SeatReadServer(
+            writes.client, self.replica, self.ports, oracle_host, self.lock_server.resolver
+        )
         self.open_transactions = SeatContext(
             writes.client,
             seat_reads,

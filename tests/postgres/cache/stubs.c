@@ -102,5 +102,4 @@ pgsocket sockets_connect(const char *path) { abort(); }
 pgsocket sockets_connect_extra(const char *first_path) { abort(); }
 void servers_note_commit(uint64 time) { pg_atomic_monotonic_advance_u64(last_commit, time); }
 uint64 servers_last_commit(void) { return pg_atomic_read_u64(last_commit); }
-void evictions_check(Bytes key) { abort(); }
 void oldest_moment_note(uint64 moment) {}

@@ -61,7 +61,8 @@ def test_forms_outlast_an_update_a_large_copy_and_the_server(tiny_node, tiny_url
     assert_sound(one)
     before = key_of(one, "paths_path_key")
     lines = "".join(f"{id}\tn{id}\t{'x' * 1500}\n" for id in range(2, 60))
-    one.cursor().copy_expert("COPY paths FROM STDIN", io.StringIO(lines))
+    run(one, "DELETE FROM paths")
+    one.cursor().copy_expert("COPY paths FROM STDIN", io.StringIO(f"1\ttop.left\t\n{lines}"))
     assert key_of(one, "paths_path_key") != before
     new_seat(tiny_node)
     one = connect(tiny_url)

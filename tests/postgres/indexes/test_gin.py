@@ -272,12 +272,13 @@ def test_entries_follow_long_values_and_rewrites(postgres_node, url, connect):
         )
 
 
-def test_a_large_copy_moves_the_entries(tiny_node, tiny_url, connect):
+def test_a_large_copy_into_an_empty_table_moves_the_entries(tiny_node, tiny_url, connect):
     one = connect(tiny_url)
     run(one, f"{TAGGED.format(rows=9)}; {INDEX}; ALTER TABLE t ADD drawn float DEFAULT random()")
+    run(one, "DELETE FROM t")
     before = value(one, "SELECT pg_relation_filenode('terms')")
     one.cursor().copy_expert(
-        "COPY t (id, tags) FROM STDIN", io.StringIO("".join(f"{n}\t{{0,{n}}}\n" for n in range(10, 81)))
+        "COPY t (id, tags) FROM STDIN", io.StringIO("".join(f"{n}\t{{0,{n}}}\n" for n in range(1, 81)))
     )
     assert value(one, "SELECT pg_relation_filenode('terms')") != before
     assert run(one, "SELECT id FROM t WHERE tags && '{7,70}'") == [(7,), (70,)]

@@ -66,7 +66,7 @@ def test_rewrites_and_copies_inherit_borders_and_places(world, sessions, connect
     ]
     for rewrite in (
         "ALTER TABLE t ALTER id TYPE bigint",
-        "SET ourodb.escalation_keys = 9; UPDATE t SET id = id",
+        "VACUUM FULL t",
     ):
         run(c, rewrite)
         until(lambda: places(c) == expected, lambda: str(places(c)))

@@ -53,38 +53,33 @@ def test_a_large_copy_joins_old_rows_and_keeps_its_constraints(request, connect,
     assert run(one, f"ROLLBACK TO s; {COUNTS}") == [(9, 9)]
     copy(one, range(10, kept))
     assert run(one, f"COMMIT; {COUNTS}") == [(kept - 1, kept - 1)]
-    assert run(one, STORAGE) != storage
+    assert run(one, STORAGE) == storage
 
 
-def test_a_commit_over_its_bytes_moves_the_table(url, connect):
+def test_a_commit_of_over_64_mib_leaves_the_table_in_place(url, connect):
     one = connect(url)
     run(one, f"CREATE TABLE t {COLUMNS}; INSERT INTO t SELECT generate_series(1, 650)")
     storage = run(one, STORAGE)
     run(one, "UPDATE t SET padding = repeat('x', 105000)")
     assert run(one, "SELECT count(*) FROM t WHERE padding = repeat('x', 105000)") == [(650,)]
-    assert run(one, STORAGE) != storage
+    assert run(one, STORAGE) == storage
 
 
-def test_little_memory_bounds_only_a_small_change_of_a_huge_table(little_url, connect):
+def test_a_transaction_locks_and_writes_more_keys_than_fit_into_memory(little_url, connect):
     one = connect(little_url)
-    run(one, "CREATE TABLE t AS SELECT 0 n; CREATE INDEX ON t (n)")
-    run(one, "UPDATE pg_class SET reltuples = 1e7 WHERE relname = 't'")
-    with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match=r"64000 rows.*--postgres-keys"):
-        run(one, "INSERT INTO t SELECT generate_series(1, 32001)")
-    one.cursor().copy_expert("COPY t FROM STDIN", io.StringIO("1\n" * 33_000))
-    assert run(one, "SELECT count(*) FROM t") == [(33_001,)]
-    assert run(one, "UPDATE t SET n = 2") == 33_001
-    assert run(one, "SELECT count(*) FROM t WHERE n = 2") == [(33_001,)]
+    storage = run(one, f"CREATE TABLE t (n int PRIMARY KEY); INSERT INTO t VALUES (0); {STORAGE}")
+    run(one, "SET ourodb.escalation_keys = 0; COPY t FROM PROGRAM 'seq 65000'")
+    assert run(one, "DELETE FROM t WHERE n > 1") == 64_999
+    assert run(one, "TABLE t") == [(0,), (1,)]
+    assert run(one, STORAGE) == storage
 
 
-def test_terms_make_a_backfill_of_few_rows_unless_the_session_wants_none(little_url, connect):
-    one = connect(little_url)
-    run(one, "CREATE TABLE t (tags int[]); CREATE INDEX ON t USING gin (tags)")
-    run(one, "UPDATE pg_class SET reltuples = 1e6 WHERE relname = 't'")
-    insert = "INSERT INTO t SELECT ARRAY(SELECT generate_series(1, 100)) FROM generate_series(1, 650)"
-    assert outcome(one, f"SET LOCAL ourodb.escalation_keys = 0; {insert}") == "54000"
-    run(one, insert)
-    assert run(one, "SET enable_seqscan = off; SELECT count(*) FROM t WHERE tags @> '{7}'") == [(650,)]
+def test_a_large_copy_waits_for_no_reader_of_an_empty_table(little_url, connect):
+    one, reader = connect(little_url), connect(little_url)
+    run(one, f"CREATE TABLE t {COLUMNS}")
+    run(reader, "BEGIN; TABLE t")
+    copy(one, range(250))
+    assert run(reader, COUNTS) == [(250, 250)]
 
 
 def test_a_large_migration_goes_on_after_a_rewrite(little_url, connect):

@@ -39,7 +39,9 @@ from ourodb.base import limits
 from ourodb.base.ports import Timer
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
+from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_intents import RowIntents
 
 log = structlog.get_logger()
 
@@ -94,6 +96,7 @@ class Offer(msgspec.Struct, frozen=True):
         spans: of its replicas that count.
         is_complete: all of them count.
         is_restored: it began from a snapshot, so its rows of the ring may await a repair.
+        is_resolving: one of its leaders is resolving the flushed intents of a commit from before the moment.
     """
 
     ticket: bytes
@@ -101,6 +104,7 @@ class Offer(msgspec.Struct, frozen=True):
     is_complete: bool
     is_restored: bool
     admin: str = ""
+    is_resolving: bool = False
 
 
 class Order(msgspec.Struct, frozen=True):
@@ -206,7 +210,13 @@ class Copies:
         part = self._go_on_with(attempt) if self._is_known(attempt) else self._begin(attempt)
         spans = self._counting(attempt)
         is_complete = len(spans) == len(self._replicas(attempt))
-        return Answer(offer=Offer(part.ticket, tuple(spans), is_complete, node.is_restored, self._admin))
+        leaders = [replica for replica in self._replicas(attempt) if replica.leads]
+        is_resolving = any(
+            each.commit_us for one in leaders for each in _flushed_before(one, attempt.moment_us)
+        )
+        return Answer(
+            Offer(part.ticket, tuple(spans), is_complete, node.is_restored, self._admin, is_resolving)
+        )
 
     def _copy(self, order: Order) -> Answer:
         if self._part is None or self._part.ticket != order.ticket:
@@ -360,7 +370,18 @@ class Copies:
 def counts(replica: RangeReplica, moment_us: int) -> bool:
     """Whether a replica has its rows as of a moment, as a read AS OF it requires."""
     range_ = replica.range
-    return replica.has_reached(moment_us) and not replica.intents.hides(range_.start, range_.end, moment_us)
+    return (
+        replica.has_reached(moment_us)
+        and not replica.intents.hides(range_.start, range_.end, moment_us)
+        and not _flushed_before(replica, moment_us)
+    )
+
+
+def _flushed_before(replica: RangeReplica, moment_us: int) -> list[FlushedIntents]:
+    """Return a replica's flushed intents that may belong to a commit up to a moment."""
+    if not isinstance(replica.intents, RowIntents):
+        return []
+    return [each for each in replica.intents.flushed.values() if each.after_us < moment_us]
 
 
 def _known_since(wanted: Span, spans: Sequence[Span]) -> int | None:

@@ -234,6 +234,9 @@ class _Taking:
         """Choose once all have answered for good, or the others are enough and have waited."""
         live, request = self._live, self._request
         offers = {member: offer for member, offer in self._offers.items() if member in live}
+        if any(offer.is_resolving for offer in offers.values()):
+            self._since_ms = self._node.peers.now_ms()
+            return
         are_final = all(one in self._refusals or (one in offers and offers[one].is_complete) for one in live)
         if not are_final and waited_ms < limits.CUT_TIMEOUT_MS:
             return

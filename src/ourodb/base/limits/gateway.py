@@ -7,7 +7,7 @@ from typing import Final
 from ourodb.base.limits.requests import KIB, MIB
 
 GATEWAY_REQUEST_BYTES_MAX: int = 64 * MIB
-"""One request, and so all writes of a transaction."""
+"""One request, and so all writes that a transaction hasn't flushed."""
 
 GATEWAY_KEY_BYTES_MAX: Final = 16 * KIB
 GATEWAY_VALUE_BYTES_MAX: Final = 3 * MIB

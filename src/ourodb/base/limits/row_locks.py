@@ -8,7 +8,7 @@ from ourodb.base.limits.replication import PAXOS_TIMEOUT_MS
 from ourodb.base.limits.requests import KIB, MIB
 
 OPEN_KEYS_MAX: int = 1_000_000
-"""Keys that one transaction locks or writes. Large commits take turns to keep a seat's intents within it, too."""
+"""Keys that a transaction has in the nodes' memory. Large commits take turns to keep a seat's intents within it."""
 
 OPEN_KEYS_PER_MB: Final = 250
 OPEN_KEYS_MIN: Final = 50_000
@@ -94,6 +94,9 @@ ANY_BYTES: Final = 1 << 60
 """A ``get_all`` of so many keys, with this bound, asks the engine once."""
 OPEN_PIECES_AT_ONCE_MAX: Final = 4
 """Pieces in flight of a commit or a load with more keys than one piece takes."""
+
+RESOLUTIONS_AT_ONCE_MAX: Final = 2
+"""Pieces of flushed intents that one node resolves at a time while no request waits for them."""
 
 OPEN_LEASE_MS: Final = 10_000
 """How long locks outlast the last message of their gateway. A later seat ends them at once."""

@@ -169,7 +169,7 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
         grants: for each key, the name of the grant under which the transaction holds it; empty: it doesn't.
         anchor: the position of the transaction's record.
         at_us: the earliest time of the entry.
-        xid_or_number: the place that ``holder_xid`` and ``undo_from`` share in the message.
+        xid_or_number: the place that ``holder_xid``, ``undo_from`` and ``flush_number`` share in the message.
         since, term: for a lock, the ``Range.since`` and the term of the only leader that may give it.
         era: the era in which a majority must confirm that leader, or 0. For the head's commit, the era of its locks.
         invalidation: set for a commit of the catalog's head, which takes its time without a timestamp request.
@@ -194,6 +194,11 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     @property
     def holder_xid(self) -> int:
         """In a lock request: the client's id of the transaction, which waiters hear."""
+        return self.xid_or_number
+
+    @property
+    def flush_number(self) -> int:
+        """In a flush: its number, which its retries keep."""
         return self.xid_or_number
 
     @property

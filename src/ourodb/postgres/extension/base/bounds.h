@@ -96,9 +96,19 @@ enum {
     SPILL_SCAN_BYTES = BOUND(8 << 20, 300),           /* Spilled bytes in one page of a scan. */
     TREE_NODE_BYTES = BOUND(4096, 160),
     TREE_KEY_BYTES_MAX = BOUND(502, 14), /* So much of a key has a copy in its node. */
-    WINDOWS_MAX = BOUND(8, 2),           /* The escalated spaces that are read ahead. */
     READ_SPANS_MAX = BOUND(4096, 4),     /* A serializable transaction that has read more joins neighbouring ones. */
     LARGE_COMMIT_BYTES = BOUND(4 << 20, 512), /* A larger commit first loads the spaces that it made. */
+};
+
+/* Flushes of large transactions. */
+enum {
+    FIRST_FLUSH_KEYS =
+        BOUND(TRANSACTION_KEYS_MAX, 24), /* More locks or writes are flushed, or fewer by the settings. */
+    NEXT_FLUSH_KEYS = BOUND(16384, 12),  /* The threshold after the first flush of locks. */
+    FLUSH_FROM_BYTES = BOUND(16 << 20, 16 << 10),
+    FLUSH_KEYS_MAX = BOUND(4096, 20), /* Writes in one request. It also ends once it has FLUSH_BYTES. */
+    FLUSH_BYTES = BOUND(2 << 20, 4 << 10),
+    UNFLUSHED_WRITE_BYTES_MAX = 64, /* A space with one write of this size leaves it to the commit. */
 };
 
 /* COPY, index builds and rewrites, which load new spaces into the store before the commit. */
@@ -111,7 +121,8 @@ enum {
     PIECE_KEYS_MAX = BOUND(32768, 7),
     MERGED_KEYS_MAX = BOUND(8192, 5),         /* Keys in a piece among loaded ones, which costs reads. */
     EMPTY_TABLE_BYTES = BOUND(2 << 20, 300),  /* A lone COPY of this much moves an empty table to new spaces. */
-    FULL_BYTES_MAX = BOUND(1 << 30, 2 << 10), /* Any COPY moves any table then, or sooner by --postgres-keys. */
+    FULL_BYTES_MAX = BOUND(1 << 30, 2 << 10), /* Any COPY does so then, or sooner by --postgres-keys. */
+    COPY_CLAIMS_MAX = BOUND(1 << 19, 100),    /* A COPY locks its unique keys once it has so many. */
     REPAIR_ENTRIES_MAX = BOUND(32, 2),        /* Entries in one commit that repairs an index. */
 };
 

@@ -5,7 +5,6 @@
 #include <unistd.h>
 
 #include "cache.h"
-#include "evictions.h"
 #include "servers.h"
 
 #include "access/subtrans.h"
@@ -42,19 +41,16 @@ void gateway_check_lock_timeout(TimestampTz since) {
 }
 
 /* Sleeps in PostgreSQL's lock manager, where its deadlock detector, lock_timeout and pg_locks see the wait. */
-static void wait_for_holder(Line *line, Bytes key, TransactionId holder, TimestampTz since) {
+static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since) {
     wait_count++;
     close_moment_of_wait();
     /* A newer answer outdates the holder, and a wait for it could look like a deadlock. */
     if (line->inbox.len > 0 || line_fill_inbox(line, 0)) return;
     gateway_check_lock_timeout(since);
-    evictions_check(key);
     if (TransactionIdIsNormal(holder) && !TransactionIdIsCurrentTransactionId(holder)) wait_for_end(holder);
     /* The next holder may come without a word, and PostgreSQL times no wait for another server. */
-    while (!line_fill_inbox(line, LockTimeout > 0 ? LOCK_TIMEOUT_POLL_MS : LINE_POLL_MS)) {
+    while (!line_fill_inbox(line, LockTimeout > 0 ? LOCK_TIMEOUT_POLL_MS : LINE_POLL_MS))
         gateway_check_lock_timeout(since);
-        evictions_check(key);
-    }
 }
 
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
@@ -69,7 +65,7 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     line_add_request(line, request, pairs, count);
     Answer answer;
     while ((answer = answer_accepted(line_await(line))).status == ANSWER_WAITING)
-        wait_for_holder(line, pairs->key, answer.holder_xid, since);
+        wait_for_holder(line, answer.holder_xid, since);
     Assert(answer.status == ANSWER_OK || flags & FLAG_NO_WAIT);
     if (answer.status == ANSWER_BUSY) return false;
     if (all_serve) {
@@ -91,12 +87,6 @@ void gateway_give_back(const Pair *pairs, int count) {
     Line *line = &gateway_lines[CONNECTION_MAIN];
     line_add_request(line, (Request){.verb = VERB_UNLOCK}, pairs, count);
     line_flush(line);
-}
-
-void gateway_release(const Pair *pairs, int count) {
-    Line *line = connection_line(CONNECTION_MAIN);
-    line_add_request(line, (Request){.verb = VERB_RELEASE}, pairs, count);
-    answer_accepted(line_await(line));
 }
 
 bool gateway_has_locks(Connection connection) { return gateway_lines[connection].savepoint != InvalidSubTransactionId; }
@@ -128,6 +118,15 @@ void gateway_load(const Pair *pairs, int count) {
     connection_note_load();
 }
 
+void gateway_flush(const Pair *writes, int count) {
+    check_ascending(writes, count);
+    Line *line = connection_line(CONNECTION_MAIN);
+    line->savepoint = Max(line->savepoint, TopSubTransactionId);
+    line_add_head(line, (Request){.verb = VERB_FLUSH, .cell_bytes = size_of_pairs(writes, count)});
+    line_add_pairs(line, writes, count);
+    answer_accepted(line_await(line));
+}
+
 void gateway_send_reads(Moment moment, const Span *spans, int count) {
     Line *line = connection_line(CONNECTION_MAIN);
     line->savepoint = Max(line->savepoint, TopSubTransactionId);
@@ -137,14 +136,21 @@ void gateway_send_reads(Moment moment, const Span *spans, int count) {
     for (int i = 0; i < count; i++) line_add_pairs(line, &(Pair){spans[i].first, spans[i].end}, 1);
 }
 
+void gateway_check_commit_bytes(Size bytes) {
+    if (REQUEST_HEAD_BYTES + bytes > COMMIT_BYTES_MAX)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("the transaction writes more than OuroDB's limit of %d MiB", COMMIT_BYTES_MAX >> 20),
+                errhint("Use several transactions. The rows of tables have no such limit once `ouro upgrade` has "
+                        "finished."));
+}
+
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {
     check_ascending(writes, write_count);
     Line *line = connection_line(connection);
-    Size size = size_of_pairs(fates, fate_count) + size_of_pairs(writes, write_count);
-    if (REQUEST_HEAD_BYTES + size > COMMIT_BYTES_MAX)
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("the transaction writes more than OuroDB's limit of %d MiB", COMMIT_BYTES_MAX >> 20),
-                errhint("Use several transactions, COPY or CREATE TABLE AS."));
+    int sent_count = fate_count;
+    while (sent_count > 0 && !fates[sent_count - 1].value.data) sent_count--;
+    Size size = size_of_pairs(fates, sent_count) + size_of_pairs(writes, write_count);
+    gateway_check_commit_bytes(size);
     /* A client that has heard of its termination must find nothing committed. */
     CHECK_FOR_INTERRUPTS();
     /* The backend keeps its table locks until the outcome is final. If it exits instead, the gateway ends the seat. */
@@ -155,8 +161,8 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     TimestampTz sent = GetCurrentTimestamp();
     line->is_committing = true;
     line->savepoint = InvalidSubTransactionId;
-    line_add_head(line, (Request){.verb = VERB_COMMIT, .fate_count = fate_count, .cell_bytes = size});
-    line_add_pairs(line, fates, fate_count);
+    line_add_head(line, (Request){.verb = VERB_COMMIT, .fate_count = sent_count, .cell_bytes = size});
+    line_add_pairs(line, fates, sent_count);
     line_add_pairs(line, writes, write_count);
     Answer answer = line_await(line);
     line->is_committing = false;

@@ -21,8 +21,8 @@ uint64 gateway_wait_count(void);
 /* Undoes what the last lock of the main connection took of these keys. */
 void gateway_give_back(const Pair *pairs, int count);
 
-/* Checks that the locks of these keys have lasted, and ends them whatever their savepoints. */
-void gateway_release(const Pair *pairs, int count);
+/* Flushes ascending writes of the coming commit, or without any the locks of the main connection. */
+void gateway_flush(const Pair *writes, int count);
 
 bool gateway_has_locks(Connection connection);
 
@@ -32,5 +32,10 @@ void gateway_load(const Pair *pairs, int count);
 /* Has the next commit of the main connection check that no key of these ascending spans has changed since a moment. */
 void gateway_send_reads(Moment moment, const Span *spans, int count);
 
-/* Commits spaces' `fates` and ascending `writes`, and returns the time. No interrupt ends the wait for the outcome. */
+/* Raises 54000 if one commit can't take so much. */
+void gateway_check_commit_bytes(Size bytes);
+
+/* Commits spaces' `fates` and ascending `writes`, and returns the time. No interrupt ends the wait for the outcome.
+ * The last fates may lack a value: their spaces have flushed writes, so the cache forgets them.
+ */
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count);

@@ -58,8 +58,7 @@
  *   index_method.c         an index scan fetches each row into its node's scan slot
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
- *   evictions.c            a process that is taken from a lock's queue reports a deadlock
- *   backfills.c            a relation may get new storage beside its readers, who see the old one until the commit
+ *   launcher.c             a process that is taken from a lock's queue reports a deadlock
  *   launcher.c             a conflict with recovery ends a transaction with 40001
  *   lock_hook.c            GRANT and a change in place lock their row's place, and then look for its newest version
  *   notifications.c        a transaction's notifications get the MyDatabaseId and MyProcPid of its commit

@@ -155,6 +155,7 @@ static Wait wait_of(Verb verb) {
     switch (verb) {
     case VERB_LOCK: return WAIT_LOCK;
     case VERB_COMMIT: return WAIT_COMMIT;
+    case VERB_FLUSH: return WAIT_LOAD;
     default: return WAIT_READ;
     }
 }

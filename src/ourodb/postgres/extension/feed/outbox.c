@@ -55,8 +55,6 @@ void outbox_init(void) {
     dlist_init(&shared->flying);
 }
 
-bool outbox_is_empty(void) { return items.count == 0; }
-
 uint64 outbox_edition(void) { return edition; }
 
 StringInfo outbox_begin_item(ItemKind kind) {
@@ -75,7 +73,6 @@ static void mark_subtransaction(void) {
 }
 
 void outbox_add(StringInfo item) {
-    if (items.record.head.piece_count > 0) elog(ERROR, "the transaction's changes are stored already");
     finish_item(item);
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     if (!items.tail.data) initStringInfo(&items.tail);
@@ -112,12 +109,12 @@ static void take_place(FeedRecord *record) {
     is_flying = true;
 }
 
-/* Stores the pieces of a long list, once. Their place is only a name, whose time tells the trimmer their age. */
+/* Stores the pieces of a long list. Their place is only a name, whose time tells the trimmer their age. */
 static void store_pieces(Items *list) {
     FeedRecord *record = &list->record;
     record->database = MyDatabaseId;
     record->seat = gateway_seat();
-    if (record->head.piece_count > 0 || (list->file_bytes == 0 && list->tail.len <= FEED_PIECE_BYTES)) return;
+    if (list->file_bytes == 0 && list->tail.len <= FEED_PIECE_BYTES) return;
     /* A full disk would take them, as it takes the catalog. */
     if (gateway_cluster().has_full_disk)
         ereport(ERROR, errcode(ERRCODE_DISK_FULL),
@@ -160,10 +157,6 @@ Moment outbox_commit_alone(StringInfo item) {
 
 void outbox_take_xid(void) {
     if (items.count > 0 && slots_are_listening()) global_xid_prepare_feed();
-}
-
-void outbox_store_ahead(void) {
-    if (items.count > 0 && slots_are_listening()) store_pieces(&items);
 }
 
 void outbox_before_commit(void) {

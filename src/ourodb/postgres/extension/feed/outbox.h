@@ -17,10 +17,6 @@ Moment outbox_commit_alone(StringInfo item);
 /* Returns a number that is never 0, and changes whenever the list loses items. */
 uint64 outbox_edition(void);
 
-bool outbox_is_empty(void);
-
-/* Does the slow part of the record's commit in advance, once the list is complete. */
-void outbox_store_ahead(void);
 void outbox_before_commit(void);
 void outbox_roll_back(SubTransactionId first);
 void outbox_end(void);

@@ -58,7 +58,7 @@
 #include "../transaction/ctids.h"
 #include "../transaction/ddl_barrier.h"
 #include "../transaction/descriptors.h"
-#include "../transaction/escalation.h"
+#include "../transaction/flushes.h"
 #include "../transaction/global_locks.h"
 #include "../transaction/global_xids.h"
 #include "../transaction/lock_broadcasts.h"
@@ -73,7 +73,6 @@
 #include "../transaction/xids.h"
 #include "../transaction/xmins.h"
 #include "../write/adopted_indexes.h"
-#include "../write/backfills.h"
 #include "../write/foreign_keys.h"
 #include "../write/long_values.h"
 #include "../write/taken_rows.h"
@@ -102,7 +101,7 @@ static void on_transaction(XactEvent event, void *argument) {
         long_values_before_commit();
         outbox_take_xid();
         xmins_before_commit();
-        backfills_before_commit();
+        transaction_flush();
         catalog_publish();
         outbox_before_commit();
         global_xid_before_commit();
@@ -162,7 +161,7 @@ void _PG_init(void) {
     /* Global locks end after the lock broadcasts have waited for all servers to adopt a commit. */
     global_locks_init();
     lock_broadcasts_init();
-    escalation_init();
+    flushes_init();
     oids_init();
     xids_init();
     commits_init();

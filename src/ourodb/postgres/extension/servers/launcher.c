@@ -7,7 +7,6 @@
 
 #include "launcher.h"
 
-#include "../base/evictions.h"
 #include "../base/gateway.h"
 #include "../base/process_ids.h"
 #include "../base/servers.h"
@@ -175,6 +174,19 @@ static uint64 hash_waits(const Bytes *waits, int count) {
     return hash;
 }
 
+/* Has a process report a deadlock, if it still waits for this lock since that time, as PostgreSQL's detector does. */
+static void fail_as_deadlocked(PGPROC *process, LOCKTAG tag, TimestampTz since) {
+    uint32 hash = LockTagHashCode(&tag);
+    LWLockAcquire(LockHashPartitionLock(hash), LW_EXCLUSIVE);
+    LOCK *lock = process->waitLock;
+    bool is_same = since == 0 || (TimestampTz)pg_atomic_read_u64(&process->waitStart) == since;
+    if (lock && is_same && memcmp(&lock->tag, &tag, sizeof tag) == 0) {
+        RemoveFromWaitQueue(process, hash);
+        SetLatch(&process->procLatch);
+    }
+    LWLockRelease(LockHashPartitionLock(hash));
+}
+
 static void end_wait(Bytes cell) {
     StringInfoData wait;
     initReadOnlyStringInfo(&wait, (char *)cell.data, cell.length);
@@ -185,7 +197,7 @@ static void end_wait(Bytes cell) {
     pq_copymsgbytes(&wait, &tag, sizeof tag);
     for (int i = 0; i < MaxBackends; i++) {
         PGPROC *each = GetPGProcByNumber(i);
-        if (leader_of(each)->pid == pid) evictions_end_wait(each, tag, since);
+        if (leader_of(each)->pid == pid) fail_as_deadlocked(each, tag, since);
     }
 }
 

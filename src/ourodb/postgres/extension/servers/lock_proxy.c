@@ -7,7 +7,6 @@
 
 #include "lock_proxy.h"
 
-#include "../base/evictions.h"
 #include "../base/gateway.h"
 #include "../base/servers.h"
 #include "../base/workers.h"
@@ -97,9 +96,7 @@ pg_noreturn static void refuse_try(void) {
 }
 
 static void take_lock(LockRequest request, bool is_hasty) {
-    evictions_begin(&request.tag, request.mode);
     if (LockAcquire(&request.tag, request.mode, true, is_hasty) == LOCKACQUIRE_NOT_AVAIL) refuse_try();
-    evictions_end();
     append(&held, request);
     ddl_barrier_count_lock(&request.tag, +1);
 }

@@ -125,12 +125,11 @@ static Pair delivery_lock_of(Bytes key) {
     return (Pair){.key = bytes_join(prefix, (Bytes){(char *)&hash, sizeof hash})};
 }
 
-/* An escalated space has a table lock, which lasts long enough. */
 static void take_delivery_locks(void) {
     Pair batch[BATCH_KEYS_MAX];
     int count = 0, room = Min(DELIVERY_LOCKS_MAX, gateway_keys_max());
     foreach_ptr(Space, space, buffer_spaces()) {
-        if (space_is_private(space) || space->is_escalated) continue;
+        if (space_is_private(space)) continue;
         TreePlace gap = buffer_start(space);
         for (BufferItem *item; room > 0 && (item = buffer_step(&gap, false));) {
             if (!item->grant || item->grant->mode < LockTupleNoKeyExclusive) continue;

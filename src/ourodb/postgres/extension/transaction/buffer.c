@@ -10,7 +10,7 @@
 #include "buffer.h"
 
 #include "../base/servers.h"
-#include "../format/keys.h"
+#include "../format/rows.h"
 #include "oids.h"
 #include "placement.h"
 
@@ -29,13 +29,10 @@ typedef struct Undo {
 } Undo;
 
 static List *spaces;
-static int64 item_count;
 static Size written_bytes;
 static Size unchecked_bytes;
 
 List *buffer_spaces(void) { return spaces; }
-
-int64 buffer_item_count(void) { return item_count; }
 
 Size buffer_written_bytes(void) { return written_bytes; }
 
@@ -137,7 +134,6 @@ static BufferItem *ensure_item(Space *space, Bytes key) {
     *item = (BufferItem){.key = keep(space, key)};
     tree_add(&space->items, &item->key, stays_in_memory(space) ? space->memory : NULL);
     space->item_count++;
-    item_count++;
     return item;
 }
 
@@ -159,22 +155,15 @@ static int size_in_commit(const BufferItem *item) {
 static void set_write(Space *space, BufferItem *item, Write *write) {
     int before = size_in_commit(item);
     Assert(space->written_bytes >= (Size)before);
-    int change = (write != NULL) - (item->write != NULL);
-    space->write_count += change;
-    if (item->grant) space->held_count -= change;
-    else if (key_is_of_long_value(item->key)) space->long_count += change;
+    space->write_count += (write != NULL) - (item->write != NULL);
     item->write = write;
     space->written_bytes += size_in_commit(item) - before;
     written_bytes += size_in_commit(item) - before;
 }
 
-static void set_grant(Space *space, BufferItem *item, Grant *grant) {
-    if (!item->write) space->held_count += (grant != NULL) - (item->grant != NULL);
-    item->grant = grant;
-}
-
 BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from) {
     Space *space = buffer_ensure_space(key);
+    if (space->is_flushed) elog(ERROR, "cannot change rows that were sent ahead of the commit");
     BufferItem *item = item_to_change(space, key, value);
     Write *write = buffer_allocate(space, sizeof(Write));
     *write = (Write){keep(space, value), seen_from, .older = item->write};
@@ -192,10 +181,10 @@ void buffer_grant(Bytes key, LockTupleMode mode, uint32 call, Bytes stored) {
     BufferItem *item = item_to_change(space, key, stored);
     Grant *grant = buffer_allocate(space, sizeof(Grant));
     *grant = (Grant){mode, call, item->grant, keep(space, stored)};
-    set_grant(space, item, grant);
+    item->grant = grant;
 }
 
-void buffer_revoke(BufferItem *item) { set_grant(buffer_space(item->key), item, item->grant->weaker); }
+void buffer_revoke(BufferItem *item) { item->grant = item->grant->weaker; }
 
 Write *item_write_seen(const BufferItem *item, CommandId command) {
     Write *write = item ? item->write : NULL;
@@ -215,8 +204,7 @@ void buffer_clear(Space *space) {
     Assert(written_bytes >= space->written_bytes);
     written_bytes -= space->written_bytes;
     space->written_bytes = 0;
-    item_count -= space->item_count;
-    space->item_count = space->write_count = space->held_count = space->long_count = 0;
+    space->item_count = space->write_count = 0;
     space->items = (KeyTree){0};
     space->undo = NULL;
     MemoryContextReset(space->memory);
@@ -284,7 +272,7 @@ static void undo_last(Space *space) {
     Undo *undo = space->undo;
     spill_touch(0);
     set_write(space, undo->item, undo->write);
-    set_grant(space, undo->item, undo->grant);
+    undo->item->grant = undo->grant;
     space->undo = undo->older;
 }
 
@@ -295,7 +283,6 @@ void buffer_roll_back(SubTransactionId first) {
         if (space->made_in < first) continue;
         /* The commit won't name the space, so the gateway drops what was loaded. */
         Assert(space->written_bytes == 0);
-        item_count -= space->item_count;
         MemoryContextDelete(space->memory);
         spaces = foreach_delete_current(spaces, space);
     }
@@ -305,7 +292,6 @@ void buffer_end(void) {
     spill_end();
     placement_end();
     spaces = NIL;
-    item_count = 0;
     written_bytes = 0;
     unchecked_bytes = 0;
 }

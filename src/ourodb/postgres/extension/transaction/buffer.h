@@ -51,13 +51,11 @@ typedef struct Space {
     MemoryContext memory;
     KeyTree items;
     int item_count;
-    int write_count; /* Counts of items: with a write, with only a grant, and with a long value's write. */
-    int held_count;
-    int long_count;
+    int write_count;    /* The items with a write. */
     bool has_inherited; /* It has inherited its shards (placement.h). */
     bool is_moving;
-    bool is_escalated; /* A table lock covers it (escalation.h). */
-    struct Window *window;
+    bool is_flushed;     /* Its writes have gone ahead of the commit (flushes.h). */
+    bool stays_in_place; /* A COPY has found that it can't move this table (write/copying.c). */
     struct Undo *undo;
 } Space;
 
@@ -125,7 +123,6 @@ void buffer_revoke(BufferItem *item);
 /* Allocates memory that lasts as long as the space's items. */
 void *buffer_allocate(Space *space, Size bytes);
 
-int64 buffer_item_count(void);
 Size buffer_written_bytes(void);
 
 /* Whether the writes may soon be more than a commit takes. */

@@ -21,7 +21,7 @@
 #include "catalog_version.h"
 #include "commits.h"
 #include "ddl_barrier.h"
-#include "escalation.h"
+#include "flushes.h"
 #include "global_xids.h"
 #include "lock_broadcasts.h"
 #include "read_sets.h"
@@ -208,19 +208,19 @@ int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max,
 bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags) {
     Pair *asked = palloc_array(Pair, count);
     int *positions = palloc_array(int, count);
-    int asked_count = 0, new_count = 0;
+    int asked_count = 0;
     for (int i = 0; i < count; i++) {
         BufferItem *item = buffer_find(pairs[i].key);
         if (item && item->grant && item->grant->mode >= mode) {
             pairs[i].value = item->grant->stored;
             continue;
         }
-        new_count += !item;
         positions[asked_count] = i;
         asked[asked_count++] = pairs[i];
     }
-    if (asked_count > 0) escalation_make_room(asked, asked_count, new_count);
-    if (asked_count > 0 && !escalation_lock_keys(asked, asked_count, mode, flags)) return false;
+    /* Flushed locks can't be given back. */
+    if (asked_count > 0 && flushes_before_lock(asked, asked_count)) transaction.lock_calls++;
+    if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
     if (asked_count > 0) catalog_version_expire();
     transaction.lock_calls++;
     transaction.last_read = gateway_last_heard();
@@ -242,7 +242,7 @@ void transaction_give_back(Pair *pairs, int count) {
         BufferItem *item = buffer_find(pairs[i].key);
         if (!item || !item->grant || item->grant->call != transaction.lock_calls) continue;
         buffer_revoke(item);
-        if (!buffer_space(item->key)->is_escalated) pairs[taken++] = pairs[i];
+        pairs[taken++] = pairs[i];
     }
     if (taken > 0) gateway_give_back(pairs, taken);
 }
@@ -308,13 +308,14 @@ static int list_fates(Pair *fates) {
 
 static int count_writes(void) {
     int count = 0;
-    foreach_ptr(Space, space, buffer_spaces()) count += space->write_count;
+    foreach_ptr(Space, space, buffer_spaces()) count += space->is_flushed ? 0 : space->write_count;
     return count;
 }
 
 static int list_writes(Pair *writes) {
     int count = 0;
     foreach_ptr(Space, space, buffer_spaces()) {
+        if (space->is_flushed) continue;
         TreePlace gap = buffer_start(space);
         for (BufferItem *item; (item = buffer_step(&gap, false));) {
             if (!item->write || (item->write->value.length == 0 && !space_may_store(space, item->key))) continue;
@@ -328,6 +329,21 @@ static void raise_space_barriers(void) {
     foreach_ptr(Space, space, buffer_spaces()) {
         if (space->written_bytes > 0 && !space_is_private(space)) ddl_barrier_raise_for_space(space_prefix(space));
     }
+}
+
+static int list_flushed_spaces(Pair *fates) {
+    int count = 0;
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (space->is_flushed) fates[count++] = (Pair){space_prefix(space), NO_BYTES};
+    }
+    return count;
+}
+
+void transaction_flush(void) {
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (cache_covers(space_prefix(space)) && is_dropped(space_prefix(space))) buffer_clear(space);
+    }
+    flushes_before_commit();
 }
 
 void transaction_commit(void) {
@@ -353,12 +369,13 @@ void transaction_commit(void) {
     int write_count = list_writes(writes);
     uint64 entry = all_serve ? catalog_log_add(fate_count, &writes, &write_count) : 0;
     transaction.changes_catalog |= entry > 0;
+    int flushed_count = list_flushed_spaces(fates + fate_count);
     /* The end of its global id doesn't make a reader a writer. */
-    if (IsolationIsSerializable() && write_count > (global_xid_if_assigned() ? 1 : 0)) {
+    if (IsolationIsSerializable() && flushed_count + write_count > (global_xid_if_assigned() ? 1 : 0)) {
         gateway_fix_moment(&transaction.moment);
         read_set_send(transaction.moment);
     }
-    Moment time = commit_in_store(fates, fate_count, writes, write_count);
+    Moment time = commit_in_store(fates, fate_count + flushed_count, writes, write_count);
     lock_broadcasts_await_entry(entry);
     foreach_ptr(Space, space, buffer_spaces()) {
         if (space_is_private(space))
@@ -391,7 +408,7 @@ void transaction_end(bool is_committed) {
     gateway_unlock(CONNECTION_REPAIRS, InvalidSubTransactionId);
     global_xid_end(is_in_store);
     as_of_end();
-    escalation_end();
+    flushes_end();
     buffer_end();
     catalog_log_end();
     catalog_version_expire();

@@ -57,6 +57,9 @@ void transaction_changes_catalog(void);
 /* The commit changes more of the catalog than statistics and large objects, and so raises the DDL barrier. */
 void transaction_changes_definitions(void);
 
+/* Does the slow part of a large commit in advance, once the rows of tables are complete. */
+void transaction_flush(void);
+
 /* Commits in the store. */
 void transaction_commit(void);
 

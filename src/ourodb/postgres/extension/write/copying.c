@@ -1,11 +1,11 @@
-/* Lets COPY FROM store more rows than a transaction can buffer.
+/* Lets COPY FROM load a new or empty table, which needs neither row locks nor intents.
  *
  * COPY writes to the buffer like any insert, so all constraints and triggers work as ever. If the table and its
  * indexes are in spaces that the current subtransaction made, the buffer loads them into the store between batches.
  *
- * A COPY that outgrows the buffer brings this about: it locks the table against all others, and copies its rows and
- * entries to new spaces. For an empty table that is cheaper than a commit. So a COPY that is about to commit does it
- * too, if the lock is free: others then wait no longer than for the commit.
+ * A COPY into an empty table brings this about once it has filled the buffer: if nobody else uses the table, it locks
+ * it, and moves its own rows and entries to new spaces. A smaller COPY does so if it is about to commit: others then
+ * wait no longer than for the commit.
  */
 
 #include "copying.h"
@@ -37,12 +37,11 @@ static bool is_empty_in_store(Relation table) {
     return count == 0;
 }
 
-static int64 move_to_new_space(Relation relation) {
+static void move_to_new_space(Relation relation) {
     Bytes old = relation_space(relation);
     Bytes new = build_successor(relation);
     Cursor *cursor = cursor_over(relation, old);
-    int64 count = 0;
-    for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection)); count++) {
+    for (const Pair *pair; (pair = cursor_step(cursor, ForwardScanDirection));) {
         scratch_begin();
         build_put(bytes_join(new, bytes_from(pair->key, SPACE_BYTES)), pair->value);
         scratch_end();
@@ -51,28 +50,33 @@ static int64 move_to_new_space(Relation relation) {
     build_finish(new);
     buffer_copies_space(new, old);
     if (!IsSubTransaction() && buffer_space(old)) buffer_clear(buffer_space(old));
-    return count;
 }
 
-int64 copying_move_table(Relation table) {
-    Assert(CheckRelationLockedByMe(table, ExclusiveLock, true));
-    bool has_readers = !CheckRelationLockedByMe(table, AccessExclusiveLock, false);
+static bool try_lock(Relation table) {
+    LOCKTAG tag;
+    SET_LOCKTAG_RELATION(tag, MyDatabaseId, RelationGetRelid(table));
+    return CheckRelationLockedByMe(table, AccessExclusiveLock, false) ||
+           (lock_broadcasts_try(tag, AccessExclusiveLock) && ConditionalLockRelation(table, AccessExclusiveLock));
+}
+
+/* Rows that others commit just before the lock are copied too. */
+static bool move_if_empty(Relation table) {
+    if (!is_empty_in_store(table) || !try_lock(table)) return false;
     claims_settle_alone(table);
     foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
-        Relation index = index_open(layout->index, has_readers ? ExclusiveLock : AccessExclusiveLock);
+        Relation index = index_open(layout->index, AccessExclusiveLock);
         move_to_new_space(index);
         index_close(index, NoLock);
     }
-    return move_to_new_space(table);
+    move_to_new_space(table);
+    return true;
 }
 
 static void make_room(Relation table) {
     Space *space = buffer_space(relation_space(table));
     if (!space || is_in_use(table)) return;
     if (!buffer_can_load(space)) {
-        if (!buffer_is_full()) return;
-        LockRelation(table, AccessExclusiveLock);
-        copying_move_table(table);
+        if (buffer_is_full() && !space->stays_in_place) space->stays_in_place = !move_if_empty(table);
     } else if (buffer_should_load(space)) {
         claims_settle_alone(table);
         buffer_load(space);
@@ -95,15 +99,11 @@ BorrowedRows *copying_begin_batch(Relation table, int count, Row **rows) {
     return borrowed;
 }
 
-static void move_if_empty(Oid oid) {
+static void move_if_large(Oid oid) {
     Relation table = table_open(oid, NoLock);
     Space *space = buffer_space(relation_space(table));
     bool is_large = space && !space_is_private(space) && space->written_bytes >= EMPTY_TABLE_BYTES;
-    LOCKTAG tag;
-    SET_LOCKTAG_RELATION(tag, MyDatabaseId, oid);
-    if (is_large && table->rd_refcnt == 1 && is_empty_in_store(table) &&
-        lock_broadcasts_try(tag, AccessExclusiveLock) && ConditionalLockRelation(table, AccessExclusiveLock))
-        copying_move_table(table);
+    if (is_large && table->rd_refcnt == 1) move_if_empty(table);
     table_close(table, NoLock);
 }
 
@@ -112,5 +112,5 @@ void copying_finish(bool commits_next) {
     MemoryContextDelete(current_statement->batch_memory);
     /* Keys that are locked already cost the commit as much without their rows. */
     if (!commits_next || gateway_has_locks(CONNECTION_MAIN)) return;
-    foreach_oid(table, current_statement->copied) move_if_empty(table);
+    foreach_oid(table, current_statement->copied) move_if_large(table);
 }

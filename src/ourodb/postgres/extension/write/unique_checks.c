@@ -298,7 +298,7 @@ static void add(Claim claim) {
             statement->claims ? repalloc(statement->claims, size) : MemoryContextAlloc(statement->memory, size);
     }
     statement->claims[statement->claim_count++] = claim;
-    if (statement->claim_count == BATCH_KEYS_MAX && !statement->utility) claims_settle();
+    if (statement->claim_count == (statement->utility ? (int)COPY_CLAIMS_MAX : BATCH_KEYS_MAX)) claims_settle();
 }
 
 void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write *row) {

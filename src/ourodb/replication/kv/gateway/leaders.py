@@ -30,8 +30,8 @@ from ourodb.storage.records.pieces import position_of
 
 OnReply = Callable[[Reply], None]
 
-_WRITING: Final = (steps.PREPARE, steps.COMMIT, steps.COMMIT_FROM)
-_LOCKING: Final = (steps.LOCK, steps.HOLD, steps.INTEND, steps.PREPARE, steps.LOAD)
+_WRITING: Final = (steps.PREPARE, steps.FLUSH, steps.COMMIT, steps.COMMIT_FROM)
+_LOCKING: Final = (steps.LOCK, steps.HOLD, steps.INTEND, steps.PREPARE, steps.FLUSH, steps.LOAD)
 _KEY_COPIES: Final = 6
 _INTENT_BYTES: Final = 160
 """An intent's size beside its anchor, its value and two positions, each up to three times as long as the key."""

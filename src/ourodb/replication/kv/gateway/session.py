@@ -12,6 +12,7 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
+from ourodb.cluster.gossip.features import RELEASE_6
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.replication.kv.gateway.commit import Attempts
 from ourodb.replication.kv.gateway.context import SessionContext
@@ -54,6 +55,7 @@ from ourodb.replication.kv.messages.protocol import (
     COUNT,
     COUNTERS_KEY,
     COUNTING,
+    FLUSH,
     FRACTION_BITS,
     GET,
     GIVE_UP,
@@ -75,7 +77,6 @@ from ourodb.replication.kv.messages.protocol import (
     PAST,
     PROPOSED,
     READ_SET,
-    RELEASE,
     REQUEST,
     SAMPLE,
     SCAN,
@@ -90,6 +91,7 @@ from ourodb.replication.kv.messages.protocol import (
     encode_answer,
     encode_cells,
     encode_head,
+    is_catalog_key,
 )
 from ourodb.replication.kv.messages.read_messages import DONE, NEW_TIME, Answer
 from ourodb.replication.kv.messages.steps import Reply
@@ -258,8 +260,8 @@ class Session:
             self._commit(fates_of(cells, self._count), keys, values)
         elif verb == LOAD:
             self._load(request, size)
-        elif verb == RELEASE:
-            self._open().release(sorted(locked_of(cells_of(request, size))), self._reply)
+        elif verb == FLUSH:
+            self._flush(request, size)
         elif verb == SHARDS:
             self._context.shards.carry_out(
                 mode, [cell or b"" for cell in cells_of(request, size)], self._reply
@@ -550,6 +552,18 @@ class Session:
             self._keys = [first_key(request[HEADER_BYTES : HEADER_BYTES + 4 + SPACE_BYTES])]
         self._loader.load(piece_of(request, size), self._reply)
 
+    def _flush(self, request: bytes, size: int) -> None:
+        try:
+            keys, values = writes_of(cells_of(request, size))
+            if self._ranges.client.range_store.view.feature_level < RELEASE_6:
+                raise Refused("a flush needs a finished upgrade to 0.5.0")
+            if any(map(is_catalog_key, keys)):
+                raise Refused("the catalog's keys can't be flushed")
+        except Refused as refusal:
+            self._open().fail(Reply(steps.BROKEN, str(refusal).encode()))
+            raise
+        self._open().flush(keys, values, self._reply)
+
     def _decode_large_commit(self, request: bytes) -> SlicedWork[None]:
         """Decode a large commit between other work: a long pause would cost this node's leaders their locks."""
         slices = slices_of(request, self._count)
@@ -588,16 +602,22 @@ class Session:
                 raise Refused("the catalog has a log only while all nodes serve")
             self._context.servers.log.begin_entry(keys, values, states)
         transaction, self._transaction = self._open(), None
-        self._may_commit, self._attempts = bool(keys), transaction.attempts
+        flushed = transaction.flushed_spaces
+        self._may_commit, self._attempts = bool(keys or flushed), transaction.attempts
         self._keys = keys
-        transaction.commit(keys, values, partial(self._on_commit_answer, states), states)
+        transaction.commit(keys, values, partial(self._on_commit_answer, states, flushed), states)
 
     def _on_commit_answer(
-        self, states: dict[bytes, bytes | None], status: int, at_us: int, cells: Sequence[bytes | None]
+        self,
+        states: dict[bytes, bytes | None],
+        flushed: list[bytes],
+        status: int,
+        at_us: int,
+        cells: Sequence[bytes | None],
     ) -> None:
         self._may_commit, self._attempts = False, None
         if status == OK:
-            self._context.sizes.note(self._keys, states)
+            self._context.sizes.note(self._keys, [*states, *flushed])
         if status == OK and states:
             self._loader.committed(states, at_us)
         self._reply(status, at_us, cells)

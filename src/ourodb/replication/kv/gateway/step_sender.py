@@ -55,7 +55,8 @@ def answer_failure(answer: Answer, reply: Reply) -> None:
 def answer_too_large(answer: Answer, keys_max: int) -> None:
     text = (
         f"a transaction may lock and write {keys_max:,} rows and index entries (--postgres-keys), and lock"
-        f" {limits.OPEN_LOCKED_BYTES_MAX // limits.MIB} MiB of keys; use smaller transactions"
+        f" {limits.OPEN_LOCKED_BYTES_MAX // limits.MIB} MiB of keys; use smaller transactions, or lift this limit"
+        " by finishing `ouro upgrade`"
     )
     answer(protocol.TOO_LARGE, 0, [text.encode()])
 
@@ -74,7 +75,7 @@ class StepSender:
     """Sends one step for ascending keys, and retries it.
 
     Attributes:
-        mode, flags, holder_xid, undo_from, at_us: the fields that each of its requests gets.
+        mode, flags, holder_xid, undo_from, flush_number, at_us: the fields that each of its requests gets.
         on_piece: called with the keys and the reply of each piece that is done or waits.
     """
 
@@ -86,7 +87,7 @@ class StepSender:
             done: called with the last reply, or the first that is a failure.
         """
         self.keys = keys
-        self.mode = self.flags = self.holder_xid = self.undo_from = self.at_us = 0
+        self.mode = self.flags = self.holder_xid = self.undo_from = self.flush_number = self.at_us = 0
         self.on_piece: Callable[[list[bytes], Reply], None] | None = None
         self._leaders = leaders
         self._handle = handle
@@ -123,7 +124,7 @@ class StepSender:
         if self._step == steps.RESOLVE and start + len(piece) < end:
             # The leader must not put it off, since the next piece waits for it.
             request.mode = steps.AT_ONCE
-        request.xid_or_number = self.holder_xid if self._step == steps.LOCK else self.undo_from
+        request.xid_or_number = self.holder_xid or self.undo_from or self.flush_number
         self._leaders.send(request, partial(self._on_reply, piece, start, end))
 
     def _on_reply(self, piece: list[bytes], start: int, end: int, reply: Reply) -> None:

@@ -6,12 +6,13 @@ to a savepoint it sends nothing until the leaders have undone those locks.
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Callable, Collection
 from functools import partial
-from typing import Final
 
 from ourodb.base import limits
 from ourodb.replication.kv.gateway.commit import Attempts, Commit, Commits
+from ourodb.replication.kv.gateway.flushes import Flushes
 from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
 from ourodb.replication.kv.gateway.load_sender import LoadSender
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
@@ -29,8 +30,6 @@ from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
 from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.record import greatest_timestamp
-
-_NOTES_PER_KEY_MAX: Final = len(protocol.CONFLICTS)
 
 
 class Transactions:
@@ -85,7 +84,7 @@ class PendingLock:
 
 
 class Transaction:
-    """One transaction. It takes one ``lock`` or ``commit`` at a time, and may answer before the call returns."""
+    """One transaction. It takes one ``lock``, ``flush`` or ``commit`` at a time, and may answer at once."""
 
     def __init__(self, commits: Commits) -> None:
         self._commits = commits
@@ -96,12 +95,13 @@ class Transaction:
         self._key_bytes = 0
         self._taken: list[tuple[int, int, bytes, int]] = []
         """The savepoint, the request's number, the key and the earlier mode, or -1, of each lock and upgrade.
-        Released keys stay for a while.
+        Keys with flushed values stay.
         """
         self._locking: tuple[PendingLock, StepSender] | None = None
         self._next: Callable[[], None] | None = None
         """The request that waits until the leaders have answered an unlock."""
         self._failure: Reply | None = None
+        self._flushes: Flushes | None = None
         self._has_ended = False
 
     @property
@@ -266,41 +266,21 @@ class Transaction:
                 break
             undo_from = taken[1]
         self._undo(undo_from)
+        if self._flushes is not None:
+            self._flushes.note_rollback(savepoint)
+            self._undo_flushed()
 
     def give_back(self, keys: list[bytes]) -> None:
         """Undo the last LOCK's locks on these keys. That LOCK must have locked at least one key."""
         if self._taken and not self._has_ended:
             self._undo(self._taken[-1][1], set(keys))
 
-    def release(self, keys: list[bytes], answer: Answer) -> None:
-        """Check that the locks of these keys have lasted, and end them (``protocol.RELEASE``)."""
-        held = [key for key in keys if key in self._modes]
-        if self._failure is not None:
-            answer_failure(answer, self._failure)
-        elif not held:
-            answer(protocol.OK, 0, [])
-        elif self._ensure_handle().unlocking:
-            self._next = partial(self.release, held, answer)
-        else:
-            StepSender(
-                self._leaders,
-                self._ensure_handle(),
-                steps.CONFIRM,
-                held,
-                partial(self._on_confirm_reply, held, answer),
-            ).send_more()
-
-    def _on_confirm_reply(self, keys: list[bytes], answer: Answer, reply: Reply) -> None:
-        if reply.status != steps.DONE:
-            self._failure = reply
-            answer_failure(answer, reply)
-        elif not self._has_ended:
-            for key in keys:
-                self._forget(key)
-            if len(self._taken) > _NOTES_PER_KEY_MAX * len(self._modes):
-                self._taken = [taken for taken in self._taken if taken[2] in self._modes]
-            self._send_unlock(keys, 0)
-            answer(protocol.OK, 0, [])
+    def _undo_flushed(self) -> None:
+        """Roll flushed locks back, once no other unlock is under way."""
+        handle = self._ensure_handle()
+        if self._flushes is not None and self._flushes.owes_rollback and not handle.unlocking:
+            handle.unlocking += 1
+            self._flushes.roll_back(self._on_unlock_reply)
 
     def _forget(self, key: bytes) -> None:
         del self._modes[key], self._ensure_handle().grants[key]
@@ -335,6 +315,7 @@ class Transaction:
         self._ensure_handle().unlocking -= 1
         if reply.status != steps.DONE:
             self._failure = reply
+        self._undo_flushed()
         waiting, self._next = self._next, None
         if waiting is not None:
             waiting()
@@ -343,11 +324,53 @@ class Transaction:
         """Free a few locks at once; many go with the next heartbeat."""
         self._has_ended = handle.is_decided = True
         keys = [*self._stop_locking(), *self._modes]
+        if self._flushes is not None:
+            self._flushes.stop()
+            keys = [*keys[: limits.OPEN_PIECE_KEYS_MAX - 1], self._flushes.status_key]
         if 0 < len(keys) <= limits.OPEN_PIECE_KEYS_MAX:
             StepSender(self._leaders, handle, steps.UNLOCK, sorted(keys), ignore).send_more()
         self._leaders.end(handle)
 
     # Writing
+
+    @property
+    def flushed_spaces(self) -> list[bytes]:
+        """The spaces in which the transaction has flushed values."""
+        return [] if self._flushes is None else list(self._flushes.written_spaces)
+
+    def flush(self, keys: list[bytes], values: list[bytes | None], answer: Answer) -> None:
+        """Flush the writes of ascending keys, or without any all locks outside the catalog (``protocol.FLUSH``)."""
+        handle = self._ensure_handle()
+        if self._failure is not None:
+            answer_failure(answer, self._failure)
+        elif handle.unlocking:
+            self._next = partial(self.flush, keys, values, answer)
+        elif keys := keys or sorted([key for key in self._modes if not protocol.is_catalog_key(key)]):
+            flushes = self._flushes = self._flushes or Flushes(self._leaders, handle)
+            if not values:
+                self._hand_over_savepoints(flushes)
+            flushes.send(keys, values, partial(self._on_flush_reply, keys, answer))
+        else:
+            answer(protocol.OK, 0, [])
+
+    def _hand_over_savepoints(self, flushes: Flushes) -> None:
+        before, self._taken = self._taken, []
+        for taken in before:
+            if protocol.is_catalog_key(taken[2]):
+                self._taken.append(taken)
+            else:
+                flushes.note_lock(taken[0], taken[1])
+
+    def _on_flush_reply(self, keys: list[bytes], answer: Answer, reply: Reply) -> None:
+        self._ensure_handle().writes = {}
+        if reply.status != steps.DONE:
+            self._failure = reply
+            answer_failure(answer, reply)
+            return
+        for key in keys:
+            if key in self._modes:
+                self._forget(key)
+        answer(protocol.OK, 0, [])
 
     def commit(
         self, keys: list[bytes], values: list[bytes | None], answer: Answer, spaces: Collection[bytes] = ()
@@ -365,16 +388,20 @@ class Transaction:
             answer_failure(answer, self._failure)
         elif self._handle is not None and self._handle.unlocking:
             self._next = partial(self.commit, keys, values, answer, spaces)
-        elif keys or self._modes:
+        elif keys or self._modes or self._flushes is not None:
+            anchor = self._anchor()
+            if self._flushes is not None:
+                anchor, spaces = self._flushes.status_key, [*spaces, *self.flushed_spaces]
+                if keys or spaces:
+                    at = bisect_left(keys, anchor)
+                    keys, values = [*keys[:at], anchor, *keys[at:]], [*values[:at], b"\1", *values[at:]]
             if self._leaders.all_serve:
                 self._ensure_handle().invalidation = self._leaders.oracle.allowance().take_invalidation(
                     keys, spaces
                 )
                 self.attempts.tells_values = not spaces
             commit = self._commits.commit_class()
-            commit(
-                self._commits, self._ensure_handle(), self._anchor(), keys, values, answer, self.attempts
-            ).begin()
+            commit(self._commits, self._ensure_handle(), anchor, keys, values, answer, self.attempts).begin()
         else:
             if self._handle is not None:
                 self._leaders.end(self._handle)

@@ -74,9 +74,10 @@ READ_SET: Final = 11
 """Cells: the first key and the end of ascending spans, which the transaction has read as of ``moment``. Its commit gets
 ``UNSERIALIZABLE`` if another has changed one of their keys since, or is about to. It has no answer.
 """
-RELEASE: Final = 12
-"""Cells: ascending keys, which a lock of the client's own protects from now on. Checks that their locks have lasted,
-and ends them for good.
+FLUSH: Final = 12
+"""Moves the transaction's locks from the nodes' memory to their disks, except the catalog's. With cells, it moves
+these writes of the coming ``COMMIT`` instead: pairs of a key outside the catalog and its value. No key is written
+twice, and no rollback to a savepoint follows. After a failure the transaction can't commit. From ``RELEASE_6`` on.
 """
 SHARDS: Final = 13
 """Carries out the task ``mode``. Answers in ``moment`` whether it has changed any span; without cells, with the

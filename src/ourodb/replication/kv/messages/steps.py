@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
+from enum import IntEnum
 from typing import Final
 
+from ourodb.replication.kv.messages.protocol import OWN_SPACE
 from ourodb.replication.ranges.write_messages import Outcome
 
 # Steps under the transaction's grant
@@ -37,9 +39,17 @@ LOAD: Final = 8
 """Write the values under the lock of the first key, which ends with the entry."""
 RELEASE: Final = 9
 """End a wait, and remove the locks and intents of a transaction that writes nothing after all."""
+FLUSH: Final = 17
+"""As ``PREPARE``, but make flushed intents. ``anchor`` is the status key. From ``RELEASE_6`` on."""
+ROLL_BACK: Final = 18
+"""Undo the flushed locks of the requests from ``undo_from`` on, at some positions from ``anchor`` on and before the
+only value. The reply has the position at which to go on. From ``RELEASE_6`` on.
+"""
 
 # Steps without a grant
 
+STATUS: Final = 19
+"""Any replica asks with a status key, even after its seat has ended. The reply has a ``TransactionStatus``."""
 COUNT: Final = 16
 """Take numbers of the sequence at the only key. The value and the reply are those of ``protocol.COUNT``."""
 RESOLVE: Final = 10
@@ -81,8 +91,23 @@ DEADLOCKED: Final = 9
 OUTDATED: Final = 10
 """From the gateway itself: what a serializable transaction has read has changed."""
 
+STATUS_KEYS: Final = OWN_SPACE[:-1] + b"\x01flushed/"
+"""The prefix of status keys. A transaction's id follows, and the time of its first flush (u64)."""
+
 _ID: Final = struct.Struct(">QQ")
 _HEAD: Final = struct.Struct(">BIQQQ")
+
+
+class TransactionStatus(IntEnum):
+    """What the status key says of a transaction with flushed intents."""
+
+    UNKNOWN = 0
+    OPEN = 1
+    """It has yet to ask for its commit timestamp, which will be later than the reply's time."""
+    COMMITTING = 2
+    COMMITTED = 3
+    """The reply has the commit's time."""
+    ABORTED = 4
 
 
 def id_of(seat: int, number: int) -> bytes:

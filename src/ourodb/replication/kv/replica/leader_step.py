@@ -46,7 +46,7 @@ class LeaderStep:
 
     def is_deposed(self) -> bool:
         """Whether this node's view lacks the request's seat, which may only mean that it lags."""
-        return self._seat not in self.store.seats
+        return self._seat not in self.store.seats and self.kind != steps.STATUS
 
     def is_still_valid(self) -> bool:
         """Whether the seat stands, and the replica has led all the positions since the request came."""
@@ -77,7 +77,7 @@ class LeaderStep:
     def refuse(self, error: Exception | None = None) -> None:
         """Say why the step can't go on here."""
         answer = self._answer
-        if self.store.view.seat_has_ended(self._seat):
+        if self.store.view.seat_has_ended(self._seat) and self.kind != steps.STATUS:
             self.reply(Reply(steps.DEPOSED))
         elif isinstance(error, StoreReadOnly):
             self.reply(Reply(steps.FULL, str(error).encode()))

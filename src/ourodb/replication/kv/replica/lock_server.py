@@ -16,6 +16,7 @@ from ourodb.base.ports import NodeId, Random
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.counters import Counters
+from ourodb.replication.kv.replica.intent_resolver import IntentResolver, tell_status
 from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.resolution import recover, settle
@@ -64,6 +65,7 @@ class LockServer:
         )
         self._leases: dict[int, Lease] = {}
         self._counters = Counters(shared.rows.store, random)
+        self.resolver = IntentResolver(shared.writes, shared.rows.store)
         self._size = 0
         """The size of all lock tables at the last tick, plus what requests have added since."""
         self._alarm = Alarm(shared.client.scheduler, limits.ROW_LOCK_TICK_MS, self._tick)
@@ -71,6 +73,7 @@ class LockServer:
         # A gateway replaces this listener, if this node has one.
         notices.listeners[SeatMessage] = lambda sender, message: None
         shared.recovery.recover_rows = partial(recover, shared.recovery, self.is_alive)
+        shared.recovery.check_flushed = self.resolver.check
         self._store.on_locks_adopted = self._renew_leases
 
     @property
@@ -84,7 +87,7 @@ class LockServer:
         return [position for at_ms, positions in self._samples if at_ms > since_ms for position in positions]
 
     def serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None:
-        if request.step == steps.LOAD and getattr(self.shared.rows.store, "is_behind", False):
+        if request.step in (steps.LOAD, steps.FLUSH) and getattr(self.shared.rows.store, "is_behind", False):
             later = partial(self._serve, replica, request, answer)
             self.shared.client.scheduler.after(limits.LOAD_DELAY_MS, later)
         else:
@@ -94,6 +97,9 @@ class LockServer:
         step = LeaderStep(self._store, replica, request, answer)
         if not step.is_still_valid():
             step.refuse()
+            return
+        if step.kind == steps.STATUS:
+            step.confirm(partial(tell_status, step, self.shared.rows.store))
             return
         lease = self._lease_of(step.transaction)
         lease.until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
@@ -111,7 +117,9 @@ class LockServer:
         else:
             table = replica.begin_row_locks()
             before = table.size
-            LockingStep(step, table, self.shared.rows.store, self._oracle_host, self._waiting).begin()
+            LockingStep(
+                step, table, self.shared.rows.store, self._oracle_host, self.resolver, self._waiting
+            ).begin()
             self._size += table.size - before
             self._alarm.arm()
 

@@ -28,10 +28,14 @@ from ourodb.replication.kv.messages.protocol import (
 )
 from ourodb.replication.kv.messages.read_messages import DONE, NEW_TIME, Answer, TimestampRequest
 from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.flushed_locks import FlushedLocks
+from ourodb.replication.kv.replica.flushing import make_flush, make_rollback
+from ourodb.replication.kv.replica.intent_resolver import IntentResolver
 from ourodb.replication.kv.replica.leader_step import LeaderStep, intents_of
 from ourodb.replication.kv.replica.resolution import resolve
 from ourodb.replication.kv.replica.timestamp_oracle import OracleHost, TimestampOracle
 from ourodb.replication.messages import NotLeading
+from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, flush_number_of, strongest_mode
 from ourodb.replication.ranges.replica.intents import intent_table_change, intent_table_row
 from ourodb.replication.ranges.replica.locks import Holder, Purpose
 from ourodb.replication.ranges.replica.pieces import expanded, intent_piece, loaded_piece, rows_piece
@@ -46,7 +50,7 @@ from ourodb.storage.write.apply import wait_for
 from ourodb.storage.write.pieces import dense_records
 
 _NAMING_GRANTS: Final = (steps.LOCK, steps.HOLD, steps.INTEND)
-_LOCKING_WRITES: Final = (steps.HOLD, steps.INTEND, steps.PREPARE, steps.COMMIT_FROM)
+_LOCKING_WRITES: Final = (steps.HOLD, steps.INTEND, steps.PREPARE, steps.FLUSH, steps.COMMIT_FROM)
 
 
 def keeps_lock(flags: int, value: bytes | None) -> bool:
@@ -63,6 +67,7 @@ class LockingStep:
         table: RowLocks,
         store: Store,
         oracle_host: OracleHost,
+        resolver: IntentResolver,
         waiting: dict[RowGrant, LockingStep],
     ) -> None:
         """
@@ -73,6 +78,8 @@ class LockingStep:
         self._table = table
         self._store = store
         self._oracle_host = oracle_host
+        self._resolver = resolver
+        self._flushed_locks: FlushedLocks | None = None
         self._waiting = waiting
         self._grant = table.grant_of(step.transaction)
         self._intents = intents_of(step.replica)
@@ -86,6 +93,8 @@ class LockingStep:
         self._keeps_all = True
         self._at_us: int = step.request.at_us
         self._seen_xid = 0
+        self._reached = b""
+        """The position up to which a rollback of flushed locks has come."""
 
     def begin(self) -> None:
         step, grant = self._step, self._grant
@@ -122,12 +131,28 @@ class LockingStep:
                     position not in grant.modes or (name != grant.name and not grant.had_name(name, position))
                 )
                 and not self._has_intent(position)
+                and not self._has_flushed(position)
             ):
                 return True
         return False
 
     def _has_intent(self, position: bytes) -> bool:
         return self._intents.find(position, self._step.transaction) is not None
+
+    def _own_flushed(self) -> FlushedIntents | None:
+        for flushed in self._intents.flushed.values():
+            if flushed.transaction == self._step.transaction:
+                return flushed
+        return None
+
+    def _has_flushed(self, position: bytes) -> bool:
+        """Whether this step repeats a flush of a position. An earlier flush may lack an upgrade that is now lost."""
+        own = self._own_flushed() if self._step.kind == steps.FLUSH else None
+        try:
+            intent = b"" if own is None else own.get(self._store, position)
+        except OuroError:
+            return False
+        return bool(intent) and flush_number_of(intent) >= self._step.request.flush_number
 
     def _is_still_valid(self) -> bool:
         return self._step.is_still_valid() and not self._grant.is_void
@@ -149,12 +174,13 @@ class LockingStep:
         try:
             if kind == steps.LOCK and not self._lock_and_read():
                 return
+            if kind in _LOCKING_WRITES and not self._lock_for_writes():
+                return
         except OuroError as error:
             self._end(Reply(steps.BROKEN, str(error).encode()))
             return
-        if kind not in _LOCKING_WRITES or self._lock_for_writes():
-            self._stop_waiting()
-            self._carry_out()
+        self._stop_waiting()
+        self._carry_out()
 
     def _carry_out(self) -> None:
         step, kind = self._step, self._step.kind
@@ -225,14 +251,16 @@ class LockingStep:
     def _lock_for_writes(self) -> bool:
         """Lock the written keys that aren't held strongly enough. Return False if one makes the step wait."""
         positions, request = self._step.positions, self._step.request
-        values = list(request.values)
+        values, own = list(request.values), self._own_flushed() if self._intents.flushed else None
         number: int = request.request_number
         while self._at < len(positions):
             position = positions[self._at]
             held = self._grant.modes.get(position, -1)
             is_written = not values or not isinstance(values[self._at], int)
             if held < NO_KEY_UPDATE and is_written and not self._has_intent(position):
-                mode = UPDATE if held < 0 else NO_KEY_UPDATE
+                if own is not None and (intent := own.get(self._store, position)):
+                    held = max(held, strongest_mode(intent))
+                mode = UPDATE if held < 0 else max(held, NO_KEY_UPDATE)
                 if self._must_wait(position, CONFLICTS[mode]):
                     return False
                 self._table.take(self._grant, position, mode, number, 0)
@@ -272,8 +300,23 @@ class LockingStep:
 
     # Waiting
 
-    def _must_wait(self, position: bytes, conflicts: int) -> bool:
+    def _blocker(self, position: bytes, conflicts: int) -> Blocker | None:
+        """Return the holder that a lock waits for. That of a flushed lock may have ended, so it is pushed."""
         blocker = self._table.blocker(self._grant, position, conflicts)
+        if blocker is None and self._intents.flushed:
+            if self._flushed_locks is None:
+                self._flushed_locks = FlushedLocks(self._step, self._store, self._resolver)
+            blocker = self._flushed_locks.blocker(position, conflicts)
+            if blocker is not None:
+                self._flushed_locks.push(self._at, self._on_pushed)
+        return blocker
+
+    def _on_pushed(self) -> None:
+        if self._grant.awaited and self._waiting.get(self._grant) is self:
+            self._advance()
+
+    def _must_wait(self, position: bytes, conflicts: int) -> bool:
+        blocker = self._blocker(position, conflicts)
         if blocker is None:
             return False
         if position in self._intents.by_position:
@@ -297,7 +340,7 @@ class LockingStep:
         grant, waited_ms = self._grant, now_ms - self._began_ms
         if not grant.awaited or self._waiting.get(grant) is not self:
             return
-        blocker = self._table.blocker(grant, grant.awaited, grant.conflicts)
+        blocker = self._blocker(grant.awaited, grant.conflicts)
         if blocker is None or self._is_busy(blocker) or not self._is_still_valid():
             self._advance()
         elif waited_ms >= limits.ROW_LOCK_POLL_MS:
@@ -374,11 +417,13 @@ class LockingStep:
         )
         change.space, change.keeps_times = self._space_needed(), step.kind == steps.COMMIT
         change.done = step.store.loads.timed(partial(done, change))
-        step.store.lead(step.replica, change, step.positions[0])
+        step.store.lead(step.replica, change, b"" if step.kind == steps.ROLL_BACK else step.positions[0])
 
     def _space_needed(self) -> DiskRoom:
         """Return the free disk that the entry needs: least for the catalog, more for deletions, most for rows."""
         request, needed = self._step.request, DiskRoom.CRITICAL
+        if self._step.kind == steps.ROLL_BACK:
+            return needed
         for at, value in enumerate(request.values):
             if not is_catalog_key(request.keys[at]):
                 if value:
@@ -393,6 +438,11 @@ class LockingStep:
         step = self._step
         if not self._is_still_valid() or self._has_lost():
             raise NotLeading(0)
+        if step.kind == steps.FLUSH:
+            name = step.request.anchor[len(steps.STATUS_KEYS) :] + self._incarnation.to_bytes(4, "big")
+            return make_flush(step, self._table, self._store, FlushedIntents(name))
+        if step.kind == steps.ROLL_BACK:
+            return self._make_rollback()
         is_exact = step.kind == steps.COMMIT
         if is_exact and (self._is_closed() or not self._has_intended()):
             raise NotLeading(0)
@@ -404,6 +454,18 @@ class LockingStep:
                 intent_table_change(self._intents.incarnation, step.request.anchor, step.transaction, record)
             )
         return made if step.store.view.feature_level >= RELEASE_5 else expanded(made)
+
+    def _make_rollback(self) -> list[Mutation]:
+        """Return the rollback of the next piece. Even an empty one is logged, which a deposed leader can't do."""
+        request, own = self._step.request, self._own_flushed()
+        end = request.values[0]
+        assert isinstance(end, bytes)
+        self._reached = min(end, self._step.replica.range.end or end)
+        found = [] if own is None else own.piece_in(self._store, request.anchor, self._reached)
+        if own is None or not found:
+            return []
+        self._reached = found[-1][0] + b"\0"
+        return make_rollback(own, found, request.undo_from, request.request_number)
 
     def _is_closed(self) -> bool:
         """Whether a backup may have copied the range as of the commit's time."""
@@ -448,7 +510,9 @@ class LockingStep:
 
     def _on_written(self, change: Change, error: Exception | None) -> None:
         self._grant.is_writing = False
-        if error is None:
+        if error is None and self._step.kind == steps.ROLL_BACK:
+            self._step.succeed(self._reached)
+        elif error is None:
             self._step.reply(Reply(steps.DONE, b"", change.least_us if change.keeps_times else change.at_us))
             self._release(0)
         else:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from ourodb.base.ports import DiskRoom, Link, NodeId, Ports
+from ourodb.base.ports import DiskRoom, Link, NodeId, Ports, Store
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
@@ -33,6 +33,9 @@ from ourodb.replication.kv.messages.read_messages import (
     decode_question,
     encode,
 )
+from ourodb.replication.kv.messages.steps import TransactionStatus
+from ourodb.replication.kv.replica.flushed_reads import Met, has_flushed_rows, intents_met, push_all
+from ourodb.replication.kv.replica.intent_resolver import IntentResolver
 from ourodb.replication.kv.replica.leader_step import intents_of
 from ourodb.replication.kv.replica.timestamp_oracle import OracleHost
 from ourodb.replication.kv.replica.versions import EVER_US, Versions
@@ -56,7 +59,15 @@ class SeatReadServer:
         keys_read: the rows and values in its answers, counted.
     """
 
-    def __init__(self, client: RangeClient, replica: Replica, ports: Ports, oracle_host: OracleHost) -> None:
+    def __init__(
+        self,
+        client: RangeClient,
+        replica: Replica,
+        ports: Ports,
+        oracle_host: OracleHost,
+        resolver: IntentResolver,
+    ) -> None:
+        self._resolver = resolver
         self._peers = client.peers
         self._store = client.range_store
         self._rows = client.fetches.writes.rows
@@ -145,7 +156,9 @@ class SeatReadServer:
     def _serve_as_leader(self, replica: RangeReplica, question: Question, done: OnAnswer) -> None:
         """Confirm the leadership, or commit the entry that the question asks for."""
         item, confirmed = question.item, partial(self._on_leadership_confirmed, replica, question, done)
-        if not replica.leads or (isinstance(item, Advance) and _clears_intents(replica, item)):
+        if not replica.leads or (
+            isinstance(item, Advance) and _clears_intents(self._ports.store, replica, item)
+        ):
             self._send_elsewhere(question, done)
         elif isinstance(item, Advance):
             table = self._table().table.incarnation
@@ -220,6 +233,7 @@ class SeatReadServer:
             answer.outcome = LEFT
             done(answer)
             return
+        met: Met = []
         try:
             versions = Versions(replica, self._table(), item.at_us, item.is_newest)
             versions.check_tombstones(self._ports.clock.wall_us(), item.is_strict)
@@ -233,17 +247,42 @@ class SeatReadServer:
             elif (wait := versions.get(item, answer)) is not None:
                 self._ports.store.fetch(DATA, wait.key, partial(self._on_disk_read, replica, question, done))
                 return
+            if intents_of(replica).flushed and answer.outcome == DONE:
+                met = intents_met(self._ports.store, replica, item, answer)
         except NotKept:
             answer.outcome, answer.values = NOT_KEPT, []
         except OuroError as error:
             answer.outcome, answer.values, answer.reason = BROKEN, [], str(error)
         self.keys_read += answer.rows + len(answer.values)
-        done(answer)
+        if not met:
+            done(answer)
+        elif isinstance(item, Scan) and item.is_optional:
+            done(Answer(HIDDEN))
+        else:
+            pushed = partial(self._on_pushed, question, answer, done)
+            push_all(self._resolver, replica, met, pushed, TransactionStatus.OPEN)
+
+    def _on_pushed(
+        self, question: Question, answer: Answer, done: OnAnswer, status: TransactionStatus
+    ) -> None:
+        """Go on with a read that has met flushed intents."""
+        if status == TransactionStatus.OPEN:
+            done(answer)
+        elif status == TransactionStatus.COMMITTED:
+            self.serve(question, done)
+        elif (
+            status == TransactionStatus.COMMITTING
+            and isinstance(question.item, Scan)
+            and question.item.checker
+        ):
+            done(Answer(HIDDEN))
+        else:
+            self._send_elsewhere(question, done)
 
     def _sample(self, replica: RangeReplica, item: Sample) -> Answer:
-        """Choose blocks. A store without data files knows of none."""
+        """Choose blocks. A store without data files knows of none, and flushed rows are in none yet."""
         answer, files = _answer_of(replica), getattr(self._ports.store, "file_scans", None)
-        if files is not None:
+        if files is not None and not has_flushed_rows(self._ports.store, replica, item.start, item.end):
             prefix = self._table().use.incarnation
             sample = sample_blocks(files, prefix + item.start, prefix + item.end, item.fraction, item.seed)
             answer.last_key, answer.rows = sample.end[len(prefix) :], sample.blocks
@@ -293,9 +332,17 @@ def _has_later_intents(replica: RangeReplica, item: Scan) -> bool:
     return False
 
 
-def _clears_intents(replica: RangeReplica, item: Advance) -> bool:
+def _clears_intents(store: Store, replica: RangeReplica, item: Advance) -> bool:
     """Whether a span to clear has intents, whose rows would arrive after the clearing and stay forever."""
-    return any(replica.intents.hides(start, end, 0) for start, end, _ in item.cleared)
+    intents = intents_of(replica)
+    try:
+        return any(
+            intents.hides(start, end, 0)
+            or any(each.first_in(store, start, end) for each in intents.flushed.values())
+            for start, end, _ in item.cleared
+        )
+    except OuroError:
+        return True
 
 
 def _answer_of(replica: RangeReplica) -> Answer:

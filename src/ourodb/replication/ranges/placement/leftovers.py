@@ -22,7 +22,9 @@ from ourodb.base.ports import Scheduler, Store
 from ourodb.cluster.metadata.entries import EntryLog
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.ranges import Range
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
+from ourodb.replication.ranges.replica.flushed_intents import clear_flushed
 from ourodb.replication.ranges.replica.log_archive import drop_archive
 from ourodb.replication.ranges.replica.snapshot_fetch import mark_of
 from ourodb.storage.engine.families import METADATA
@@ -115,6 +117,8 @@ class Leftovers:
             for note in [self._notes[number] for number in lost if self._notes[number].keyspace in self._led]:
                 ours = [(one.start, one.end) for one in held if one.keyspace == note.keyspace]
                 for start, end in uncovered(note.start, note.end, ours):
+                    if note.keyspace == POSTGRES_KEYSPACE:
+                        clear_flushed(self._store, clearing, start, end)
                     for table, _ in list(self._rows.registered()):
                         if table.keyspace == note.keyspace:
                             self._rows.clear(clearing, table, start, end)

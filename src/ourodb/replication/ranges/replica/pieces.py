@@ -9,6 +9,8 @@ Its incarnation says what it is:
 - ``ROWS``: the suffix is ``u32 table | piece``. The record has the time, and is a tombstone if no key gets a value.
 - ``INTENTS``: the suffix is ``u32 table | u32 intent table | transaction (16) | piece``. The record is the intent of
   each key without its changes, or the deletion of these intents.
+- ``FLUSHED``: the suffix is ``the transaction's name | piece``, whose values are ``flushed_intents``, or null to delete
+  one. The record is a tombstone if a full disk may take it. It has no expansion, and exists from ``RELEASE_6`` on.
 
 The piece begins with a byte that says whether its cells are compressed: 1 for their size (u32, little-endian) and a
 block of LZ4.
@@ -23,6 +25,7 @@ from typing import Final
 import lz4.block
 
 from ourodb.base import limits
+from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, write_intents
 from ourodb.replication.ranges.replica.intents import Noted, intent_table_change, intent_table_row
 from ourodb.replication.ranges.replica.transaction_records import WRITES, RowIntent
 from ourodb.storage.read.row import Wait
@@ -35,6 +38,7 @@ from ourodb.storage.write.pieces import write_piece
 
 ROWS: Final = 0xFFFF_FFFD
 INTENTS: Final = 0xFFFF_FFFC
+FLUSHED: Final = 0xFFFF_FFFA
 _HEAD: Final = struct.Struct(">II16s")
 _HEAD_BYTES: Final[int] = _HEAD.size
 
@@ -74,6 +78,20 @@ def intent_piece(
     """Return the change that gives ascending keys an intent, or deletes theirs."""
     suffix = _HEAD.pack(table, intent_table, transaction) + packed(encode_piece(keys, values))
     return Mutation(INTENTS, position_of(keys[0]), [(suffix, row)])
+
+
+def flushed_piece(name: bytes, keys: list[bytes], intents: list[bytes | None], has_values: bool) -> Mutation:
+    """Return the change that puts or deletes the flushed intents of ascending keys."""
+    suffix = name + packed(encode_piece(keys, intents))
+    return Mutation(FLUSHED, position_of(keys[0]), [(suffix, record_of(b"." if has_values else MOVED, 1))])
+
+
+def _flushed_within(mutation: Mutation, has: Callable[[bytes], bool]) -> list[Mutation]:
+    suffix = mutation.writes[0][0]
+    cells = decode_cells(_unpacked(suffix, NAME_BYTES))
+    places = [at for at in range(0, len(cells), 2) if has(position_of(cells[at] or b""))]
+    keys, intents = [cells[at] or b"" for at in places], [cells[at + 1] for at in places]
+    return [flushed_piece(suffix[:NAME_BYTES], keys, intents, False)] if keys else []
 
 
 class IntentPiece(Noted):
@@ -148,7 +166,9 @@ def within(mutations: list[Mutation], has: Callable[[bytes], bool]) -> list[Muta
     kept: list[Mutation] = []
     for mutation in mutations:
         cells = decode_cells(_unpacked(mutation.writes[0][0], 4)) if mutation.incarnation == ROWS else []
-        if len(cells) <= 2 * limits.OPEN_PIECE_KEYS_MAX or not all(cells):
+        if mutation.incarnation == FLUSHED:
+            kept += _flushed_within(mutation, has)
+        elif len(cells) <= 2 * limits.OPEN_PIECE_KEYS_MAX or not all(cells):
             kept += [each for each in expanded([mutation]) if has(each.position)]
         elif places := [at for at in range(0, len(cells), 2) if has(position_of(cells[at] or b""))]:
             suffix, record = mutation.writes[0]
@@ -160,7 +180,7 @@ def within(mutations: list[Mutation], has: Callable[[bytes], bool]) -> list[Muta
 
 
 def write_pieces(rows: Rows, mutations: list[Mutation], now_s: int) -> Wait | None:
-    """Write the pieces of rows among committed mutations, one after the other; as ``Rows.apply_keeping_past``."""
+    """Write the committed pieces of rows and of flushed intents in their order; as ``Rows.apply_keeping_past``."""
     for mutation in mutations:
         if mutation.incarnation == ROWS:
             suffix, record = mutation.writes[0]
@@ -171,4 +191,10 @@ def write_pieces(rows: Rows, mutations: list[Mutation], now_s: int) -> Wait | No
                 )
                 if wait is not None:
                     return wait
+        elif mutation.incarnation == FLUSHED:
+            suffix = mutation.writes[0][0]
+            piece = _unpacked(suffix, NAME_BYTES)
+            write_intents(
+                rows.store, positions_in(piece, suffix[:NAME_BYTES], b""), decode_cells(piece)[1::2]
+            )
     return None

@@ -17,8 +17,9 @@ from ourodb.base import limits
 from ourodb.base.ports import Store, Write
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
+from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, FlushedIntents, names_in
 from ourodb.replication.ranges.replica.intents import Intents, Noted
-from ourodb.replication.ranges.replica.pieces import INTENTS, IntentPiece
+from ourodb.replication.ranges.replica.pieces import FLUSHED, INTENTS, IntentPiece
 from ourodb.replication.ranges.replica.transaction_records import LARGE, WRITES
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.mutation import Mutation
@@ -54,12 +55,14 @@ class RowIntents(Intents):
     """One replica's intents and records of open transactions.
 
     Attributes:
-        transactions: the transactions that have intents.
+        transactions: the transactions that have intents in memory.
+        flushed: the transactions that may have flushed intents here, by their names.
     """
 
     def __init__(self, table: Table) -> None:
         super().__init__(table)
         self.transactions: dict[bytes, TransactionIntents] = {}
+        self.flushed: dict[bytes, FlushedIntents] = {}
         self._last_id = b""
         self._changed: dict[tuple[bytes, bytes], None] = {}
         """The position and transaction of the rows that the store lacks, or should lack."""
@@ -110,9 +113,19 @@ class RowIntents(Intents):
 
     def load(self, store: Store, range_: Range) -> None:
         self.transactions.clear()
+        self.flushed.clear()
         self._changed.clear()
         self._unsaved, self._unsaved_count = {}, 0
         super().load(store, range_)
+
+    def adopt(self, store: Store, start: bytes, end: bytes | None) -> None:
+        super().adopt(store, start, end)
+        for name in names_in(store, start, end):
+            self._note_flushed(name, start)
+
+    def _note_flushed(self, name: bytes, position: bytes) -> None:
+        flushed = self.flushed.setdefault(name, FlushedIntents(name))
+        flushed.first = min(flushed.first, position)
 
     def save(self, store: Store, is_ours: Callable[[bytes], bool]) -> None:
         for piece in self._unsaved:
@@ -149,7 +162,7 @@ class RowIntents(Intents):
         return None if intent is None else intent.row_at(position)
 
     def others(self, mutations: list[Mutation]) -> list[Mutation]:
-        return [each for each in mutations if each.incarnation not in (self.incarnation, INTENTS)]
+        return [each for each in mutations if each.incarnation not in (self.incarnation, INTENTS, FLUSHED)]
 
     def mark_commits(self, mutations: list[Mutation], changes: list[Mutation], now_ms: int) -> None:
         """Do nothing, since only reads of CQL need the mark."""
@@ -166,6 +179,8 @@ class RowIntents(Intents):
                     is_gone = True
                 else:
                     self._add_piece(piece)
+            elif mutation.incarnation == FLUSHED:
+                self._note_flushed(mutation.writes[0][0][:NAME_BYTES], mutation.position)
         return is_gone
 
     def _add_piece(self, piece: IntentPiece) -> None:

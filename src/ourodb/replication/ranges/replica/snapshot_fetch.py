@@ -40,6 +40,7 @@ from ourodb.cluster.raft.log import Stored
 from ourodb.cluster.raft.messages import Entry, Snapshot
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError, RequestError
 from ourodb.replication.pipeline import Pipeline
 from ourodb.replication.range_scan import following
@@ -47,8 +48,9 @@ from ourodb.replication.ranges.replica.census import NOT_WHOLE
 from ourodb.replication.ranges.replica.clearing import clear, clearings_of
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.entries import BACKDATED, State, changes_of, head_of
+from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, clear_flushed, write_intents
 from ourodb.replication.ranges.replica.history_fetch import NEVER_US, HistoryFetch
-from ourodb.replication.ranges.replica.pieces import within, write_pieces
+from ourodb.replication.ranges.replica.pieces import FLUSHED, within, write_pieces
 from ourodb.replication.ranges.replica.snapshot_messages import (
     HISTORY,
     SnapshotChunk,
@@ -179,6 +181,8 @@ class SnapshotFetch:
         """The chunks received may reflect entries up to this index."""
         self._tables: deque[int] = deque()
         """Incarnations of the tables still to fetch; the first is being fetched."""
+        self._flushed_cursor: bytes | None = None
+        """Where the flushed intents go on, which come before the tables; None: none are left to fetch."""
         self._emptied_at = 0
         """The epoch at which the rows were deleted."""
         self._batches_lost = 0
@@ -256,6 +260,8 @@ class SnapshotFetch:
             end = next_table if range_.end is None else first + range_.end
             for low, high in self._past.runs_of(first + range_.start, end):
                 clearing.add(PAST, low, high)
+        if range_.keyspace == POSTGRES_KEYSPACE:
+            clear_flushed(bulk.ports.store, clearing, range_.start, range_.end)
         clearing.carry_out()
         self._history, self._past.incomplete[range_.id] = HistoryFetch(), range_.has
         self._batches_lost = bulk.rows.batches_lost
@@ -275,7 +281,10 @@ class SnapshotFetch:
         if self._history.cursor is not None and (reason := self._reason_to_skip_history()):
             log.warning("a replica goes without the history of its rows", range=range_.id, reason=reason)
             self._history.give_up()
-        if self._after is not None and self._tables:
+        if self._after is not None and self._flushed_cursor is not None:
+            wanted.incarnation, wanted.start = FLUSHED, self._flushed_cursor
+            wanted.range_start, wanted.end = range_.start, range_.end
+        elif self._after is not None and self._tables:
             wanted.incarnation = self._tables[0]
             wanted.start, wanted.end, wanted.slices = self._start, range_.end, self._slices
             wanted.next_tables = list(islice(self._tables, 1, 1 + (len(self._tables) - 1) % TABLES_AHEAD))
@@ -358,6 +367,7 @@ class SnapshotFetch:
                 self.begin()
                 return
             self._tables = deque(table.incarnation for table in of_keyspace)
+            self._flushed_cursor = b"" if given.has_flushed else None
             self._start, self._slices = self._range.start, None
             self._ask()
         elif given.entries is None:
@@ -397,7 +407,7 @@ class SnapshotFetch:
                     clearings += clearings_of(entry)
                     if entry.payload[0] == BACKDATED:
                         backdated_us = head_of(entry).stamp
-            if wanted.incarnation not in (0, HISTORY):
+            if wanted.incarnation not in (0, HISTORY, FLUSHED):
                 self._history.note_rows(self._asked, given)
                 chunk = decode_chunk(given.rows)
                 end = chunk.end
@@ -430,6 +440,8 @@ class SnapshotFetch:
                     return wait
                 left.popleft()
             clear(rows, clearings)
+            if flushed := [each for each in given.flushed if self._range.has(each[0][NAME_BYTES:])]:
+                write_intents(rows.store, [key for key, _ in flushed], [intent for _, intent in flushed])
             if backdated_us:
                 self._past.spoil(backdated_us)
             write_past(rows, self._past, given.past)
@@ -470,6 +482,8 @@ class SnapshotFetch:
         is_exact = given.snapshot is not None and self._after == given.snapshot.index >= self._seen
         if wanted.incarnation == HISTORY:
             self._history.advance(self._asked, given)
+        elif wanted.incarnation == FLUSHED:
+            self._flushed_cursor = given.flushed[-1][0] + b"\0" if given.flushed else None
         elif wanted.incarnation:
             start, slices = following(self._start, self._slices, end)
             if not start or (self._range.end is not None and start >= self._range.end):

@@ -58,6 +58,9 @@ class SnapshotChunk(msgspec.Struct, array_like=True):
         began_ms: when the source's replica started, by its own clock.
         reflected: the rows may have parts of the entries up to this index, as after a restart.
         past, past_cursor: for ``HISTORY``, some old values, and where the next begin if there are more.
+        has_flushed: with a snapshot, the range has flushed intents. The requester then asks for ``pieces.FLUSHED`` in
+            place of a table, with the fields of a request for ``HISTORY``.
+        flushed: the next of these intents (``read_flushed``).
     """
 
     epoch: int
@@ -71,6 +74,8 @@ class SnapshotChunk(msgspec.Struct, array_like=True):
     reflected: int = 0
     past: Sequence[OldValue] = ()
     past_cursor: bytes | None = None
+    has_flushed: bool = False
+    flushed: Sequence[tuple[bytes, bytes]] = ()
 
 
 encode = msgspec.msgpack.Encoder().encode

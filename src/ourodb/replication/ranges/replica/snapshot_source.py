@@ -20,8 +20,11 @@ from ourodb.errors import OuroError
 from ourodb.replication.bulk_context import BulkContext
 from ourodb.replication.pipeline import Cursors
 from ourodb.replication.range_scan import read_chunk, rest_after
+from ourodb.replication.ranges.replica.flushed_intents import read_flushed
 from ourodb.replication.ranges.replica.intents import INTENT_TABLES
+from ourodb.replication.ranges.replica.pieces import FLUSHED
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.replica.row_intents import RowIntents
 from ourodb.replication.ranges.replica.snapshot_messages import (
     HISTORY,
     SnapshotChunk,
@@ -105,6 +108,7 @@ class SnapshotSource:
         given = SnapshotChunk(self._epoch(), replica.applied, entries)
         if not wanted.incarnation:
             given.snapshot, given.leads = replica.snapshot(), wanted.leads
+            given.has_flushed = isinstance(replica.intents, RowIntents) and bool(replica.intents.flushed)
             return encode(given), None
         given.past_since_us, given.began_ms = replica.past_since_us, replica.began_ms
         given.reflected = max(replica.applied + replica.machine.is_midway, replica.at_index.replayed)
@@ -118,6 +122,11 @@ class SnapshotSource:
                 following = structs.replace(
                     wanted, least=max(wanted.least, after), after=after, start=given.past_cursor
                 )
+        elif wanted.incarnation == FLUSHED:
+            given.flushed = read_flushed(self._bulk.ports.store, wanted.range_start, wanted.end, wanted.start)
+            if given.flushed:
+                cursor = given.flushed[-1][0] + b"\0"
+                following = structs.replace(wanted, least=max(wanted.least, after), after=after, start=cursor)
         else:
             chunk = self._read_rows(replica, wanted, chunk_bytes)
             given.rows, following = chunk.encode(), _following(wanted, after, chunk.end)

@@ -95,7 +95,7 @@ class StateMachine:
             self._intents.mark_commits(mutations, merged, self._driver.now_ms)
         wait = self._rows.apply_keeping_past(merged, head.stamp // MICROS)
         if wait is None and self._has_pieces:
-            wait = write_pieces(self._rows, merged, head.stamp // MICROS)
+            wait = write_pieces(self._rows, mutations, head.stamp // MICROS)
         if wait is not None:
             self.is_midway = self._has_pieces or len(split_at_range_tombstones(merged)) > 1
             self._ports.store.fetch(DATA, wait.key, self._driver.pause())

@@ -48,11 +48,13 @@ class Recovery:
     Attributes:
         settled: how many intents this node resolved because the first leader didn't.
         recover_rows: looks after the intents of open transactions in a range; set by their server.
+        check_flushed: does the same for flushed intents, at followers too.
     """
 
     def __init__(self, writes: RangeWrites) -> None:
         self.settled = 0
         self.recover_rows: Callable[[RangeReplica], None]
+        self.check_flushed: Callable[[RangeReplica], None]
         self._writes = writes
         self._client = writes.client
         self._due_ms: dict[Noted, int] = {}
@@ -157,6 +159,8 @@ class Recovery:
         now_ms, before, self._due_ms = client.peers.now_ms(), self._due_ms, {}
         due: dict[tuple[RangeReplica, bytes, Place], list[Noted]] = {}
         for replica in client.range_store.replicas.values():
+            if isinstance(replica.intents, RowIntents) and replica.intents.flushed and replica.can_give:
+                self.check_flushed(replica)
             if replica.intents.by_position and replica.leads:
                 if isinstance(replica.intents, RowIntents):
                     self.recover_rows(replica)

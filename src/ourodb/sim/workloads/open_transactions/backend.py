@@ -83,6 +83,8 @@ class Backend:
         self.leaves = False
         """It closes its connection right after it has sent its commit."""
         self.reads_neighbours = False
+        self.flushes_one_in = 0
+        """So rarely it flushes its locks after it has taken one, and each of its writes before its commit; 0: never."""
         self._loop = connection.world.loop
         self._savepoint = 1
         self._moment = protocol.NEW
@@ -310,7 +312,12 @@ class Backend:
             if not flags & (protocol.IF_ABSENT if value else protocol.IF_PRESENT):
                 look.hold = Hold(key, mode, self._savepoint, self._loop.now_ns, value)
                 transcript.holds.append(look.hold)
+        if self._flushes():
+            yield from self._ask(protocol.FLUSH)
         return list(map(columns_of, answer.cells))
+
+    def _flushes(self) -> bool:
+        return self.flushes_one_in > 0 and self.random.one_in(self.flushes_one_in)
 
     def _lock(self, mode: int, keys: Sequence[bytes], flags: int = 0, timeout_ms: int = 0) -> Script[Answer]:
         fields = {"mode": mode, "flags": flags, "count": self._savepoint, "moment": self.transcript.number}
@@ -347,9 +354,21 @@ class Backend:
             protocol.LOAD, [cell for key in rows for cell in (key, self._encoded(rows[key]))]
         )
 
+    def _flush_writes(self) -> Script[Rows]:
+        """Flush some writes, two at a time, and return the others."""
+        writes = dict(self.transcript.writes)
+        keys = [key for key in sorted(writes) if not protocol.is_catalog_key(key) and self._flushes()]
+        for at in range(0, len(keys), 2):
+            yield from self._ask(
+                protocol.FLUSH, [cell for key in keys[at : at + 2] for cell in (key, writes.pop(key))]
+            )
+            yield self.think()
+        return writes
+
     def commit(self, *fates: tuple[bytes, bytes]) -> Script[None]:
-        transcript, server, writes = self.transcript, self._server, self.transcript.writes
-        if server is not None and (fates or (writes and self.adds_entry)):
+        transcript, server = self.transcript, self._server
+        writes = yield from self._flush_writes()
+        if server is not None and (fates or (transcript.writes and self.adds_entry)):
             writes = writes | (yield from self._begin_entry(server))
         cells = list(chain[bytes | None](*fates, *sorted(writes.items())))
         timeout_ms = 1 if self.leaves else 0
@@ -372,7 +391,7 @@ class Backend:
         transcript.outcome, transcript.at_us = Outcome.DONE, answer.moment if transcript.writes else 0
         yield from self._lag()
         self.cache.end_commit(pending, answer.moment)
-        if server is not None and writes:
+        if server is not None and (writes or transcript.writes):
             server.last_commit_us = max(server.last_commit_us, answer.moment)
             if transcript.entry:
                 yield from self._end_entry(server)

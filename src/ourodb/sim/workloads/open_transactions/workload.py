@@ -12,6 +12,7 @@ from typing import Final
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip.features import PREVIOUS, RELEASE_4, RELEASE_5
 from ourodb.replication.kv.messages.protocol import SPACE_BYTES, UPDATE
+from ourodb.replication.ranges.replica.flushed_intents import names_in
 from ourodb.sim.chance import Chance
 from ourodb.sim.checkers.servers import ServerLog, check_catalog_log
 from ourodb.sim.checkers.transcripts import Transcript, check_transcripts
@@ -55,6 +56,7 @@ class Setting:
         all_serve: each node has a seat.
         entries_one_in, counts: then so rarely a commit also changes the catalog, and the clients use sequences.
         extras_one_in: see ``Servers``.
+        flushes_one_in: see ``Backend``. It holds for half of the transactions, unless the upgrade is held.
         keeps_locks: the run has no faults and only planned acts, so no transaction may lose a lock. No seed draws it.
     """
 
@@ -77,6 +79,7 @@ class Setting:
     entries_one_in: int = 0
     counts: bool = False
     extras_one_in: int = 0
+    flushes_one_in: int = 0
     keeps_locks: bool = False
 
 
@@ -96,6 +99,7 @@ def draw_setting(chance: Chance) -> Setting:
         neighbours_one_in=chance.choice((0, 3)),
         held_ms=chance.choice((300, 2_000, 3_600_000)) if chance.one_in(4) else 0,
         held_level=chance.child("level").choice((RELEASE_4, RELEASE_5)),
+        flushes_one_in=chance.child("flushes").choice((0, 0, 1, 2)),
     )
 
 
@@ -234,6 +238,8 @@ class OpenWorkload:
         backend.leaves = not stage.is_over and stage.random.one_in(self._setting.leaves_one_in)
         backend.stalls = not stage.is_over and stage.random.one_in(self._setting.stalls_one_in)
         backend.reads_neighbours = stage.random.one_in(self._setting.neighbours_one_in)
+        if not self._setting.held_ms and backend.transcript.number // 2 % 2:
+            backend.flushes_one_in = self._setting.flushes_one_in
         if connection.all_serve:
             if connection.seat not in self._peer_servers:
                 self._start_server(connection.another())
@@ -325,6 +331,10 @@ class OpenWorkload:
             for machine in self._world.ready
             for number, replica in machine.program.member.range_store.replicas.items()
             if replica.leads and (replica.intents.by_position or replica.intents.records)
+        ] + [
+            f"{machine.name} keeps flushed intents"
+            for machine in self._world.ready
+            if self._setting.flushes_one_in and names_in(machine.program.member.ports.store, b"", None)
         ]
 
     def problems(self) -> list[str]:

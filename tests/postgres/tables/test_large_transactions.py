@@ -1,7 +1,8 @@
-"""Transactions that take whole tables. A low ``ourodb.escalation_keys`` makes a few rows such a transaction."""
+"""Transactions that flush their locks and writes. A low ``ourodb.escalation_keys`` makes a few rows enough."""
 
 from __future__ import annotations
 
+import io
 import random
 
 import pytest
@@ -16,6 +17,8 @@ TABLE = """
 """
 STORAGE = "SELECT pg_relation_filenode('t')"
 SUM = "SELECT sum(n) FROM t"
+LARGE = "UPDATE t SET n = n + 1 WHERE id < 200; UPDATE t SET n = n + 1 WHERE id = 200"
+"""The second statement flushes the locks that the first has left in memory."""
 CHILDREN = """
     CREATE TABLE c (id int REFERENCES t ON DELETE CASCADE ON UPDATE CASCADE, k int) PARTITION BY LIST ((k % 2));
     CREATE TABLE c0 PARTITION OF c FOR VALUES IN (0); CREATE TABLE c1 PARTITION OF c DEFAULT
@@ -106,15 +109,6 @@ def test_keys_in_no_order_leave_the_file_to_the_kernel(url, connect):
     assert after_mib - before_mib < 80
 
 
-@pytest.mark.parametrize(("rows", "moves"), [(40, False), (41, True)])
-def test_only_a_transaction_beyond_the_limit_moves_its_table(url, connect, rows, moves):
-    one = connect(url)
-    storage = run(one, f"{TABLE}; ANALYZE t; {STORAGE}")
-    run(one, f"{SOON}; UPDATE t SET long = '' WHERE id <= {rows}")
-    assert (run(one, STORAGE) != storage) == moves
-    assert run(one, "SELECT reltuples FROM pg_class WHERE relname = 't'") == [(300,)]
-
-
 @pytest.fixture(params=["one server", "three servers"])
 def busy(request, postgres_programs, connect):
     found = (
@@ -127,43 +121,55 @@ def busy(request, postgres_programs, connect):
     return found
 
 
-def test_a_backfill_wins_over_those_who_wait_for_its_rows(busy):
-    run(busy.a, "BEGIN; UPDATE t SET n = 1 WHERE id = 1")
-    waits = [
-        waiting(busy.on(server), "SET deadlock_timeout = 50; DELETE FROM t WHERE id = 1") for server in (0, 1)
-    ]
-    run(busy.a, "UPDATE t SET n = 2")
-    assert set(ended(*waits)) <= {"40001", "40P01"}
-    run(busy.a, "COMMIT")
-    assert busy.everywhere(SUM) == [(600,)]
-
-
-def test_readers_go_on_and_writers_wait(busy):
-    old = busy.on(2)
-    run(old, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
-    run(busy.a, "BEGIN; UPDATE t SET n = n + 1; UPDATE t SET n = n + 1")
-    assert run(busy.b, f"{SUM} WHERE u > 0") == [(0,)]
+def test_only_writers_of_the_same_rows_wait(busy):
+    old, storage = busy.on(2), run(busy.a, STORAGE)
+    run(old, f"BEGIN ISOLATION LEVEL REPEATABLE READ; {SUM}")
+    run(busy.a, f"BEGIN; {LARGE}")
+    lines = "".join(f"{key}\t1\n" for key in range(1000, 1100))
+    busy.a.cursor().copy_expert("COPY t (id, n) FROM STDIN", io.StringIO(lines))
+    assert run(
+        busy.a, "SELECT DISTINCT mode FROM pg_locks WHERE relation = 't'::regclass AND mode ~ 'Excl'"
+    ) == [("RowExclusiveLock",)]
+    run(busy.b, "UPDATE t SET n = 1 WHERE id = 300; SELECT FROM t WHERE id = 7 FOR KEY SHARE")
+    assert run(busy.b, SUM) == run(busy.on(0), SUM) == [(1,)]
+    assert outcome(busy.b, "SELECT FROM t WHERE id = 7 FOR SHARE NOWAIT") == "55P03"
     writer = waiting(busy.b, "UPDATE t SET n = n + 1 WHERE id = 7")
-    upgrades = [waiting(busy.on(server), f"{SUM}; DELETE FROM t") for server in (0, 2)]
-    assert ended(begun(busy.a, "COMMIT"), writer, *upgrades) == [-1, 1, "40P01", "40P01"]
-    assert busy.everywhere(SUM) == [(601,)]
+    duplicate = waiting(busy.on(0), "INSERT INTO t VALUES (1000)")
+    assert ended(begun(busy.a, "COMMIT"), writer, duplicate) == [-1, 1, "23505"]
+    assert busy.everywhere(SUM) == [(302,)]
+    assert run(busy.a, STORAGE) == storage
     assert run(old, SUM) == [(0,)]
     assert outcome(old, "UPDATE t SET n = 9 WHERE id = 1") == "40001"
 
 
-@pytest.mark.parametrize(("change", "expected"), [("n = 100", [(401,)]), ("id = 999", "40001")])
-def test_it_meets_a_change_from_just_before_its_table_lock(busy, change, expected):
-    run(busy.b, f"BEGIN; UPDATE t SET {change} WHERE id = 290")
-    backfill = waiting(busy.a, f"UPDATE t SET n = 1 WHERE id = 1; UPDATE t SET n = n + 1; {SUM}")
-    run(busy.b, "COMMIT")
-    assert ended(backfill) == [expected]
-
-
-def test_the_table_lock_outlasts_its_savepoint(busy):
-    run(busy.a, "BEGIN; UPDATE t SET n = 5 WHERE id = 1; SAVEPOINT s; UPDATE t SET n = 9; ROLLBACK TO s")
-    writer = waiting(busy.b, "UPDATE t SET n = n + 1 WHERE id = 1 RETURNING n")
+def test_a_rollback_to_a_savepoint_frees_its_rows_only(busy):
+    run(busy.a, f"BEGIN; UPDATE t SET n = 5 WHERE id = 1; SAVEPOINT s; {LARGE}")
+    kept, freed = [
+        waiting(busy.on(key), f"UPDATE t SET n = n + 1 WHERE id = {key} RETURNING n") for key in (1, 2)
+    ]
+    run(busy.a, "ROLLBACK TO s")
+    assert ended(freed) == [[(1,)]]
     run(busy.a, "COMMIT")
-    assert ended(writer) == [[(6,)]]
+    assert ended(kept) == [[(6,)]]
+
+
+def test_a_deadlock_over_a_flushed_lock_is_found(busy):
+    run(busy.a, f"BEGIN; {LARGE}")
+    run(busy.b, "BEGIN; DELETE FROM t WHERE id = 300")
+    waits = waiting(busy.b, "DELETE FROM t WHERE id = 7"), begun(busy.a, "DELETE FROM t WHERE id = 300")
+    assert set(ended(*waits)) == {1, "40P01"}
+
+
+def test_a_transaction_whose_writes_are_all_flushed_allows_no_write_skew(busy):
+    run(busy.a, f"BEGIN ISOLATION LEVEL SERIALIZABLE; {SUM}; {LARGE}")
+    run(busy.b, f"BEGIN ISOLATION LEVEL SERIALIZABLE; {SUM}; UPDATE t SET n = 1 WHERE id = 300; COMMIT")
+    assert outcome(busy.a, "COMMIT") == "40001"
+    assert busy.everywhere(SUM) == [(1,)]
+
+
+def test_flushed_writes_commit_together_with_ddl(busy):
+    run(busy.a, "ALTER TABLE t ADD added int; UPDATE t SET added = 2; CREATE INDEX ON t (added)")
+    assert busy.everywhere("SELECT sum(added) FROM t") == [(600,)]
 
 
 @pytest.mark.parametrize("length", [1, 1900])

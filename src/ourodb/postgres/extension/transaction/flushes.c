@@ -1,0 +1,91 @@
+/* Decides when a transaction flushes. The buffer keeps everything, so reads and savepoints don't notice. */
+
+#include "flushes.h"
+
+#include "../base/cache.h"
+#include "../format/rows.h"
+
+#include "miscadmin.h"
+#include "utils/guc.h"
+
+/* A transaction flushes at this part of --postgres-keys, which leaves the nodes' memory room for several. */
+enum { KEYS_PARTS = 4 };
+
+static int flush_keys;
+
+/* The locks since the last flush. */
+static struct {
+    int64 count;
+    Size bytes;
+    bool follow_flush;
+} locks;
+
+void flushes_init(void) {
+    DefineCustomIntVariable("ourodb.escalation_keys",
+                            "Sets the number of keys above which a transaction's locks and writes go to disk.",
+                            "With 0, only --postgres-keys decides that.", &flush_keys, TRANSACTION_KEYS_MAX, 0,
+                            TRANSACTION_KEYS_MAX, PGC_SUSET, 0, NULL, NULL, NULL);
+}
+
+static bool can_flush(void) { return gateway_cluster().level >= RELEASE_6; }
+
+static bool is_large(int64 count, Size bytes) {
+    int most = Min(gateway_keys_max() / KEYS_PARTS, locks.follow_flush ? NEXT_FLUSH_KEYS : FIRST_FLUSH_KEYS);
+    return count > most || (flush_keys > 0 && count > flush_keys) || bytes > FLUSH_FROM_BYTES;
+}
+
+bool flushes_before_lock(const Pair *pairs, int count) {
+    bool flushes = false;
+    if (is_large(locks.count, locks.bytes)) {
+        locks.count = locks.bytes = 0;
+        flushes = locks.follow_flush = locks.follow_flush || can_flush();
+        if (flushes) gateway_flush(NULL, 0);
+    }
+    locks.count += count;
+    for (int i = 0; i < count; i++) locks.bytes += pairs[i].key.length;
+    return flushes;
+}
+
+/* A private space is loaded instead. A space's only write may be the mark of a lapse, which other commits write too. */
+static bool may_flush(const Space *space) {
+    bool is_worth = space->write_count > 1 || space->written_bytes > UNFLUSHED_WRITE_BYTES_MAX;
+    return is_worth && !space_is_private(space) && cache_covers(space_prefix(space));
+}
+
+static void flush_space(Space *space) {
+    TreePlace gap = buffer_start(space);
+    for (BufferItem *item = buffer_step(&gap, false); item;) {
+        CHECK_FOR_INTERRUPTS();
+        scratch_begin();
+        Pair *writes = palloc_array(Pair, FLUSH_KEYS_MAX);
+        int count = 0;
+        for (Size bytes = 0; item && count < FLUSH_KEYS_MAX && bytes < FLUSH_BYTES; item = buffer_step(&gap, false)) {
+            if (!item->write) continue;
+            writes[count++] = item_pair(item, item->write);
+            bytes += item->key.length + item->write->value.length;
+        }
+        if (count > 0) gateway_flush(writes, count);
+        scratch_end();
+    }
+    space->is_flushed = true;
+}
+
+void flushes_before_commit(void) {
+    int64 count = 0;
+    Size bytes = 0;
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (!may_flush(space)) continue;
+        count += space->write_count;
+        bytes += space->written_bytes;
+    }
+    if (!is_large(count, bytes)) return;
+    if (!can_flush()) {
+        gateway_check_commit_bytes(bytes);
+        return;
+    }
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (may_flush(space)) flush_space(space);
+    }
+}
+
+void flushes_end(void) { memset(&locks, 0, sizeof locks); }

@@ -1,0 +1,18 @@
+/* A large transaction *flushes* its row locks, and before its commit its writes: the nodes then keep them on disk
+ * instead of in memory. See docs/internals/large-transactions.md.
+ */
+
+#pragma once
+
+#include "buffer.h"
+
+/* Defines ourodb.escalation_keys. */
+void flushes_init(void);
+
+/* Before these keys are locked, flushes the earlier locks if there are many. Returns whether it has. */
+bool flushes_before_lock(const Pair *pairs, int count);
+
+/* Flushes the rows and index entries if there are many, and marks their spaces. Only the catalog may change later. */
+void flushes_before_commit(void);
+
+void flushes_end(void);

@@ -1,0 +1,70 @@
+"""The locks in flushed intents, as one locking step meets them at its leader."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+
+from ourodb.base.ports import Store
+from ourodb.errors import OuroError
+from ourodb.replication.kv.messages.steps import TransactionStatus
+from ourodb.replication.kv.replica.intent_resolver import IntentResolver
+from ourodb.replication.kv.replica.leader_step import LeaderStep, intents_of
+from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, has_write, locks_of
+from ourodb.replication.ranges.replica.row_locks import Blocker
+
+
+class FlushedLocks:
+    """Finds the flushed intents that one step has to wait for, and pushes their transactions."""
+
+    def __init__(self, step: LeaderStep, store: Store, resolver: IntentResolver) -> None:
+        self._step = step
+        self._store = store
+        self._resolver = resolver
+        self._flushed = intents_of(step.replica).flushed
+        self._open: list[FlushedIntents] = []
+        """The transactions that were still open after the step had come, so that it needn't see their values."""
+        self._blocking: FlushedIntents | None = None
+        self._is_pushing = False
+
+    def blocker(self, position: bytes, conflicts: int) -> Blocker | None:
+        """As ``RowLocks.blocker``. An intent that can't be read blocks too."""
+        for flushed in self._flushed.values():
+            if flushed.transaction != self._step.transaction:
+                blocker = self._blocker_in(flushed, position, conflicts)
+                if blocker is not None:
+                    self._blocking = flushed
+                    return blocker
+        return None
+
+    def _blocker_in(self, flushed: FlushedIntents, position: bytes, conflicts: int) -> Blocker | None:
+        try:
+            intent = flushed.get(self._store, position)
+        except OuroError:
+            return b"", 0
+        if not intent:
+            return None
+        if flushed.commit_us:
+            return b"", 0
+        for mode, _, holder_xid in locks_of(intent):
+            if conflicts >> mode & 1:
+                return flushed.transaction, holder_xid
+        return (b"", 0) if has_write(intent) and flushed not in self._open else None
+
+    def push(self, at: int, retry: Callable[[], None]) -> None:
+        """Push the last blocker for the step's keys from ``at`` on. Calls ``retry`` if that may have freed one."""
+        flushed, self._blocking = self._blocking, None
+        if flushed is not None and not self._is_pushing:
+            self._is_pushing = True
+            find = partial(flushed.piece_at, self._store, self._step.positions[at:])
+            self._resolver.push(self._step.replica, flushed, find, partial(self._on_pushed, flushed, retry))
+
+    def _on_pushed(
+        self, flushed: FlushedIntents, retry: Callable[[], None], status: TransactionStatus
+    ) -> None:
+        self._is_pushing = False
+        if status == TransactionStatus.OPEN and flushed not in self._open:
+            self._open.append(flushed)
+            retry()
+        elif status == TransactionStatus.COMMITTED or flushed.name not in self._flushed:
+            retry()

@@ -1,0 +1,71 @@
+"""Makes the log entries that create, roll back and resolve flushed intents (``ranges.replica.flushed_intents``)."""
+
+from __future__ import annotations
+
+from ourodb.base.ports import Store
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.replica.leader_step import LeaderStep
+from ourodb.replication.ranges.replica.flushed_intents import (
+    FlushedIntents,
+    Found,
+    encode_intent,
+    flush_number_of,
+    has_write,
+    locks_of,
+    written_value,
+)
+from ourodb.replication.ranges.replica.pieces import flushed_piece, rows_piece
+from ourodb.replication.ranges.replica.row_locks import RowLocks
+from ourodb.storage.records.mutation import Mutation
+
+
+def _key_at(position: bytes) -> bytes:
+    """The inverse of ``position_of``."""
+    return position[position.index(b"\x00\x01", 1) + 5 :]
+
+
+def make_flush(step: LeaderStep, table: RowLocks, store: Store, own: FlushedIntents) -> list[Mutation]:
+    """Return the change that adds a step's locks and values to its transaction's intents, unless they have them."""
+    request, grant = step.request, table.grant_of(step.transaction)
+    number: int = request.flush_number
+    given, values = list(request.keys), list(request.values)
+    keys: list[bytes] = []
+    intents: list[bytes | None] = []
+    for at, position in enumerate(step.positions):
+        before = own.get(store, position)
+        if before and flush_number_of(before) >= number:
+            continue
+        locks = locks_of(before) if before else []
+        for lock in table.locks_at(position):
+            if lock.grant is grant and (not locks or locks[-1][0] < lock.mode):
+                locks.append((lock.mode, lock.request_number, lock.holder_xid))
+        if locks:
+            keys.append(given[at])
+            intents.append(encode_intent(number, locks, values[at]))
+    return [flushed_piece(own.name, keys, intents, any(values))] if keys else []
+
+
+def make_rollback(own: FlushedIntents, found: Found, undo_from: int, undo_until: int) -> list[Mutation]:
+    """Return the change that removes from some intents the locks of the requests [undo_from, undo_until)."""
+    keys: list[bytes] = []
+    intents: list[bytes | None] = []
+    for position, intent in found:
+        locks = locks_of(intent)
+        kept = [lock for lock in locks if not undo_from <= lock[1] < undo_until]
+        # Values are flushed after the last rollback, so only a late copy of one meets them.
+        if len(kept) < len(locks) and not has_write(intent):
+            keys.append(_key_at(position))
+            intents.append(encode_intent(flush_number_of(intent), kept, steps.LOCKED) if kept else None)
+    return [flushed_piece(own.name, keys, intents, False)] if keys else []
+
+
+def make_resolution(flushed: FlushedIntents, found: Found) -> list[Mutation]:
+    """Return the changes that write the values of some intents at the time of their commit, and delete the intents."""
+    assert flushed.commit_us
+    keys = [_key_at(position) for position, _ in found]
+    written = [key for at, key in enumerate(keys) if has_write(found[at][1])]
+    values = [written_value(intent) for _, intent in found if has_write(intent)]
+    made = [rows_piece(flushed.table, written, values, flushed.commit_us)] if written else []
+    if keys:
+        made.append(flushed_piece(flushed.name, keys, [None] * len(keys), False))
+    return made

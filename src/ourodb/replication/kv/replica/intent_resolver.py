@@ -1,0 +1,179 @@
+"""Finds the status of transactions that have flushed intents, and resolves these once they have ended.
+
+Such a transaction locks a *status key* before its first flush, and writes it with its commit. So the leader of that key
+knows its status (``tell_status``). Each replica asks for it a few times a second, and whenever a read or a lock meets
+an intent. After an abort each replica deletes its own intents. After a commit the leader resolves them through the log:
+those that a request waits for at once, and the others piece after piece.
+
+See docs/internals/large-transactions.md.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+
+from ourodb.base import limits
+from ourodb.base.ports import Store, value_of
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
+from ourodb.cql.wire.codes import Consistency
+from ourodb.errors import OuroError, RequestError
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.steps import Reply, TransactionStatus, decode_reply
+from ourodb.replication.kv.replica.flushing import make_resolution
+from ourodb.replication.kv.replica.leader_step import LeaderStep, intents_of
+from ourodb.replication.messages import NotLeading
+from ourodb.replication.peers import RequestClass
+from ourodb.replication.ranges.client.writes import RangeWrites, Request
+from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, Found
+from ourodb.replication.ranges.replica.locks import Holder, Purpose
+from ourodb.replication.ranges.replica.queue import Change
+from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.replication.ranges.transactions.gateway import routes_of
+from ourodb.replication.ranges.write_messages import Outcome, RowRequest
+from ourodb.storage.engine.families import DATA
+from ourodb.storage.records.keys import ROW_BYTE
+from ourodb.storage.records.mutation import Mutation
+from ourodb.storage.records.pieces import position_of
+from ourodb.storage.records.record import greatest_timestamp
+
+OnStatus = Callable[[TransactionStatus], None]
+_Asker = tuple[RangeReplica, FlushedIntents, OnStatus]
+
+
+def tell_status(step: LeaderStep, store: Store) -> None:
+    """Answer ``steps.STATUS`` at a leader that a majority has confirmed."""
+    replica, position, table = step.replica, step.positions[0], step.replica.row_locks
+    incarnation: int = step.store.view.schema.keyspaces[POSTGRES_KEYSPACE].tables[POSTGRES_TABLE].incarnation
+    try:
+        record = value_of(store, DATA, incarnation.to_bytes(4, "big") + position + ROW_BYTE)
+    except OuroError as error:
+        step.reply(Reply(steps.BROKEN, str(error).encode()))
+        return
+    grant = None if table is None else table.grants.get(step.transaction)
+    status, at_us = TransactionStatus.ABORTED, 0
+    if record:
+        status, at_us = TransactionStatus.COMMITTED, greatest_timestamp(record)
+    elif intents_of(replica).find(position, step.transaction) or (grant and grant.intends(position)):
+        status = TransactionStatus.COMMITTING
+        replica.put_off.hurry()
+    elif grant and position in grant.modes:
+        status, at_us = TransactionStatus.OPEN, replica.applied_us
+    step.reply(Reply(steps.DONE, bytes([status]), at_us))
+
+
+class IntentResolver:
+    """Looks after the flushed intents of one node's replicas."""
+
+    def __init__(self, writes: RangeWrites, store: Store) -> None:
+        self._writes = writes
+        self._store = store
+        self._next_askers: dict[bytes, list[_Asker]] = {}
+        """For each name with a question in flight, those who came after it had left, and wait for the next."""
+        self._resolving: list[FlushedIntents] = []
+        """The intents that are being resolved in the background."""
+
+    def push(
+        self, replica: RangeReplica, flushed: FlushedIntents, find: Callable[[], Found], done: OnStatus
+    ) -> None:
+        """Ask for the status of intents that a request has met, or resolve them if they are known to be committed.
+
+        Args:
+            find: returns the intents to resolve.
+            done: called with a status from after this call, unless the replica stops. After ``COMMITTED`` the caller
+                looks again.
+        """
+        if not flushed.commit_us:
+            self._ask(replica, flushed, done)
+        elif replica.leads:
+            make, holder = partial(_resolution, replica, flushed, find), Holder(b"", Purpose.SETTLE)
+            replica.lead(Change((), partial(_on_resolved, done), True, holder, flushed.commit_us, make), 0)
+        else:
+            done(TransactionStatus.UNKNOWN)
+
+    def check(self, replica: RangeReplica) -> None:
+        """Go on with the intents of a replica that no request has met."""
+        for flushed in list(intents_of(replica).flushed.values()):
+            if not flushed.commit_us:
+                self._ask(replica, flushed, _ignore_status)
+            elif flushed.resolving_until_ms <= self._writes.client.peers.now_ms():
+                self._resolve_next(replica, flushed, TransactionStatus.COMMITTED)
+
+    def _ask(self, replica: RangeReplica, flushed: FlushedIntents, done: OnStatus) -> None:
+        if flushed.name in self._next_askers:
+            self._next_askers[flushed.name].append((replica, flushed, done))
+        else:
+            self._send_question([(replica, flushed, done)])
+
+    def _send_question(self, askers: list[_Asker]) -> None:
+        flushed = askers[0][1]
+        key = steps.STATUS_KEYS + flushed.name[:-4]
+        item, heard = RowRequest(steps.STATUS, flushed.transaction, 0, [key]), partial(self._on_reply, askers)
+        routes = routes_of(self._writes, [(POSTGRES_KEYSPACE, position_of(key))], skips_dropped=True)
+        for route, positions in routes.items():
+            self._next_askers[flushed.name] = []
+            self._writes.add(
+                route, Request(route, item, positions, Consistency.QUORUM, RequestClass.PAXOS, heard)
+            )
+
+    def _on_reply(self, askers: list[_Asker], outcome: Outcome | RequestError) -> None:
+        if later := self._next_askers.pop(askers[0][1].name):
+            self._send_question(later)
+        reply = decode_reply(outcome) if isinstance(outcome, Outcome) else Reply(steps.AGAIN)
+        status = (
+            TransactionStatus(reply.detail[0]) if reply.status == steps.DONE else TransactionStatus.UNKNOWN
+        )
+        for replica, flushed, done in askers:
+            if status == TransactionStatus.OPEN:
+                flushed.after_us = max(flushed.after_us, reply.at_us)
+            elif status == TransactionStatus.COMMITTED:
+                flushed.after_us, flushed.commit_us = reply.at_us - 1, reply.at_us
+            elif status == TransactionStatus.ABORTED and _is_listed(replica, flushed):
+                with suppress(OuroError):
+                    self._forget(replica, flushed)
+            done(status)
+
+    def _forget(self, replica: RangeReplica, flushed: FlushedIntents) -> None:
+        flushed.delete(self._store, replica.range.start, replica.range.end)
+        del intents_of(replica).flushed[flushed.name]
+
+    def _resolve_next(
+        self, replica: RangeReplica, flushed: FlushedIntents, status: TransactionStatus
+    ) -> None:
+        """Forget a committed transaction that has no intent left, or else have the leader resolve the next piece."""
+        now_ms, range_ = self._writes.client.peers.now_ms(), replica.range
+        flushed.resolving_until_ms = 0
+        self._resolving = [each for each in self._resolving if each.resolving_until_ms > now_ms]
+        if status != TransactionStatus.COMMITTED or not _is_listed(replica, flushed):
+            return
+        # After an error of the store, the next check tries again.
+        with suppress(OuroError):
+            flushed.first = flushed.first_in(self._store, range_.start, range_.end)
+            if not flushed.first:
+                self._forget(replica, flushed)
+            elif replica.leads and len(self._resolving) < limits.RESOLUTIONS_AT_ONCE_MAX:
+                flushed.resolving_until_ms = now_ms + limits.OPEN_LEASE_MS
+                self._resolving.append(flushed)
+                find = partial(flushed.piece_in, self._store, range_.start, range_.end)
+                self.push(replica, flushed, find, partial(self._resolve_next, replica, flushed))
+
+
+def _is_listed(replica: RangeReplica, flushed: FlushedIntents) -> bool:
+    return replica.can_give and intents_of(replica).flushed.get(flushed.name) is flushed
+
+
+def _resolution(replica: RangeReplica, flushed: FlushedIntents, find: Callable[[], Found]) -> list[Mutation]:
+    """Read the intents only as the entry is made: before that, a new leader may not have applied their values."""
+    found = find()
+    if found and not (replica.range.has(found[0][0]) and replica.range.has(found[-1][0])):
+        raise NotLeading(0)
+    return make_resolution(flushed, found)
+
+
+def _on_resolved(done: OnStatus, error: Exception | None) -> None:
+    done(TransactionStatus.COMMITTED if error is None else TransactionStatus.UNKNOWN)
+
+
+def _ignore_status(status: TransactionStatus) -> None:
+    """The replica has noted the status, and no request waits for it."""

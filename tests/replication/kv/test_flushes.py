@@ -1,0 +1,303 @@
+"""Flushed locks and writes. If this fails, a large transaction loses a lock, commits in part, or holds others up."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+
+import pytest
+from tests.harness.seated import Client, Seated, cells_of, key, space
+from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
+from tests.replication.kv.locking import (
+    BORDER,
+    NEW,
+    OLD,
+    A,
+    B,
+    C,
+    D,
+    ask_commit,
+    ask_lock,
+    depose,
+    far_ranges,
+    held_commit,
+    holder,
+    lock,
+    many_ranges,
+    once,
+    silence,
+    two_ranges,
+    waits,
+)
+from tests.replication.kv.servers.test_read_sets import reader_of
+from tests.replication.kv.test_locks import is_free
+
+from ourodb.backup.taking.copies import counts
+from ourodb.base import limits
+from ourodb.cluster.gossip.features import RELEASE_5
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.protocol import (
+    ABORTED,
+    BACKWARD,
+    FAILED,
+    FLUSH,
+    GET,
+    KEY_SHARE,
+    NO_KEY_UPDATE,
+    OK,
+    SCAN,
+    UNLOCK,
+    UNSERIALIZABLE,
+)
+from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
+from ourodb.replication.ranges.replica.flushed_intents import names_in
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def far() -> Seated:
+    """Machine 3 leads the status keys."""
+    return far_ranges()
+
+
+def flushed(client: Client, writes: Mapping[bytes, bytes | None] | None = None) -> Client:
+    client.ok(FLUSH, cells_of(writes or {}))
+    return client
+
+
+def has_flushed(ring: Seated) -> bool:
+    """Whether any node has a flushed intent in its store, or lists its transaction."""
+    nodes = [ring.node(machine.index) for machine in ring.machines if machine.is_ready]
+    return any(
+        names_in(node.ports.store, b"", None)
+        or any(each.intents.flushed for each in node.range_store.replicas.values())
+        for node in nodes
+    )
+
+
+def test_others_read_and_write_beside_flushed_writes(far: Seated) -> None:
+    client, other = flushed(flushed(holder(far, A, C)), {A: NEW, C: None, D: NEW}), far.connect()
+    assert far.replica(2, C).row_locks.count == len(far.replica(2, C).intents.by_position) == 0
+    other.commit({B: OLD})
+    before = other.moment()
+    assert other.get(A, C, D) == [OLD, OLD, None]
+    number = ask_lock(other, A)
+    assert waits(far, other, number)
+    client.commit({})
+    assert other.wait(number).cells == [NEW]
+    assert other.get(A, C, D) == [NEW, None, NEW]
+    assert other.get(A, C, D, moment=before) == [OLD, OLD, None]
+    far.until(lambda: not has_flushed(far))
+
+
+def move(ring: Seated) -> None:
+    ring.move(C, 0, 1, 3)
+    ring.lead(C, 0)
+
+
+def restart(ring: Seated) -> None:
+    ring.machines[2].kill()
+    ring.machines[2].start()
+    ring.until(lambda: ring.machines[2].is_ready)
+    ring.lead(C, 2)
+
+
+UPHEAVALS: dict[str, Callable[[Seated], object]] = {
+    "split": lambda ring: ring.split(D),
+    "merge": lambda ring: ring.merge(BORDER),
+    "move": move,
+    "restart": restart,
+    "handover of the status key": lambda ring: ring.lead(CEILING_KEY, 1),
+}
+
+
+@pytest.mark.parametrize("name", UPHEAVALS)
+def test_flushed_intents_outlast(far: Seated, monkeypatch: pytest.MonkeyPatch, name: str) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    writes = {key(number): NEW for number in range(5_002, 5_009)}
+    locker, writer = flushed(holder(far, C)), flushed(far.connect(), writes)
+    UPHEAVALS[name](far)
+    assert not is_free(far, C)
+    writer.commit({})
+    locker.commit({C: NEW})
+    assert set(far.connect().get(C, *writes)) == {NEW}
+    far.until(lambda: not has_flushed(far))
+
+
+def test_a_transaction_that_has_lost_its_status_key_commits_nothing(far: Seated) -> None:
+    client = flushed(far.connect(), {A: NEW})
+    silence(far, CEILING_KEY, 3)
+    far.until(lambda: not has_flushed(far))
+    assert client.wait(ask_commit(client, {C: NEW})).status == ABORTED
+    assert far.connect().get(A, C) == [OLD, OLD]
+
+
+@pytest.mark.parametrize("commits", [False, True])
+def test_the_replicas_end_a_transaction_without_its_gateway(far: Seated, commits: bool) -> None:
+    client = flushed(far.connect(), {A: NEW, C: NEW})
+    if commits:
+        client.commit({})
+    far.machines[0].kill()
+    far.take_seat(1)
+    far.until(lambda: not has_flushed(far))
+    assert far.connect().get(A, C) == [NEW if commits else OLD] * 2
+
+
+def test_a_read_waits_once_the_commit_has_its_time(far: Seated) -> None:
+    held_commit(far, flushed(far.connect(), {A: NEW}), {})
+    reader = far.connect()
+    number = reader.send(GET, [A])
+    assert waits(far, reader, number)
+    far.let_in()
+    assert reader.wait(number).cells == [NEW]
+
+
+def test_a_read_does_not_share_an_earlier_question(far: Seated) -> None:
+    client, early, late = flushed(far.connect(), {A: NEW}), far.connect(), far.connect()
+    far.fate = lambda each: (
+        HOLD
+        if (each.verb, each.sender, each.receiver, each.is_reply) == (Verb.RANGE_WRITE, 3, 1, True)
+        else PASS
+    )
+    early.send(GET, [A])
+    far.until(lambda: far.held)
+    client.commit({})
+    number = late.send(GET, [A])
+    far.run_for(0.05)
+    far.fate = everything_passes
+    far.let_in()
+    assert late.wait(number).cells == [NEW]
+
+
+def test_a_void_grant_whose_commit_is_in_the_log_has_not_aborted(far: Seated) -> None:
+    client = flushed(far.connect(), {A: NEW})
+    (grant,) = [each for each in far.replica(3, CEILING_KEY).row_locks.grants.values() if each.modes]
+    number = held_commit(far, client, {})
+    grant.is_void = grant.is_writing = True
+    far.run_for(0.6)
+    grant.is_void = grant.is_writing = False
+    far.let_in()
+    assert (client.wait(number).status, client.get(A)) == (OK, [NEW])
+
+
+def test_a_rollback_to_a_savepoint_frees_flushed_locks_and_upgrades(
+    far: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 1)
+    client = holder(far, A, mode=KEY_SHARE)
+    lock(client, A, B, C, savepoint=2)
+    lock(flushed(client), D, savepoint=3)
+    client.send(UNLOCK, count=2)
+    assert [is_free(far, row) for row in (A, B, C, D)] == [False, True, True, True]
+    assert is_free(far, A, NO_KEY_UPDATE)
+    client.commit({A: NEW})
+
+
+def test_a_rollback_without_flushed_locks_goes_through_none(far: Seated) -> None:
+    client = flushed(holder(far, A))
+    lock(client, C, savepoint=2)
+    once(far, steps.ROLL_BACK, HOLD)
+    client.send(UNLOCK, count=2)
+    client.commit({A: NEW})
+    assert not far.held
+
+
+def test_a_late_rollback_spares_later_locks(far: Seated) -> None:
+    client = flushed(holder(far, A, savepoint=2))
+    once(far, steps.ROLL_BACK, HOLD)
+    client.send(UNLOCK, count=2)
+    lock(client, A, savepoint=3)
+    flushed(client)
+    silence(far, A, 1)
+    far.let_in()
+    far.run_for(0.1)
+    assert not is_free(far, A)
+
+
+def test_a_cancel_during_a_flush_spares_the_transaction(far: Seated) -> None:
+    client = holder(far, A)
+    lock(client, C, savepoint=2)
+    client.send(FLUSH)
+    client.send(UNLOCK, count=2)
+    lock(client, B, savepoint=3)
+    assert is_free(far, C)
+    client.commit({A: NEW})
+
+
+def test_an_earlier_flush_does_not_excuse_a_lost_upgrade(far: Seated) -> None:
+    client = flushed(holder(far, A, mode=KEY_SHARE))
+    lock(client, A)
+    depose(far, A, 1, 2)
+    assert client.ask(FLUSH).status == ABORTED
+    assert client.wait(ask_commit(client, {A: NEW})).status == ABORTED
+
+
+def test_a_flush_whose_reply_is_lost_is_repeated(far: Seated) -> None:
+    client = holder(far, A)
+    far.fate = lambda each: (
+        LOSE if (each.verb, each.sender, each.receiver) == (Verb.RANGE_WRITE, 1, 0) else PASS
+    )
+    number = client.send(FLUSH)
+    far.run_for(0.2)
+    far.fate = everything_passes
+    assert client.wait(number).status == OK
+
+
+def test_a_write_keeps_the_mode_of_its_flushed_lock(far: Seated) -> None:
+    client = flushed(holder(far, A, C, mode=NO_KEY_UPDATE))
+    holder(far, A, C, mode=KEY_SHARE)
+    flushed(client, {A: NEW})
+    assert lock(far.connect(), A, mode=KEY_SHARE) == [OLD]
+    client.commit({C: NEW})
+    assert lock(far.connect(), A, C, mode=KEY_SHARE) == [NEW, NEW]
+
+
+def test_a_short_scan_resolves_only_the_piece_at_its_start(
+    far: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    far.node(2).lock_server.shared.recovery.check_flushed = lambda replica: None
+    rows = [key(number, 2) for number in range(20)]
+    flushed(far.connect(), dict.fromkeys(rows, NEW)).commit({})
+    for flags, row in ((0, rows[0]), (BACKWARD, rows[-1])):
+        assert far.connect().ok(SCAN, [space(2), space(3)], count=1, flags=flags).cells[:2] == [row, NEW]
+    assert far.stored(2, space(2)) == rows[:2] + rows[-2:]
+
+
+def test_a_backup_passes_an_open_transaction_and_waits_for_a_committed_one(far: Seated) -> None:
+    def close_at(at_us: int) -> int:
+        for index, row in ((1, A), (3, CEILING_KEY)):
+            far.soon(index, partial(far.replica(index, row).advance, at_us, lambda error: None))
+        far.until(lambda: far.replica(1, A).has_reached(at_us))
+        return at_us
+
+    client = flushed(far.connect(), {A: NEW})
+    before = close_at(client.moment() + 10_000_000)
+    far.until(lambda: counts(far.replica(1, A), before))
+    far.node(1).lock_server.shared.recovery.check_flushed = lambda replica: None
+    after = close_at(client.commit({}))
+    assert after > before
+    assert not counts(far.replica(1, A), after)
+
+
+def test_flushed_writes_allow_no_write_skew() -> None:
+    many = many_ranges()
+    first = flushed(reader_of(many.at(0), C, A), {A: NEW})
+    second = flushed(reader_of(many.at(4), A, C), {C: NEW})
+    number = held_commit(many, first, {})
+    other = ask_commit(second, {})
+    many.run_for(0.1)
+    many.let_in()
+    assert (first.wait(number).status, second.wait(other).status) == (OK, UNSERIALIZABLE)
+    # The check passes its own intents, but not those of a commit since its snapshot.
+    outdated = reader_of(many, A, B)
+    flushed(reader_of(many, A, A), {A: OLD}).commit({})
+    assert outdated.wait(ask_commit(outdated, {B: NEW})).status == UNSERIALIZABLE
+
+
+def test_nothing_is_flushed_before_the_upgrade_is_finished() -> None:
+    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_5)
+    assert holder(ring, A).ask(FLUSH).status == FAILED
+    assert not has_flushed(ring)

@@ -1,0 +1,81 @@
+"""Mistakes in flushed intents. If this fails, the tests would miss a large transaction that isn't isolated."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import pytest
+from tests.replication.kv import test_flushes as schedules
+from tests.sim.planted.hunt import Mistake, hunt
+from tests.sim.planted.test_open_transactions import (
+    BANK,
+    PLAN,
+    SHARED,
+    STALE,
+    always,
+    around,
+    fail_schedule,
+    prepared,
+)
+
+from ourodb.backup.taking import copies
+from ourodb.replication.kv.replica import locking_step, read_server
+from ourodb.replication.kv.replica.flushed_locks import FlushedLocks
+from ourodb.replication.kv.replica.intent_resolver import IntentResolver
+from ourodb.replication.kv.replica.locking_step import LockingStep
+from ourodb.replication.ranges.replica import row_intents, snapshot_source
+
+pytestmark = pytest.mark.thorough
+
+FLUSHING = prepared(replace(BANK, flushes_one_in=1), lambda patch: None)
+CASES: dict[str, Mistake] = {
+    "reads pass flushed intents": always(read_server, "intents_met", []),
+    "locks pass flushed intents": always(FlushedLocks, "blocker"),
+}
+
+
+@pytest.mark.parametrize("name", CASES)
+def test_seeds_find_mistakes(name: str) -> None:
+    hunt(CASES[name], (*STALE, *SHARED), "open", circumstances=FLUSHING, seconds=0.5, **PLAN)
+
+
+def shared_with_later_askers(right: Any, self: IntentResolver, askers: Any, outcome: Any) -> None:
+    name = askers[0][1].name
+    later, self._next_askers[name] = self._next_askers[name], []
+    right(self, askers + later, outcome)
+
+
+TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
+    "a status serves later reads": (
+        around(IntentResolver, "_on_reply", shared_with_later_askers),
+        schedules.test_a_read_does_not_share_an_earlier_question,
+    ),
+    "any flush excuses a lost lock": (
+        always(LockingStep, "_has_flushed", True),
+        schedules.test_an_earlier_flush_does_not_excuse_a_lost_upgrade,
+    ),
+    "a rollback takes later locks": (
+        around(locking_step, "make_rollback", lambda right, *given: right(*given[:-1], 1 << 60)),
+        schedules.test_a_late_rollback_spares_later_locks,
+    ),
+    "a fetch leaves the intents behind": (
+        always(snapshot_source, "read_flushed", []),
+        partial(schedules.test_flushed_intents_outlast, name="move"),
+    ),
+    "a merge leaves them behind": (
+        always(row_intents, "names_in", []),
+        partial(schedules.test_flushed_intents_outlast, name="merge"),
+    ),
+    "a backup passes them": (
+        always(copies, "_flushed_before", []),
+        schedules.test_a_backup_passes_an_open_transaction_and_waits_for_a_committed_one,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", TOO_RARE_FOR_SEEDS)
+def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail_schedule(*TOO_RARE_FOR_SEEDS[name], monkeypatch)
