@@ -25,6 +25,7 @@ from random import Random
 from statistics import mean
 from typing import Any, Final
 
+from psycopg2.errors import SerializationFailure
 from tests.postgres.packages import PIP, cached, call
 from tests.postgres.tables.sessions import run
 
@@ -50,7 +51,7 @@ BOOKINGS: Final = """CREATE EXTENSION btree_gist;
     CREATE TABLE bookings (room int, during tstzrange, EXCLUDE USING gist (room WITH =, during WITH &&))"""
 BOOK: Final = """INSERT INTO bookings SELECT 1, tstzrange(to_timestamp(n * 3600), to_timestamp(n * 3600 + 3600))
     FROM generate_series({}, {}) n"""
-EARLIER_BOOKINGS: Final = 5000
+EARLIER_BOOKINGS: Final = 1000
 
 Place = tuple[float, float]
 
@@ -75,7 +76,11 @@ def fill(side: Side, towns: Sequence[Place]) -> None:
         TABLE.format("small", 10),
         f"{BOOKINGS}; {BOOK.format(-EARLIER_BOOKINGS, -1)}",
     ):
-        run(session, statement)
+        try:
+            run(session, statement)
+        except SerializationFailure as error:
+            print(f"loading again after: {error}")
+            run(session, statement)
     side.meter.read_when_quiet(QUIET_S_MAX)
 
 

@@ -151,7 +151,7 @@ def _residents(ring: Ring) -> list[Resident]:
         (residents.work, 0.5, 3),
         (residents.work_unlocked_rows, 0.5, 3),
         (residents.adopt, 0.5, 3),
-        (residents.book, 0.3, 3),
+        (residents.book, 0.5, 3),
         (residents.send, 0.2, 3),
         (residents.receive, 0.5, 3),
         (residents.pry, 0.05, 3),
