@@ -51,6 +51,23 @@ def test_every_kind_of_row_has_the_same_chance(tmp_path: Path, monkeypatch: pyte
         assert sum(share_within(keys, bounds) for bounds in small) == pytest.approx(0.6, rel=0.3)
 
 
+def test_blocks_and_groups_of_alternating_sizes_spoil_no_sample(tmp_path: Path) -> None:
+    numbers = range(24_000)
+    with closing(opened(tmp_path)) as store:
+        write(store, numbers, bytes(1000))
+        flush(store)
+        write(store, numbers[1:2000], bytes(1000))
+        flush(store)
+        look(store)
+        blocks, chance = len(sampled_bounds(store, 1, Random(0))) / 2, Random(1)
+        keys = list(map(key_at, numbers[:2000]))
+        for seed in range(10):
+            assert sample_blocks(store.file_scans, START, END, 0, seed).blocks == pytest.approx(
+                blocks, rel=0.3
+            )
+            assert share_within(keys, sampled_bounds(store, 0.25, chance)) == pytest.approx(0.25, rel=0.25)
+
+
 def test_the_blocks_of_an_unreadable_file_are_unknown(tmp_path: Path) -> None:
     with closing(opened(tmp_path)) as store:
         path = stored(store)

@@ -122,6 +122,9 @@ UNFLUSHED_FENCE_KEYS: Final = 32
 SAMPLE_GROUP_BLOCKS: Final = 128
 """The keys of a memtable that a sample takes for one block, and the blocks that it takes for one group."""
 
+SAMPLE_GROUP_BYTES_MIN: Final = 512
+"""The least part of a data file's index that makes a group."""
+
 SAMPLE_GROUP_PARTS: Final = 32
 """A sample takes one in so many blocks of each chosen group."""
 

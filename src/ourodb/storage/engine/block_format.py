@@ -10,6 +10,7 @@ Source: RocksDB, table/block_based/block_builder.cc, table/format.cc and db/dbfo
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Iterator
 from typing import Final
 
@@ -113,7 +114,14 @@ class Index:
         return low
 
     def bounds_between(self, start: bytes, end: bytes) -> list[bytes]:
-        return [self.entry(place)[0] for place in range(self.find(start + b"\x00"), self.find(end))]
+        block, first = self._block, self.find(start + b"\x00")
+        found: list[bytes] = []
+        for offset in struct.unpack_from(
+            f"<{max(self.find(end) - first, 0)}I", block, self._offsets_at + 4 * first
+        ):
+            size, at = varint_at(block, offset + 1)
+            found.append(block[at : at + size])
+        return found
 
     def entry(self, place: int) -> tuple[bytes, Handle]:
         """Return a block's bound and handle."""

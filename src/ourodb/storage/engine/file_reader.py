@@ -97,8 +97,19 @@ class FileReader:
                 yield block_at(data, offset - data_at, size), bound
 
     def upper_fences(self, start: bytes, end: bytes) -> list[bytes]:
-        """Return the keys of the index's upper level between two keys. That reads nothing."""
-        return self._index.bounds_between(start, end)
+        """Return keys of the index's upper level between two keys, without a read.
+
+        The engine often follows a full part of the lower level with a tiny one. These get no key of their own.
+        """
+        found: list[bytes] = []
+        index_bytes = 0
+        for place in range(self._index.find(start + b"\x00"), self._index.find(end)):
+            bound, (_, size) = self._index.entry(place)
+            index_bytes += size
+            if index_bytes >= limits.SAMPLE_GROUP_BYTES_MIN:
+                found.append(bound)
+                index_bytes = 0
+        return found
 
     def fences(self, start: bytes, end: bytes) -> list[bytes]:
         """Return the bounds of the blocks of rows between two keys."""
