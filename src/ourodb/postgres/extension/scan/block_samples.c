@@ -19,6 +19,7 @@ static Answer ask_for_blocks(Span *rest, double fraction) {
     line_add_request(line, request, (Pair[]){{.key = rest->first}, {.key = rest->end}}, 2);
     Answer answer = answer_accepted(line_await(line));
     rest->first = take_cell(&answer);
+    if (!rest->first.data) elog(ERROR, "a sample of the gateway lacks its end");
     return answer;
 }
 

@@ -27,7 +27,7 @@ static List *changes;
 
 SharedCounts *shared_counts_lock(Oid database, Oid relation, bool creates) {
     PgStat_EntryRef *entry = pgstat_get_entry_ref(KIND_OF_COUNTS, database, relation, creates, NULL);
-    if (!entry) return NULL;
+    if (!creates && !entry) return NULL;
     pgstat_lock_entry(entry, false);
     return (SharedCounts *)entry->shared_stats;
 }
