@@ -10,6 +10,7 @@ import re
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import pytest
 from tests.postgres.rings import counted_by
 from tests.postgres.servers.sessions import serving_ring
 from tests.postgres.tables.sessions import run
@@ -114,6 +115,7 @@ def faults_of(plain: list[Cost], ours: list[Cost]) -> list[str]:
     return faults
 
 
+@pytest.mark.timeout(900)
 def test_no_statement_grows_with_its_table_or_locks_more(plain_postgres, connect) -> None:
     plain, ours = [], []
     with serving_ring("--postgres-settings=autovacuum=off", nodes=1) as ring:
