@@ -222,15 +222,26 @@ def told_of_old_tables(report: Mapping[str, Any]) -> list[str]:
 
 
 def told_of_old_indexes(report: Mapping[str, Any]) -> list[str]:
-    """Name the GIN indexes without entries, and the statement that fills one."""
-    old = report.get("postgres", {}).get("old_format")
-    if not old or not old["indexes"]:
-        return []
-    listed, advice = _listed_with_remedy(old["indexes"], "REINDEX INDEX CONCURRENTLY", old["awaits_upgrade"])
-    return [
-        f"GIN indexes in the old format, which no query uses: {listed}",
-        f"{advice} fills one; writes to its table then cost more",
-    ]
+    """Name the indexes that older releases left unused, by their kinds, and the statement that fills one."""
+    old = report.get("postgres", {}).get("old_format") or {}
+    groups: dict[tuple[str, str, bool], list[Mapping[str, Any]]] = {}
+    for one in old.get("indexes", ()):
+        # Nodes of 0.4.0 list only GIN indexes, and only their names.
+        kind, statement = one.get("kind", "GIN"), one.get("statement", "REINDEX INDEX CONCURRENTLY")
+        groups.setdefault((kind, statement, one.get("awaits_upgrade", old["awaits_upgrade"])), []).append(one)
+    lines = []
+    for (kind, statement, awaits_upgrade), indexes in sorted(groups.items()):
+        listed, advice = _listed_with_remedy(indexes, statement, awaits_upgrade)
+        price = "writes to its table then cost more"
+        if kind == "vector":
+            kind, price = "Vector", "its searches are then approximate"
+        elif not statement.endswith("CONCURRENTLY"):
+            kind, price = "Constraints' GiST", "it locks the table meanwhile"
+        lines += [
+            f"{kind} indexes in the old format, which no query uses: {listed}",
+            f"{advice} fills one; {price}",
+        ]
+    return lines
 
 
 def _listed_with_remedy(

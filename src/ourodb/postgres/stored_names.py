@@ -1,6 +1,6 @@
 """Reads the names of tables and indexes from the stored catalog (``catalog_keys.h``), without a server.
 
-It needs only the first columns of six catalogs, which have fixed places in PostgreSQL 18's heap tuples. The scans are
+It needs only the first columns of seven catalogs, which have fixed places in PostgreSQL 18's heap tuples. The scans are
 of no single moment, so it leaves out a relation whose schema or table it hasn't seen.
 """
 
@@ -12,6 +12,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
+from ourodb.postgres.index_classes import GIN_METHOD, METHODS, is_used
 from ourodb.postgres.key_text import FORM_EXACT, KeyColumn
 from ourodb.replication.kv.gateway.weighing import Scanner
 from ourodb.replication.kv.messages.invalidations import end_of
@@ -27,6 +28,7 @@ from ourodb.storage.records.catalog_rows import (
     PG_CLASS,
     PG_INDEX,
     PG_NAMESPACE,
+    PG_OPCLASS,
     PG_TYPE,
     ROW_DELETED,
     SETTINGS_PREFIX,
@@ -35,8 +37,10 @@ from ourodb.storage.records.catalog_rows import (
 
 T = TypeVar("T")
 
-INDEX: Final = struct.Struct("=4xI6x?")
-"""The columns indrelid and indisprimary in a row of pg_index."""
+INDEX: Final = struct.Struct("=4xI6x??")
+"""The columns indrelid, indisprimary and indisexclusion in a row of pg_index."""
+OPERATOR_CLASS: Final = struct.Struct("=8x64s")
+"""The column opcname in a row of pg_opclass."""
 ATTRIBUTE: Final = struct.Struct("=68xI")
 """The column atttypid in a row of pg_attribute."""
 TYPE: Final = struct.Struct("=132xI")
@@ -45,10 +49,9 @@ TYPE: Final = struct.Struct("=132xI")
 FORMAT_APART: Final = 3
 """The first byte of a table's descriptor (``descriptors.h``), if long values are stored apart from its rows."""
 FORMAT_TERMS: Final = 4
-"""The first byte of the descriptor of a GIN index with entries."""
+"""The first byte of the descriptor of a GIN index with entries. Usable GiST, BRIN and vector indexes have more."""
 FORMAT_SECONDARY: Final = 9
 """The first byte of the descriptor of an index that has entries even if it is the primary key."""
-GIN_METHOD: Final = 2742
 BTREE_METHOD: Final = 403
 COLUMN_FORM_BYTES: Final = 9
 """The bytes that a descriptor has for each key column. The first is the column's form."""
@@ -57,6 +60,13 @@ INDEX_COUNTS: Final = struct.Struct("=8x2h12x")
 VECTOR_HEAD_BYTES: Final = 24
 
 KINDS: Final = {b"r": "table", b"m": "materialized view", b"i": "index"}
+
+
+class UnusedIndex(NamedTuple):
+    """The kind of an index in an old format, and the statement after which queries use it."""
+
+    kind: str
+    statement: str
 
 
 class Relation(NamedTuple):
@@ -71,6 +81,7 @@ class Relation(NamedTuple):
     has_old_format: bool
     oid: int
     is_secondary: bool
+    unused: UnusedIndex | None
 
 
 def read_databases(scan: Scanner) -> SlicedWork[dict[int, str]]:
@@ -87,19 +98,41 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
     formats = yield from _values(scan, prefix[:-1] + b"b", lambda descriptor: descriptor[0], {})
     found = []
     for oid, (name, schema, method, storage, kind) in classes.items():
-        table, is_primary = indexes.get(oid, (oid, False))
+        table, is_primary, is_exclusion = indexes.get(oid, (oid, False, False))
         if oid >= FIRST_USER_OID and kind in KINDS and schema in schemas and table in classes:
             names = database_name, schemas[schema], decode_name(name)
             called = "primary key" if is_primary else KINDS[kind]
-            newest = FORMAT_APART if kind != b"i" else FORMAT_TERMS if method == GIN_METHOD else 0
-            is_old = formats.get(storage, 0) < newest
+            unused = None
+            if (
+                kind == b"i"
+                and formats.get(storage, 0) < FORMAT_TERMS
+                and (yield from _gains_by_rebuild(scan, prefix, oid, method))
+            ):
+                statement = "REINDEX INDEX" if is_exclusion else "REINDEX INDEX CONCURRENTLY"
+                unused = UnusedIndex(METHODS.get(method, "vector"), statement)
+            is_old = unused is not None if kind == b"i" else formats.get(storage, 0) < FORMAT_APART
             space = prefix[:4] + storage.to_bytes(4)
             is_secondary = formats.get(storage) == FORMAT_SECONDARY
             found.append(
-                Relation(*names, called, decode_name(classes[table][0]), space, is_old, oid, is_secondary)
+                Relation(
+                    *names, called, decode_name(classes[table][0]), space, is_old, oid, is_secondary, unused
+                )
             )
         yield 1
     return found
+
+
+def _gains_by_rebuild(scan: Scanner, prefix: bytes, index: int, method: int) -> SlicedWork[bool]:
+    if method == GIN_METHOD or (method not in METHODS and method < FIRST_USER_OID):
+        return method == GIN_METHOD
+    classes = yield from _values(
+        scan, prefix + PG_INDEX.to_bytes(4) + index.to_bytes(4), _classes_of_columns, {}
+    )
+    for oid in classes.get(0, ()):
+        rows = yield from _rows(scan, prefix + PG_OPCLASS.to_bytes(4) + oid.to_bytes(4), OPERATOR_CLASS, {})
+        if is_used(oid, decode_name(rows[0][0]) if rows else None):
+            return True
+    return False
 
 
 def read_types(scan: Scanner, index: Relation) -> SlicedWork[list[int]]:
@@ -134,11 +167,22 @@ def read_key_columns(index: Relation, scan: Scanner) -> SlicedWork[list[KeyColum
     return list(map(KeyColumn, types, forms, orders.get(0, ())))
 
 
-def _descending_columns(row: bytes) -> list[bool]:
+def _find_classes(row: bytes) -> tuple[int, int]:
+    """Return where the elements of indclass begin in a row of pg_index, and their number."""
     start = row[HEADER_LENGTH_AT]
     columns, keys = INDEX_COUNTS.unpack_from(row, start)
-    # indkey has two bytes a column, padded to four, and the next two vectors have four a key.
-    at = start + INDEX_COUNTS.size + 4 * VECTOR_HEAD_BYTES + 2 * (columns + columns % 2) + 8 * keys
+    # indkey has two bytes a column, padded to four, and indcollation has four a key.
+    return start + INDEX_COUNTS.size + 3 * VECTOR_HEAD_BYTES + 2 * (columns + columns % 2) + 4 * keys, keys
+
+
+def _classes_of_columns(row: bytes) -> tuple[int, ...]:
+    at, keys = _find_classes(row)
+    return struct.unpack_from(f"={keys}I", row, at)
+
+
+def _descending_columns(row: bytes) -> list[bool]:
+    at, keys = _find_classes(row)
+    at += 4 * keys + VECTOR_HEAD_BYTES
     return [bool(option & 1) for option in struct.unpack_from(f"={keys}h", row, at)]
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final
 from ourodb.backup.calls import Calls
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.features import RELEASE_5
+from ourodb.cluster.gossip.features import RELEASE_5, RELEASE_6
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
@@ -83,19 +83,23 @@ class Reports:
         return report | {"relations": relations, "relations_problem": problem}
 
     async def old_tables(self) -> Report:
-        """PostgreSQL's tables with long values in their rows, and empty GIN indexes. ``/status`` waits for no range."""
+        """PostgreSQL's tables with long values in their rows, and unused indexes. ``/status`` waits for no range."""
         problem = None
         if POSTGRES_KEYSPACE in self._node.view.schema.keyspaces:
             problem = await self._names.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
         old: Report = {"tables": [], "indexes": []}
-        for one in self._names.report():
-            if one["has_old_format"]:
-                names = {part: one[part] for part in ("database", "schema", "name")}
-                old["indexes" if one["kind"] == "index" else "tables"].append(names)
+        level = self._node.view.feature_level
+        for one in sorted(self._names.by_space().values(), key=lambda one: (*one[:2], one.table)):
+            names = {"database": one.database, "schema": one.schema, "name": one.name}
+            if one.unused:
+                awaits_upgrade = level < (RELEASE_5 if one.unused.kind == "GIN" else RELEASE_6)
+                old["indexes"].append({**names, **one.unused._asdict(), "awaits_upgrade": awaits_upgrade})
+            elif one.has_old_format:
+                old["tables"].append(names)
         return {
             **old,
             "statement": "VACUUM FULL",
-            "awaits_upgrade": self._node.view.feature_level < RELEASE_5,
+            "awaits_upgrade": level < RELEASE_5,
             "problem": problem,
         }
 
