@@ -69,8 +69,8 @@ int centres_nearest(const Centres *centres, const int16 *point) {
     return nearest;
 }
 
-void centres_get(const Centres *centres, int list, float *centre) {
-    Size width = centres->class.width;
+void centres_get(const Centres *centres, int list, float *restrict centre) {
+    Size width = TYPEALIGN_DOWN(VECTOR_LANES, centres->class.width);
     const int16 *point = centres->points + list * width;
     for (Size i = 0; i < width; i++) centre[i] = point[i];
 }

@@ -38,6 +38,7 @@ typedef struct Centres {
     float *origin;
     ListTally *tallies; /* The lists as the build left them. */
     int16 *points;
+    double *lengths; /* The length of each centre in the vectors' own units. A search's backend computes them. */
 } Centres;
 
 /* Takes centres_of, which reads the store and so lies in a higher layer. */

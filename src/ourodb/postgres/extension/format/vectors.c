@@ -81,6 +81,10 @@ float *vector_read(const VectorClass *class, Datum value) {
     return class->metric != METRIC_COSINE || normalize(vector, class->dimensions) ? vector : NULL;
 }
 
+void vector_subtract(float *restrict from, const float *restrict other, int width) {
+    for (Size i = 0; i < TYPEALIGN_DOWN(VECTOR_LANES, width); i++) from[i] -= other[i];
+}
+
 float vector_dot(const float *left, const float *right, int width) {
     float lanes[VECTOR_LANES] = {0}, sum = 0;
     for (const float *end = left + width; left < end; left += VECTOR_LANES, right += VECTOR_LANES) {

@@ -27,4 +27,5 @@ VectorClass vector_class_of(Relation index);
  */
 float *vector_read(const VectorClass *class, Datum value);
 
+void vector_subtract(float *restrict from, const float *restrict other, int width);
 float vector_dot(const float *left, const float *right, int width);

@@ -4,6 +4,8 @@
 
 #include "centres.h"
 
+#include <math.h>
+
 #include "../base/training_queue.h"
 #include "../transaction/transaction.h"
 
@@ -31,6 +33,19 @@ static void read_body(const IndexLayout *layout, Bytes body) {
     }
 }
 
+static void compute_lengths(Centres *centres) {
+    centres->lengths = palloc_array(double, centres->head.count);
+    const int16 *next = centres->points;
+    for (int list = 0; list < centres->head.count; list++) {
+        double square = 0;
+        for (int i = 0; i < centres->class.width; i++) {
+            double coordinate = centres->origin[i] + centres->head.step * *next++;
+            square += coordinate * coordinate;
+        }
+        centres->lengths[list] = sqrt(square);
+    }
+}
+
 static const Centres *read_centres(const IndexLayout *layout) {
     static const Centres UNTRAINED;
     Bytes stored = transaction_get_one(view_newest(), centres_key(layout->space, 0));
@@ -46,6 +61,7 @@ static const Centres *read_centres(const IndexLayout *layout) {
     MemoryContextSwitchTo(caller);
     read_body(layout, centres->body);
     MemoryContextSwitchTo(memory);
+    compute_lengths(centres);
     known = lappend(known, centres);
     MemoryContextSwitchTo(caller);
     return centres;

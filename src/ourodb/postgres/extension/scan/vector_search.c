@@ -29,7 +29,8 @@ enum { LISTS_MIN = 16 };
 
 typedef struct {
     int list;
-    float score;
+    float score; /* The centre's score (vector_codes.h). */
+    float rank;
 } Probe;
 
 typedef struct {
@@ -65,8 +66,8 @@ static int compare_neighbours(const pairingheap_node *left, const pairingheap_no
     return float8_lt(one, other) - float8_gt(one, other);
 }
 
-static int compare_scores(const void *left, const void *right) {
-    return float4_cmp_internal(((const Probe *)left)->score, ((const Probe *)right)->score);
+static int compare_ranks(const void *left, const void *right) {
+    return float4_cmp_internal(((const Probe *)left)->rank, ((const Probe *)right)->rank);
 }
 
 static int compare_lists(const void *left, const void *right) { return ((Probe *)left)->list - ((Probe *)right)->list; }
@@ -204,20 +205,27 @@ static float *query_on_grid(const Centres *centres, ScanKey order) {
     return query;
 }
 
+/* The mean of scattered unit vectors is short, and so fairly near to every query. Its direction tells more. Returns the
+ * score that a centre would have with length 1.
+ */
+static float score_of_direction(const Centres *centres, int list, float score) {
+    double length = fmax(centres->lengths[list], centres->head.step), shortfall = (1 - length) / centres->head.step;
+    return (score - shortfall * shortfall) / length;
+}
+
 static Probe *rank_lists(const Centres *centres, const float *query) {
     int width = centres->class.width;
+    Metric metric = centres->class.metric;
     Probe *probes = palloc_array(Probe, centres->head.count);
     float *centre = palloc_array(float, width);
     for (int list = 0; list < centres->head.count; list++) {
         centres_get(centres, list, centre);
-        if (centres->class.metric == METRIC_INNER_PRODUCT) {
-            probes[list] = (Probe){list, -2 * vector_dot(centre, query, width)};
-        } else {
-            for (int i = 0; i < width; i++) centre[i] -= query[i];
-            probes[list] = (Probe){list, vector_dot(centre, centre, width)};
-        }
+        if (metric != METRIC_INNER_PRODUCT) vector_subtract(centre, query, width);
+        float score =
+            metric == METRIC_INNER_PRODUCT ? -2 * vector_dot(centre, query, width) : vector_dot(centre, centre, width);
+        probes[list] = (Probe){list, score, metric == METRIC_COSINE ? score_of_direction(centres, list, score) : score};
     }
-    qsort(probes, centres->head.count, sizeof(Probe), compare_scores);
+    qsort(probes, centres->head.count, sizeof(Probe), compare_ranks);
     return probes;
 }
 

@@ -9,7 +9,7 @@
 #include "utils/float.h"
 #include "utils/memutils.h"
 
-enum { SAMPLES_PER_CENTRE = 32, ITERATIONS = 8, MEDIAN_SAMPLES = 255 };
+enum { SAMPLES_PER_CENTRE = 64, ITERATIONS = 8, MEDIAN_SAMPLES = 255 };
 
 /* The sample may take this much, or maintenance_work_mem if that is more. */
 enum { SAMPLE_KB_MIN = 256 << 10 };
