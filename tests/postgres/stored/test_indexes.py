@@ -62,7 +62,9 @@ def assert_gin(ring, session, database, *, is_used):
     listed = {
         one["name"] for one in report["postgres"]["old_format"]["indexes"] if one["database"] == database
     }
-    assert listed == (set() if is_used else {"articles_tags_idx", "articles_to_tsvector_idx"})
+    assert listed == (
+        set() if is_used else {"articles_tags_idx", "articles_to_tsvector_idx", *GIST_INDEXES.values()}
+    )
     assert (
         f"{database}.public.articles_tags_idx"
         in " ".join(told_of_old_indexes(report)).replace(",", "").split()
