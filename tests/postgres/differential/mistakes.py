@@ -109,11 +109,12 @@ MISTAKES = (
     ),
     Mistake(
         "large_copy_loses_an_index",
-        16,
+        6,
         "write/copying.c",
         "move_to_new_space(index);",
         "if (PLANTED) build_new_space(index); else @",
     ),
+    Mistake("flush_loses_a_write", 1, "transaction/flushes.c", "gateway_flush(writes, count", "@ - PLANTED"),
 )
 
 WARM_REVOKE = Mistake(
