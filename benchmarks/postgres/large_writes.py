@@ -22,6 +22,7 @@ from typing import Any, Final
 from benchmarks.harness.meter import resident_mib
 from benchmarks.harness.nodes import production_ring
 from benchmarks.postgres.backfill import connect
+from ourodb.replication.kv.messages.protocol import LOCAL_PID_BITS
 from ourodb.testing.ring import Ring
 
 KEYS: Final = 50_000
@@ -36,7 +37,6 @@ def other_writers(ring: Ring, cursor: Any, table: str, rows: int) -> Iterator[No
         Path(cursor.fetchone()[0], "pgbench"),
         "-n",
         "-c2",
-        "-R20",
         "-T86400",
         "-f-",
         ring.postgres_url(),
@@ -44,7 +44,7 @@ def other_writers(ring: Ring, cursor: Any, table: str, rows: int) -> Iterator[No
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as pgbench:
         assert pgbench.stdin is not None
         assert pgbench.stdout is not None
-        pgbench.stdin.write(f"\\set id random(1, {rows})\nUPDATE {table} SET n = n + 1 WHERE id = :id")
+        pgbench.stdin.write(f"\\set id random(1, {rows})\nUPDATE {table} SET n = n + 1 WHERE id = :id;\n")
         pgbench.stdin.close()
         try:
             yield
@@ -80,10 +80,9 @@ def measure(ring: Ring, table_rows: int, rows: int) -> list[float]:
                 print(
                     f"  {statement.split()[0]}: committed after {committed:.1f} s, read after {seconds[-1]:.1f} s"
                 )
+        pid = connection.get_backend_pid() % (1 << LOCAL_PID_BITS)
         node_mib = max(resident_mib(node.pid, "VmHWM") for node in ring.nodes)
-        print(
-            f"  peaks: backend {resident_mib(connection.get_backend_pid(), 'VmHWM'):.0f} MiB, node {node_mib:.0f} MiB"
-        )
+        print(f"  peaks: backend {resident_mib(pid, 'VmHWM'):.0f} MiB, node {node_mib:.0f} MiB")
     return seconds
 
 
