@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import pairwise
+from itertools import compress, pairwise, product
 
 import msgspec
 import pytest
@@ -10,7 +10,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ourodb.base.limits import GOSSIP_FIELDS_MAX, GOSSIP_STATE_BYTES_MAX, GOSSIP_TEXT_LENGTH_MAX
-from ourodb.cluster.gossip.state import HINTS, LOAD_BYTES, Delta, NodeState, OversizedState
+from ourodb.cluster.gossip import state as declared
+from ourodb.cluster.gossip.state import (
+    HINTS,
+    LEFT_OUT_FROM,
+    LOAD_BYTES,
+    SET_AT_START,
+    Delta,
+    NodeState,
+    OversizedState,
+)
+from ourodb.node.compat.release_1.peers import ANNOUNCED
 
 NAMES = ("epoch", "load_bytes", "words", "of_a_later_version")
 CHANGES = st.lists(
@@ -134,6 +144,19 @@ def test_a_full_state_has_room_for_the_last_word() -> None:
     own.change({f"field{number}": 1 for number in range(GOSSIP_FIELDS_MAX - 1)})
     assert own.change({"stopping": 1})
     assert own.is_stopping
+
+
+@pytest.mark.parametrize("is_set", list(product((False, True), repeat=len(SET_AT_START))))
+def test_all_declared_fields_fit_after_any_start(is_set: tuple[bool, ...]) -> None:
+    """A new field must take the place of another. Else a node's last one raises, perhaps that of its full disk."""
+    names = {value for name, value in vars(declared).items() if name.isupper() and isinstance(value, str)}
+    wanted = [*compress(SET_AT_START, is_set), *ANNOUNCED, *sorted(names - {*SET_AT_START})]
+    own = NodeState.of_new_process(1)
+    for name in wanted:
+        own.change({name: 1})
+    released_fields_max = 32
+    assert len(own.fields) == min(len(wanted), released_fields_max)
+    assert {*wanted} - own.fields.keys() <= LEFT_OUT_FROM.keys()
 
 
 def test_values_of_another_type_than_expected_do_no_harm() -> None:

@@ -89,6 +89,11 @@ POSTGRES_OPTIONS: Final = "postgres_options"
 """A fingerprint of its --postgres-password, and a warning (``postgres.status_options``)."""
 SAFE_POINT: Final = "safe_point"
 """The second before which its PostgreSQL reads nothing, and the session that holds it back (``snapshot_holder``)."""
+SET_AT_START: Final = (HELD_LEVEL, RESTORED, FROM_SNAPSHOT)
+"""Rare fields, which a process has from its start or never."""
+LEFT_OUT_FROM: Final = {BYTES_LEFT: 2, COMPILED: 3}
+"""Fields for display that a node doesn't send if it has so many of ``SET_AT_START``. There are more names than released
+nodes accept in one state, and a field can't be removed, so this keeps room for all the others."""
 APPROXIMATE: Final = (LOAD_BYTES, HINTS)
 """Fields for display, whose small changes aren't worth sending to a thousand nodes."""
 APPROXIMATE_PARTS: Final = 64
@@ -244,7 +249,8 @@ class NodeState:
 
     def _is_news(self, name: str, value: Value) -> bool:
         if name not in self.fields:
-            return True
+            rare_count = sum(rare in self.fields for rare in SET_AT_START)
+            return name not in LEFT_OUT_FROM or rare_count < LEFT_OUT_FROM[name]
         known = self.fields[name][1]
         if name in APPROXIMATE and isinstance(known, int) and isinstance(value, int):
             return abs(value - known) * APPROXIMATE_PARTS > abs(known)
