@@ -15,6 +15,7 @@ SWAP = "ALTER TABLE t DROP CONSTRAINT t_pkey, ADD CONSTRAINT t_pkey PRIMARY KEY 
 STORAGE = (
     "SELECT oid, relfilenode FROM pg_class WHERE relnamespace = 'public'::regnamespace AND relkind <> 'S'"
 )
+BORDERS = "SELECT first FROM ourodb.shards WHERE relation = 't'::regclass"
 REFILL = "INSERT INTO t SELECT i, 9 - i, i, repeat('x', 3000) FROM generate_series(1, 5) i"
 
 
@@ -113,16 +114,40 @@ def test_an_adoption_after_a_rollback_and_beside_other_changes(anywhere):
     assert outcome(b, "UPDATE t SET wide = '7'") == "23505"
 
 
-def test_borders_need_the_rows_under_their_key_and_the_past_does_not(url, connect):
-    one, split = connect(url), "SELECT FROM ourodb.split('t', '6')"
+def test_borders_need_the_rows_under_their_key_and_the_past_does_not(servers):
+    one, split = servers.a, "SELECT FROM ourodb.split('t', '6')"
     run(one, f"CREATE EXTENSION ourodb; {TABLE}; {SWAP}; SET enable_seqscan = off")
     [(time,)] = run(one, "SELECT now()")
-    assert outcome(one, split) == "55000"
-    run(one, "CLUSTER t USING t_pkey")
+    run(one, split)
     run(one, f"SET ourodb.as_of = '{time}'")
     assert run(one, "SELECT n, length(body) FROM t WHERE wide = '7'") == [(2, 3000)]
     run(one, "RESET ourodb.as_of")
     run(one, f"{split}; CREATE UNIQUE INDEX wide ON t (wide, n)")
-    run(one, SWAP)
-    assert ("6",) in run(one, "SELECT first FROM ourodb.shards WHERE relation = 't'::regclass")
+    run(one, f"TRUNCATE t; {REFILL}; {SWAP}")
+    assert ("6",) in run(one, BORDERS)
+    run(one, f"CREATE UNIQUE INDEX wide ON t (wide); {SWAP}")
+    assert ("6",) in run(one, BORDERS)
     run(one, "SELECT ourodb.place('t')")
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        """SELECT ourodb.place('t', first => '6', replicas => '{"datacenter1": 3}')""",
+        "SELECT ourodb.split('t', wide) FROM t WHERE n IN (2, 3)",
+        """BEGIN ISOLATION LEVEL REPEATABLE READ; DECLARE c CURSOR FOR TABLE t; SELECT ourodb.split('t', '6');
+        SAVEPOINT s; SELECT ourodb.place('t'); ROLLBACK TO s; UPDATE t SET id = -id; COMMIT""",
+    ],
+)
+def test_a_border_rewrites_the_table_once_and_says_so(servers, statement):
+    a, b, _ = servers.all
+    collated = TABLE.replace('"C"', '"unicode"')
+    run(a, f"CREATE EXTENSION ourodb; {collated}; {SWAP}; ALTER TABLE t CLUSTER ON t_n_idx")
+    check_key(b)
+    run(a, statement)
+    assert ("6",) in run(b, BORDERS)
+    run(a, statement)
+    assert sum("rewriting" in notice for notice in a.notices) == 1
+    check_key(b)
+    assert run(b, "SELECT indexrelid::regclass FROM pg_index WHERE indisclustered") == [("t_n_idx",)]
+    run(a, "SELECT ourodb.place('t')")

@@ -7,12 +7,15 @@
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
 #include "../transaction/placement.h"
+#include "../write/adopted_indexes.h"
+#include "deferred_calls.h"
 #include "funcapi.h"
 
 #include "access/relation.h"
 #include "catalog/index.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_type.h"
+#include "commands/trigger.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
@@ -80,6 +83,25 @@ static List *relations_in(FunctionCallInfo fcinfo) {
     return leaves;
 }
 
+/* Borders need the rows under their primary key. A table that is in use can't be rewritten before the commit, so the
+ * call then waits for that, and so do later calls, which keeps their order. Returns the relations to change now.
+ */
+static List *prepare_relations(FunctionCallInfo fcinfo, bool has_borders) {
+    List *relations = relations_in(fcinfo), *adopted = NIL;
+    bool must_wait = deferred_calls_exist();
+    foreach_oid(oid, has_borders ? relations : NIL) {
+        Relation relation = relation_open(oid, NoLock);
+        if (adopted_key_could_hold_rows(relation)) {
+            adopted = lappend_oid(adopted, oid);
+            must_wait |= relation->rd_refcnt > 1 || AfterTriggerPendingOnRel(oid);
+        }
+        relation_close(relation, NoLock);
+    }
+    if (must_wait && deferred_calls_add(fcinfo)) return NIL;
+    foreach_oid(oid, adopted) adopted_key_take_rows(oid);
+    return relations;
+}
+
 static char *text_of(Oid type, Datum value) {
     Oid function;
     getTypeOutputInfo(type, &function, &(bool){false});
@@ -88,11 +110,9 @@ static char *text_of(Oid type, Datum value) {
 
 static Bytes key_at(Target target, Oid type, Datum value) {
     if (!target.order)
-        ereport(
-            ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
-            errmsg("the keys of \"%s\" are in no order of values", get_rel_name(target.oid)),
-            errhint(
-                "Borders need a primary key or a btree index. After ADD PRIMARY KEY USING INDEX, run CLUSTER first. Or partition the table, and place each part."));
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("the keys of \"%s\" are in no order of values", get_rel_name(target.oid)),
+                errhint("Borders need a primary key or a btree index. Or partition the table, and place each part."));
     KeyColumn *column = target.order->columns;
     Oid function, parameter;
     getTypeInputInfo(IsPolymorphicType(column->type) ? get_atttype(column->index, 1) : column->type, &function,
@@ -111,7 +131,7 @@ Datum ourodb_split(PG_FUNCTION_ARGS) {
     bool *nulls;
     int count = extract_variadic_args(fcinfo, 1, true, &values, &types, &nulls);
     Bytes *keys = palloc_array(Bytes, count);
-    foreach_oid(oid, relations_in(fcinfo)) {
+    foreach_oid(oid, prepare_relations(fcinfo, count > 0)) {
         Target target = target_to_change(oid);
         int key_count = 0;
         for (int i = 0; i < count; i++) {
@@ -156,7 +176,7 @@ static void place(FunctionCallInfo fcinfo, Target target) {
 
 PG_FUNCTION_INFO_V1(ourodb_place);
 Datum ourodb_place(PG_FUNCTION_ARGS) {
-    List *relations = relations_in(fcinfo), *spaces = NIL;
+    List *relations = prepare_relations(fcinfo, !is_whole(fcinfo)), *spaces = NIL;
     foreach_oid(oid, relations) {
         Target target = target_to_change(oid);
         place(fcinfo, target);

@@ -13,16 +13,22 @@
 #include "../base/relations.h"
 #include "../base/release.h"
 #include "../format/keys.h"
+#include "../transaction/buffer.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/statement.h"
 #include "../transaction/transaction.h"
 
 #include "access/genam.h"
 #include "access/table.h"
+#include "access/xact.h"
 #include "catalog/objectaccess.h"
 #include "catalog/storage.h"
+#include "commands/cluster.h"
+#include "executor/spi.h"
 #include "storage/lmgr.h"
+#include "utils/builtins.h"
 #include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
 #include "utils/snapmgr.h"
 
 static object_access_hook_type next_access_hook;
@@ -32,6 +38,8 @@ static bool prefers_rewrite(Oid oid) {
     Relation table = table_open(oid, NoLock);
     Bytes space = relation_space(table);
     table_close(table, NoLock);
+    /* New storage may have yet to inherit its shards. */
+    if (space_is_private(buffer_space(space))) buffer_place(buffer_space(space), NO_BYTES);
     Span rows = {key_after_long_values(space), span_under(space).end};
     if (transaction_scan(view_newest(), &rows, false, 1, &(Pair *){NULL}) == 0 && span_is_empty(rows)) return true;
     return gateway_shards(SHARDS_SHOW, &space, 1).shard_count > 0;
@@ -91,6 +99,36 @@ bool adopted_key_is_replaced_by(Relation table, Relation index, bool is_concurre
     if (smgrGetPendingDeletes(true, &dropped) == 0)
         elog(ERROR, "index \"%s\" is rebuilt in its former storage", RelationGetRelationName(index));
     return descriptor_is_secondary(dropped[0].relNumber);
+}
+
+bool adopted_key_could_hold_rows(Relation table) {
+    if (table->rd_rel->relkind != RELKIND_RELATION || !table_is_stored(table)) return false;
+    Oid primary = RelationGetPrimaryKeyIndex(table, false);
+    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
+        if (layout->index == primary) return layout->is_strict;
+    }
+    return false;
+}
+
+void adopted_key_take_rows(Oid oid) {
+    Relation table = table_open(oid, NoLock);
+    Oid primary = RelationGetPrimaryKeyIndex(table, false), clustered = InvalidOid;
+    foreach_oid(index, RelationGetIndexList(table)) {
+        if (get_index_isclustered(index)) clustered = index;
+    }
+    char *name = quote_qualified_identifier(get_namespace_name(RelationGetNamespace(table)), get_rel_name(oid));
+    table_close(table, NoLock);
+    ereport(NOTICE, errmsg("rewriting \"%s\" in the order of its primary key", get_rel_name(oid)),
+            errdetail("ADD PRIMARY KEY USING INDEX has left the rows under their former keys. "
+                      "The table is locked until the transaction ends."));
+    SPI_connect();
+    SPI_execute(psprintf("CLUSTER %s USING %s", name, quote_identifier(get_rel_name(primary))), false, 0);
+    SPI_finish();
+    /* A dump of the schema would show the index that CLUSTER has marked. */
+    table = table_open(oid, NoLock);
+    mark_index_clustered(table, clustered, true);
+    table_close(table, NoLock);
+    CommandCounterIncrement();
 }
 
 void adopted_indexes_init(void) {

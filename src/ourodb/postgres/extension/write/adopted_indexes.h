@@ -12,3 +12,9 @@ void adopted_indexes_init(void);
  * Call it before the build drops any storage.
  */
 bool adopted_key_is_replaced_by(Relation table, Relation index, bool is_concurrent);
+
+/* Whether a relation is a table whose rows would lie under their primary key, had that not been adopted. */
+bool adopted_key_could_hold_rows(Relation table);
+
+/* Moves a table's rows under its adopted primary key, with a notice. No running query may use the table. */
+void adopted_key_take_rows(Oid table);
