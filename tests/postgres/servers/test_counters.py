@@ -115,3 +115,15 @@ def test_a_lone_server_keeps_its_counters_over_a_stop_and_those_of_a_minute_ago_
             end()
             ring.make_whole()
             assert run(connect(ring.postgres_url()), "SELECT idx_scan FROM pg_stat_user_tables") == [(scans,)]
+
+
+def test_vacuum_counts_the_rows_again_after_a_reset(servers):
+    a, b, c = servers.all
+    run(a, "CREATE TABLE t WITH (autovacuum_enabled = off) AS SELECT generate_series(1, 50) AS id")
+    counts = "SELECT n_live_tup, n_mod_since_analyze FROM pg_stat_user_tables"
+    # The second VACUUM changes nothing in pg_class.
+    for _ in range(2):
+        run(a, "SELECT pg_stat_reset()")
+        run(b, "UPDATE t SET id = id WHERE id <= 7")
+        run(b, "VACUUM t")
+        assert run(c, counts) == [(50, 7)]

@@ -71,6 +71,14 @@ def test_a_sample_of_blocks_has_the_rows_of_its_snapshot(url, connect) -> None:
     run(one, f"{TABLE}; INSERT INTO t SELECT generate_series(1, 1100)")
     run(one, "BEGIN ISOLATION LEVEL REPEATABLE READ; DELETE FROM t WHERE id = 1; INSERT INTO t VALUES (1101)")
     run(other, "DELETE FROM t WHERE id = 50; INSERT INTO t VALUES (1102)")
-    samples = """SELECT DISTINCT unnest(ARRAY(SELECT id FROM t TABLESAMPLE SYSTEM (25 + 0 * n)))
-        FROM generate_series(1, 80) n ORDER BY 1"""
-    assert run(one, samples) == [(number,) for number in range(2, 1102)]
+    sampled = {row for _ in range(80) for row in run(one, "SELECT id FROM t TABLESAMPLE SYSTEM (25)")}
+    assert sorted(sampled) == [(number,) for number in range(2, 1102)]
+
+
+def test_a_rescan_repeats_its_sample(either_url, connect) -> None:
+    one = connect(either_url)
+    run(one, f"CREATE EXTENSION tsm_system_rows; {TABLE}; INSERT INTO t SELECT generate_series(1, 5000)")
+    for method in ("SYSTEM (20)", "system_rows (10)"):
+        rescans = f"SELECT DISTINCT (SELECT sum(id) + 0 * n FROM t TABLESAMPLE {method}) FROM generate_series(1, 12) n"
+        # A flush may move the blocks during one of the attempts.
+        assert any(len(run(one, rescans)) == 1 for _ in range(5)), method

@@ -74,7 +74,7 @@ static const Row *next_of_all(Analysis *analysis) {
 static void choose_blocks(Analysis *analysis) {
     MemoryContextReset(analysis->cursor->search_memory);
     MemoryContext caller = MemoryContextSwitchTo(analysis->cursor->search_memory);
-    analysis->blocks = blocks_sample(&analysis->rest, analysis->fraction);
+    analysis->blocks = blocks_sample(&analysis->rest, analysis->fraction, &pg_global_prng_state);
     analysis->rest.first = bytes_copy(analysis->cursor->memory, analysis->rest.first);
     MemoryContextSwitchTo(caller);
 }
@@ -101,7 +101,7 @@ static const Row *next_of_blocks(Analysis *analysis) {
         if (analysis->page.count > 0) {
             analysis->page.count--;
             const Row *row = analysis->page.pairs++;
-            if (block_sample_keeps_row(&analysis->blocks)) return row;
+            if (block_sample_keeps_row(&analysis->blocks, &pg_global_prng_state)) return row;
         } else if (analysis->blocks.search.count > 0) {
             read_blocks(analysis);
         } else if (!span_is_empty(analysis->rest)) {
@@ -166,6 +166,7 @@ static double count_rows(Relation table) {
     while (next_row(analysis)) continue;
     rows = total_rows(analysis);
     cursor_close(analysis->cursor);
+    if (rows > 0) row_counts_note_vacuum(table, rows);
     return rows;
 }
 

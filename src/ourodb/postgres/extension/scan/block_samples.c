@@ -8,13 +8,12 @@
 #include "../transaction/buffer.h"
 #include "../transaction/row_counts.h"
 
-#include "common/pg_prng.h"
 #include "miscadmin.h"
 
-static Answer ask_for_blocks(Span *rest, double fraction) {
+static Answer ask_for_blocks(Span *rest, double fraction, pg_prng_state *random) {
     CHECK_FOR_INTERRUPTS();
     Line *line = connection_line(CONNECTION_MAIN);
-    Request request = {.verb = VERB_SAMPLE, .seed = pg_prng_uint32(&pg_global_prng_state)};
+    Request request = {.verb = VERB_SAMPLE, .seed = pg_prng_uint32(random)};
     request.fraction = ldexp(fraction, FRACTION_BITS);
     line_add_request(line, request, (Pair[]){{.key = rest->first}, {.key = rest->end}}, 2);
     Answer answer = answer_accepted(line_await(line));
@@ -26,13 +25,13 @@ static Answer ask_for_blocks(Span *rest, double fraction) {
 double blocks_count(Relation table) {
     double count = 0;
     for (Span rest = *search_under(relation_space(table)).spans; !span_is_empty(rest);)
-        count += ask_for_blocks(&rest, 0).blocks;
+        count += ask_for_blocks(&rest, 0, &pg_global_prng_state).blocks;
     return count;
 }
 
-BlockSample blocks_sample(Span *rest, double fraction) {
+BlockSample blocks_sample(Span *rest, double fraction, pg_prng_state *random) {
     Bytes first = rest->first;
-    Answer answer = ask_for_blocks(rest, fraction);
+    Answer answer = ask_for_blocks(rest, fraction, random);
     Search search = {.spans = palloc_array(Span, 1 + answer.cells.len / (2 * SPACE_BYTES))};
     while (has_cells(&answer)) {
         search.spans[search.count].first = take_cell(&answer);
@@ -43,8 +42,8 @@ BlockSample blocks_sample(Span *rest, double fraction) {
     return (BlockSample){search, fraction};
 }
 
-bool block_sample_keeps_row(const BlockSample *sample) {
-    return sample->row_fraction == 1 || pg_prng_double(&pg_global_prng_state) < sample->row_fraction;
+bool block_sample_keeps_row(const BlockSample *sample, pg_prng_state *random) {
+    return sample->row_fraction == 1 || pg_prng_double(random) < sample->row_fraction;
 }
 
 bool blocks_cover(Relation table) {

@@ -7,6 +7,8 @@
 
 #include "search.h"
 
+#include "common/pg_prng.h"
+
 /* Estimates how many blocks a table's rows take. Ranges whose replicas can't tell count as empty. */
 double blocks_count(Relation table);
 
@@ -16,8 +18,8 @@ typedef struct {
 } BlockSample;
 
 /* Chooses each block in the first part of a span with a probability, and shrinks the span. There may be none. */
-BlockSample blocks_sample(Span *rest, double fraction);
-bool block_sample_keeps_row(const BlockSample *sample);
+BlockSample blocks_sample(Span *rest, double fraction, pg_prng_state *random);
+bool block_sample_keeps_row(const BlockSample *sample, pg_prng_state *random);
 
 /* Whether the store's blocks say enough about a table: the transaction has written at most a small part of it. */
 bool blocks_cover(Relation table);

@@ -50,11 +50,13 @@ static int count_rows(const Cursor *cursor, Search search) {
     return count;
 }
 
-static Search all_sampled_blocks(const Cursor *cursor, double fraction) {
+static Search all_sampled_blocks(const Cursor *cursor, double fraction, uint32 seed) {
+    pg_prng_state random;
+    pg_prng_seed(&random, seed);
     MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
     StringInfo spans = makeStringInfo();
     for (Span rest = *cursor->search.spans; !span_is_empty(rest);) {
-        Search some = blocks_sample(&rest, fraction).search;
+        Search some = blocks_sample(&rest, fraction, &random).search;
         appendBinaryStringInfo(spans, some.spans, some.count * sizeof(Span));
     }
     MemoryContextSwitchTo(caller);
@@ -68,7 +70,7 @@ static int count_candidates(SampleScanState *node, Cursor *cursor) {
     double wanted = DatumGetInt64(argument_of(node));
     double fraction = (2 * wanted + TABLESAMPLE_SPARE_ROWS) / row_counts_estimate(cursor->table);
     for (; 100 * fraction <= TABLESAMPLE_PERCENT_MAX; fraction *= 4) {
-        Search blocks = all_sampled_blocks(cursor, fraction);
+        Search blocks = all_sampled_blocks(cursor, fraction, node->seed);
         int count = count_rows(cursor, blocks);
         if (count < wanted) continue;
         cursor->search = blocks;
@@ -96,6 +98,7 @@ void sample_begin(Sample *sample, SampleScanState *node, Cursor *cursor) {
     double percent = DatumGetFloat4(argument_of(node));
     if (percent > TABLESAMPLE_PERCENT_MAX) return;
     *sample = (Sample){.is_of_blocks = true, .fraction = percent / 100, .rest = *cursor->search.spans};
+    pg_prng_seed(&sample->random, node->seed);
     cursor->search.count = 0;
 }
 
@@ -123,7 +126,7 @@ static void begin_page(Sample *sample, SampleScanState *node) {
 }
 
 static bool includes(Sample *sample, SampleScanState *node, Row row) {
-    if (sample->is_of_blocks) return block_sample_keeps_row(&sample->blocks);
+    if (sample->is_of_blocks) return block_sample_keeps_row(&sample->blocks, &sample->random);
     if (is_of_extension(node)) return bms_is_member(sample->page_count++, sample->chosen_rows);
     int bytes = MAXALIGN(row_tuple(row.value).length) + sizeof(ItemIdData);
     if (bytes > sample->free_bytes) begin_page(sample, node);
@@ -140,7 +143,7 @@ static void search_next_blocks(Sample *sample, Cursor *cursor) {
     cursor_reset(cursor);
     MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
     sample->rest = span_copy(cursor->search_memory, rest);
-    sample->blocks = blocks_sample(&sample->rest, sample->fraction);
+    sample->blocks = blocks_sample(&sample->rest, sample->fraction, &sample->random);
     cursor_start(cursor, view, sample->blocks.search, false);
     MemoryContextSwitchTo(caller);
     scratch_end();

@@ -21,6 +21,7 @@ typedef struct {
     double fraction;
     BlockSample blocks;
     Span rest;
+    pg_prng_state random; /* It starts from the node's seed, so that a rescan repeats its choices. */
 } Sample;
 
 /* Begins a sample. An extension's method must know the table's size, so this counts the cursor's rows. */

@@ -95,6 +95,13 @@ void row_counts_note_recount(Relation table, int64 rows) {
     add_change(&recounts, RelationGetRelid(table), (RowCounts){.counted_rows = Max(rows - own.added, 0)});
 }
 
+void row_counts_note_vacuum(Relation table, int64 rows) {
+    Oid oid = RelationGetRelid(table);
+    if (!relation_has_shared_counts(oid)) return;
+    row_counts_note_recount(table, rows);
+    add_change(&changes, oid, (RowCounts){.changed = row_counts_known(MyDatabaseId, oid).changed});
+}
+
 void row_counts_adopt(Oid database, Oid table, RowCounts recount) {
     SharedCounts *counts = shared_counts_lock(database, table, true);
     if (recount.counted_at > counts->unsaved.counted_at) counts->unsaved = recount;

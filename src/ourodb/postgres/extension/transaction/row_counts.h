@@ -52,6 +52,8 @@ double row_counts_estimate(Relation table);
 
 /* Makes the open transaction's commit a recount. `rows` includes the transaction's own changes. */
 void row_counts_note_recount(Relation table, int64 rows);
+/* Makes the commit of a VACUUM a recount. The changes until now still count towards the next ANALYZE. */
+void row_counts_note_vacuum(Relation table, int64 rows);
 /* Takes over a committed recount, unless a later one is known. */
 void row_counts_adopt(Oid database, Oid table, RowCounts recount);
 /* Takes over the recount in a note of the catalog's log, if it has one. */
