@@ -82,6 +82,22 @@ def test_a_large_copy_waits_for_no_reader_of_an_empty_table(little_url, connect)
     assert run(reader, COUNTS) == [(250, 250)]
 
 
+@pytest.mark.parametrize("has_rows", [False, True])
+def test_a_large_copy_locks_an_empty_partition_only_if_all_are_empty(little_url, connect, has_rows):
+    one = connect(little_url)
+    run(
+        one,
+        """CREATE TABLE t (id int PRIMARY KEY, u int, padding text STORAGE EXTERNAL) PARTITION BY RANGE (id);
+        CREATE TABLE older PARTITION OF t FOR VALUES FROM (-9) TO (0); CREATE TABLE newer PARTITION OF t DEFAULT""",
+    )
+    copy(one, [-1] * has_rows)
+    run(one, "BEGIN")
+    copy(one, range(250))
+    reading = "BEGIN; LOCK t IN ACCESS SHARE MODE NOWAIT; SELECT count(*) FROM t"
+    assert outcome(connect(little_url), reading) == ([(1,)] if has_rows else "55P03")
+    assert run(one, "COMMIT; SELECT count(*) FROM t") == [(250 + has_rows,)]
+
+
 def test_a_large_migration_goes_on_after_a_rewrite(little_url, connect):
     one = connect(little_url)
     run(one, "CREATE TABLE a AS SELECT generate_series(1, 33000) n; CREATE TABLE b AS TABLE a")

@@ -37,6 +37,7 @@ typedef struct Statement {
     List *outdated_indexes;     /* The OIDs of the indexes whose new constraints need other keys. */
     List *rekeyed;              /* The OIDs of the tables whose rows got new keys. */
     List *copied;               /* The OIDs of the tables that COPY has filled. */
+    bool is_target_empty;       /* COPY has found no stored row in any partition of its table. */
     List *truncated;            /* The tables that TRUNCATE is about to empty. */
 
     Pair *batch_keys; /* The keys of an upsert's batch (upserts.c), ascending. */

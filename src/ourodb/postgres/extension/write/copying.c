@@ -10,6 +10,7 @@
 
 #include "copying.h"
 
+#include "../base/relations.h"
 #include "../scan/cursor.h"
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/statement.h"
@@ -19,6 +20,7 @@
 #include "access/genam.h"
 #include "access/table.h"
 #include "access/xact.h"
+#include "catalog/pg_inherits.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/memutils.h"
@@ -35,6 +37,27 @@ static bool is_empty_in_store(Relation table) {
     while (count == 0 && !span_is_empty(span))
         count = gateway_scan(CONNECTION_MAIN, view_newest().moment, &span, false, 1, &pairs);
     return count == 0;
+}
+
+/* False, too, if another transaction has locked the partition against readers. */
+static bool is_new_or_empty(Oid oid) {
+    if (!ConditionalLockRelationOid(oid, AccessShareLock)) return false;
+    Relation table = try_table_open(oid, NoLock);
+    bool is_empty = !table || !table_is_stored(table) || space_is_private(buffer_space(relation_space(table))) ||
+                    is_empty_in_store(table);
+    if (table) table_close(table, NoLock);
+    UnlockRelationOid(oid, AccessShareLock);
+    return is_empty;
+}
+
+/* Whether COPY has routed rows to this partition from a table that has rows. Its lock would stop their readers. */
+static bool is_part_of_filled_table(Relation table) {
+    if (table == copying_target() || current_statement->is_target_empty) return false;
+    foreach_oid(oid, find_all_inheritors(RelationGetRelid(copying_target()), NoLock, NULL)) {
+        if (!is_new_or_empty(oid)) return true;
+    }
+    current_statement->is_target_empty = true;
+    return false;
 }
 
 static void move_to_new_space(Relation relation) {
@@ -76,7 +99,8 @@ static void make_room(Relation table) {
     Space *space = buffer_space(relation_space(table));
     if (!space || is_in_use(table)) return;
     if (!buffer_can_load(space)) {
-        if (buffer_is_full() && !space->stays_in_place) space->stays_in_place = !move_if_empty(table);
+        if (buffer_is_full() && !space->stays_in_place)
+            space->stays_in_place = is_part_of_filled_table(table) || !move_if_empty(table);
     } else if (buffer_should_load(space)) {
         claims_settle_alone(table);
         buffer_load(space);
