@@ -44,14 +44,17 @@ from ourodb.replication.kv.messages.protocol import (
     FLUSH,
     GET,
     KEY_SHARE,
+    MORE,
     NO_KEY_UPDATE,
     OK,
     SCAN,
     UNLOCK,
     UNSERIALIZABLE,
 )
+from ourodb.replication.kv.replica.flushed_reads import has_run_of_new_rows
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.ranges.replica.flushed_intents import names_in
+from ourodb.storage.records.pieces import position_of
 
 pytestmark = pytest.mark.slow
 
@@ -264,6 +267,37 @@ def test_a_short_scan_resolves_only_the_piece_at_its_start(
     for flags, row in ((0, rows[0]), (BACKWARD, rows[-1])):
         assert far.connect().ok(SCAN, [space(2), space(3)], count=1, flags=flags).cells[:2] == [row, NEW]
     assert far.stored(2, space(2)) == rows[:2] + rows[-2:]
+
+
+@pytest.mark.parametrize("flags", [0, BACKWARD])
+def test_each_request_of_a_scan_resolves_one_piece(
+    far: Seated, monkeypatch: pytest.MonkeyPatch, flags: int
+) -> None:
+    """Otherwise the first request after a large deletion would have to resolve all of it, and would expire."""
+    rows, client = [key(number, 2) for number in range(20)], far.connect()
+    client.commit(dict.fromkeys(rows, OLD))
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    far.node(2).lock_server.shared.recovery.check_flushed = lambda replica: None
+    flushed(client, dict.fromkeys(rows) | dict.fromkeys(rows[8:10], NEW)).commit({})
+    span, pages = [space(2), space(3)], []
+    while (answer := client.ok(SCAN, span, flags=flags)).flags & MORE:
+        span[bool(flags)] = answer.cells[-1]
+        pages.append(sorted(answer.cells[:-1:2]))
+    assert sorted(pages) == [[]] * 9 + [rows[8:10]]
+    assert not answer.cells
+
+
+def test_only_a_run_of_new_rows_keeps_a_range_from_being_sampled(
+    far: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rows, client = [key(number, 2) for number in range(60)], far.connect()
+    client.commit(dict.fromkeys(rows[:40:2], OLD))
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 4)
+    span = far.node(2).ports.store, far.replica(2, C), position_of(space(2)), position_of(space(3))
+    flushed(client, dict.fromkeys(rows[:10:2]) | dict.fromkeys(rows[10:40:3], NEW))
+    assert not has_run_of_new_rows(*span)
+    flushed(client, dict.fromkeys(rows[40:], NEW))
+    assert has_run_of_new_rows(*span)
 
 
 def test_a_backup_passes_an_open_transaction_and_waits_for_a_committed_one(far: Seated) -> None:

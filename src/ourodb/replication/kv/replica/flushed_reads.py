@@ -8,19 +8,28 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
+
+from msgspec.structs import replace
 
 from ourodb.base.ports import Store
 from ourodb.errors import OuroError
 from ourodb.replication.kv.messages.read_messages import Answer, Get, Scan
 from ourodb.replication.kv.messages.steps import TransactionStatus
+from ourodb.replication.kv.replica.flushing import key_at
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver, OnStatus
 from ourodb.replication.kv.replica.leader_step import intents_of
 from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, Found, has_write
 from ourodb.replication.ranges.replica.replica import RangeReplica
+from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.pieces import position_of
 
-Met = list[tuple[FlushedIntents, Callable[[], Found]]]
-"""The transactions that a read has met, each with a function that returns the intents to resolve first."""
+Encounter = tuple[FlushedIntents, Callable[[], Found], bytes]
+"""A transaction that a read has met, a function that returns the intents to resolve first, and the key at which a scan
+stops once these are resolved; empty if it needn't stop.
+"""
+
+Met = list[Encounter]
 
 
 def intents_met(store: Store, replica: RangeReplica, item: Get | Scan, answer: Answer) -> Met:
@@ -32,39 +41,69 @@ def intents_met(store: Store, replica: RangeReplica, item: Get | Scan, answer: A
         if is_later or flushed.transaction == checker:
             continue
         if isinstance(item, Scan):
-            for start, end in _covered_spans(item, answer):
+            for start, end in _spans_up_to(item, answer.last_key):
                 if flushed.first_in(store, start, end):
-                    met.append((flushed, partial(flushed.piece_in, store, start, end, item.is_backward)))
+                    met.append(_nearest_piece(store, flushed, start, end, item.is_backward))
                     break
         elif written := _written(store, flushed, sorted(set(item.positions[: len(answer.values)]))):
-            met.append((flushed, partial(flushed.piece_at, store, written)))
+            met.append((flushed, partial(flushed.piece_at, store, written), b""))
     return met
 
 
-def has_flushed_rows(store: Store, replica: RangeReplica, start: bytes, end: bytes) -> bool:
-    """Whether a transaction's intents in [start, end) begin with a write, or can't be read."""
+def _nearest_piece(
+    store: Store, flushed: FlushedIntents, start: bytes, end: bytes, is_backward: bool
+) -> Encounter:
+    """Fix the piece that a scan resolves. Scans that come together then don't each queue a further one."""
+    last_key = b""
+    if flushed.commit_us:
+        piece = flushed.piece_in(store, start, end, is_backward)
+        start, end = piece[0][0], piece[-1][0] + b"\0"
+        last_key = key_at(piece[0 if is_backward else -1][0])
+    return flushed, partial(flushed.piece_in, store, start, end, is_backward), last_key
+
+
+def scan_up_to(item: Scan, last_key: bytes) -> Scan:
+    """Return the part of a scan that ends with one of its keys."""
+    spans = _spans_up_to(item, last_key)
+    return replace(item, start=min(spans)[0], end=max(spans)[1], spans=spans if item.spans else None)
+
+
+def has_run_of_new_rows(store: Store, replica: RangeReplica, start: bytes, end: bytes) -> bool:
+    """Whether a transaction's intents in [start, end) begin or end with mostly new rows, or can't be read.
+
+    Such rows crowd into few blocks of the stored ones, so a sample of blocks would have too many of them or none.
+    """
     try:
-        return any(
-            _written(store, flushed, [flushed.first_in(store, start, end)])
-            for flushed in intents_of(replica).flushed.values()
-        )
+        for flushed in intents_of(replica).flushed.values():
+            for is_backward in (False, True):
+                if _is_mostly_new(store, flushed.table, flushed.piece_in(store, start, end, is_backward)):
+                    return True
     except OuroError:
         return True
+    return False
+
+
+def _is_mostly_new(store: Store, table: int, piece: Found) -> bool:
+    half, prefix = sum([has_write(intent) for _, intent in piece]) // 2, table.to_bytes(4, "big")
+    if not half:
+        return False
+    return len(list(islice(store.scan(DATA, prefix + piece[0][0], prefix + piece[-1][0]), half))) < half
 
 
 def _written(store: Store, flushed: FlushedIntents, positions: list[bytes]) -> list[bytes]:
     return [each for each in positions if (intent := flushed.get(store, each)) and has_write(intent)]
 
 
-def _covered_spans(item: Scan, answer: Answer) -> list[tuple[bytes, bytes]]:
-    """Return a scan's spans as far as its answer reaches."""
+def _spans_up_to(item: Scan, last_key: bytes | None) -> list[tuple[bytes, bytes]]:
+    """Return a scan's spans as far as a key, or all of them."""
     spans = list(item.spans or [(item.start, item.end)])
-    if not answer.last_key:
+    if not last_key:
         return spans
-    last = position_of(answer.last_key)
+    last = position_of(last_key)
     if item.is_backward:
         return [(max(start, last), end) for start, end in spans if last < end]
-    return [(start, min(end, last + b"\0")) for start, end in spans if start <= last]
+    after = position_of(last_key + b"\0")
+    return [(start, min(end, after)) for start, end in spans if start <= last]
 
 
 def push_all(

@@ -19,7 +19,7 @@ from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.storage.records.mutation import Mutation
 
 
-def _key_at(position: bytes) -> bytes:
+def key_at(position: bytes) -> bytes:
     """The inverse of ``position_of``."""
     return position[position.index(b"\x00\x01", 1) + 5 :]
 
@@ -54,7 +54,7 @@ def make_rollback(own: FlushedIntents, found: Found, undo_from: int, undo_until:
         kept = [lock for lock in locks if not undo_from <= lock[1] < undo_until]
         # Values are flushed after the last rollback, so only a late copy of one meets them.
         if len(kept) < len(locks) and not has_write(intent):
-            keys.append(_key_at(position))
+            keys.append(key_at(position))
             intents.append(encode_intent(flush_number_of(intent), kept, steps.LOCKED) if kept else None)
     return [flushed_piece(own.name, keys, intents, False)] if keys else []
 
@@ -62,7 +62,7 @@ def make_rollback(own: FlushedIntents, found: Found, undo_from: int, undo_until:
 def make_resolution(flushed: FlushedIntents, found: Found) -> list[Mutation]:
     """Return the changes that write the values of some intents at the time of their commit, and delete the intents."""
     assert flushed.commit_us
-    keys = [_key_at(position) for position, _ in found]
+    keys = [key_at(position) for position, _ in found]
     written = [key for at, key in enumerate(keys) if has_write(found[at][1])]
     values = [written_value(intent) for _, intent in found if has_write(intent)]
     made = [rows_piece(flushed.table, written, values, flushed.commit_us)] if written else []

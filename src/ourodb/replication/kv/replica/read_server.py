@@ -9,6 +9,8 @@ from __future__ import annotations
 
 from functools import partial
 
+from msgspec.structs import replace
+
 from ourodb.base.ports import DiskRoom, Link, NodeId, Ports, Store
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
@@ -34,7 +36,13 @@ from ourodb.replication.kv.messages.read_messages import (
     encode,
 )
 from ourodb.replication.kv.messages.steps import TransactionStatus
-from ourodb.replication.kv.replica.flushed_reads import Met, has_flushed_rows, intents_met, push_all
+from ourodb.replication.kv.replica.flushed_reads import (
+    Met,
+    has_run_of_new_rows,
+    intents_met,
+    push_all,
+    scan_up_to,
+)
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver
 from ourodb.replication.kv.replica.leader_step import intents_of
 from ourodb.replication.kv.replica.timestamp_oracle import OracleHost
@@ -259,22 +267,27 @@ class SeatReadServer:
         elif isinstance(item, Scan) and item.is_optional:
             done(Answer(HIDDEN))
         else:
-            pushed = partial(self._on_pushed, question, answer, done)
+            last_key = next((each[2] for each in met if each[2]), b"")
+            pushed = partial(self._on_pushed, question, answer, last_key, done)
             push_all(self._resolver, replica, met, pushed, TransactionStatus.OPEN)
 
     def _on_pushed(
-        self, question: Question, answer: Answer, done: OnAnswer, status: TransactionStatus
+        self, question: Question, answer: Answer, last_key: bytes, done: OnAnswer, status: TransactionStatus
     ) -> None:
-        """Go on with a read that has met flushed intents."""
+        """Go on with a read that has met flushed intents.
+
+        A scan stops with the piece that it has resolved, at ``last_key``. Millions of deletions may lie before its next
+        row, and its request would expire among them.
+        """
+        item = question.item
         if status == TransactionStatus.OPEN:
             done(answer)
+        elif status == TransactionStatus.COMMITTED and last_key and isinstance(item, Scan):
+            shorter = replace(question, item=scan_up_to(item, last_key), applied=0)
+            self.serve(shorter, partial(_reply_up_to, last_key, done))
         elif status == TransactionStatus.COMMITTED:
             self.serve(question, done)
-        elif (
-            status == TransactionStatus.COMMITTING
-            and isinstance(question.item, Scan)
-            and question.item.checker
-        ):
+        elif status == TransactionStatus.COMMITTING and isinstance(item, Scan) and item.checker:
             done(Answer(HIDDEN))
         else:
             self._send_elsewhere(question, done)
@@ -282,7 +295,7 @@ class SeatReadServer:
     def _sample(self, replica: RangeReplica, item: Sample) -> Answer:
         """Choose blocks. A store without data files knows of none, and flushed rows are in none yet."""
         answer, files = _answer_of(replica), getattr(self._ports.store, "file_scans", None)
-        if files is not None and not has_flushed_rows(self._ports.store, replica, item.start, item.end):
+        if files is not None and not has_run_of_new_rows(self._ports.store, replica, item.start, item.end):
             prefix = self._table().use.incarnation
             sample = sample_blocks(files, prefix + item.start, prefix + item.end, item.fraction, item.seed)
             answer.last_key, answer.rows = sample.end[len(prefix) :], sample.blocks
@@ -348,6 +361,11 @@ def _clears_intents(store: Store, replica: RangeReplica, item: Advance) -> bool:
 def _answer_of(replica: RangeReplica) -> Answer:
     index, term = replica.position
     return Answer(DONE, index, term, replica.last_us)
+
+
+def _reply_up_to(last_key: bytes, done: OnAnswer, answer: Answer) -> None:
+    answer.last_key = answer.last_key or last_key
+    done(answer)
 
 
 def _reply_broken(done: OnAnswer, error: Exception) -> None:
