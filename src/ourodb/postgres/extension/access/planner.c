@@ -164,6 +164,28 @@ static Reach reach_of_terms(PlannerInfo *root, const IndexPath *path, IndexLayou
     return reach;
 }
 
+/* Whether a scan gives a column in order. One whose bytes have no order must have only one value there. A weighed
+ * column is sorted within each span, but not across the spans of a list.
+ */
+static bool is_ordered(const IndexPath *path, const IndexLayout *layout, int position) {
+    if (layout->columns[position].form == FORM_ORDERED) return true;
+    RestrictInfo *pin = find_pin(path, layout, position);
+    return pin ? !IsA(pin->clause, ScalarArrayOpExpr) : layout->columns[position].form == FORM_WEIGHED;
+}
+
+/* Ends a path's order before its first column without one. This has to happen while the path is priced: PostgreSQL
+ * next drops the dearer paths whose order this one claims.
+ */
+static void truncate_order(PlannerInfo *root, IndexPath *path, const IndexLayout *layout) {
+    int count = 0;
+    while (count < layout->column_count && is_ordered(path, layout, count)) count++;
+    if (count == layout->column_count) return;
+    IndexOptInfo leading = *path->indexinfo;
+    leading.nkeycolumns = count;
+    List *order = build_index_pathkeys(root, &leading, path->indexscandir);
+    path->path.pathkeys = list_copy_head(path->path.pathkeys, list_length(order));
+}
+
 /* Gives the whole cost, but for the first request. With no selectivity PostgreSQL adds none for the table's pages, and
  * intersects no bitmaps, which bitmap_scan.c relies on.
  */
@@ -171,6 +193,7 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
                            Selectivity *selectivity, double *correlation, double *pages) {
     RelOptInfo *table = path->indexinfo->rel;
     IndexLayout *layout = layout_of_path(path);
+    if (path->path.pathkeys && !path->indexorderbys) truncate_order(root, path, layout);
     Reach reach = {0};
     if (layout->boxes) reach.conditions = cell_path_prepare(root, path, layout, &reach.spans);
     else reach = layout->gin ? reach_of_terms(root, path, layout) : reach_of(root, path, layout);
@@ -246,19 +269,6 @@ static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptI
     table_close(table, NoLock);
 }
 
-/* A column whose bytes have no order spoils that of the scan, unless it has only one value there. A weighed
- * column is sorted within each span, but not across the spans of a list.
- */
-static bool is_ordered(const IndexPath *path) {
-    IndexLayout *layout = layout_of_path(path);
-    for (int position = 0; position < layout->column_count; position++) {
-        if (layout->columns[position].form == FORM_ORDERED) continue;
-        RestrictInfo *pin = find_pin(path, layout, position);
-        if (pin ? IsA(pin->clause, ScalarArrayOpExpr) : layout->columns[position].form != FORM_WEIGHED) return false;
-    }
-    return true;
-}
-
 /* The executor tests rows that a partial index lacks, and its expressions may fail for those. So the predicate comes
  * first. Under COALESCE the planner doesn't recognize it, and plans the rest as usual.
  */
@@ -293,7 +303,6 @@ static void adapt_path(Path *path) {
     if (!IsA(path, IndexPath)) return;
     /* The planner makes an index-only scan of any index for a query that needs no column. */
     if (!stands_alone(layout_of_path((IndexPath *)path))) path->pathtype = T_IndexScan;
-    if (path->pathkeys && !((IndexPath *)path)->indexorderbys && !is_ordered((IndexPath *)path)) path->pathkeys = NIL;
 }
 
 static void on_paths(PlannerInfo *root, RelOptInfo *relation, Index number, RangeTblEntry *entry) {
