@@ -14,6 +14,7 @@
 #include "../scan/cell_search.h"
 #include "../scan/entry_checks.h"
 #include "../scan/lapses.h"
+#include "../scan/skip_scans.h"
 
 #include "utils/memutils.h"
 
@@ -82,7 +83,8 @@ static bool was_found_before(TableScan *scan, Row row) {
         }
         if (!entry.key.data) continue;
         is_found = earlier->cells ? cell_query_admits_entry(earlier->cells, entry)
-                                  : search_span_of(&earlier->search, entry.key) >= 0;
+                                  : search_span_of(&earlier->search, entry.key) >= 0 &&
+                                        skip_scan_finds(earlier->search.skip_scan, entry.key);
         if (is_found && layout->may_drift) is_found = entry_exists(scan->base.rs_rd, layout, scan->cursor->view, row);
     }
     scratch_end();

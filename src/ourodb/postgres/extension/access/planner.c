@@ -43,6 +43,9 @@ static const double SPAN_COST = 1;
 static const double SCANNED_ROW_COST = 0.1;
 static const double FETCHED_ROW_COST = 0.25;
 
+/* A seek of a skip scan costs as much as so many scanned rows, with its request and its page. */
+static const double SEEK_ROWS = 200;
+
 /* A small table may have grown since ANALYZE, so a search by any index wins over reading all of it. */
 static const double WHOLE_TABLE_COST = 8;
 
@@ -111,23 +114,60 @@ typedef struct {
     List *conditions; /* The conditions that narrow the spans. */
     double spans;
     bool is_of_points;
+    int pinned_count; /* How many columns have only listed values. */
 } Reach;
+
+static Reach reach_of_column(PlannerInfo *root, const IndexPath *path, const IndexLayout *layout, int position) {
+    Form form = layout->columns[position].form;
+    RestrictInfo *pin = find_pin(path, layout, position);
+    if (!pin) return (Reach){form >= FORM_ORDERED ? conditions_on(path, position) : NIL, .spans = 1};
+    Reach reach = {.spans = 1, .is_of_points = !IsA(pin->clause, NullTest), .pinned_count = 1};
+    if (form == FORM_NOTHING) return reach;
+    reach.conditions = list_make1(pin);
+    if (IsA(pin->clause, ScalarArrayOpExpr))
+        reach.spans = estimate_array_length(root, lsecond(((ScalarArrayOpExpr *)pin->clause)->args));
+    return reach;
+}
 
 static Reach reach_of(PlannerInfo *root, const IndexPath *path, const IndexLayout *layout) {
     Reach reach = {.spans = 1, .is_of_points = layout->is_strict};
-    for (int position = 0; position < layout->column_count; position++) {
-        Form form = layout->columns[position].form;
-        RestrictInfo *pin = find_pin(path, layout, position);
-        if (!pin || IsA(pin->clause, NullTest)) reach.is_of_points = false;
-        if (!pin && form >= FORM_ORDERED)
-            reach.conditions = list_concat(reach.conditions, conditions_on(path, position));
-        if (!pin) break;
-        if (form == FORM_NOTHING) continue;
-        reach.conditions = lappend(reach.conditions, pin);
-        if (IsA(pin->clause, ScalarArrayOpExpr))
-            reach.spans *= estimate_array_length(root, lsecond(((ScalarArrayOpExpr *)pin->clause)->args));
+    for (; reach.pinned_count < layout->column_count; reach.pinned_count++) {
+        Reach column = reach_of_column(root, path, layout, reach.pinned_count);
+        reach.conditions = list_concat(reach.conditions, column.conditions);
+        reach.spans *= column.spans;
+        reach.is_of_points &= column.is_of_points;
+        if (column.pinned_count == 0) break;
     }
     return reach;
+}
+
+static Selectivity selectivity_of(PlannerInfo *root, const IndexPath *path, List *conditions) {
+    return clauselist_selectivity(root, conditions, path->indexinfo->rel->relid, JOIN_INNER, NULL);
+}
+
+static double count_distinct(PlannerInfo *root, const IndexPath *path, int position) {
+    VariableStatData statistics;
+    Expr *column = list_nth_node(TargetEntry, path->indexinfo->indextlist, position)->expr;
+    examine_variable(root, (Node *)column, 0, &statistics);
+    double count = get_variable_numdistinct(&statistics, &(bool){false});
+    ReleaseVariableStats(statistics);
+    return count;
+}
+
+/* Lowers the rows in a search's spans to those that a skip scan finds, and returns its cost in scanned rows. */
+static double estimate_skip_scan(PlannerInfo *root, const IndexPath *path, const IndexLayout *layout, Reach reach,
+                                 double *rows) {
+    int last = path->indexclauses ? llast_node(IndexClause, path->indexclauses)->indexcol : 0;
+    double scanned = *rows;
+    double groups = reach.spans;
+    for (int position = reach.pinned_count; last > reach.pinned_count && position <= last; position++) {
+        Reach column = reach_of_column(root, path, layout, position);
+        Selectivity share = selectivity_of(root, path, column.conditions);
+        if (position > reach.pinned_count) *rows = clamp_row_est(*rows * share);
+        scanned = Min(scanned, *rows + groups * (column.spans + 1) * SEEK_ROWS);
+        groups *= column.pinned_count > 0 ? column.spans : Max(1, share * count_distinct(root, path, position));
+    }
+    return scanned;
 }
 
 /* How many terms a condition on a GIN index reads. 0: they don't narrow the search. */
@@ -200,15 +240,15 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     /* Without terms, even a partial GIN index reads the table. */
     List *conditions =
         layout->gin && !reach.conditions ? NIL : add_predicate_to_index_quals(path->indexinfo, reach.conditions);
-    double rows =
-        clamp_row_est(table->tuples * clauselist_selectivity(root, conditions, table->relid, JOIN_INNER, NULL));
+    double rows = clamp_row_est(table->tuples * selectivity_of(root, path, conditions));
     if (reach.is_of_points) rows = Min(rows, reach.spans);
-    double cost = rows * SCANNED_ROW_COST + (reach.is_of_points ? 0 : Max(reach.spans - 1, 0) * SPAN_COST);
+    double scanned = layout->is_btree ? estimate_skip_scan(root, path, layout, reach, &rows) : rows;
+    double cost = scanned * SCANNED_ROW_COST + (reach.is_of_points ? 0 : Max(reach.spans - 1, 0) * SPAN_COST);
     if (layout->has_entries && !(path->path.pathtype == T_IndexOnlyScan && stands_alone(layout)))
         cost += REQUEST_COST + rows * FETCHED_ROW_COST;
     if (conditions == NIL) cost = (cost + WHOLE_TABLE_COST) * WHOLE_INDEX_FACTOR;
     *startup = index_other_operands_eval_cost(root, get_quals_from_indexclauses(path->indexclauses));
-    *total = *startup + cost * seq_page_cost + rows * (cpu_tuple_cost + table->baserestrictcost.per_tuple);
+    *total = *startup + cost * seq_page_cost + scanned * (cpu_tuple_cost + table->baserestrictcost.per_tuple);
     *selectivity = 0;
     *correlation = 1;
     *pages = 0;

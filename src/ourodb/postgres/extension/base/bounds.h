@@ -27,6 +27,7 @@ enum {
     PAGE_ROWS_MAX = BOUND(SCAN_KEYS_MAX, 7),
     COMBINATIONS_MAX = BOUND(100 * 1000, 4), /* Combinations of the values that a search lists. */
     STREAM_AHEAD_BYTES = 1024,               /* How far ahead a walk over many rows asks for memory. */
+    SKIP_PROBE_SEEKS = BOUND(16, 3),         /* After so many seeks, a skip scan tries a full page. */
     PREFILTER_CREDIT_MAX = BOUND(32, 2),
     PREFILTER_REST_ROWS = BOUND(1024, 3),
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),

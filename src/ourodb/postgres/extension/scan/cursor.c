@@ -11,6 +11,7 @@
 #include "../transaction/buffer.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/long_handles.h"
+#include "skip_scans.h"
 
 #include "access/htup_details.h"
 #include "miscadmin.h"
@@ -110,7 +111,7 @@ static void enter_span(Cursor *cursor, int span) {
 }
 
 static void open_runs(Cursor *cursor, Bytes after) {
-    cursor->runs = runs_open(cursor->search_memory, cursor->search.sorting, cursor->view, cursor->rest,
+    cursor->runs = runs_open(cursor->search_memory, &cursor->search, cursor->view, cursor->rest,
                              ScanDirectionIsBackward(cursor->direction), after);
     cursor->rest = (Span){0};
 }
@@ -187,7 +188,8 @@ static void scan_rest(Cursor *cursor) {
     cursor->rest = span_copy(cursor->page_memory, rest);
     bool is_backward = ScanDirectionIsBackward(cursor->direction);
     if (!span_is_empty(cursor->rest))
-        cursor->count = transaction_scan(cursor->view, &cursor->rest, is_backward, cursor->page_rows, &cursor->page);
+        cursor->count = skip_scan_read(cursor->search.skip_scan, cursor->view, &cursor->rest, is_backward,
+                                       cursor->page_rows, &cursor->page);
     if (span_is_empty(cursor->rest)) enter_span(cursor, cursor->span + cursor->direction);
 }
 

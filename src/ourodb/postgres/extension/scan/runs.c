@@ -12,6 +12,7 @@
 #include "runs.h"
 
 #include "../format/keys.h"
+#include "skip_scans.h"
 
 #include "catalog/pg_operator.h"
 #include "miscadmin.h"
@@ -37,6 +38,7 @@ struct Runs {
     ReadView view;
     bool is_backward;
     List *edges; /* With whole keys. */
+    SkipScan *skip_scan;
     Level *level;
     TupleTableSlot *slot; /* For the sorts, or NULL. */
 };
@@ -75,11 +77,13 @@ static void leave_level(Runs *runs) {
     MemoryContextDelete(level->memory);
 }
 
-Runs *runs_open(MemoryContext parent, const Sorting *sorting, ReadView view, Span span, bool is_backward, Bytes after) {
+Runs *runs_open(MemoryContext parent, const Search *search, ReadView view, Span span, bool is_backward, Bytes after) {
+    const Sorting *sorting = search->sorting;
     MemoryContext memory = AllocSetContextCreate(parent, "OuroDB runs", ALLOCSET_SMALL_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     Runs *runs = palloc_object(Runs);
     *runs = (Runs){.memory = memory, .layout = sorting->layout, .view = view, .is_backward = is_backward};
+    runs->skip_scan = search->skip_scan;
     Bytes pinned = key_through_value(runs->layout, span.first, sorting->pinned_count - 1);
     foreach_ptr(Edge, edge, sorting->edges)
         edges_add(&runs->edges, (Edge){bytes_join(pinned, edge->key), edge->keeps_later, edge->includes});
@@ -115,9 +119,12 @@ static int compare_entries(const void *left, const void *right, void *argument) 
 /* The last group may go on, so it returns to the rest; or the rest passes it, if it is the only one. */
 static void end_with_whole_group(const Runs *runs, Groups *page, Span *rest, Grouping group_of) {
     Bytes last = group_of(runs->layout, page->entries[page->count - 1].key, runs->level->position);
+    Span group = span_under(last);
+    /* A skip scan may have read beyond it. */
+    if ((runs->is_backward ? bytes_compare(rest->end, group.first) : bytes_compare(group.end, rest->first)) <= 0)
+        return;
     while (page->count > 0 && begins_with(page->entries[page->count - 1].key, last)) page->count--;
     if (page->count == 0) page->long_group = last;
-    Span group = span_under(last);
     if (runs->is_backward) rest->end = page->count > 0 ? group.end : group.first;
     else rest->first = page->count > 0 ? group.first : group.end;
 }
@@ -128,8 +135,8 @@ static Groups read_page(Runs *runs, Span *rest, int count, Grouping group_of) {
     bool has_groups = runs->level->position < runs->layout->column_count;
     Span span = span_copy(CurrentMemoryContext, *rest);
     Groups page = {0};
-    page.count =
-        transaction_scan(runs->view, &span, runs->is_backward, Min(count + has_groups, PAGE_ROWS_MAX), &page.entries);
+    page.count = skip_scan_read(runs->skip_scan, runs->view, &span, runs->is_backward,
+                                Min(count + has_groups, PAGE_ROWS_MAX), &page.entries);
     if (has_groups && page.count > 0 && !span_is_empty(span)) end_with_whole_group(runs, &page, &span, group_of);
     if (page.long_group.data && count < FIRST_PAGE_ROWS) return read_page(runs, rest, FIRST_PAGE_ROWS, group_of);
     MemoryContext memory = GetMemoryChunkContext((char *)rest->first.data);

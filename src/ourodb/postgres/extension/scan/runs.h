@@ -7,8 +7,8 @@
 
 typedef struct Runs Runs;
 
-/* Opens the entries of a span. With a key in `after`, they begin behind that entry. */
-Runs *runs_open(MemoryContext parent, const Sorting *sorting, ReadView view, Span span, bool is_backward, Bytes after);
+/* Opens the entries in a span of a search with a sorting. With a key in `after`, they begin behind that entry. */
+Runs *runs_open(MemoryContext parent, const Search *search, ReadView view, Span span, bool is_backward, Bytes after);
 
 /* Reads about `count` further entries, perhaps none, into the current memory context. Returns their count. */
 int runs_read(Runs *runs, int count, Pair **entries);

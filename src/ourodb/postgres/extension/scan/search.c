@@ -1,7 +1,8 @@
 /* Turns the conditions of an index scan into spans of keys.
  *
  * Conditions of equality pin the first columns, and each combination of their values is a prefix. The conditions on
- * the next column narrow the span under each prefix. If any condition stays unused, the executor tests each row.
+ * the next column narrow the span under each prefix, and those on later columns make it a skip scan. If any condition
+ * stays unused, the executor tests each row.
  */
 
 #include "search.h"
@@ -223,10 +224,59 @@ static int bound_column(Search *search, IndexLayout *layout, int position, ScanK
     return met;
 }
 
-Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
+static int count_conditions_on(int position, ScanKey conditions, int count) {
+    int found = 0;
+    for (int i = 0; i < count; i++) found += conditions[i].sk_attno == position + 1;
+    return found;
+}
+
+static bool compares_with_null(ScanKey conditions, int count) {
     for (int i = 0; i < count; i++) {
-        if ((conditions[i].sk_flags & (SK_ISNULL | SK_SEARCHNULL | SK_SEARCHNOTNULL)) == SK_ISNULL) return (Search){0};
+        if ((conditions[i].sk_flags & (SK_ISNULL | SK_SEARCHNULL | SK_SEARCHNOTNULL)) == SK_ISNULL) return true;
     }
+    return false;
+}
+
+Search search_for_column(IndexLayout *layout, int position, ScanKey conditions, int count) {
+    if (compares_with_null(conditions, count)) return (Search){0};
+    KeyColumn *column = &layout->columns[position];
+    ScanKey pin = find_pin(layout, position, conditions, count);
+    Search values = {0};
+    int met;
+    if (pin) {
+        Bytes *parts;
+        values.count = parts_of(column, pin, &parts);
+        values.spans = palloc_array(Span, values.count);
+        for (int i = 0; i < values.count; i++)
+            values.spans[i] = span_under((Bytes){parts[i].data, Min(parts[i].length, KEY_BYTES_MAX / 2)});
+        met = pin->sk_flags & SK_SEARCHNULL || column->form >= FORM_EXACT;
+    } else {
+        values = (Search){palloc_object(Span), .count = 1};
+        values.spans[0] = (Span){EMPTY_KEY, {"\xff", 1}};
+        met = bound_column(&values, layout, position, conditions, count);
+        if (span_is_empty(values.spans[0])) values.count = 0;
+    }
+    return (Search){values.spans, values.count, .is_exact = met == count_conditions_on(position, conditions, count)};
+}
+
+/* Adds the conditions on the columns from a position on, and returns how many of these the search now meets. */
+static int add_skip_scan(Search *search, IndexLayout *layout, int first, ScanKey conditions, int count) {
+    int column_count = 0;
+    for (int i = 0; i < count; i++) column_count = Max(column_count, conditions[i].sk_attno - first);
+    if (column_count == 0) return 0;
+    SkipScan *scan = search->skip_scan = palloc(sizeof(SkipScan) + column_count * sizeof(Search));
+    *scan = (SkipScan){.layout = layout, .first_position = first, .column_count = column_count};
+    int met = 0;
+    for (int i = 0; i < column_count; i++) {
+        scan->columns[i] = search_for_column(layout, first + i, conditions, count);
+        if (scan->columns[i].count == 0) search->count = 0;
+        if (scan->columns[i].is_exact) met += count_conditions_on(first + i, conditions, count);
+    }
+    return met;
+}
+
+Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
+    if (compares_with_null(conditions, count)) return (Search){0};
     Search search = search_of_prefix(layout->space);
     bool nulls[INDEX_MAX_KEYS];
     int met = 0;
@@ -239,6 +289,7 @@ Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     }
     if (position < layout->column_count) met += bound_column(&search, layout, position, conditions, count);
     else search.is_of_points = layout->is_strict && layout_constrains(layout, nulls);
+    met += add_skip_scan(&search, layout, position + 1, conditions, count);
     Assert(met <= count);
     search.is_exact = met == count;
     return without_long_values(search);

@@ -20,13 +20,26 @@ typedef struct {
     List *edges;      /* The bounds that lie within runs. Their keys begin after the pinned columns. */
 } Sorting;
 
+typedef struct SkipScan SkipScan;
+
 typedef struct {
     Span *spans; /* They ascend, and don't overlap. */
     int count;
     bool is_of_points;      /* Each span can hold only its first key. */
-    bool is_exact;          /* All rows in the spans meet the conditions. */
+    bool is_exact;          /* All rows that it finds meet the conditions. */
     const Sorting *sorting; /* NULL if the store's order will do. */
+    SkipScan *skip_scan;    /* NULL if it finds all keys in the spans. */
 } Search;
+
+/* The conditions on the columns after those that give a search its spans (skip_scans.h). */
+struct SkipScan {
+    const IndexLayout *layout;
+    int first_position;
+    int column_count;
+    int page_rows; /* The size of the next page; 0: as many as the reader wants. */
+    int seek_count;
+    Search columns[FLEXIBLE_ARRAY_MEMBER]; /* From search_for_column. */
+};
 
 void edges_add(List **edges, Edge edge);
 /* Narrows a span to one side of an edge, by the order of bytes. */
@@ -35,6 +48,9 @@ void span_narrow(Span *span, Edge edge);
 Search search_under(Bytes prefix);
 
 Search search_for(IndexLayout *layout, ScanKey conditions, int count);
+
+/* Returns the spans of one column's values that can meet the conditions on it. Their keys begin with that column. */
+Search search_for_column(IndexLayout *layout, int position, ScanKey conditions, int count);
 
 /* The position of the span that holds a key, or -1. */
 int search_span_of(const Search *search, Bytes key);
