@@ -1,4 +1,4 @@
-/* Tells each scan what its plan will do with the rows, and locks rows early where that saves requests.
+/* Tells each scan what its plan will do with the rows, and reads a row by its lock where that saves a request.
  *
  * PostgreSQL tells an access method nothing of the plan. The executor opens a scan at its first row unless the node has
  * one already, so this file opens them first.
@@ -10,13 +10,13 @@
 #include "../base/servers.h"
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
+#include "lock_ahead.h"
 #include "methods.h"
 
 #include "access/tableam.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
-#include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
 #include "utils/fmgroids.h"
 #include "utils/syscache.h"
@@ -74,40 +74,6 @@ static bool refuse_ctid_ranges(Node *node, void *context) {
     return expression_tree_walker(node, refuse_ctid_ranges, context);
 }
 
-static bool passes(ScanState *node, Row row) {
-    if (!node->ps.qual) return true;
-    ExprContext *context = node->ps.ps_ExprContext;
-    row_show(RelationGetRelid(node->ss_currentRelation), row.value, NULL, node->ss_ScanTupleSlot);
-    context->ecxt_scantuple = node->ss_ScanTupleSlot;
-    return ExecQualAndReset(node->ps.qual, context);
-}
-
-/* Locks in one request the rows that the plan is going to change, and takes the values from those that it rejects. If
- * one is held, it locks none: PostgreSQL waits for a row only after the checks of that row and of all before it.
- */
-static void lock_ahead(Cursor *cursor, Row *rows, int count) {
-    const ScanPlan *plan = &cursor->plan;
-    ScanState *node = plan->locker;
-    if (!node || plan->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
-    if (plan->keeping != KEEP_ROW && plan->keeping != KEEP_FOR_TRIGGERS) return;
-    if (plan->may_set_keys || (IsA(node, IndexScanState) && !cursor->search.is_exact)) return;
-    Node *conditions = (Node *)node->ps.plan->qual;
-    if (contain_subplans(conditions) || contain_volatile_functions(conditions)) return;
-    Pair *wanted = palloc_array(Pair, count);
-    int wanted_count = 0;
-    for (int i = 0; i < count; i++) {
-        if (!rows[i].value.data) continue;
-        if ((plan->prefilter && prefilter_count_rejected(plan->prefilter, rows + i, 1)) || !passes(node, rows[i])) {
-            rows[i].value = NO_BYTES;
-            InstrCountFiltered1(node, 1);
-        } else if (!item_write_seen(buffer_find(rows[i].key), InvalidCommandId)) {
-            wanted[wanted_count++] = rows[i];
-        }
-    }
-    if (!space_is_private(buffer_space(rows->key)))
-        transaction_lock_rows(wanted, wanted_count, plan->mode, FLAG_NO_WAIT);
-}
-
 static Cursor *open_scan(ScanState *node) {
     Assert(table_is_stored(node->ss_currentRelation));
     Snapshot snapshot = node->ps.state->es_snapshot;
@@ -151,7 +117,7 @@ static uint64 unread_columns(ScanState *node, const Agg *aggregate) {
 }
 
 static bool may_read_by_lock(const ScanPlan *plan) {
-    return plan->locker && !plan->may_set_keys && plan->is_only_read && !plan->locker->ps.qual;
+    return plan->locker && !plan->key_update && plan->is_only_read && !plan->locker->ps.qual;
 }
 
 static void visit_scan(ScanState *node, Descent descent) {
@@ -163,6 +129,7 @@ static void visit_scan(ScanState *node, Descent descent) {
         plan.keeping = is_target ? keeping_of_changes(node->ss_currentRelation) : KEEP_ROW;
     }
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) plan.locker = node;
+    if (descent.locks && descent.reads_all && IsA(node, BitmapHeapScanState)) plan.locker = node;
     if (descent.reads_all) plan.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual || IsA(node, SampleScanState)) plan.limit = NULL;
     if (plan.keeping == KEEP_NONE) plan.unread_columns = unread_columns(node, descent.aggregate);
@@ -222,7 +189,8 @@ static Descent descend(PlanState *node, Descent descent) {
         bool is_view = ((ModifyTableState *)node)->rootResultRelInfo->ri_RelationDesc->rd_rel->relkind == RELKIND_VIEW;
         descent.locks = !is_view && (operation == CMD_UPDATE || operation == CMD_DELETE);
         descent.plan.mode = operation == CMD_DELETE ? LockTupleExclusive : LockTupleNoKeyExclusive;
-        descent.plan.may_set_keys = operation == CMD_UPDATE && may_set_keys((ModifyTableState *)node);
+        if (operation == CMD_UPDATE && may_set_keys((ModifyTableState *)node))
+            descent.plan.key_update = (ModifyTableState *)node;
         descent.reads_all = true;
     } else if (IsA(node, AppendState)) {
         descent.plan.is_only_read = false;

@@ -24,10 +24,12 @@ typedef struct {
     LimitState *limit;     /* The LIMIT that will end the scan, or NULL. */
     ScanState *locker;     /* The scan's node, if the plan locks each row that the node returns. */
     LockTupleMode mode;    /* The mode of those locks. */
-    bool may_set_keys;     /* Then only the new values tell the mode, and a wait with too weak a lock could deadlock. */
     bool is_only_read;     /* Nothing else reads by the statement's moment. */
     bool is_only_counted;  /* The plan reads no column of the rows. */
     uint64 unread_columns; /* A bit for each of the first 64 that nothing reads. Their long values need no handles. */
+    /* The UPDATE, if it may set a unique column. Then only a row's new values tell the mode of its lock. */
+    ModifyTableState *key_update;
+    struct NewKeys *new_keys; /* Those values, from the first batch on (lock_ahead.c). */
     CatalogVersion catalog;
     /* Gets each batch of rows before the plan does; or NULL. */
     void (*lock_ahead)(Cursor *cursor, Row *rows, int count);

@@ -308,12 +308,20 @@ static void undo_lock_of_delete(Row row, LockTupleMode next_mode) {
     current_statement->spared_version = 0;
 }
 
+/* Whether a lock may belong to a batch: that of an upsert, or that of an UPDATE's row before its triggers. */
+static bool may_be_locked_ahead(void) {
+    PlanState *plan = current_statement->plan;
+    return current_statement->is_locked_ahead ||
+           (plan && IsA(plan, ModifyTableState) && ((ModifyTableState *)plan)->operation == CMD_UPDATE &&
+            !plan->state->es_subplanstates);
+}
+
 TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
     if (current_statement->spared_version) undo_lock_of_delete(ctid_row(table, ctid), mode);
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
-    if (!current_statement->is_locked_ahead || !item_is_held(buffer_find(attempt.row.key), mode)) claims_settle();
+    if (!may_be_locked_ahead() || !item_is_held(buffer_find(attempt.row.key), mode)) claims_settle();
     Row asked = attempt.row;
     TM_Result result = policy == LockWaitSkip ? taken_rows_add(table, asked, mode) : TM_Ok;
     if (result == TM_Ok) result = take(&attempt, ctid, failure);

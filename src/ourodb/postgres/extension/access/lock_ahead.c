@@ -1,0 +1,158 @@
+/* Finds out which rows of a batch a statement will change, and in which mode it will lock each.
+ *
+ * The mode has to be the executor's. A stronger lock would hold up the checks of foreign keys, and a wait with a weaker
+ * one could deadlock. So an UPDATE of a unique column computes the new values early, to see whether they differ.
+ *
+ * If one row is held, a batch locks none: PostgreSQL waits for a row only after the checks of that row and of all
+ * before it.
+ */
+
+#include "lock_ahead.h"
+
+#include "../transaction/buffer.h"
+
+#include "catalog/pg_proc.h"
+#include "executor/executor.h"
+#include "lib/qunique.h"
+#include "nodes/nodeFuncs.h"
+#include "optimizer/clauses.h"
+#include "optimizer/optimizer.h"
+#include "utils/datum.h"
+#include "utils/lsyscache.h"
+
+/* What an UPDATE assigns to the columns that a foreign key could refer to. */
+typedef struct NewKeys {
+    bool is_exclusive; /* Every row gets the strongest lock. */
+    bool has_unknown;  /* Only the executor can compute some value. */
+    List *columns;     /* The numbers of the other columns, and an ExprState for each. */
+    List *values;
+} NewKeys;
+
+static bool may_run_twice(Node *expression) {
+    return !contain_subplans(expression) && !contain_volatile_functions(expression);
+}
+
+static bool is_users_volatile(Oid function, void *context) {
+    return function >= FirstGenbkiObjectId && func_volatile(function) == PROVOLATILE_VOLATILE;
+}
+
+/* Whether a volatile expression may well give a column its present value, unlike nextval() or gen_random_uuid(). */
+static bool may_repeat_column(Node *node, AttrNumber *column) {
+    if (!node) return false;
+    if (IsA(node, Var)) return ((Var *)node)->varattno == *column || ((Var *)node)->varattno == InvalidAttrNumber;
+    return IsA(node, CaseExpr) || IsA(node, CoalesceExpr) || check_functions_in_node(node, is_users_volatile, NULL) ||
+           expression_tree_walker(node, may_repeat_column, column);
+}
+
+/* The scan's first outputs are the values of the assigned columns. */
+static NewKeys find_new_keys(ScanState *node, ResultRelInfo *target, List *assigned) {
+    if (ExecUpdateLockMode(node->ps.state, target) != LockTupleExclusive) return (NewKeys){0};
+    /* The executor locks a row for its triggers, whatever its new values are. */
+    if (target->ri_TrigDesc && target->ri_TrigDesc->trig_update_before_row) return (NewKeys){.is_exclusive = true};
+    List *outputs = node->ps.plan->targetlist;
+    if (contain_subplans((Node *)outputs)) return (NewKeys){.has_unknown = true};
+    Bitmapset *unique = RelationGetIndexAttrBitmap(target->ri_RelationDesc, INDEX_ATTR_BITMAP_KEY);
+    NewKeys keys = {.has_unknown = bms_overlap(unique, ExecGetExtraUpdatedCols(target, node->ps.state))};
+    foreach_int(column, assigned) {
+        if (!bms_is_member(column - FirstLowInvalidHeapAttributeNumber, unique)) continue;
+        Expr *value = list_nth_node(TargetEntry, outputs, foreach_current_index(column))->expr;
+        if (may_run_twice((Node *)value)) {
+            keys.columns = lappend_int(keys.columns, column);
+            keys.values = lappend(keys.values, ExecInitExpr(value, &node->ps));
+        } else if (may_repeat_column((Node *)value, &(AttrNumber){column})) {
+            keys.has_unknown = true;
+        } else {
+            keys.is_exclusive = true;
+        }
+    }
+    return keys;
+}
+
+static NewKeys new_keys_of(const ScanPlan *plan) {
+    ModifyTableState *update = plan->key_update;
+    if (!update) return (NewKeys){0};
+    for (int i = 0; i < update->mt_nrels; i++) {
+        if (update->resultRelInfo[i].ri_RangeTableIndex == ((Scan *)plan->locker->ps.plan)->scanrelid)
+            return find_new_keys(plan->locker, &update->resultRelInfo[i], list_nth(update->mt_updateColnosLists, i));
+    }
+    return (NewKeys){.has_unknown = true};
+}
+
+static void show(ScanState *node, Row row) {
+    row_show(RelationGetRelid(node->ss_currentRelation), row.value, NULL, node->ss_ScanTupleSlot);
+    node->ps.ps_ExprContext->ecxt_scantuple = node->ss_ScanTupleSlot;
+}
+
+static bool changes_keys(ScanState *node, const NewKeys *keys, Row row) {
+    if (keys->is_exclusive || !keys->columns) return keys->is_exclusive;
+    show(node, row);
+    bool differs = false;
+    foreach_int(number, keys->columns) {
+        CompactAttribute *column = TupleDescCompactAttr(node->ss_ScanTupleSlot->tts_tupleDescriptor, number - 1);
+        bool was_null;
+        bool is_null;
+        Datum old = slot_getattr(node->ss_ScanTupleSlot, number, &was_null);
+        Datum new = ExecEvalExprSwitchContext(list_nth(keys->values, foreach_current_index(number)),
+                                              node->ps.ps_ExprContext, &is_null);
+        differs |= was_null != is_null || (!is_null && !datum_image_eq(old, new, column->attbyval, column->attlen));
+    }
+    ResetExprContext(node->ps.ps_ExprContext);
+    return differs;
+}
+
+/* The conditions of a scan's indexes, if the executor tests the rows for them. */
+static ExprState *recheck_of(const Cursor *cursor) {
+    ScanState *node = cursor->plan.locker;
+    if (IsA(node, BitmapHeapScanState)) return ((BitmapHeapScanState *)node)->bitmapqualorig;
+    return IsA(node, IndexScanState) && !cursor->search.is_exact ? ((IndexScanState *)node)->indexqualorig : NULL;
+}
+
+static bool passes(const ScanPlan *plan, ExprState *recheck, const Row *row) {
+    PlanState *node = &plan->locker->ps;
+    if (plan->prefilter && prefilter_count_rejected(plan->prefilter, row, 1)) return false;
+    if (!recheck && !node->qual) return true;
+    show(plan->locker, *row);
+    return ExecQualAndReset(recheck, node->ps_ExprContext) && ExecQualAndReset(node->qual, node->ps_ExprContext);
+}
+
+/* An index that drifts may name a row twice. */
+static bool lock_distinct(Rows *rows, LockTupleMode mode) {
+    if (rows->count == 0) return true;
+    qsort(rows->rows, rows->count, sizeof(Row), compare_first_keys);
+    rows->count = qunique(rows->rows, rows->count, sizeof(Row), compare_first_keys);
+    return transaction_lock_rows(rows->rows, rows->count, mode, FLAG_NO_WAIT);
+}
+
+static void lock_if_free(Rows exclusive, Rows others, LockTupleMode mode) {
+    if (lock_distinct(&exclusive, LockTupleExclusive) && !lock_distinct(&others, mode))
+        transaction_give_back(exclusive.rows, exclusive.count);
+}
+
+void lock_ahead(Cursor *cursor, Row *rows, int count) {
+    const ScanPlan *plan = &cursor->plan;
+    ScanState *node = plan->locker;
+    if (!node || plan->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
+    if (plan->keeping != KEEP_ROW && plan->keeping != KEEP_FOR_TRIGGERS) return;
+    ExprState *recheck = recheck_of(cursor);
+    if (!may_run_twice((Node *)node->ps.plan->qual) || (recheck && !may_run_twice((Node *)recheck->expr))) return;
+    /* An expression may register callbacks with the node, so it lasts as long as the plan. */
+    if (!cursor->plan.new_keys) {
+        MemoryContext caller = MemoryContextSwitchTo(node->ps.state->es_query_cxt);
+        cursor->plan.new_keys = palloc_object(NewKeys);
+        *cursor->plan.new_keys = new_keys_of(plan);
+        MemoryContextSwitchTo(caller);
+    }
+    Rows exclusive = {0};
+    Rows others = {0};
+    for (int i = 0; i < count; i++) {
+        if (!rows[i].value.data) continue;
+        if (!passes(plan, recheck, &rows[i])) {
+            rows[i].value = NO_BYTES;
+            InstrCountFiltered1(node, 1);
+        } else if (!item_write_seen(buffer_find(rows[i].key), InvalidCommandId)) {
+            rows_add(changes_keys(node, plan->new_keys, rows[i]) ? &exclusive : &others, rows[i]);
+            if (others.count > 0 && plan->new_keys->has_unknown) return;
+        }
+    }
+    if (!space_is_private(buffer_space(rows->key))) lock_if_free(exclusive, others, plan->mode);
+}
