@@ -10,6 +10,7 @@
 #include "bitmap_scan.h"
 
 #include "../format/index_entries.h"
+#include "../format/terms.h"
 #include "../scan/candidates.h"
 #include "../scan/cell_search.h"
 #include "../scan/entry_checks.h"
@@ -68,6 +69,13 @@ static void take_branches(TableScan *scan) {
     MemoryContextSwitchTo(caller);
 }
 
+static bool brin_finds(const Branch *branch, ReadView view, TupleTableSlot *slot, Row row) {
+    if (branch->search.count == 0) return false;
+    Bytes key = term_of_same_column(branch->layout, slot, row.key, branch->search.spans->first);
+    if (!key.data || search_span_of(&branch->search, key) < 0) return false;
+    return !branch->layout->may_drift || transaction_get_one(view, key).data;
+}
+
 static bool was_found_before(TableScan *scan, Row row) {
     if (scan->branch == 0) return false;
     scratch_begin();
@@ -77,6 +85,10 @@ static bool was_found_before(TableScan *scan, Row row) {
     bool is_found = false;
     for (int i = 0; i < scan->branch && !is_found; i++) {
         Branch *earlier = list_nth(scan->branches, i);
+        if (earlier->layout->format == FORMAT_BRIN) {
+            is_found = brin_finds(earlier, scan->cursor->view, slot, row);
+            continue;
+        }
         if (earlier->layout != layout) {
             layout = earlier->layout;
             entry = entry_of_slot(layout, slot, row.key);

@@ -96,7 +96,7 @@ static bool is_pin(const IndexPath *path, const IndexLayout *layout, int positio
     Oid left;
     Oid right;
     get_op_opfamily_properties(comparison, path->indexinfo->opfamily[position], false, &strategy, &left, &right);
-    return (!layout->is_btree || strategy == BTEqualStrategyNumber) &&
+    return (!layout->columns[position].has_inequalities || strategy == BTEqualStrategyNumber) &&
            search_can_pin(&layout->columns[position], right);
 }
 
@@ -170,6 +170,25 @@ static double estimate_skip_scan(PlannerInfo *root, const IndexPath *path, const
     return scanned;
 }
 
+/* A search of a BRIN index uses one column. This picks the best, and leaves the other conditions to the filter. */
+static Reach reach_of_brin(PlannerInfo *root, IndexPath *path, const IndexLayout *layout) {
+    Reach best = {.spans = 1};
+    List *all = path->indexclauses;
+    int chosen = -1;
+    foreach_node(IndexClause, clause, all) {
+        Reach column = reach_of_column(root, path, layout, clause->indexcol);
+        if (chosen >= 0 && selectivity_of(root, path, column.conditions) >= selectivity_of(root, path, best.conditions))
+            continue;
+        best = (Reach){column.conditions, .spans = column.spans};
+        chosen = clause->indexcol;
+    }
+    path->indexclauses = NIL;
+    foreach_node(IndexClause, clause, all) {
+        if (clause->indexcol == chosen) path->indexclauses = lappend(path->indexclauses, clause);
+    }
+    return best;
+}
+
 /* How many terms a condition on a GIN index reads. 0: they don't narrow the search. */
 static double count_terms(PlannerInfo *root, const IndexPath *path, IndexLayout *layout, int position,
                           Expr *condition) {
@@ -236,7 +255,9 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     if (path->path.pathkeys && !path->indexorderbys) truncate_order(root, path, layout);
     Reach reach = {0};
     if (layout->boxes) reach.conditions = cell_path_prepare(root, path, layout, &reach.spans);
-    else reach = layout->gin ? reach_of_terms(root, path, layout) : reach_of(root, path, layout);
+    else reach = layout->gin                     ? reach_of_terms(root, path, layout)
+                  : layout->format == FORMAT_BRIN ? reach_of_brin(root, path, layout)
+                                                  : reach_of(root, path, layout);
     /* Without terms, even a partial GIN index reads the table. */
     List *conditions =
         layout->gin && !reach.conditions ? NIL : add_predicate_to_index_quals(path->indexinfo, reach.conditions);

@@ -159,9 +159,23 @@ static ColumnForm form_of_terms(Relation index, int position) {
     return form_of_hash(hash_function_for(type->eq_opr, type->btree_opintype, type->type_id));
 }
 
+bool brin_column_is_minmax(Relation index, int position) {
+    Oid type = index->rd_opcintype[position];
+    return OidIsValid(get_opfamily_member(index->rd_opfamily[position], type, type, BTEqualStrategyNumber));
+}
+
+Form brin_column_form(Relation index, int position) {
+    Oid collation = index->rd_indcollation[position];
+    if (OidIsValid(collation) && !get_collation_isdeterministic(collation)) return FORM_NOTHING;
+    if (!has_exact_form(index->rd_opfamily[position], index->rd_opcintype[position])) return FORM_NOTHING;
+    bool has_order = collation_is_built_in(collation) || pg_newlocale_from_collation(collation)->collate_is_c;
+    return has_order && brin_column_is_minmax(index, position) ? FORM_ORDERED : FORM_EXACT;
+}
+
 ColumnForm form_of_new_index(Relation index, const IndexInfo *info, int position) {
     if (index_is_gin(index)) return form_of_terms(index, position);
     if (vector_class_of(index).metric != METRIC_NONE) return (ColumnForm){.form = FORM_NOTHING};
+    if (index->rd_amhandler == F_BRINHANDLER) return (ColumnForm){.form = brin_column_form(index, position)};
     ColumnForm form = form_by_catalog(index, info, position);
     Oid collation = index->rd_indcollation[position];
     if (form.form != FORM_EXACT || !OidIsValid(collation)) return form;

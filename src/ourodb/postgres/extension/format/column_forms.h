@@ -31,6 +31,7 @@ typedef enum {
     FORMAT_LISTS = 7,          /* An hnsw or ivfflat index with the keys of vector_lists.h. */
     /* As FORMAT_PLAIN, for a unique index that has entries even if it is the primary key (adopted_indexes.c). */
     FORMAT_SECONDARY = 9,
+    FORMAT_BRIN = 10, /* A BRIN index with the entries of terms.c. The only term of a column is its value. */
 } Format;
 
 /* Keys hold no more of a term. */
@@ -54,6 +55,12 @@ ColumnForm form_by_catalog(Relation index, const IndexInfo *info, int position);
 
 /* The form of a column in an index that gets a descriptor, and so may have weights or terms. */
 ColumnForm form_of_new_index(Relation index, const IndexInfo *info, int position);
+
+/* Whether a column of a BRIN index has the five strategies of a B-tree, and not only equality, as a bloom class has. */
+bool brin_column_is_minmax(Relation index, int position);
+
+/* The form of a column in a BRIN index. One of FORM_NOTHING gets no entries. */
+Form brin_column_form(Relation index, int position);
 
 /* The type as which keys hold the terms of a GIN index's column. */
 Oid type_of_terms(Relation index, int position);

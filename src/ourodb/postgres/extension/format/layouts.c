@@ -68,6 +68,8 @@ static void describe_column(Relation index, KeyColumn *column, int position, Col
     column->form = form.form;
     column->type = index->rd_opcintype[position];
     column->collation = index->rd_indcollation[position];
+    column->has_inequalities = index->rd_amhandler == F_BTHANDLER ||
+                               (index->rd_amhandler == F_BRINHANDLER && brin_column_is_minmax(index, position));
     column->is_descending = index->rd_indoption[position] & INDOPTION_DESC;
     column->has_nulls_first = index->rd_indoption[position] & INDOPTION_NULLS_FIRST;
     column->index = RelationGetRelid(index);

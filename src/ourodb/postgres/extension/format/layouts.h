@@ -13,6 +13,7 @@ typedef struct {
     Form form;
     Oid type; /* The type of the operator class, or of the terms. */
     Oid collation;
+    bool has_inequalities; /* Its operators have the strategies of a B-tree. */
     bool is_descending;
     bool has_nulls_first;
     bool has_other_weights; /* The stored weights differ from this server's. */
@@ -78,9 +79,12 @@ TableLayout *layout_of_table(Relation table);
 /* Whether this server can search an index. It needs no layout, and so none of the index's expressions. */
 bool index_is_usable(Relation index);
 
+/* Whether the index has the keys of terms.c, of which a row may have several. */
+static inline bool layout_has_terms(const IndexLayout *layout) { return layout->gin || layout->format == FORMAT_BRIN; }
+
 /* Whether the index has the keys of keys.c, which search.c can search. */
 static inline bool layout_has_plain_entries(const IndexLayout *layout) {
-    return layout->column_count > 0 && !layout->gin && layout->payload_bytes == 0;
+    return layout->column_count > 0 && !layout_has_terms(layout) && layout->payload_bytes == 0;
 }
 
 /* The first weighed column from a position on, or the count of the columns. */

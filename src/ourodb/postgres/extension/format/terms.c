@@ -4,6 +4,7 @@
  *
  * A term is a column of keys.c, cut at TERM_BYTES_MAX. A value without terms has 00 in its place, and a null value has
  * no entry. The executor tests the rows again, so terms may be cut or hashed, and an entry may be left over by drift.
+ * A BRIN index has exactly one term for each column with a form, also for a null. Cut terms keep their order.
  *
  * For an expression such as to_tsvector, that test costs more than the search. So an index with built-in expressions
  * has stamps, in the byte order of the machine. An entry with its row's stamp can spare the test.
@@ -43,6 +44,22 @@ Bytes term_prefix_of_beginning(IndexLayout *layout, int position, Datum beginnin
     Assert(layout->columns[position].form == FORM_EXACT && layout->columns[position].type == TEXTOID);
     Bytes whole = whole_prefix(layout, position, beginning);
     return (Bytes){whole.data, Min(whole.length - STRING_END_BYTES, PREFIX_BYTES_MAX)};
+}
+
+Span term_span(const IndexLayout *layout, int position, Span values) {
+    Bytes column = prefix_of_column(layout, position);
+    Span span = {bytes_join(column, values.first), bytes_join(column, values.end)};
+    span.first.length = Min(span.first.length, PREFIX_BYTES_MAX);
+    if (span.end.length > PREFIX_BYTES_MAX) span.end = span_under((Bytes){span.end.data, PREFIX_BYTES_MAX}).end;
+    return span;
+}
+
+Bytes term_of_same_column(IndexLayout *layout, TupleTableSlot *slot, Bytes row_key, Bytes other) {
+    Keys terms = terms_of_row(layout, slot, row_key);
+    for (int i = 0; i < terms.count; i++) {
+        if (terms.keys[i].data[SPACE_BYTES] == other.data[SPACE_BYTES]) return terms.keys[i];
+    }
+    return NO_BYTES;
 }
 
 bool term_prefix_is_exact(const IndexLayout *layout, int position, Bytes prefix) {
@@ -93,7 +110,17 @@ static void add_column(Keys *all, IndexLayout *layout, int position, Datum value
         all->keys[all->count++] = bytes_join(term_prefix(layout, position, terms[i], nulls && nulls[i]), row);
 }
 
+static Keys terms_of_brin(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row) {
+    Keys all = {palloc_array(Bytes, layout->column_count), 0};
+    for (int i = 0; i < layout->column_count; i++) {
+        if (layout->columns[i].form != FORM_NOTHING)
+            all.keys[all.count++] = bytes_join(term_prefix(layout, i, values[i], nulls[i]), row);
+    }
+    return all;
+}
+
 Keys terms_of_values(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row_key) {
+    if (layout->format == FORMAT_BRIN) return terms_of_brin(layout, values, nulls, bytes_from(row_key, SPACE_BYTES));
     Keys all = {palloc_object(Bytes), 0};
     for (int i = 0; i < layout->column_count; i++) {
         if (!nulls[i] && layout->gin->extractValueFn[i].fn_addr)

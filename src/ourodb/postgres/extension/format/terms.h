@@ -1,4 +1,5 @@
-/* The keys of a GIN index. A *term* is what an operator class extracts from a value: a word, a trigram, an element. */
+/* The keys of GIN and BRIN indexes. In GIN, a *term* is what an operator class extracts from a value: a word, a trigram, an element. In BRIN it is the value itself.
+ */
 
 #pragma once
 
@@ -15,6 +16,11 @@ Bytes term_prefix(IndexLayout *layout, int position, Datum term, bool is_null);
 Bytes term_prefix_of_empty(const IndexLayout *layout, int position);
 /* Returns the prefix of all terms that begin with a text. */
 Bytes term_prefix_of_beginning(IndexLayout *layout, int position, Datum beginning);
+
+/* Returns the entries of a BRIN index that may have a column's value in a span, whose keys begin with that column. */
+Span term_span(const IndexLayout *layout, int position, Span values);
+/* Returns the key of a row's entry in a BRIN index, for the same column as another key; or NO_BYTES. */
+Bytes term_of_same_column(IndexLayout *layout, TupleTableSlot *slot, Bytes row_key, Bytes other);
 
 /* Whether only the sought terms have entries under such a prefix. */
 bool term_prefix_is_exact(const IndexLayout *layout, int position, Bytes prefix);

@@ -20,7 +20,7 @@ static Bytes wanted_key(Relation table, IndexLayout *layout, Row row) {
 }
 
 bool entry_is_of_row(Relation table, IndexLayout *layout, Bytes key, Row row) {
-    if (layout->gin)
+    if (layout_has_terms(layout))
         return row.value.length > 0 && keys_have(terms_of_row(layout, row_slot(table, row.value), row.key), key);
     return bytes_equal(key, wanted_key(table, layout, row));
 }
@@ -39,7 +39,8 @@ typedef enum { CURRENT, LEFT_OVER, OUTSIDE, OUTDATED } Standing;
 
 static Standing standing_of(Relation table, IndexLayout *layout, ReadView view, Bytes key, Row row) {
     if (row.value.length == 0) return LEFT_OVER;
-    Bytes wanted = wanted_key(table, layout, row);
+    Bytes wanted = layout->format == FORMAT_BRIN ? term_of_same_column(layout, row_slot(table, row.value), row.key, key)
+                                                 : wanted_key(table, layout, row);
     if (!wanted.data) return OUTSIDE;
     if (bytes_equal(key, wanted)) return CURRENT;
     return leads_to(layout, view, wanted, row) ? LEFT_OVER : OUTDATED;

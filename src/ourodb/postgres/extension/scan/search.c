@@ -9,6 +9,7 @@
 
 #include "../base/gateway.h"
 #include "../format/keys.h"
+#include "../format/terms.h"
 
 #include "lib/qunique.h"
 #include "utils/array.h"
@@ -63,7 +64,7 @@ static ScanKey find_pin(IndexLayout *layout, int position, ScanKey conditions, i
         ScanKey condition = &conditions[i];
         if (condition->sk_attno != position + 1 || condition->sk_flags & (SK_ROW_HEADER | SK_SEARCHNOTNULL)) continue;
         if (condition->sk_flags & SK_SEARCHNULL) return condition;
-        if (layout->is_btree && condition->sk_strategy != BTEqualStrategyNumber) continue;
+        if (column->has_inequalities && condition->sk_strategy != BTEqualStrategyNumber) continue;
         if (!search_can_pin(column, type_of(column, condition))) continue;
         if (!found || found->sk_flags & SK_SEARCHARRAY) found = condition;
     }
@@ -275,7 +276,19 @@ static int add_skip_scan(Search *search, IndexLayout *layout, int first, ScanKey
     return met;
 }
 
+/* Searches one column of a BRIN index. The planner leaves it only the conditions on the best. */
+static Search search_brin(IndexLayout *layout, ScanKey conditions, int count) {
+    int position = count > 0 ? conditions->sk_attno - 1 : 0;
+    while (layout->columns[position].form == FORM_NOTHING) position = (position + 1) % layout->column_count;
+    Search values = search_for_column(layout, position, conditions, count);
+    /* The executor searches for each value of a list by itself. */
+    Assert(values.count <= 1);
+    if (values.count > 0) values.spans[0] = term_span(layout, position, values.spans[0]);
+    return (Search){values.spans, .count = values.count};
+}
+
 Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
+    if (layout->format == FORMAT_BRIN) return search_brin(layout, conditions, count);
     if (compares_with_null(conditions, count)) return (Search){0};
     Search search = search_of_prefix(layout->space);
     bool nulls[INDEX_MAX_KEYS];

@@ -175,7 +175,7 @@ static void put_entry(Relation table, IndexLayout *layout, const Datum *values, 
         item = buffer_put(row.key, row.value, row_fields(row.value).t_field3.t_cid + 1);
         write = item->write;
     }
-    if (layout->gin) {
+    if (layout_has_terms(layout)) {
         put_terms(terms_of_values(layout, values, nulls, row.key), (Keys){0}, terms_value(layout, table, row),
                   write->seen_from);
     } else if (layout_has_lapsed(layout)) {
@@ -223,7 +223,7 @@ static void delete_entry(IndexLayout *layout, Row row, TupleTableSlot *slot, Com
 }
 
 static void delete_from(IndexLayout *layout, Row row, TupleTableSlot *slot, CommandId command) {
-    if (layout->gin) put_terms(terms_of_row(layout, slot, row.key), (Keys){0}, NO_BYTES, command + 1);
+    if (layout_has_terms(layout)) put_terms(terms_of_row(layout, slot, row.key), (Keys){0}, NO_BYTES, command + 1);
     else if (layout_has_lapsed(layout)) lapse_mark(layout);
     else delete_entry(layout, row, slot, command);
 }
@@ -254,7 +254,7 @@ bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, Tu
     foreach_ptr(IndexLayout, layout, of_table->indexes) {
         /* The deferred check of an own version ends with it, so the next version needs one. */
         bool may_await_check = layout->is_guarded && slot_is_current_xact_tuple(before);
-        if (layout->gin && !layout->has_stamps && !layout->may_drift && !has_moved && !renews_all) {
+        if (layout_has_terms(layout) && !layout->has_stamps && !layout->may_drift && !has_moved && !renews_all) {
             update_terms(layout, new.key, before, after, command);
             kept = lappend_oid(kept, layout->index);
         } else if (has_moved || may_await_check || renews_all || columns_differ(layout->inputs, before, after)) {
