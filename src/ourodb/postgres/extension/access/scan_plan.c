@@ -32,6 +32,8 @@ typedef struct {
     bool *needs_moment;
     const CatalogVersion *catalog;
     Agg *aggregate; /* The parent node, if it is an aggregate. */
+    PlanState *parent;
+    Pipeline pipeline;
 } Descent;
 
 static bool names_ctid(const PlannedStmt *statement) {
@@ -41,9 +43,10 @@ static bool names_ctid(const PlannedStmt *statement) {
     return false;
 }
 
-static bool returns_ctid(const Scan *scan) {
+static bool reads_ctid(const Scan *scan) {
     Bitmapset *columns = NULL;
     pull_varattnos((Node *)scan->plan.targetlist, scan->scanrelid, &columns);
+    pull_varattnos((Node *)scan->plan.qual, scan->scanrelid, &columns);
     return bms_is_member(CTID_COLUMN, columns);
 }
 
@@ -124,7 +127,9 @@ static void visit_scan(ScanState *node, Descent descent) {
     ScanPlan plan = descent.plan;
     if (plan.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
     Scan *scan = (Scan *)node->ps.plan;
-    if (plan.keeping == KEEP_NONE && returns_ctid(scan)) {
+    if (!reads_ctid(scan)) {
+        plan.keeping = KEEP_NONE;
+    } else if (plan.keeping == KEEP_NONE) {
         bool is_target = ExecRelationIsTargetRelation(node->ps.state, scan->scanrelid);
         plan.keeping = is_target ? keeping_of_changes(node->ss_currentRelation) : KEEP_ROW;
     }
@@ -134,6 +139,8 @@ static void visit_scan(ScanState *node, Descent descent) {
     if (node->ps.qual || IsA(node, SampleScanState)) plan.limit = NULL;
     if (plan.keeping == KEEP_NONE) plan.unread_columns = unread_columns(node, descent.aggregate);
     if (IsA(node, SeqScanState) && node->ps.qual) plan.prefilter = prefilter_create(node);
+    if (plan.keeping != KEEP_NONE && !may_read_by_lock(&plan)) plan.pipeline = descent.pipeline;
+    pipeline_count_results(&plan.pipeline);
     plan.lock_ahead = lock_ahead;
     plan.root = descent.root;
     plan.node = node;
@@ -175,6 +182,7 @@ static bool only_counts(PlanState *node) {
 }
 
 static Descent descend(PlanState *node, Descent descent) {
+    descent.parent = node;
     descent.aggregate = IsA(node, AggState) ? (Agg *)node->plan : NULL;
     if (IsA(node, LimitState)) {
         descent.plan.limit = (LimitState *)node;
@@ -215,6 +223,7 @@ static bool visit_child(PlanState *child, Walk *walk) {
 }
 
 static void visit(PlanState *node, Descent descent) {
+    descent.pipeline = pipeline_of_child(descent.pipeline, descent.parent, node, descent.plan.keeping == KEEP_IDENTITY);
     if (IsA(node, SeqScanState) || is_index_node(node) || IsA(node, BitmapHeapScanState) ||
         IsA(node, SampleScanState)) {
         if (table_is_stored(((ScanState *)node)->ss_currentRelation)) visit_scan((ScanState *)node, descent);

@@ -55,8 +55,11 @@
  *   commits.c              ExitOnAnyError ends a backend whose commit stands; also in gateway_writes.c
  *   xmins.c                only ON CONFLICT reads xmin in the memory context "ExecutorState"
  *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
+ *   planner.c              an index path may change its order and conditions while it is priced
  *   index_method.c         an index scan fetches each row into its node's scan slot
+ *   pipelines.c            a join is done with a streamed row when it asks for the next; any node counts if asked to
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
+ *   lock_ahead.c           the scan below an UPDATE computes the new values, in the order of the assigned columns
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   launcher.c             a process that is taken from a lock's queue reports a deadlock
  *   launcher.c             a conflict with recovery ends a transaction with 40001

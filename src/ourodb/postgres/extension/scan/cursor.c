@@ -58,6 +58,7 @@ static void drop_page(Cursor *cursor) {
 
 static void leave_row(Cursor *cursor) {
     cursor->current = NULL;
+    cursor->is_provisional = false;
     cursor->lent = NULL;
     cursor->borrowed->count = 0;
 }
@@ -299,6 +300,8 @@ static inline bool has_next_at_hand(const Cursor *cursor, ScanDirection directio
 
 const Row *cursor_step(Cursor *cursor, ScanDirection direction) {
     Assert(cursor->view.moment && !ScanDirectionIsNoMovement(direction));
+    if (cursor->is_provisional && !pipeline_defers_rows(&cursor->plan.pipeline))
+        ctids_discard(pipeline_turn(&cursor->plan.pipeline), cursor->ctid_mark);
     if (!has_next_at_hand(cursor, direction) || cursor->rows[cursor->position].value.length == 0)
         return find_next(cursor, direction);
     leave_row(cursor);
@@ -321,8 +324,13 @@ Rows cursor_rows_ahead(const Cursor *cursor) {
 
 void cursor_ctid(Cursor *cursor, ItemPointer ctid) {
     Assert(cursor->current);
-    if (cursor->plan.keeping != KEEP_NONE) *ctid = ctid_keep(cursor->table, *cursor->current, cursor->plan.keeping);
-    else borrowed_rows_set_one(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, ctid);
+    if (cursor->plan.keeping == KEEP_NONE) {
+        borrowed_rows_set_one(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, ctid);
+        return;
+    }
+    PipelineTurn turn = pipeline_turn(&cursor->plan.pipeline);
+    *ctid = ctid_keep_provisionally(cursor->table, *cursor->current, cursor->plan.keeping, turn, &cursor->ctid_mark);
+    cursor->is_provisional = turn.pipeline != NULL;
 }
 
 /* The cache aligns its rows, and the gateway doesn't. NULL: the value is too long for the cursor's copy, or

@@ -5,6 +5,7 @@
 #include "../transaction/catalog_version.h"
 #include "../transaction/ctids.h"
 #include "../transaction/transaction.h"
+#include "pipelines.h"
 #include "prefetch.h"
 #include "prefilter.h"
 #include "runs.h"
@@ -17,6 +18,7 @@ typedef struct Cursor Cursor;
 /* What the plan tells a scan (scan_plan.c). */
 typedef struct {
     Keeping keeping;
+    Pipeline pipeline;
     PlanState *root;
     ScanState *node;
     Prefilter *prefilter; /* NULL if no condition is simple enough. */
@@ -74,6 +76,8 @@ struct Cursor {
     int kept_from; /* The values of earlier rows are freed. */
     int position;  /* The position of the next row. */
     const Row *current;
+    bool is_provisional; /* The current row is kept after this mark, unless its pipeline rejects it. */
+    uint64 ctid_mark;
     HeapTupleHeader lent;    /* The current row's tuple, if a slot has borrowed it. */
     HeapTupleHeader aligned; /* Room for a copy of it, or NULL. */
 };

@@ -58,6 +58,15 @@ static inline uint32 hash_version(uint64 version) {
 #define SH_DEFINE
 #include "lib/simplehash.h"
 
+/* A row that can still be discarded, and the counts of `kept` before it. */
+typedef struct {
+    PipelineTurn turn;
+    uint64 version;
+    int limited_count;
+    Size memory_bytes;
+    uint64 file_bytes;
+} Provisional;
+
 static struct {
     uint64 start;
     uint64 secret;
@@ -67,7 +76,12 @@ static struct {
     Size memory_bytes;
     BufFile *file;
     uint64 file_bytes;
+    uint64 row_count;
+    int provisional_count;
 } kept;
+
+/* The last of the kept rows, in their order. */
+static Provisional provisional[PROVISIONAL_ROWS_MAX];
 
 static dlist_head all_borrowed = DLIST_STATIC_INIT(all_borrowed);
 static uint64 borrowed_count;
@@ -172,7 +186,48 @@ static Write *spilled_write_of(Row row) {
     return write;
 }
 
+static bool is_same_turn(PipelineTurn left, PipelineTurn right) {
+    return left.pipeline == right.pipeline && left.result_count == right.result_count;
+}
+
+/* Gives out the ctid of a kept row again. If another turn has kept it provisionally, it has to stay. */
+static ItemPointerData share(const Identity *known, PipelineTurn turn) {
+    for (int i = 0; i < kept.provisional_count; i++) {
+        if (provisional[i].version == known->version && !is_same_turn(provisional[i].turn, turn))
+            kept.provisional_count = 0;
+    }
+    return known->ctid;
+}
+
+static void note_new_row(uint64 version, PipelineTurn turn) {
+    kept.row_count++;
+    if (!turn.pipeline || kept.provisional_count == PROVISIONAL_ROWS_MAX) kept.provisional_count = 0;
+    if (!turn.pipeline) return;
+    provisional[kept.provisional_count++] =
+        (Provisional){turn, version, kept.limited_count, kept.memory_bytes, kept.file_bytes};
+}
+
+void ctids_discard(PipelineTurn turn, uint64 mark) {
+    for (; kept.provisional_count > 0 && kept.row_count > mark; kept.provisional_count--, kept.row_count--) {
+        Provisional *last = &provisional[kept.provisional_count - 1];
+        if (!is_same_turn(last->turn, turn)) return;
+        identities_delete(kept.identities, last->version);
+        if (kept.memory_bytes > last->memory_bytes) {
+            pfree(llast(kept.records));
+            kept.records = list_delete_last(kept.records);
+        }
+        kept.limited_count = last->limited_count;
+        kept.memory_bytes = last->memory_bytes;
+        kept.file_bytes = last->file_bytes;
+    }
+}
+
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
+    return ctid_keep_provisionally(table, row, keeping, (PipelineTurn){0}, &(uint64){0});
+}
+
+ItemPointerData ctid_keep_provisionally(Relation table, Row row, Keeping keeping, PipelineTurn turn, uint64 *mark) {
+    *mark = kept.row_count;
     Assert(keeping != KEEP_NONE);
     if (!kept.identities) {
         kept.identities = identities_create(identity_memory, 8, NULL);
@@ -180,9 +235,10 @@ ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
     }
     uint64 version = row_head(row.value).version;
     Identity *known = identities_lookup(kept.identities, version);
-    if (known) return known->ctid;
+    if (known) return share(known, turn);
     Write *own = spilled_write_of(row);
     if (own && ItemPointerIsValid(&own->ctid)) return own->ctid;
+    note_new_row(version, own ? (PipelineTurn){0} : turn);
     if (keeping == KEEP_IDENTITY && !is_spilling && ++kept.limited_count > IDENTITIES_MAX)
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("the transaction needs the ctids of more than OuroDB's limit of %d rows", IDENTITIES_MAX),

@@ -39,6 +39,18 @@ bool borrowed_rows_exist_for(Oid table);
 
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping);
 
+/* The stretch between two results of a pipeline (pipelines.h). */
+typedef struct {
+    const void *pipeline;
+    uint64 result_count;
+} PipelineTurn;
+
+/* Like ctid_keep, for a row that its pipeline may yet reject. `mark` gets the argument for ctids_discard. */
+ItemPointerData ctid_keep_provisionally(Relation table, Row row, Keeping keeping, PipelineTurn turn, uint64 *mark);
+
+/* Discards the rows that a turn has kept since a mark, as far as nobody else has got them, or kept a later row. */
+void ctids_discard(PipelineTurn turn, uint64 mark);
+
 /* Whether a plan has locked a version that has its identity. */
 void ctid_note_lock(Row row);
 bool ctid_was_locked(Row row);
