@@ -47,6 +47,10 @@ GATEWAY_OLD_VALUE_KEYS: Final = 8
 GATEWAY_ANSWER_BYTES_MAX: int = 512 * KIB
 """An answer ends with the row that reaches this size. It also bounds the keys that one GET asks of the ranges."""
 
+GATEWAY_EACH_SPANS_MAX: Final = 256
+GATEWAY_EACH_BYTES_MAX: int = 4 * MIB
+"""The spans that a SCAN with ``EACH`` reads side by side, and the bytes of rows that they share."""
+
 GATEWAY_COPIED_BYTES_MAX: Final = 64 * KIB
 """A larger answer follows its head by itself, since a copy would cost more than a call."""
 

@@ -16,6 +16,7 @@
 #include "../scan/entry_checks.h"
 #include "../scan/lapses.h"
 #include "../scan/skip_scans.h"
+#include "appends.h"
 
 #include "utils/memutils.h"
 
@@ -109,6 +110,7 @@ static void start_branch(TableScan *scan) {
     ReadView view = view_of(scan->base.rs_snapshot);
     if (branch->cells) cursor_start_source(scan->cursor, view, cell_search_begin(branch->cells, view));
     else cursor_start(scan->cursor, view, branch->search, branch->layout->has_entries);
+    if (scan->branch == 0) append_scans_fetch(scan->cursor);
     MemoryContextSwitchTo(caller);
 }
 

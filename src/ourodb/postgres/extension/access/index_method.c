@@ -21,6 +21,7 @@
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/entries.h"
+#include "appends.h"
 #include "bitmap_scan.h"
 #include "look_ahead.h"
 #include "methods.h"
@@ -206,6 +207,7 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
         cursor_start(cursor, view, search, layout->has_entries);
         cursor->skips_rows = scan->xs_want_itup && !may_be_current(cursor);
         look_ahead_for_search(cursor);
+        append_scans_fetch(cursor);
         if (ScanDirectionIsForward(direction)) scan_plan_read_by_lock(cursor);
     }
     MemoryContextSwitchTo(caller);

@@ -25,7 +25,7 @@ typedef struct {
     MemoryContext values_memory;
 } IndexFetch;
 
-/* What the nodes of index scans and of index-only scans both have, under different names. */
+/* What the nodes of index scans, index-only scans and bitmap index scans all have, under different names. */
 typedef struct {
     Relation index;
     IndexScanDesc *scan;
@@ -46,6 +46,12 @@ static inline IndexNode index_node_of(ScanState *node) {
         return (IndexNode){only->ioss_RelationDesc,  &only->ioss_ScanDesc,   &only->ioss_Instrument,
                            only->ioss_ScanKeys,      only->ioss_NumScanKeys, only->ioss_RuntimeKeys,
                            only->ioss_NumRuntimeKeys};
+    }
+    if (IsA(node, BitmapIndexScanState)) {
+        BitmapIndexScanState *bitmap = (BitmapIndexScanState *)node;
+        return (IndexNode){bitmap->biss_RelationDesc,  &bitmap->biss_ScanDesc,   &bitmap->biss_Instrument,
+                           bitmap->biss_ScanKeys,      bitmap->biss_NumScanKeys, bitmap->biss_RuntimeKeys,
+                           bitmap->biss_NumRuntimeKeys};
     }
     IndexScanState *scan = castNode(IndexScanState, node);
     return (IndexNode){scan->iss_RelationDesc, &scan->iss_ScanDesc,   &scan->iss_Instrument,   scan->iss_ScanKeys,

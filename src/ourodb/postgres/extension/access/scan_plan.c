@@ -10,6 +10,7 @@
 #include "../base/servers.h"
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
+#include "appends.h"
 #include "lock_ahead.h"
 #include "methods.h"
 
@@ -34,6 +35,8 @@ typedef struct {
     Agg *aggregate; /* The parent node, if it is an aggregate. */
     PlanState *parent;
     Pipeline pipeline;
+    AppendScans *append; /* The scans under the nearest Append, or NULL; and the number of its child. */
+    int child;
 } Descent;
 
 static bool names_ctid(const PlannedStmt *statement) {
@@ -141,6 +144,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     if (IsA(node, SeqScanState) && node->ps.qual) plan.prefilter = prefilter_create(node);
     if (plan.keeping != KEEP_NONE && !may_read_by_lock(&plan)) plan.pipeline = descent.pipeline;
     pipeline_count_results(&plan.pipeline);
+    plan.is_merged = descent.parent && IsA(descent.parent, MergeAppendState);
     plan.lock_ahead = lock_ahead;
     plan.root = descent.root;
     plan.node = node;
@@ -148,6 +152,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     *descent.needs_moment |= !IsA(node, IndexScanState) || !may_read_by_lock(&plan);
     Cursor *cursor = open_scan(node);
     cursor->plan = plan;
+    if (descent.append) append_scans_add(descent.append, descent.child, cursor);
     cursor->borrowed->table = RelationGetRelid(node->ss_currentRelation);
 }
 
@@ -202,6 +207,9 @@ static Descent descend(PlanState *node, Descent descent) {
         descent.reads_all = true;
     } else if (IsA(node, AppendState)) {
         descent.plan.is_only_read = false;
+    } else if (IsA(node, MergeAppendState)) {
+        descent.plan = (ScanPlan){.keeping = descent.plan.keeping, .limit = descent.plan.limit};
+        descent.reads_all = descent.locks = false;
     } else {
         descent.plan = (ScanPlan){.keeping = descent.plan.keeping, .is_only_counted = only_counts(node)};
         descent.locks = false;
@@ -222,6 +230,11 @@ static bool visit_child(PlanState *child, Walk *walk) {
     return false;
 }
 
+static void visit_appended(PlanState *node, PlanState **children, int count, Descent descent) {
+    descent.append = append_scans_create(node);
+    for (descent.child = 0; descent.child < count; descent.child++) visit(children[descent.child], descent);
+}
+
 static void visit(PlanState *node, Descent descent) {
     descent.pipeline = pipeline_of_child(descent.pipeline, descent.parent, node, descent.plan.keeping == KEEP_IDENTITY);
     if (IsA(node, SeqScanState) || is_index_node(node) || IsA(node, BitmapHeapScanState) ||
@@ -236,9 +249,14 @@ static void visit(PlanState *node, Descent descent) {
         outer.plan.limit = descent.plan.limit;
         visit(outerPlanState(node), outer);
         visit(innerPlanState(node), walk.descent);
-        return;
+    } else if (IsA(node, AppendState)) {
+        visit_appended(node, ((AppendState *)node)->appendplans, ((AppendState *)node)->as_nplans, walk.descent);
+    } else if (IsA(node, MergeAppendState)) {
+        MergeAppendState *merge = (MergeAppendState *)node;
+        visit_appended(node, merge->mergeplans, merge->ms_nplans, walk.descent);
+    } else {
+        planstate_tree_walker(node, visit_child, &walk);
     }
-    planstate_tree_walker(node, visit_child, &walk);
 }
 
 /* PostgreSQL lists the functions of a plan that aren't built in. */

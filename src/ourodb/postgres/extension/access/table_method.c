@@ -17,6 +17,7 @@
 #include "../write/modify.h"
 #include "../write/row_movement.h"
 #include "analyze.h"
+#include "appends.h"
 #include "bitmap_scan.h"
 #include "methods.h"
 #include "planner.h"
@@ -80,6 +81,7 @@ static void start_scan(TableScanDesc scan) {
     Cursor *cursor = ((TableScan *)scan)->cursor;
     MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
     cursor_start(cursor, view_of(scan->rs_snapshot), search_under(relation_space(scan->rs_rd)), false);
+    append_scans_fetch(cursor);
     MemoryContextSwitchTo(caller);
     if (scan->rs_flags & SO_TYPE_SEQSCAN) pgstat_count_heap_scan(scan->rs_rd);
 }

@@ -37,6 +37,13 @@ enum {
     PROVISIONAL_ROWS_MAX = BOUND(32, 4),   /* The last kept rows that can still be discarded. */
 };
 
+/* A batch for the children of an Append. */
+enum {
+    APPEND_FIRST_SPANS = BOUND(16, 2),
+    APPEND_SPANS_MAX = BOUND(256, 5),
+    APPEND_ROWS_MAX = 5 * PAGE_ROWS_MAX,
+};
+
 /* Searches of GIN indexes. */
 enum {
     FEW_CANDIDATES = BOUND(16, 1),  /* So many rows cost less than the entries of a further term. */

@@ -72,6 +72,28 @@ Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *sp
     return scan_spans(connection, moment, spans, count, is_backward ? FLAG_BACKWARD : 0, count_max);
 }
 
+Scanned *gateway_scan_each(Moment moment, const Span *spans, int count, bool is_backward, int count_max) {
+    Assert(!moment_is_open(moment));
+    Pair *bounds = palloc_array(Pair, count);
+    for (int i = 0; i < count; i++) bounds[i] = (Pair){spans[i].first, spans[i].end};
+    Line *line = connection_line(CONNECTION_MAIN);
+    Request request = {.verb = VERB_SCAN, .rows_max = count_max, .moment = moment};
+    request.flags = FLAG_EACH | flags_of(moment) | (is_backward ? FLAG_BACKWARD : 0);
+    request.cell_bytes = size_of_pairs(bounds, count);
+    line_add_head(line, request);
+    line_add_pairs(line, bounds, count);
+    Answer answer = await_rows(line, &moment);
+    Scanned *scanned = palloc0_array(Scanned, count);
+    for (int i = 0; i < count && has_cells(&answer); i++) {
+        Bytes cell = take_cell(&answer);
+        if (!cell.data) continue;
+        Answer own = {.flags = cell.data[0]};
+        initReadOnlyStringInfo(&own.cells, (char *)cell.data + 1, cell.length - 1);
+        scanned[i] = take_scanned(own, is_backward, count_max, is_backward ? spans[i].first : spans[i].end);
+    }
+    return scanned;
+}
+
 Scanned gateway_scan_timed(const Span *spans, int count, bool is_backward, int count_max) {
     int flags = FLAG_WITH_TIMES | (is_backward ? FLAG_BACKWARD : 0);
     return scan_spans(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, spans, count, flags, count_max);

@@ -29,6 +29,8 @@ int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_back
 /* Scans several spans of one space, in the order of the read. There may also be pairs from between them. */
 Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *spans, int count, bool is_backward,
                            int count_max);
+/* Scans the first pairs of each span, in any spaces. The result for a span that wasn't read has no bound. */
+Scanned *gateway_scan_each(Moment moment, const Span *spans, int count, bool is_backward, int count_max);
 /* Scans the newest values, each with the time of its commit (u64) behind it. */
 Scanned gateway_scan_timed(const Span *spans, int count, bool is_backward, int count_max);
 

@@ -77,6 +77,7 @@ void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entri
     Assert(view.moment && !cursor->current);
     cursor->view = view;
     cursor->search = search;
+    cursor->found_count = 0;
     cursor->row_space = finds_entries ? relation_space(cursor->table) : NO_BYTES;
 }
 
@@ -117,17 +118,17 @@ static void open_runs(Cursor *cursor, Bytes after) {
     cursor->rest = (Span){0};
 }
 
-static int first_page_rows(const ScanPlan *plan) {
+int cursor_first_page_rows(const ScanPlan *plan) {
     double rows = Max(FIRST_PAGE_ROWS, 2 * plan->expected_rows);
     if (plan->limit && !plan->limit->noCount) rows = (double)plan->limit->count + plan->limit->offset;
-    return Max(1, Min(rows, PAGE_ROWS_MAX));
+    return Max(1, Min(rows, plan->is_merged ? FIRST_PAGE_ROWS : PAGE_ROWS_MAX));
 }
 
 /* Goes on from the current row, or else from the end of the search at which the direction begins. */
 static void turn(Cursor *cursor, ScanDirection direction) {
     bool is_backward = ScanDirectionIsBackward(direction);
     cursor->direction = direction;
-    cursor->page_rows = cursor->current ? FIRST_PAGE_ROWS : first_page_rows(&cursor->plan);
+    cursor->page_rows = cursor->current ? FIRST_PAGE_ROWS : cursor_first_page_rows(&cursor->plan);
     if (cursor->current) {
         Bytes key = cursor->page[cursor->position - 1].key;
         int span = search_span_of(&cursor->search, key);
@@ -245,6 +246,7 @@ static void read_page(Cursor *cursor) {
     else scan_rest(cursor);
     cursor->pace.has_missed |= cache_counts.misses != misses;
     pace_note(&cursor->pace, cursor->count);
+    cursor->found_count += cursor->count;
     cursor->page_rows = Min(PAGE_GROWTH * cursor->page_rows, PAGE_ROWS_MAX);
     cursor->rows = cursor->page;
     if (cursor->row_space.data) name_rows(cursor);

@@ -21,12 +21,15 @@ typedef struct {
     Pipeline pipeline;
     PlanState *root;
     ScanState *node;
+    struct AppendScans *append; /* The scans under the nearest Append, or NULL; and this one's place among them. */
+    int append_position;
     Prefilter *prefilter; /* NULL if no condition is simple enough. */
     double expected_rows;
     LimitState *limit;     /* The LIMIT that will end the scan, or NULL. */
     ScanState *locker;     /* The scan's node, if the plan locks each row that the node returns. */
     LockTupleMode mode;    /* The mode of those locks. */
     bool is_only_read;     /* Nothing else reads by the statement's moment. */
+    bool is_merged;        /* A MergeAppend may take the LIMIT's rows from other scans. */
     bool is_only_counted;  /* The plan reads no column of the rows. */
     uint64 unread_columns; /* A bit for each of the first 64 that nothing reads. Their long values need no handles. */
     /* The UPDATE, if it may set a unique column. Then only a row's new values tell the mode of its lock. */
@@ -69,8 +72,9 @@ struct Cursor {
     Span rest;
     Runs *runs; /* In place of `rest`, once a search with a sorting has begun the span. */
     int page_rows;
-    Pair *page; /* What the search found. */
-    Row *rows;  /* The row for each pair of the page. */
+    int64 found_count; /* The rows or entries in all pages so far. */
+    Pair *page;        /* What the search found. */
+    Row *rows;         /* The row for each pair of the page. */
     int count;
     int fetched;   /* How many of the rows have been read. */
     int kept_from; /* The values of earlier rows are freed. */
@@ -93,6 +97,9 @@ void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entri
 
 /* Starts a cursor that moves only forward, over the rows of a source's entries. */
 void cursor_start_source(Cursor *cursor, ReadView view, EntrySource *source);
+
+/* How many rows a scan asks for at first. */
+int cursor_first_page_rows(const ScanPlan *plan);
 
 /* Whether the search is for one value of the primary key. */
 static inline bool cursor_seeks_one_row(const Cursor *cursor) {

@@ -8,6 +8,7 @@
 
 #include "../transaction/cached_reads.h"
 #include "../transaction/rewrites.h"
+#include "skip_scans.h"
 
 #include "lib/qunique.h"
 #include "utils/memutils.h"
@@ -112,6 +113,49 @@ int spans_prefetch(Moment *moment, const Span *spans, int count) {
     }
     scratch_end();
     return done;
+}
+
+static void add_named_rows(Rows *rows, const TableSearch *table, const Pair *entries, int count) {
+    for (int i = 0; table->row_space.data && i < count; i++) {
+        if (entries[i].value.data && skip_scan_finds(table->search.skip_scan, entries[i].key))
+            rows_add(rows, row_of_entry(table->row_space, entries[i]));
+    }
+}
+
+/* Reads a point for each element of `tables`, and adds the rows that its entries name. */
+static void read_points_of_tables(List *tables, Rows points, Moment moment, Rows *named) {
+    int filled = 0;
+    while (filled < points.count && has_room())
+        filled += cached_get_some(&moment, points.rows + filled, points.count - filled);
+    for (int i = 0; i < filled; i++) add_named_rows(named, list_nth(tables, i), &points.rows[i], 1);
+}
+
+void table_searches_fetch(List *searches, Moment moment, bool is_backward, int rows_each) {
+    Rows points = {0};
+    Span *spans = palloc_array(Span, APPEND_SPANS_MAX);
+    List *point_tables = NIL;
+    List *span_tables = NIL;
+    foreach_ptr(TableSearch, table, searches) {
+        const Search *search = &table->search;
+        if (search->count == 0 || !is_cached(moment, search->spans->first)) continue;
+        if (table->row_space.data && !is_cached(moment, table->row_space)) continue;
+        for (int i = 0; i < search->count; i++) {
+            if (search->is_of_points) {
+                rows_add(&points, (Row){.key = search->spans[i].first});
+                point_tables = lappend(point_tables, table);
+            } else if (!span_is_empty(search->spans[i]) && list_length(span_tables) < APPEND_SPANS_MAX) {
+                spans[list_length(span_tables)] = search->spans[i];
+                span_tables = lappend(span_tables, table);
+            }
+        }
+    }
+    cached_reads_renew_share();
+    Rows named = {0};
+    read_points_of_tables(point_tables, points, moment, &named);
+    Scanned *pages = cached_scan_each(moment, spans, list_length(span_tables), is_backward, rows_each);
+    for (int i = 0; i < list_length(span_tables); i++)
+        add_named_rows(&named, list_nth(span_tables, i), pages[i].pairs, pages[i].count);
+    get_values(&moment, named);
 }
 
 bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags) {

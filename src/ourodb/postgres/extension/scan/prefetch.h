@@ -19,6 +19,12 @@ typedef struct {
     int count;
 } Rows;
 
+/* A search of one table or index among many. */
+typedef struct {
+    Search search;
+    Bytes row_space; /* The table's space, if the search finds entries, and needs their rows. */
+} TableSearch;
+
 /* Tells a scan when a batch is worth its cost. */
 typedef struct {
     bool has_missed; /* The cache has missed since the scan last asked. */
@@ -44,6 +50,8 @@ void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key);
 Rows batch_fetch(Batch batch, Moment *moment, Pace *pace);
 /* Brings ascending spans of one space into the cache, as far as a batch may. Returns how many it has finished. */
 int spans_prefetch(Moment *moment, const Span *spans, int count);
+/* Brings the first rows in each span of each TableSearch into the cache. */
+void table_searches_fetch(List *searches, Moment moment, bool is_backward, int rows_each);
 /* Locks the keys that the transaction hasn't written, and gives only these values. False: one is held; it
  * locks none.
  */

@@ -162,6 +162,30 @@ Scanned cached_scan_spans(Moment *moment, const Span *spans, int count, bool is_
     return read.hole_count > 0 ? fetch_holes(moment, &read, known) : known;
 }
 
+Scanned *cached_scan_each(Moment moment, const Span *spans, int count, bool is_backward, int count_max) {
+    Scanned *all = palloc_array(Scanned, count);
+    Span *asked = palloc_array(Span, count);
+    int *positions = palloc_array(int, count);
+    int asked_count = 0;
+    for (int i = 0; i < count; i++) {
+        MapRead read = {.moment = moment, .is_backward = is_backward, .count_max = count_max};
+        Bytes reached = cache_read(&read, &spans[i], 1);
+        all[i] = (Scanned){read.pairs, read.count, reached};
+        if (read.hole_count == 0) continue;
+        positions[asked_count] = i;
+        asked[asked_count++] = spans[i];
+    }
+    if (asked_count == 0) return all;
+    Scanned *stored = gateway_scan_each(moment, asked, asked_count, is_backward, count_max);
+    for (int i = 0; i < asked_count; i++) {
+        all[positions[i]] = stored[i];
+        if (!stored[i].reached.data) continue;
+        *(is_backward ? &asked[i].first : &asked[i].end) = stored[i].reached;
+        fill_hole(moment, asked[i], stored[i].pairs, stored[i].count, is_backward);
+    }
+    return all;
+}
+
 int cached_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
     if (!cached_reads_serve(*moment, span->first))
         return gateway_scan(CONNECTION_MAIN, moment, span, is_backward, count_max, pairs);

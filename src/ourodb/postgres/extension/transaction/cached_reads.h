@@ -17,3 +17,6 @@ void cached_reads_renew_share(void);
 int cached_get_some(Moment *moment, Pair *pairs, int count);
 int cached_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs);
 Scanned cached_scan_spans(Moment *moment, const Span *spans, int count, bool is_backward, int count_max);
+
+/* Like gateway_scan_each, for spans that the cache serves. It asks only for those whose first pairs the cache lacks. */
+Scanned *cached_scan_each(Moment moment, const Span *spans, int count, bool is_backward, int count_max);

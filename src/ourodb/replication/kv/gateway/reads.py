@@ -158,6 +158,7 @@ class SpanRead:
         self._is_backward = is_backward
         self._has_times = has_times
         self._cells: list[bytes] = []
+        self.bytes_max = limits.GATEWAY_ANSWER_BYTES_MAX
 
     def start(self) -> None:
         if self._spans:
@@ -175,7 +176,7 @@ class SpanRead:
                 break
             spans.append(span)
         start, end = min(spans[0][0], spans[-1][0]), max(spans[0][1], spans[-1][1])
-        room = limits.GATEWAY_ANSWER_BYTES_MAX - sum(map(len, self._cells))
+        room = self.bytes_max - sum(map(len, self._cells))
         item = Scan(
             start, end, read.at_us, read.is_newest, room, self._rows_left, self._is_backward, self._has_times
         )
@@ -204,6 +205,39 @@ class SpanRead:
             read.ranges.client.scheduler.soon(self._ask)
         else:
             read.done(OK, self._cells, 0)
+
+
+class EachSpanRead:
+    """A SCAN with ``EACH``, which asks for all its spans at once. One that fails leaves the others their rows."""
+
+    def __init__(self, read: Read, bounds: list[bytes]) -> None:
+        self._read = read
+        self._bounds = bounds
+        self._awaited = len(bounds) // 2
+        self._answers: list[bytes | None] = [None] * self._awaited
+        # Each span's last row may exceed its share.
+        self._room = 2 * limits.GATEWAY_EACH_BYTES_MAX
+
+    def start(self, rows_max: int, is_backward: bool) -> None:
+        whole, count = self._read, len(self._answers)
+        for place in range(count):
+            if self._room <= 0:
+                self._on_answer(place, BUSY, [], 0)
+                continue
+            read = Read(whole.ranges, whole.at_us, whole.is_newest, partial(self._on_answer, place))
+            read.is_strict = whole.is_strict
+            scan = SpanRead(read, self._bounds[2 * place : 2 * place + 2], rows_max, is_backward)
+            scan.bytes_max = min(scan.bytes_max, limits.GATEWAY_EACH_BYTES_MAX // count)
+            scan.start()
+
+    def _on_answer(self, place: int, status: int, body: list[bytes], flags: int) -> None:
+        if status == OK and self._room > 0:
+            answer = b"".join([bytes([flags]), *body])
+            self._answers[place] = answer
+            self._room -= len(answer)
+        self._awaited -= 1
+        if not self._awaited:
+            self._read.done(OK, [encode_cells(self._answers)], 0)
 
 
 class OptionalRead:

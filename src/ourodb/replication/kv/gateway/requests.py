@@ -124,12 +124,12 @@ def keys_of(cells: list[bytes | None], bytes_max: int = limits.GATEWAY_KEY_BYTES
     return keys
 
 
-def bounds_of(cells: list[bytes | None]) -> list[bytes]:
+def bounds_of(cells: list[bytes | None], must_ascend: bool = True) -> list[bytes]:
     """Check the bounds of a scan, which may be just after the longest key."""
     if not cells or len(cells) % 2:
         raise Refused("a scan needs its first key and its end")
     bounds = keys_of(cells, 2 * limits.GATEWAY_KEY_BYTES_MAX)
-    if len(bounds) > 2 and bounds != sorted(bounds):
+    if must_ascend and len(bounds) > 2 and bounds != sorted(bounds):
         raise Refused("the spans of a scan don't ascend")
     return bounds
 

@@ -20,6 +20,7 @@ from ourodb.replication.kv.gateway.loading import Loader
 from ourodb.replication.kv.gateway.read_sets import ReadSet
 from ourodb.replication.kv.gateway.reads import (
     NO_MAJORITY,
+    EachSpanRead,
     KeysRead,
     OptionalRead,
     Read,
@@ -55,6 +56,7 @@ from ourodb.replication.kv.messages.protocol import (
     COUNT,
     COUNTERS_KEY,
     COUNTING,
+    EACH,
     FLUSH,
     FRACTION_BITS,
     GET,
@@ -375,7 +377,7 @@ class Session:
             self._ranges.client.scheduler.soon(self._process_requests)
 
     def _read(self, cells: list[bytes | None]) -> None:
-        self._keys = bounds_of(cells) if self._verb == SCAN else keys_of(cells)
+        self._keys = bounds_of(cells, not self._flags & EACH) if self._verb == SCAN else keys_of(cells)
         if self._ranges.is_extra and self._verb == MOMENT:
             raise Refused("only a server's first gateway gives moments")
         if self._moment == NEW or self._moment >= PROPOSED or self._lacks_moment():
@@ -419,6 +421,8 @@ class Session:
             self._finish_newest(OK, [], 0)
             return
         keys = self._keys[: 1 if self._verb == SCAN else limits.GATEWAY_GET_KEYS_MAX]
+        if self._verb == SCAN and self._flags & EACH:
+            keys = self._keys[: 2 * limits.GATEWAY_EACH_SPANS_MAX : 2]
         is_past = bool(self._flags & PAST)
         if is_past and at_us < self._filled_us():
             raise Refused("the snapshot is older than the cluster, or than its last restore", HISTORY_GONE)
@@ -436,7 +440,9 @@ class Session:
         if self._verb == SCAN:
             most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
             is_backward = bool(self._flags & BACKWARD)
-            if self._flags & NO_WAIT:
+            if self._flags & EACH:
+                EachSpanRead(read, self._keys[: 2 * len(keys)]).start(most, is_backward)
+            elif self._flags & NO_WAIT:
                 OptionalRead(read).start(self._keys, most, is_backward)
             else:
                 SpanRead(read, self._keys, most, is_backward, bool(self._flags & WITH_TIMES)).start()
