@@ -2,6 +2,7 @@
  *
  * It advances no node, and runs only what can't be noticed. So the plan does all its work in PostgreSQL's
  * order, and a wrong guess costs only time. The coming rows of an inner scan are those of its coming searches.
+ * Where join_buffers.c may run a join's outer side ahead, its rows replace the guess.
  */
 
 #include "look_ahead.h"
@@ -14,11 +15,14 @@
 #include "origins.h"
 
 #include "access/relation.h"
+#include "common/string.h"
 #include "executor/executor.h"
 #include "executor/nodeAgg.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
+#include "utils/builtins.h"
 #include "utils/datum.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -132,12 +136,37 @@ static void look_at_groups(Look *look, AggState *node) {
     ExecDropSingleTupleTableSlot(slot);
 }
 
+static void look_at_buffer(Look *look, PlanState *node, const JoinBuffer *buffer) {
+    TupleTableSlot *slot = MakeSingleTupleTableSlot(ExecGetResultType(node), &TTSOpsMinimalTuple);
+    MinimalTuple *rows;
+    int count = join_buffer_rows(buffer, &rows);
+    for (int i = 0; i < Min(count, look->count_max); i++) take_slot(look, ExecStoreMinimalTuple(rows[i], slot, false));
+    ExecDropSingleTupleTableSlot(slot);
+}
+
+/* Whether an operator fails on no value, though it isn't leakproof: a comparison of numerics or of a date with a
+ * timestamp, or LIKE with a pattern that ends in no escape.
+ */
+static bool never_fails(const OpExpr *call, PlanState *scan) {
+    if (call->opfuncid >= FirstGenbkiObjectId || list_length(call->args) != 2) return false;
+    if (call->opfuncid != F_TEXTLIKE && call->opfuncid != F_BPCHARLIKE) {
+        Oid type = exprType(linitial(call->args));
+        return (type == NUMERICOID || type == DATEOID || type == TIMESTAMPOID || type == TIMESTAMPTZOID) &&
+               call->opresulttype == BOOLOID && get_op_index_interpretation(call->opno) != NIL;
+    }
+    NullableDatum pattern;
+    return OidIsValid(call->inputcollid) && constant_value(scan, lsecond(call->args), &pattern) && !pattern.isnull &&
+           !pg_str_endswith(TextDatumGetCString(pattern.value), "\\");
+}
+
 static bool may_fail(Oid function, void *context) {
     return function >= FirstGenbkiObjectId || !get_func_leakproof(function);
 }
 
 static bool is_noticeable(Node *node, PlanState *scan) {
     if (!node) return false;
+    if (IsA(node, OpExpr) && never_fails((OpExpr *)node, scan))
+        return expression_tree_walker(node, is_noticeable, scan);
     switch (nodeTag(node)) {
     case T_Var: return ((Var *)node)->varattno <= InvalidAttrNumber;
     case T_Param: return !constant_value(scan, (Expr *)node, &(NullableDatum){0});
@@ -202,13 +231,17 @@ static void look_at_table(Look *look, ScanState *node) {
 
 static Coming look_at(Origin origin, int count_max) {
     int width = list_length(origin.columns);
-    ScanState *source = origin.node;
-    Look look = {{source, 0, palloc_array(NullableDatum *, width)}, palloc_array(AttrNumber, width), width, count_max};
+    ScanState *source = origin.buffer ? NULL : (ScanState *)origin.node;
+    Look look = {{source, 0, palloc_array(NullableDatum *, width), origin.join},
+                 palloc_array(AttrNumber, width),
+                 width,
+                 count_max};
     for (int i = 0; i < width; i++) {
         look.coming.columns[i] = palloc_array(NullableDatum, BATCH_KEYS_MAX);
         look.numbers[i] = list_nth_int(origin.columns, i);
     }
-    if (IsA(source, ValuesScanState)) look_at_values(&look, (ValuesScanState *)source);
+    if (!source) look_at_buffer(&look, origin.node, origin.buffer);
+    else if (IsA(source, ValuesScanState)) look_at_values(&look, (ValuesScanState *)source);
     else if (IsA(source, FunctionScanState)) look_at_functions(&look, (FunctionScanState *)source);
     else if (IsA(source, AggState)) look_at_groups(&look, (AggState *)source);
     else if (IsA(source, WorkTableScanState)) look_at_recursion(&look, (WorkTableScanState *)source);
@@ -264,9 +297,10 @@ static NullableDatum *compute(Expr *traced, Coming *inputs, int width) {
 }
 
 /* Even a key that is only fetched tells of its row, since the user can find out what the cache has. */
-static bool may_have_hidden_rows(ScanState *source) {
-    Relation table = source->ss_currentRelation;
-    foreach_node(RTEPermissionInfo, named, source->ps.state->es_rteperminfos) {
+static bool may_have_hidden_rows(Origin origin) {
+    /* The rows of a buffer have passed their policies. */
+    Relation table = origin.buffer ? NULL : ((ScanState *)origin.node)->ss_currentRelation;
+    foreach_node(RTEPermissionInfo, named, origin.node->state->es_rteperminfos) {
         Relation relation = try_relation_open(named->relid, NoLock);
         /* A cursor's own transaction may have dropped a view, which may have been a security barrier. */
         if (!relation) return true;
@@ -286,13 +320,13 @@ Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count
     Origin origin = {.root = root};
     List *traced = NIL;
     foreach_ptr(Expr, expression, expressions) traced = lappend(traced, origin_trace(&origin, node, expression));
-    if (!origin.node || may_have_hidden_rows(origin.node)) return (Coming){0};
+    if (!origin.node || may_have_hidden_rows(origin)) return (Coming){.join = origin.join};
     Coming inputs = look_at(origin, count_max);
     NullableDatum **columns = palloc0_array(NullableDatum *, list_length(traced));
     for (int i = 0; i < list_length(traced); i++) {
         if (list_nth(traced, i)) columns[i] = compute(list_nth(traced, i), &inputs, list_length(origin.columns));
     }
-    return (Coming){origin.node, inputs.count, columns};
+    return (Coming){inputs.source, inputs.count, columns, origin.join};
 }
 
 /* A condition whose coming values are unknown keeps its present one. Only the scan that is about to search is sure to
@@ -320,7 +354,11 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
         }
         batch_add(&batch, search_for(layout_of_index(node.index), keys, node.key_count));
     }
-    return cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, pace));
+    Rows found = cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, pace));
+    /* The next batch will be no guess, so it need not wait until this one is paid for. */
+    if (pace && coming.join && cursor->plan.may_buffer && join_buffer_start(cursor->plan.root, coming.join))
+        pace->debt = 0;
+    return found;
 }
 
 static bool locks_joined_rows;

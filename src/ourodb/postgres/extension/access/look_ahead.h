@@ -6,9 +6,10 @@
 
 /* The values of some expressions for the coming rows of one node, from its current row on. */
 typedef struct {
-    ScanState *source;
+    ScanState *source; /* NULL for the rows of a join buffer. */
     int count;
     NullableDatum **columns; /* For each expression; NULL if its values are unknown. */
+    NestLoopState *join;     /* The join that gives the expressions their values, or NULL. */
 } Coming;
 
 /* Defines ourodb.lock_joined_rows. */

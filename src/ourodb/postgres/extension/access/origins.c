@@ -54,26 +54,30 @@ static bool find_setter(PlanState *node, Setter *setter) {
     return setter->value || planstate_tree_walker(node, find_setter, setter);
 }
 
-static Expr *trace_in_child(Origin *origin, PlanState *child, const Var *column) {
-    if (!child || column->varattno > list_length(child->plan->targetlist)) return NULL;
-    Expr *output = list_nth_node(TargetEntry, child->plan->targetlist, column->varattno - 1)->expr;
-    return exprType((Node *)output) == column->vartype ? trace_in(origin, child, output) : NULL;
-}
-
-static PlanState *running_child(AppendState *node) {
-    return node->as_whichplan >= 0 && node->as_whichplan < node->as_nplans ? node->appendplans[node->as_whichplan]
-                                                                           : NULL;
-}
-
 static Expr *take_column(Origin *origin, PlanState *node, const Var *column) {
-    if (origin->node && &origin->node->ps != node) return NULL;
-    origin->node = (ScanState *)node;
+    if (origin->node && origin->node != node) return NULL;
+    origin->node = node;
     Param *parameter = makeNode(Param);
     parameter->paramkind = PARAM_EXEC;
     parameter->paramid = list_length(origin->columns);
     parameter->paramtype = column->vartype;
     origin->columns = lappend_int(origin->columns, column->varattno);
     return (Expr *)parameter;
+}
+
+static Expr *trace_in_child(Origin *origin, PlanState *child, const Var *column) {
+    if (!child || column->varattno > list_length(child->plan->targetlist)) return NULL;
+    Expr *output = list_nth_node(TargetEntry, child->plan->targetlist, column->varattno - 1)->expr;
+    if (exprType((Node *)output) != column->vartype) return NULL;
+    JoinBuffer *buffer = join_buffer_of(child);
+    if (!buffer) return trace_in(origin, child, output);
+    origin->buffer = buffer;
+    return take_column(origin, child, column);
+}
+
+static PlanState *running_child(AppendState *node) {
+    return node->as_whichplan >= 0 && node->as_whichplan < node->as_nplans ? node->appendplans[node->as_whichplan]
+                                                                           : NULL;
 }
 
 static Expr *trace_column(Origin *origin, PlanState *node, const Var *column) {
@@ -110,6 +114,7 @@ static Expr *trace_parameter(Origin *origin, PlanState *node, Param *parameter) 
     }
     Setter setter = {.parameter = parameter->paramid};
     if (parameter->paramkind != PARAM_EXEC || !find_setter(origin->root, &setter)) return NULL;
+    if (!origin->join && IsA(setter.node, NestLoopState)) origin->join = (NestLoopState *)setter.node;
     return trace_in(origin, setter.node, setter.value);
 }
 
@@ -190,9 +195,11 @@ static Expr *trace_in(Origin *origin, PlanState *node, Expr *expression) {
 }
 
 Expr *origin_trace(Origin *origin, PlanState *node, Expr *expression) {
-    Origin extended = {origin->root, origin->node, list_copy(origin->columns)};
+    Origin extended = *origin;
+    extended.columns = list_copy(origin->columns);
     Expr *traced = trace_in(&extended, node, expression);
     if (traced) *origin = extended;
+    origin->join = extended.join;
     return traced;
 }
 

@@ -2,15 +2,15 @@
 
 #pragma once
 
-#include "postgres.h"
-
-#include "nodes/execnodes.h"
+#include "join_buffers.h"
 
 /* The node whose rows give some expressions their values. */
 typedef struct {
     PlanState *root;
-    ScanState *node; /* A scan or a hashed aggregate; or NULL. */
-    List *columns;   /* The columns of the scanned rows, or of the aggregate's input. */
+    PlanState *node; /* A scan, a hashed aggregate or a node with a join buffer; or NULL. */
+    List *columns;   /* The columns of the scanned rows, of the aggregate's input, or of the buffer. */
+    JoinBuffer *buffer;
+    NestLoopState *join; /* The nearest join that sets a parameter of the expressions, even of untraceable ones. */
 } Origin;
 
 /* A copy of a node's expression whose only variables are parameters: positions in the origin's columns, which it

@@ -46,6 +46,14 @@ static bool names_ctid(const PlannedStmt *statement) {
     return false;
 }
 
+/* PostgreSQL lists the functions of a plan that aren't built in. */
+static bool calls_users_functions(const PlannedStmt *statement) {
+    foreach_node(PlanInvalItem, item, statement->invalItems) {
+        if (item->cacheId == PROCOID) return true;
+    }
+    return false;
+}
+
 static bool reads_ctid(const Scan *scan) {
     Bitmapset *columns = NULL;
     pull_varattnos((Node *)scan->plan.targetlist, scan->scanrelid, &columns);
@@ -144,6 +152,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     if (IsA(node, SeqScanState) && node->ps.qual) plan.prefilter = prefilter_create(node);
     if (plan.keeping != KEEP_NONE && !may_read_by_lock(&plan)) plan.pipeline = descent.pipeline;
     pipeline_count_results(&plan.pipeline);
+    plan.may_buffer = descent.plan.keeping == KEEP_NONE && !calls_users_functions(node->ps.state->es_plannedstmt);
     plan.is_merged = descent.parent && IsA(descent.parent, MergeAppendState);
     plan.lock_ahead = lock_ahead;
     plan.root = descent.root;
@@ -257,14 +266,6 @@ static void visit(PlanState *node, Descent descent) {
     } else {
         planstate_tree_walker(node, visit_child, &walk);
     }
-}
-
-/* PostgreSQL lists the functions of a plan that aren't built in. */
-static bool calls_users_functions(const PlannedStmt *statement) {
-    foreach_node(PlanInvalItem, item, statement->invalItems) {
-        if (item->cacheId == PROCOID) return true;
-    }
-    return false;
 }
 
 bool scan_plan_apply(QueryDesc *query, const CatalogVersion *catalog, bool owns_moment) {

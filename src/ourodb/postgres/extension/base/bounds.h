@@ -33,6 +33,7 @@ enum {
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),
     BATCH_PARENTS_MAX = BOUND(128, 3), /* Parents in a delete's batch. Their children should fit one page. */
     PREFETCH_BYTES_MAX = BOUND(8 << 20, 64 << 10),
+    JOIN_BUFFER_BYTES = PREFETCH_BYTES_MAX / 8,
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
     PROVISIONAL_ROWS_MAX = BOUND(32, 4),   /* The last kept rows that can still be discarded. */
 };
@@ -82,6 +83,7 @@ enum {
     CACHE_EXPECTED_KEYS_MAX = BOUND(32, 2),
     CACHE_DELETED_US = BOUND(200 * 1000, 10), /* So long a deleted key keeps its own time, for earlier moments. */
     CACHE_IDLE_KEYS_MAX = BOUND(64, 2),       /* A scan that has passed so many older ones removes them. */
+    CACHE_HOLE_ROWS = BOUND(32, 2), /* A scan that meets so many holes, with fewer rows between them, joins them. */
     PENDING_SPANS_MAX = BOUND(128, 4),
     NEIGHBOUR_ROWS = BOUND(1024, 8), /* Rows in one request for neighbours. */
 };

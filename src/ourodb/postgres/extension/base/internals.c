@@ -22,6 +22,7 @@
  *   snapshots.c     changes which transactions a snapshot hides                  check_hidden_transactions
  *   oids.c          moves the counter of OIDs                                    check_oid_counter
  *   scan_plan.c     opens scans in the executor's nodes                          check_scan_nodes
+ *   join_buffers.c  replaces the function that gives a node's next row           only the tests
  *   look_ahead.c    reads the results in the node of a function                  check_function_nodes
  *   activity.c      wraps the function that sends messages to the client         check_messages
  *   process_ids.c   wraps that function too                                      check_messages

@@ -29,6 +29,7 @@ typedef struct {
     ScanState *locker;     /* The scan's node, if the plan locks each row that the node returns. */
     LockTupleMode mode;    /* The mode of those locks. */
     bool is_only_read;     /* Nothing else reads by the statement's moment. */
+    bool may_buffer;       /* The statement needs no ctids, and calls no user's function (join_buffers.h). */
     bool is_merged;        /* A MergeAppend may take the LIMIT's rows from other scans. */
     bool is_only_counted;  /* The plan reads no column of the rows. */
     uint64 unread_columns; /* A bit for each of the first 64 that nothing reads. Their long values need no handles. */

@@ -19,9 +19,12 @@ enum { REQUEST_KEYS = 16 };
 int pace_next(Pace *pace) {
     bool has_missed = pace->has_missed;
     pace->has_missed = false;
-    pace_note(pace, has_missed ? REQUEST_KEYS : 1);
+    pace->debt = Max(0, pace->debt - (has_missed ? REQUEST_KEYS : 1));
+    pace->search_count++;
     if (!has_missed || pace->debt > 0) return 0;
-    return pace->searches = Min(Max(FIRST_PAGE_ROWS, PAGE_GROWTH * pace->searches), BATCH_KEYS_MAX);
+    /* A batch is read in the order of its keys. If it exceeded a page, even its first searches might miss. */
+    int64 fitting = PAGE_ROWS_MAX * 3 / 4 * pace->search_count / Max(pace->key_count, 1);
+    return pace->searches = Min(Max(FIRST_PAGE_ROWS, Min(PAGE_GROWTH * pace->searches, fitting)), BATCH_KEYS_MAX);
 }
 
 void batch_add(Batch *batch, Search search) {
@@ -75,12 +78,22 @@ static Rows get_values(Moment *moment, Rows keys) {
     return found;
 }
 
+/* Goes on after an answer or a read of the cache that was full, unless it gave nothing. */
+static Rows scan_spans(Span *spans, int count, Moment *moment) {
+    int count_max = Min(count * FIRST_PAGE_ROWS, PAGE_ROWS_MAX);
+    Rows found = {0};
+    do {
+        Scanned scanned = cached_scan_spans(moment, spans, count, false, count_max - found.count);
+        if (scanned.count == 0) break;
+        for (int i = 0; i < scanned.count; i++) rows_add(&found, scanned.pairs[i]);
+        for (; count > 0 && bytes_compare(spans->end, scanned.reached) <= 0; count--) spans++;
+        if (count > 0 && bytes_compare(spans->first, scanned.reached) < 0) spans->first = scanned.reached;
+    } while (count > 0 && found.count < count_max && has_room());
+    return found;
+}
+
 static Rows read_spans(Batch batch, Moment *moment) {
-    if (batch.has_wide_spans) {
-        int count_max = Min(batch.count * FIRST_PAGE_ROWS, PAGE_ROWS_MAX);
-        Scanned scanned = cached_scan_spans(moment, batch.spans, batch.count, false, count_max);
-        return (Rows){scanned.pairs, scanned.count};
-    }
+    if (batch.has_wide_spans) return scan_spans(batch.spans, batch.count, moment);
     Rows keys = {palloc0_array(Row, batch.count), batch.count};
     for (int i = 0; i < batch.count; i++) keys.rows[i].key = batch.spans[i].first;
     return get_values(moment, keys);

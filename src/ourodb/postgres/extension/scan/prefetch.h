@@ -27,9 +27,11 @@ typedef struct {
 
 /* Tells a scan when a batch is worth its cost. */
 typedef struct {
-    bool has_missed; /* The cache has missed since the scan last asked. */
-    int debt;        /* What the last batch has read, and the scan hasn't used. */
-    int searches;    /* The searches in the last batch. */
+    bool has_missed;    /* The cache has missed since the scan last asked. */
+    int debt;           /* What the last batch has read, and the scan hasn't used. */
+    int searches;       /* The searches in the last batch. */
+    int64 search_count; /* All searches so far, and the keys that they have found. */
+    int64 key_count;
 } Pace;
 
 /* The row that an entry names. Until it is read, its value is the entry's key. */
@@ -60,4 +62,7 @@ bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags);
 /* Before a search: how many searches to fetch now, or 0. */
 int pace_next(Pace *pace);
 /* Notes that the scan has used so many keys. */
-static inline void pace_note(Pace *pace, int count) { pace->debt = Max(0, pace->debt - count); }
+static inline void pace_note(Pace *pace, int count) {
+    pace->debt = Max(0, pace->debt - count);
+    pace->key_count += count;
+}

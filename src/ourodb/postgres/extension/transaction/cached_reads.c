@@ -144,6 +144,14 @@ static bool is_one_hole(const MapRead *read, Span span) {
            bytes_equal(read->holes->end, span.end);
 }
 
+/* Makes one hole of all from the first on. The store reads a further row for much less than a further span. */
+static void join_holes(MapRead *read, Scanned *known) {
+    Span *hole = read->holes;
+    *(read->is_backward ? &hole->first : &hole->end) = known->reached;
+    while (known->count > 0 && span_has(*hole, known->pairs[known->count - 1].key)) known->count--;
+    read->hole_count = 1;
+}
+
 Scanned cached_scan_spans(Moment *moment, const Span *spans, int count, bool is_backward, int count_max) {
     Assert(cached_reads_serve(*moment, spans->first));
     MapRead read = {.moment = moment_time(*moment), .is_backward = is_backward, .count_max = count_max};
@@ -158,7 +166,8 @@ Scanned cached_scan_spans(Moment *moment, const Span *spans, int count, bool is_
     }
     Bytes reached = cache_read(&read, spans, count);
     Scanned known = {read.pairs, read.count, reached};
-    cache_counts.hits += Max(read.count, read.hole_count == 0);
+    if (count == 1 && read.hole_count >= Max(CACHE_HOLE_ROWS, read.count / CACHE_HOLE_ROWS)) join_holes(&read, &known);
+    cache_counts.hits += Max(known.count, read.hole_count == 0);
     return read.hole_count > 0 ? fetch_holes(moment, &read, known) : known;
 }
 
