@@ -9,7 +9,8 @@ upserts, MERGE, foreign keys, savepoints and partitions. Odd seeds have several 
 index builds.
 
 ``migrations`` makes a second kind of script, from ``subjects``: DDL, privileges, sequences, table locks and advisory
-locks. Behind a balancer, the sessions of either kind run on different servers, since the player connects them in turn.
+locks. ``access_paths`` makes a third, of searches and joins under random planner settings.
+Behind a balancer, the sessions of any kind run on different servers, since the player connects them in turn.
 
 ``gist`` makes scripts of searches by place, range, path and word.
 """

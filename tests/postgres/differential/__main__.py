@@ -19,6 +19,7 @@ from tests.harness import conda
 from tests.harness.authorities import hide_authorities
 from tests.harness.balancer import balanced_url
 from tests.harness.postgres import Postgres
+from tests.postgres.differential.access_paths import access_paths_of
 from tests.postgres.differential.generator import script_of
 from tests.postgres.differential.gist import searches_of
 from tests.postgres.differential.migrations import migration_of
@@ -34,6 +35,12 @@ from ourodb.testing.ring import Ring
 COMMAND = "python -m tests.postgres.differential"
 REPORTS = Path("reports", "differential")
 PROGRESS_SCRIPTS = 100
+KINDS = {
+    "access_paths": ("-paths", access_paths_of),
+    "gist": ("-gist", searches_of),
+    "migrations": ("-migration", migration_of),
+}
+"""By their options: the mark in a saved script's name, and the generator."""
 PLANTED = {mistake.name: mistake for mistake in MISTAKES}
 
 
@@ -60,6 +67,9 @@ def arguments() -> argparse.Namespace:
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument(
         "--gist", action="store_true", help="scripts of searches by GiST indexes; needs PostGIS"
+    )
+    kind.add_argument(
+        "--access-paths", action="store_true", help="scripts of searches and joins by many plans"
     )
     kind.add_argument(
         "--migrations", action="store_true", help="scripts of DDL, privileges, sequences and advisory locks"
@@ -131,13 +141,10 @@ def examine(source: int | Path, idle: queue.SimpleQueue[Judge], given: argparse.
     if isinstance(source, Path):
         steps, path = parse(source.read_text()), REPORTS / f"{source.stem}-again.txt"
     else:
-        kind = (
-            "-gist" * given.gist
-            + "-migration" * given.migrations
-            + "-tiny" * given.tiny
-            + "-all" * given.all_serve
-        )
-        steps = (searches_of if given.gist else migration_of if given.migrations else script_of)(source)
+        chosen = [each for option, each in KINDS.items() if getattr(given, option)]
+        kind, generate = chosen[0] if chosen else ("", script_of)
+        kind += "-tiny" * given.tiny + "-all" * given.all_serve
+        steps = generate(source)
         path = REPORTS / f"seed-{source}{kind}.txt"
     judge = idle.get()
     try:

@@ -3,6 +3,7 @@
 import pytest
 from tests.harness.balancer import balanced_url
 from tests.harness.variants import sampled
+from tests.postgres.differential.access_paths import access_paths_of
 from tests.postgres.differential.comparison import Difference
 from tests.postgres.differential.generator import script_of
 from tests.postgres.differential.migrations import migration_of
@@ -37,6 +38,15 @@ def test_seeds_give_postgresqls_outcomes(request, plain_url, server, seeds):
         assert not verdict.difference, f"seed {seed}: {verdict.difference}"
         waits += verdict.counts["waits"]
     assert waits
+
+
+@pytest.mark.parametrize(
+    "seeds", [range(4), pytest.param(range(4, 100), marks=pytest.mark.soak)], ids=["few", "many"]
+)
+def test_access_paths_give_postgresqls_outcomes(tiny_url, plain_url, seeds):
+    for seed in seeds:
+        difference = Judge(tiny_url, plain_url).verdict(access_paths_of(seed)).difference
+        assert not difference, f"seed {seed}: {difference}"
 
 
 @pytest.mark.parametrize(("generate", "seeds"), [(migration_of, [0, 2, 3, 4, 6]), (script_of, [109])])

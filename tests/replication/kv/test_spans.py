@@ -10,7 +10,7 @@ import pytest
 from tests.harness.seated import Client, Seated, space
 
 from ourodb.base import limits
-from ourodb.replication.kv.messages.protocol import BACKWARD, MORE, SCAN, UPDATE
+from ourodb.replication.kv.messages.protocol import BACKWARD, EACH, MORE, SCAN, UPDATE, decode_cells
 from ourodb.replication.kv.messages.read_messages import Get, Scan, encode
 from ourodb.replication.kv.replica.read_server import _meets_unlogged
 from ourodb.replication.kv.replica.versions import Versions
@@ -76,6 +76,30 @@ def test_spans_over_several_ranges_equal_a_dict(monkeypatch: pytest.MonkeyPatch,
             rows = [row for row in rows if is_within(bounds, row[0])]
         right = [(key, value) for key, value in state.items() if value and is_within(bounds, key)]
         assert rows == sorted(right, reverse=flags == BACKWARD)
+
+
+@pytest.mark.parametrize("bytes_max", [40, 4000])
+def test_each_span_gets_its_own_first_rows(monkeypatch: pytest.MonkeyPatch, bytes_max: int) -> None:
+    """The spans lie in two spaces and several ranges, overlap, and come in any order."""
+    monkeypatch.setattr(limits, "GATEWAY_EACH_BYTES_MAX", bytes_max)
+    keys = [*KEYS, *(space(2) + key[len(space(1)) :] for key in KEYS)]
+    client, chance = Seated(1, splits=keys[5::14]).connect(), random.Random(1)
+    moment = client.commit({key: key[-2:] for key in keys[::2]})
+    client.commit(dict.fromkeys(keys, b"later"))
+    for flags in (0, BACKWARD) * 10:
+        spans = [sorted(chance.sample(chance.choice([KEYS, keys[len(KEYS) :]]), 2)) for _ in range(8)]
+        answers = client.ok(SCAN, list(chain(*spans)), moment=moment, count=3, flags=flags | EACH).cells
+        assert any(answers)
+        assert all(answers) == (bytes_max > 40)
+        for span, answer in zip(spans, answers, strict=True):
+            if answer is None:
+                continue
+            cells = decode_cells(answer[1:])
+            if answer[0] == MORE:
+                span[flags != BACKWARD] = cells.pop()
+            right = sorted((key for key in keys[::2] if is_within(span, key)), reverse=flags == BACKWARD)
+            assert len(right) <= 3
+            assert cells == [cell for key in right for cell in (key, key[-2:])]
 
 
 def test_a_scan_waits_for_exactly_the_unlogged_intents_in_its_spans() -> None:
