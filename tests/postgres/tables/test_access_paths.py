@@ -33,6 +33,7 @@ def test_a_column_without_order_leaves_the_others_theirs(url, connect):
         "SELECT * FROM people ORDER BY name LIMIT 10",
         "SELECT * FROM people WHERE name > '8' ORDER BY name DESC LIMIT 10",
         "SELECT max(at) FROM readings",
+        "SELECT at, count(*) FROM readings GROUP BY at ORDER BY at LIMIT 5",
         "SELECT * FROM readings ORDER BY at DESC, device DESC LIMIT 10",
         "SELECT * FROM readings ORDER BY device LIMIT 10",
     ]

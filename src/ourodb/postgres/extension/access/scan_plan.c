@@ -222,7 +222,9 @@ static Descent descend(PlanState *node, Descent descent) {
     } else {
         descent.plan = (ScanPlan){.keeping = descent.plan.keeping, .is_only_counted = only_counts(node)};
         descent.locks = false;
-        descent.reads_all = IsA(node, SortState) || IsA(node, HashState) || IsA(node, AggState);
+        /* An aggregate of sorted rows gives each group as it ends. */
+        if (!IsA(node, AggState) || ((Agg *)node->plan)->aggstrategy != AGG_SORTED)
+            descent.reads_all = IsA(node, SortState) || IsA(node, HashState) || IsA(node, AggState);
     }
     return descent;
 }

@@ -170,7 +170,9 @@ static void sort_rows(Build *build) {
     Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
     build->sort = tuplesort_begin_datum(BYTEAOID, less, InvalidOid, false, maintenance_work_mem, NULL, TUPLESORT_NONE);
     initStringInfo(&build->last);
-    read_rows(build, layout_has_terms(build->layout) ? sort_terms : build->layout->payload_bytes > 0 ? sort_entry : sort_row);
+    read_rows(build, layout_has_terms(build->layout)    ? sort_terms
+                     : build->layout->payload_bytes > 0 ? sort_entry
+                                                        : sort_row);
     tuplesort_performsort(build->sort);
 }
 
