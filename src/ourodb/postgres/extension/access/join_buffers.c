@@ -25,6 +25,7 @@ struct JoinBuffer {
     bool has_ended; /* The node has no rows after these. */
     int position;   /* The position of the next row. */
     int count;
+    int64 given_count; /* All rows since the buffer was last started. */
     MinimalTuple rows[BATCH_KEYS_MAX];
 };
 
@@ -82,6 +83,7 @@ static TupleTableSlot *next_buffered(PlanState *outer) {
         return NULL;
     }
     ExecForceStoreMinimalTuple(buffer->rows[buffer->position++], buffer->slot, false);
+    buffer->given_count++;
     return buffer->slot;
 }
 
@@ -141,9 +143,12 @@ static bool reads_join_whole(PlanState *node, Walk *above) {
 bool join_buffer_start(PlanState *root, NestLoopState *join) {
     PlanState *outer = outerPlanState(join);
     if (outer->ExecProcNode == next_buffered || join->nl_NeedNewOuter) return false;
-    if (!reads_join_whole(root, &(Walk){.join = &join->js.ps}) || has_side_effects(root, NULL)) return false;
     JoinBuffer *buffer = find_buffer(outer);
+    /* A short join in a subquery gains more from guesses, which reach into its coming runs. */
+    if (buffer && buffer->given_count < FIRST_PAGE_ROWS) return false;
+    if (!reads_join_whole(root, &(Walk){.join = &join->js.ps}) || has_side_effects(root, NULL)) return false;
     if (!buffer) buffer = create_buffer(outer);
+    buffer->given_count = 0;
     buffer->has_ended = false;
     buffer->next_row = outer->ExecProcNode;
     outer->ExecProcNode = next_buffered;

@@ -341,6 +341,9 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
     }
     if (!expressions || count == 0 || !layout_has_plain_entries(layout_of_index(node.index))) return (Rows){0};
     Coming coming = look_ahead(cursor->plan.root, &cursor->plan.node->ps, expressions, count);
+    /* One more miss costs less than a wrong guess. */
+    if (pace && coming.join && cursor->plan.may_buffer && join_buffer_start(cursor->plan.root, coming.join))
+        return (Rows){0};
     ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
     Batch batch = cursor_batch(cursor);
     for (int row = 0; row < coming.count && batch.count < BATCH_KEYS_MAX; row++) {
@@ -354,11 +357,7 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
         }
         batch_add(&batch, search_for(layout_of_index(node.index), keys, node.key_count));
     }
-    Rows found = cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, pace));
-    /* The next batch will be no guess, so it need not wait until this one is paid for. */
-    if (pace && coming.join && cursor->plan.may_buffer && join_buffer_start(cursor->plan.root, coming.join))
-        pace->debt = 0;
-    return found;
+    return cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, pace));
 }
 
 static bool locks_joined_rows;
