@@ -12,7 +12,7 @@ from tests.postgres.differential.scripts import Step
 TEXTS = ["''", "'eva'", "'Eva'", "'éva'", "'f'", *(f"(repeat('m', 200) || '{end}')" for end in "abc")]
 VALUES = {
     "int": ["-300", "-1", "0", "1", "255", "256", "70000"],
-    "numeric": ["-1.5", "0", "0.25", "7", "1e30", "'NaN'"],
+    "numeric": ["-1.5", "0", "0.25", "7", "1e30", "'Infinity'"],
     "date": ["'-infinity'", "'2030-01-01'", "'2030-01-02'", "timestamp '2030-01-02 12:00'", "'2031-01-01'"],
     'text COLLATE "C"': TEXTS,
     'text COLLATE "en-x-icu"': TEXTS,
@@ -111,7 +111,8 @@ class AccessPaths:
         where = self.condition()
         self.say(
             self.dice.pick(
-                f"SELECT n, t.id, u.id FROM o JOIN t ON id = n LEFT JOIN t u ON u.k = t.k + 1 WHERE {where} ORDER BY 1, 2, 3",
+                f"SELECT n, t.id, u.id FROM o JOIN t ON id = n LEFT JOIN t u ON u.k = t.k + 1"
+                f" WHERE {where} ORDER BY 1, 2, 3",
                 f"SELECT count(*), sum(n) FROM o WHERE NOT EXISTS (SELECT FROM t WHERE t.b = o.b AND {where})",
                 f"SELECT i, (SELECT sum(id) FROM o LEFT JOIN t ON k = n + i AND {where}) FROM generate_series(1, 3) i",
                 f"SELECT count(*), sum(id * n) FROM o JOIN t USING (b) WHERE {where}",

@@ -36,8 +36,9 @@ TAGGED = """CREATE TABLE tagged (name text COLLATE "unicode", tags int[]); INSER
     CREATE INDEX ON tagged (name); CREATE INDEX ON tagged USING gin (tags)"""
 """0.3.0 can read and write these indexes only without weights and terms."""
 BOOKINGS = """CREATE TABLE bookings (during int4range, EXCLUDE USING gist (during WITH &&));
+    CREATE INDEX ON bookings USING brin (lower(during));
     CREATE INDEX ON bookings USING gist (during); INSERT INTO bookings VALUES ('[1,5)')"""
-"""0.4.0 can write these indexes only without cells."""
+"""0.4.0 can write these indexes only without cells and BRIN's entries."""
 INDEXED = "CREATE TABLE {0} AS SELECT 1 AS id; CREATE UNIQUE INDEX {0}_key ON {0} (id)"
 
 

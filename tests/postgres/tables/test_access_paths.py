@@ -1,4 +1,4 @@
-"""Statements cost by the rows that they need. If this fails, one reads, spills or asks for each row of a large table."""
+"""Statements cost by the rows that they need. If this fails, one reads, spills or asks for each row of a table."""
 
 from __future__ import annotations
 

@@ -255,9 +255,9 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     if (path->path.pathkeys && !path->indexorderbys) truncate_order(root, path, layout);
     Reach reach = {0};
     if (layout->boxes) reach.conditions = cell_path_prepare(root, path, layout, &reach.spans);
-    else reach = layout->gin                     ? reach_of_terms(root, path, layout)
-                  : layout->format == FORMAT_BRIN ? reach_of_brin(root, path, layout)
-                                                  : reach_of(root, path, layout);
+    else if (layout->gin) reach = reach_of_terms(root, path, layout);
+    else if (layout->format == FORMAT_BRIN) reach = reach_of_brin(root, path, layout);
+    else reach = reach_of(root, path, layout);
     /* Without terms, even a partial GIN index reads the table. */
     List *conditions =
         layout->gin && !reach.conditions ? NIL : add_predicate_to_index_quals(path->indexinfo, reach.conditions);

@@ -7,8 +7,6 @@
 #include "gist_classes.h"
 #include "vectors.h"
 
-#include "utils/rel.h"
-
 #include "utils/fmgroids.h"
 #include "utils/rel.h"
 
