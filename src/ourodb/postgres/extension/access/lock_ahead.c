@@ -128,7 +128,7 @@ static void lock_if_free(Rows exclusive, Rows others, LockTupleMode mode) {
         transaction_give_back(exclusive.rows, exclusive.count);
 }
 
-void lock_ahead(Cursor *cursor, Row *rows, int count) {
+void lock_rows_ahead(Cursor *cursor, Row *rows, int count) {
     const ScanPlan *plan = &cursor->plan;
     ScanState *node = plan->locker;
     if (!node || plan->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;

@@ -6,4 +6,4 @@
 
 /* Locks those of a scan's next rows that its plan is going to change, and takes the values from those that it rejects.
  */
-void lock_ahead(Cursor *cursor, Row *rows, int count);
+void lock_rows_ahead(Cursor *cursor, Row *rows, int count);

@@ -154,7 +154,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     pipeline_count_results(&plan.pipeline);
     plan.may_buffer = descent.plan.keeping == KEEP_NONE && !calls_users_functions(node->ps.state->es_plannedstmt);
     plan.is_merged = descent.parent && IsA(descent.parent, MergeAppendState);
-    plan.lock_ahead = lock_ahead;
+    plan.lock_ahead = lock_rows_ahead;
     plan.root = descent.root;
     plan.node = node;
     plan.catalog = *descent.catalog;
