@@ -10,12 +10,16 @@ import re
 from typing import Final
 
 GIN_METHOD: Final = 2742
-METHODS: Final = {GIN_METHOD: "GIN", 783: "GiST"}
+METHODS: Final = {GIN_METHOD: "GIN", 783: "GiST", 3580: "BRIN"}
 """The built-in methods whose indexes some release left unused. Of extensions' methods, only pgvector's are used now."""
 
 UNUSED_BUILT_IN: Final = frozenset(
     [
         *(10017, 10075),  # GiST: inet and tsquery
+        *range(10112, 10115),  # BRIN: tid
+        *range(10121, 10131),  # macaddr, macaddr8 and inet
+        *range(10148, 10153),  # timetz, bit and varbit
+        *range(10159, 10164),  # ranges, pg_lsn and box
     ]
 )
 USED_OF_EXTENSIONS: Final = re.compile(

@@ -1,4 +1,4 @@
-"""The GiST and vector indexes of 0.4.0. If this fails, an upgrade changes answers, or the status misleads."""
+"""The GiST, BRIN and vector indexes of 0.4.0. If this fails, an upgrade changes answers, or the status misleads."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ INDEX_OF_EACH_CLASS = """DO $$ DECLARE class record; BEGIN
     FOR class IN SELECT amname || '_' || opcname AS name, amname, opcname,
             regexp_replace(replace(opcintype::regtype::text, 'any', 'int4'), '^vector|halfvec', '\\&(3)') AS type
         FROM pg_opclass JOIN pg_am ON pg_am.oid = opcmethod
-        WHERE amname IN ('gist', 'hnsw', 'ivfflat') AND opcintype <> 'anyenum'::regtype
+        WHERE amname IN ('gist', 'brin', 'hnsw', 'ivfflat') AND opcintype <> 'anyenum'::regtype
     LOOP
         EXECUTE format('CREATE TABLE of_%s (v %s)', class.name, class.type);
         EXECUTE format('CREATE INDEX %s ON of_%1$s USING %s (v %s)', class.name, class.amname, class.opcname);
@@ -67,7 +67,7 @@ def test_the_status_lists_what_a_rebuild_would_put_to_use(postgres_programs, con
         session = connect(ring.postgres_url())
         run(session, "BEGIN; CREATE SCHEMA new; SET LOCAL search_path = new, public")
         gaining = old - unused_by_warning(session)
-        assert {"gist_range_ops", "hnsw_halfvec_ip_ops"} < gaining < old
+        assert {"gist_range_ops", "brin_date_minmax_ops", "hnsw_halfvec_ip_ops"} < gaining < old
         run(session, "ROLLBACK; CREATE INDEX fresh ON t USING hnsw (v vector_ip_ops)")
         launchers = "SELECT FROM pg_stat_activity WHERE backend_type = 'OuroDB training launcher'"
         until(
