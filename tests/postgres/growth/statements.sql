@@ -57,6 +57,10 @@ SELECT * FROM readings WHERE place <@ box '(2, 2), (5, 5)'
 SELECT * FROM readings ORDER BY place <-> point '(5, 5)' LIMIT 5
 SELECT * FROM orders TABLESAMPLE SYSTEM ((SELECT 2e4 / max(id) FROM orders))
 SELECT * FROM orders TABLESAMPLE SYSTEM ((SELECT 2e4 / max(id) FROM orders)) REPEATABLE (1)  -- `TABLESAMPLE` with `REPEATABLE`
+SELECT * FROM orders WHERE total = 150
+SELECT customer, sum(total) FROM orders GROUP BY customer ORDER BY customer LIMIT 5
+SELECT * FROM readings WHERE taken BETWEEN 500 AND 510
+SELECT * FROM readings WHERE during @> 500
 SELECT * FROM orders TABLESAMPLE system_rows (10)
 DECLARE c CURSOR FOR SELECT * FROM orders ORDER BY id; FETCH 10 FROM c; FETCH BACKWARD 3 FROM c
 DO $$DECLARE o orders; BEGIN SELECT * INTO o FROM orders WHERE region = 1; END$$
