@@ -123,6 +123,20 @@ def test_brin_passes_the_entries_that_drift_has_left_over(url, connect):
     assert run(one, "DELETE FROM t WHERE f(i) > 0") == 9
 
 
+def test_brin_computes_no_entry_again_for_each_value_of_a_list(url, connect):
+    one = connect(url)
+    run(
+        one,
+        """CREATE FUNCTION f(int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN -$1; END';
+        CREATE TABLE t AS SELECT generate_series(1, 100) i; CREATE INDEX ON t USING brin (f(i), i)""",
+    )
+    run(one, "BEGIN; SET enable_seqscan = off; SET track_functions = 'pl'")
+    search = "i = ANY (ARRAY(SELECT generate_series(1, 120) / 2)) OR f(i) < -50"
+    assert run(one, f"SELECT count(*) FROM t WHERE {search}") == [(100,)]
+    [(calls,)] = run(one, "SELECT pg_stat_get_xact_function_calls('f'::regproc)")
+    assert calls < 1000
+
+
 def test_partitions_share_their_requests(url, connect):
     one = connect(url)
     parts = (f"CREATE TABLE t{day} PARTITION OF t FOR VALUES IN ({day})" for day in range(40))

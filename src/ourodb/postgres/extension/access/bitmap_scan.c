@@ -70,11 +70,13 @@ static void take_branches(TableScan *scan) {
     MemoryContextSwitchTo(caller);
 }
 
-static bool brin_finds(const Branch *branch, ReadView view, TupleTableSlot *slot, Row row) {
-    if (branch->search.count == 0) return false;
-    Bytes key = term_of_same_column(branch->layout, slot, row.key, branch->search.spans->first);
-    if (!key.data || search_span_of(&branch->search, key) < 0) return false;
-    return !branch->layout->may_drift || transaction_get_one(view, key).data;
+/* Whether the search of a BRIN index finds the row that has these entries in it. */
+static bool brin_finds(const Branch *branch, ReadView view, Keys terms) {
+    for (int i = 0; i < terms.count; i++) {
+        if (search_span_of(&branch->search, terms.keys[i]) >= 0)
+            return !branch->layout->may_drift || transaction_get_one(view, terms.keys[i]).data;
+    }
+    return false;
 }
 
 static bool was_found_before(TableScan *scan, Row row) {
@@ -83,16 +85,19 @@ static bool was_found_before(TableScan *scan, Row row) {
     TupleTableSlot *slot = row_slot(scan->base.rs_rd, row.value);
     IndexLayout *layout = NULL;
     Pair entry = {0};
+    Keys terms = {0};
     bool is_found = false;
     for (int i = 0; i < scan->branch && !is_found; i++) {
         Branch *earlier = list_nth(scan->branches, i);
-        if (earlier->layout->format == FORMAT_BRIN) {
-            is_found = brin_finds(earlier, scan->cursor->view, slot, row);
-            continue;
-        }
+        bool is_brin = earlier->layout->format == FORMAT_BRIN;
         if (earlier->layout != layout) {
             layout = earlier->layout;
-            entry = entry_of_slot(layout, slot, row.key);
+            if (is_brin) terms = terms_of_row(layout, slot, row.key);
+            else entry = entry_of_slot(layout, slot, row.key);
+        }
+        if (is_brin) {
+            is_found = brin_finds(earlier, scan->cursor->view, terms);
+            continue;
         }
         if (!entry.key.data) continue;
         is_found = earlier->cells ? cell_query_admits_entry(earlier->cells, entry)
