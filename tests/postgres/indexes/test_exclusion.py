@@ -111,3 +111,14 @@ def test_a_temporal_key_serves_its_checks_and_queries(url, connect):
         assert 0 < keys_read(one, statement) < 50, statement
     assert outcome(one, "INSERT INTO guests VALUES (1, '[1000,1003)')") == "23503"
     assert outcome(one, "DELETE FROM t WHERE room = 1 AND during @> 1000") == "23503"
+
+
+def test_flushed_cells_keep_overlapping_bookings_out(url, connect):
+    loader, other = connect(url), connect(url)
+    load = "INSERT INTO t SELECT 1, int4range(n * 8, n * 8 + 8) FROM generate_series(1, 20) n"
+    run(loader, f"{TABLE.format('int4range', RULE)}; SET ourodb.escalation_keys = 20")
+    for change, during, wanted in ((load, "[9,10)", "23P01"), ("DELETE FROM t", "(,)", 1)):
+        run(loader, f"BEGIN; {change}")
+        waiter = blocked(other, book(during), loader)
+        run(loader, "COMMIT")
+        assert waiter.result() == wanted

@@ -95,6 +95,27 @@ def test_joins_cursors_and_row_locks_take_the_nearest_of_partitions(twins):
     twins.agree("FETCH BACKWARD ALL FROM c")
 
 
+def test_a_threshold_of_zero_matches_texts_without_a_common_trigram(twins):
+    twins.agree("""CREATE EXTENSION pg_trgm; CREATE TABLE t (v text); CREATE INDEX ON t USING gist (v gist_trgm_ops);
+        INSERT INTO t VALUES ('cat'), ('dog'), (''), (NULL); SET plan_cache_mode = force_generic_plan""")
+    for operator, prefix in (("%", ""), ("<%", "word_"), ("<<%", "strict_word_")):
+        twins.agree(f"DEALLOCATE ALL; PREPARE search (text) AS SELECT count(*) FROM t WHERE $1 {operator} v")
+        assert "t_v_idx" in plan_of(twins.ours, "EXECUTE search('cat')")
+        for threshold, text, count in ((0, "cat", 3), (0, "", 3), (0.5, "cat", 1)):
+            twins.agree(f"SET pg_trgm.{prefix}similarity_threshold = {threshold}")
+            assert twins.agree(f"EXECUTE search('{text}')") == [(count,)]
+
+
+def test_a_cube_lies_within_one_of_more_dimensions(twins):
+    twins.agree("""CREATE EXTENSION cube; CREATE TABLE t (n int, v cube); CREATE INDEX ON t USING gist (v);
+        INSERT INTO t SELECT n, cube((ARRAY[n % 7, n % 11, n % 3, 1])[:n % 5]::float8[])
+        FROM generate_series(1, 200) n""")
+    for outer in ("(1),(3)", "(1,5),(3,8)", "(1,5,1),(3,8,2)", "(1,5,1,1),(3,8,2,2)"):
+        query = f"SELECT n FROM t WHERE v <@ '{outer}' ORDER BY n"
+        assert "t_v_idx" in plan_of(twins.ours, query)
+        assert twins.agree(query)
+
+
 def test_serializable_searches_conflict_with_a_box_of_a_new_size(either_url, connect):
     sessions = connect(either_url), connect(either_url)
     run(sessions[0], "CREATE TABLE t AS SELECT int4range(n, n + 1) AS v FROM generate_series(1, 99) n")

@@ -11,6 +11,7 @@
 #include "catalog/pg_collation.h"
 #include "catalog/pg_opclass.h"
 #include "utils/catcache.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
@@ -20,6 +21,13 @@ static const char *const GIN_CLASSES[] = {
     [CLASS_TSVECTOR] = "tsvector_ops",
     [CLASS_HSTORE] = "gin_hstore_ops",
     [CLASS_INTARRAY] = "gin__int_ops",
+};
+
+/* The settings of %, %> and %>>, by their strategies in gist_trgm_ops. */
+static const char *const TRIGRAM_THRESHOLDS[RTMaxStrategyNumber + 1] = {
+    [1] = "pg_trgm.similarity_threshold",
+    [7] = "pg_trgm.word_similarity_threshold",
+    [9] = "pg_trgm.strict_word_similarity_threshold",
 };
 
 /* The class lies in the schema of the extension's functions. */
@@ -52,7 +60,8 @@ static void match_strategies(Oid gist_family, Oid family, StrategyNumber *strate
 }
 
 BorrowedClass borrowed_class_of(Relation index, int position, GistClass class, GinState *gin) {
-    BorrowedClass borrowed = {.term_type = class == CLASS_TRIGRAMS || class == CLASS_INTARRAY ? INT4OID : TEXTOID};
+    BorrowedClass borrowed = {class,
+                              .term_type = class == CLASS_TRIGRAMS || class == CLASS_INTARRAY ? INT4OID : TEXTOID};
     if (class == CLASS_UNKNOWN) return borrowed;
     if (class == CLASS_LTREE) {
         ltree_terms_describe(index, position, gin, borrowed.strategies);
@@ -69,4 +78,12 @@ BorrowedClass borrowed_class_of(Relation index, int position, GistClass class, G
     gin->supportCollation[position] = OidIsValid(collation) ? collation : DEFAULT_COLLATION_OID;
     gin->canPartialMatch[position] = OidIsValid(gin->comparePartialFn[position].fn_oid);
     return borrowed;
+}
+
+/* At a threshold of 0, texts match without a common trigram. GiST finds these, and GIN doesn't. */
+StrategyNumber borrowed_strategy_of(const BorrowedClass *borrowed, StrategyNumber strategy) {
+    if (strategy > RTMaxStrategyNumber) return InvalidStrategy;
+    const char *setting = borrowed->class == CLASS_TRIGRAMS ? TRIGRAM_THRESHOLDS[strategy] : NULL;
+    const char *threshold = setting ? GetConfigOption(setting, true, false) : NULL;
+    return threshold && atof(threshold) == 0 ? InvalidStrategy : borrowed->strategies[strategy];
 }

@@ -214,8 +214,18 @@ static Datum ask_class(const BoxColumn *column, FmgrInfo *function, const Box *b
                          ObjectIdGetDatum(about->sk_subtype), PointerGetDatum(&needs_recheck));
 }
 
+/* Removes the bounds from the last sides of a box, as far as a cube within it may lack these axes. */
+static Box widen_missing_axes(Box box) {
+    for (int i = AXES_MAX - 1; i >= 0 && box.sides[i].low <= 0 && box.sides[i].high >= 0; i--)
+        box_set_side(&box, i, -INFINITY, INFINITY);
+    return box;
+}
+
 bool box_is_consistent(BoxColumn *column, const Box *box, const ScanKeyData *condition) {
-    return DatumGetBool(ask_class(column, &column->consistent, box, condition));
+    /* Unlike its class, cube's <@ ignores the axes that its left operand lacks. */
+    bool ignores_axes = column->class == CLASS_CUBE && condition->sk_strategy == RTContainedByStrategyNumber;
+    Box shown = ignores_axes ? widen_missing_axes(*box) : *box;
+    return DatumGetBool(ask_class(column, &column->consistent, &shown, condition));
 }
 
 bool box_has_distance(const BoxColumn *column, StrategyNumber strategy) {

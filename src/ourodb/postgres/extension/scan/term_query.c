@@ -16,8 +16,7 @@ bool term_column_has_ranges(const IndexLayout *layout, int position) {
 }
 
 StrategyNumber term_strategy_of(const IndexLayout *layout, int position, StrategyNumber strategy) {
-    if (!layout->borrowed) return strategy;
-    return strategy <= RTMaxStrategyNumber ? layout->borrowed[position].strategies[strategy] : InvalidStrategy;
+    return layout->borrowed ? borrowed_strategy_of(&layout->borrowed[position], strategy) : strategy;
 }
 
 static Term term_of(IndexLayout *layout, int position, Datum value, bool is_null, bool is_partial) {
