@@ -28,6 +28,7 @@ from tests.sim.planted.test_open_transactions import (
 
 from ourodb.replication.kv.messages.protocol import KEY_SHARE
 from ourodb.replication.ranges.replica import lock_transfer
+from ourodb.replication.ranges.replica.lifecycle import Lifecycle
 from ourodb.replication.ranges.replica.lock_copy import LockCopy
 from ourodb.replication.ranges.replica.lock_transfer import LockTransfer
 from ourodb.replication.ranges.replica.proposer import Proposer
@@ -72,10 +73,10 @@ def adopted_unannounced(right: Any, self: RangeReplica, term: int) -> None:
     right(self, term)
 
 
-def kept_through_a_halt(right: Any, self: RangeReplica, *given: Any) -> None:
-    kept = copy(self.machine.lock_copy)
+def kept_through_a_halt(right: Any, self: Lifecycle, *given: Any) -> None:
+    kept = copy(self._machine.lock_copy)
     right(self, *given)
-    self.machine.lock_copy = kept
+    self._machine.lock_copy = kept
 
 
 def deaf_to_the_cancellation(right: Any, self: LockCopy, *given: Any) -> None:
@@ -130,7 +131,7 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         schedules.test_a_failed_transfer_keeps_the_locks_and_voids_their_copy,
     ),
     "a copy outlasts a fetch": (
-        around(RangeReplica, "_stop_raft", kept_through_a_halt),
+        around(Lifecycle, "_halt", kept_through_a_halt),
         schedules.test_a_replica_that_has_fetched_its_rows_forgets_its_copy,
     ),
     "a leader doesn't freeze": (
