@@ -68,6 +68,7 @@ bool row_marks_take(Oid catalog, Oid object, LOCKMODE mode, LockWaitPolicy polic
     if (is_upgrade) return acquire(mark, mode, policy);
     if (!acquire(queue, mode, policy)) return false;
     bool is_taken = acquire(mark, mode, policy);
+    Assert(place);
     *place = mark;
     LockRelease(&queue, mode, false);
     lock_broadcasts_release();
