@@ -102,6 +102,7 @@ def import_(
         typer.Option(
             min=1,
             max=limits.MOVE_IN_JOBS_MAX,
+            metavar="N",
             help="With --into URL: sessions that copy, verify and replay in parallel.",
             show_default=f"one per host, at least {limits.MOVE_IN_JOBS_MIN}",
         ),
