@@ -13,7 +13,6 @@ from itertools import count
 from statistics import mean
 
 import pytest
-from tests.harness.variants import sampled
 
 from ourodb.base.ports import Link
 from ourodb.cluster.gossip.features import RELEASE_5
@@ -157,8 +156,7 @@ def messages_of(size: int, writes_one_in: int = 4, seed: int = 1) -> dict[str, f
     return found
 
 
-@pytest.mark.parametrize("nodes", sampled([24, 48], gate=[24]))
-def test_beyond_6_nodes_a_transactions_messages_grow_by_at_most_a_fifth(nodes: int) -> None:
+def test_from_6_to_48_nodes_a_transactions_messages_grow_by_at_most_a_fifth() -> None:
     """The small cluster has few transactions, so it takes several seeds."""
-    few, many = [messages_of(6, seed=seed) for seed in range(4)], messages_of(nodes)
+    few, many = [messages_of(6, seed=seed) for seed in range(4)], messages_of(48)
     assert sum(many.values()) <= 1.2 * mean(sum(each.values()) for each in few), (few, many)
