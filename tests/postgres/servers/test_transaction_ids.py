@@ -185,6 +185,7 @@ def test_an_order_by_a_copy_of_xmin_is_refused(servers):
         CREATE FUNCTION is_new(x xid) RETURNS bool LANGUAGE plpgsql AS 'BEGIN RETURN age(x) < 5; END';
         CREATE FUNCTION version_of(int) RETURNS xid RETURN (SELECT xmin FROM t WHERE id = $1)""",
     )
+    run(servers.b, "SELECT is_new('5')")  # The session caches the function's plan.
     block = "DO $$DECLARE v xid; r record; BEGIN {}; END$$".format
     for query in (
         "SELECT FROM t WHERE is_new(xmin)",

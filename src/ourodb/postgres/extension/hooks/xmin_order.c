@@ -23,6 +23,7 @@
 #include "parser/parsetree.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/plancache.h"
 
 static planner_hook_type next_planner;
 static set_rel_pathlist_hook_type next_paths;
@@ -221,7 +222,11 @@ static void check_node(Node *node, List *levels) {
 static bool refuse_order(Node *node, List *levels) {
     if (!node || (IsA(node, OpExpr) && is_harmless((OpExpr *)node))) return false;
     if (IsA(node, Query)) levels = levels_in((Query *)node, levels);
-    if ((is_xmin(node) || is_xmin_of_trigger(node)) && stems_from_xmin(node, levels)) has_read_xmin = true;
+    if (!has_read_xmin && (is_xmin(node) || is_xmin_of_trigger(node)) && stems_from_xmin(node, levels)) {
+        has_read_xmin = true;
+        /* The session's earlier plans weren't checked for copies. */
+        ResetPlanCache();
+    }
     check_node(node, levels);
     if (IsA(node, Query)) return query_tree_walker((Query *)node, refuse_order, levels, 0);
     return expression_tree_walker(node, refuse_order, levels);
