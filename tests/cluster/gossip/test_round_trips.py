@@ -36,3 +36,12 @@ def test_a_lasting_change_shows_after_two_samples_up_to_the_limit() -> None:
         trips.measured(NEAR, asked_ms, asked_ms + 60_000)
         trips.measured(FAR, asked_ms, asked_ms + 30)
     assert (trips.of_ms(NEAR), trips.of_ms(FAR)) == (limits.ROUND_TRIP_MS_MAX, 30)
+
+
+def test_load_leaves_the_base_round_trip_alone() -> None:
+    trips = steady()
+    assert trips.longest_base_ms == 800
+    trips.keep([NEAR])
+    for asked_ms in range(10_000, 90_000, 1_000):
+        trips.measured(NEAR, asked_ms, asked_ms + 300)
+    assert (trips.longest_ms, trips.longest_base_ms) == (300, 2)

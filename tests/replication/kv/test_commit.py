@@ -96,7 +96,7 @@ def test_a_commit_of_any_size_has_one_time(ring: Seated, count: int, size: int, 
     ring.until(lambda: is_clean(ring))
 
 
-@pytest.mark.parametrize("cause", ["none", "a far link", "large old values", "a second try"])
+@pytest.mark.parametrize("cause", ["none", "busy nodes", "a far link", "large old values", "a second try"])
 def test_only_an_easy_commit_takes_several_pieces_in_its_entry(
     ring: Seated, cause: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -107,12 +107,16 @@ def test_only_an_easy_commit_takes_several_pieces_in_its_entry(
     ring.until(lambda: is_clean(ring))
     client = holder(ring, *rows)
     if cause == "a far link":
-        monkeypatch.setattr(ring.node(0).peers.round_trips, "longest_ms", limits.FAR_MS)
+        monkeypatch.setattr(ring.node(0).peers.round_trips, "longest_base_ms", limits.FAR_MS)
+    elif cause == "busy nodes":
+        monkeypatch.setattr(ring.node(0).peers.round_trips, "longest_ms", 10 * limits.FAR_MS)
     elif cause == "a second try":
         once(ring, steps.COMMIT, LOSE)
     ring.seen.clear()
     at_us = client.commit(rows)
-    assert any(has_step(message, steps.PREPARE) for message in ring.seen) == (cause != "none")
+    assert any(has_step(message, steps.PREPARE) for message in ring.seen) == (
+        cause not in ("none", "busy nodes")
+    )
     for moment, value in [(before, old), (at_us - 1, old), (at_us, NEW)]:
         assert client.get(*rows, moment=moment) == [value] * 8
     ring.until(lambda: is_clean(ring))

@@ -6,6 +6,8 @@ the lag of both event loops, but not the data that waits in a node to be sent.
 A peer's round trip is the median of its last few samples. A question counts only if it left after the previous sample
 was taken. So a pause, or a connection that had to be opened first, gives one long sample, which the median ignores.
 A peer counts as near until it has given two samples, and again once it is DOWN.
+
+The *base* round trip is a peer's shortest sample since it came up, as in TCP Vegas. It tells distance from load.
 """
 
 from __future__ import annotations
@@ -21,10 +23,12 @@ class RoundTrips:
 
     Attributes:
         longest_ms: to the farthest peer.
+        longest_base_ms: the same without queues.
     """
 
     def __init__(self) -> None:
-        self.longest_ms = 0
+        self.longest_ms = self.longest_base_ms = 0
+        self._bases: dict[NodeId, int] = {}
         self._samples: dict[NodeId, list[int]] = {}
         self._sampled_ms: dict[NodeId, int] = {}
         self._medians: dict[NodeId, int] = {}
@@ -47,6 +51,9 @@ class RoundTrips:
         samples = self._samples.setdefault(node, [0])
         samples.append(min(now_ms - asked_ms, limits.ROUND_TRIP_MS_MAX))
         del samples[: -limits.ROUND_TRIP_SAMPLES]
+        if node not in self._bases or samples[-1] < self._bases[node]:
+            self._bases[node] = samples[-1]
+            self.longest_base_ms = max(self._bases.values())
         median_ms = sorted(samples)[(len(samples) - 1) // 2]
         if median_ms != self._medians.get(node):
             self._medians[node] = median_ms
@@ -60,5 +67,6 @@ class RoundTrips:
     def forget(self, node: NodeId) -> None:
         """Forget a peer, so that no timeout waits for a node that was slow before it died."""
         if node in self._medians:
-            del self._samples[node], self._sampled_ms[node], self._medians[node]
+            del self._samples[node], self._sampled_ms[node], self._medians[node], self._bases[node]
             self.longest_ms = max(self._medians.values(), default=0)
+            self.longest_base_ms = max(self._bases.values(), default=0)

@@ -224,7 +224,8 @@ class Commit:
     def _deciding_pieces(self) -> int:
         """Return how many pieces the deciding entry may have: only one over a far link, or with large old values."""
         most = limits.DECIDING_PIECES_MAX
-        is_near = self._leaders.peers.round_trips.longest_ms < limits.FAR_MS
+        # Busy nodes answer late too, and intents would make them busier still.
+        is_near = self._leaders.peers.round_trips.longest_base_ms < limits.FAR_MS
         return most if is_near and self._handle.locked_bytes <= most * limits.OPEN_PIECE_BYTES_MAX else 1
 
     def _set_locks_apart(self) -> None:
