@@ -69,6 +69,11 @@ def test_the_bound_of_an_open_transaction_follows_the_memory() -> None:
     assert within(256, postgres_keys=700_000).postgres_keys == 700_000
 
 
+def test_a_cap_has_room_for_large_transactions() -> None:
+    assert sizes(within(65536, memory_mb=1024, postgres=5432)) == (64, 220, 122)
+    assert sizes(within(65536, memory_mb=256, postgres=5432)) == (8, 8, 16)
+
+
 def test_local_rings_stay_small_on_a_large_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(memory, "memory_bytes", lambda: 1 << 40)
     monkeypatch.setattr(memory, "memory_limit_bytes", lambda: None)

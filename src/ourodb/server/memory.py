@@ -2,7 +2,8 @@
 
 Each process of an ``ouro serve`` gets an equal part. It sets aside what it needs anyway, and a 16th for prepared
 statements. Memtables get half of the rest; of what they leave, the row cache gets a third and the block cache two. A
-size that the operator has set stays, and the others share what it leaves.
+size that the operator has set stays, and the others share what it leaves. With PostgreSQL, the locks, intents and log
+entries of large writes come first, with up to half of what the least sizes leave.
 
 Without the option the total is half of the machine or control group. The other half is for the page cache, from which
 the processes for joins, functions and backups borrow. That total is only an aim: no share falls below a small node's.
@@ -53,6 +54,9 @@ def divided(config: Config, machine_mb: int, limit_mb: int) -> Config:
     spare_mb = part_mb - limits.NODE_MB - sum(SHARES[name][0] * mb for name, mb in sizes.items())
     if config.memory_mb and spare_mb < 0:
         raise ConfigurationProblem(_too_small(config, part_mb - spare_mb))
+    keys = config.postgres_keys or _open_keys(part_mb or limit_mb // 2)
+    if config.memory_mb and config.postgres:
+        spare_mb -= min(keys * limits.OPEN_KEY_MEMORY_BYTES >> 20, spare_mb // 2)
     for name, (count, parts, least, most) in SHARES.items():
         if name not in given and spare_mb > 0:
             sizes[name] = min(least + spare_mb // parts // count, most)
@@ -62,7 +66,7 @@ def divided(config: Config, machine_mb: int, limit_mb: int) -> Config:
         sizes["joins_mb"] = min(max(part_mb // 4, limits.JOINS_MB_MIN), small["joins_mb"])
     else:
         sizes = {name: max(sizes.get(name, 0), mb) for name, mb in small.items()}
-    sizes["postgres_keys"] = config.postgres_keys or _open_keys(part_mb or limit_mb // 2)
+    sizes["postgres_keys"] = keys
     options: dict[str, Any] = sizes | given
     return replace(config, **options)
 

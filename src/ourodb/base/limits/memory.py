@@ -7,6 +7,9 @@ from typing import Final
 NODE_MB: Final = 192
 """A process without its shares: Python, the memtables of the small families, compactions, requests on their way."""
 
+OPEN_KEY_MEMORY_BYTES: Final = 1024
+"""What a node sets aside for each of ``--postgres-keys``."""
+
 MEMTABLES_COUNTED: Final = 3
 """Two for rows, and one for history: the bound of the write-ahead log flushes them before all four are full."""
 
