@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import ipaddress
 import os
 import signal
@@ -21,7 +22,7 @@ from ourodb.config import HOST_NAME, Config
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.daemon import Daemon
 from ourodb.server.memory import SHARES
-from ourodb.server.net.garbage import Garbage
+from ourodb.server.net.garbage import ALLOCATIONS, NEVER, YOUNG_COLLECTIONS, Garbage
 from ourodb.server.net.heap import keep_large_blocks_apart, share_one_arena
 from ourodb.server.net.names import resolved
 
@@ -67,6 +68,9 @@ async def _serve(config: Config) -> int:
         loop.add_signal_handler(number, stopped.set)
     daemon = Daemon(config, loop)
     waiting = asyncio.ensure_future(stopped.wait())
+    # Replicas run before the node is ready. A scan of thousands of them would hold up their ranges.
+    gc.collect()
+    gc.set_threshold(ALLOCATIONS, YOUNG_COLLECTIONS, NEVER)
     try:
         starting = asyncio.ensure_future(daemon.start())
         await asyncio.wait((starting, waiting), return_when=asyncio.FIRST_COMPLETED)
@@ -81,6 +85,7 @@ async def _serve(config: Config) -> int:
             lambda: compiler.planned,
             lambda: sum(replica.locks.row_count for replica in daemon.member.range_store.replicas.values()),
         )
+        gc.freeze()
         garbage.start()
         daemon.passes.add_flusher(garbage.end_pass)
         sys.stdout.write(
