@@ -278,7 +278,9 @@ class Cores:
             seeds = ",".join(format_address(*seed) for seed in self.config.seeds)
             arguments.append(f"--join={seeds}")
         if self.config.postgres and node.name != self.ring.nodes[0].name:
-            arguments.append("--postgres=0")
+            # With the bound, it sets memory aside for PostgreSQL's writes.
+            keys = fitted(self.config).postgres_keys
+            arguments += ["--postgres=0", f"--postgres-keys={keys}"]
         return ["serve", *self._shared, *arguments, "--cores=1", "--core-addresses="]
 
     async def _tell_when_ready(self) -> None:

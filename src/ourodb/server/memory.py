@@ -55,7 +55,7 @@ def divided(config: Config, machine_mb: int, limit_mb: int) -> Config:
     if config.memory_mb and spare_mb < 0:
         raise ConfigurationProblem(_too_small(config, part_mb - spare_mb))
     keys = config.postgres_keys or _open_keys(part_mb or limit_mb // 2)
-    if config.memory_mb and config.postgres:
+    if config.memory_mb and (config.postgres or config.postgres_keys):
         spare_mb -= min(keys * limits.OPEN_KEY_MEMORY_BYTES >> 20, spare_mb // 2)
     for name, (count, parts, least, most) in SHARES.items():
         if name not in given and spare_mb > 0:
