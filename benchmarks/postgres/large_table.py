@@ -31,7 +31,7 @@ from typing import Final
 import psycopg
 from tests.harness.postgres import Postgres
 
-from benchmarks.harness.meter import resident_mib, with_descendants
+from benchmarks.harness.meter import processor_s, resident_mib, with_descendants
 from benchmarks.harness.nodes import production_ring
 from benchmarks.postgres.restarts import Transaction, kept_logs, ouro, run_pgbench, start
 from ourodb.postgres.programs import find_programs
@@ -108,6 +108,8 @@ class Trial:
                     work()
                 except (psycopg.Error, subprocess.CalledProcessError, RingError) as failure:
                     self._miss(f"{title}: {failure}")
+        files = subprocess.run(["du", "-sm", self._ring.folder], capture_output=True, text=True, check=False)
+        self._report(f"files of all nodes: {int(files.stdout.split()[0]):,} MiB")
         self._report(f"peak memory of the nodes: {_mib(self._peaks_mib)}")
         if max(self._peaks_mib) > NODE_MIB:
             self._miss(f"a node has had more than {NODE_MIB:,} MiB")
@@ -232,6 +234,8 @@ class Trial:
             self._note_memory(most)
 
         ended, began_s, most = Event(), time.monotonic(), [0.0] * (len(self._ring.nodes) + 1)
+        pids = self._pids()
+        before_s = processor_s(pids)
         with ThreadPoolExecutor(1) as thread:
             watcher = thread.submit(watch)
             try:
@@ -240,6 +244,13 @@ class Trial:
                 ended.set()
             watcher.result()
         self._report(state())
+        if pids == self._pids():
+            self._report(
+                f"  CPU time of the nodes, without their servers: {processor_s(pids) - before_s:,.0f} s"
+            )
+
+    def _pids(self) -> list[int]:
+        return [node.pid for node in self._ring.nodes]
 
     def _note_memory(self, most: list[float]) -> None:
         for at, node in enumerate(self._ring.nodes):
