@@ -137,6 +137,16 @@ def test_brin_computes_no_entry_again_for_each_value_of_a_list(url, connect):
     assert calls < 1000
 
 
+def test_brin_searches_the_values_of_a_list_together(url, connect):
+    one = connect(url)
+    run(one, "CREATE TABLE t AS SELECT generate_series(1, 20000) i; CREATE INDEX ON t USING brin (i)")
+    run(one, "SET enable_seqscan = off")
+    count = "SELECT count(*) FROM t WHERE i = ANY (NULL::int || ARRAY(SELECT generate_series(4001, 2, -1) / 2 * 9))"
+    assert requests_of(one, count) < 40
+    assert run(one, count) == [(2000,)]
+    assert run(one, "SELECT count(*) FROM t WHERE i < ANY ('{5, 9, 7}') OR i IN (8, 9)") == [(9,)]
+
+
 def test_partitions_share_their_requests(url, connect):
     one = connect(url)
     parts = (f"CREATE TABLE t{day} PARTITION OF t FOR VALUES IN ({day})" for day in range(40))

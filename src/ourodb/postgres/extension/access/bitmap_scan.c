@@ -15,6 +15,7 @@
 #include "../scan/cell_search.h"
 #include "../scan/entry_checks.h"
 #include "../scan/lapses.h"
+#include "../scan/prefetch.h"
 #include "../scan/skip_scans.h"
 #include "appends.h"
 
@@ -24,8 +25,9 @@ typedef struct {
     MemoryContext memory;
     IndexLayout *layout;
     Search search;
-    TermQuery query;  /* Replaces the search for a GIN index. */
-    CellQuery *cells; /* Replaces it for an index of cells. */
+    TermQuery query;        /* Replaces the search for a GIN index. */
+    CellQuery *cells;       /* Replaces it for an index of cells. */
+    AttrNumber brin_column; /* The column that a search of a BRIN index reads, or 0. */
 } Branch;
 
 /* The offered searches, by number. A scan leaves NULL for those that it takes. */
@@ -42,13 +44,32 @@ void bitmap_scan_add(IndexScanDesc scan, TIDBitmap *bitmap) {
     else if (layout->boxes) branch->cells = cell_query_of(layout, scan->keyData, scan->numberOfKeys);
     else branch->search = search_for(layout, scan->keyData, scan->numberOfKeys);
     branch->search.sorting = NULL;
+    if (layout->format == FORMAT_BRIN && scan->numberOfKeys > 0) branch->brin_column = scan->keyData->sk_attno;
     MemoryContextSwitchTo(TopTransactionContext);
     offered = lappend(offered, branch);
     MemoryContextSwitchTo(caller);
     tbm_add_page(bitmap, list_length(offered) - 1);
 }
 
+/* The executor offers a search for each value of a list. As one branch they share their requests, and no row is
+ * compared with each earlier value. */
+static bool joins_last_branch(TableScan *scan, Branch *branch) {
+    Branch *last = scan->branches ? llast(scan->branches) : NULL;
+    if (!last || !branch->brin_column || last->brin_column != branch->brin_column || last->layout != branch->layout ||
+        last->search.count == 0)
+        return false;
+    Search *search = &last->search;
+    if (branch->search.count > 0) {
+        if ((search->count & (search->count - 1)) == 0)
+            search->spans = repalloc_array(search->spans, Span, 2 * search->count);
+        search->spans[search->count++] = span_copy(last->memory, branch->search.spans[0]);
+    }
+    MemoryContextDelete(branch->memory);
+    return true;
+}
+
 static void take_branch(TableScan *scan, Branch *branch) {
+    if (joins_last_branch(scan, branch)) return;
     if (!branch->layout->gin) {
         scan->branches = lappend(scan->branches, branch);
         return;
@@ -67,6 +88,10 @@ static void take_branches(TableScan *scan) {
         lfirst(place) = NULL;
     }
     while (offered && !llast(offered)) offered = list_delete_last(offered);
+    foreach_ptr(Branch, branch, scan->branches) {
+        Search *search = &branch->search;
+        if (branch->brin_column && search->count > 1) search->count = spans_join_overlaps(search->spans, search->count);
+    }
     MemoryContextSwitchTo(caller);
 }
 

@@ -50,14 +50,14 @@ void rows_add(Rows *rows, Row row) {
 
 int compare_first_keys(const void *left, const void *right) { return bytes_compare(*(Bytes *)left, *(Bytes *)right); }
 
-static void join_overlaps(Batch *batch) {
-    qsort(batch->spans, batch->count, sizeof(Span), compare_first_keys);
-    Span *last = batch->spans;
-    for (int i = 1; i < batch->count; i++) {
-        if (bytes_compare(last->end, batch->spans[i].first) <= 0) *++last = batch->spans[i];
-        else if (bytes_compare(last->end, batch->spans[i].end) < 0) last->end = batch->spans[i].end;
+int spans_join_overlaps(Span *spans, int count) {
+    qsort(spans, count, sizeof(Span), compare_first_keys);
+    Span *last = spans;
+    for (int i = 1; i < count; i++) {
+        if (bytes_compare(last->end, spans[i].first) <= 0) *++last = spans[i];
+        else if (bytes_compare(last->end, spans[i].end) < 0) last->end = spans[i].end;
     }
-    batch->count = last + 1 - batch->spans;
+    return last + 1 - spans;
 }
 
 static bool is_cached(Moment moment, Bytes key) {
@@ -104,7 +104,7 @@ Rows batch_fetch(Batch batch, Moment *moment, Pace *pace) {
     if (batch.count == 0 || !is_cached(*moment, batch.spans->first)) return (Rows){0};
     if (batch.row_space.data && !is_cached(*moment, batch.row_space)) return (Rows){0};
     cached_reads_renew_share();
-    join_overlaps(&batch);
+    batch.count = spans_join_overlaps(batch.spans, batch.count);
     Rows found = read_spans(batch, moment);
     if (pace) pace->debt = Max(batch.count, found.count);
     if (!batch.row_space.data) return found;

@@ -45,6 +45,9 @@ void rows_add(Rows *rows, Row row);
 /* Orders keys, spans or pairs by their first key. */
 int compare_first_keys(const void *left, const void *right);
 
+/* Sorts one or more spans, joins those that overlap, and returns how many are left. */
+int spans_join_overlaps(Span *spans, int count);
+
 /* Copies as many of the spans as there is room for. */
 void batch_add(Batch *batch, Search search);
 void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key);
