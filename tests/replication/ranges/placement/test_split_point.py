@@ -93,16 +93,16 @@ def loaded(store: RocksStore, view: ClusterView, files: int, rows: int) -> list[
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("files", "grown", "is_sampled"), [(40, 0, True), (40, 100, True), (40, 9_000, False), (8, 0, False)]
+    ("files", "grown", "is_sampled"), [(40, 0, True), (40, 100, True), (40, 60_000, False), (8, 0, False)]
 )
-def test_the_files_of_a_load_are_sampled(tmp_path, monkeypatch, files, grown, is_sampled):
+def test_the_blocks_of_a_large_range_are_sampled(tmp_path, monkeypatch, files, grown, is_sampled):
     monkeypatch.setattr(limits, "SLOW_FILE_MS", 1 << 40)
-    monkeypatch.setattr(split_point, "SAMPLED_KEYS", 8)
+    monkeypatch.setattr(split_point, "SAMPLED_BLOCKS", 128)
     view = founded()
     for change in replace(with_leaders("names", 1), by=KEY, key="int"), table("t", "names"):
         view = applied(view, schema_change(change))[0]
     with closing(open_store(tmp_path)) as store:
-        stored = loaded(store, view, files, 300)
+        stored = loaded(store, view, files, 2500)
         store.apply([(DATA, key + b"+", bytes(200)) for key in stored[:grown]])
         store.settle()
         weights = [(key[4:], len(key) + len(value)) for key, value in store.scan(DATA, b"", b"\xff")]

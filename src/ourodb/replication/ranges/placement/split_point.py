@@ -1,7 +1,7 @@
 """Finds the position that splits a range into halves of equal size.
 
-Tokens spread partitions evenly, so a large range that is sharded by hash is only sampled. All others are scanned,
-except for the small files of a load, whose keys the engine has counted.
+A large range is only sampled, since a bulk load fills it as fast as a scan reads it: by its tokens if it is sharded by
+hash, and otherwise by the blocks of its data files.
 """
 
 from __future__ import annotations
@@ -13,14 +13,16 @@ from itertools import islice
 from typing import Any, Final
 
 from ourodb.base import limits
+from ourodb.base.checksum import crc32
 from ourodb.base.ports import Store
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import KEY, Keyspace
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.names import native_type
+from ourodb.storage.engine.block_samples import sample_blocks
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.engine.inventory import DataFile
+from ourodb.storage.engine.rocks_setup import BLOCK_BYTES
 from ourodb.storage.records.keys import TableKeys
 from ourodb.storage.tokens import TOKENS
 
@@ -30,11 +32,11 @@ MARKS: Final = 256
 SAMPLED_TOKENS: Final = 64
 """Partitions that are read in each of ``MARKS`` equal parts of a range's tokens."""
 
-SAMPLED_KEYS: Final = 256
-"""How many keys of a file are read to estimate the size of its rows."""
+SAMPLED_BLOCKS: Final = 1024
+"""The blocks that are read of a table with more than twice as many."""
 
-FILES_MIN: Final = 32
-"""A file is a single piece, so it must have no more than one in this many of the keys."""
+BLOCK_KEYS_MAX: Final = 1024
+"""More keys than a block of a data file has. The rest are a memtable's, and would distort the sample."""
 
 KEYS_PER_UNIT: Final = 8
 """Weighing a key is cheap, and a slice has to weigh more keys than a bulk load adds in a loop pass."""
@@ -64,37 +66,20 @@ def middle(store: Store, keyspace: Keyspace, range_: Range) -> SlicedWork[tuple[
     return halving(sizes, after=min(sizes, default=b"")), sizes.total()
 
 
-def _scan(store: Store, start: bytes, end: bytes) -> Iterator[tuple[bytes, int]]:
-    """Yield keys with their bytes. The first key of a loaded file stands for all of it."""
-    files = {file.first: file for file in _loaded_files(store, start, end)}
-    pairs = store.scan(DATA, start, end)
-    while (pair := next(pairs, None)) is not None:
-        size = len(pair[0]) + len(pair[1])
-        yield pair[0], size
-        if (file := files.get(pair[0])) is not None:
-            for key, value in islice(pairs, SAMPLED_KEYS - 1):
-                size += len(key) + len(value)
-                yield key, len(key) + len(value)
-            yield pair[0], max(file.keys * size // SAMPLED_KEYS, file.bytes, size) - size
-            pairs = store.scan(DATA, file.last + b"\x00", end)
-
-
-def _loaded_files(store: Any, start: bytes, end: bytes) -> list[DataFile]:
-    """Small data files within the bounds that don't overlap; none if other keys between them would count."""
-    if not hasattr(store, "files"):
-        return []
-    met = [file for file in store.files() if file.first < end and file.last >= start]
-    inner = [file for file in met if start <= file.first and file.last < end]
-    keys_max = sum(file.keys for file in inner) // FILES_MIN
-    found: list[DataFile] = []
-    for file in sorted(inner, key=lambda each: each.last):
-        if SAMPLED_KEYS < file.keys <= keys_max and (not found or found[-1].last < file.first):
-            found.append(file)
-    if not found:
-        return []
-    own = sum(file.keys for file in found)
-    among = sum(file.keys for file in met if file.first <= found[-1].last and file.last >= found[0].first)
-    return found if 4 * (among - own + store.in_memory().keys) <= own else []
+def _scan(store: Any, start: bytes, end: bytes) -> Iterator[tuple[bytes, int]]:
+    """Yield keys with their bytes. Where most rows are in data files, a few blocks stand for all."""
+    files = getattr(store, "file_scans", None)
+    blocks = sample_blocks(files, start, end, 0, 0).blocks if files else 0
+    if files and blocks > 2 * max(SAMPLED_BLOCKS, store.in_memory().bytes // BLOCK_BYTES):
+        factor = blocks // SAMPLED_BLOCKS
+        while start < end and (sample := sample_blocks(files, start, end, 1 / factor, crc32(start))).blocks:
+            for low, high in zip(sample.bounds[::2], sample.bounds[1::2], strict=True):
+                for key, value in islice(store.scan(DATA, low, high), BLOCK_KEYS_MAX):
+                    yield key, factor * (len(key) + len(value))
+            start = sample.end
+    if start < end:
+        for key, value in store.scan(DATA, start, end):
+            yield key, len(key) + len(value)
 
 
 def _sample(store: Store, incarnation: bytes, range_: Range, last: bytes) -> Iterator[tuple[bytes, int]]:
