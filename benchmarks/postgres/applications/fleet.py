@@ -5,21 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from hashlib import md5
 from random import Random
-from typing import Final
 
 from benchmarks.postgres.applications.load import Load, Schema, checksum, scaled, scattered
 from benchmarks.postgres.applications.session import Session
-
-EPOCH_S: Final = 1_780_000_000
+from ourodb.cli.bench.postgres.web import EPOCH_S, Web
 
 
 class Fleet:
     def __init__(self, scale: float) -> None:
-        self._parents = {
-            "hubs": scaled(50, scale),
-            "routes": scaled(500, scale),
-            "vans": scaled(5_000, scale),
-        }
+        self._web = Web(scale)
+        self._vans = self._web.parents["vans"]
         self._half_batch = scaled(250, scale)
         self._parts = 40 * self._half_batch
         self._trips_a_day = scaled(1_000, scale)
@@ -31,7 +26,7 @@ class Fleet:
             "insert-row",
             "a row with five indexes and three parents",
             schema,
-            self._insert_row,
+            self._web.insert_row,
             alone=100,
             together=800,
             target=6,
@@ -63,19 +58,8 @@ class Fleet:
         )
 
     def _create(self, session: Session) -> None:
-        for table, rows in self._parents.items():
-            session.ask(f"""
-                CREATE TABLE {table} (id int PRIMARY KEY, label text);
-                INSERT INTO {table} SELECT i, '{table} ' || i FROM generate_series(0, {rows - 1}) i
-            """)
+        session.ask(";".join(self._web.setup_parcels()))
         session.ask(f"""
-            CREATE TABLE parcels (parcel bigint PRIMARY KEY GENERATED ALWAYS AS IDENTITY, barcode uuid UNIQUE,
-                hub int REFERENCES hubs, route int REFERENCES routes, van int REFERENCES vans, posted timestamptz,
-                label text, notes text);
-            CREATE INDEX parcels_by_hub ON parcels (hub, posted);
-            CREATE INDEX parcels_by_route ON parcels (route);
-            CREATE INDEX parcels_by_van ON parcels (van);
-
             CREATE TABLE signals (signal bigserial PRIMARY KEY, van int REFERENCES vans, heard timestamptz,
                 sort text, payload jsonb);
             CREATE INDEX signals_by_van ON signals (van, heard);
@@ -86,23 +70,12 @@ class Fleet:
             CREATE TABLE trips (trip bigint PRIMARY KEY, ended timestamptz, van int, audits int, waybill text);
             CREATE INDEX trips_by_end ON trips (ended);
             CREATE INDEX trips_by_van ON trips (van);
-            INSERT INTO trips SELECT i, to_timestamp({EPOCH_S} + i), {scattered("i", self._parents["vans"])}, 0,
+            INSERT INTO trips SELECT i, to_timestamp({EPOCH_S} + i), {scattered("i", self._vans)}, 0,
                 md5('t' || i) FROM generate_series(0, {30 * self._trips_a_day - 1}) i
         """)
 
-    def _insert_row(self, session: Session, serial: int, dice: Random) -> None:
-        session.ask(
-            "INSERT INTO parcels VALUES (DEFAULT, %s, %s, %s, %s, to_timestamp(%s), %s, %s)"
-            " RETURNING parcel IS NOT NULL, label",
-            dice.randbytes(16).hex(),
-            *map(dice.randrange, self._parents.values()),
-            EPOCH_S + serial,
-            f"parcel {serial}",
-            "fragile " * 25,
-        )
-
     def _insert_many(self, session: Session, serial: int, dice: Random) -> None:
-        vans = dice.choices(range(self._parents["vans"]), k=2 * self._half_batch)
+        vans = dice.choices(range(self._vans), k=2 * self._half_batch)
         rows = ",".join(f"""({van}, '2026-06-01 08:{van % 60}', 'stop', '{{"km": {van}}}')""" for van in vans)
         session.ask(f"INSERT INTO signals (van, heard, sort, payload) VALUES {rows}")
 

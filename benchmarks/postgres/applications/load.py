@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import KW_ONLY, dataclass
 from random import Random
 from typing import Final
 
 from benchmarks.postgres.applications.session import Session
+from ourodb.cli.bench.postgres.mix import scaled as scaled
+from ourodb.cli.bench.postgres.mix import scattered as scattered
 
 CLIENTS: Final = 16
 ROUNDS: Final = 3
@@ -56,13 +58,10 @@ class Load:
     interleaves: bool = False
 
 
-def scaled(count: int, scale: float, least: int = 1) -> int:
-    return max(round(count * scale), least)
-
-
-def scattered(seed: str, count: int) -> str:
-    """An SQL expression that hashes the expression ``seed`` to a number from 1 to ``count``."""
-    return f"(1 + (hashtext(({seed})::text) & 2147483647) % {count})"
+def script(statements: Iterable[str]) -> Callable[[Session], object]:
+    """Return a ``Schema.create`` that runs the statements as one transaction."""
+    text = ";".join(statements)
+    return lambda session: session.ask(text)
 
 
 def sample(dice: Random, count: int, highest: int) -> str:

@@ -9,7 +9,7 @@ from typing import Any
 
 import psycopg
 
-Rows = list[tuple[Any, ...]]
+from ourodb.cli.bench.postgres.mix import SCHEMA_PREFIX, Rows
 
 
 class Session:
@@ -28,7 +28,7 @@ class Session:
         self._cursor = (psycopg.Cursor if prepares else psycopg.ClientCursor)(self._connection)
 
     def ask(self, statement: str, *parameters: object) -> Rows:
-        result = self._cursor.execute(statement, parameters or None)
+        result = self._cursor.execute(statement.replace(SCHEMA_PREFIX, ""), parameters or None)
         rows: Rows = [] if result.description is None else result.fetchall()
         self.transcript += [result.statusmessage, rows]
         return rows

@@ -1,45 +1,50 @@
-"""A travel agency's web pages and reports. A guest has bookings, and each booking has three stays in hotels."""
+"""A travel agency's web pages and reports, on the tables of ``ouro bench web``."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 from random import Random
-from typing import Final
 
-from benchmarks.postgres.applications.load import Load, Schema, checksum, sample, scaled, scattered
+from benchmarks.postgres.applications.load import Load, Schema, checksum, script
 from benchmarks.postgres.applications.session import Session
-
-OPEN_STATES: Final = ("asked", "held", "booked")
-"""Each has an eighth of the bookings."""
+from ourodb.cli.bench.postgres.web import Web
 
 
 class Travel:
     def __init__(self, scale: float) -> None:
-        self._guests = scaled(10_000, scale)
-        self._hotels = scaled(5_000, scale)
-        self._bookings = scaled(40_000, scale, least=100)
+        self._web = Web(scale)
 
     def loads(self) -> Iterator[Load]:
-        schema = Schema("travel", self._create)
+        schema = Schema("travel", script(self._web.setup_bookings()))
         yield Load(
             "point",
             "one row by primary key",
             schema,
-            self._point,
+            self._web.point,
             alone=1000,
             together=4800,
             target=3.5,
             prepares=True,
         )
         yield Load(
-            "page", "a sorted page of 25, joined", schema, self._page, alone=50, together=240, target=1.5
+            "page", "a sorted page of 25, joined", schema, self._web.page, alone=50, together=240, target=1.5
         )
-        yield Load("count", "count 5,000 index entries", schema, self._count, alone=30, target=2.8)
-        yield Load("in-list", "IN with 100 keys", schema, self._in_list, alone=100, together=640, target=1.2)
+        yield Load("count", "count 5,000 index entries", schema, self._web.count, alone=30, target=2.8)
         yield Load(
-            "prefetch", "150 rows by 50 parents", schema, self._prefetch, alone=50, together=240, target=1.8
+            "in-list", "IN with 100 keys", schema, self._web.in_list, alone=100, together=640, target=1.2
         )
-        yield Load("n-plus-1", "21 small queries", schema, self._n_plus_1, alone=40, together=160, target=2.5)
+        yield Load(
+            "prefetch",
+            "150 rows by 50 parents",
+            schema,
+            self._web.prefetch,
+            alone=50,
+            together=240,
+            target=1.8,
+        )
+        yield Load(
+            "n-plus-1", "21 small queries", schema, self._web.n_plus_1, alone=40, together=160, target=2.5
+        )
         yield Load("search", "LIKE over 40,000 rows", schema, self._search, alone=12, target=1.3)
         yield Load("group-by", "aggregate 120,000 rows", schema, self._group_by, alone=5, target=1.3)
         yield Load("report", "join three tables for a month", schema, self._report, alone=8, target=0.8)
@@ -55,55 +60,6 @@ class Travel:
             reset="DROP INDEX IF EXISTS by_hotel",
             outcome=(checksum("stays WHERE hotel = 1"),),
         )
-
-    def _create(self, session: Session) -> None:
-        session.ask(f"""
-            CREATE TABLE guests (guest bigint PRIMARY KEY, since timestamptz, login text, name text, city text);
-            INSERT INTO guests SELECT i, to_timestamp(1.7e9 + 90 * i), 'guest' || i || '@travel.test',
-                substr(md5('g' || i), 19), 'the city ' || i % 20 FROM generate_series(1, {self._guests}) i;
-            CREATE UNIQUE INDEX by_login ON guests (login);
-
-            CREATE TABLE hotels (hotel bigint PRIMARY KEY, region int, rate numeric(8,2), name text, blurb text);
-            INSERT INTO hotels SELECT i, i % 40, 40 + i % 200, 'the inn ' || i, rpad('', 160, md5('h' || i))
-                FROM generate_series(1, {self._hotels}) i;
-
-            CREATE TABLE bookings (booking bigint PRIMARY KEY, guest bigint, made timestamptz, state text,
-                deposit numeric(10,2), voucher text);
-            INSERT INTO bookings SELECT i, {scattered("i, 'guest'", self._guests)},
-                '2026-01-01'::timestamptz + make_interval(secs => 24e6 * i / {self._bookings}),
-                coalesce((ARRAY{list(OPEN_STATES)})[{scattered("i, 'state'", 8)}], 'over'),
-                0.01 * {scattered("i, 'deposit'", 60_000)}, md5('v' || i) FROM generate_series(1, {self._bookings}) i;
-            CREATE INDEX by_guest ON bookings (guest);
-            CREATE INDEX by_state ON bookings (state, made);
-
-            CREATE TABLE stays (stay bigint PRIMARY KEY, booking bigint, hotel bigint, nights int, rate numeric(8,2));
-            INSERT INTO stays SELECT i, (i + 2) / 3, {scattered("i", self._hotels)}, 4 - i % 4, 40 + i % 200
-                FROM generate_series(1, {3 * self._bookings}) i;
-            CREATE INDEX by_booking ON stays (booking)
-        """)
-
-    def _point(self, session: Session, serial: int, dice: Random) -> None:
-        session.ask("SELECT * FROM guests WHERE guest = %s", 1 + dice.randrange(self._guests))
-
-    def _page(self, session: Session, serial: int, dice: Random) -> None:
-        listing = "SELECT * FROM bookings JOIN guests USING (guest) WHERE state = %s ORDER BY made DESC"
-        session.ask(f"{listing} OFFSET %s LIMIT 25", dice.choice(OPEN_STATES), serial * 25 % 125)
-
-    def _count(self, session: Session, serial: int, dice: Random) -> None:
-        session.ask("SELECT count(*) FROM bookings WHERE state = %s", dice.choice(OPEN_STATES))
-
-    def _in_list(self, session: Session, serial: int, dice: Random) -> None:
-        keys = sample(dice, 100, self._bookings)
-        session.ask(f"SELECT * FROM bookings WHERE booking IN {keys} ORDER BY booking")
-
-    def _prefetch(self, session: Session, serial: int, dice: Random) -> None:
-        session.ask(f"SELECT * FROM stays WHERE booking IN {sample(dice, 50, self._bookings)} ORDER BY stay")
-
-    def _n_plus_1(self, session: Session, serial: int, dice: Random) -> None:
-        listing = "SELECT * FROM bookings WHERE booking >= %s ORDER BY booking LIMIT 10"
-        for booking, guest, *_ in session.ask(listing, dice.randint(1, self._bookings - 9)):
-            session.ask("SELECT * FROM stays WHERE booking = %s ORDER BY stay", booking)
-            session.ask("SELECT * FROM guests WHERE guest = %s LIMIT 1", guest)
 
     def _search(self, session: Session, serial: int, dice: Random) -> None:
         pattern = f"%{dice.randbytes(2).hex()[:3]}%"
@@ -129,7 +85,7 @@ class Travel:
         session.download("stays")
 
     def _connect(self, session: Session, serial: int, dice: Random) -> None:
-        login = f"guest{1 + dice.randrange(self._guests)}@travel.test"
+        login = f"guest{1 + dice.randrange(self._web.guests)}@travel.test"
         session.ask_anew("SELECT * FROM guests WHERE login = %s", login)
 
     def _create_index(self, session: Session, serial: int, dice: Random) -> None:

@@ -14,6 +14,7 @@ from __future__ import annotations
 from typing import Final
 
 from ourodb.base.limits.backup import *  # noqa: F403
+from ourodb.base.limits.bench import *  # noqa: F403
 from ourodb.base.limits.changes import *  # noqa: F403
 from ourodb.base.limits.cluster import *  # noqa: F403
 from ourodb.base.limits.cluster import (
