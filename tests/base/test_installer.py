@@ -57,6 +57,11 @@ def test_the_hint_repeats_the_source(home: Path, origin: Any, adds: str, compile
     assert how_to_install(compiled=True).replace(str(home), "~") == f"`OURO_COMPILE=1 pip install {compiles}"
 
 
+def test_a_nodes_hint_needs_no_active_environment(home: Path) -> None:
+    hint = how_to_install(compiled=True, for_any_shell=True)
+    assert hint.startswith(f"`OURO_COMPILE=1 {home}/bin/python -m pip install ")
+
+
 def test_a_narrow_terminal_breaks_no_hint(home: Path) -> None:
     came_from(home, GIT)
     assert how_to_install("sql") in folded(f"Run {how_to_install('sql')}, and restart", 30)

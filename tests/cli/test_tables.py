@@ -112,6 +112,18 @@ def test_status_names_the_nodes_that_are_not_compiled() -> None:
     assert "OURO_COMPILE=1 " in shown
 
 
+def test_status_gives_each_nodes_own_command_and_names_the_busy_ones() -> None:
+    found = report(*(member(id, is_compiled=False) for id in (1, 2, 3)))
+    found["uncompiled"] = [
+        {"node": 1, "cpu_percent": 2, "is_busy": False, "how_to_compile": "`by pip`"},
+        {"node": 2, "cpu_percent": 80, "is_busy": True, "how_to_compile": "`by uv`"},
+    ]
+    first, second, busy = status.told_of_compiling(found)
+    assert first.startswith("Nodes 1, 3 are not compiled. For more speed, run `by pip`")
+    assert second.startswith("Node 2 is not compiled. For more speed, run `by uv`")
+    assert busy.startswith("Node 2 is busy, with up to 80 % of a core")
+
+
 def test_status_begins_with_the_worst_and_what_to_do() -> None:
     attention = [{"texts": ["rows are away"], "remedy": "Start them."}, {"texts": ["late"], "remedy": ""}]
     found = report(member(1), member(2, state="DOWN"), warnings=("late", "open", "rows are away"))

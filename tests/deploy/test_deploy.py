@@ -236,6 +236,16 @@ def test_the_manifest_serves_postgres_as_the_compose_file_does() -> None:
     assert pod["spec"]["terminationGracePeriodSeconds"] > hook_s + STOP_SECONDS_MAX
 
 
+def test_each_deployment_runs_compiled_nodes() -> None:
+    guides = [DEPLOY.parent / "docs/operations" / name for name in ("deploying.md", "three-machines.md")]
+    for path in (DEPLOY / "Dockerfile", DEPLOY / "ourodb.service", *guides):
+        builds = re.findall(r"(?m)^.*pip (?:install|wheel).* '?\.(?:\[.*)?$", path.read_text())
+        assert builds, path
+        assert all("OURO_COMPILE=1 " in line for line in builds), builds
+    for name in ("compose.yaml", "kubernetes.yaml"):
+        assert set(re.findall(r"image: (\S+)", (DEPLOY / name).read_text())) - {"haproxy:lts"} == {"ourodb"}
+
+
 def test_the_balancer_finds_a_dead_client_as_soon_as_postgres_would() -> None:
     times = dict(re.findall(r"clitcpka-(\w+) (\d+)s", (DEPLOY / "haproxy.cfg").read_text()))
     assert times == {"idle": DEFAULTS["tcp_keepalives_idle"], "intvl": DEFAULTS["tcp_keepalives_interval"]}

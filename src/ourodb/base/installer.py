@@ -23,9 +23,9 @@ from ourodb import NOT_COMPILED, __version__, is_compiled
 NAME: Final = "ourodb"
 
 
-def how_to_install(extra: str = "", *, compiled: bool = False) -> str:
-    """Return the command for a message, in backticks."""
-    tool, extras = _tool()
+def how_to_install(extra: str = "", *, compiled: bool = False, for_any_shell: bool = False) -> str:
+    """Return the command for a message, in backticks. ``for_any_shell``: the reader may have another PATH."""
+    tool, extras = _tool(for_any_shell)
     extras = sorted({*extras, extra} - {""})
     brackets = f"[{','.join(extras)}]" if extras else ""
     origin, place = _origin(), ""
@@ -47,7 +47,7 @@ def compiling_advice() -> str:
     return f"{NOT_COMPILED}. Run {how_to_install(compiled=True)}, and restart the nodes"
 
 
-def _tool() -> tuple[list[str], list[str]]:
+def _tool(for_any_shell: bool) -> tuple[list[str], list[str]]:
     """The command that installs into this environment, and the extras that it would remove unless they are named."""
     home = Path(sys.prefix)
     if (home / "pipx_metadata.json").exists():
@@ -58,7 +58,7 @@ def _tool() -> tuple[list[str], list[str]]:
     # The finder of setuptools changes its ways once it is asked for pip.
     if PathFinder.find_spec("pip") is None:
         return ["uv", "pip", "install", "--python", sys.executable], []
-    is_active = shutil.which("pip") == str(Path(sys.executable).with_name("pip"))
+    is_active = not for_any_shell and shutil.which("pip") == str(Path(sys.executable).with_name("pip"))
     return ["pip", "install"] if is_active else [sys.executable, "-m", "pip", "install"], []
 
 

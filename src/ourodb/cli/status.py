@@ -77,6 +77,10 @@ def status(
             report["postgres"] |= {name: live[name] for name in OF_OVERVIEW if name in live}
         if keys:
             report["postgres"] |= client.ask("/hot-rows")
+    if any(member.get("is_compiled") is False for member in report["members"]):
+        # A node of 0.4.0 refuses.
+        with suppress(AdminError):
+            report["uncompiled"] = client.ask("/uncompiled")["nodes"]
     return print_report(report, partial(rendered, names=names(admin, data)), as_json=as_json)
 
 
@@ -119,7 +123,7 @@ def rendered(
         [sentence(text) for text in told_of_locations(report)],
         [sentence(text) for text in told_of_feeds(report)],
         [sentence(text) for text in report.get("backups", {}).get("texts", ())],
-        [sentence(text) for text in told_of_compiling(members)],
+        [sentence(text) for text in told_of_compiling(report)],
     ]
     return Group(*[line for part in parts if part for line in (Text(""), *part)][1:])
 
@@ -255,13 +259,28 @@ def _listed_with_remedy(
     return listed, f"{when} database {database}, `{statement} {schema}.{name}`"
 
 
-def told_of_compiling(members: Sequence[Mapping[str, Any]]) -> list[str]:
-    """Name the nodes that aren't compiled. Those of older releases don't say whether they are."""
+def told_of_compiling(report: Mapping[str, Any]) -> list[str]:
+    """Name the nodes that aren't compiled, and their commands. Nodes of older releases tell less, or nothing."""
+    members = report["members"]
+    told = {one["node"]: one for one in report.get("uncompiled", ())}
     slow = [member["id"] for member in members if member.get("is_compiled") is False]
     if not slow:
         return []
-    who = "no node is" if len(slow) == len(members) > 1 else f"{nodes_are(slow)} not"
-    return [f"{who.capitalize()} compiled. For more speed, run {how_to_install(compiled=True)}, and restart"]
+    # A node that doesn't answer was most likely installed like the others.
+    usual = told[min(told)]["how_to_compile"] if told else how_to_install(compiled=True)
+    by_command: dict[str, list[int]] = {}
+    for id in slow:
+        by_command.setdefault(told[id]["how_to_compile"] if id in told else usual, []).append(id)
+    lines = []
+    for command, ids in by_command.items():
+        who = "no node is" if len(ids) == len(members) > 1 else f"{nodes_are(ids)} not"
+        lines.append(f"{who.capitalize()} compiled. For more speed, run {command}, and restart")
+    if busy := {id: one["cpu_percent"] for id, one in told.items() if one["is_busy"]}:
+        lines.append(
+            f"{nodes_are(list(busy)).capitalize()} busy, with up to {max(busy.values())} % of a core, so compiling"
+            " pays off. Run the command on each machine, and restart one node at a time, after `ouro ok-to-stop`"
+        )
+    return lines
 
 
 def told_of_locations(report: Mapping[str, Any]) -> list[str]:

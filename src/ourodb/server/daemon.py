@@ -49,6 +49,7 @@ from ourodb.server import security
 from ourodb.server.admin import vitals
 from ourodb.server.admin.backup_routes import BackupRoutes
 from ourodb.server.admin.bodies import Scope
+from ourodb.server.admin.compiling import CompilingAdvice
 from ourodb.server.admin.handover import Handovers
 from ourodb.server.admin.metrics import exposition
 from ourodb.server.admin.operations import healing_report
@@ -177,6 +178,7 @@ class Daemon:
         self._trust = Trust() if self.tls is None else Trust(*tls_files)
         self.engine = self._build_engine()
         self._is_leaving = False
+        self._compiling = CompilingAdvice()
         """An operator has asked this node to leave."""
         self._draining: asyncio.Future[None] | None = None
         self._node: Node | None = None
@@ -344,7 +346,7 @@ class Daemon:
         self.routes = route_table(
             node,
             self.transport,
-            Reports(node, self.calls, self.overview, self.tables, self._activity),
+            Reports(node, self.calls, self.overview, self.tables, self._activity, self._compiling),
             SnapshotRoutes(node, self.store, security.secret_file(self.config), self._chosen),
             self.backups,
             self.restores,
@@ -550,6 +552,7 @@ class Daemon:
         if self.node.member is not None:
             self.member.change_indexes.free_bytes = usage.free
             vitals.tell(self.member, usage.free, resident_bytes())
+            self._compiling.add_sample(time.monotonic(), time.thread_time())
 
     # The admin API
 

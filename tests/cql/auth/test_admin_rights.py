@@ -45,6 +45,7 @@ ROUTES: Mapping[str, list[str]] = {
     "GET /tables": LOOKS,
     "POST /tables": LOOKS,
     "GET /old-tables": LOOKS,
+    "GET /uncompiled": LOOKS,
     "GET /overview": LOOKS,
     "POST /overview": LOOKS,
     "GET /gossip": LOOKS,

@@ -64,3 +64,6 @@ SLOW_TRANSFERS_PER_S: Final = 256
 BUSY_PROCESSOR_PERCENT: Final = 35
 BUSY_BYTES_PER_S: Final = 500_000
 """A node that uses this share of a core, or sends this much to its peers, is busy rather than slow."""
+
+UNCOMPILED_SAMPLE_SECONDS: Final = (10, 30)
+"""The shortest and the longest time over which ``ouro status`` judges whether an uncompiled node is busy."""

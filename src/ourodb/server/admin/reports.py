@@ -23,10 +23,12 @@ from ourodb.postgres.relations import Relations
 from ourodb.postgres.status import SERVING
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import no_table
+from ourodb.server.admin.compiling import CompilingAdvice
 from ourodb.server.admin.overview import Overview, distinct_slow
 from ourodb.server.admin.ranges import ranges_report
 from ourodb.server.admin.sessions import Sessions
 from ourodb.server.admin.tables import Tables
+from ourodb.server.admin.vitals import vitals_of
 from ourodb.server.net.admin import answered
 
 ACTIVITY: Final = "postgres_activity"
@@ -34,13 +36,21 @@ ACTIVITY: Final = "postgres_activity"
 
 0.3.0 refuses it, and 0.4.0 has no ``cpu``.
 """
+COMPILING: Final = "compiling_advice"
+"""The call that returns a node's ``CompilingAdvice``. 0.4.0 refuses it."""
 
 Report = dict[str, Any]
 
 
 class Reports:
     def __init__(
-        self, node: Member, calls: Calls, overview: Overview, tables: Tables, activity: Activity
+        self,
+        node: Member,
+        calls: Calls,
+        overview: Overview,
+        tables: Tables,
+        activity: Activity,
+        compiling: CompilingAdvice,
     ) -> None:
         self._node = node
         self._calls = calls
@@ -53,6 +63,7 @@ class Reports:
         self.sessions = Sessions(node, calls, activity)
         self.range_keys = RangeKeys(node, self._names)
         calls.serve(ACTIVITY, type(None), self._own_activity)
+        calls.serve(COMPILING, type(None), lambda _: compiling.report())
 
     def slow(self) -> Report:
         self._activity.refresh()
@@ -147,19 +158,32 @@ class Reports:
     async def hot_rows(self) -> Report:
         return await self._hot.with_keys(await self._activities())
 
+    async def uncompiled(self) -> Report:
+        """Return how busy each uncompiled node is, and the command that compiles it."""
+        node = self._node
+        ids = [
+            id for id in node.view.members if vitals_of(node.gossip.states.get(id))["is_compiled"] is False
+        ]
+        told = await self._ask_all(ids, COMPILING)
+        return {"nodes": [{"node": id, **told[id]} for id in sorted(told)]}
+
     async def _activities(self) -> dict[NodeId, Report]:
         """Also a node without a server may lead rows."""
+        return await self._ask_all(list(self._node.view.members), ACTIVITY)
+
+    async def _ask_all(self, ids: list[NodeId], call: str) -> dict[NodeId, Report]:
+        """Return the answers of the nodes that are up and know the call."""
         node = self._node
-        up = [id for id in node.view.members if node.peers.up.get(id)]
+        up = [id for id in ids if node.peers.up.get(id)]
         node.ports.arm()
-        answers = zip(up, await asyncio.gather(*map(self._activity_of, up)), strict=True)
+        answers = zip(up, await asyncio.gather(*(self._ask(id, call) for id in up)), strict=True)
         return {id: answer for id, answer in answers if answer}
 
-    async def _activity_of(self, id: NodeId) -> Report:
+    async def _ask(self, id: NodeId, call: str) -> Report:
         """Empty if the node doesn't answer soon."""
         with suppress(OuroError, TimeoutError):
             async with asyncio.timeout(limits.POSTGRES_PAGE_SECONDS_MAX):
-                told: Report = await answered(self._calls.ask, id, ACTIVITY, None, dict)
+                told: Report = await answered(self._calls.ask, id, call, None, dict)
                 return told
         return {}
 

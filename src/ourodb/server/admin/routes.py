@@ -61,6 +61,7 @@ def route_table(
         Route("GET POST", "/ranges", MONITOR, bodies.Ranges, reports.ranges),
         Route("GET POST", "/tables", MONITOR, bodies.Scope, reports.tables),
         Route("GET", "/old-tables", MONITOR, None, reports.old_tables),
+        Route("GET", "/uncompiled", MONITOR, None, reports.uncompiled),
         Route("GET POST", "/overview", MONITOR, bodies.Extras, reports.overview),
         Route("GET", "/gossip", MONITOR, None, partial(status.gossip_report, node)),
         Route("GET", "/metadata", MONITOR, None, partial(status.metadata_report, node)),
