@@ -212,6 +212,13 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
     "docs/postgresql/logical-replication.md": {
         "'TABLE articles'": Does(before=(Shows("psql $REPLICA -c 'TABLE articles'", ["streamed"]),)),
     },
+    "docs/migrating/comparing.md": dict.fromkeys(
+        ("old.json", "new.json"),
+        NotTyped(
+            "it takes the reader's machines",
+            "tests/postgres/test_bench.py::test_clients_use_all_servers_of_a_cluster",
+        ),
+    ),
     "docs/migrating/from-postgresql.md": {
         "--follow": Does(after=(Shows("cat import.log", ["Verified, and in step"]),)),
         "--switch": Does(after=("wait $!",)),

@@ -8,11 +8,13 @@ Modules with commands don't postpone their annotations: typer would compile each
 """
 
 import errno
+import re
 import sys
 from collections.abc import Sequence
 from contextlib import redirect_stderr
 from dataclasses import fields, replace
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -91,6 +93,8 @@ def _run(arguments: Sequence[str]) -> int:
         first = f" {arguments[0]}" if arguments and not arguments[0].startswith("-") else ""
         name = f"ouro{first}" if error.ctx is None else error.ctx.command_path
         text = " ".join(error.format_message().split()).removesuffix(".")
+        # A misplaced URL may have a password.
+        text = re.sub(r"(?<=://).*(?=@)|(?<=password=)[^&\s]+", "...", text)
         if not text:
             # A group without its command has printed its help.
             return 2
@@ -432,8 +436,22 @@ def certificates(
 
 
 Workload = Literal[
-    "kv", "wide", "range", "transfer", "condition", "append", "batch", "scan", "counter", "unprepared"
+    "kv",
+    "wide",
+    "range",
+    "transfer",
+    "condition",
+    "append",
+    "batch",
+    "scan",
+    "counter",
+    "unprepared",
+    "web",
+    "tpcc",
 ]
+_POSTGRES_PANEL, _CQL_PANEL = "For web and tpcc", "For CQL"
+_of_postgres = partial(typer.Option, rich_help_panel=_POSTGRES_PANEL)
+_of_cql = partial(typer.Option, rich_help_panel=_CQL_PANEL)
 
 
 @application.command()
@@ -442,96 +460,156 @@ def bench(
     workload: Annotated[
         Workload,
         typer.Argument(
-            help="kv: rows by key. wide: rows of wide partitions. range: slices of wide partitions."
+            help="For PostgreSQL, web: a site's queries, 93 % reads. tpcc: the transactions of TPC-C."
+            " For CQL, kv: rows by key. wide: rows of wide partitions. range: slices of wide partitions."
             " transfer: money between two accounts, in transactions. condition: UPDATE ... IF."
             " append: new rows at the end of partitions. batch: ten of them in a BATCH."
             " scan: the whole table, in pages."
             " counter: additions to counters. unprepared: kv with literals."
         ),
     ] = "kv",
+    url: Annotated[
+        str | None,
+        _of_postgres(
+            help="Any PostgreSQL, as postgresql://USER@HOST,.../DATABASE. Clients are spread over its hosts.",
+            show_default="this machine's cluster",
+        ),
+    ] = None,
+    clients: Annotated[int, _of_postgres(min=1, help="Connections of all processes together.")] = 16,
+    scale: Annotated[float, _of_postgres(help="Factor for the sizes of the tables.")] = 1.0,
+    warehouses: Annotated[int, _of_postgres(min=1, help="Warehouses of tpcc.")] = 16,
     hosts: Annotated[
         str | None,
-        typer.Option(
+        _of_cql(
             help="Servers, as host[:port],... Connections are spread over them.",
             show_default=HERE.format(9042),
         ),
     ] = None,
     data: Data = None,
-    keys: Annotated[int, typer.Option(help="Number of rows in the table.")] = 100_000,
+    keys: Annotated[int, _of_cql(help="Number of rows in the table.")] = 100_000,
     distribution: Annotated[
-        Literal["uniform", "zipf"], typer.Option(help="Distribution of the requested keys.")
+        Literal["uniform", "zipf"], _of_cql(help="Distribution of the requested keys.")
     ] = "uniform",
-    zipf_exponent: Annotated[float, typer.Option(help="Skew of --distribution zipf.")] = 0.99,
-    rows_per_partition: Annotated[int, typer.Option(help="Rows of a wide partition.")] = 1_000,
-    slice_rows: Annotated[int, typer.Option("--slice", help="Rows that a range read returns.")] = 100,
-    page_size: Annotated[int, typer.Option(help="Rows in a page of a scan.")] = 5_000,
-    apart: Annotated[int, typer.Option(help="Transfers go from account n to account n + this.")] = 1,
-    row_size: Annotated[int, typer.Option(help="Total size of a row's value columns, in bytes.")] = 128,
-    columns: Annotated[int, typer.Option(help="Number of value columns.")] = 1,
-    reads: Annotated[float, typer.Option(help="Share of requests that read, 0 to 1.")] = 0.5,
+    zipf_exponent: Annotated[float, _of_cql(help="Skew of --distribution zipf.")] = 0.99,
+    rows_per_partition: Annotated[int, _of_cql(help="Rows of a wide partition.")] = 1_000,
+    slice_rows: Annotated[int, _of_cql("--slice", help="Rows that a range read returns.")] = 100,
+    page_size: Annotated[int, _of_cql(help="Rows in a page of a scan.")] = 5_000,
+    apart: Annotated[int, _of_cql(help="Transfers go from account n to account n + this.")] = 1,
+    row_size: Annotated[int, _of_cql(help="Total size of a row's value columns, in bytes.")] = 128,
+    columns: Annotated[int, _of_cql(help="Number of value columns.")] = 1,
+    reads: Annotated[float, _of_cql(help="Share of requests that read, 0 to 1.")] = 0.5,
     rate: Annotated[float, typer.Option(help="Total requests per second; 0 for no limit.")] = 0.0,
     duration: Annotated[
         float | None, typer.Option(help="Seconds to measure; 30, unless --operations says when to stop.")
     ] = None,
     operations: Annotated[int, typer.Option(help="Requests to measure; 0: until the duration is over.")] = 0,
     warm_up: Annotated[float, typer.Option(help="Seconds before the measurement that aren't counted.")] = 5.0,
-    preload: Annotated[bool, typer.Option(help="Insert every key once before measuring.")] = True,
-    processes: Annotated[int, typer.Option(help="Client processes; one keeps a core busy.")] = 1,
-    connections: Annotated[int, typer.Option(help="Connections of each process.")] = 4,
-    in_flight: Annotated[int, typer.Option(help="Requests in flight on each connection.")] = 128,
+    preload: Annotated[bool, _of_cql(help="Insert every key once before measuring.")] = True,
+    processes: Annotated[
+        int | None,
+        typer.Option(
+            help="Client processes; one keeps a core busy.", show_default="1; for web and tpcc, one a core"
+        ),
+    ] = None,
+    connections: Annotated[int, _of_cql(help="Connections of each process.")] = 4,
+    in_flight: Annotated[int, _of_cql(help="Requests in flight on each connection.")] = 128,
     follow_leaders: Annotated[
         bool,
-        typer.Option("--follow-leaders", help="Send requests to the leaders, as Scylla's drivers do."),
+        _of_cql("--follow-leaders", help="Send requests to the leaders, as Scylla's drivers do."),
     ] = False,
     follow_tokens: Annotated[
         bool,
-        typer.Option("--follow-tokens", help="Discover all nodes, and send each request to a replica."),
+        _of_cql("--follow-tokens", help="Discover all nodes, and send each request to a replica."),
     ] = False,
-    protocol: Annotated[int, typer.Option(help="Version of the native protocol: 3, 4 or 5.")] = 5,
-    compression: Annotated[
-        Literal["none", "lz4"], typer.Option(help="Compression of the connection.")
-    ] = "none",
-    consistency: Annotated[str, typer.Option(help="Consistency level of all requests.")] = "ONE",
-    keyspace: Annotated[str, typer.Option(help="Keyspace to use; created if it is missing.")] = "ouro_bench",
+    protocol: Annotated[int, _of_cql(help="Version of the native protocol: 3, 4 or 5.")] = 5,
+    compression: Annotated[Literal["none", "lz4"], _of_cql(help="Compression of the connection.")] = "none",
+    consistency: Annotated[str, _of_cql(help="Consistency level of all requests.")] = "ONE",
+    keyspace: Annotated[str, _of_cql(help="Keyspace to use; created if it is missing.")] = "ouro_bench",
     replication: Annotated[
         str,
-        typer.Option(help="Replication of a new keyspace: a factor, or the whole map of CREATE KEYSPACE."),
+        _of_cql(help="Replication of a new keyspace: a factor, or the whole map of CREATE KEYSPACE."),
     ] = "1",
-    drop: Annotated[bool, typer.Option("--drop", help="Drop the keyspace first.")] = False,
+    drop: Annotated[bool, _of_cql("--drop", help="Drop the keyspace first.")] = False,
     verify: Annotated[
         bool, typer.Option("--verify", help="Check that reads return what was written.")
     ] = False,
     user: Annotated[str, typer.Option(help="User, if the server requires a login.")] = "",
     password: Annotated[str, typer.Option(envvar="OURO_BENCH_PASSWORD", help="The user's password.")] = "",
     seed: Annotated[int, typer.Option(help="Random seed for keys and values.")] = 1,
-    timeout: Annotated[float, typer.Option(help="Seconds without any answer after which to give up.")] = 10.0,
+    timeout: Annotated[
+        float | None,
+        typer.Option(
+            help="Seconds without any answer after which to give up.", show_default="10; for web and tpcc, 60"
+        ),
+    ] = None,
     json: Annotated[str, typer.Option(help="File for the report as JSON; - for standard output.")] = "",
     quiet: Annotated[bool, typer.Option("--quiet", help="Show no progress.")] = False,
 ) -> int:
-    """Put load on a CQL server, Cassandra included, and measure throughput and latency."""
+    """Put load on any PostgreSQL or CQL server, and measure throughput and latency.
+
+    web and tpcc create a schema of their own, check the answers, and drop the schema at the end.
+    """
+    from ourodb.base.installer import how_to_install
+    from ourodb.base.machine import usable_cores
     from ourodb.cli.bench.command import bench as run_bench
     from ourodb.cli.bench.command import parse_replication
     from ourodb.cli.bench.options import BenchError, Options
     from ourodb.cli.shell.addresses import servers
     from ourodb.client.connection import ClientError
 
+    is_postgres = workload in ("web", "tpcc")
+    foreign_panel = _CQL_PANEL if is_postgres else _POSTGRES_PANEL
+    for option in context.command.params:
+        is_foreign = getattr(option, "rich_help_panel", "") == foreign_panel or (workload, option.name) == (
+            "web",
+            "warehouses",
+        )
+        if is_foreign and context.params[str(option.name)] != option.default:
+            advice = "it takes --url, --clients and --scale" if is_postgres else "choose web or tpcc"
+            return refuse(f"ouro bench: {option.opts[0]} doesn't apply to the workload {workload}; {advice}")
+    # Most options are fields of the same name.
+    alike = {one.name: context.params[one.name] for one in fields(Options) if one.name in context.params}
+    options = replace(
+        Options(**alike),
+        processes=(usable_cores() if is_postgres else 1) if processes is None else processes,
+        duration_s=(0.0 if operations else 30.0) if duration is None else duration,
+        warm_up_s=warm_up,
+        timeout_s=(60.0 if is_postgres else 10.0) if timeout is None else timeout,
+    )
+    if is_postgres:
+        if find_spec("psycopg2") is None:
+            return refuse(f"ouro bench: {workload} needs psycopg2: run {how_to_install('import')}")
+        from ourodb.cli.bench.postgres.command import bench as run_on_postgres
+
+        before = context.find_root().params
+        options = replace(
+            options,
+            processes=min(options.processes, clients),
+            user=user or before["user"] or "",
+            password=password or before["password"] or (current.password if before["user"] else ""),
+        )
+        return run_on_postgres(
+            options,
+            url=url,
+            data=data,
+            clients=clients,
+            scale=scale,
+            warehouses=warehouses,
+            json_file=json,
+            quiet=quiet,
+        )
     try:
         asked = servers(hosts, data)
-        # Most options are fields of the same name.
-        alike = {one.name: context.params[one.name] for one in fields(Options) if one.name in context.params}
         options = replace(
-            Options(**alike),
+            options,
             hosts=asked,
             page_rows=page_size,
             row_bytes=row_size,
-            duration_s=(0.0 if operations else 30.0) if duration is None else duration,
-            warm_up_s=warm_up,
             consistency=consistency.upper(),
             replication=parse_replication(replication),
             user=user or current.user,
             password=password or current.password,
             trust=current.trust_at(asked[0]) if asked else current.trust,
-            timeout_s=timeout,
         )
         options.check()
     except (BenchError, ClientError, AdminError) as error:

@@ -111,6 +111,9 @@ def _as_command(
             # psql's host is an argument here.
             after.append(rest.pop(0) if rest else "--help")
             continue
+        if path == ("bench",) and word == "--json" and not awaited and (not rest or rest[0].startswith("--")):
+            # It takes a file here, and is a flag of the other commands.
+            word = "--json=-"
         name, has_value, value = word.partition("=")
         if path == ("shell",) and name in CQLSH:
             name = CQLSH[name]

@@ -54,15 +54,33 @@ def psql(arguments: Sequence[str], admin: str | None, data: str | None, *, yes: 
         report = await_server(client, seconds=TAKEOVER_SECONDS_MAX)
         # Only a node of the user's own folder may name a program.
         program = _program(report.get("programs", "") if home and admin is None else "", yes=yes)
-        running = next(
-            (one for one in map(split, addresses) if not current.is_stopped(one)), split(addresses[0])
-        )
-        environment = _environment(report, current.trust_at(running), _superusers_password(folder))
+        environment = _environment(report, _trust(addresses), _superusers_password(folder))
         # Python ignores it, and psql would inherit that.
         signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         os.execve(program, [program, *arguments], environment)
     except (AdminError, ConfigurationProblem, LayoutError, OSError) as error:
         return refuse(f"ouro psql: {error}")
+
+
+def local_login(data: str | None) -> tuple[str, dict[str, str]]:
+    """Return the URL of this machine's cluster, and the further parameters of libpq that log in to it.
+
+    Raises:
+        AdminError, LayoutError: there is no such cluster, or it doesn't serve PostgreSQL.
+    """
+    addresses = candidates(None, data)
+    client = AdminClient(addresses)
+    if "postgres" not in client.ask("/status"):
+        raise AdminError("no node of this cluster runs PostgreSQL; restart them with --postgres")
+    url = await_server(client, seconds=TAKEOVER_SECONDS_MAX)["url"]
+    home = current.homes.get(split(addresses[0]))
+    password = _superusers_password(ring_around(home) if home else None)
+    return url, tls_parameters(_trust(addresses)) | ({"password": password} if password else {})
+
+
+def _trust(addresses: Sequence[str]) -> Trust:
+    running = (one for one in map(split, addresses) if not current.is_stopped(one))
+    return current.trust_at(next(running, split(addresses[0])))
 
 
 def _turn_on(folder: Path | None, *, yes: bool) -> int:
@@ -101,7 +119,7 @@ def _superusers_password(folder: Path | None) -> str:
 def _environment(report: dict[str, Any], trust: Trust, password: str) -> dict[str, str]:
     hosts = [host_and_port(one["address"]) for one in report["candidates"]]
     ports = [str(port) for _, port in hosts]
-    parameters = dict(parse_qsl(report["url"].partition("?")[2])) | _tls_parameters(trust)
+    parameters = dict(parse_qsl(report["url"].partition("?")[2])) | tls_parameters(trust)
     # A service would override the user's variables, such as PGSSLMODE.
     service = {name: value for name, value in parameters.items() if f"PG{name.upper()}" not in os.environ}
     service["host"] = ",".join(host for host, _ in hosts)
@@ -117,7 +135,8 @@ def _environment(report: dict[str, Any], trust: Trust, password: str) -> dict[st
     }
 
 
-def _tls_parameters(trust: Trust) -> dict[str, str]:
+def tls_parameters(trust: Trust) -> dict[str, str]:
+    """Translate the TLS files into parameters of libpq."""
     if not trust.ca:
         return {}
     from cryptography.x509 import load_pem_x509_certificates

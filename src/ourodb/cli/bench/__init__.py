@@ -1,4 +1,4 @@
-"""``ouro bench``: a load generator for any server that speaks CQL.
+"""``ouro bench``: a load generator for any server that speaks CQL. The package ``postgres`` has PostgreSQL's workloads.
 
 What runs where::
 

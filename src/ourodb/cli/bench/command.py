@@ -27,10 +27,8 @@ def bench(options: Options, json_file: str, quiet: bool) -> int:
     """Run, show, report; returns the exit code."""
     out = console(sys.stderr if json_file == "-" else sys.stdout)
     try:
-        if json_file and json_file != "-":
-            # Found out before the run rather than after it.
-            Path(json_file).open("a").close()
-        live = _Live(options, out, quiet)
+        check_writable(json_file)
+        live = Live(options, out, quiet)
         with live.progress:
             outcome = run(options, live.watch)
     except (BenchError, ClientError, OSError) as error:
@@ -38,17 +36,28 @@ def bench(options: Options, json_file: str, quiet: bool) -> int:
     if not quiet or json_file != "-":
         out.print(render(outcome))
     if json_file:
-        text = json.dumps(report(outcome), indent=1) + "\n"
-        if json_file == "-":
-            sys.stdout.write(text)
-        else:
-            Path(json_file).write_text(text)
+        write_json(report(outcome), json_file)
     for failure in outcome.failures:
         print(f"ouro bench: the run ended early: {failure}", file=sys.stderr)
     if outcome.interrupted:
         return 130
     errors = [name for phase in outcome.phases.values() for name in phase.errors]
     return 1 if outcome.failures or {"MissingRow", "WrongRow"} & set(errors) else 0
+
+
+def check_writable(json_file: str) -> None:
+    """Raise OSError before the run, rather than after it, if the report can't be saved."""
+    if json_file and json_file != "-":
+        Path(json_file).open("a").close()
+
+
+def write_json(found: object, json_file: str) -> None:
+    """Write a report where ``--json`` says, if anywhere."""
+    text = json.dumps(found, indent=1) + "\n"
+    if json_file == "-":
+        sys.stdout.write(text)
+    elif json_file:
+        Path(json_file).write_text(text)
 
 
 def parse_replication(text: str) -> str:
@@ -58,7 +67,7 @@ def parse_replication(text: str) -> str:
     return text
 
 
-class _Live:
+class Live:
     """Progress while the run goes on; on a terminal only."""
 
     def __init__(self, options: Options, out: Console, quiet: bool) -> None:

@@ -101,6 +101,8 @@ class Counts:
         verified: responses that were checked.
         examples: descriptions of some wrong responses.
         scanned: rows in the pages of scans.
+        retries: transactions that were repeated after a conflict.
+        in_doubt: by kind, the failed transactions that may have committed.
     """
 
     latencies: defaultdict[int, Histogram] = field(default_factory=lambda: defaultdict(Histogram))
@@ -109,6 +111,8 @@ class Counts:
     verified: int = 0
     examples: list[str] = field(default_factory=list)
     scanned: int = 0
+    retries: int = 0
+    in_doubt: Counter[int] = field(default_factory=Counter)
 
     @property
     def operations(self) -> int:
@@ -122,6 +126,8 @@ class Counts:
         self.verified += other.verified
         self.examples += other.examples[: EXAMPLES_MAX - len(self.examples)]
         self.scanned += other.scanned
+        self.retries += other.retries
+        self.in_doubt.update(other.in_doubt)
 
 
 @dataclass

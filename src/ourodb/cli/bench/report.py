@@ -8,6 +8,7 @@ latency then counts from a request's due time. ``latency_is`` explains this in w
 from __future__ import annotations
 
 import json
+from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any, Final
 
@@ -17,7 +18,7 @@ from rich.text import Text
 
 from ourodb import __version__
 from ourodb.cli.bench.histogram import Histogram
-from ourodb.cli.bench.run import Outcome, PhaseResult, environment
+from ourodb.cli.bench.run import Outcome, PhaseResult, Second, environment
 from ourodb.cli.bench.workload import KIND_NAMES
 
 FORMAT: Final = 1
@@ -85,24 +86,26 @@ def latency(histogram: Histogram) -> dict[str, float]:
     return {"mean_us": round(histogram.mean() / 1000, 1), **named, "max_us": histogram.greatest / 1000}
 
 
+def second_report(number: int, second: Second, kind_names: Sequence[str]) -> dict[str, Any]:
+    """Return one entry of the JSON's ``series``."""
+    return {
+        "second": number,
+        "operations": second.operations,
+        "errors": sum(second.errors.values()),
+        "kinds": {
+            kind_names[kind]: {
+                "operations": histogram.total,
+                "p50_us": histogram.percentile(50) / 1000,
+                "p99_us": histogram.percentile(99) / 1000,
+                "max_us": histogram.greatest / 1000,
+            }
+            for kind, histogram in sorted(second.latencies.items())
+        },
+    }
+
+
 def _series(measured: PhaseResult) -> list[dict[str, Any]]:
-    return [
-        {
-            "second": number,
-            "operations": second.operations,
-            "errors": sum(second.errors.values()),
-            "kinds": {
-                KIND_NAMES[kind]: {
-                    "operations": histogram.total,
-                    "p50_us": histogram.percentile(50) / 1000,
-                    "p99_us": histogram.percentile(99) / 1000,
-                    "max_us": histogram.greatest / 1000,
-                }
-                for kind, histogram in sorted(second.latencies.items())
-            },
-        }
-        for number, second in sorted(measured.seconds.items())
-    ]
+    return [second_report(number, second, KIND_NAMES) for number, second in sorted(measured.seconds.items())]
 
 
 def render(outcome: Outcome) -> RenderableType:

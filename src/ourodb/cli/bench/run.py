@@ -212,21 +212,29 @@ def prepare_schema(options: Options) -> dict[str, str]:
 
 
 class Crew:
-    """The load-generating processes."""
+    """The load-generating processes. Each runs ``entry``, and first gets the options, its number and ``arguments``."""
 
-    def __init__(self, options: Options) -> None:
-        self._options = options
+    def __init__(
+        self,
+        options: Options,
+        entry: str = f"{__name__}:work",
+        *arguments: object,
+        fails_together: bool = False,
+    ) -> None:
+        self._fails_together = fails_together
+        """Whether one process's failure ends the phase in all."""
+        self._options, self._entry, self._arguments = options, entry, arguments
         self._pipes: list[Connection] = []
         self._children: list[Child] = []
 
     def start(self) -> None:
         """Start all processes and wait until they are connected. Raises ``BenchError`` if one fails."""
         for number in range(self._options.processes):
-            child = Child(f"{__name__}:work")
+            child = Child(self._entry)
             self._children.append(child)
             self._pipes.append(child.connection)
             with suppress(OSError):
-                child.connection.send((self._options, number))
+                child.connection.send((self._options, number, *self._arguments))
         _gather(self._pipes, lambda message: isinstance(message, Ready), _CONNECT_SECONDS_MAX)
 
     def phase(self, outcome: Outcome, phase: Phase, watch: Watch) -> None:
@@ -254,18 +262,24 @@ class Crew:
             result.cpu_s += message.cpu_s
             if message.failure:
                 result.failures[message.failure] = None
+                if self._fails_together:
+                    self.dismiss()
             return True
 
         try:
             _gather(self._pipes[:busy], take, None)
         except KeyboardInterrupt:
             outcome.interrupted = True
-            for pipe in self._pipes:
-                with suppress(OSError):
-                    pipe.send(None)
+            self.dismiss()
             with suppress(KeyboardInterrupt, BenchError):
                 _gather(self._pipes[:busy], take, self._options.timeout_s + 1)
             result.ended_ns = max(result.ended_ns, start_ns + 1)
+
+    def dismiss(self) -> None:
+        """Tell the processes to end their phase, and to exit."""
+        for pipe in self._pipes:
+            with suppress(OSError):
+                pipe.send(None)
 
     def leave(self) -> None:
         for child in self._children:
