@@ -35,6 +35,13 @@ bool cluster_has_seat(const ClusterState *cluster, uint64 number) {
     return number > word_in(cluster->seats, 0);
 }
 
+bool cluster_seat_is_lowest(const ClusterState *cluster, uint64 number) {
+    for (int at = sizeof number; at < cluster->seats.length; at += sizeof number) {
+        if (word_in(cluster->seats, at) < number) return false;
+    }
+    return true;
+}
+
 int64 gateway_size(Connection connection, Bytes prefix, int unit) {
     Line *line = connection_line(connection);
     line_add_request(line, (Request){.verb = VERB_SIZE, .unit = unit}, &(Pair){.key = prefix}, 1);

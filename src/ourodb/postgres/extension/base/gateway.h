@@ -28,6 +28,8 @@ typedef struct {
 ClusterState gateway_cluster(void);
 /* Whether a seat stands, as far as the node knows. */
 bool cluster_has_seat(const ClusterState *cluster, uint64 number);
+/* Whether no lower seat stands. Extra gateways take their seats after their server, so the lowest is a server's. */
+bool cluster_seat_is_lowest(const ClusterState *cluster, uint64 number);
 
 /* The bytes of a space, or of the live spaces under a shorter prefix, each rounded up to the unit. The side
  * connection leads to the gateway that keeps sizes, but only the main one knows the transaction's loads.

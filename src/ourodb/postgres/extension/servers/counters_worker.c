@@ -179,13 +179,6 @@ static void save_counters(Extent extent) {
     if (count > 0) save_batch(batch, count);
 }
 
-static bool is_lowest_seat(const ClusterState *cluster) {
-    for (int at = sizeof(uint64); at < cluster->seats.length; at += sizeof(uint64)) {
-        if (word_in(cluster->seats, at) < gateway_seat()) return false;
-    }
-    return true;
-}
-
 /* Autovacuum goes by PostgreSQL's own count of changes, and skips a database without statistics. */
 static void steer_autovacuum(Scope one, const ClusterState *cluster) {
     RowCounts counts = row_counts_known(one.database, one.relation);
@@ -194,7 +187,8 @@ static void steer_autovacuum(Scope one, const ClusterState *cluster) {
     /* A restore may bring any seat. The lowest may be that of a release which doesn't read the counts. */
     bool has_ended =
         !cluster_has_seat(cluster, counts.analyzer) || (uint64)counts.analyzer > word_in(cluster->seats, 0);
-    bool inherits = !is_own && (!all_serve || (has_ended && (is_lowest_seat(cluster) || cluster->level < RELEASE_6)));
+    bool is_successor = cluster_seat_is_lowest(cluster, gateway_seat()) || cluster->level < RELEASE_6;
+    bool inherits = !is_own && (!all_serve || (has_ended && is_successor));
     if (inherits) pgstat_get_entry_ref(PGSTAT_KIND_DATABASE, one.database, InvalidOid, true, NULL);
     PgStat_EntryRef *entry = pgstat_get_entry_ref(PGSTAT_KIND_RELATION, one.database, one.relation, inherits, NULL);
     if (!entry) return;

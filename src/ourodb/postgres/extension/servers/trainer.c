@@ -91,13 +91,10 @@ static Task task_for(Oid oid, Task kind) {
     return is_due ? kind : TASK_NONE;
 }
 
-/* Extra gateways take their seats after their server, so the lowest is a server's. */
 static bool has_lowest_seat(void) {
-    Bytes seats = all_serve ? gateway_cluster().seats : NO_BYTES;
-    for (int at = sizeof(uint64); at < seats.length; at += sizeof(uint64)) {
-        if (bytes_word(seats, at) < gateway_seat()) return false;
-    }
-    return true;
+    if (!all_serve) return true;
+    ClusterState cluster = gateway_cluster();
+    return cluster_seat_is_lowest(&cluster, gateway_seat());
 }
 
 static bool try_lock(Oid relation) {
