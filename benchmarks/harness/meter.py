@@ -6,7 +6,7 @@ import ctypes
 import os
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -19,6 +19,7 @@ BUSY_CORES: Final = 0.04
 GLANCE_S: Final = 0.1
 REST_S: Final = 0.5
 READINGS_MAX: Final = 100
+PAIRS: Final = 5
 IDLE_SHARE: Final = 0.1
 """Of a core, for each process."""
 
@@ -75,6 +76,12 @@ def rest(meters: Sequence[Meter], seconds: float) -> None:
         time.sleep(REST_S)
         for meter, start in starts.items():
             meter.idle_cores = min(meter.idle_cores, max(0, meter.read().cores_since(start)))
+
+
+def median_pair(theirs: Callable[[], float], ours: Callable[[], float]) -> tuple[float, float]:
+    """Measure two costs in turns, so that other load affects both alike. Return the pair with the median ratio."""
+    pairs = [(theirs(), ours()) for _ in range(PAIRS)]
+    return sorted(pairs, key=lambda pair: pair[1] / pair[0])[PAIRS // 2]
 
 
 def processor_s(pids: Sequence[int]) -> float:

@@ -6,8 +6,8 @@ The table gets its hnsw index first, and then real embeddings (embeddings.py), w
 step the command measures the recall of the nearest ten against numpy, at once and so with whatever centres the index
 has. It then lets the trainer finish. *Keys* are the entries and rows that a search reads.
 
-The cost is the processor time of all server processes for one cached search of the full table, less their idling, in
-the best of three rounds. The command fails if a figure misses its target.
+The cost is the processor time of all server processes for one cached search of the full table, less their idling. Of
+five paired runs, the one with the median ratio counts. The command fails if a figure misses its target.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import psycopg
 from pgvector.psycopg import register_vector
 from tests.harness.postgres import Postgres
 
-from benchmarks.harness.meter import Meter, rest
+from benchmarks.harness.meter import Meter, median_pair, rest
 from benchmarks.harness.nodes import production_ring
 from benchmarks.postgres.embeddings import DIMENSIONS, embeddings
 from ourodb.postgres.programs import find_programs
@@ -36,7 +36,6 @@ QUERIES: Final = 200
 FIRST_ROWS_MIN: Final = 2000
 STEP_GROWTH: Final = 1.5
 COPY_ROWS: Final = 1000
-ROUNDS: Final = 3
 REST_S: Final = 4
 SETTINGS: Final = {"shared_buffers": "512MB", "maintenance_work_mem": "512MB", "jit": "off"}
 
@@ -146,9 +145,10 @@ def main(parser: argparse.ArgumentParser) -> str | None:
         plain.run(INDEX.format("items"))
         for side in (plain, ours):
             side.run("VACUUM ANALYZE items")
+            side.search(queries)
             side.meter.read_when_quiet()
         rest([plain.meter, ours.meter], REST_S)
-        costs = np.min([[side.cost_ms(queries) for side in (plain, ours)] for _ in range(ROUNDS)], axis=0)
+        costs = median_pair(lambda: plain.cost_ms(queries), lambda: ours.cost_ms(queries))
         print("\n| | CPU ms | recall | recall if a filter passes a tenth |\n| --- | ---: | ---: | ---: |")
         for name, side, cost in zip(("PostgreSQL", "OuroDB"), (plain, ours), costs, strict=True):
             recalls = side.recall(vectors, queries), side.recall(vectors, queries, is_filtered=True)
