@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from itertools import product
+from random import Random
 
 import pytest
 from tests.postgres.indexes.twins import keys_read
@@ -23,7 +24,16 @@ OVERLAPPING = {
 SEPARATE = {
     "daterange": ["[2030-01-01,2030-01-08)", "[2030-01-08,2030-01-10)", "[2030-07-01,2030-08-01)"],
     "tstzrange": ["[2030-01-01 9:00Z,2030-01-01 10:15Z)", "[2030-01-01 10:15Z,2030-01-01 12:00Z)", "empty"],
+    "tsrange": ["(,2030-01-01)", "[2030-01-01,2030-01-01 2:00)", "[2030-01-01 2:00,9999-12-31)"],
 }
+BOUNDS = {
+    "int4range": ("{}", -(2**31), 2**31 - 1),
+    "int8range": ("1900000000000 + {}", -(2**63), 2**63 - 1),
+    "numrange": ("{} * 0.25", "-1e30", "NaN"),
+    "daterange": ("date '2030-01-01' + {}", "-infinity", "9999-12-31"),
+    "tstzrange": ("timestamptz '2030-01-01Z' + {} * interval '1 min'", "0001-01-01", "infinity"),
+}
+"""For each type: the bound for a number, and what applications write for no start and for no end."""
 
 
 def book(during: str, room: int = 1) -> str:
@@ -40,6 +50,47 @@ def test_overlapping_ranges_of_any_lengths_meet(url, connect, kind):
         assert outcome(other, book(second)) == "55P03", (first, second)
         assert outcome(one, book(second)) == "23P01", (first, second)
         run(one, "ROLLBACK")
+
+
+@pytest.mark.parametrize("kind", BOUNDS)
+def test_random_ranges_wait_if_they_overlap_and_unbounded_ones_only_then(url, connect, kind):
+    one, other = connect(url), connect(url)
+    run(one, TABLE.format(kind, RULE))
+    random, (bound, least, greatest) = Random(kind), BOUNDS[kind]
+
+    def draw(parity: int) -> tuple[str, bool]:
+        """Return a range, and whether it is bounded. Ranges of different parities have no bound in common."""
+        scale = random.choice([2, 2, 18, 1000])
+        low, high = (bound.format(n * scale + parity) for n in sorted(random.sample(range(-9, 9), 2)))
+        no_start, no_end = random.choice([("NULL", "NULL"), (f"'{least}'", f"'{greatest}'")])
+        bounds = random.choice([(low, high), (no_start, high), (low, no_end)])
+        return f"{kind}({', '.join(bounds)})", bounds == (low, high)
+
+    for _ in range(30):
+        (first, first_is_bounded), (second, second_is_bounded) = draw(0), draw(1)
+        [(overlap, ascend)] = run(one, f"SELECT {first} && {second}, {first} << {second}")
+        # The lock of a bounded range may reach beyond its end.
+        if not overlap and (first_is_bounded if ascend else second_is_bounded):
+            continue
+        run(one, f"BEGIN; INSERT INTO t VALUES (1, {first})")
+        run(other, f"BEGIN; SET LOCAL lock_timeout = '{'1ms' if overlap else '60s'}'")
+        wanted = "55P03" if overlap else 1
+        assert outcome(other, f"INSERT INTO t VALUES (1, {second})") == wanted, (first, second)
+        for session in (one, other):
+            run(session, "ROLLBACK")
+
+
+def test_writers_of_bounded_ranges_go_on_to_unbounded_ones(anywhere):
+    one, other = anywhere.on(0), anywhere.on(1)
+    run(one, TABLE.format("daterange", RULE))
+    run(one, f"BEGIN; SET lock_timeout = '60s'; {book('[2020-01-01,2020-02-01)')}")
+    run(other, f"BEGIN; SET lock_timeout = '60s'; {book('[2029-12-27,2030-01-01)')}")
+    assert run(one, book("[2030-01-01,)")) == run(other, book("(,2020-01-01)")) == 1
+    run(one, "UPDATE t SET during = '[2030-01-01,2030-06-01)' WHERE upper_inf(during)")
+    run(one, book("[2030-06-01,)"))
+    waiter = blocked(other, book("[2040-01-01,2040-01-02)"), one)
+    run(one, "COMMIT")
+    assert waiter.result() == "23P01"
 
 
 @pytest.mark.parametrize("kind", SEPARATE)
@@ -82,7 +133,7 @@ def test_a_waiter_sees_what_the_holder_commits(either_url, connect, kind, rule, 
 
 def test_a_load_takes_the_whole_guard_only_while_that_is_free(tiny_url, connect):
     loader, other = connect(tiny_url), connect(tiny_url)
-    load = "INSERT INTO t SELECT 1, int4range(n * 8, n * 8 + 8) FROM generate_series(1, 20) n"
+    load = "INSERT INTO t SELECT 1, int4range(n * 8, n * 8 + 7) FROM generate_series(1, 20) n"
     run(loader, TABLE.format("int4range", RULE))
     run(loader, f"BEGIN; SET lock_timeout = '60s'; SAVEPOINT s; {load}")
     waiter = blocked(other, f"BEGIN; {book('[9000,9001)')}", loader)
@@ -115,7 +166,7 @@ def test_a_temporal_key_serves_its_checks_and_queries(url, connect):
 
 def test_flushed_cells_keep_overlapping_bookings_out(url, connect):
     loader, other = connect(url), connect(url)
-    load = "INSERT INTO t SELECT 1, int4range(n * 8, n * 8 + 8) FROM generate_series(1, 20) n"
+    load = "INSERT INTO t SELECT 1, int4range(n * 8, n * 8 + 7) FROM generate_series(1, 20) n"
     run(loader, f"{TABLE.format('int4range', RULE)}; SET ourodb.escalation_keys = 20")
     for change, during, wanted in ((load, "[9,10)", "23P01"), ("DELETE FROM t", "(,)", 1)):
         run(loader, f"BEGIN; {change}")

@@ -26,8 +26,6 @@ static const double GRID_SCALE = 1 << 24;
  */
 static const double ROUNDING = 1.0 / (1 << 22);
 
-static uint64 low_bits(int count) { return count >= 64 ? PG_UINT64_MAX : (UINT64CONST(1) << count) - 1; }
-
 static uint64 middle_of(const BoxColumn *column) { return UINT64CONST(1) << (column->bits - 1); }
 
 static uint64 longest_side(int level) { return low_bits(LEVEL_BITS * (level - LEVEL_POINTS)); }

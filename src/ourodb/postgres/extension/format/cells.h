@@ -17,6 +17,8 @@ typedef struct {
     uint8 corner[CORNER_BYTES_MAX]; /* The bits of `low` in Z-order. */
 } Cell;
 
+static inline uint64 low_bits(int count) { return count >= 64 ? PG_UINT64_MAX : (UINT64CONST(1) << count) - 1; }
+
 /* The space and the hashed columns, with which the entries of these values begin. */
 Bytes cells_prefix(IndexLayout *layout, const Datum *values, const bool *nulls);
 

@@ -1,13 +1,14 @@
 /* Locks a *guard*, a key that stands for all rows with some values in the `=` columns, or only a part of it.
  *
  * Where a constraint keeps ranges from overlapping, the guard is the root of a tree of ever narrower cells. A writer
- * locks the few cells that cover its range exclusively, and shares all above them (Gray et al., "Granularity of locks",
- * 1975). Two ranges with a common point meet in the longer one's cell over that point.
+ * locks the largest cells that cover its range exclusively, and shares all above them (Gray et al., "Granularity of
+ * locks", 1975). Two ranges with a common point meet in the larger of their cells over that point.
  *
- *   guard | u8 depth | u64 number of the cell
+ *   guard | u64 number of the cell's first leaf | u8 64 less the binary logarithm of its leaves
  *
  * These keys never have values, but all servers must agree on them. They are locked in ascending order, so the writers of
- * single rows don't deadlock over cells.
+ * single rows don't deadlock over cells. That is the tree's pre-order, in which all shared cells over a range's start
+ * precede its exclusive ones.
  */
 
 #include "guards.h"
@@ -22,12 +23,20 @@
 #include "utils/rangetypes.h"
 #include "utils/timestamp.h"
 
-enum { TREE_DEPTH = 11, FANOUT_BITS = 3, FANOUT = 1 << FANOUT_BITS };
+enum { FANOUT_BITS = 3, FANOUT = 1 << FANOUT_BITS };
 
-/* Cells of times then begin at quarter hours, so that one meeting's end and the next one's start share none. */
-static const int64 FINEST_CELL_US = 15 * USECS_PER_MINUTE / (FANOUT * FANOUT);
-/* In the extents of fractional bounds, this is 1/64. */
-static const int64 FINEST_CELL_OF_FRACTIONS = 1024;
+/* A tree has 2^bits leaves around zero, each for `width` numbers of an extent. The outermost stand for all beyond. */
+typedef struct {
+    int64 width;
+    int bits;
+} TreeShape;
+
+/* The leaves that a writer needs in the tree of one guard. */
+typedef struct {
+    Bytes guard;
+    uint64 first;
+    uint64 last;
+} Leaves;
 
 typedef struct {
     Bytes key;
@@ -51,17 +60,65 @@ static Bytes guard_of(IndexLayout *layout, const Datum *values, const bool *null
     return bytes_join(guard, (Bytes){(char *)&extent, sizeof extent});
 }
 
-static uint64 finest_cell_of(Oid type, int64 number) {
-    int64 width = 1;
-    if (type == TIMEOID || type == TIMESTAMPOID || type == TIMESTAMPTZOID) width = FINEST_CELL_US;
-    if (type == FLOAT4OID || type == FLOAT8OID || type == NUMERICOID) width = FINEST_CELL_OF_FRACTIONS;
-    return (uint64)(number / width - (number % width < 0)) - (uint64)PG_INT64_MIN;
+/* Each level costs every writer a lock, so the trees of dates and times span only some thousand years. */
+static TreeShape tree_shape_of(Oid type) {
+    switch (type) {
+    case DATEOID: return (TreeShape){1, 21};
+    case INT2OID:
+    case INT4OID: return (TreeShape){1, 32};
+    /* Cells begin at quarter hours, so that one meeting's end and the next one's start share none. */
+    case TIMEOID:
+    case TIMESTAMPOID:
+    case TIMESTAMPTZOID: return (TreeShape){15 * USECS_PER_MINUTE / (FANOUT * FANOUT), 33};
+    /* In the extents of fractional bounds, this width is 1/64. */
+    case FLOAT4OID:
+    case FLOAT8OID:
+    case NUMERICOID: return (TreeShape){1024, 54};
+    default: return (TreeShape){1, 64};
+    }
+}
+
+static uint64 leaf_of(TreeShape shape, int64 number) {
+    int64 highest = low_bits(shape.bits - 1), lowest = -highest - 1;
+    int64 leaf = number / shape.width - (number % shape.width < 0);
+    return (uint64)Max(lowest, Min(leaf, highest)) - (uint64)lowest;
+}
+
+/* An exact end takes two requests for each level. So it is rounded up, by up to about the range's length, unless the range
+ * has no start.
+ */
+static Leaves leaves_of(Bytes guard, TreeShape shape, Extent extent) {
+    uint64 first = leaf_of(shape, extent.first), last = leaf_of(shape, extent.last);
+    Assert(first <= last);
+    int bits = 0;
+    while (first > 0 && (last >> bits) - (first >> bits) >= FANOUT) bits += FANOUT_BITS;
+    return (Leaves){guard, first, last | low_bits(bits)};
+}
+
+static Bytes cell_key(Bytes guard, uint64 first_leaf, int bits) {
+    uint64 number = pg_hton64(first_leaf);
+    return bytes_join(bytes_join(guard, (Bytes){(char *)&number, sizeof number}), (Bytes){&(char){64 - bits}, 1});
 }
 
 static List *add_lock(List *locks, Bytes key, LockTupleMode mode) {
     CellLock *lock = palloc_object(CellLock);
     *lock = (CellLock){key, mode};
     return lappend(locks, lock);
+}
+
+/* Adds the locks that some leaves need in a cell of 2^bits leaves, and below it. */
+static List *add_subtree(List *locks, const Leaves *wanted, Bytes key, uint64 first_leaf, int bits) {
+    if (item_is_held(buffer_find(key), LockTupleExclusive)) return locks;
+    uint64 last_leaf = first_leaf | low_bits(bits);
+    if (wanted->first <= first_leaf && last_leaf <= wanted->last) return add_lock(locks, key, LockTupleExclusive);
+    locks = add_lock(locks, key, LockTupleShare);
+    int child_bits = (bits - 1) / FANOUT_BITS * FANOUT_BITS;
+    uint64 first = Max(first_leaf, wanted->first) >> child_bits, last = Min(last_leaf, wanted->last) >> child_bits;
+    for (uint64 i = 0; i <= last - first; i++) {
+        uint64 leaf = (first + i) << child_bits;
+        locks = add_subtree(locks, wanted, cell_key(wanted->guard, leaf, child_bits), leaf, child_bits);
+    }
+    return locks;
 }
 
 /* How many cells the transaction has locked. */
@@ -89,19 +146,9 @@ static List *add_cells(List *locks, IndexLayout *layout, const Datum *values, co
         return locks;
     Bytes guard = guard_of(layout, values, nulls);
     if (holds_whole(guard)) return locks;
-    uint64 first = finest_cell_of(column->bound_type, extent.first);
-    uint64 last = finest_cell_of(column->bound_type, extent.last);
-    LockTupleMode mode = LockTupleExclusive;
-    for (int depth = TREE_DEPTH; depth > 0; depth--, first >>= FANOUT_BITS, last >>= FANOUT_BITS) {
-        if (last - first >= FANOUT) continue;
-        Bytes prefix = bytes_join(guard, (Bytes){&(char){depth}, 1});
-        for (uint64 i = 0; i <= last - first; i++) {
-            uint64 number = pg_hton64(first + i);
-            locks = add_lock(locks, bytes_join(prefix, (Bytes){(char *)&number, sizeof number}), mode);
-        }
-        mode = LockTupleShare;
-    }
-    return add_lock(locks, guard, mode);
+    TreeShape shape = tree_shape_of(column->bound_type);
+    Leaves wanted = leaves_of(guard, shape, extent);
+    return add_subtree(locks, &wanted, guard, 0, shape.bits);
 }
 
 /* Of equal keys, the stronger lock comes first. */
