@@ -27,6 +27,8 @@ GRAVE: Final = re.compile(
     r"(?:FATAL|PANIC):  (?!the database system is|terminating)(.*)|LOG:  (could not bind.*|.* by signal.*)"
 )
 """A line of the log that may say why a server doesn't start, or has ended."""
+FOR_OPERATOR: Final = "WARNING:  the trainer of vector indexes"
+"""No client gets the warnings of this background worker, so they become the node's."""
 BORDER: Final = re.compile(r"\n(?!\t)")
 """PostgreSQL indents the further lines of a message."""
 POLL_S: Final = 0.005
@@ -71,11 +73,11 @@ class ServerLog:
             if grave:
                 self.failure = self.failure or grave[1] or grave[2]
             try:
-                self._write(text, is_grave=bool(grave))
+                self._write(text, is_warning=bool(grave) or FOR_OPERATOR in text)
             except OSError:
                 self._dropped += 1
 
-    def _write(self, text: str, *, is_grave: bool) -> None:
+    def _write(self, text: str, *, is_warning: bool) -> None:
         """Write to the log. Raises OSError if the log has no room, as on a full disk."""
         until_s = time.monotonic() + limits.POSTGRES_LOG_WAIT_SECONDS
         while not self._has_room():
@@ -85,7 +87,7 @@ class ServerLog:
         if self._dropped:
             log.warning("the log had no room for messages of PostgreSQL", dropped=self._dropped)
             self._dropped = 0
-        (log.warning if is_grave else log.info)("postgres", line=text)
+        (log.warning if is_warning else log.info)("postgres", line=text)
 
     def _has_room(self) -> bool:
         """Whether the log has room. A socket polls as writable only while mostly empty, but a pipe until it is full."""

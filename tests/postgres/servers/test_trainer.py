@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 from tests.postgres.indexes.twins import plan_of
 from tests.postgres.indexes.vectors import NO_TRAINER, install_vectors, nearest, recall
 from tests.postgres.servers.test_failures import retried
@@ -105,6 +107,19 @@ def test_a_copy_that_truncate_has_made_valid_is_dropped_but_no_index_of_the_user
         "SET deadlock_timeout = '1min'; TRUNCATE t; ALTER INDEX near RENAME TO ourodb_training_1; COMMIT",
     )
     until(lambda: list(indexes(session)) == ["ourodb_training_1"], seconds=TIMEOUT_S)
+
+
+def test_a_trainer_that_never_finishes_warns(postgres_node, url, connect):
+    session, holder = connect(url), connect(url)
+    install_vectors(session)
+    run(session, TABLE)
+    held_trainer(session, holder)
+    run(holder, "ANALYZE t")
+    warning = (
+        rf"warning.* has failed 3 times .*{session.info.dbname}.* REINDEX INDEX CONCURRENTLY public.near"
+    )
+    until(lambda: re.search(warning, postgres_node.nodes[0].log), seconds=TIMEOUT_S)
+    run(holder, "ROLLBACK; DROP TABLE t")
 
 
 def test_the_trainer_yields_to_drop_database(postgres_node, connect):

@@ -63,6 +63,8 @@ enum {
 enum {
     CENTRES_BYTES_MAX = BOUND(64 << 20, 8 << 10), /* A backend that has more drops all at its transaction's end. */
     TRAINING_DATABASES_MAX = 256,                 /* A further one gets into the trainer's queue by a later use. */
+    TRAINING_INDEXES_MAX = 1024,                  /* The trainer remembers its attempts on so many indexes. */
+    TRAINING_FAILURES_MAX = 3,                    /* After so many failed attempts on one index, it warns. */
 };
 
 /* Long values. */

@@ -15,9 +15,16 @@ bool is_trainer;
 static bool has_used;
 static BackgroundWorker launcher;
 
+typedef struct {
+    RelFileLocator index;
+    uint32 count;
+} Attempts;
+
 static struct {
     pg_atomic_uint32 has_launcher;
     pg_atomic_uint32 databases[TRAINING_DATABASES_MAX]; /* A free place has InvalidOid. A database may have two. */
+    Attempts attempts[TRAINING_INDEXES_MAX];            /* A further index replaces the oldest. */
+    uint32 attempted_indexes;
 } *queue;
 
 static void start_launcher(void) {
@@ -40,6 +47,15 @@ List *training_queue_take(void) {
         if (OidIsValid(database)) databases = list_append_unique_oid(databases, database);
     }
     return databases;
+}
+
+uint32 training_queue_count_attempt(RelFileLocator index) {
+    Assert(is_trainer);
+    for (int i = 0; i < TRAINING_INDEXES_MAX; i++) {
+        if (RelFileLocatorEquals(queue->attempts[i].index, index)) return queue->attempts[i].count++;
+    }
+    queue->attempts[queue->attempted_indexes++ % TRAINING_INDEXES_MAX] = (Attempts){index, 1};
+    return 0;
 }
 
 void training_queue_forget_launcher(int code, Datum argument) {

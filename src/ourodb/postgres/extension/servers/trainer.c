@@ -23,8 +23,10 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/index.h"
+#include "commands/dbcommands.h"
 #include "common/pg_prng.h"
 #include "miscadmin.h"
+#include "port/pg_bitutils.h"
 #include "storage/lmgr.h"
 #include "tcop/utility.h"
 #include "utils/backend_status.h"
@@ -104,12 +106,32 @@ static bool try_lock(Oid relation) {
            ConditionalLockRelationOid(relation, ShareUpdateExclusiveLock);
 }
 
+static char *statement_for(Task task, Oid index) {
+    char *name = quote_qualified_identifier(get_namespace_name(get_rel_namespace(index)), get_rel_name(index));
+    return psprintf("%s INDEX CONCURRENTLY %s", task == TASK_DROP ? "DROP" : "REINDEX", name);
+}
+
+/* Warns when an index has had several attempts, and whenever these have doubled. A success replaces or drops the
+ * index's storage, so all earlier attempts on the same storage have failed.
+ */
+static void count_attempt(Task task, Oid oid) {
+    Relation index = index_open(oid, NoLock);
+    uint32 failures = training_queue_count_attempt(index->rd_locator);
+    index_close(index, NoLock);
+    if (failures % TRAINING_FAILURES_MAX != 0 || pg_popcount32(failures / TRAINING_FAILURES_MAX) != 1) return;
+    ereport(WARNING,
+            errmsg("the trainer of vector indexes has failed %u times in database \"%s\" to run %s", failures,
+                   get_database_name(MyDatabaseId), statement_for(task, oid)),
+            errdetail("It yields to DDL and ANALYZE, and waits for older transactions. Until it succeeds, searches by "
+                      "vector may be slow or miss near rows."),
+            errhint("Run the statement yourself, or leave the table without DDL and ANALYZE for longer."));
+}
+
 /* These statements span transactions, and expect a portal's memory. */
-static void run_statement(const char *command, Oid index) {
+static void run_statement(Task task, Oid index) {
     PortalContext = AllocSetContextCreate(TopMemoryContext, "OuroDB training", ALLOCSET_DEFAULT_SIZES);
     MemoryContextSwitchTo(PortalContext);
-    char *name = quote_qualified_identifier(get_namespace_name(get_rel_namespace(index)), get_rel_name(index));
-    debug_query_string = psprintf("%s %s", command, name);
+    debug_query_string = statement_for(task, index);
     pgstat_report_activity(STATE_RUNNING, debug_query_string);
     ereport(LOG, errmsg("the trainer of vector indexes runs %s", debug_query_string), errhidestmt(true));
     PlannedStmt planned = {.type = T_PlannedStmt, .commandType = CMD_UTILITY};
@@ -120,12 +142,13 @@ static void run_statement(const char *command, Oid index) {
 
 /* The weak locks of the check are still held, so only a concurrent statement can have changed the index since. */
 static void carry_out(Task task, Oid index) {
+    count_attempt(task, index);
     if (!try_lock(IndexGetRelation(index, false)) || !try_lock(index)) return;
     if (task == TASK_DROP) {
-        if (task_for(index, task) == task) run_statement("DROP INDEX CONCURRENTLY", index);
+        if (task_for(index, task) == task) run_statement(task, index);
     } else if (get_index_isvalid(index)) {
         training_copies_follow(index);
-        run_statement("REINDEX INDEX CONCURRENTLY", index);
+        run_statement(task, index);
         training_copies_follow(InvalidOid);
     }
 }
