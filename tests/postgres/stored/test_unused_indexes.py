@@ -29,6 +29,11 @@ INDEX_OF_EACH_CLASS = """DO $$ DECLARE class record; BEGIN
         EXECUTE format('CREATE INDEX %s ON of_%1$s USING %s (v %s)', class.name, class.amname, class.opcname);
     END LOOP; END $$"""
 BOOKINGS = "CREATE TABLE bookings (room int, during daterange, PRIMARY KEY (room, during WITHOUT OVERLAPS))"
+REBUILT = {
+    "rewritten": "VACUUM FULL rewritten",
+    "reloaded": "TRUNCATE reloaded; INSERT INTO reloaded TABLE t",
+}
+"""By their tables: statements that build all indexes anew, as REINDEX does."""
 
 
 def unused_by_warning(session) -> set[str]:
@@ -60,6 +65,8 @@ def test_the_status_lists_what_a_rebuild_would_put_to_use(postgres_programs, con
                 [*map("CREATE EXTENSION {}".format, EXTENSIONS), BOOKINGS, TABLE, FILL.format(1, 2000)]
             ),
         )
+        for table in REBUILT:
+            run(session, f"CREATE TABLE {table} (LIKE t INCLUDING ALL); INSERT INTO {table} TABLE t")
         old, exact = unused_by_warning(session), run(session, SEARCH.format(3))
         ring.nodes[0].stop()
         upgrade(ring)
@@ -76,9 +83,15 @@ def test_the_status_lists_what_a_rebuild_would_put_to_use(postgres_programs, con
         until(lambda: not run(session, launchers), seconds=TIMEOUT_S)
         assert "Order By" not in plan_of(session, SEARCH.format(3))
         listed, advice = status(ring)
-        assert listed == gaining | {"near", "bookings_pkey"}
+        assert listed == gaining | {"near", "bookings_pkey", *(f"{table}_v_idx" for table in REBUILT)}
         assert "`REINDEX INDEX public.bookings_pkey`" in advice
         run(session, "REINDEX INDEX CONCURRENTLY near")
         run(session, "REINDEX INDEX bookings_pkey")
         assert nearest(session, SEARCH.format(3)) == exact
+        run(session, "SET enable_seqscan = off")
+        for table, statement in REBUILT.items():
+            run(session, statement)
+            search = SEARCH.format(9999).replace(" t ", f" {table} ")
+            until(lambda search=search: "Order By" in plan_of(session, search), seconds=TIMEOUT_S)
+            assert run(session, search) == run(session, SEARCH.format("ALL"))
         assert status(ring)[0] == gaining
