@@ -55,6 +55,7 @@ BOOKINGS: Final = """CREATE EXTENSION btree_gist;
 BOOK: Final = """INSERT INTO bookings SELECT 1, tstzrange(to_timestamp(n * 3600), to_timestamp(n * 3600 + 3600))
     FROM generate_series({}, {}) n"""
 EARLIER_BOOKINGS: Final = 1000
+LOAD_ATTEMPTS: Final = 5
 
 Place = tuple[float, float]
 
@@ -69,21 +70,31 @@ def read_towns() -> list[Place]:
     return places
 
 
+def load(session: Any, statement: str) -> None:
+    """Run a long statement, and repeat it if a busy host has cost a range its leader meanwhile."""
+    for _ in range(LOAD_ATTEMPTS):
+        try:
+            run(session, statement)
+        except SerializationFailure as error:
+            print(f"{statement.strip()} has failed: {error}")
+        else:
+            return
+    sys.exit("places: the load keeps failing; run it on a quieter host")
+
+
 def fill(side: Side, towns: Sequence[Place]) -> None:
     session = side.sessions[0]
     run(session, "CREATE EXTENSION postgis; CREATE TEMP TABLE towns (id serial, x float8, y float8)")
     lines = io.StringIO("".join(f"{x}\t{y}\n" for x, y in towns))
     session.cursor().copy_expert("COPY towns (x, y) FROM STDIN", lines)
-    for statement in (
+    scripts = (
         TABLE.format("large", 1),
         TABLE.format("small", 10),
-        f"{BOOKINGS}; {BOOK.format(-EARLIER_BOOKINGS, -1)}",
-    ):
-        try:
-            run(session, statement)
-        except SerializationFailure as error:
-            print(f"loading again after: {error}")
-            run(session, statement)
+        BOOKINGS,
+        BOOK.format(-EARLIER_BOOKINGS, -1),
+    )
+    for statement in ";".join(scripts).split(";"):
+        load(session, statement)
     side.meter.read_when_quiet(QUIET_S_MAX)
 
 
