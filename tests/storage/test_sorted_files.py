@@ -88,6 +88,14 @@ def test_no_earlier_deletion_hides_a_piece(store: RocksStore, is_span: bool, is_
     assert pieces_before_a_file(store) == limits.REFUSED_REST_PIECES
 
 
+def test_each_refusal_in_a_row_doubles_the_rest(store: RocksStore) -> None:
+    files, rests = store.bulk.sorted_files, []
+    for is_taken in (False, False, False, True, False):
+        files.add([([b"a"], [b"1"])], lambda _, is_taken=is_taken: is_taken)
+        rests.append(next(count for count in range(99) if files.takes(limits.FILE_PIECE_BYTES_MIN, 0)))
+    assert rests == [4, 8, 16, 0, 4]
+
+
 def test_few_files_stay_on_the_first_level(store: RocksStore) -> None:
     assert store.bulk.try_to_load([([b"a", b"z"], [b"1", b"2"])].__iter__, limits.FILE_PIECE_BYTES_MIN)
     assert gets_file(store, 1)

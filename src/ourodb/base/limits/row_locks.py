@@ -55,10 +55,11 @@ SMALL_FILES_MAX: Final = 1_024
 USUAL_FILE_BYTES: Final = 32 * MIB
 """Nor does any while the rows have so many files more than they would need of this size."""
 REFUSED_REST_PIECES: Final = 4
+REFUSED_REST_PIECES_MAX: Final = 256
 SLOW_FILE_MS: Final = 150
 REST_PIECES_MAX: Final = 64
-"""The large pieces that are batches after a file: some if it was refused, one for each such time that it took, and the
-most if it stayed on the first level.
+"""The large pieces that are batches after a file: some if it was refused, and twice as many after each further refusal;
+one for each such time that it took; and the most if it stayed on the first level.
 """
 FILE_STRETCHES_MAX: Final = 4
 """A long scan reads so many stretches of data files itself, and leaves the rest to the engine."""

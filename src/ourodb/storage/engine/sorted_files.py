@@ -3,7 +3,7 @@
 The file is written and ingested in one step of the loop, so it has the effect of a synced batch. A batch takes its
 place whenever that fails, and for some pieces after a file that didn't pay:
 
-- The engine refuses a file while a compaction spans it.
+- The engine refuses a file while a compaction spans it, as one mostly does when several sessions fill a table.
 - A file that older ones span on all lower levels stays on the first, where every fourth causes a compaction.
 - The loop waits for the fsyncs of file, folder and manifest.
 
@@ -56,6 +56,7 @@ class SortedFiles:
         self._path = folder / LOADING
         self._columns = columns
         self._resting_pieces = 0
+        self._refused_rest: int = limits.REFUSED_REST_PIECES
         self._remove()
 
     def takes(self, piece_bytes: int, sync_s: float) -> bool:
@@ -81,14 +82,17 @@ class SortedFiles:
             self._remove()
         after = self._files()
         if not is_added:
-            self._resting_pieces = limits.REFUSED_REST_PIECES
-        elif after[0] > before[0] and after[1:] == before[1:]:
+            self._resting_pieces = self._refused_rest
+            self._refused_rest = min(2 * self._refused_rest, limits.REFUSED_REST_PIECES_MAX)
+            return 0
+        self._refused_rest = limits.REFUSED_REST_PIECES
+        if after[0] > before[0] and after[1:] == before[1:]:
             # A flush may have added to the first level too, so the others tell.
             self._resting_pieces = limits.REST_PIECES_MAX
         else:
             took_ms = int(1000 * (monotonic() - began_s))
             self._resting_pieces = min(took_ms // limits.SLOW_FILE_MS, limits.REST_PIECES_MAX)
-        return count if is_added else 0
+        return count
 
     def _write(self, parts: Iterable[Part]) -> int:
         try:
