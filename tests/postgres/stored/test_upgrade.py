@@ -199,6 +199,11 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
             assert max(labels[:-3]) < labels[-3] < labels[-2] < labels[-1]
             run(reader, snapshot)
             assert not adoption_rewrites(ring, "finished")
+            # The older release has stored no counters for this table.
+            for number, url in enumerate(urls[:2], 2):
+                ring.psql(f"INSERT INTO finished VALUES ({number})", url=url)
+            inserts = "SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 'finished'"
+            until(lambda: run(reader, inserts) == [(2,)])
         finally:
             over.set()
             writer.result()
