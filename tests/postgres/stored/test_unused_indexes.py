@@ -93,5 +93,7 @@ def test_the_status_lists_what_a_rebuild_would_put_to_use(postgres_programs, con
             run(session, statement)
             search = SEARCH.format(9999).replace(" t ", f" {table} ")
             until(lambda search=search: "Order By" in plan_of(session, search), seconds=TIMEOUT_S)
-            assert run(session, search) == run(session, SEARCH.format("ALL"))
+            scan = SEARCH.format("ALL").replace(" t ", f" {table} ")
+            assert "Order By" not in plan_of(session, scan)
+            assert run(session, search) == run(session, scan)
         assert status(ring)[0] == gaining

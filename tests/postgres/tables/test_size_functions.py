@@ -36,19 +36,19 @@ def test_sizes_follow_loads_truncate_and_drop(either_url, connect) -> None:
     assert (value("pg_relation_size('t', 'init')"), value("pg_table_size(1)")) == (0, None)
     assert outcome(one, "SELECT pg_relation_size('t', 'spoon')") == "22023"
 
-    # The lower target draws fewer pages than the table has.
-    for statement in (
-        "ANALYZE t",
-        "SET default_statistics_target = 1; ANALYZE t",
-        "VACUUM t",
-        "VACUUM ANALYZE t",
+    # The lower target draws a sample: of PostgreSQL's pages, or of the store's blocks once the rows are in a file.
+    for statement, error in (
+        ("ANALYZE t", 5),
+        ("VACUUM t", 5),
+        ("VACUUM ANALYZE t", 5),
+        ("SET default_statistics_target = 1; ANALYZE t", 600),
     ):
         run(one, statement)
         for name in ("t", "t_u_key"):
             estimate = (
                 f"reltuples / relpages * pg_relation_size(oid) / 8192 FROM pg_class WHERE relname = '{name}'"
             )
-            assert value(estimate) == pytest.approx(3001, abs=5), (statement, name)
+            assert value(estimate) == pytest.approx(3001, abs=error), (statement, name)
 
     run(one, "BEGIN; CREATE TABLE twin AS TABLE t; TRUNCATE t")
     assert (value("pg_relation_size('twin')"), value("pg_relation_size('t')")) == (about, 0)
