@@ -216,7 +216,7 @@ class Values:
 
     def numbers(self) -> str:
         return self._range(
-            "numrange", self.dice.pick("{} * 0.1", "{} * 1e-6"), "-1e400", "'Infinity'", "'NaN'"
+            "numrange", self.dice.pick("{} * 0.1", "{} * 1e-6"), "-1e300", "'Infinity'", "'NaN'"
         )
 
     def word(self) -> str:

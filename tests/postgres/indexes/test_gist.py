@@ -156,3 +156,19 @@ def test_other_classes_keep_their_warning(url, connect):
     for column in ("host inet_ops", "part"):
         run(one, f"CREATE INDEX ON t USING gist ({column})")
         assert "no query will use it" in one.notices.pop()
+
+
+def test_a_bound_beyond_double_precision_is_found(url, connect):
+    """PostgreSQL's own GiST may refuse such a bound, so the seeded scripts lack it."""
+    session, search = connect(url), "SELECT id FROM t WHERE v @> {}::numeric ORDER BY id + 0"
+    run(
+        session,
+        "CREATE TABLE t (id int, v numrange); CREATE INDEX ON t USING gist (v); SET enable_seqscan = off",
+    )
+    run(
+        session,
+        "INSERT INTO t VALUES (1, '[-1e400,0]'), (2, '[0,1e400]'), (3, '[1e399,1e401]'), (4, '[0,1]')",
+    )
+    assert "t_v_idx" in plan_of(session, search.format(0))
+    found = [run(session, search.format(value)) for value in ("-1e399", "0", "1e400")]
+    assert found == [[(1,)], [(1,), (2,), (4,)], [(2,), (3,)]]
