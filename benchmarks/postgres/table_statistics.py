@@ -1,4 +1,4 @@
-"""What statistics and sizes cost, on three nodes that all serve.
+"""What statistics and sizes cost, on nodes that all serve.
 
     python -m benchmarks table_statistics analyze --rows 10000000
     python -m benchmarks table_statistics poll --tables 1000
@@ -81,12 +81,15 @@ def main(parser: argparse.ArgumentParser) -> int:
     parser.add_argument("--rows", type=int, default=10_000_000)
     parser.add_argument("--statistics-target", type=int, default=100)
     parser.add_argument("--tables", type=int, default=1_000)
+    parser.add_argument("--nodes", type=int, default=3)
     arguments = parser.parse_args()
-    with production_ring() as ring:
+    with production_ring(nodes=arguments.nodes) as ring:
         ring.let_all_serve()
         if arguments.what == "analyze":
             return int(not analyze(ring, arguments.rows, arguments.statistics_target))
-        ours = poll_ms(ring.postgres_url(node=0), ring.postgres_url(node=1), arguments.tables)
+        ours = poll_ms(
+            ring.postgres_url(node=0), ring.postgres_url(node=arguments.nodes - 1), arguments.tables
+        )
     with replicated(find_programs()) as (url, _):
         plain = poll_ms(url, url, arguments.tables)
     print(f"the median poll of {arguments.tables:,} tables: {ours:.1f} ms, and {plain:.1f} ms on PostgreSQL")
