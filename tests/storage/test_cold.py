@@ -163,6 +163,30 @@ def test_a_large_store_reads_directly_until_that_is_slow_and_tries_again_later(c
         assert all(store.get(DATA, KEYS[-1]) is LATER for _ in range(limits.WARY_GETS))
 
 
+@pytest.mark.parametrize(
+    ("warm_bytes", "took_ns", "is_cold"),
+    [(0, 1_000_000_000, True), (0, limits.DIRECT_GET_NS, False), (1 << 30, 1_000_000_000, False)],
+    ids=["slow", "quick", "small"],
+)
+def test_a_slow_batch_turns_a_store_that_would_fit_into_memory_to_its_readers(
+    cold: ColdStore, monkeypatch: pytest.MonkeyPatch, warm_bytes: int, took_ns: int, is_cold: bool
+) -> None:
+    values = {key: random.Random(key).randbytes(4_000) for key in KEYS}
+    cold.put(values)
+    cold.restart()
+    store, first, others = cold.store, KEYS[:50], KEYS[100:]
+    store.reads.always_cold = False
+    store.check_disk(1 << 40, 1 << 40)
+    monkeypatch.setattr(limits, "WARM_FILES_BYTES_MAX", warm_bytes)
+    monkeypatch.setattr(time, "perf_counter_ns", itertools.count(0, took_ns).__next__)
+    assert store.get_all(DATA, first, limits.ANY_BYTES) == [values[key] for key in first]
+    store.check_disk(1 << 40, 1 << 40)
+    assert (LATER in store.get_all(DATA, others, limits.ANY_BYTES)) == is_cold
+    monkeypatch.setattr(time, "perf_counter_ns", lambda: 100 * limits.COLD_NS)
+    store.check_disk(1 << 40, 1 << 40)
+    assert store.get_all(DATA, others, limits.ANY_BYTES) == [values[key] for key in others]
+
+
 @pytest.mark.parametrize("reverse", [False, True])
 def test_slow_seeks_hold_up_the_store_until_the_pass_ends(
     cold: ColdStore, monkeypatch: pytest.MonkeyPatch, reverse: bool

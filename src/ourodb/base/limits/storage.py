@@ -122,6 +122,13 @@ SEEKS_NS_MAX: Final = 2_000_000
 PUT_OFF_MAX: Final = 256
 """Reads that a node puts off. It runs further ones at once, so that its loop is late and coordinators slow down."""
 
+COLD_GET_NS: Final = 150_000
+"""A batch of gets that takes longer for each key has met data files outside the page cache."""
+COLD_NS: Final = 60_000_000_000
+"""For so long after slow gets the store times all its gets."""
+WARM_FILES_BYTES_MAX: int = 256 * MIB
+"""So small a store is soon in the page cache. Its slow gets are due to a busy processor."""
+
 WARY_GETS: Final = 512
 """Gets that leave the disk to the reader threads, once direct ones were too slow."""
 

@@ -1,11 +1,14 @@
 """Reads from RocksDB, and keeps cold reads from blocking the event loop.
 
-While the data files are smaller than half of the machine's memory, they are assumed to be in the page
-cache and are read at once. Beyond that the store times its gets, since many still hit the page cache. Once they are
-slow, a key of DATA that isn't in the engine's memory returns LATER, and a thread reads it (``readers``); after some
-hundred gets the store tries a direct one again. A fetched value goes into the cache of records (``row_cache``), so the
-retried request finds it even if it is too large for the engine's cache, or if many other keys are fetched too. If
-a write needs more rows than that cache holds, those that have left it are read directly, from the page cache.
+While the data files are smaller than half of the machine's memory, they are assumed to be in the page cache, and are
+read at once. A slow batch of gets refutes that for a while: other processes share the page cache, and it is empty after
+a reboot. Thousands of direct gets for one write would then cost the node its leaderships.
+
+A store that may be cold times its gets, since many still hit the page cache. Once they are slow, a key of DATA that
+isn't in the engine's memory returns LATER, and a thread reads it (``readers``); after some hundred gets the store tries
+a direct one again. A fetched value goes into the cache of records (``row_cache``), so the retried request finds it even
+if it is too large for the engine's cache, or if many other keys are fetched too. If a write needs more rows than that
+cache holds, those that have left it are read directly, from the page cache.
 
 An iterator holds the GIL, so no thread can scan for the loop. The store times its seeks instead, whatever its size, and
 says when they have taken their share of a pass (``is_held_up``).
@@ -57,6 +60,8 @@ class RocksReads:
         self._readers: Readers | None = None
         self._gets = [column.get for column in columns]
         self.may_be_cold = False
+        self._files_bytes = 0
+        self._cold_until_ns = 0
         self._credit_ns = 0
         """What direct gets of keys that may be cold have saved, and the next ones may spend."""
         self.is_held_up = False
@@ -80,15 +85,26 @@ class RocksReads:
         self._bursts.reads += len(keys) if family == DATA else 0
         try:
             if cached.keys().isdisjoint(keys) and (not pending or pending.keys().isdisjoint(keys)):
-                return list(self._gets[family](keys))
+                return list(self._get_batch(family, keys))
             values: list[bytes | None | Later] = [pending.get(key, cached.get(key, LATER)) for key in keys]
             places = [at for at, value in enumerate(values) if value is LATER]
-            found: list[bytes | None] = self._gets[family]([keys[at] for at in places])
+            found: list[bytes | None] = self._get_batch(family, [keys[at] for at in places])
         except Exception as error:
             raise self._health.translate(error) from error
         for at, place in enumerate(places):
             values[place] = found[at]
         return values
+
+    def _get_batch(self, family: int, keys: list[bytes]) -> list[bytes | None]:
+        started_ns: int = time.perf_counter_ns()
+        values: list[bytes | None] = self._gets[family](keys)
+        most_ns = limits.DIRECT_CREDIT_NS_MAX + len(keys) * limits.COLD_GET_NS
+        if self._files_bytes > limits.WARM_FILES_BYTES_MAX and time.perf_counter_ns() - started_ns > most_ns:
+            self._note_cold()
+        return values
+
+    def _note_cold(self) -> None:
+        self.may_be_cold, self._cold_until_ns = True, time.perf_counter_ns() + limits.COLD_NS
 
     def get_stored(self, family: int, key: bytes) -> bytes | None:
         try:
@@ -128,6 +144,7 @@ class RocksReads:
         self._credit_ns = min(max(credit_ns, 0), limits.DIRECT_CREDIT_NS_MAX)
         if credit_ns < 0:
             self._wary_gets = limits.WARY_GETS
+            self._note_cold()
 
     def fetch(self, family: int, key: bytes, done: OnRead) -> None:
         assert family == DATA, "no other family answers LATER"
@@ -201,9 +218,10 @@ class RocksReads:
         self._sought_ns, self.is_held_up = 0, False
 
     def follow_size(self) -> None:
-        """Decide by the size of the data files whether gets may have to wait for the disk."""
-        files = self._columns[DATA].property_int_value("rocksdb.total-sst-files-size") or 0
-        self.may_be_cold = self.always_cold or files > self._memory_bytes // 2
+        """Decide whether gets may have to wait for the disk, by the size of the data files and by recent gets."""
+        self._files_bytes = self._columns[DATA].property_int_value("rocksdb.total-sst-files-size") or 0
+        is_large = self._files_bytes > self._memory_bytes // 2
+        self.may_be_cold = self.always_cold or is_large or time.perf_counter_ns() < self._cold_until_ns
 
     def stop(self) -> None:
         if self._readers is not None:
