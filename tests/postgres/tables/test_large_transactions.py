@@ -196,3 +196,12 @@ def test_what_a_trigger_rolls_back_reaches_neither_terms_nor_feed(url, connect):
     run(one, f"{SOON}; UPDATE t SET n = 1 WHERE id <= 200")
     assert run(one, "SET enable_seqscan = off; SELECT count(*) FROM log WHERE ids @> '{0}'") == [(100,)]
     assert "".join(each[0] for each in changes(one)) == "B" + "IUU" * 100 + "C"
+
+
+def test_a_copy_into_a_filled_table_checks_its_keys_as_it_reads(url, connect):
+    """Checked all at once, they would keep the server from reading until the client's tcp_user_timeout has passed."""
+    session, rows = connect(url), 500_000
+    run(session, "CREATE TABLE t (id int PRIMARY KEY, line serial, pad char(500) DEFAULT '')")
+    run(session, "INSERT INTO t VALUES (1)")
+    assert outcome(session, f"COPY t (id) FROM PROGRAM 'seq {rows}'") == "23505"
+    assert run(session, "SELECT last_value FROM t_line_seq")[0][0] < rows / 5

@@ -136,6 +136,7 @@ enum {
     EMPTY_TABLE_BYTES = BOUND(2 << 20, 300),  /* A lone COPY of this much moves an empty table to new spaces. */
     FULL_BYTES_MAX = BOUND(1 << 30, 2 << 10), /* Any COPY does so then, or sooner by --postgres-keys. */
     COPY_CLAIMS_MAX = BOUND(1 << 19, 100),    /* A COPY locks its unique keys once it has so many. */
+    COPY_IN_PLACE_CLAIMS = BOUND(7000, 100),  /* The same once it knows that it can't load its table. */
     REPAIR_ENTRIES_MAX = BOUND(32, 2),        /* Entries in one commit that repairs an index. */
 };
 

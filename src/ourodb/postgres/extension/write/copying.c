@@ -101,6 +101,8 @@ static void make_room(Relation table) {
     if (!buffer_can_load(space)) {
         if (buffer_is_full() && !space->stays_in_place)
             space->stays_in_place = is_part_of_filled_table(table) || !move_if_empty(table);
+        /* A long pause in reading would trip the client's tcp_user_timeout. */
+        if (space->stays_in_place && current_statement->claim_count >= COPY_IN_PLACE_CLAIMS) claims_settle();
     } else if (buffer_should_load(space)) {
         claims_settle_alone(table);
         buffer_load(space);

@@ -4,7 +4,7 @@
  * read in between: a statement settles before any other runs inside it. It also settles before a function that can
  * catch errors, since the duplicate is not that function's error. Only the innermost statement thus has claims.
  *
- * COPY settles as late as it can: if it outgrows the buffer it locks its table, and then holds no locks on rows.
+ * COPY settles late while it may still load an empty table, for which it needs no locks on rows (copying.c).
  *
  * The claims under a new parent (new_parents.h) are *put off*, and share one request before the commit.
  */
