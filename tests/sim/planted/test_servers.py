@@ -19,7 +19,9 @@ from tests.replication.kv.servers import test_global_locks as managed
 from tests.replication.kv.servers import test_holders as holding
 from tests.replication.kv.servers import test_invalidations as invalidation
 from tests.replication.kv.servers import test_lock_broadcasts as broadcasts
+from tests.replication.kv.servers import test_locked_heads as heads
 from tests.replication.kv.servers import test_notifications as notifying
+from tests.replication.kv.servers import test_quorum_checks as quorum
 from tests.replication.kv.servers import test_read_sets as checks
 from tests.replication.kv.servers import test_remains as remains
 from tests.replication.kv.servers import test_seats as seats
@@ -53,6 +55,7 @@ from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.gateway.holders import Holders
 from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
+from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck
 from ourodb.replication.kv.gateway.records import Records
 from ourodb.replication.kv.gateway.seat import Candidate
 from ourodb.replication.kv.gateway.servers import catalog_log, deadlocks
@@ -73,6 +76,7 @@ from ourodb.replication.kv.messages.read_messages import DONE, NEW_ERA, NEW_TIME
 from ourodb.replication.kv.messages.server_messages import GONE, HOLDING
 from ourodb.replication.kv.replica import counters, read_server
 from ourodb.replication.kv.replica.counters import Counter, Counters
+from ourodb.replication.kv.replica.leader_step import LatestCommit
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.read_server import SeatReadServer
@@ -214,6 +218,18 @@ def without_its_own_lock_proxy(patch: pytest.MonkeyPatch) -> None:
     )(patch)
 
 
+def vouching_without_votes(right: Any, self: SeatReadServer, number: int, *given: Any) -> int:
+    return self._store.replicas[number].term if number in self._store.replicas else 0
+
+
+def with_the_latest(field: str) -> Mistake:
+    def unchanged_us(right: Any, self: LatestCommit, lock: Any) -> int:
+        return right(self, msgspec.structs.replace(lock, **{field: getattr(self, f"_{field}")}))
+
+    return around(LatestCommit, "unchanged_us", unchanged_us)
+
+
+NO_CHECK_OF_TERMS = around(QuorumCheck, "_decide", lambda right, self, done: done(True))
 NO_FLOOR = around(InvalidationLog, "__init__", lambda right, self, floor_us: right(self, 0))
 NO_INVALIDATIONS = always(InvalidationLog, "add")
 NO_HOLD = always(TimestampOracle, "hold")
@@ -272,6 +288,39 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "the timestamp oracle checks a seat only as its timestamp request arrives": (
         around(TimestampOracle, "_issue", lambda right, self, seat, *given: right(self, 1 << 60, *given)),
         seats.test_a_timestamp_request_that_waits_at_the_oracle_gives_an_ended_seat_no_moment,
+    ),
+    # Quorum checks
+    **{
+        f"a follower that {name} confirms an oracle": (
+            mistake,
+            partial(quorum.test_a_deposed_oracle_gives_no_moment, follower=follower),
+        )
+        for name, mistake, follower in (
+            ("has a later term", NO_CHECK_OF_TERMS, quorum.answers_rightly),
+            (
+                "has lost its disk",
+                around(SeatReadServer, "term_in", vouching_without_votes),
+                quorum.has_lost_its_disk,
+            ),
+            (
+                "is silent",
+                around(QuorumCheck, "confirm", lambda right, self, term, done: done(True)),
+                quorum.is_silent,
+            ),
+        )
+    },
+    # The heads of locks
+    "any head covers a lock": (
+        with_the_latest("next_entry"),
+        partial(heads.test_a_lock_names_no_head_from_before_its_row, write=heads.write_after_ddl),
+    ),
+    "an earlier commit's head covers a lock": (
+        around(LatestCommit, "unchanged_us", lambda right, self, lock: right(self, lock) and 1 << 62),
+        partial(heads.test_a_lock_names_no_head_from_before_its_row, write=heads.write_with_ddl),
+    ),
+    "any era covers a lock": (
+        with_the_latest("era"),
+        heads.test_a_row_of_a_new_era_makes_its_locker_ask_the_oracle,
     ),
     # Invalidations
     "a seat hears its own invalidations": (
@@ -479,8 +528,12 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         sequence.test_a_block_goes_back_only_if_nobody_has_counted_since,
     ),
     "a count needs no confirmation": (
-        around(Counters, "_answer", lambda right, self, step, counted: step.succeed(counted)),
+        NO_CHECK_OF_TERMS,
         sequence.test_a_new_leader_goes_on_at_the_ceiling_and_the_old_one_gives_no_number,
+    ),
+    "a follower confirms a count in other bounds": (
+        around(Counters, "_answer", lambda right, self, step, counted: step.succeed(counted)),
+        quorum.test_a_count_that_meets_other_bounds_waits_for_a_majority,
     ),
     "a count passes its ceiling": (
         always(Counter, "covered", 1 << 60),
@@ -743,7 +796,7 @@ CASES = {
         side_effects="before themselves",
     ),
     "a new oracle lacks no invalidation": Case(NO_FLOOR, STALE, under(LISTS, "depose"), CACHED, 2, first=2),
-    "a lock lacks its values' time": Case(NO_TIME_OF_LOCKS, "behind its lock", BANK, CACHED),
+    "a lock lacks its values' time": Case(NO_TIME_OF_LOCKS, "behind its lock", BANK, CHANGING),
     "a nested query needs no timestamp request after a lock": Case(
         around(Backend, "_lock", confirmed_after_a_lock), "an orphan", FAMILIES, of_all(nests_one_in=1), 1
     ),

@@ -63,6 +63,11 @@ GATEWAY_OPTIONAL_READ_MS_MAX: Final = 20
 GATEWAY_RETRY_TIMEOUT_MS: Final = 1_000
 """After so long without an answer, a request turns to a new leader, and a confirmation to another range."""
 
+FOLLOWER_WAIT_MS: Final = 25
+"""How long a leader's answer waits at least for the follower that is to confirm it."""
+FOLLOWER_AVOIDED_MS: Final = 5_000
+"""For so long a gateway doesn't ask a follower again that has failed to confirm a leader."""
+
 SEAT_HISTORY_S_MIN: Final = 60
 """The least history of PostgreSQL's keyspace. Every statement reads as of a moment."""
 

@@ -173,6 +173,9 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
         since, term: for a lock, the ``Range.since`` and the term of the only leader that may give it.
         era: the era in which a majority must confirm that leader, or 0. For the head's commit, the era of its locks.
         invalidation: set for a commit of the catalog's head, which takes its time without a timestamp request.
+        next_entry: one more than the catalog's head, or 0 if that is unknown. With ``era``, it is as of ``at_us`` for a
+            commit or a resolution, and the last that the gateway has heard for a lock.
+        voter: for a count, the follower whose term the gateway compares, in the range of this ``since``.
     """
 
     step: int
@@ -190,6 +193,8 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     term: int = 0
     era: int = 0
     invalidation: bytes = b""
+    next_entry: int = 0
+    voter: int = 0
 
     @property
     def holder_xid(self) -> int:

@@ -38,7 +38,7 @@ class Look:
         span: a scan says that these bounds have no other rows.
         is_lock: it shows a deletion by a move as an empty value.
         hold: the lock that it has kept.
-        caught_up_us: after a lock, the moment of its server; None with one server.
+        adopted: after a lock, the last entry of the catalog's log that its server has; None with one server.
     """
 
     rows: Rows
@@ -48,7 +48,7 @@ class Look:
     span: tuple[bytes, bytes] | None = None
     is_lock: bool = False
     hold: Hold | None = None
-    caught_up_us: int | None = None
+    adopted: int | None = None
 
 
 class Hold(NamedTuple):
@@ -117,6 +117,7 @@ class _Versions:
     def __init__(self, transcripts: Sequence[Transcript]) -> None:
         writers = sorted((one for one in transcripts if one.writes), key=lambda one: one.at_us)
         self._commits = [one for one in writers if one.outcome is Outcome.DONE]
+        self._entries = [one for one in self._commits if one.entry]
         self._writers: dict[bytes, list[Transcript]] = defaultdict(list)
         for one in writers:
             for key in one.writes:
@@ -145,7 +146,7 @@ class _Versions:
         author = self._authors.get((key, value))
         if author is not None and author.outcome is Outcome.REFUSED:
             return f"a refused transaction has written: {author}"
-        if author is not None and look.caught_up_us is not None and look.caught_up_us < author.at_us:
+        if author is not None and look.adopted is not None and look.adopted < self._head_at(author.at_us):
             return f"a server is behind its lock: {author}"
         writers = self._writers.get(key, [])
         commits = [one for one in writers if one.outcome is Outcome.DONE]
@@ -168,6 +169,9 @@ class _Versions:
             return ""
         what = "a lock is stale" if look.is_lock else "a read is stale"
         return f"{'a read is not of its moment' if look.moment else what}: the last writer is {last}"
+
+    def _head_at(self, at_us: int) -> int:
+        return next((one.entry for one in reversed(self._entries) if one.at_us <= at_us), 0)
 
     def _is_known(self, writer: Transcript, reader: Transcript, look: Look) -> bool:
         if look.hold is not None and (reader.outcome is not Outcome.DONE or look.hold not in reader.holds):

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 from tests.harness.seated import Client, Serving
-from tests.harness.virtual_ring import HOLD, everything_passes
+from tests.harness.virtual_ring import HOLD, Message, everything_passes
 from tests.replication.kv.locking import NEW, A, C, ask_commit, held_commit, holder
 from tests.replication.kv.servers.serving import befall
 
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages.protocol import OK, READ_SET, UNSERIALIZABLE
+from ourodb.replication.kv.messages.read_messages import decode_answer
 
 pytestmark = pytest.mark.slow
 
@@ -39,7 +40,13 @@ def test_an_intent_fails_the_check(many: Serving) -> None:
 def test_a_commit_precedes_what_has_changed_after_its_check(many: Serving) -> None:
     """The check's answer is late."""
     first, second = reader_of(many.at(0), C, A), holder(many.at(4), C)
-    befall(many, HOLD, lambda each: (each.verb, each.sender, each.receiver) == (Verb.SEAT_READ, 2, 0))
+
+    def is_answer_to_check(each: Message) -> bool:
+        """The same machine tells its term as a follower of the oracle, without a position."""
+        is_answer = (each.verb, each.sender, each.receiver) == (Verb.SEAT_READ, 2, 0)
+        return is_answer and decode_answer(each.body).index > 0
+
+    befall(many, HOLD, is_answer_to_check)
     number = ask_commit(first, {A: NEW})
     many.until(lambda: many.held)
     many.fate = everything_passes

@@ -341,6 +341,16 @@ static bool read_by_lock(Cursor *cursor) {
     return true;
 }
 
+/* The buffer has such a row whatever the moment. But if its lock is lost, only a moment keeps its long values. And a
+ * stronger lock could wait, which the moment must precede.
+ */
+static bool seeks_own_row(const Cursor *cursor) {
+    if (!cursor_seeks_one_row(cursor) || !cursor->search.is_exact) return false;
+    BufferItem *item = buffer_find(cursor->search.spans[0].first);
+    Write *write = item_write_seen(item, cursor->view.command);
+    return write && row_long_count(write->value) == 0 && (!item->grant || item->grant->mode >= cursor->plan.mode);
+}
+
 void scan_plan_read_by_lock(Cursor *cursor) {
-    if (may_read_by_lock(&cursor->plan) && !read_by_lock(cursor)) take_late_moment(cursor);
+    if (may_read_by_lock(&cursor->plan) && !read_by_lock(cursor) && !seeks_own_row(cursor)) take_late_moment(cursor);
 }

@@ -68,14 +68,10 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
         wait_for_holder(line, answer.holder_xid, since);
     Assert(answer.status == ANSWER_OK || flags & FLAG_NO_WAIT);
     if (answer.status == ANSWER_BUSY) return false;
-    if (all_serve) {
-        /* An earlier holder may have committed elsewhere, without a write here. */
-        gateway_expire_timestamp();
-        gateway_catch_up(answer.moment);
-    } else {
-        moments_note_present(answer.moment, since);
-    }
     for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
+    if (all_serve)
+        moments_note_lock(answer.moment, has_cells(&answer) ? word_in(take_cell(&answer), 0) : PG_UINT64_MAX);
+    else moments_note_present(answer.moment, since);
     return true;
 }
 

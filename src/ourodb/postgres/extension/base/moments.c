@@ -22,6 +22,7 @@ static pg_atomic_uint64 *least_proposal; /* The gateway may move earlier proposa
 static pg_atomic_uint64 *lead_us;        /* How far this machine's clock is ahead of the gateway's. */
 uint64 observation_count;
 static int outside_call_count;
+static Moment last_locked; /* The latest commit time of the values that this backend's locks have brought. */
 
 /* The last moment that the gateway has closed for this backend. */
 static struct {
@@ -45,6 +46,8 @@ static Moment note_time(Moment time) {
 }
 
 Moment gateway_last_heard(void) { return pg_atomic_read_u64(last_heard); }
+
+Moment gateway_last_seen(void) { return Max(gateway_last_heard(), last_locked); }
 
 static Moment wall_at(TimestampTz time) { return time - time_t_to_timestamptz(0); }
 
@@ -181,6 +184,14 @@ void gateway_catch_up(Moment time) {
     if (!all_serve) return;
     if (time > gateway_last_heard()) ask_for_invalidations(&time);
     servers_await_head();
+}
+
+/* A locked value needs the catalog that its writer had, which costs no request if the server has that entry. */
+void moments_note_lock(Moment newest, uint64 entry) {
+    /* An earlier holder may have committed elsewhere, without a write here. */
+    gateway_expire_timestamp();
+    last_locked = Max(last_locked, newest);
+    gateway_catch_up(entry <= servers_adopted() ? 0 : newest);
 }
 
 /* Other servers hear of no proposal, so the moment is that of a timestamp request. */

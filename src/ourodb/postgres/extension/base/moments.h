@@ -27,6 +27,8 @@ static inline bool moment_is_past(Moment moment) { return moment == gateway_past
  * nodes serve, it is the last moment whose invalidations the cache has.
  */
 Moment gateway_last_heard(void);
+/* The same, or the time of a later value that this backend has locked. A read as of that must catch up first. */
+Moment gateway_last_seen(void);
 
 /* A proposed moment that has all that any client was shown, and no commit that begins later. It takes no request. */
 Moment gateway_propose_moment(void);
@@ -57,5 +59,6 @@ extern Moment *gateway_moment_of_wait;
 void moments_init(void);
 Moment moments_note_present(Moment present, TimestampTz sent);
 void moments_note_read(Moment *moment, Moment answered, TimestampTz sent);
+void moments_note_lock(Moment newest, uint64 entry);
 void close_moment_of_wait(void);
 extern uint64 observation_count;

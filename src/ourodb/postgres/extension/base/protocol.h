@@ -77,6 +77,7 @@ enum {
     FLAG_WITH_TIMES = 128,
     FLAG_LASTING = 256,
     FLAG_PAST = 512,
+    FLAG_WITH_HEAD = 1024,
     FLAG_EACH = 8192,
 };
 

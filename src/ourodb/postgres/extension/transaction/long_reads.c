@@ -163,8 +163,10 @@ static Fetched *fetch(uint32 number) {
     Wanted *batch = palloc_array(Wanted, BATCH_KEYS_MAX);
     int left = read_present(handle.table, batch, choose_batch(number, handle, batch));
     Bytes space = space_of(MyDatabaseId, handle.space);
-    for (Size i = 0; i < lengthof(handle.moments) && !find(number); i++)
+    for (Size i = 0; i < lengthof(handle.moments) && !find(number); i++) {
+        if (handle.moments[i] <= gateway_last_seen()) gateway_catch_up(handle.moments[i]);
         left = read_batch(space, handle.moments[i], batch, left);
+    }
     scratch_end();
     return find(number);
 }

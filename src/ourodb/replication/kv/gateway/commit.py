@@ -326,6 +326,8 @@ class Commit:
     def _on_commit_timestamp(self, timestamp: read_messages.Answer) -> None:
         self._enter(CommitState.VALIDATING)
         self._era = timestamp.era if self._only_locked else 0
+        if self._leaders.all_serve and self._anchor != HEAD_KEY:
+            self._handle.timestamp = timestamp
         if timestamp.outcome != read_messages.DONE:
             self._abort(Reply(steps.AGAIN))
         elif timestamp.reason:

@@ -15,6 +15,7 @@ from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import RequestError
 from ourodb.replication.kv.gateway.holders import Holders
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
+from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck
 from ourodb.replication.kv.gateway.read_requests import Heard, SeatRanges
 from ourodb.replication.kv.messages import read_messages, steps
 from ourodb.replication.kv.messages.server_messages import ENDING, GONE, HOLDING
@@ -44,6 +45,7 @@ class TransactionHandle:
         era: the era in which it began. Its locks are good for that era.
         grants: the name of the grant of each key that it holds.
         writes, anchor, invalidation: its commit's values by key, the record's position, and the message to caches.
+        timestamp: the oracle's answer with its commit's time, if the leaders may hear the head and the era of that.
         locked_bytes: the size of the values that its locks have brought.
         deciding_pieces: how many pieces the entry that decides its commit may take.
         is_decided: its client has the outcome, and only its cleanup is left.
@@ -58,6 +60,7 @@ class TransactionHandle:
         self.writes: dict[bytes, bytes | None] = {}
         self.anchor = b""
         self.invalidation = b""
+        self.timestamp: read_messages.Answer | None = None
         self.locked_bytes = 0
         self.deciding_pieces = 1
         self.is_decided = False
@@ -72,6 +75,8 @@ class TransactionHandle:
         if step in _WRITING or step == steps.COUNT:
             request.values = [self.writes.get(key, steps.LOCKED) for key in keys]
             request.anchor = self.anchor
+        if self.timestamp is not None and step in (steps.COMMIT, steps.RESOLVE):
+            request.next_entry, request.era = self.timestamp.head + 1, self.timestamp.era
         return request
 
     def piece_end(self, keys: list[bytes], start: int, end: int, is_deciding: bool = False) -> int:
@@ -237,13 +242,20 @@ class Leaders:
             if size > MESSAGE_BYTES:
                 break
         kind = RequestClass.COUNTER if size > MESSAGE_BYTES else RequestClass.PAXOS
-        route, heard = self._route(position), partial(self._on_reply, item.step, done)
+        route = self._route(position)
+        if item.step == steps.COUNT and route.range is not None:
+            check = self.oracle.quorum_checks.begin(route.range)
+            if check is not None:
+                item.since, item.voter = route.range.since, check.follower
+                done = partial(_confirm_count, check, done)
         if item.step in (steps.LOCK, steps.INTEND) and route.range is not None:
             item.since, item.term = (
                 route.range.since,
                 max(self._ranges.heard_of(route.range.id).term, FIRST_TERM),
             )
-            item.era = self.clock.era if item.step == steps.LOCK else 0
+            if item.step == steps.LOCK:
+                item.era, item.next_entry = self.clock.era, self.oracle.head + 1 if self.all_serve else 0
+        heard = partial(self._on_reply, item.step, done)
         self._writes.add(route, Request(route, item, (position,), Consistency.QUORUM, kind, heard))
 
     def _on_reply(self, step: int, done: OnReply, outcome: Outcome | RequestError) -> None:
@@ -281,3 +293,15 @@ class Leaders:
     def _is_stale(self, heard: Heard, reply: Reply) -> bool:
         """Whether a later leader has answered this seat."""
         return reply.term < heard.term
+
+
+def _confirm_count(check: QuorumCheck, done: OnReply, reply: Reply) -> None:
+    """Hold numbers back until their leader is confirmed. That of a range with other bounds has asked its majority."""
+    if reply.status == steps.DONE and reply.since == check.range.since:
+        check.confirm(reply.term, partial(_on_count_checked, done, reply))
+    else:
+        done(reply)
+
+
+def _on_count_checked(done: OnReply, reply: Reply, is_confirmed: bool) -> None:
+    done(reply if is_confirmed else Reply(steps.AGAIN))

@@ -11,13 +11,17 @@ servers. An extra gateway asks for none, since only its server's first gateway g
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from ourodb.base import limits
 from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck, QuorumChecks
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.messages.invalidations import Allowance, InvalidationLog, joined
 from ourodb.replication.kv.messages.read_messages import (
+    ASKS_VOTER,
     DONE,
+    ELSEWHERE,
     Answer,
     Confirm,
     OnAnswer,
@@ -39,6 +43,7 @@ class OracleClient:
     def __init__(self, ranges: SeatRanges) -> None:
         self._ranges = ranges
         self._client = ranges.client
+        self.quorum_checks = QuorumChecks(ranges)
         self._waiting: list[OnAnswer] = []
         self._asking: list[OnAnswer] = []
         self._flags = self._asked_flags = 0
@@ -93,21 +98,29 @@ class OracleClient:
             self._sent, self._unsent = joined([self._sent, *self._unsent]), []
         range_ = self._ranges.at(CEILING_POSITION)
         item = self._make_request(range_) if self._ranges.has_release_5 else Confirm()
-        self._ranges.ask(range_, item, limits.GATEWAY_RETRY_TIMEOUT_MS, self._on_reply)
+        done: OnAnswer = self._on_reply
+        if isinstance(item, TimestampRequest) and not item.term:
+            check = self.quorum_checks.begin(range_)
+            if check is not None:
+                item.flags, item.voter = item.flags | ASKS_VOTER, check.follower
+                done = partial(self._on_unconfirmed_reply, check)
+        self._ranges.ask(range_, item, limits.GATEWAY_RETRY_TIMEOUT_MS, done)
 
     def _make_request(self, range_: Range) -> TimestampRequest:
-        own = self._client.range_store.replicas.get(range_.id)
-        may_vouch = (
-            own is not None
-            and own.can_give
-            and own.lifecycle.remembers
-            and own.lifecycle.forced == range_.forced
-        )
-        term = own.term if own is not None and may_vouch else 0
+        term = self._ranges.server.term_in(range_.id, range_.since, range_.forced)
         since_us = self.moment_us if self._ranges.all_serve and not self._ranges.is_extra else 0
         return TimestampRequest(
             self._ranges.clock.now_us(), self._asked_flags, self._client.peers.me, term, since_us, self._sent
         )
+
+    def _on_unconfirmed_reply(self, check: QuorumCheck, answer: Answer) -> None:
+        if answer.outcome == DONE:
+            check.confirm(answer.term, partial(self._on_checked, answer))
+        else:
+            self._on_reply(answer)
+
+    def _on_checked(self, answer: Answer, is_confirmed: bool) -> None:
+        self._on_reply(answer if is_confirmed else Answer(ELSEWHERE))
 
     def _on_reply(self, answer: Answer) -> None:
         if answer.outcome == DONE:

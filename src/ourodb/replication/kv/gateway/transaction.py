@@ -68,6 +68,7 @@ class PendingLock:
         told_xid: the last holder that the client has heard.
         holder, since_us, asked_ms: the transaction that it waits for, since when, and when its gateway was last asked.
         newest_us: the latest commit time among the values.
+        unheard_us: the same among those whose leaders don't know that the gateway has their head and their era.
     """
 
     def __init__(self, keys: list[bytes], mode: int, flags: int, savepoint: int, answer: Answer) -> None:
@@ -80,7 +81,7 @@ class PendingLock:
         self.values: dict[bytes, bytes | None] = {}
         self.first_request = self.told_xid = self.size = 0
         self.holder = b""
-        self.since_us = self.asked_ms = self.newest_us = 0
+        self.since_us = self.asked_ms = self.newest_us = self.unheard_us = 0
 
 
 class Transaction:
@@ -148,7 +149,10 @@ class Transaction:
         pending.holder = b""
         for at, record in enumerate(reply.records):
             if record and self._leaders.all_serve:
-                pending.newest_us = max(pending.newest_us, greatest_timestamp(record))
+                at_us = greatest_timestamp(record)
+                pending.newest_us = max(pending.newest_us, at_us)
+                if at_us > reply.unchanged_us:
+                    pending.unheard_us = max(pending.unheard_us, at_us)
             value = pending.values[keys[at]] = value_of(record)
             pending.size += len(value or b"")
             if keeps_lock(pending.flags, value):
@@ -230,7 +234,10 @@ class Transaction:
             self._locking = None
             self._ensure_handle().locked_bytes += pending.size
             at_us = pending.newest_us if self._leaders.all_serve else self._leaders.clock.now_us()
-            pending.answer(protocol.OK, at_us, [pending.values[key] for key in pending.keys])
+            cells, oracle = [pending.values[key] for key in pending.keys], self._leaders.oracle
+            if pending.flags & protocol.WITH_HEAD and pending.unheard_us <= oracle.moment_us:
+                cells.append(oracle.head.to_bytes(8, "big"))
+            pending.answer(protocol.OK, at_us, cells)
             return
         if reply.status <= steps.DEPOSED:
             self._failure = reply

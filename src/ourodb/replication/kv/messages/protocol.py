@@ -201,6 +201,10 @@ LASTING: Final = 256
 """On a ``MOMENT``: answer only with a time as a commit gets it, which no later seat's commits can precede."""
 PAST: Final = 512
 """On a read: a user has named its moment, which may precede the gateway."""
+WITH_HEAD: Final = 1024
+"""On a ``LOCK`` while all nodes serve: a last cell (u64) has an entry of the catalog's log that covers the values. The
+cell is missing if only a timestamp request can tell.
+"""
 EACH: Final = 8192
 """On a ``SCAN``: read up to ``count`` rows of each span, which may be of any space and in any order. The answer has a
 cell for each of the first spans: the flags (u8) and the cells of a ``SCAN`` of its own, or null if it wasn't read.

@@ -67,6 +67,8 @@ class Sample(msgspec.Struct, array_like=True, gc=False, tag=5):
 NEW_TIME: Final = 1
 """Asks for a commit timestamp. If the disks are too full to issue one, the answer has a ``reason``."""
 NEW_ERA: Final = 2
+ASKS_VOTER: Final = 4
+"""The gateway asks ``voter`` for its term, and compares the answer's. Only from ``RELEASE_6`` on."""
 
 
 class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
@@ -74,7 +76,7 @@ class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
 
     Attributes:
         heard_us: the gateway's clock.
-        flags: ``NEW_TIME``, ``NEW_ERA``, both or neither.
+        flags: any of ``NEW_TIME``, ``NEW_ERA`` and ``ASKS_VOTER``.
         voter, term: the sender, and the term of its own replica of the range, which counts towards the majority.
         since_us: the gateway's last moment, if it wants the other seats' later invalidations.
         invalidation: what the commits that ask for this time write, and earlier commits' values (``invalidations``).
@@ -90,6 +92,16 @@ class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
 
 class Confirm(msgspec.Struct, array_like=True, gc=False, tag=2):
     """Asks the leader to have a majority confirm that the range's log has no later seat."""
+
+
+class TermRequest(msgspec.Struct, array_like=True, gc=False, tag=6):
+    """Asks a replica for its term, or 0 if it can't vouch for its votes. Only from ``RELEASE_6`` on.
+
+    Attributes:
+        forced: ``Range.forced``, as the gateway knows it.
+    """
+
+    forced: int
 
 
 class Advance(msgspec.Struct, array_like=True, gc=False, tag=3):
@@ -118,7 +130,7 @@ class Question(msgspec.Struct, array_like=True, gc=False):
     since: int
     index: int
     term: int
-    item: Get | Scan | Confirm | Advance | TimestampRequest | Sample
+    item: Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest
     era: int = 0
     applied: int = 0
 
@@ -167,7 +179,7 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
     invalidations: list[tuple[int, bytes]] = []
 
 
-Item = Get | Scan | Confirm | Advance | TimestampRequest | Sample
+Item = Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest
 OnAnswer = Callable[[Answer], None]
 
 encode = msgspec.msgpack.Encoder().encode

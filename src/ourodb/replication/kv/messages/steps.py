@@ -128,6 +128,7 @@ class Reply:
         range, index, term: the last entry that the leader has applied.
         holder_xid: with ``WAITING``, the client's id of the holder.
         tenure: with any other status, a number that changes if the leader loses locks within its term.
+        unchanged_us: for a lock, a time that had the head and the era which the request names; 0: none is known.
         records: the keys' records as stored; empty for a key without one.
     """
 
@@ -135,20 +136,29 @@ class Reply:
         self.status = status
         self.detail = detail
         self.at_us = at_us
-        self.range = self.index = self.term = self.holder_xid = self.tenure = 0
+        self.range = self.index = self.term = self.holder_xid = self.tenure = self.unchanged_us = 0
         self.records: Sequence[bytes] = ()
         self.is_final = True
+
+    @property
+    def since(self) -> int:
+        """``Range.since`` of the range that has answered, unless the status is ``WAITING``."""
+        return self.tenure >> 32
 
     def encode(self) -> Outcome:
         assert self.is_final or self.status == WAITING, "only a wait has a further reply"
         last = self.holder_xid if self.status == WAITING else self.tenure
         head = _HEAD.pack(self.status, self.range, self.index, self.term, last)
+        if self.unchanged_us:
+            head += self.unchanged_us.to_bytes(8, "big")
         return Outcome([head, self.detail, *self.records], is_final=self.is_final, at_us=self.at_us)
 
 
 def decode_reply(outcome: Outcome) -> Reply:
     reply = Reply(DONE, outcome.rows[1], outcome.at_us)
-    reply.status, reply.range, reply.index, reply.term, last = _HEAD.unpack(outcome.rows[0])
+    reply.status, reply.range, reply.index, reply.term, last = _HEAD.unpack_from(outcome.rows[0])
+    if len(outcome.rows[0]) > _HEAD.size:
+        reply.unchanged_us = int.from_bytes(outcome.rows[0][_HEAD.size :], "big")
     if reply.status == WAITING:
         reply.holder_xid = last
     else:

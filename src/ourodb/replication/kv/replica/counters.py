@@ -1,9 +1,9 @@
 """Counts the numbers of sequences, at the leaders of their keys, so that they rise over all servers.
 
 A key's value is a *ceiling*: the sequence has given no number beyond it. The leader counts below it in memory, and a
-majority confirms the leader before any number leaves. A new term, new bounds or another's write of the key void the
-count, which then goes on at the stored value. The leader stores a ceiling under the key's lock, so that no commit with
-an earlier time comes after it. See "Sequences and NOWAIT" in docs/internals/servers.md.
+majority confirms the leader before any number reaches a client. A new term, new bounds or another's write of the key
+void the count, which then goes on at the stored value. The leader stores a ceiling under the key's lock, so that no
+commit with an earlier time comes after it. See "Sequences and NOWAIT" in docs/internals/servers.md.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from ourodb.base import limits
-from ourodb.base.ports import DiskRoom, Later, Random, Store
+from ourodb.base.ports import DiskRoom, Later, NodeId, Random, Store
 from ourodb.cql.schema.names import POSTGRES_TABLE
 from ourodb.errors import OuroError
 from ourodb.replication.kv.messages import steps
@@ -118,7 +118,12 @@ class Counters:
         self._answer(step, COUNTED.pack(value, count, True, counter.ticket))
 
     def _answer(self, step: LeaderStep, counted: bytes) -> None:
-        step.confirm(partial(step.succeed, counted))
+        replica, request = step.replica, step.request
+        is_checked = request.since == replica.range.since and request.voter > 0
+        if is_checked and replica.group.is_confirmed_by(NodeId(request.voter), replica.term):
+            step.succeed(counted)
+        else:
+            step.confirm(partial(step.succeed, counted))
 
     def _counter_for(self, step: LeaderStep) -> Counter | None:
         """Return a sequence's counter; None if the step has been answered, or goes on later."""

@@ -23,6 +23,25 @@ def intents_of(replica: RangeReplica) -> RowIntents:
     return replica.intents
 
 
+class LatestCommit:
+    """The latest commit timestamp that one node's leaders have got, with the catalog's head and the era as of then.
+
+    Heads only rise, and no era returns. So a gateway that has heard of both needs no timestamp request before it shows
+    a row from up to that time, whichever leader has written it.
+    """
+
+    def __init__(self) -> None:
+        self._at_us = self._next_entry = self._era = 0
+
+    def note(self, request: RowRequest) -> None:
+        if request.next_entry and request.at_us > self._at_us:
+            self._at_us, self._next_entry, self._era = request.at_us, request.next_entry, request.era
+
+    def unchanged_us(self, lock: RowRequest) -> int:
+        """Return ``Reply.unchanged_us``."""
+        return self._at_us if lock.next_entry == self._next_entry and lock.era == self._era else 0
+
+
 class LeaderStep:
     """One request at a replica.
 
@@ -31,8 +50,14 @@ class LeaderStep:
     """
 
     def __init__(
-        self, store: RangeStore, replica: RangeReplica, request: RowRequest, answer: OnAnswer
+        self,
+        store: RangeStore,
+        replica: RangeReplica,
+        request: RowRequest,
+        answer: OnAnswer,
+        latest: LatestCommit,
     ) -> None:
+        self._latest = latest
         self.replica = replica
         self.request = request
         self.kind: int = request.step
@@ -72,6 +97,8 @@ class LeaderStep:
     def succeed(self, detail: bytes = b"", records: Sequence[bytes] = ()) -> None:
         reply = Reply(steps.DONE, detail, self.replica.last_us)
         reply.records = records
+        if self.kind == steps.LOCK:
+            reply.unchanged_us = self._latest.unchanged_us(self.request)
         self.reply(reply)
 
     def refuse(self, error: Exception | None = None) -> None:

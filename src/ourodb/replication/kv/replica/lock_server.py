@@ -17,7 +17,7 @@ from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.counters import Counters
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver, tell_status
-from ourodb.replication.kv.replica.leader_step import LeaderStep
+from ourodb.replication.kv.replica.leader_step import LatestCommit, LeaderStep
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.resolution import recover, settle
 from ourodb.replication.kv.replica.timestamp_oracle import OracleHost
@@ -64,6 +64,7 @@ class LockServer:
             maxlen=limits.HOT_ROWS_MS // limits.ROW_LOCK_TICK_MS
         )
         self._leases: dict[int, Lease] = {}
+        self._latest_commit = LatestCommit()
         self._counters = Counters(shared.rows.store, random)
         self.resolver = IntentResolver(shared.writes, shared.rows.store)
         self._size = 0
@@ -94,7 +95,7 @@ class LockServer:
             self._serve(replica, request, answer)
 
     def _serve(self, replica: RangeReplica, request: RowRequest, answer: OnAnswer) -> None:
-        step = LeaderStep(self._store, replica, request, answer)
+        step = LeaderStep(self._store, replica, request, answer, self._latest_commit)
         if not step.is_still_valid():
             step.refuse()
             return
@@ -105,6 +106,8 @@ class LockServer:
         lease.until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
         if step.kind in _WORK and not self._store.view.all_serve:
             self._store.affinity.note_step(replica.range.id, self._store.view.seat.node, len(step.positions))
+        if step.kind in (steps.COMMIT, steps.RESOLVE):
+            self._latest_commit.note(request)
         if steps.RESOLVE <= step.kind <= steps.SWEEP:
             settle(step)
         elif step.kind == steps.COUNT:

@@ -17,6 +17,7 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import OuroError
 from ourodb.replication.kv.messages.read_messages import (
+    ASKS_VOTER,
     BROKEN,
     DEPOSED,
     DONE,
@@ -31,6 +32,7 @@ from ourodb.replication.kv.messages.read_messages import (
     Question,
     Sample,
     Scan,
+    TermRequest,
     TimestampRequest,
     decode_question,
     encode,
@@ -113,6 +115,8 @@ class SeatReadServer:
         replica, item = self._store.replicas.get(question.range), question.item
         if self._is_deposed(question.seat):
             done(Answer(DEPOSED))
+        elif isinstance(item, TermRequest):
+            done(Answer(DONE, term=self.term_in(question.range, question.since, item.forced)))
         elif replica is None or not self._has_range(replica, question.since):
             self._send_elsewhere(question, done)
         elif not self._may_answer(replica, question, confirmed_term):
@@ -130,6 +134,13 @@ class SeatReadServer:
         else:
             done(_answer_of(replica))
 
+    def term_in(self, number: int, since: int, forced: int) -> int:
+        """Return the term of this node's replica of a range; 0 if it may have voted in a later one."""
+        replica = self._store.replicas.get(number)
+        if replica is None or not self._has_range(replica, since):
+            return 0
+        return replica.term if replica.lifecycle.remembers and replica.lifecycle.forced == forced else 0
+
     def _is_deposed(self, seat: int) -> bool:
         """Whether a seat has ended. A replica applies a fence only once its node's view shows that."""
         return seat not in self._store.seats and self._store.view.seat_has_ended(seat)
@@ -146,7 +157,8 @@ class SeatReadServer:
         if question.index:
             return self._has_applied(replica, question.index, question.term)
         if isinstance(item, TimestampRequest):
-            return replica.may_grant and replica.group.is_confirmed_by(NodeId(item.voter), item.term)
+            term = replica.term if item.flags & ASKS_VOTER else item.term
+            return replica.may_grant and replica.group.is_confirmed_by(NodeId(item.voter), term)
         return replica.may_grant and table is not None and 0 < question.era == table.era
 
     def _has_applied(self, replica: RangeReplica, index: int, term: int) -> bool:

@@ -30,6 +30,7 @@ from ourodb.errors import StoreReadOnly
 from ourodb.replication.kv.messages.invalidations import InvalidationLog
 from ourodb.replication.kv.messages.protocol import HEAD_KEY, OWN_SPACE
 from ourodb.replication.kv.messages.read_messages import (
+    ASKS_VOTER,
     DEPOSED,
     DONE,
     ELSEWHERE,
@@ -134,6 +135,8 @@ class TimestampOracle:
         if request.flags & NEW_ERA:
             self._era = self._new_era()
         answer = Answer(DONE, last_us=at_us, reason=refusal, era=self._era, head=self._head)
+        if request.flags & ASKS_VOTER:
+            answer.term = self._term
         if request.since_us:
             answer.invalidations = self._invalidations.since(request.since_us, seat)
         done(answer)

@@ -307,7 +307,7 @@ class Backend:
         rows = dict(zip(keys, answer.cells, strict=True))
         for key, value in rows.items():
             look = Look({key: value}, asked_ns, self._loop.now_ns, is_lock=True)
-            look.caught_up_us = None if self._server is None else self._server.applied_us
+            look.adopted = None if self._server is None else self._server.adopted
             transcript.looks.append(look)
             if not flags & (protocol.IF_ABSENT if value else protocol.IF_PRESENT):
                 look.hold = Hold(key, mode, self._savepoint, self._loop.now_ns, value)
@@ -320,12 +320,15 @@ class Backend:
         return self.flushes_one_in > 0 and self.random.one_in(self.flushes_one_in)
 
     def _lock(self, mode: int, keys: Sequence[bytes], flags: int = 0, timeout_ms: int = 0) -> Script[Answer]:
+        if self._server is not None and not protocol.is_catalog_key(keys[0]):
+            flags |= protocol.WITH_HEAD
         fields = {"mode": mode, "flags": flags, "count": self._savepoint, "moment": self.transcript.number}
         answer = yield from self._ask(protocol.LOCK, keys, timeout_ms=timeout_ms, **fields)
         if self._server is not None:
             # An earlier holder may have committed elsewhere, without a write here.
             self._confirmed_until_ns = 0
-            yield from self._catch_up(self._server, answer.moment)
+            has_head = len(answer.cells) > len(keys) and number_in(answer.cells.pop()) <= self._server.adopted
+            yield from self._catch_up(self._server, 0 if has_head else answer.moment)
         return answer
 
     def savepoint(self) -> int:
