@@ -3,8 +3,8 @@
     PYTHONPATH=build/compiled python -m benchmarks large_table --rows 50000000
 
 The table has a primary key and two more indexes, and each node has 1 GiB. After the switch, pgbench reads and updates
-rows through every server. Meanwhile the table takes a COPY and a DELETE of a 25th of its rows, ANALYZE, a concurrent
-index, a dump and a rolling restart.
+rows through every server. Meanwhile the table takes a COPY and a DELETE of two million rows (or a tenth of
+its rows, if that is less), ANALYZE, a concurrent index, a dump and a rolling restart.
 
 The run fails if a statement fails, except on a node that is stopping, if the move has had to mend a row, if a count is
 wrong, or if a node's process has ever had more than its memory. The source and the nodes keep their data in TMPDIR.
@@ -39,6 +39,7 @@ from ourodb.testing.ring import Ring, RingError
 
 DATABASE: Final = "shop"
 NODE_MIB: Final = 1024
+CHANGED_ROWS_MAX: Final = 2_000_000
 ROUND_S: Final = 5
 PROGRESS_S: Final = 30
 ROWS: Final = """SELECT n, hashint8(n) % 1000000, timestamptz '2026-01-01Z' + n * interval '1 s', 0, md5(n::text)
@@ -68,7 +69,7 @@ class Trial:
         self.missed: list[str] = []
         self.figures: list[str] = []
         self._ring, self._source, self._rows, self._rate = ring, source, rows, rate
-        self._changed = rows // 25
+        self._changed = min(rows // 10, CHANGED_ROWS_MAX)
         # Each of these has one host, so a client has no other to turn to after a short timeout.
         self._urls = [
             f"{ring.postgres_url(DATABASE, node=node.number)}&connect_timeout=30" for node in ring.nodes
