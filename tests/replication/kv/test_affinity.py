@@ -13,14 +13,12 @@ from tests.replication.kv.locking import (
     ask_lock,
     holder,
     lock,
-    many_ranges,
     two_ranges,
     waits,
 )
 
 from ourodb.base import limits
-from ourodb.replication.kv.messages.protocol import ENTRIES, UNLOCK
-from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
+from ourodb.replication.kv.messages.protocol import UNLOCK
 from ourodb.replication.ranges.placement import load_balancer
 from ourodb.replication.ranges.placement.affinity import Affinity
 
@@ -112,20 +110,3 @@ def test_each_transfer_needs_twice_the_steps_and_several_clients_cause_none():
         affinity.note_step(9, 1, 1)
     assert asked == [(7, 2, STEPS + 1), (7, 2, 3 * STEPS + 2), (7, 2, 7 * STEPS + 3)]
     assert [affinity.is_local(number) for number in (7, 8, 9)] == [False, False, True]
-
-
-@pytest.mark.parametrize("is_kept", [True, False])
-def test_the_balancer_leaves_the_oracle_where_it_is_while_all_serve(monkeypatch, is_kept):
-    monkeypatch.setattr(load_balancer, "BUSY", 1)
-    if not is_kept:
-        monkeypatch.setattr(load_balancer.LoadBalancer, "_kept", lambda self: [])
-    ring, low = many_ranges(), ENTRIES[:-1] + b"\xff"
-    for row in (A, C):
-        ring.lead(row, 3)
-    client = ring.connect()
-    for _ in range(60):
-        for row in (low, low, A, C):
-            client.commit({row: NEW})
-        ring.run_for(0.5)
-    assert not all(ring.replica(3, row).leads for row in (CEILING_KEY, A, C))
-    assert ring.replica(3, CEILING_KEY).leads == is_kept

@@ -13,6 +13,10 @@ INVALIDATION_SPANS_MAX: int = 128
 INVALIDATION_VALUES_BYTES_MAX: Final = 16 * KIB
 """A larger commit sends the other servers no values."""
 
+DEDICATED_ORACLE_NODES_MIN: Final = 12
+DEDICATED_ORACLE_FACTOR: Final = 3
+"""From so many processes on, the timestamp oracle's leads no other busy range, and so can send this many times more."""
+
 ORACLE_BYTES_PER_SECOND: Final = 100 * MIB
 INVALIDATION_BYTES_PER_SECOND_MAX: int = MIB
 INVALIDATION_RATIONS: Final = 64

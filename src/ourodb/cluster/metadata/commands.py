@@ -189,9 +189,11 @@ class PlaceRanges(_Command, frozen=True, tag="place_ranges"):
 
     Attributes:
         ranges: (range id, nodes); the first node is the preferred leader.
+        generation: skips a range that is moving, or has another generation; 0: none. Only from RELEASE_6 on.
     """
 
     ranges: tuple[tuple[int, tuple[int, ...]], ...]
+    generation: int = 0
 
 
 class RangePlaced(_Command, frozen=True, tag="range_placed"):

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import cache
 from types import MappingProxyType
@@ -230,13 +230,41 @@ def move_of_copy(view: ClusterView, number: int, giver: int, receiver: int) -> P
     return PlaceRanges(((number, nodes),))
 
 
+def replicas_led_by(view: ClusterView, number: int, node: NodeId) -> tuple[NodeId, ...]:
+    """A range's replicas with a new node as the first, in place of one of its data centre.
+
+    Empty if the range would then be in fewer racks or on fewer hosts, or while an upgrade keeps its row locks from
+    moving with it. Its leader is replaced last.
+    """
+    nodes = view.ranges[number].nodes
+    if node in nodes or view.feature_level < RELEASE_6 or not view.members.keys() >= {node, *nodes}:
+        return ()
+    domains = failure_domains([view.members[each] for each in (node, *nodes)])
+
+    def crowding(replicas: Iterable[NodeId], domain_of: Mapping[NodeId, str]) -> list[int]:
+        return sorted(Counter(domain_of[each] for each in replicas).values(), reverse=True)
+
+    for former in reversed(nodes):
+        replicas = (node, *(each for each in nodes if each != former))
+        if domains.centers[former] == domains.centers[node] and all(
+            crowding(replicas, domain_of) <= crowding(nodes, domain_of) for domain_of in domains
+        ):
+            return replicas
+    return ()
+
+
 def placed(view: ClusterView, command: PlaceRanges) -> ClusterView:
     """The view with new target replicas for some ranges; ranges that were dropped meanwhile are skipped."""
     ranges = dict(view.ranges)
     for number, nodes in command.ranges:
         wanted = tuple(map(NodeId, nodes))
-        if number in ranges and wanted and all(node in view.members for node in wanted):
-            ranges[number] = ranges[number].placed_on(wanted)
+        one = ranges.get(number)
+        if one is None or (
+            command.generation and (one.target_replicas or one.generation != command.generation)
+        ):
+            continue
+        if wanted and all(node in view.members for node in wanted):
+            ranges[number] = one.placed_on(wanted)
     return _led_as_preferred(replace(view, ranges=MappingProxyType(ranges)), dict(command.ranges))
 
 

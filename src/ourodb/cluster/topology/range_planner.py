@@ -25,6 +25,7 @@ from ourodb.cluster.topology.sites import ALIKE, Sites
 from ourodb.cluster.topology.strategies import parts_of
 from ourodb.cql.schema.keyspaces import SIMPLE
 from ourodb.cql.schema.model import Replication, Rule
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 
 
 def plan(
@@ -288,8 +289,10 @@ class _Planner:
         leads[former] -= 1
         successors = sites.successors(placed, leaders, former)
         successor = sites.least_loaded(successors, leads)
-        if former in successors and sites.cost(former, leads[former]) <= sites.cost(
-            successor, leads[successor]
+        # A new timestamp oracle empties the caches of all PostgreSQL servers.
+        is_oracle = one.keyspace == POSTGRES_KEYSPACE and not one.start
+        if former in successors and (
+            is_oracle or sites.cost(former, leads[former]) <= sites.cost(successor, leads[successor])
         ):
             successor = former
         leads[successor] += 1

@@ -140,7 +140,7 @@ class _Answers:
             return
         question = self._question
         store = self._client.range_store
-        is_sampled = store.sampled.range == question.range
+        is_sampled = store.sampled.wants(question.range)
         is_plain = (
             question.source == LEADER and not self._range_replica.intents.by_position and not is_sampled
         )
@@ -173,8 +173,7 @@ class _Answers:
         if source == PAST:
             client.range_store.read(self._question.range, position, end, command.rows.at_us, read)
             return
-        if client.range_store.sampled.range == self._question.range:
-            client.range_store.sampled.note(position)
+        client.range_store.sampled.note(self._question.range, position)
         self._range_replica.read_gate.when(position, end, 0, read)
 
     def _read(self, number: int, verb: int, body: bytes, error: Exception | None) -> None:

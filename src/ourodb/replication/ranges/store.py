@@ -45,6 +45,8 @@ from ourodb.replication.ranges.placement.sizes import RangeSizes
 from ourodb.replication.ranges.replica.amnesia import Memory
 from ourodb.replication.ranges.replica.bounds import follow_bounds
 from ourodb.replication.ranges.replica.census import (
+    MEASURED,
+    OF_LOADS,
     CopyState,
     States,
     encode_states,
@@ -118,7 +120,8 @@ class RangeStore:
         memory: whether the store was restored from a snapshot.
         contention: partitions that requests had to wait for.
         scrub: compares the rows here with those of other replicas.
-        sampled: the keys that requests name, while the load balancer looks for a split point.
+        sampled: the keys that requests name, from which the load balancer takes split points.
+        load_balancer: spreads the requests over the nodes.
         affinity: the nodes that send the ranges their steps.
         safe_point: how far back PostgreSQL's snapshots need the history.
         is_past_held: no old values or truncated tables expire, since a backup is about to copy the store.
@@ -178,7 +181,7 @@ class RangeStore:
         self._replica_changes = ReplicaChanges(self.replicas, peers, submit)
         self.sampled = SampledKeys()
         self.affinity = Affinity(lambda: peers.me)
-        self._load_balancer = LoadBalancer(
+        self.load_balancer = LoadBalancer(
             self.replicas, lambda: self._view, peers, self.loads, self.sampled, self.affinity, submit
         )
         self._preferred_leader = PreferredLeader(self.replicas, peers, self._ask_to_lead)
@@ -546,7 +549,7 @@ class RangeStore:
             self._preferred_leader.tick(stirred)
             self._auto_split.tick(stirred)
             self.auto_merge.tick()
-            self._load_balancer.tick()
+            self.load_balancer.tick()
             self.scrub.tick()
             if self._replica_changes.is_needed:
                 self._next_step.arm()
@@ -745,11 +748,14 @@ class RangeStore:
         )
 
     def _on_question(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
-        self.states(
-            lambda states: self._peers.reply(link, Verb.COPIES, request, encode_states(states)),
-            are_measured=body[:1] == b"\x01",
-            ranges=ranges_asked(body),
-        )
+        def reply(states: Sequence[CopyState]) -> None:
+            self._peers.reply(link, Verb.COPIES, request, encode_states(states))
+
+        kind = int.from_bytes(body[:1], "big")
+        if kind == OF_LOADS:
+            reply(self.load_balancer.report(node))
+        else:
+            self.states(reply, are_measured=kind == MEASURED, ranges=ranges_asked(body))
 
     # Reads and writes
 
@@ -769,9 +775,15 @@ class RangeStore:
         Args:
             position: the position of its first partition, for the load balancer; empty: it has none.
         """
-        if self.sampled.range == replica.range.id and position:
-            self.sampled.note(position)
+        if position:
+            self.sampled.note(replica.range.id, position)
         replica.lead(change)
+
+    def count(self, replica: RangeReplica, position: bytes) -> None:
+        """Add a request that needs no log entry to a leader's load. Nodes of 0.4.0 don't, and would seem idle."""
+        if self._peers.has_release_6:
+            replica.requests += 1
+            self.sampled.note(replica.range.id, position)
 
     def read(self, number: int, position: bytes, end: bytes | None, at_us: int, done: OnCommitted) -> None:
         """Call ``done`` when the rows of [position, end) can be read here (``RangeReplica.read``, ``reach``)."""
@@ -779,8 +791,7 @@ class RangeStore:
         if replica is None:
             done(NotLeading(0))
             return
-        if self.sampled.range == number:
-            self.sampled.note(position)
+        self.sampled.note(number, position)
 
         def on_confirmed(error: Exception | None) -> None:
             if error is None:
@@ -818,9 +829,8 @@ class RangeStore:
         """Count and sample the requests of a bundle once it is served. Those of a refused one come again, alone."""
         replica.requests += len(positions)
         for position in positions:
-            if self.sampled.range != replica.range.id:
+            if not self.sampled.note(replica.range.id, position):
                 break
-            self.sampled.note(position)
 
     def leader_of(self, number: int) -> NodeId:
         """The leader of a range, as far as this node's replica knows; 0: unknown, or no replica is here."""

@@ -182,7 +182,9 @@ def test_a_bundle_on_its_way_finds_the_range_changed(event: str) -> None:
 
 @pytest.mark.parametrize("is_held", [False, True])
 @pytest.mark.parametrize("is_local", [False, True])
-def test_each_request_is_counted_and_sampled_once(is_held: bool, is_local: bool) -> None:
+def test_each_request_is_counted_and_sampled_once(
+    is_held: bool, is_local: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Also one whose key another request of the bundle has, and one that comes again because its bundle was refused."""
     scene, keys, samples = Scene(), [*KEYS, KEYS[0], KEYS[0]], []
     pipeline = Pipeline(scene.ring, scene.leader) if is_local else scene.pipeline
@@ -192,13 +194,13 @@ def test_each_request_is_counted_and_sampled_once(is_held: bool, is_local: bool)
         scene.lock(KEYS[3])
         scene.add_intent(KEYS[4])
     before = scene.replica.requests
-    sampled.listen(scene.replica.range.id, samples.extend)
+    monkeypatch.setattr(sampled, "wants", lambda number: True)
+    monkeypatch.setattr(sampled, "note", lambda number, position: not samples.append(position))
     pipeline.start(INSERT, [(key, key) for key in keys])
     pipeline.start(SELECT, [(key,) for key in keys])
     scene.ring.run_for(0.2)
     scene.resolve()
     scene.replica.release(ID)
     pipeline.wait()
-    sampled.end()
     assert scene.replica.requests - before == 2 * len(keys)
     assert sorted(samples) == sorted([scene.position(key) for key in keys] * 2)

@@ -9,7 +9,7 @@ import pytest
 from tests.replication.ranges.replica.test_snapshot_fetch import Led, groups
 
 from ourodb.cluster.metadata.commands import LeadRange
-from ourodb.replication.ranges.placement import load_balancer
+from ourodb.replication.ranges.placement import load_balancer, load_plan
 
 pytestmark = pytest.mark.slow
 
@@ -25,7 +25,7 @@ def leaders(led: Led) -> dict[int, int]:
 
 
 def test_one_node_that_leads_everything_is_relieved(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"BUSY": 1 << 30, "TICKS": 1, "STEADY": 1, "REST_TICKS": 2}.items():
+    for name, value in {"BUSY": 1 << 30, "TICKS": 2, "STEADY": 1}.items():
         monkeypatch.setattr(load_balancer, name, value)
     led = Led("append")
     nodes = [machine.program.member for machine in led.machines]
@@ -44,9 +44,10 @@ def test_one_node_that_leads_everything_is_relieved(monkeypatch: pytest.MonkeyPa
 
 def test_a_range_that_all_ask_for_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing is left to give away but a part of it."""
-    for name, value in {"BUSY": 5, "TICKS": 1, "STEADY": 1, "REST_TICKS": 2, "UNEVEN": 1}.items():
+    for name, value in {"BUSY": 5, "TICKS": 2, "STEADY": 1}.items():
         monkeypatch.setattr(load_balancer, name, value)
-    monkeypatch.setattr(load_balancer, "next_step", lambda rates, *_: load_balancer.Step(max(rates)))
+    monkeypatch.setattr(load_plan, "UNEVEN", 1)
+    monkeypatch.setattr(load_plan.LoadPlan, "_next_transfer", lambda *_: None)
     led = Led("append")
     before = len(leaders(led))
     assert led.world.run_until(lambda: len(leaders(led)) >= before + 3, 60)

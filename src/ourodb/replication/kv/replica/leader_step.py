@@ -94,9 +94,11 @@ class LeaderStep:
         else:
             self.refuse()
 
-    def succeed(self, detail: bytes = b"", records: Sequence[bytes] = ()) -> None:
+    def succeed(
+        self, detail: bytes = b"", records: Sequence[bytes] = (), holders: Sequence[bytes] = ()
+    ) -> None:
         reply = Reply(steps.DONE, detail, self.replica.last_us)
-        reply.records = records
+        reply.records, reply.holders = records, holders
         if self.kind == steps.LOCK:
             reply.unchanged_us = self._latest.unchanged_us(self.request)
         self.reply(reply)

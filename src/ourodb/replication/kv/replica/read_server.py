@@ -7,6 +7,7 @@ every wait the server checks all this again, and it reads the rows in the same s
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from functools import partial
 
 from msgspec.structs import replace
@@ -22,6 +23,7 @@ from ourodb.replication.kv.messages.read_messages import (
     DEPOSED,
     DONE,
     ELSEWHERE,
+    FORWARD,
     HIDDEN,
     LEFT,
     NOT_KEPT,
@@ -47,7 +49,7 @@ from ourodb.replication.kv.replica.flushed_reads import (
 )
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver
 from ourodb.replication.kv.replica.leader_step import intents_of
-from ourodb.replication.kv.replica.timestamp_oracle import OracleHost
+from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION, OracleHost
 from ourodb.replication.kv.replica.versions import EVER_US, Versions
 from ourodb.replication.messages import NotKept, encode_failure
 from ourodb.replication.ranges.client.requests import RangeClient
@@ -67,6 +69,7 @@ class SeatReadServer:
 
     Attributes:
         keys_read: the rows and values in its answers, counted.
+        forward: takes an extra gateway's seat and timestamp request; set by this node's gateway.
     """
 
     def __init__(
@@ -85,6 +88,7 @@ class SeatReadServer:
         self._ports = ports
         self._oracle_host = oracle_host
         self.keys_read = 0
+        self.forward: Callable[[int, TimestampRequest, OnAnswer], None] = _refuse_to_forward
 
     def handlers(self) -> dict[int, Handler]:
         """The message handlers, by verb."""
@@ -115,6 +119,8 @@ class SeatReadServer:
         replica, item = self._store.replicas.get(question.range), question.item
         if self._is_deposed(question.seat):
             done(Answer(DEPOSED))
+        elif isinstance(item, TimestampRequest) and item.flags & FORWARD:
+            self.forward(question.seat, item, done)
         elif isinstance(item, TermRequest):
             done(Answer(DONE, term=self.term_in(question.range, question.since, item.forced)))
         elif replica is None or not self._has_range(replica, question.since):
@@ -227,6 +233,8 @@ class SeatReadServer:
             except OuroError as error:
                 _reply_broken(done, error)
         if oracle is not None:
+            if self._store.view.all_serve:
+                self._store.count(replica, CEILING_POSITION)
             oracle.answer(question.seat, request, done)
 
     def _read(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnAnswer) -> None:
@@ -249,6 +257,8 @@ class SeatReadServer:
     def _read_rows(self, replica: RangeReplica, question: Question, item: Get | Scan, done: OnAnswer) -> None:
         answer = _answer_of(replica)
         self._store.affinity.note_read(replica.range.id)
+        if self._store.view.all_serve and not question.index:
+            self._store.count(replica, _first_position(item))
         if 0 < answer.index <= question.applied:
             answer.outcome = LEFT
             done(answer)
@@ -332,6 +342,16 @@ class SeatReadServer:
     def _table(self) -> TableRows:
         table = self._store.view.schema.keyspaces[POSTGRES_KEYSPACE].tables[POSTGRES_TABLE]
         return self._rows.known(table.incarnation)
+
+
+def _refuse_to_forward(seat: int, request: TimestampRequest, done: OnAnswer) -> None:
+    done(Answer(ELSEWHERE))
+
+
+def _first_position(item: Get | Scan) -> bytes:
+    if isinstance(item, Get):
+        return item.positions[0]
+    return item.spans[0][0] if item.spans else item.start
 
 
 def _meets_unlogged(table: RowLocks, item: Get | Scan) -> bool:

@@ -18,7 +18,8 @@ A node that is much slower than the others hands its ranges over until it is wel
 (``auto_split``) in the middle (``split_point``). Small, cold neighbours merge again (``auto_merge``); ``range_merge``
 has the protocol.
 
-**Load.** Each node counts the requests of the ranges that it leads (``load``). The busiest transfers a leadership or,
-if that doesn't help, splits its hottest range (``load_balancer``) where the requests divide in half (``sampled_keys``).
+**Load.** Each node counts the requests of the ranges that it leads (``load``). One busy node collects these counts
+(``load_balancer``), and plans transfers and splits for all (``load_plan``). A range is split where its requests divide
+in half (``sampled_keys``).
 A range of PostgreSQL's is led by the node that keeps locking and writing it (``affinity``).
 """

@@ -33,6 +33,8 @@ class Loads:
         self._replicas = replicas
         self._seen: dict[int, tuple[int, int, float]] = {}
         """By range: the request count, the applied index, and the requests a second."""
+        self._begun: dict[int, tuple[tuple[int, int], int]] = {}
+        """By range: its term and its bounds' epoch, and when they were first seen. Earlier rates no longer count."""
         self._busy: dict[int, None] = {}
         """Ranges whose request rate is above zero."""
         self._looked_ns = clock.monotonic_ns()
@@ -52,6 +54,10 @@ class Loads:
     def per_second(self, number: int) -> float:
         """The requests a second that this node gets as the leader of a range."""
         return self._seen.get(number, (0, 0, 0.0))[2]
+
+    def busy(self) -> dict[int, float]:
+        """The requests a second of the ranges that have any."""
+        return {number: self.per_second(number) for number in self._busy}
 
     def is_cold(self, number: int) -> bool:
         """Whether this node has seen few requests for a range for so long that it may merge."""
@@ -84,10 +90,11 @@ class Loads:
             if replica is None:
                 continue
             requests, applied, rate = self._seen[number]
+            weight = self._weight(replica, now_ns)
             if replica.requests != requests:
-                rate += ((replica.requests - requests) / seconds - rate) * WEIGHT
+                rate += ((replica.requests - requests) / seconds - rate) * weight
             elif rate:
-                rate = rate * (1 - WEIGHT) if rate > 0.01 else 0.0
+                rate = rate * (1 - weight) if rate > 0.01 else 0.0
             if rate:
                 self._busy[number] = None
             # The requests of a sealed range are mostly retries.
@@ -99,6 +106,15 @@ class Loads:
         if len(self._seen) > len(self._replicas):
             self._seen = {number: self._seen[number] for number in self._replicas}
             self._warm_ns = {number: self._warm_ns[number] for number in self._replicas}
+            self._begun = {number: each for number, each in self._begun.items() if number in self._replicas}
+
+    def _weight(self, replica: RangeReplica, now_ns: int) -> float:
+        """After a split or a change of leader, the rate is the plain mean since then, so the balancer needn't wait."""
+        state, begun = (replica.term, replica.range.since), self._begun.get(replica.range.id)
+        if begun is None or begun[0] != state:
+            begun = self._begun[replica.range.id] = state, now_ns
+        # The first second may predate the change in part, so the next one replaces it.
+        return max(WEIGHT, 1 / max((now_ns - begun[1]) / 1_000_000_000, 1))
 
     def timed(self, done: OnCommitted) -> OnCommitted:
         """Wrap a change's callback to time it. Only one change is timed at a time, so the others cost nothing."""

@@ -1,35 +1,42 @@
-"""Balances load: a node that gets more requests as a leader than others do gives some of them away.
+"""Balances load: it moves leaderships away from nodes that get more requests than others, and splits busy ranges.
 
-A busy node periodically asks the other replicas of its ranges for their load. Only the busiest node acts, one step at a
-time: it has another replica lead one of its ranges. If no such transfer helps, it splits its hottest range where the
-requests divide in half. A partition is never split, however hot it is.
+A busy node takes a census of all nodes' busy ranges every few seconds, and submits the steps of a ``load_plan`` for the
+whole cluster. It goes on while the cluster is busy. Among several such nodes the lowest id does it, since the others
+stay quiet while they hear its census. Two planners at once can't do harm, as the metadata log checks each step.
 
-A range whose steps come from one replica's node goes to that node, and stays there (``affinity``). While all nodes
-serve PostgreSQL, its first range is only split, since a new leader of it empties every server's cache.
+Each leader tells which replicas could succeed it, and where its range's requests divide in half. A leadership stays
+near its clients: it goes only to a node of the same data centre, or to one a short round trip away, and never out of
+the data centre that the range prefers. A range whose steps come from one replica's node goes to that node, and stays
+there (``affinity``).
 
-A leadership stays near its clients: it goes only to a node of the same data centre, or to one a short round trip away,
-and never out of the data centre that the range prefers.
+While all nodes serve PostgreSQL, the timestamp oracle's range gives up all other keys. It keeps its leader, since a new
+one empties every server's cache. In a large cluster that node leads no other busy range.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
-from typing import Any, Final, NamedTuple
+from itertools import islice
+from typing import Final
 
 import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.metadata.commands import LeadRange, SplitRange
+from ourodb.cluster.metadata.commands import Command, LeadRange, PlaceRanges, SplitRange
+from ourodb.cluster.metadata.ranges import ORACLE_KEYS_END, going_nodes, replicas_led_by
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.topology.placement import NOBODY
+from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.placement.affinity import Affinity
 from ourodb.replication.ranges.placement.load import Loads
+from ourodb.replication.ranges.placement.load_plan import LoadPlan, RangeLoad, Step
 from ourodb.replication.ranges.placement.replica_changes import Submit
-from ourodb.replication.ranges.placement.sampled_keys import SampledKeys, bound_between
+from ourodb.replication.ranges.placement.sampled_keys import SampledKeys, bound_between, rising_position
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.tokens import FIRST_BOUND
@@ -37,77 +44,23 @@ from ourodb.storage.tokens import FIRST_BOUND
 log = structlog.get_logger()
 
 TICKS: Final = 5
-"""The number of ``tick`` calls between two polls of the other nodes."""
+"""The number of ``tick`` calls from the end of one round to the next census."""
+QUIET_TICKS: Final = 20
+"""For how long a node leaves the planning to a lower one whose census it has heard."""
 STEADY: Final = 2
-"""A node must be the busiest this many times in a row before it acts."""
-REST_TICKS: Final = 15
-"""Seconds to wait after a step, whose effect shows only once the rates have adapted."""
-UNCUT_TICKS: Final = 600
-"""Seconds before the node tries again to split a range that had no split point."""
-
-TELLING: Final = 64
-"""If this many sampled requests show no split point, the range has none."""
+"""The load must be uneven in this many censuses in a row before anything moves."""
 
 BUSY: Final = 500
-"""Requests a second below which a node doesn't balance."""
-UNEVEN: Final = 1.25
-"""A node with this many times the mean load should give some away."""
-GAIN: Final = 0.05
-"""The least share of the busiest node's requests that a step has to take off it."""
+"""Requests a second from which a node begins to balance, and below which a whole cluster isn't balanced."""
+EXCESS_PARTS: Final = 10
+SPLIT_PARTS: Final = 20
+"""One in so many parts of ``BUSY`` is the least excess of an overloaded node, and the least rate of a split range."""
+
+STEPS_MAX: Final = 64
+NEW_REPLICAS_MAX: Final = 4
+"""Of one round."""
 NEAR_MS: Final = 10
 """The longest round trip to a node of another data centre that may get a leadership."""
-
-
-class Step(NamedTuple):
-    """A leadership transfer or a split.
-
-    Attributes:
-        range: the range's id.
-        successor: the node that is to lead it; 0: the range is to be split.
-    """
-
-    range: int
-    successor: NodeId = NodeId(0)
-
-
-def next_step(
-    rates: Mapping[int, float],
-    replicas: Mapping[int, Sequence[NodeId]],
-    loads: Mapping[NodeId, float],
-    uncut: Mapping[int, int],
-    sizes: Mapping[NodeId, float] | None = None,
-    kept: Container[int] = (),
-) -> Step | None:
-    """Return the step that this node should take, if it is the busiest for its size.
-
-    Args:
-        rates: requests a second of each range that it leads and may give away.
-        replicas: the other live replicas of each of them.
-        loads: requests a second of each of those nodes.
-        uncut: ranges that can't be split.
-        sizes: the sizes of those nodes, as multiples of this one's; None: all are alike.
-        kept: ranges that it goes on leading.
-    """
-    mine = sum(rates.values())
-    sizes = sizes or dict.fromkeys(loads, 1.0)
-    if mine < BUSY or not loads or mine < max(load / sizes[node] for node, load in loads.items()):
-        return None
-    if mine * (1 + sum(sizes.values())) < UNEVEN * (mine + sum(loads.values())):
-        return None
-    moves = [
-        (max(mine - rate, (loads[node] + rate) / sizes[node]), number, node)
-        for number, rate in rates.items()
-        for node in replicas[number]
-        if rate and number not in kept
-    ]
-    if moves:
-        most, number, node = min(moves)
-        if most <= (1 - GAIN) * mine:
-            return Step(number, node)
-    large = [(rate, number) for number, rate in rates.items() if replicas[number] and number not in uncut]
-    if large and max(large)[0] >= GAIN * mine:
-        return Step(max(large)[1])
-    return None
 
 
 def _may_transfer(replica: RangeReplica) -> bool:
@@ -120,6 +73,10 @@ def _has_long_holder(replica: RangeReplica, now_ms: int) -> bool:
     return since_ms is not None and now_ms - since_ms > limits.AFFINITY_PAUSE_MS
 
 
+def _is_oracle(view: ClusterView, range_: Range) -> bool:
+    return view.all_serve and range_.keyspace == POSTGRES_KEYSPACE and range_.start == FIRST_BOUND
+
+
 class LoadBalancer:
     """The load balancer of one node."""
 
@@ -129,7 +86,7 @@ class LoadBalancer:
         view: Callable[[], ClusterView],
         peers: Peers,
         loads: Loads,
-        asked: SampledKeys,
+        sampled: SampledKeys,
         affinity: Affinity,
         submit: Submit,
     ) -> None:
@@ -137,7 +94,7 @@ class LoadBalancer:
         self._view = view
         self._peers = peers
         self._loads = loads
-        self._asked = asked
+        self._sampled = sampled
         self._affinity = affinity
         affinity.transfer = self._follow_client
         self._next_follow_ms = 0
@@ -145,35 +102,49 @@ class LoadBalancer:
         self._ticks = 0
         self._next_tick = TICKS
         self._steady = 0
-        """How often in a row this node was the busiest."""
-        self._uncut: dict[int, int] = {}
-        """Ranges that can't be split, each with the call of ``tick`` at which that expires."""
-        self._is_busy = False
+        """How many plans in a row have had steps."""
+        self._is_cluster_busy = False
+        self._awaited = 0
+        """The census or the commands that are under way."""
 
-    def tick(self) -> None:
-        """Compare loads if that is due; called about once a second."""
-        self._ticks += 1
-        if self._asked.range:
-            # A sample ends after a second, however few requests it has.
-            self._asked.end()
-        if self._ticks < self._next_tick or self._is_busy:
-            return
-        self._next_tick = self._ticks + TICKS
-        rates = self._rates()
-        if sum(rates.values()) < BUSY:
-            self._steady = 0
-            return
-        others = {node for number in rates for node in self._successors(number)}
-        if others:
-            self._is_busy = True
-            take_census(self._peers, sorted(others), self._on_census)
+    # Each leader's part
 
     def _rates(self) -> dict[int, float]:
-        return {
-            number: self._loads.per_second(number)
-            for number, replica in self._replicas.items()
-            if _may_transfer(replica) and not self._affinity.is_local(number)
-        }
+        rates = self._loads.busy()
+        return {number: rate for number, rate in rates.items() if self._leads(number)}
+
+    def _leads(self, number: int) -> bool:
+        return number in self._replicas and self._replicas[number].leads
+
+    def rising_positions(self) -> list[tuple[bytes, float]]:
+        """Return a key and the rate of each busy range of PostgreSQL's whose keys rise, so that no split divides it."""
+        return [
+            (position, rate)
+            for number, rate in self._rates().items()
+            if rate >= BUSY and self._replicas[number].has_pieces
+            if (position := rising_position(self._sampled.positions(number)))
+        ]
+
+    def report(self, planner: NodeId) -> list[CopyState]:
+        """Answer a planner's census."""
+        if planner < self._peers.me:
+            self._next_tick, self._is_cluster_busy, self._steady = self._ticks + QUIET_TICKS, False, 0
+        return [self._state_of(self._replicas[number], rate) for number, rate in self._rates().items()]
+
+    def _state_of(self, replica: RangeReplica, rate: float) -> CopyState:
+        view, range_, me = self._view(), replica.range, self._peers.me
+        positions = [position for position in self._sampled.positions(range_.id) if range_.has(position)]
+        is_local = not view.all_serve and self._affinity.is_local(range_.id)
+        if is_local or not _may_transfer(replica):
+            return CopyState(range_.id, me, per_second=rate, is_local=is_local)
+        if _is_oracle(view, range_):
+            at = ORACLE_KEYS_END if range_.has(ORACLE_KEYS_END) else None
+            return CopyState(range_.id, me, per_second=rate, split_at=at)
+        at = bound_between(view.schema.keyspaces[range_.keyspace], range_.start, positions)
+        if at is not None and replica.has_pieces and at < ORACLE_KEYS_END:
+            at = None
+        successors = tuple(self._successors(range_.id))
+        return CopyState(range_.id, me, per_second=rate, successors=successors, split_at=at)
 
     def _follow_client(self, number: int, node: NodeId) -> bool:
         replica, peers = self._replicas[number], self._peers
@@ -183,7 +154,6 @@ class LoadBalancer:
             or not _may_transfer(replica)
             or replica.range.nodes[0] == node
             or node not in self._successors(number)
-            or node in peers.full_disks
             or _has_long_holder(replica, peers.now_ms())
         ):
             return False
@@ -195,13 +165,17 @@ class LoadBalancer:
 
     def _successors(self, number: int) -> list[NodeId]:
         """The live nodes that could lead a range instead of this one."""
-        me, up, replica = self._peers.me, self._peers.up, self._replicas[number]
+        replica = self._replicas[number]
         return [
             node
             for node in replica.range.nodes
-            if node != me and up.get(node) and not replica.group.rank(node) and self._is_near(node)
-            if node not in self._peers.slow
+            if node != self._peers.me and self._is_well(node)
+            if not replica.group.rank(node) and self._is_near(node)
         ]
+
+    def _is_well(self, node: NodeId) -> bool:
+        peers = self._peers
+        return bool(peers.up.get(node)) and node not in peers.slow and node not in peers.full_disks
 
     def _is_near(self, node: NodeId) -> bool:
         members, peers = self._view().members, self._peers
@@ -210,65 +184,96 @@ class LoadBalancer:
             or peers.round_trips.of_ms(node) <= NEAR_MS
         )
 
-    def _on_census(self, states: States) -> None:
-        self._is_busy = False
-        loads = {
-            node: sum(state.per_second for state in told if state.leader == node)
-            for node, told in states.items()
-            if told is not None and not self._is_busy_gateway(node, told)
-        }
-        self._uncut = {number: until for number, until in self._uncut.items() if until > self._ticks}
+    # The planner's part
+
+    def tick(self) -> None:
+        """Sample the busy ranges, and take a census if that is due; called about once a second."""
+        self._ticks += 1
         rates = self._rates()
-        replicas = {number: [node for node in self._successors(number) if node in loads] for number in rates}
-        sites = self._view().sites()
-        sizes = {node: sites.size(node) / sites.size(self._peers.me) for node in loads}
-        step = next_step(rates, replicas, loads, self._uncut, sizes, self._kept())
-        self._steady = 0 if step is None else self._steady + 1
-        if step is None or self._steady < STEADY:
+        self._sampled.tick([number for number, rate in rates.items() if rate * SPLIT_PARTS >= BUSY])
+        if self._ticks < self._next_tick or self._awaited:
             return
-        if step.successor:
-            log.info("a busy node transfers a leadership", range=step.range, node=step.successor)
-            self._submit_step(LeadRange(step.range, step.successor))
-        else:
-            self._asked.listen(step.range, lambda positions: self._cut(step.range, positions))
+        self._next_tick = self._ticks + TICKS
+        if not self._is_cluster_busy and sum(rates.values()) < BUSY:
+            self._steady = 0
+        elif others := sorted(self._view().members.keys() - {self._peers.me}):
+            self._awaited = 1
+            take_census(self._peers, others, self._on_census, is_of_loads=True)
 
-    def _kept(self) -> list[int]:
-        view = self._view()
-        ranges = view.ranges.values() if view.all_serve else ()
-        return [
-            each.id for each in ranges if each.keyspace == POSTGRES_KEYSPACE and each.start == FIRST_BOUND
-        ]
+    def _on_census(self, states: States) -> None:
+        self._awaited = 0
+        if self._next_tick > self._ticks + TICKS:
+            return
+        view, me = self._view(), self._peers.me
+        led = {
+            node: [state for state in told if state.leader == node and state.range in view.ranges]
+            for node, told in {**states, me: self.report(me)}.items()
+            if told is not None and node in view.members
+        }
+        self._is_cluster_busy = sum(state.per_second for told in led.values() for state in told) >= BUSY
+        steps = self._plan(view, led) if self._is_cluster_busy else []
+        self._steady = self._steady + 1 if steps else 0
+        if self._steady >= STEADY:
+            self._submit_all([self._command_for(view, step) for step in steps])
 
-    def _is_busy_gateway(self, node: NodeId, told: Sequence[CopyState]) -> bool:
-        """Whether a node is busy as a gateway. It may give nothing away, so the others balance among themselves."""
-        view = self._view()
-        own = [each for each in told if each.leader == node == view.seat.node and each.range in view.ranges]
-        return (
-            sum(each.per_second for each in own if view.ranges[each.range].keyspace == POSTGRES_KEYSPACE)
-            >= BUSY
+    def _plan(self, view: ClusterView, led: Mapping[NodeId, Sequence[CopyState]]) -> list[Step]:
+        going = going_nodes(view)
+        # A node that is busy as the only gateway gives nothing away, so the others balance among themselves.
+        nodes = {
+            node: None
+            for node, told in led.items()
+            if node not in going and self._is_well(node) and view.members[node].tokens
+            if sum(state.per_second for state in told if state.is_local) < BUSY
+        }
+        ranges, oracle, steps = [], NOBODY, []
+        for state in {state.range: state for told in led.values() for state in told}.values():
+            range_ = view.ranges[state.range]
+            each = RangeLoad(
+                range_.id, NodeId(state.leader), state.per_second, state.successors, state.split_at
+            )
+            preferred = range_.final_replicas[0]
+            if range_.target_replicas or (preferred != each.leader and preferred in nodes):
+                each = RangeLoad(each.range, preferred, each.rate)
+            if _is_oracle(view, range_):
+                oracle = each.leader if len(nodes) >= limits.DEDICATED_ORACLE_NODES_MIN else NOBODY
+                steps = [Step(each.range, split_at=each.split_at)] if each.split_at else []
+                each = each._replace(split_at=None)
+            if not state.is_local:
+                ranges.append(each)
+        is_settled = not (
+            view.move or view.wishes or any(one.target_replicas for one in view.ranges.values())
         )
+        added: list[int] = []
 
-    def _cut(self, number: int, positions: list[bytes]) -> None:
-        view = self._view()
-        range_ = view.ranges.get(number)
-        if range_ is None or number not in self._rates():
-            return
-        at = bound_between(view.schema.keyspaces[range_.keyspace], range_.start, positions)
-        if at is None:
-            if len(positions) >= TELLING:
-                self._uncut[number] = self._ticks + UNCUT_TICKS
-        else:
-            log.info("a busy range is split", range=number, keyspace=range_.keyspace)
-            self._submit_step(SplitRange(number, at, is_automatic=True))
+        def may_add_replica(number: int, node: NodeId) -> bool:
+            may_add = (
+                is_settled and len(added) < NEW_REPLICAS_MAX and bool(replicas_led_by(view, number, node))
+            )
+            added.extend([number] * may_add)
+            return may_add
 
-    def _submit_step(self, command: LeadRange | SplitRange) -> None:
-        self._is_busy = True
-        self._steady = 0
+        plan = LoadPlan(ranges, nodes, view.sites(), may_add_replica, oracle)
+        return steps + list(islice(plan.steps(BUSY / EXCESS_PARTS), STEPS_MAX))
 
-        def on_outcome(outcome: Any) -> None:
-            self._is_busy = False
-            self._next_tick = self._ticks + REST_TICKS
-            if isinstance(outcome, OuroError):
-                log.info("a busy node can't shed load yet", reason=str(outcome))
+    def _command_for(self, view: ClusterView, step: Step) -> Command:
+        range_ = view.ranges[step.range]
+        if step.split_at is not None:
+            log.info("a busy range is split", range=step.range, keyspace=range_.keyspace)
+            return SplitRange(step.range, step.split_at, is_automatic=True)
+        if step.successor in range_.nodes:
+            log.info("a busy node transfers a leadership", range=step.range, node=step.successor)
+            return LeadRange(step.range, step.successor)
+        log.info("a busy range moves to another node", range=step.range, node=step.successor)
+        replicas = replicas_led_by(view, step.range, step.successor)
+        return PlaceRanges(((step.range, replicas),), range_.generation)
 
-        self._submit(command, on_outcome)
+    def _submit_all(self, commands: list[Command]) -> None:
+        self._awaited = len(commands)
+        for command in commands:
+            self._submit(command, self._on_outcome)
+
+    def _on_outcome(self, outcome: object) -> None:
+        self._awaited -= 1
+        self._next_tick = max(self._next_tick, self._ticks + TICKS)
+        if isinstance(outcome, OuroError):
+            log.info("a busy node can't shed load yet", reason=str(outcome))

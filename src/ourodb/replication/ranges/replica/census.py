@@ -1,7 +1,9 @@
 """Asks nodes for the state of their replicas.
 
-COPIES carries a ``u8``, 1 if sizes are wanted too, and a ``u32`` for each range of interest; without any, all are. The
-response is a list of ``CopyState``, which may gain fields. A node that doesn't answer in time is reported as unknown.
+COPIES carries a ``u8``, and a ``u32`` for each range of interest; without any, all are. The ``u8`` is ``MEASURED`` if
+sizes are wanted too. With ``OF_LOADS`` the balancer asks only for the busy ranges that the node leads; 0.4.0 takes that
+for 0. The response is a list of ``CopyState``, which may gain fields. A node that doesn't answer in time is reported as
+unknown.
 """
 
 from __future__ import annotations
@@ -17,9 +19,16 @@ from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.single_request import Heard, ask
 
+MEASURED: Final = 1
+OF_LOADS: Final = 2
+
 NOT_WHOLE: Final = (0, 0)
 UNBORN: Final = (0, 1)
 """In place of the end of a log: the rows are being fetched; the range was split off, and hasn't started here yet."""
+
+
+Position = bytes
+"""Within ``CopyState``, a field hides the name ``bytes``."""
 
 
 class CopyState(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -37,6 +46,8 @@ class CopyState(msgspec.Struct, frozen=True, omit_defaults=True):
         voters: the voters according to that log; none while the replica is out of the group.
         is_cold: see ``Loads.is_cold``.
         prepared: see ``Seals.prepared``.
+        successors, split_at: see ``load_plan.RangeLoad``.
+        is_local: see ``Affinity.is_local``.
     """
 
     range: int
@@ -52,6 +63,9 @@ class CopyState(msgspec.Struct, frozen=True, omit_defaults=True):
     voters: tuple[NodeId, ...] = ()
     is_cold: bool = False
     prepared: int = 0
+    successors: tuple[NodeId, ...] = ()
+    split_at: Position | None = None
+    is_local: bool = False
 
 
 States = Mapping[NodeId, Sequence[CopyState] | None]
@@ -72,12 +86,14 @@ def take_census(
     done: Callable[[States], None],
     *,
     are_measured: bool = False,
+    is_of_loads: bool = False,
     ranges: Sequence[int] = (),
 ) -> None:
     """Ask those of these other nodes that are up, and call ``done`` once, later.
 
     Args:
         are_measured: ask for the sizes of their replicas, too.
+        is_of_loads: ask for what the balancer needs, instead.
         ranges: ask only about these.
     """
     states: dict[NodeId, Sequence[CopyState] | None] = dict.fromkeys(nodes)
@@ -90,7 +106,8 @@ def take_census(
         if not awaited:
             done(states)
 
-    body = bytes([are_measured]) + b"".join(number.to_bytes(4, "big") for number in ranges)
+    kind = OF_LOADS if is_of_loads else MEASURED * are_measured
+    body = bytes([kind]) + b"".join(number.to_bytes(4, "big") for number in ranges)
     for node in states:
         if peers.up.get(node) and ask(
             peers, RequestClass.WRITE, node, Verb.COPIES, body, partial(on_reply, node)
