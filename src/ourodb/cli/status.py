@@ -44,7 +44,7 @@ SHARED: Final = {
 }
 """Columns that a narrow terminal replaces with one sentence, if all nodes have the same value."""
 
-OF_OVERVIEW: Final = ("servers", "hot_tables", "hot_rows")
+OF_OVERVIEW: Final = ("servers", "hot_tables", "hot_rows", "rising_keys")
 
 LOCATIONS_SHOWN: Final = 5
 OLD_TABLES_SHOWN: Final = 10
@@ -118,6 +118,7 @@ def rendered(
         _servers(report, columns),
         _hot_tables(report, columns),
         _hot_rows(report, columns),
+        [sentence(text) for text in told_of_rising_keys(report)],
         [sentence(text) for text in told_of_old_tables(report) + told_of_old_indexes(report)],
         [sentence(text) for text in going_on if text],
         [sentence(text) for text in told_of_locations(report)],
@@ -211,6 +212,19 @@ def _hot_rows(report: Mapping[str, Any], columns: int) -> list[RenderableType]:
         return []
     table = fitted(rows, columns, less_needed=("key",), right=("waiting", "leader"))
     return [table] if "key" in rows[0] else [table, sentence("ouro status --keys names these rows")]
+
+
+def told_of_rising_keys(report: Mapping[str, Any]) -> list[str]:
+    """Name PostgreSQL's tables and indexes whose newest keys load one node, and the statement that spreads each."""
+    lines = []
+    for one in report.get("postgres", {}).get("rising_keys", ()):
+        literal = f"{quoted(one['schema'])}.{quoted(one['name'])}".replace("'", "''")
+        lines.append(
+            f"The keys of {full_name(one)} rise, so node {one['node']} gets all {one['requests_per_s']:,} requests a"
+            f" second for the newest. To share them, run CREATE EXTENSION IF NOT EXISTS ourodb; SELECT"
+            f" ourodb.spread('{literal}'). That rewrites it, and locks the table meanwhile"
+        )
+    return lines
 
 
 def told_of_old_tables(report: Mapping[str, Any]) -> list[str]:

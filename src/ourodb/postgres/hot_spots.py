@@ -3,6 +3,8 @@
 A table is hot if servers read and write many of its rows, which their backends count (``activity``). A row is hot if
 transactions wait for its lock. Its leader's node samples these waits, so a lock costs nothing more.
 
+A relation has *rising keys* if a busy range's requests keep moving to its end, so that no split divides them.
+
 A row's key has its values, so only ``HotSpots.with_keys`` tells it.
 """
 
@@ -14,12 +16,13 @@ from typing import Any, Final
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.cluster.metadata.shards import key_at
 from ourodb.cql.types.text import BLOB
 from ourodb.node.member import Member
-from ourodb.postgres.key_text import key_text
+from ourodb.postgres.key_text import bucket_of, key_text
 from ourodb.postgres.relations import Relations
 from ourodb.postgres.stored_names import Relation
-from ourodb.replication.kv.messages.protocol import SPACE_BYTES, is_catalog_key
+from ourodb.replication.kv.messages.protocol import SPACE_BYTES, is_catalog_key, is_of_long_value
 
 WAITING_MIN: Final = 0.1
 """A row for which fewer transactions wait on average isn't hot."""
@@ -38,6 +41,18 @@ def awaited_rows(node: Member) -> list[tuple[str, float]]:
     ]
 
 
+def rising_spaces(node: Member) -> list[tuple[str, float]]:
+    """Spaces in hex that ``ourodb.spread`` would help, each with the requests a second of its range here."""
+    rising = [
+        (key_at(position), rate) for position, rate in node.range_store.load_balancer.rising_positions()
+    ]
+    return [
+        (key[:SPACE_BYTES].hex(), rate)
+        for key, rate in rising
+        if not is_catalog_key(key) and not is_of_long_value(key) and bucket_of(key[SPACE_BYTES:]) is None
+    ]
+
+
 class HotSpots:
     """Sums the nodes' reports, and adds the names. It leaves out a table that it doesn't find in the catalog."""
 
@@ -48,9 +63,23 @@ class HotSpots:
         self._named_ms = 0
 
     async def report(self, told: Mapping[NodeId, Report]) -> Report:
-        """Return the hottest tables and rows, given each node's "tables" and "rows"."""
+        """Return the hottest tables and rows, given each node's "tables", "rows" and "rising"."""
         tables, rows = await self._hottest(told)
-        return {"hot_tables": tables, "hot_rows": [self._row_report(row) for row in rows]}
+        hot_rows = [self._row_report(row) for row in rows]
+        return {"hot_tables": tables, "hot_rows": hot_rows, "rising_keys": await self._rising(told)}
+
+    async def _rising(self, told: Mapping[NodeId, Report]) -> list[Report]:
+        found = [
+            (rate, id, bytes.fromhex(text))
+            for id, answer in told.items()
+            for text, rate in answer.get("rising", ())
+        ]
+        await self._learn([space for _, _, space in found])
+        return [
+            {**_names_of(relation), "name": relation.name, "node": id, "requests_per_s": round(rate)}
+            for rate, id, space in sorted(found, reverse=True)[: limits.HOT_SPOTS_SHOWN]
+            if (relation := self._known.get(space))
+        ]
 
     async def with_keys(self, told: Mapping[NodeId, Report]) -> Report:
         """The hot rows, each with its "key"."""

@@ -12,6 +12,8 @@ from uuid import UUID
 
 NOT_NULL: Final = b"\x02"
 NULLS: Final = (b"\x01", b"\x03")
+BUCKETS: Final = range(0x10, 0x20)
+"""The first bytes of the keys of a spread table or index."""
 INVERTED: Final = bytes(reversed(range(256)))
 FORM_EXACT: Final = 2
 FORM_WEIGHED: Final = 4
@@ -33,11 +35,18 @@ class KeyColumn(NamedTuple):
     is_descending: bool
 
 
+def bucket_of(key: bytes) -> int | None:
+    """Return the bucket of a row's or a B-tree's key, which is without its space; None unless that is spread."""
+    return BUCKETS.index(key[0]) if key and key[0] in BUCKETS else None
+
+
 def bound_text(key: bytes, columns: Sequence[KeyColumn]) -> str:
     """Write a range's bound, without its space, such as ``(7, 'Amy')``. What can't be decoded follows in hex.
 
     A bound may have only the first columns. In an index, ``...`` stands for the row's own key behind them.
     """
+    if columns and (bucket := bucket_of(key)) is not None:
+        return f"bucket {bucket} {bound_text(key[1:], columns)}".strip()
     values: list[str] = []
     with suppress(LookupError, ValueError, ArithmeticError):
         for column in columns:
@@ -67,7 +76,7 @@ def key_text(key: bytes, types: Sequence[int]) -> str:
         key: the key without its space.
         types: the OIDs of the index's columns, which may go on beyond its key.
     """
-    text, rest = f"0x{key.hex()}", key
+    text, rest = f"0x{key.hex()}", key if bucket_of(key) is None else key[1:]
     values: list[str] = []
     with suppress(LookupError, ValueError, ArithmeticError):
         while rest.startswith(NOT_NULL):

@@ -21,7 +21,7 @@ from ourodb.postgres.account import Account
 
 EXTENSION_FILES: Final = {
     name: (Path(__file__).with_name("extension") / name).read_bytes()
-    for name in ("ourodb.control", "ourodb--1.sql")
+    for name in ("ourodb.control", "ourodb--1.sql", "ourodb--1--2.sql")
 }
 """The extension's files, read at import, since an upgrade may replace the package under a running node."""
 

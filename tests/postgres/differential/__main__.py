@@ -64,6 +64,7 @@ def arguments() -> argparse.Namespace:
     what.add_argument("--replay", type=Path, nargs="+", metavar="FILE", help="saved scripts")
     parser.add_argument("--tiny", action="store_true", help="make the node's inner bounds tiny")
     parser.add_argument("--all-serve", action="store_true", help="three nodes, and each session on another")
+    parser.add_argument("--spread", action="store_true", help="spread every table and index that can be")
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument(
         "--gist", action="store_true", help="scripts of searches by GiST indexes; needs PostGIS"
@@ -116,6 +117,8 @@ def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
         for _ in range(given.jobs):
             name = plain.new_database()
             ring.psql(f"CREATE DATABASE {name}")
+            if given.spread:
+                ring.psql(f"ALTER DATABASE {name} SET ourodb.spread_new = on")
             url = ring.postgres_url(name)
             if given.all_serve:
                 urls = [ring.postgres_url(name, node=node.number) for node in ring.nodes]
@@ -130,7 +133,7 @@ def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
 
 def save(path: Path, steps: list[Step], finding: object, given: argparse.Namespace) -> str:
     options = f" --plant {given.plant}" if given.plant else " --tiny" * given.tiny
-    options += " --all-serve" * given.all_serve
+    options += " --all-serve" * given.all_serve + " --spread" * given.spread
     head = textwrap.indent(f"{COMMAND}{options} --replay {path}\n{finding}\n", "-- ")
     path.write_text(head + as_text(steps))
     return head
@@ -143,7 +146,7 @@ def examine(source: int | Path, idle: queue.SimpleQueue[Judge], given: argparse.
     else:
         chosen = [each for option, each in KINDS.items() if getattr(given, option)]
         kind, generate = chosen[0] if chosen else ("", script_of)
-        kind += "-tiny" * given.tiny + "-all" * given.all_serve
+        kind += "-tiny" * given.tiny + "-all" * given.all_serve + "-spread" * given.spread
         steps = generate(source)
         path = REPORTS / f"seed-{source}{kind}.txt"
     judge = idle.get()

@@ -17,7 +17,7 @@ from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
-from ourodb.postgres.hot_spots import HotSpots, awaited_rows
+from ourodb.postgres.hot_spots import HotSpots, awaited_rows, rising_spaces
 from ourodb.postgres.range_keys import RangeKeys
 from ourodb.postgres.relations import Relations
 from ourodb.postgres.status import SERVING
@@ -34,7 +34,7 @@ from ourodb.server.net.admin import answered
 ACTIVITY: Final = "postgres_activity"
 """The call that returns a node's ``rates``, ``cpu``, ``slow`` statements, and hot ``tables`` and ``rows``.
 
-0.3.0 refuses it, and 0.4.0 has no ``cpu``.
+It also has the spaces whose keys are ``rising``. 0.3.0 refuses it, and 0.4.0 has neither these nor ``cpu``.
 """
 COMPILING: Final = "compiling_advice"
 """The call that returns a node's ``CompilingAdvice``. 0.4.0 refuses it."""
@@ -194,6 +194,7 @@ class Reports:
             "cpu": self._activity.cpu.poll(),
             "tables": self._activity.hottest_tables(),
             "rows": awaited_rows(self._node),
+            "rising": rising_spaces(self._node),
             "slow": distinct_slow([one for one in self._node.processor.journal.slow if "database" in one]),
         }
 

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import pytest
 from tests.harness.seated import Client, Serving, key, space
-from tests.harness.virtual_ring import everything_passes
-from tests.replication.kv.locking import NEW, OLD, A, depose
-from tests.replication.kv.servers.serving import commit_fates, open_servers, told, word
+from tests.harness.virtual_ring import HOLD, LOSE, PASS, everything_passes
+from tests.replication.kv.locking import NEW, OLD, A, ask_commit, depose, is_timestamp_request
+from tests.replication.kv.servers.serving import befall, commit_fates, open_servers, told, word
 from tests.replication.kv.test_spaces import rows
 
 from ourodb.base import limits
 from ourodb.cluster.metadata import seat_rules
 from ourodb.cluster.metadata.commands import TakeSeat
+from ourodb.cluster.peer.messages import Verb
 from ourodb.errors import InvalidRequest
-from ourodb.replication.kv.messages.protocol import ABORTED, GET, HEARD, MADE, MOMENT
+from ourodb.replication.kv.messages.protocol import ABORTED, GET, HEARD, LASTING, MADE, MOMENT
 from ourodb.replication.kv.messages.read_messages import DONE, Answer
 from ourodb.sim.knobs import applied
 
@@ -116,3 +117,32 @@ def test_an_idle_extra_gateway_follows_an_entry_before_that_is_deleted(many: Ser
         extra.send(GET, [A], moment=name_new_moment(first, extra))
         many.run_for(0.1)
     assert (len(extra.answers), many.ended) == (2, [])
+
+
+def test_an_extra_gateway_asks_the_oracle_through_the_first(many: Serving) -> None:
+    extra, asked = add_extra(many), set()
+    many.fate = lambda each: (is_timestamp_request(each) and asked.add((each.sender, each.receiver))) or PASS
+    at_us = extra.commit({A: NEW})
+    assert asked == {(EXTRA, 0), (0, 3)}
+    assert many.at(4).connect().moment() >= at_us
+
+
+def test_a_forwarded_commit_does_not_join_a_timestamp_request_that_has_left(many: Serving) -> None:
+    extra, first, reader = add_extra(many), many.at(0).connect(), many.at(4).connect()
+    extra.commit({A: OLD})
+    befall(many, HOLD, lambda each: (each.verb, each.sender, each.receiver) == (Verb.SEAT_READ, 3, 0))
+    first.send(MOMENT, flags=LASTING)
+    many.until(lambda: many.held)
+    read_us = reader.moment()
+    assert reader.get(A, moment=read_us) == [OLD]
+    committing = ask_commit(extra, {A: NEW})
+    many.run_for(0.05)
+    many.fate = everything_passes
+    many.let_in()
+    assert extra.wait(committing).moment > read_us
+
+
+def test_an_extra_gateway_asks_the_oracle_itself_while_the_first_is_silent(many: Serving) -> None:
+    extra = add_extra(many)
+    befall(many, LOSE, lambda each: is_timestamp_request(each) and each.receiver == 0)
+    assert extra.commit({A: NEW}) > 0

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import pytest
 from tests.harness.seated import Client, Serving
-from tests.harness.virtual_ring import everything_passes
-from tests.replication.kv.locking import C, D, held_commit, point_at, waits
+from tests.harness.virtual_ring import HOLD, PASS, everything_passes
+from tests.replication.kv.locking import C, D, has_step, held_commit, point_at, waits
+from tests.replication.kv.servers.serving import befall
 from tests.replication.kv.test_eras import elect
 
 from ourodb.base import limits
+from ourodb.cluster.peer.messages import Verb
+from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import COUNT, COUNTED, COUNTING, FAILED
 from ourodb.replication.kv.replica.counters import STATE
 
@@ -113,3 +116,47 @@ def test_sequences_beyond_a_leaders_room_get_their_numbers(many: Serving) -> Non
         numbers = ask_count(client), ask_count(other, at=D)
         many.run_for(0.1)
     assert (numbers[0] in client.answers, numbers[1] in other.answers) == (True, True)
+
+
+def test_the_clients_of_one_gateway_share_a_request(many: Serving) -> None:
+    two_clients(many)
+    clients, sent = [many.connect() for _ in range(20)], []
+    next_value(clients[0])
+    many.fate = lambda message: (has_step(message, steps.COUNT) and sent.append(message)) or PASS
+    numbers = [ask_count(client, 1 + at % 2) for at, client in enumerate(clients)]
+    blocks = sorted(counted(client, number)[:2] for client, number in zip(clients, numbers, strict=True))
+    assert [value for first, count in blocks for value in range(first, first + count)] == list(range(2, 32))
+    assert len(sent) == 2
+
+
+def test_no_client_joins_a_request_that_has_left(many: Serving) -> None:
+    """Its answer is late, and meanwhile another server gives a higher number."""
+    client, other = two_clients(many)
+    late = many.connect()
+    next_value(client)
+    befall(many, HOLD, lambda each: each.verb == Verb.RANGE_WRITE and each.is_reply and each.receiver == 0)
+    first = ask_count(client, 4)
+    many.until(lambda: many.held)
+    seen, number = next_value(other), ask_count(late)
+    many.fate = everything_passes
+    many.let_in()
+    assert counted(client, first)[0] < seen < counted(late, number)[0]
+
+
+def test_only_the_last_of_shared_blocks_can_go_back(many: Serving) -> None:
+    two_clients(many)
+    clients = [many.connect() for _ in range(3)]
+    numbers = [ask_count(client, 4) for client in clients]
+    blocks = sorted(counted(client, number) for client, number in zip(clients, numbers, strict=True))
+    for first, _, _, ticket in blocks:
+        clients[0].wait(ask_count(clients[0], 0, ticket, first))
+    assert next_value(clients[0]) == blocks[-1][0] + 1
+
+
+@pytest.mark.parametrize(("cycles", "values"), [(False, [1, 2, 3]), (True, [1, 1, 2, 2, 3, 3])])
+def test_shared_requests_end_or_cycle_at_the_bound(many: Serving, cycles: bool, values: list[int]) -> None:
+    two_clients(many)
+    clients = [many.connect() for _ in range(6)]
+    numbers = [ask_count(client, kind=(1, 1, 3, cycles)) for client in clients]
+    blocks = [counted(client, number) for client, number in zip(clients, numbers, strict=True)]
+    assert sorted(first for first, count, _, _ in blocks if count) == values

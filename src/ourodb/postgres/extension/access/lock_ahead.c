@@ -9,8 +9,11 @@
 
 #include "lock_ahead.h"
 
+#include "../base/release.h"
 #include "../transaction/buffer.h"
+#include "../write/unique_checks.h"
 
+#include "access/xact.h"
 #include "catalog/pg_proc.h"
 #include "executor/executor.h"
 #include "lib/qunique.h"
@@ -101,17 +104,16 @@ static bool changes_keys(ScanState *node, const NewKeys *keys, Row row) {
 }
 
 /* The conditions of a scan's indexes, if the executor tests the rows for them. */
-static ExprState *recheck_of(const Cursor *cursor) {
-    ScanState *node = cursor->plan.locker;
+static ExprState *recheck_of(const Cursor *cursor, ScanState *node) {
     if (IsA(node, BitmapHeapScanState)) return ((BitmapHeapScanState *)node)->bitmapqualorig;
     return IsA(node, IndexScanState) && !cursor->search.is_exact ? ((IndexScanState *)node)->indexqualorig : NULL;
 }
 
-static bool passes(const ScanPlan *plan, ExprState *recheck, const Row *row) {
-    PlanState *node = &plan->locker->ps;
+static bool passes(const ScanPlan *plan, ScanState *scan, ExprState *recheck, const Row *row) {
+    PlanState *node = &scan->ps;
     if (plan->prefilter && prefilter_count_rejected(plan->prefilter, row, 1)) return false;
     if (!recheck && !node->qual) return true;
-    show(plan->locker, *row);
+    show(scan, *row);
     return ExecQualAndReset(recheck, node->ps_ExprContext) && ExecQualAndReset(node->qual, node->ps_ExprContext);
 }
 
@@ -133,7 +135,7 @@ void lock_rows_ahead(Cursor *cursor, Row *rows, int count) {
     ScanState *node = plan->locker;
     if (!node || plan->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
     if (plan->keeping != KEEP_ROW && plan->keeping != KEEP_FOR_TRIGGERS) return;
-    ExprState *recheck = recheck_of(cursor);
+    ExprState *recheck = recheck_of(cursor, node);
     if (!may_run_twice((Node *)node->ps.plan->qual) || (recheck && !may_run_twice((Node *)recheck->expr))) return;
     /* An expression may register callbacks with the node, so it lasts as long as the plan. */
     if (!cursor->plan.new_keys) {
@@ -146,7 +148,7 @@ void lock_rows_ahead(Cursor *cursor, Row *rows, int count) {
     Rows others = {0};
     for (int i = 0; i < count; i++) {
         if (!rows[i].value.data) continue;
-        if (!passes(plan, recheck, &rows[i])) {
+        if (!passes(plan, node, recheck, &rows[i])) {
             rows[i].value = NO_BYTES;
             InstrCountFiltered1(node, 1);
         } else if (!item_write_seen(buffer_find(rows[i].key), InvalidCommandId)) {
@@ -155,4 +157,55 @@ void lock_rows_ahead(Cursor *cursor, Row *rows, int count) {
         }
     }
     if (!space_is_private(buffer_space(rows->key))) lock_if_free(exclusive, others, plan->mode);
+}
+
+enum { FIRST_FREE_ROWS_MAX = BOUND(64, 3) };
+
+/* A condition that can fail, or that has effects, must not meet a row before the executor would show it one. */
+static bool may_test_early(Node *condition) { return may_run_twice(condition) && !contain_leaked_vars(condition); }
+
+/* Chooses the ascending rows to ask for, and notes their positions. Returns their count. */
+static int choose_candidates(Cursor *cursor, Row *rows, int count, int wanted, int *positions) {
+    ScanState *node = cursor->plan.skipper;
+    ExprState *recheck = recheck_of(cursor, node);
+    Node *conditions = (Node *)list_make2(node->ps.plan->qual, recheck ? recheck->expr : NULL);
+    if (!may_run_twice(conditions)) return 0;
+    if (!may_test_early(conditions)) count = 1;
+    int chosen = 0;
+    for (int i = 0; i < count && chosen < wanted; i++) {
+        if (rows[i].value.length == 0) continue;
+        if (buffer_find(rows[i].key) ||
+            (chosen > 0 && bytes_compare(rows[positions[chosen - 1]].key, rows[i].key) >= 0))
+            break;
+        if (passes(&cursor->plan, node, recheck, &rows[i])) {
+            positions[chosen++] = i;
+        } else {
+            rows[i].value = NO_BYTES;
+            InstrCountFiltered1(node, 1);
+        }
+    }
+    return chosen;
+}
+
+/* A worker asks for about twice as many rows as it last had to pass, so that a lone one pays for no batch. */
+int lock_first_free(Cursor *cursor, Row *rows, int count) {
+    static int wanted = 1;
+    if (IsolationUsesXactSnapshot() || cursor->source || space_is_private(buffer_space(rows->key)) || !has_release_6())
+        return count;
+    int positions[FIRST_FREE_ROWS_MAX];
+    Row asked[FIRST_FREE_ROWS_MAX];
+    int chosen = choose_candidates(cursor, rows, count, wanted, positions);
+    for (int i = 0; i < chosen; i++) asked[i] = rows[positions[i]];
+    if (chosen > 0) claims_settle();
+    int flags = FLAG_FIRST_FREE | FLAG_NO_WAIT | FLAG_IF_PRESENT;
+    if (chosen == 0 || !transaction_lock_stored(asked, chosen, cursor->plan.mode, flags)) return 1;
+    int passed = 0;
+    for (; passed < chosen && asked[passed].value.length == 0; passed++) {
+        /* The executor has an error for a row that has moved. */
+        if (!asked[passed].value.data) rows[positions[passed]].value = NO_BYTES;
+    }
+    wanted = Min(passed == chosen ? Max(wanted, 4 * chosen) : 2 * passed + 1, FIRST_FREE_ROWS_MAX);
+    if (passed == chosen) return positions[chosen - 1] + 1;
+    if (!row_lives_in(rows[positions[passed]], asked[passed].value)) transaction_give_back(&asked[passed], 1);
+    return positions[passed] + 1;
 }

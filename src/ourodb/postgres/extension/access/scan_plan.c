@@ -29,6 +29,7 @@ typedef struct {
     PlanState *root;
     ScanPlan plan;
     bool locks;
+    bool skips_locked; /* The parent locks each row that the node returns, with SKIP LOCKED. */
     bool reads_all;
     bool *needs_moment;
     const CatalogVersion *catalog;
@@ -146,6 +147,10 @@ static void visit_scan(ScanState *node, Descent descent) {
     }
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) plan.locker = node;
     if (descent.locks && descent.reads_all && IsA(node, BitmapHeapScanState)) plan.locker = node;
+    if (descent.skips_locked && all_serve && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) {
+        plan.skipper = node;
+        plan.skip_locked = lock_first_free;
+    }
     if (descent.reads_all) plan.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual || IsA(node, SampleScanState)) plan.limit = NULL;
     if (plan.keeping == KEEP_NONE) plan.unread_columns = unread_columns(node, descent.aggregate);
@@ -178,6 +183,7 @@ static void note_row_mark(Descent *descent, const PlanRowMark *mark) {
     if (mark->markType == ROW_MARK_EXCLUSIVE) descent->plan.mode = LockTupleExclusive;
     else if (mark->markType == ROW_MARK_NOKEYEXCLUSIVE) descent->plan.mode = LockTupleNoKeyExclusive;
     else descent->plan.mode = mark->markType == ROW_MARK_SHARE ? LockTupleShare : LockTupleKeyShare;
+    descent->skips_locked = RowMarkRequiresRowShareLock(mark->markType) && mark->waitPolicy == LockWaitSkip;
     if (mark->waitPolicy == LockWaitSkip) descent->plan.limit = NULL;
 }
 
@@ -197,6 +203,7 @@ static bool only_counts(PlanState *node) {
 
 static Descent descend(PlanState *node, Descent descent) {
     descent.parent = node;
+    descent.skips_locked &= IsA(node, AppendState);
     descent.aggregate = IsA(node, AggState) ? (Agg *)node->plan : NULL;
     if (IsA(node, LimitState)) {
         descent.plan.limit = (LimitState *)node;

@@ -199,7 +199,7 @@ static void create_storage(Relation table, const RelFileLocator *locator, char p
     *oldest_multi = InvalidMultiXactId;
     smgrclose(RelationCreateStorage(*locator, persistence, true));
     buffer_make_space(space);
-    if (persistence != RELPERSISTENCE_TEMP) descriptor_give_to_table(*locator);
+    if (persistence != RELPERSISTENCE_TEMP) descriptor_give_to_table(table, *locator);
     buffer_space(space)->past = PAST_NONE;
     if (RelFileLocatorEquals(*locator, table->rd_locator)) row_counts_note_recount(table, 0);
     capture_truncation();

@@ -115,6 +115,8 @@ bool line_fill_inbox(Line *line, int timeout_ms) {
     return count > 0;
 }
 
+uint32 line_trip_count;
+
 Answer line_receive(Line *line) {
     StringInfo inbox = &line->inbox;
     while (inbox->len < ANSWER_HEAD_BYTES) line_fill_inbox(line, LINE_POLL_MS);
@@ -132,7 +134,8 @@ Answer line_receive(Line *line) {
             read_some(line, answer.cells.data + size - line->owed_bytes, line->owed_bytes, LINE_POLL_MS);
     answer.cells.cursor = sizeof(uint32);
     answer.number = pq_getmsgint(&answer.cells, 4);
-    answer.status = pq_getmsgint(&answer.cells, 2) >> 8;
+    answer.status = pq_getmsgbyte(&answer.cells);
+    line_trip_count += pq_getmsgbyte(&answer.cells);
     answer.flags = pq_getmsgint(&answer.cells, 2);
     answer.moment = pq_getmsgint64(&answer.cells);
     return answer;

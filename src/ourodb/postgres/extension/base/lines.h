@@ -71,6 +71,9 @@ typedef struct {
     StringInfoData cells;
 } Answer;
 
+/* The round trips between nodes that this backend's answers have waited for. */
+extern uint32 line_trip_count;
+
 /* Returns the size of the pairs as cells. */
 Size size_of_pairs(const Pair *pairs, int count);
 

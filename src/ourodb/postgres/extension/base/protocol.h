@@ -78,6 +78,7 @@ enum {
     FLAG_LASTING = 256,
     FLAG_PAST = 512,
     FLAG_WITH_HEAD = 1024,
+    FLAG_FIRST_FREE = 2048,
     FLAG_EACH = 8192,
 };
 

@@ -51,6 +51,7 @@ static bool is_local(HTAB *answers, Relation catalog, HeapTuple row) {
 static void remove_relation(Form_pg_class removed) {
     HeapTuple row = SearchSysCacheCopy1(RELOID, ObjectIdGetDatum(removed->oid));
     if (!row) transaction_put(catalog_key(MyDatabaseId, KEY_ESTIMATES, removed->oid), NO_BYTES);
+    if (!row && removed->relkind == RELKIND_INDEX) descriptor_wish_spread(removed->oid, false);
     bool keeps_storage = row && ((Form_pg_class)GETSTRUCT(row))->relfilenode == removed->relfilenode;
     if (removed->relkind == RELKIND_SEQUENCE && !keeps_storage) {
         transaction_put(catalog_key(MyDatabaseId, KEY_SEQUENCE, removed->relfilenode), NO_BYTES);

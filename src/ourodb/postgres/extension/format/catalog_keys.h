@@ -5,6 +5,7 @@
  *   'b' | storage number            the descriptor of a space (descriptors.h)
  *   'e' | relation                  the planner's estimates in pg_class, which PostgreSQL changes in place
  *   'l' | 0                         the Signature of large_objects.c
+ *   'p' | index                     01 if the index is to be spread again whenever it is rebuilt
  *   'r' | catalog | primary key     the row as a heap tuple, with its toasted values inside; or ROW_DELETED
  *   's' | storage number            a sequence's last_value and is_called
  *
@@ -25,6 +26,7 @@ typedef enum {
     KEY_DESCRIPTOR = 'b',
     KEY_ESTIMATES = 'e',
     KEY_LARGE_OBJECTS = 'l',
+    KEY_SPREAD = 'p',
     KEY_ROW = 'r',
     KEY_SEQUENCE = 's',
 } CatalogKeyKind;

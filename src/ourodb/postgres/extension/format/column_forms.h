@@ -39,6 +39,7 @@ enum { TERM_BYTES_MAX = 128 };
 
 typedef struct {
     Format format;
+    bool is_spread; /* Its keys have buckets (keys.c). */
     ColumnForm columns[INDEX_MAX_KEYS];
 } SpaceDescriptor;
 

@@ -6,6 +6,10 @@
  *   entry            index's space | columns | row's key without its space   ->   row's key without its space
  *   mark of a lapse  index's space | 05   ->   05
  *
+ * In a *spread* space, rows and entries have a *bucket* behind the space: 10 plus a hash of all that follows, in four
+ * bits. So rising keys go to 16 places, and equal unique values still meet in one key. A *search key* has 20 in that
+ * byte. It sorts by the values, and never leaves the backend (merges.c).
+ *
  * The entry of a strict index ends after the columns, unless a null frees it from the constraint. Rows keep their keys
  * when the primary key is dropped. A column is 01 for a null that comes first, 03 for one that comes last, or 02 and
  * the value, with all bits of the value inverted if the column descends. No value is the beginning of another.
@@ -39,6 +43,7 @@
 #include "utils/varlena.h"
 
 enum { LONG_VALUE, NULL_FIRST, NOT_NULL, NULL_LAST, HIDDEN, LAPSE };
+enum { FIRST_BUCKET = 0x10, ANY_BUCKET = FIRST_BUCKET + BUCKET_COUNT };
 enum { MINUS_INFINITY = 1, NEGATIVE, ZERO, POSITIVE, PLUS_INFINITY, NOT_A_NUMBER };
 enum { USUAL_VALUE_BYTES = 32, BACKEND_BYTES = 6 };
 
@@ -141,6 +146,57 @@ static StringInfoData continued(Bytes key, int mark) {
 
 static Bytes finished(StringInfoData key) { return (Bytes){key.data, key.len}; }
 
+/* FNV-1a, with the finalizer of MurmurHash3. PostgreSQL's own hashes depend on the machine. */
+static int bucket_for(Bytes rest) {
+    uint64 hash = UINT64CONST(0xcbf29ce484222325);
+    for (int i = 0; i < rest.length; i++) hash = (hash ^ (uint8)rest.data[i]) * UINT64CONST(0x100000001b3);
+    hash = (hash ^ hash >> 33) * UINT64CONST(0xff51afd7ed558ccd);
+    hash = (hash ^ hash >> 33) * UINT64CONST(0xc4ceb9fe1a85ec53);
+    return hash >> 60;
+}
+
+static Bytes with_bucket_byte(Bytes key, int byte) {
+    Assert(key.length > SPACE_BYTES);
+    char *copy = memcpy(palloc(key.length), key.data, key.length);
+    copy[SPACE_BYTES] = byte;
+    return (Bytes){copy, key.length};
+}
+
+Bytes key_root(const IndexLayout *layout) {
+    return layout->is_spread ? finished(continued(layout->space, ANY_BUCKET)) : layout->space;
+}
+
+Bytes key_in_bucket(Bytes search_key) {
+    Assert(search_key.data[SPACE_BYTES] == ANY_BUCKET);
+    return with_bucket_byte(search_key, FIRST_BUCKET + bucket_for(bytes_from(search_key, SPACE_BYTES + 1)));
+}
+
+Bytes key_in_any_bucket(Bytes key) { return with_bucket_byte(key, ANY_BUCKET); }
+
+/* A span's end may be the beginning of the next bucket. */
+static Bytes bound_moved(Bytes bound, int distance) {
+    return with_bucket_byte(bound, bound.data[SPACE_BYTES] + distance);
+}
+
+Span span_in_bucket(Span span, int bucket) {
+    return (Span){bound_moved(span.first, bucket - BUCKET_COUNT), bound_moved(span.end, bucket - BUCKET_COUNT)};
+}
+
+Bytes bound_in_any_bucket(Bytes bound, int bucket) { return bound_moved(bound, BUCKET_COUNT - bucket); }
+
+Bytes key_of_bucket(Bytes space, int bucket) { return finished(continued(space, FIRST_BUCKET + bucket)); }
+
+int key_bucket(Bytes key) {
+    int bucket = key.length > SPACE_BYTES ? key.data[SPACE_BYTES] - FIRST_BUCKET : -1;
+    return 0 <= bucket && bucket < BUCKET_COUNT ? bucket : -1;
+}
+
+Bytes key_converted(Bytes key, bool is_spread) {
+    Bytes space = {key.data, SPACE_BYTES};
+    Bytes rest = bytes_from(key, SPACE_BYTES + (key_bucket(key) >= 0));
+    return bytes_join(is_spread ? key_of_bucket(space, bucket_for(rest)) : space, rest);
+}
+
 static uint32 hash_of(KeyColumn *column, Datum value) {
     if (!column->hash.fn_addr)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
@@ -189,7 +245,7 @@ Bytes key_with_any_value(Bytes key) { return finished(continued(key, NOT_NULL));
 /* Half of the store's bound is for the values, and half for the row's key. */
 Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls) {
     Assert(layout->space.length == SPACE_BYTES);
-    Bytes key = layout->space;
+    Bytes key = key_root(layout);
     for (int i = 0; i < layout->column_count; i++) {
         KeyColumn *column = &layout->columns[i];
         key = nulls[i] ? key_with_null(key, column) : key_with_value(key, column, column->type, values[i]);
@@ -199,13 +255,14 @@ Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls)
                 errmsg("a key of %d bytes for index \"%s\" is over OuroDB's limit of %d", key.length,
                        get_rel_name(layout->index), KEY_BYTES_MAX / 2),
                 errhint("Use a hash index, or index a digest of the value."));
-    return key;
+    return layout->is_spread && layout->is_strict && layout_constrains(layout, nulls) ? key_in_bucket(key) : key;
 }
 
 Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls, Bytes row_key) {
     Assert(of_values.length > SPACE_BYTES && row_key.length > SPACE_BYTES);
     if (layout->is_strict && layout_constrains(layout, nulls)) return of_values;
-    return bytes_join(of_values, bytes_from(row_key, SPACE_BYTES));
+    Bytes key = bytes_join(of_values, bytes_from(row_key, SPACE_BYTES));
+    return layout->is_spread ? key_in_bucket(key) : key;
 }
 
 LongId key_new_id(void) {
@@ -226,7 +283,10 @@ static Bytes with_id(Bytes space, int mark, LongId id) {
     return finished(key);
 }
 
-Bytes key_hidden(Relation table) { return with_id(relation_space(table), HIDDEN, key_new_id()); }
+Bytes key_hidden(Relation table) {
+    Bytes key = with_id(relation_space(table), HIDDEN, key_new_id());
+    return layout_of_table(table)->is_spread ? key_converted(key, true) : key;
+}
 
 Bytes key_of_lapse(Bytes space) { return finished(continued(space, LAPSE)); }
 
@@ -291,8 +351,9 @@ static Datum take_value(KeyReader *key, Oid type) {
     return UUIDPGetDatum(uuid);
 }
 
-static inline KeyReader reader_of(Bytes key) {
-    return (KeyReader){(const uint8 *)key.data + SPACE_BYTES, (const uint8 *)key.data + key.length, 0};
+static inline KeyReader reader_of(const IndexLayout *layout, Bytes key) {
+    return (KeyReader){(const uint8 *)key.data + SPACE_BYTES + layout->is_spread, (const uint8 *)key.data + key.length,
+                       0};
 }
 
 static void pass_zero(KeyReader *key) {
@@ -311,7 +372,7 @@ static inline bool enter_column(KeyReader *key, const KeyColumn *column) {
 }
 
 void key_decode(const IndexLayout *layout, Bytes key, Datum *values, bool *nulls, int count) {
-    KeyReader reader = reader_of(key);
+    KeyReader reader = reader_of(layout, key);
     memset(nulls, true, count);
     for (int i = 0; i < layout->column_count && is_reversible(&layout->columns[i]); i++) {
         nulls[i] = !enter_column(&reader, &layout->columns[i]);
@@ -347,7 +408,7 @@ static void pass_value(KeyReader *key, const KeyColumn *column) {
 }
 
 static KeyReader reader_at(const IndexLayout *layout, Bytes key, int position) {
-    KeyReader reader = reader_of(key);
+    KeyReader reader = reader_of(layout, key);
     for (int i = 0; i < position && reader.at < reader.end; i++) {
         if (enter_column(&reader, &layout->columns[i])) pass_value(&reader, &layout->columns[i]);
     }
@@ -386,10 +447,10 @@ static int compare_texts(const IndexLayout *layout, Bytes left, Bytes right, int
 /* The first different byte decides, unless it lies in a text behind equal weights. */
 int key_compare(const IndexLayout *layout, Bytes left, Bytes right) {
     int shorter = Min(left.length, right.length);
-    int same = SPACE_BYTES;
+    int same = SPACE_BYTES + layout->is_spread;
     while (same < shorter && left.data[same] == right.data[same]) same++;
     if (same == shorter) return 0;
-    KeyReader reader = reader_of(left);
+    KeyReader reader = reader_of(layout, left);
     for (int i = 0; i < layout->column_count && offset_in(left, reader) < same; i++) {
         if (!enter_column(&reader, &layout->columns[i]) || offset_in(left, reader) > same) continue;
         pass_value(&reader, &layout->columns[i]);

@@ -4,6 +4,24 @@
 
 #include "layouts.h"
 
+enum { BUCKET_COUNT = 16 };
+
+/* Returns what precedes the first column: the index's space, and in a spread one the byte of a search key. */
+Bytes key_root(const IndexLayout *layout);
+
+/* These return copies. The first makes a stored key of a whole search key, and the second goes back. */
+Bytes key_in_bucket(Bytes search_key);
+Bytes key_in_any_bucket(Bytes key);
+/* The part of a span of search keys that lies in one bucket, and the way back for a bound within that part. */
+Span span_in_bucket(Span span, int bucket);
+Bytes bound_in_any_bucket(Bytes bound, int bucket);
+/* Returns where a bucket of a space begins. */
+Bytes key_of_bucket(Bytes space, int bucket);
+/* The bucket in which a key or a bound of a spread space lies, or -1. */
+int key_bucket(Bytes key);
+/* Returns a row's key as it would be after its table was spread, or no longer spread. */
+Bytes key_converted(Bytes key, bool is_spread);
+
 /* Appends a column's value to a key. The value's type is of the column's kind. */
 Bytes key_with_value(Bytes key, KeyColumn *column, Oid type, Datum value);
 Bytes key_with_null(Bytes key, const KeyColumn *column);
@@ -14,7 +32,9 @@ Bytes key_with_weights(Bytes key, KeyColumn *column, Oid type, Datum value);
 /* Returns the prefix of all keys whose next column is not null. */
 Bytes key_with_any_value(Bytes key);
 
-/* Returns the key made of an index's space and the values of its columns. */
+/* Returns the key made of an index's space and the values of its columns. In a spread index it is a search key, unless
+ * it is a whole entry's key.
+ */
 Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls);
 
 /* The key of a row's entry, from the key of its values. */

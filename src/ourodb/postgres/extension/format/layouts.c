@@ -171,14 +171,17 @@ static void *describe_index(Relation index) {
     layout->may_drift = index_may_drift(index);
     Relation table = RelationIdGetRelation(form->indrelid);
     layout->space = relation_space(layout->holds_rows ? table : index);
-    read_descriptor(table); /* Refuses an unknown format. */
+    SpaceDescriptor of_table = read_descriptor(table); /* Refuses an unknown format. */
+    layout->is_spread = layout->holds_rows ? of_table.is_spread : descriptor.is_spread;
     RelationClose(table);
     return layout;
 }
 
 static void *describe_table(Relation table) {
     TableLayout *layout = palloc0_object(TableLayout);
-    layout->has_values_apart = read_descriptor(table).format == FORMAT_APART;
+    SpaceDescriptor descriptor = read_descriptor(table);
+    layout->has_values_apart = descriptor.format == FORMAT_APART;
+    layout->is_spread = descriptor.is_spread;
     foreach_oid(oid, RelationGetIndexList(table)) {
         Relation index = index_open(oid, RowExclusiveLock);
         IndexLayout *of_index = layout_of_index(index);

@@ -35,6 +35,7 @@ typedef struct {
     bool is_invalid;   /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
     bool may_drift;    /* Its expressions may come to give something else (index_drift.h). */
     bool is_btree;
+    bool is_spread;   /* The keys of its space have buckets (keys.c). */
     bool has_weights; /* Some column has weights. */
     bool has_other_weights;
     bool may_lapse;       /* It has weights of ICU (lapses.h). */
@@ -58,6 +59,7 @@ typedef struct {
     List *indexes;        /* The layouts with entries that writers maintain. */
     bool has_exclusion;
     bool has_values_apart;
+    bool is_spread;
 } TableLayout;
 
 typedef struct {

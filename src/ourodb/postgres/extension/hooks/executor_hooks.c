@@ -95,6 +95,7 @@ static void enter(Statement *statement) {
     statement->subtransaction = GetCurrentSubTransactionId();
     statement->error_context = error_context_stack;
     statement->earlier_requests = gateway_request_count();
+    statement->earlier_trips = line_trip_count;
     statement->earlier_hits = cache_counts.hits;
     GetUserIdAndSecContext(&statement->user, &statement->security_context);
     current_statement = statement;

@@ -1,4 +1,4 @@
-/* Adds a statement's requests and hits to the summary of EXPLAIN ANALYZE. They include those of its triggers. */
+/* Adds a statement's requests, round trips and hits to the summary of EXPLAIN ANALYZE. They include those of its triggers. */
 
 #include "postgres.h"
 
@@ -20,9 +20,11 @@ static void on_plan(PlannedStmt *plan, IntoClause *into, ExplainState *explain, 
     if (!explain->analyze || !explain->summary) return;
     Statement *statement = current_statement;
     ExplainPropertyUInteger("Store Requests", NULL, gateway_request_count() - statement->earlier_requests, explain);
+    ExplainPropertyUInteger("Round Trips", NULL, line_trip_count - statement->earlier_trips, explain);
     ExplainPropertyUInteger("Cache Hits", NULL, cache_counts.hits - statement->earlier_hits, explain);
     /* A rule gives the statement further plans. */
     statement->earlier_requests = gateway_request_count();
+    statement->earlier_trips = line_trip_count;
     statement->earlier_hits = cache_counts.hits;
 }
 

@@ -201,6 +201,7 @@ void _PG_init(void) {
     outside_calls_init();
     foreign_keys_init();
     adopted_indexes_init();
+    descriptors_init();
     index_method_init();
     look_ahead_init();
     sizes_init();

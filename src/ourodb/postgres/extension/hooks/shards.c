@@ -1,4 +1,7 @@
-/* The functions of `CREATE EXTENSION ourodb`. They turn values into keys and back; no rollback undoes them. */
+/* The functions of `CREATE EXTENSION ourodb`. They turn values into keys and back.
+ *
+ * A rollback undoes only spread and unspread, which rewrite a relation.
+ */
 
 #include "postgres.h"
 
@@ -6,16 +9,23 @@
 #include "../base/release.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
+#include "../transaction/catalog_version.h"
+#include "../transaction/descriptors.h"
 #include "../transaction/placement.h"
 #include "../write/adopted_indexes.h"
+#include "../write/builds.h"
+#include "../write/unique_checks.h"
 #include "deferred_calls.h"
 #include "funcapi.h"
 
 #include "access/relation.h"
+#include "access/xact.h"
 #include "catalog/index.h"
 #include "catalog/pg_inherits.h"
 #include "catalog/pg_type.h"
+#include "commands/tablecmds.h"
 #include "commands/trigger.h"
+#include "executor/spi.h"
 #include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
@@ -36,6 +46,7 @@ typedef struct {
     Bytes space;        /* NO_BYTES for any other relation. */
     IndexLayout *order; /* NULL if it has none that values name. */
     List *indexes;      /* The layouts of a table's indexes. */
+    bool is_spread;
 } Target;
 
 static Target target_of(Relation relation) {
@@ -50,6 +61,7 @@ static Target target_of(Relation relation) {
     }
     if (target.order && (!target.order->is_btree || target.order->columns->form < FORM_EXACT)) target.order = NULL;
     target.space = relation_space(relation);
+    target.is_spread = descriptor_of(relation).is_spread;
     return target;
 }
 
@@ -109,6 +121,10 @@ static char *text_of(Oid type, Datum value) {
 }
 
 static Bytes key_at(Target target, Oid type, Datum value) {
+    if (target.is_spread)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("the keys of \"%s\" are spread, so no border can follow their values", get_rel_name(target.oid)),
+                errhint("Call ourodb.unspread first."));
     if (!target.order)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
                 errmsg("the keys of \"%s\" are in no order of values", get_rel_name(target.oid)),
@@ -188,6 +204,68 @@ Datum ourodb_place(PG_FUNCTION_ARGS) {
     PG_RETURN_VOID();
 }
 
+/* Refuses what can't be spread. Returns whether the relation has to be rewritten. */
+static bool needs_rewrite(Oid oid, bool is_spread) {
+    Target target = target_to_change(oid);
+    if (target.is_spread == is_spread || !is_spread) return target.is_spread != is_spread;
+    Relation relation = relation_open(oid, NoLock);
+    if (relation->rd_index && !descriptor_can_spread(relation))
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("index \"%s\" cannot be spread", get_rel_name(oid)),
+                errdetail("Only btree indexes can, and none with a deferrable or an exclusion constraint, or with a "
+                          "unique column whose type has no order in keys."));
+    relation_close(relation, NoLock);
+    if (gateway_shards(SHARDS_SHOW, &target.space, 1).shard_count > 0)
+        ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),
+                errmsg("\"%s\" has borders at values of its key, which buckets would ignore", get_rel_name(oid)),
+                errhint("ourodb.place with only the relation removes them."));
+    if (!raise_to_format_3())
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("ourodb.spread needs OuroDB 0.5.0 on all nodes, and that upgrade is not finished"),
+                errhint("`ouro upgrade` shows what it waits for."));
+    return true;
+}
+
+static void rewrite_index(Oid oid, bool is_spread) {
+    char *name = quote_qualified_identifier(get_namespace_name(get_rel_namespace(oid)), get_rel_name(oid));
+    descriptor_wish_spread(oid, is_spread);
+    SPI_connect();
+    SPI_execute(psprintf("REINDEX INDEX %s", name), false, 0);
+    SPI_finish();
+}
+
+/* It prepares as a utility statement would (utility.c). */
+static void rewrite_table(Oid oid, bool is_spread) {
+    catalog_version_refresh();
+    claims_settle_put_off();
+    Relation table = relation_open(oid, AccessExclusiveLock);
+    CheckTableNotInUse(table, is_spread ? "ourodb.spread" : "ourodb.unspread");
+    build_spread(table, is_spread);
+    relation_close(table, NoLock);
+    gateway_await_load();
+    CommandCounterIncrement();
+}
+
+static void set_spread(FunctionCallInfo fcinfo, bool is_spread) {
+    List *changing = NIL;
+    foreach_oid(oid, relations_in(fcinfo)) {
+        if (needs_rewrite(oid, is_spread)) changing = lappend_oid(changing, oid);
+    }
+    foreach_oid(oid, changing) (get_rel_relkind(oid) == RELKIND_INDEX ? rewrite_index : rewrite_table)(oid, is_spread);
+}
+
+PG_FUNCTION_INFO_V1(ourodb_spread);
+Datum ourodb_spread(PG_FUNCTION_ARGS) {
+    set_spread(fcinfo, true);
+    PG_RETURN_VOID();
+}
+
+PG_FUNCTION_INFO_V1(ourodb_unspread);
+Datum ourodb_unspread(PG_FUNCTION_ARGS) {
+    set_spread(fcinfo, false);
+    PG_RETURN_VOID();
+}
+
 static bool is_printable(const KeyColumn *column, Datum value) {
     Oid type = column->type;
     if (type == TEXTOID)
@@ -217,7 +295,8 @@ static char *shown_border(Target target, Bytes key) {
     enum { FILLER_BYTES = 256 };
     if (bytes_compare(key, key_after_long_values(target.space)) <= 0 || !span_has(span_under(target.space), key))
         return NULL;
-    if (!target.order || !key_has_values(target.order, 0)) return shown_bytes(key);
+    if (target.is_spread && key_bucket(key) >= 0) return psprintf("bucket %d", key_bucket(key));
+    if (target.is_spread || !target.order || !key_has_values(target.order, 0)) return shown_bytes(key);
     Size bytes = offsetof(IndexLayout, columns) + sizeof(KeyColumn);
     IndexLayout *first = memcpy(palloc(bytes), target.order, bytes);
     first->column_count = 1;

@@ -8,6 +8,7 @@
 #include "cursor.h"
 
 #include "../base/activity.h"
+#include "../format/keys.h"
 #include "../transaction/buffer.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/long_handles.h"
@@ -52,7 +53,7 @@ void cursor_close(Cursor *cursor) {
 }
 
 static void drop_page(Cursor *cursor) {
-    cursor->count = cursor->kept_from = cursor->fetched = cursor->position = 0;
+    cursor->count = cursor->kept_from = cursor->fetched = cursor->position = cursor->judged = 0;
     MemoryContextReset(cursor->page_memory);
 }
 
@@ -133,6 +134,7 @@ static void turn(Cursor *cursor, ScanDirection direction) {
         Bytes key = cursor->page[cursor->position - 1].key;
         int span = search_span_of(&cursor->search, key);
         Assert(span >= 0);
+        if (cursor->search.is_spread) key = key_in_any_bucket(key);
         enter_span(cursor, cursor->search.is_of_points ? span + direction : span);
         if (cursor->search.sorting) open_runs(cursor, key);
         else if (is_backward) cursor->rest.end = key;
@@ -143,11 +145,18 @@ static void turn(Cursor *cursor, ScanDirection direction) {
     cursor->position = cursor->count;
 }
 
+/* Turns the search keys of a new page into stored ones. */
+static void name_buckets(Cursor *cursor) {
+    for (int i = 0; cursor->search.is_spread && i < cursor->count; i++)
+        cursor->page[i].key = key_in_bucket(cursor->page[i].key);
+}
+
 static void take_points(Cursor *cursor) {
     drop_page(cursor);
     cursor->page = palloc_array(Pair, Min(cursor->page_rows, cursor->search.count));
     for (; cursor->count < cursor->page_rows && has_span(cursor); cursor->span += cursor->direction)
         cursor->page[cursor->count++] = (Pair){.key = cursor->search.spans[cursor->span].first};
+    name_buckets(cursor);
     if (cursor->row_space.data) transaction_get(cursor->view, cursor->page, cursor->count);
 }
 
@@ -190,8 +199,8 @@ static void scan_rest(Cursor *cursor) {
     cursor->rest = span_copy(cursor->page_memory, rest);
     bool is_backward = ScanDirectionIsBackward(cursor->direction);
     if (!span_is_empty(cursor->rest))
-        cursor->count = skip_scan_read(cursor->search.skip_scan, cursor->view, &cursor->rest, is_backward,
-                                       cursor->page_rows, &cursor->page);
+        cursor->count =
+            skip_scan_read(&cursor->search, cursor->view, &cursor->rest, is_backward, cursor->page_rows, &cursor->page);
     if (span_is_empty(cursor->rest)) enter_span(cursor, cursor->span + cursor->direction);
 }
 
@@ -239,11 +248,12 @@ static void read_page(Cursor *cursor) {
         return;
     }
     bool begins_span = cursor->rest.first.data == cursor->search.spans[cursor->span].first.data;
-    if (!cursor->search.is_of_points && begins_span) prefetch_spans(cursor);
+    if (!cursor->search.is_of_points && !cursor->search.is_spread && begins_span) prefetch_spans(cursor);
     uint64 misses = cache_counts.misses;
     if (cursor->search.is_of_points) take_points(cursor);
     else if (cursor->search.sorting) scan_runs(cursor);
     else scan_rest(cursor);
+    if (!cursor->search.is_of_points) name_buckets(cursor);
     cursor->pace.has_missed |= cache_counts.misses != misses;
     pace_note(&cursor->pace, cursor->count);
     cursor->found_count += cursor->count;
@@ -282,6 +292,11 @@ static bool is_outdated(const Cursor *cursor) {
            !item_write_seen(buffer_find(entry), cursor->view.command);
 }
 
+static void skip_locked(Cursor *cursor) {
+    int first = cursor->position;
+    cursor->judged = first + cursor->plan.skip_locked(cursor, cursor->rows + first, cursor->fetched - first);
+}
+
 static pg_noinline const Row *find_next(Cursor *cursor, ScanDirection direction) {
     MemoryContext caller = MemoryContextSwitchTo(cursor->page_memory);
     if (direction != cursor->direction) turn(cursor, direction);
@@ -290,6 +305,7 @@ static pg_noinline const Row *find_next(Cursor *cursor, ScanDirection direction)
         if (cursor->position == cursor->count) read_page(cursor);
         else if (cursor->position == cursor->fetched) fetch_rows(cursor);
         else if (cursor->rows[cursor->position].value.length == 0 || is_outdated(cursor)) cursor->position++;
+        else if (cursor->plan.skip_locked && cursor->position >= cursor->judged) skip_locked(cursor);
         else cursor->current = &cursor->rows[cursor->position++];
     }
     MemoryContextSwitchTo(caller);
@@ -297,7 +313,8 @@ static pg_noinline const Row *find_next(Cursor *cursor, ScanDirection direction)
 }
 
 static inline bool has_next_at_hand(const Cursor *cursor, ScanDirection direction) {
-    return direction == cursor->direction && cursor->position < cursor->fetched && !cursor->has_own_rows;
+    return direction == cursor->direction && cursor->position < cursor->fetched && !cursor->has_own_rows &&
+           !cursor->plan.skip_locked;
 }
 
 const Row *cursor_step(Cursor *cursor, ScanDirection direction) {

@@ -39,6 +39,9 @@ typedef struct {
     CatalogVersion catalog;
     /* Gets each batch of rows before the plan does; or NULL. */
     void (*lock_ahead)(Cursor *cursor, Row *rows, int count);
+    ScanState *skipper; /* The scan's node, if the plan locks its rows with SKIP LOCKED. */
+    /* Gets the next rows of such a plan, and takes the values from those that it skips. Returns how many it has judged. */
+    int (*skip_locked)(Cursor *cursor, Row *rows, int count);
 } ScanPlan;
 
 /* Finds entries for a cursor, in an order of its own. It lies in the cursor's `search_memory`. */
@@ -80,6 +83,7 @@ struct Cursor {
     int fetched;   /* How many of the rows have been read. */
     int kept_from; /* The values of earlier rows are freed. */
     int position;  /* The position of the next row. */
+    int judged;    /* The rows before this position have passed `skip_locked`. */
     const Row *current;
     bool is_provisional; /* The current row is kept after this mark, unless its pipeline rejects it. */
     uint64 ctid_mark;

@@ -101,8 +101,11 @@ bool division_add(Division *division, Relation table, Oid oid, List *sought) {
 }
 
 Bytes division_key(const Division *division, const Share *share, const Sought *sought) {
-    Bytes key = share->layout->space;
+    const IndexLayout *layout = share->layout;
+    if (layout->is_spread && !(layout->is_strict && layout->column_count == division->width)) return NO_BYTES;
+    Bytes key = key_root(layout);
     for (int i = 0; i < division->width; i++)
         key = key_with_value(key, &share->layout->columns[i], division->types[i], sought->values[i]);
-    return key.length <= KEY_BYTES_MAX / 2 ? key : NO_BYTES;
+    if (key.length > KEY_BYTES_MAX / 2) return NO_BYTES;
+    return layout->is_spread ? key_in_bucket(key) : key;
 }

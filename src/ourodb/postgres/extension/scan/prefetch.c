@@ -28,6 +28,7 @@ int pace_next(Pace *pace) {
 }
 
 void batch_add(Batch *batch, Search search) {
+    search = search_for_batch(search);
     if (!batch->spans) batch->spans = palloc_array(Span, BATCH_KEYS_MAX);
     for (int i = 0; i < search.count && batch->count < BATCH_KEYS_MAX; i++) {
         if (span_is_empty(search.spans[i])) continue;
@@ -149,7 +150,8 @@ void table_searches_fetch(List *searches, Moment moment, bool is_backward, int r
     List *point_tables = NIL;
     List *span_tables = NIL;
     foreach_ptr(TableSearch, table, searches) {
-        const Search *search = &table->search;
+        Search stored = search_for_batch(table->search);
+        const Search *search = &stored;
         if (search->count == 0 || !is_cached(moment, search->spans->first)) continue;
         if (table->row_space.data && !is_cached(moment, table->row_space)) continue;
         for (int i = 0; i < search->count; i++) {

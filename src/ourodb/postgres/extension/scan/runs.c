@@ -38,7 +38,7 @@ struct Runs {
     ReadView view;
     bool is_backward;
     List *edges; /* With whole keys. */
-    SkipScan *skip_scan;
+    Search search;
     Level *level;
     TupleTableSlot *slot; /* For the sorts, or NULL. */
 };
@@ -83,7 +83,7 @@ Runs *runs_open(MemoryContext parent, const Search *search, ReadView view, Span 
     MemoryContext caller = MemoryContextSwitchTo(memory);
     Runs *runs = palloc_object(Runs);
     *runs = (Runs){.memory = memory, .layout = sorting->layout, .view = view, .is_backward = is_backward};
-    runs->skip_scan = search->skip_scan;
+    runs->search = *search;
     Bytes pinned = key_through_value(runs->layout, span.first, sorting->pinned_count - 1);
     foreach_ptr(Edge, edge, sorting->edges)
         edges_add(&runs->edges, (Edge){bytes_join(pinned, edge->key), edge->keeps_later, edge->includes});
@@ -135,7 +135,7 @@ static Groups read_page(Runs *runs, Span *rest, int count, Grouping group_of) {
     bool has_groups = runs->level->position < runs->layout->column_count;
     Span span = span_copy(CurrentMemoryContext, *rest);
     Groups page = {0};
-    page.count = skip_scan_read(runs->skip_scan, runs->view, &span, runs->is_backward,
+    page.count = skip_scan_read(&runs->search, runs->view, &span, runs->is_backward,
                                 Min(count + has_groups, PAGE_ROWS_MAX), &page.entries);
     if (has_groups && page.count > 0 && !span_is_empty(span)) end_with_whole_group(runs, &page, &span, group_of);
     if (page.long_group.data && count < FIRST_PAGE_ROWS) return read_page(runs, rest, FIRST_PAGE_ROWS, group_of);

@@ -43,8 +43,17 @@ static int compare_with_span(const void *key, const void *span) {
 
 int search_span_of(const Search *search, Bytes key) {
     if (search->count == 0) return -1;
+    if (search->is_spread) key = key_in_any_bucket(key);
     Span *span = bsearch(&key, search->spans, search->count, sizeof(Span), compare_with_span);
     return span ? span - search->spans : -1;
+}
+
+Search search_for_batch(Search search) {
+    if (!search.is_spread) return search;
+    Search points = {palloc_array(Span, search.count), .is_of_points = true, .is_exact = search.is_exact};
+    for (; search.is_of_points && points.count < search.count; points.count++)
+        points.spans[points.count] = span_under(key_in_bucket(search.spans[points.count].first));
+    return points;
 }
 
 bool search_can_pin(const KeyColumn *column, Oid type) {
@@ -290,7 +299,8 @@ static Search search_brin(IndexLayout *layout, ScanKey conditions, int count) {
 Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     if (layout->format == FORMAT_BRIN) return search_brin(layout, conditions, count);
     if (compares_with_null(conditions, count)) return (Search){0};
-    Search search = search_of_prefix(layout->space);
+    Search search = search_of_prefix(key_root(layout));
+    search.is_spread = layout->is_spread;
     bool nulls[INDEX_MAX_KEYS];
     int met = 0;
     int position = 0;
@@ -305,5 +315,6 @@ Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     met += add_skip_scan(&search, layout, position + 1, conditions, count);
     Assert(met <= count);
     search.is_exact = met == count;
-    return without_long_values(search);
+    /* One point needs no order, and so can be locked or read as any other. */
+    return search.is_of_points && search.count == 1 ? search_for_batch(search) : without_long_values(search);
 }

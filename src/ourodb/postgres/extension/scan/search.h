@@ -27,6 +27,7 @@ typedef struct {
     int count;
     bool is_of_points;      /* Each span can hold only its first key. */
     bool is_exact;          /* All rows that it finds meet the conditions. */
+    bool is_spread;         /* The spans have search keys (keys.c), which stand for all buckets. */
     const Sorting *sorting; /* NULL if the store's order will do. */
     SkipScan *skip_scan;    /* NULL if it finds all keys in the spans. */
 } Search;
@@ -51,6 +52,9 @@ Search search_for(IndexLayout *layout, ScanKey conditions, int count);
 
 /* Returns the spans of one column's values that can meet the conditions on it. Their keys begin with that column. */
 Search search_for_column(IndexLayout *layout, int position, ScanKey conditions, int count);
+
+/* Returns the spans of stored keys that a batch can read for a search. For wide spans of search keys it has none. */
+Search search_for_batch(Search search);
 
 /* The position of the span that holds a key, or -1. */
 int search_span_of(const Search *search, Bytes key);

@@ -10,6 +10,7 @@
 #include "skip_scans.h"
 
 #include "../format/keys.h"
+#include "merges.h"
 
 /* The first column in which a key fails the conditions. */
 typedef struct {
@@ -61,10 +62,12 @@ static bool seek(const SkipScan *scan, const Pair *page, int count, Span *span, 
     return span_has(span_under(last.group), page->key);
 }
 
-int skip_scan_read(SkipScan *scan, ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs) {
-    if (!scan) return transaction_scan(view, span, is_backward, count_max, pairs);
+int skip_scan_read(const Search *search, ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    int (*read)(ReadView, Span *, bool, int, Pair **) = search->is_spread ? merged_scan : transaction_scan;
+    SkipScan *scan = search->skip_scan;
+    if (!scan) return read(view, span, is_backward, count_max, pairs);
     int page_rows = scan->page_rows > 0 ? scan->page_rows : count_max;
-    int count = transaction_scan(view, span, is_backward, page_rows, pairs);
+    int count = read(view, span, is_backward, page_rows, pairs);
     Pair *page = *pairs;
     if (count > 0 && seek(scan, page, count, span, is_backward))
         scan->page_rows = ++scan->seek_count % SKIP_PROBE_SEEKS == 0 ? PAGE_ROWS_MAX : FIRST_PAGE_ROWS;

@@ -8,7 +8,7 @@
 /* Whether a skip scan finds a key of its search's spans. Without one, which is NULL, a search finds all. */
 bool skip_scan_finds(const SkipScan *scan, Bytes key);
 
-/* Like transaction_scan, but gives only the keys that a skip scan finds. It may shrink the span by more than it has
- * read. `scan` may be NULL.
+/* Like transaction_scan for a span of a search, but gives only the keys that its skip scan finds, if it has one. It may
+ * shrink the span by more than it has read.
  */
-int skip_scan_read(SkipScan *scan, ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs);
+int skip_scan_read(const Search *search, ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs);

@@ -169,14 +169,25 @@ static bool has_same_shape(Oid oid) {
     return (!OidIsValid(primary) || was_valid(primary, true)) && has_same_columns(oid);
 }
 
+/* A table's descriptor has a further byte while it is spread. */
+static bool has_same_buckets(RelFileNumber then, RelFileNumber now) {
+    Pair before = {.key = catalog_key(MyDatabaseId, KEY_DESCRIPTOR, then)};
+    Pair present = {.key = catalog_key(MyDatabaseId, KEY_DESCRIPTOR, now)};
+    gateway_get(CONNECTION_MAIN, &own.moment, &before, 1);
+    gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &present, 1);
+    return (before.value.length > 1) == (present.value.length > 1);
+}
+
 static RelFileNumber number_then(RelFileNumber now) {
     Oid relation = RelidByRelfilenumber(InvalidOid, now);
     HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, relation, own.moment);
     if (!row) return InvalidRelFileNumber;
     Form_pg_class then = (Form_pg_class)GETSTRUCT(row);
-    bool serves = then->relkind == RELKIND_INDEX
-                      ? then->relfilenode == now && was_valid(relation, false)
-                      : then->relispopulated && (then->relfilenode == now || has_same_shape(relation));
+    bool serves =
+        then->relkind == RELKIND_INDEX
+            ? then->relfilenode == now && was_valid(relation, false)
+            : then->relispopulated &&
+                  (then->relfilenode == now || (has_same_shape(relation) && has_same_buckets(then->relfilenode, now)));
     return serves ? then->relfilenode : InvalidRelFileNumber;
 }
 

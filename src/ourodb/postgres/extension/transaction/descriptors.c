@@ -14,20 +14,34 @@
 #include "../format/catalog_keys.h"
 #include "../format/gist_classes.h"
 #include "../format/index_formats.h"
-#include "../format/layouts.h"
+#include "../format/keys.h"
+#include "statement.h"
 #include "transaction.h"
 
 #include "access/genam.h"
+#include "access/relation.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "commands/extension.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
+#include "storage/lmgr.h"
+#include "utils/fmgroids.h"
+#include "utils/guc.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
 
-enum { COLUMN_BYTES = 9, DESCRIPTOR_BYTES_MAX = 1 + INDEX_MAX_KEYS * COLUMN_BYTES };
+enum { COLUMN_BYTES = 9, DESCRIPTOR_BYTES_MAX = 2 + INDEX_MAX_KEYS * COLUMN_BYTES };
+
+#define SPREAD_MARK ((Bytes){&(char){BUCKET_COUNT}, 1})
+
+static bool spreads_new;
+
+void descriptors_init(void) {
+    DefineCustomBoolVariable("ourodb.spread_new", "For tests: spreads each new table and index that can be.", NULL,
+                             &spreads_new, false, PGC_SUSET, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
+}
 
 static Bytes key_of(RelFileNumber number) { return catalog_key(MyDatabaseId, KEY_DESCRIPTOR, number); }
 
@@ -44,6 +58,7 @@ static Bytes encode(Relation relation, const SpaceDescriptor *descriptor) {
         pq_sendint32(&value, descriptor->columns[i].hash_function);
         pq_sendint32(&value, descriptor->columns[i].fingerprint);
     }
+    if (descriptor->is_spread) pq_sendbyte(&value, BUCKET_COUNT);
     Assert(value.len <= DESCRIPTOR_BYTES_MAX);
     return (Bytes){value.data, value.len};
 }
@@ -66,7 +81,9 @@ static SpaceDescriptor decode(Relation relation, Bytes stored) {
                                        : descriptor.format == FORMAT_PLAIN || descriptor.format == FORMAT_APART;
     if (!is_known) refuse_unknown(relation, "format", descriptor.format);
     int count = count_columns(relation, descriptor.format);
-    if (stored.length != 1 + count * COLUMN_BYTES) refuse_unknown(relation, "a variant of format", descriptor.format);
+    descriptor.is_spread = stored.length > 1 + count * COLUMN_BYTES && stored.data[stored.length - 1] == BUCKET_COUNT;
+    if (stored.length != 1 + count * COLUMN_BYTES + descriptor.is_spread)
+        refuse_unknown(relation, "a variant of format", descriptor.format);
     for (int i = 0; i < count; i++) {
         descriptor.columns[i].form = pq_getmsgbyte(&value);
         descriptor.columns[i].hash_function = pq_getmsgint(&value, 4);
@@ -104,7 +121,8 @@ static Bytes read_local(RelFileLocator locator) {
 void descriptor_adopt(RelFileLocator locator, Bytes value) {
     RelPathStr path = relpathperm(locator, VISIBILITYMAP_FORKNUM);
     int file = BasicOpenFile(path.str, O_WRONLY | O_CREAT);
-    if (file < 0 || write(file, value.data, value.length) != value.length) unlink(path.str);
+    if (file < 0 || write(file, value.data, value.length) != value.length || ftruncate(file, value.length) != 0)
+        unlink(path.str);
     if (file >= 0) close(file);
 }
 
@@ -136,14 +154,79 @@ static void give(RelFileLocator locator, Bytes value) {
     layouts_outdate();
 }
 
-void descriptor_give_to_table(RelFileLocator locator) {
-    give(locator, (Bytes){&(char){has_release_5() ? FORMAT_APART : FORMAT_PLAIN}, 1});
+/* A table of an unknown format can still be truncated. */
+static bool is_spread_table(Relation table) {
+    return table_is_stored(table) && bytes_equal(bytes_from(value_of(table), 1), SPREAD_MARK);
+}
+
+/* A rewrite fills a table that PostgreSQL names after the original. Only later does it link the two. */
+static bool replaces_spread_table(Relation table, RelFileLocator locator) {
+    if (!RelFileLocatorEquals(locator, table->rd_locator)) return is_spread_table(table);
+    const char *name = RelationGetRelationName(table), *prefix = "pg_temp_";
+    Oid oid = strncmp(name, prefix, strlen(prefix)) == 0 ? atooid(name + strlen(prefix)) : InvalidOid;
+    bool is_locked = OidIsValid(oid) && CheckRelationOidLockedByMe(oid, AccessExclusiveLock, false);
+    Relation original = is_locked ? try_relation_open(oid, NoLock) : NULL;
+    if (!original) return spreads_new && raise_to_format_3();
+    bool is_spread = is_spread_table(original);
+    relation_close(original, NoLock);
+    return is_spread;
+}
+
+void descriptor_give_to_table(Relation table, RelFileLocator locator) {
+    SpaceDescriptor descriptor = {has_release_5() ? FORMAT_APART : FORMAT_PLAIN, replaces_spread_table(table, locator)};
+    give(locator, encode(table, &descriptor));
+}
+
+bool descriptor_can_spread(Relation index) {
+    Form_pg_index form = index->rd_index;
+    if (index->rd_amhandler != F_BTHANDLER || form->indisexclusion || index_format_of_build(index) != FORMAT_PLAIN)
+        return false;
+    IndexInfo *info = index_info_of(index);
+    for (int i = 0; form->indisunique && i < form->indnkeyatts; i++) {
+        if (!form->indimmediate || form_of_new_index(index, info, i).form < FORM_EXACT) return false;
+    }
+    return true;
+}
+
+static Bytes key_of_wish(Oid index) { return catalog_key(MyDatabaseId, KEY_SPREAD, index); }
+
+void descriptor_wish_spread(Oid index, bool is_spread) {
+    transaction_put(key_of_wish(index), is_spread ? (Bytes){"\1", 1} : NO_BYTES);
+}
+
+static bool is_wished(Oid index) { return transaction_get_one(view_newest(), key_of_wish(index)).data; }
+
+/* REINDEX CONCURRENTLY builds a copy under another OID. */
+static bool copies_spread_index(Relation index) {
+    if (index->rd_index->indisready || !statement_is(T_ReindexStmt)) return false;
+    Relation table = table_open(index->rd_index->indrelid, NoLock);
+    bool copies = false;
+    foreach_oid(oid, RelationGetIndexList(table)) {
+        Relation other = index_open(oid, AccessShareLock);
+        int2vector *columns = &index->rd_index->indkey;
+        copies |= other->rd_index->indkey.dim1 == columns->dim1 &&
+                  memcmp(other->rd_index->indkey.values, columns->values, columns->dim1 * sizeof(int16)) == 0 &&
+                  is_wished(oid);
+        index_close(other, AccessShareLock);
+    }
+    table_close(table, NoLock);
+    if (copies) descriptor_wish_spread(RelationGetRelid(index), true);
+    return copies;
+}
+
+/* Only a database with the extension has wishes, so no other pays a request for each build. */
+static bool is_to_be_spread(Relation index) {
+    if (spreads_new) return descriptor_can_spread(index) && raise_to_format_3();
+    return OidIsValid(get_extension_oid("ourodb", true)) && descriptor_can_spread(index) &&
+           (is_wished(RelationGetRelid(index)) || copies_spread_index(index));
 }
 
 void descriptor_give_to_index(Relation index) {
     Format format = index_format_of_build(index);
     if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS)
         give(index->rd_locator, describe(index, format, gist_form_of));
+    else if (is_to_be_spread(index))
+        give(index->rd_locator, bytes_join(describe(index, format, form_of_new_index), SPREAD_MARK));
     else give(index->rd_locator, has_release_5() ? describe(index, format, form_of_new_index) : by_catalog(index));
 }
 

@@ -1,7 +1,7 @@
 /* A descriptor says how the keys and values of one space are to be read. The commit that makes the space stores it, and
  * only descriptor_make_secondary changes it. Its key is KEY_DESCRIPTOR of catalog_keys.h. Its value is a stored format, with big-endian numbers:
  *
- *   u8 format | for each key column of an index:  u8 form | u32 hash function | u32 fingerprint
+ *   u8 format | for each key column of an index:  u8 form | u32 hash function | u32 fingerprint | if it is spread:  u8 16
  *
  * A primary key that holds the rows has a descriptor too, with the forms of the rows' keys. Spaces from before
  * RELEASE_5 have no descriptor. They have the format and the forms that column_forms.c takes from the catalog.
@@ -14,15 +14,22 @@
 
 #include "storage/relfilelocator.h"
 
+void descriptors_init(void);
+
 /* Returns the descriptor of a table or an index. Refuses one that this release can't read. */
 SpaceDescriptor descriptor_of(Relation relation);
 
 static inline void descriptor_check(Relation relation) { descriptor_of(relation); }
 
-/* These give a new space its descriptor. */
-void descriptor_give_to_table(RelFileLocator locator);
+/* These give a new space its descriptor. A table's is spread if the storage that it replaces was. */
+void descriptor_give_to_table(Relation table, RelFileLocator locator);
 void descriptor_give_to_index(Relation index);
 void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original);
+
+/* Whether an index is a B-tree without a guard (guards.h), whose duplicates would lie in different buckets. */
+bool descriptor_can_spread(Relation index);
+/* Says whether an index's next builds are spread. */
+void descriptor_wish_spread(Oid index, bool is_spread);
 
 /* Gives a unique index FORMAT_SECONDARY. No other transaction may be using it. */
 void descriptor_make_secondary(Relation index);

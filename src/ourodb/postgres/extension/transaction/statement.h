@@ -48,6 +48,7 @@ typedef struct Statement {
     Bytes entry_ahead;    /* The value that the batch has found for it, until that is used. */
 
     uint32 earlier_requests; /* The backend's counts at its start, for EXPLAIN. */
+    uint32 earlier_trips;
     uint64 earlier_hits;
 } Statement;
 

@@ -17,6 +17,7 @@
 #include "../format/keys.h"
 #include "as_of.h"
 #include "buffer.h"
+#include "cached_reads.h"
 #include "catalog_log.h"
 #include "catalog_version.h"
 #include "commits.h"
@@ -178,31 +179,58 @@ static int merge(ReadView view, Span span, bool is_backward, const Pair *stored,
     return count;
 }
 
-int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs) {
-    Assert(view.moment && !span_is_empty(*span));
-    Space *space = buffer_space(span->first);
-    check_reader(view, space);
-    Span covered = *span;
-    int count = 0;
-    *pairs = NULL;
-    if (space_may_store(space, span->first))
-        count = rewrites_scan(moment_for(view, space), span, is_backward, count_max, pairs);
-    else if (is_backward) span->end = span->first;
-    else span->first = span->end;
+/* Notes what the store has given of a span, and lays the transaction's writes over it. */
+static Scanned finish_scan(ReadView view, Span covered, bool is_backward, int count_max, Scanned stored) {
+    Space *space = buffer_space(covered.first);
     ddl_barrier_await_space(covered.first);
     note_read(view, covered.first);
-    if (is_backward) covered.first = span->end;
-    else covered.end = span->first;
+    *(is_backward ? &covered.first : &covered.end) = stored.reached;
     if (view.moment == &transaction.moment && is_serializable(covered.first)) read_set_add(covered);
-    if (!space || space->written_bytes == 0) return count;
-    const Pair *stored = *pairs;
-    int room = count + Min(count_max, BATCH_KEYS_MAX);
-    *pairs = palloc_array(Pair, room);
-    count = merge(view, covered, is_backward, stored, count, *pairs, &room);
-    if (count < room) return count;
-    if (is_backward) span->end = (*pairs)[count - 1].key;
-    else span->first = bytes_join((*pairs)[count - 1].key, (Bytes){"", 1});
-    return count;
+    if (!space || space->written_bytes == 0) return stored;
+    int room = stored.count + Min(count_max, BATCH_KEYS_MAX);
+    Scanned page = {palloc_array(Pair, room), .reached = stored.reached};
+    page.count = merge(view, covered, is_backward, stored.pairs, stored.count, page.pairs, &room);
+    if (page.count < room) return page;
+    Bytes last = page.pairs[page.count - 1].key;
+    page.reached = is_backward ? last : bytes_join(last, (Bytes){"", 1});
+    return page;
+}
+
+static Scanned scan_one(ReadView view, Span span, bool is_backward, int count_max) {
+    Assert(view.moment && !span_is_empty(span));
+    Space *space = buffer_space(span.first);
+    check_reader(view, space);
+    Scanned stored = {.reached = is_backward ? span.first : span.end};
+    if (space_may_store(space, span.first)) {
+        Span rest = span;
+        stored.count = rewrites_scan(moment_for(view, space), &rest, is_backward, count_max, &stored.pairs);
+        stored.reached = is_backward ? rest.end : rest.first;
+    }
+    return finish_scan(view, span, is_backward, count_max, stored);
+}
+
+int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs) {
+    return scanned_take(scan_one(view, *span, is_backward, count_max), span, is_backward, pairs);
+}
+
+/* Returns no bounds where only a scan of each span knows which space to read, and as of when. */
+static Scanned *scan_together(ReadView view, const Span *spans, int count, bool is_backward, int count_max) {
+    Space *space = buffer_space(spans->first);
+    check_reader(view, space);
+    if (space_is_private(space) || moment_is_past(*view.moment)) return palloc0_array(Scanned, count);
+    gateway_fix_moment(view.moment);
+    if (rewrites_is_later(spans->first, *view.moment)) return palloc0_array(Scanned, count);
+    bool is_cached = cached_reads_serve(*view.moment, spans->first);
+    return (is_cached ? cached_scan_each : gateway_scan_each)(*view.moment, spans, count, is_backward, count_max);
+}
+
+Scanned *transaction_scan_each(ReadView view, const Span *spans, int count, bool is_backward, int count_max) {
+    Scanned *pages = scan_together(view, spans, count, is_backward, count_max);
+    for (int i = 0; i < count; i++) {
+        pages[i] = pages[i].reached.data ? finish_scan(view, spans[i], is_backward, count_max, pages[i])
+                                         : scan_one(view, spans[i], is_backward, count_max);
+    }
+    return pages;
 }
 
 bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags) {

@@ -29,6 +29,8 @@ int transaction_get_some(ReadView view, Pair *pairs, int count);
 Bytes transaction_get_one(ReadView view, Bytes key);
 void transaction_get(ReadView view, Pair *pairs, int count);
 int transaction_scan(ReadView view, Span *span, bool is_backward, int count_max, Pair **pairs);
+/* Like transaction_scan for each of several spans of one space, usually in one request. */
+Scanned *transaction_scan_each(ReadView view, const Span *spans, int count, bool is_backward, int count_max);
 
 /* The moment of the last read of rows or entries, or one just after a later lock. */
 Moment transaction_last_read(void);

@@ -71,14 +71,15 @@ Bytes build_new_space(Relation relation) {
     return relation_space(relation);
 }
 
-Bytes build_successor(Relation relation) {
+static Bytes successor_with(Relation relation, SpaceDescriptor descriptor) {
     Bytes former = relation_space(relation);
-    SpaceDescriptor descriptor = descriptor_of(relation);
     Bytes space = build_new_space(relation);
     descriptor_give_to_copy(relation, &descriptor);
     if (descriptor.format == FORMAT_APART) long_values_move(relation, former);
     return space;
 }
+
+Bytes build_successor(Relation relation) { return successor_with(relation, descriptor_of(relation)); }
 
 void build_put(Bytes key, Bytes value) {
     const Space *space = buffer_space(key);
@@ -166,14 +167,17 @@ static void read_rows(Build *build, void (*visit)(Build *, Row, TupleTableSlot *
     cursor_close(cursor);
 }
 
-static void sort_rows(Build *build) {
+static void sort_by(Build *build, void (*sort)(Build *, Row, TupleTableSlot *)) {
     Oid less = lookup_type_cache(BYTEAOID, TYPECACHE_LT_OPR)->lt_opr;
     build->sort = tuplesort_begin_datum(BYTEAOID, less, InvalidOid, false, maintenance_work_mem, NULL, TUPLESORT_NONE);
     initStringInfo(&build->last);
-    read_rows(build, layout_has_terms(build->layout)    ? sort_terms
-                     : build->layout->payload_bytes > 0 ? sort_entry
-                                                        : sort_row);
+    read_rows(build, sort);
     tuplesort_performsort(build->sort);
+}
+
+static void sort_rows(Build *build) {
+    IndexLayout *layout = build->layout;
+    sort_by(build, layout_has_terms(layout) ? sort_terms : layout->payload_bytes > 0 ? sort_entry : sort_row);
 }
 
 static void sample_row(Build *build, Row row, TupleTableSlot *slot) {
@@ -261,19 +265,44 @@ static void check_unused(Relation table) {
             errhint("Run SET CONSTRAINTS ALL IMMEDIATE and close the table's cursors first."));
 }
 
+/* Loads the sorted rows into a new space, and builds the table's indexes anew. */
+static void move_sorted_rows(Build *build, SpaceDescriptor descriptor) {
+    Relation table = build->table;
+    Space *former = buffer_space(relation_space(table));
+    load_sorted(build, successor_with(table, descriptor));
+    /* PostgreSQL rewrites nothing here, so earlier snapshots would still find their rows. */
+    if (!former || former->past != PAST_NONE) buffer_space(relation_space(table))->past = PAST_UNKNOWN;
+    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
+        if (!ReindexIsProcessingIndex(layout->index)) rebuild(table, layout->index);
+    }
+}
+
+static void sort_converted(Build *build, Row row, TupleTableSlot *slot) {
+    Bytes key = key_converted(row.key, key_bucket(row.key) < 0);
+    if (key.length > KEY_BYTES_MAX / 2)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("a primary key of \"%s\" is too long to be spread", RelationGetRelationName(build->table)));
+    sort_pair(build, (Pair){bytes_from(key, SPACE_BYTES), as_new_version(row.value)}, 0);
+}
+
+void build_spread(Relation table, bool is_spread) {
+    SpaceDescriptor descriptor = descriptor_of(table);
+    Assert(descriptor.is_spread != is_spread);
+    descriptor.is_spread = is_spread;
+    scratch_begin();
+    Build build = {.table = table, .view = view_newest(), .counts = &(IndexBuildResult){0}};
+    sort_by(&build, sort_converted);
+    move_sorted_rows(&build, descriptor);
+    scratch_end();
+}
+
 static void rekey(Build *build) {
     Assert(build->layout->holds_rows);
     Relation table = build->table;
     check_unused(table);
     LockRelation(table, AccessExclusiveLock);
     sort_rows(build);
-    Space *former = buffer_space(relation_space(table));
-    load_sorted(build, build_successor(table));
-    /* PostgreSQL rewrites nothing here, so earlier snapshots would still find their rows. */
-    if (!former || former->past != PAST_NONE) buffer_space(relation_space(table))->past = PAST_UNKNOWN;
-    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
-        if (!ReindexIsProcessingIndex(layout->index)) rebuild(table, layout->index);
-    }
+    move_sorted_rows(build, descriptor_of(table));
     if (!statement_is(T_AlterTableStmt)) return;
     MemoryContext caller = MemoryContextSwitchTo(current_statement->memory);
     current_statement->rekeyed = lappend_oid(current_statement->rekeyed, RelationGetRelid(table));
@@ -380,7 +409,7 @@ void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot sn
 }
 
 double build_copy(Relation from, Relation to) {
-    descriptor_check(from);
+    if (descriptor_of(from).is_spread != descriptor_of(to).is_spread) elog(ERROR, "a table's copy has other buckets");
     TupleDesc columns = RelationGetDescr(from);
     Cursor *cursor = cursor_over(from, relation_space(from));
     double count = 0;

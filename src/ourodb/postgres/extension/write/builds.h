@@ -36,3 +36,6 @@ bool build_is_due(Relation table, Relation index);
 
 /* Builds the indexes anew that PostgreSQL has kept through ALTER TABLE, although their keys have changed. */
 void build_after_alter(void);
+
+/* Moves a table's rows to keys with buckets, or back. The caller has locked the table, and nothing may be using it. */
+void build_spread(Relation table, bool is_spread);

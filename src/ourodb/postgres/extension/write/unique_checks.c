@@ -132,7 +132,9 @@ static void check_free_at_moment(Pair *pairs, List *claims) {
 static void check_seen_absent(const Claim *claim) {
     Pair pair = {.key = claim->item->key};
     Relation table = table_open(claim->table, NoLock);
-    bool has_looked = read_set_has(pair.key) || read_set_has(key_after_long_values(relation_space(table)));
+    Bytes space = relation_space(table);
+    bool has_looked = read_set_has(pair.key) || read_set_has(key_after_long_values(space)) ||
+                      (layout_of_table(table)->is_spread && read_set_has(key_of_bucket(space, 0)));
     table_close(table, NoLock);
     if (has_looked) rewrites_get_some(view_of(GetTransactionSnapshot()).moment, &pair, 1);
     if (has_looked && !pair.value.data)

@@ -39,7 +39,7 @@ class Holders:
         self._ranges = ranges
         self._notices = notices
         self._number = 0
-        self._asked: dict[int, Callable[[], None]] = {}
+        self._asked: dict[int, tuple[int, Callable[[int], None]]] = {}
         self._states: dict[bytes, int] = {}
         self.on_wait: Callable[[], None] | None = None
 
@@ -61,10 +61,11 @@ class Holders:
         stands = self._ranges.client.range_store.view.seat_stands(steps.seat_of(transaction))
         return self._states.get(transaction, HOLDING) if stands else GONE
 
-    def ask(self, transaction: bytes, if_holding: Callable[[], None] | None = None) -> None:
+    def ask(self, transaction: bytes, done: Callable[[int], None] | None = None) -> None:
+        """Ask a transaction's gateway for its state. Question or answer may be lost."""
         self._number += 1
-        if if_holding is not None:
-            self._asked[self._number] = if_holding
+        if done is not None:
+            self._asked[self._number] = self._ranges.trips + 1, done
         self._asked.pop(self._number - limits.HOLDERS_KEPT_MAX, None)
         question = HolderQuestion(self._number, transaction)
         send_message(self._ranges, self._notices, steps.seat_of(transaction), question)
@@ -73,6 +74,7 @@ class Holders:
         self._states[answer.transaction] = answer.state
         if len(self._states) > limits.HOLDERS_KEPT_MAX:
             del self._states[next(iter(self._states))]
-        if_holding = self._asked.pop(answer.number, None)
-        if if_holding is not None and answer.state == HOLDING:
-            if_holding()
+        asked = self._asked.pop(answer.number, None)
+        if asked is not None:
+            self._ranges.trips = asked[0]
+            asked[1](answer.state)

@@ -124,13 +124,14 @@ class Leaders:
         return self._ranges.has_release_5
 
     def after(self, delay_ms: int, callback: Callable[[], None]) -> None:
-        self._client.scheduler.after(delay_ms, partial(self._unless_closed, callback))
+        self._client.scheduler.after(delay_ms, partial(self._unless_closed, self._ranges.trips, callback))
 
     def note_piece(self) -> None:
         self._ranges.piece_ms = self.peers.now_ms()
 
-    def _unless_closed(self, callback: Callable[[], None]) -> None:
+    def _unless_closed(self, trips: int, callback: Callable[[], None]) -> None:
         if not self._ranges.is_closed:
+            self._ranges.trips = trips
             callback()
 
     # Heartbeats
@@ -255,12 +256,21 @@ class Leaders:
             )
             if item.step == steps.LOCK:
                 item.era, item.next_entry = self.clock.era, self.oracle.head + 1 if self.all_serve else 0
-        heard = partial(self._on_reply, item.step, done)
+        heard = partial(self._on_reply, item.step, self._trips_after(item.step, route.range), done)
         self._writes.add(route, Request(route, item, (position,), Consistency.QUORUM, kind, heard))
 
-    def _on_reply(self, step: int, done: OnReply, outcome: Outcome | RequestError) -> None:
+    def _trips_after(self, step: int, range_: Range | None) -> int:
+        """Return ``SeatRanges.trips`` as of a step's reply. A count waits for a majority, also at its own leader."""
+        if range_ is None or step not in (steps.LOCK, steps.COUNT):
+            return 0
+        if step == steps.COUNT:
+            return int(range_.nodes != (self.peers.me,))
+        return self._ranges.trips + (self._client.leader_of(range_) != self.peers.me)
+
+    def _on_reply(self, step: int, trips: int, done: OnReply, outcome: Outcome | RequestError) -> None:
         if self._ranges.is_closed:
             return
+        self._ranges.trips = trips
         reply = decode_reply(outcome) if isinstance(outcome, Outcome) else Reply(steps.AGAIN)
         heard = self._ranges.heard_of(reply.range)
         heard.term = max(heard.term, reply.term)

@@ -5,7 +5,8 @@ later seat has opened, since every range logs a seat before that. Below ``RELEAS
 this.
 
 While all nodes serve, a timestamp request takes its commits' invalidations to the oracle, and brings those of the other
-servers. An extra gateway asks for none, since only its server's first gateway gives moments.
+servers. An extra gateway asks for none, since only its server's first gateway gives moments. It also sends its
+requests through that gateway, so the oracle works for each machine, and not for each process.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from collections.abc import Callable
 from functools import partial
 
 from ourodb.base import limits
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck, QuorumChecks
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
@@ -22,13 +24,21 @@ from ourodb.replication.kv.messages.read_messages import (
     ASKS_VOTER,
     DONE,
     ELSEWHERE,
+    FORWARD,
+    NEW_ERA,
+    NEW_TIME,
     Answer,
     Confirm,
     OnAnswer,
+    Question,
     TimestampRequest,
+    decode_answer,
+    encode,
 )
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION
+from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.requests import RETRY_MS
+from ourodb.replication.single_request import Heard, ask
 
 
 class OracleClient:
@@ -44,10 +54,10 @@ class OracleClient:
         self._ranges = ranges
         self._client = ranges.client
         self.quorum_checks = QuorumChecks(ranges)
-        self._waiting: list[OnAnswer] = []
-        self._asking: list[OnAnswer] = []
+        self._waiting: list[tuple[int, OnAnswer]] = []
+        self._asking: list[tuple[int, OnAnswer]] = []
         self._flags = self._asked_flags = 0
-        self._asked_ms = 0
+        self._asked_ms = self._direct_until_ms = 0
         self._unsent: list[bytes] = []
         self._sent = b""
         self._allowance, self._renewed_s = Allowance(1, 1), -1
@@ -55,12 +65,13 @@ class OracleClient:
         self.invalidations = InvalidationLog(0)
         self.on_invalidation: Callable[[bytes], None] | None = None
         self.on_head: Callable[[], None] | None = None
+        ranges.server.forward = self._forward
 
     def ask(self, flags: int, done: OnAnswer, invalidation: bytes = b"") -> None:
         """Call ``done`` with the answer to the next timestamp request, or with its failure."""
         if not self._waiting and not self._asking:
             self._client.range_store.at_end(self._begin)
-        self._waiting.append(done)
+        self._waiting.append((self._ranges.trips, done))
         self._flags |= flags
         if invalidation:
             self._unsent.append(invalidation)
@@ -96,6 +107,42 @@ class OracleClient:
         self._waiting, self._flags = [], 0
         if self._unsent:
             self._sent, self._unsent = joined([self._sent, *self._unsent]), []
+        if not self._ask_first_gateway():
+            self._ask_oracle()
+
+    def _ask_first_gateway(self) -> bool:
+        """Return whether the request has left for the server's first gateway."""
+        ranges, peers = self._ranges, self._client.peers
+        if not ranges.is_extra or not peers.has_release_6 or peers.now_ms() < self._direct_until_ms:
+            return False
+        first = self._client.range_store.view.seats.get(ranges.server_seat)
+        if first is None or ranges.is_closed:
+            return False
+        item = TimestampRequest(ranges.clock.now_us(), self._asked_flags | FORWARD, 0, 0, 0, self._sent)
+        question = encode(Question(ranges.seat, 0, 0, 0, 0, item))
+        return ask(peers, RequestClass.WRITE, first.node, Verb.SEAT_READ, question, self._on_forwarded_reply)
+
+    def _on_forwarded_reply(self, reply: Heard) -> None:
+        if self._ranges.is_closed:
+            return
+        answer = decode_answer(reply) if isinstance(reply, bytes) else Answer(ELSEWHERE)
+        if answer.outcome == DONE:
+            self._ranges.clock.hear(answer.last_us)
+            self._on_reply(answer)
+        else:
+            self._direct_until_ms = self._client.peers.now_ms() + limits.FOLLOWER_AVOIDED_MS
+            self._ask_oracle()
+
+    def _forward(self, seat: int, request: TimestampRequest, done: OnAnswer) -> None:
+        """Ask for an extra gateway. The oracle's check of this seat covers that one, since they end together."""
+        ranges = self._ranges
+        if ranges.is_closed or self._client.range_store.view.server_of(seat) != ranges.seat:
+            done(Answer(ELSEWHERE))
+        else:
+            ranges.clock.hear(request.heard_us)
+            self.ask(request.flags & (NEW_TIME | NEW_ERA), partial(_pass_on, done), request.invalidation)
+
+    def _ask_oracle(self) -> None:
         range_ = self._ranges.at(CEILING_POSITION)
         item = self._make_request(range_) if self._ranges.has_release_5 else Confirm()
         done: OnAnswer = self._on_reply
@@ -134,7 +181,9 @@ class OracleClient:
         asking, self._asking = self._asking, []
         if self._waiting:
             self._client.range_store.at_end(self._begin)
-        for done in asking:
+        is_remote = self._ranges.at(CEILING_POSITION).nodes != (self._client.peers.me,)
+        for trips, done in asking:
+            self._ranges.trips = trips + is_remote
             done(answer)
 
     def _record_reply(self, answer: Answer) -> None:
@@ -156,3 +205,9 @@ class OracleClient:
         most_ms = limits.GATEWAY_READ_MS_MAX
         is_in_vain = self._client.is_away(self._ranges.at(CEILING_POSITION), most_ms)
         return self._client.peers.now_ms() - self._asked_ms < most_ms and not is_in_vain
+
+
+def _pass_on(done: OnAnswer, answer: Answer) -> None:
+    done(
+        Answer(answer.outcome, last_us=answer.last_us, reason=answer.reason, era=answer.era, head=answer.head)
+    )

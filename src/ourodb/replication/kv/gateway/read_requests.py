@@ -86,6 +86,8 @@ class SeatRanges:
         is_draining: the seat is about to end; no client's commit begins.
         is_closed: the seat has ended; no request goes on or reports.
         piece_ms: when a commit last went on to a further piece of its intents.
+        trips: the round trips that have led to the running callback since its client's request, for ``EXPLAIN``.
+            Whatever defers a callback restores this before it calls back.
     """
 
     def __init__(
@@ -107,7 +109,7 @@ class SeatRanges:
         self.end_seat = end_seat
         self.is_draining = False
         self.is_closed = False
-        self.piece_ms = 0
+        self.piece_ms = self.trips = 0
         self._followed: object = None
         self._ranges: list[Range] = []
         self._starts: list[bytes] = []
@@ -181,6 +183,7 @@ class SeatRequest:
         self._done = done
         self._tries = 0
         """How many tries have ended."""
+        self._trips = ranges.trips
         self._asked = NodeId(0)
         self._request = 0
         self._acknowledged = ranges.heard_of(range_.id).index
@@ -246,6 +249,7 @@ class SeatRequest:
             ranges.server.serve(question, partial(self._on_answer, tries))
         else:
             question.applied = self._own_index()
+            self._trips += 1
         if tries == self._tries:
             self._request = peers.begin(RequestClass.READ, self, True)
             if node != peers.me and not peers.send(
@@ -262,6 +266,7 @@ class SeatRequest:
             self._request = 0
         if self._ranges.is_closed:
             return
+        self._ranges.trips = self._trips
         self._record_answer(answer)
         if self._has_gone_back(answer):
             self._ranges.end_seat(f"all replicas of range {self._range.id} have lost committed entries")

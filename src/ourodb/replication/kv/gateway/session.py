@@ -45,7 +45,9 @@ from ourodb.replication.kv.gateway.requests import (
 from ourodb.replication.kv.gateway.sampling import ask_for_blocks
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.servers import Servers
+from ourodb.replication.kv.gateway.skip_locked import FirstFreeLock
 from ourodb.replication.kv.gateway.spaces import state_key
+from ourodb.replication.kv.gateway.step_sender import Answer as OnClientAnswer
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
@@ -57,6 +59,7 @@ from ourodb.replication.kv.messages.protocol import (
     COUNTERS_KEY,
     COUNTING,
     EACH,
+    FIRST_FREE,
     FLUSH,
     FRACTION_BITS,
     GET,
@@ -66,6 +69,7 @@ from ourodb.replication.kv.messages.protocol import (
     HEARD,
     HELLO,
     HISTORY_GONE,
+    IF_PRESENT,
     LASTING,
     LEVEL,
     LOAD,
@@ -101,6 +105,19 @@ from ourodb.replication.kv.messages.steps import Reply
 IDLE: Final = -1
 AFTER_ALL_SAVEPOINTS: Final = 1 << 32
 CLIENT_LEFT: Final = "a connection has closed with a commit in flight"
+_WITH_TRIPS: Final = (MOMENT, GET, SCAN, LOCK, COUNT)
+
+
+def _lock(
+    transaction: Transaction,
+    mode: int,
+    flags: int,
+    savepoint: int,
+    xid: int,
+    keys: list[bytes],
+    done: OnClientAnswer,
+) -> None:
+    transaction.lock(keys, mode, flags, savepoint, xid, done)
 
 
 class Session:
@@ -233,6 +250,7 @@ class Session:
         )
         verb = self._verb
         self._context.counters.requests += 1
+        self._ranges.trips = 0
         if verb == HELLO and self._moment == self._ranges.server_seat:
             self._is_greeted, self._verb = True, IDLE
             if self._context.servers is not None and self._caller is None:
@@ -249,6 +267,8 @@ class Session:
             self._unlock(keys_of(cells_of(request, size)))
         elif verb in (GET, SCAN, MOMENT):
             self._read(cells_of(request, size))
+        elif verb == LOCK and mode <= UPDATE and self._flags & FIRST_FREE:
+            self._lock_first_free(locked_of(cells_of(request, size)), mode)
         elif verb == LOCK and mode <= UPDATE:
             keys = locked_of(cells_of(request, size))
             self._open().lock(keys, mode, self._flags, self._count, self._moment, self._on_lock_answer)
@@ -325,9 +345,10 @@ class Session:
 
     def _finish(self, status: int, body: list[bytes], flags: int) -> None:
         if not self._is_closed:
+            trips = self._ranges.trips if self._verb in _WITH_TRIPS else 0
             self._verb, self._keys = IDLE, []
             size = sum(len(part) for part in body)
-            parts = [encode_head(self._number, status, self._moment, size, flags), *body]
+            parts = [encode_head(self._number, status, self._moment, size, flags, trips), *body]
             if size < limits.GATEWAY_COPIED_BYTES_MAX:
                 self._send(b"".join(parts))
             else:
@@ -533,7 +554,22 @@ class Session:
     def _count_numbers(self, cells: list[bytes]) -> None:
         if len(cells) != 2 or len(cells[1]) != COUNTING.size or not COUNTING.unpack(cells[1])[0]:
             raise Refused("a count needs the key of a sequence, and its increment and bounds")
-        self._context.transactions.count(locked_of([cells[0]])[0], cells[1], self._reply)
+        self._context.transactions.sequences.count(locked_of([cells[0]])[0], cells[1], self._reply)
+
+    def _lock_first_free(self, keys: list[bytes], mode: int) -> None:
+        leaders, transaction = self._context.transactions.leaders, self._open()
+        if not (keys and keys == sorted(keys) and leaders.all_serve and leaders.peers.has_release_6):
+            raise Refused(
+                "a lock of the first free key needs ascending keys, many servers, and a finished upgrade"
+            )
+        lock = partial(
+            _lock, transaction, mode, self._flags | NO_WAIT | IF_PRESENT, self._count, self._moment
+        )
+        is_awaited = partial(self._awaits_lock, self._number)
+        FirstFreeLock(leaders, transaction, keys, lock, self._on_lock_answer, is_awaited).begin()
+
+    def _awaits_lock(self, number: int) -> bool:
+        return self._verb == LOCK and self._number == number and not self._is_closed
 
     def _on_lock_answer(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
         if status == WAITING:

@@ -16,11 +16,12 @@ from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.ranges.client.requests import RETRY_MS
+from ourodb.storage.records.key_values import value_of
 
 Answer = Callable[[int, int, list[bytes | None]], None]
 """Takes the status, the moment and the cells of an answer to the client."""
 
-_POLL_AGAIN_MS: Final = 2
+POLL_AGAIN_MS: Final = 2
 _OF_INTENTS: Final = (steps.PREPARE, steps.RESOLVE, steps.RELEASE)
 
 _FAILURES: Final = {
@@ -100,7 +101,9 @@ class StepSender:
 
     def send_more(self) -> None:
         """Send the pieces that there is room for. Locks that may wait are taken in the order of their keys."""
-        is_ordered = self._step == steps.LOCK and not self.flags & protocol.NO_WAIT
+        is_ordered = self._step == steps.LOCK and (
+            not self.flags & protocol.NO_WAIT or self._locks_first_free
+        )
         most = (
             len(self.keys) if len(self.keys) <= limits.OPEN_PIECE_KEYS_MAX else limits.OPEN_PIECES_AT_ONCE_MAX
         )
@@ -112,6 +115,10 @@ class StepSender:
             self._in_flight += 1
             piece_end = self._handle.piece_end(self.keys, start, end, self._step == steps.INTEND)
             self._send(self.keys[start:piece_end], start, end)
+
+    @property
+    def _locks_first_free(self) -> bool:
+        return self._step == steps.LOCK and bool(self.flags & protocol.FIRST_FREE)
 
     def stop(self) -> None:
         """Send and report nothing more."""
@@ -142,7 +149,9 @@ class StepSender:
         may_wait = status == steps.WAITING and (self._step == steps.LOCK or self._leaders.is_ending(reply))
         if status == steps.DONE or may_wait:
             self._progress_ms = now_ms
-        if status == steps.DONE:
+        if status == steps.DONE and self._locks_first_free and value_of(reply.records[-1]):
+            self._end(reply)
+        elif status == steps.DONE:
             if start + len(piece) < end and self._step in _OF_INTENTS:
                 self._leaders.note_piece()
             self._resume(start + (len(reply.records) or len(piece)), end)
@@ -155,7 +164,7 @@ class StepSender:
             and now_ms - self._progress_ms < limits.OPEN_TIMEOUT_MS
             and not self._is_in_vain(piece)
         ):
-            delay_ms = _POLL_AGAIN_MS if status == steps.WAITING else RETRY_MS
+            delay_ms = POLL_AGAIN_MS if status == steps.WAITING else RETRY_MS
             self._leaders.after(delay_ms, partial(self._resume, start, end))
         else:
             self._end(reply)

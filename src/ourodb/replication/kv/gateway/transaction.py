@@ -17,6 +17,7 @@ from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
 from ourodb.replication.kv.gateway.load_sender import LoadSender
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.sequences import Sequences
 from ourodb.replication.kv.gateway.step_sender import (
     Answer,
     StepSender,
@@ -25,6 +26,7 @@ from ourodb.replication.kv.gateway.step_sender import (
     ignore,
 )
 from ourodb.replication.kv.messages import protocol, steps
+from ourodb.replication.kv.messages.server_messages import HOLDING
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
@@ -40,23 +42,11 @@ class Transactions:
     ) -> None:
         self.leaders = Leaders(server, ranges, oracle)
         self._commits = Commits(self.leaders, ranges.end_seat, older)
+        self.sequences = Sequences(self.leaders)
 
     def begin(self) -> Transaction:
         """Return a new transaction, which costs nothing until it locks or writes."""
         return Transaction(self._commits)
-
-    def count(self, key: bytes, counting: bytes, answer: Answer) -> None:
-        """Take numbers of a sequence from its leader (``protocol.COUNT``)."""
-        handle = TransactionHandle(steps.id_of(self.leaders.seat, 0))
-        handle.writes[key] = counting
-        StepSender(self.leaders, handle, steps.COUNT, [key], partial(_on_count_reply, answer)).send_more()
-
-
-def _on_count_reply(answer: Answer, reply: Reply) -> None:
-    if reply.status == steps.DONE:
-        answer(protocol.OK, 0, [reply.detail])
-    else:
-        answer_failure(answer, reply)
 
 
 class PendingLock:
@@ -85,12 +75,17 @@ class PendingLock:
 
 
 class Transaction:
-    """One transaction. It takes one ``lock``, ``flush`` or ``commit`` at a time, and may answer at once."""
+    """One transaction. It takes one ``lock``, ``flush`` or ``commit`` at a time, and may answer at once.
+
+    Attributes:
+        passed: the keys that its last lock has passed under ``FIRST_FREE``, each with its holder.
+    """
 
     def __init__(self, commits: Commits) -> None:
         self._commits = commits
         self._leaders = commits.leaders
         self.attempts = Attempts(self._leaders.clock)
+        self.passed: dict[bytes, bytes] = {}
         self._handle: TransactionHandle | None = None
         self._modes: dict[bytes, int] = {}
         self._key_bytes = 0
@@ -113,6 +108,10 @@ class Transaction:
     @property
     def pending(self) -> PendingLock | None:
         return None if self._locking is None else self._locking[0]
+
+    @property
+    def next_request(self) -> int:
+        return 1 if self._handle is None else self._handle.request_number + 1
 
     def _ensure_handle(self) -> TransactionHandle:
         if self._handle is None:
@@ -139,6 +138,7 @@ class Transaction:
             )
             sender.mode, sender.flags, sender.holder_xid = mode, flags, holder_xid
             sender.on_piece = partial(self._on_piece_reply, pending)
+            self.passed = {}
             pending.first_request, self._locking = handle.request_number + 1, (pending, sender)
             sender.send_more()
 
@@ -147,6 +147,9 @@ class Transaction:
             self._on_lock_wait(pending, reply)
             return
         pending.holder = b""
+        for at, holder in enumerate(reply.holders):
+            if holder != steps.NO_HOLDER:
+                self.passed[keys[at]] = holder
         for at, record in enumerate(reply.records):
             if record and self._leaders.all_serve:
                 at_us = greatest_timestamp(record)
@@ -208,7 +211,11 @@ class Transaction:
                 holders.on_wait()
         elif not pending.asked_ms or now_ms - pending.asked_ms >= limits.HOLDER_QUESTION_MS:
             pending.asked_ms = now_ms
-            holders.ask(pending.holder, partial(self._answer_busy, pending))
+            holders.ask(pending.holder, partial(self._on_holder_state, pending))
+
+    def _on_holder_state(self, pending: PendingLock, state: int) -> None:
+        if state == HOLDING:
+            self._answer_busy(pending)
 
     def _answer_busy(self, pending: PendingLock) -> None:
         if pending is not self.pending:
@@ -234,7 +241,7 @@ class Transaction:
             self._locking = None
             self._ensure_handle().locked_bytes += pending.size
             at_us = pending.newest_us if self._leaders.all_serve else self._leaders.clock.now_us()
-            cells, oracle = [pending.values[key] for key in pending.keys], self._leaders.oracle
+            cells, oracle = [pending.values.get(key) for key in pending.keys], self._leaders.oracle
             if pending.flags & protocol.WITH_HEAD and pending.unheard_us <= oracle.moment_us:
                 cells.append(oracle.head.to_bytes(8, "big"))
             pending.answer(protocol.OK, at_us, cells)
@@ -281,6 +288,10 @@ class Transaction:
         """Undo the last LOCK's locks on these keys. That LOCK must have locked at least one key."""
         if self._taken and not self._has_ended:
             self._undo(self._taken[-1][1], set(keys))
+
+    def undo_since(self, request_number: int, key: bytes) -> None:
+        """Undo what the requests from one on have locked of a key."""
+        self._undo(request_number, {key})
 
     def _undo_flushed(self) -> None:
         """Roll flushed locks back, once no other unlock is under way."""

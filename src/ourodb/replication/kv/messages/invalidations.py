@@ -61,8 +61,10 @@ class Allowance:
     """
 
     def __init__(self, seats: int, servers: int) -> None:
+        factor = limits.DEDICATED_ORACLE_FACTOR if seats >= limits.DEDICATED_ORACLE_NODES_MIN else 1
         self._size = self._left = min(
-            limits.ORACLE_BYTES_PER_SECOND // (seats * servers), limits.INVALIDATION_BYTES_PER_SECOND_MAX
+            factor * limits.ORACLE_BYTES_PER_SECOND // (seats * servers),
+            limits.INVALIDATION_BYTES_PER_SECOND_MAX,
         )
         self._for_keys = self._size - min(self._size // 2, limits.INVALIDATION_LOG_BYTES_MAX // (4 * seats))
         self._rationed: dict[bytes, int] = {}

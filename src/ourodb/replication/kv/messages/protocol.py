@@ -1,12 +1,13 @@
 """The requests of open transactions, as a client sends them to the seat's gateway. All numbers are big-endian.
 
 request: ``u32 size | u32 number | u8 verb | u8 mode | u16 flags | u32 count | u64 moment | cells``
-answer:  ``u32 size | u32 number | u8 status | u8 0 | u16 flags | u64 moment | cells``
+answer:  ``u32 size | u32 number | u8 status | u8 trips | u16 flags | u64 moment | cells``
 cell:    ``i32 length | bytes``; the length -1 is *null*
 
 The size includes the header. A connection has one transaction at a time, which its first request begins. The gateway
 carries out a connection's requests in their order, and an answer repeats its request's number. A client that gives up
 on an answer skips it when it comes. Reads show only what is committed or loaded: the client keeps its own writes.
+The *trips* of a read, a lock or a count are how often it has waited for another node, one wait after the other.
 
 Client and gateway come in one package, so this protocol is no promise between releases.
 """
@@ -24,6 +25,7 @@ from ourodb.storage.records.pieces import encode_cells as encode_cells
 
 REQUEST: Final = struct.Struct(">IIBBHIQ")
 ANSWER: Final = struct.Struct(">IIBxHQ")
+_ANSWER_WITH_TRIPS: Final = struct.Struct(">IIBBHQ")
 
 # Verbs
 
@@ -205,6 +207,10 @@ WITH_HEAD: Final = 1024
 """On a ``LOCK`` while all nodes serve: a last cell (u64) has an entry of the catalog's log that covers the values. The
 cell is missing if only a timestamp request can tell.
 """
+FIRST_FREE: Final = 2048
+"""On a ``LOCK`` of ascending keys with ``NO_WAIT`` and ``IF_PRESENT``, while all nodes serve: lock only the first that
+has a value and no holder. The cells of held keys, and of those after it, are null. Only from ``RELEASE_6`` on.
+"""
 EACH: Final = 8192
 """On a ``SCAN``: read up to ``count`` rows of each span, which may be of any space and in any order. The answer has a
 cell for each of the first spans: the flags (u8) and the cells of a ``SCAN`` of its own, or null if it wasn't read.
@@ -312,8 +318,8 @@ def encode_request(
     return REQUEST.pack(REQUEST.size + len(body), number, verb, mode, flags, count, moment) + body
 
 
-def encode_head(number: int, status: int, moment: int, body_bytes: int, flags: int) -> bytes:
-    return ANSWER.pack(ANSWER.size + body_bytes, number, status, flags, moment)
+def encode_head(number: int, status: int, moment: int, body_bytes: int, flags: int, trips: int = 0) -> bytes:
+    return _ANSWER_WITH_TRIPS.pack(ANSWER.size + body_bytes, number, status, min(trips, 255), flags, moment)
 
 
 def encode_answer(number: int, status: int, moment: int = 0, body: bytes = b"", flags: int = 0) -> bytes:

@@ -69,6 +69,8 @@ NEW_TIME: Final = 1
 NEW_ERA: Final = 2
 ASKS_VOTER: Final = 4
 """The gateway asks ``voter`` for its term, and compares the answer's. Only from ``RELEASE_6`` on."""
+FORWARD: Final = 8
+"""An extra gateway asks its server's first gateway, which asks the oracle. Only from ``RELEASE_6`` on."""
 
 
 class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
@@ -76,7 +78,7 @@ class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
 
     Attributes:
         heard_us: the gateway's clock.
-        flags: any of ``NEW_TIME``, ``NEW_ERA`` and ``ASKS_VOTER``.
+        flags: any of ``NEW_TIME``, ``NEW_ERA``, ``ASKS_VOTER`` and ``FORWARD``.
         voter, term: the sender, and the term of its own replica of the range, which counts towards the majority.
         since_us: the gateway's last moment, if it wants the other seats' later invalidations.
         invalidation: what the commits that ask for this time write, and earlier commits' values (``invalidations``).

@@ -95,6 +95,7 @@ STATUS_KEYS: Final = OWN_SPACE[:-1] + b"\x01flushed/"
 """The prefix of status keys. A transaction's id follows, and the time of its first flush (u64)."""
 
 _ID: Final = struct.Struct(">QQ")
+NO_HOLDER: Final = bytes(16)
 _HEAD: Final = struct.Struct(">BIQQQ")
 
 
@@ -130,6 +131,7 @@ class Reply:
         tenure: with any other status, a number that changes if the leader loses locks within its term.
         unchanged_us: for a lock, a time that had the head and the era which the request names; 0: none is known.
         records: the keys' records as stored; empty for a key without one.
+        holders: for ``FIRST_FREE``, the transaction that holds each of these keys, or ``NO_HOLDER``.
     """
 
     def __init__(self, status: int, detail: bytes = b"", at_us: int = 0) -> None:
@@ -138,6 +140,7 @@ class Reply:
         self.at_us = at_us
         self.range = self.index = self.term = self.holder_xid = self.tenure = self.unchanged_us = 0
         self.records: Sequence[bytes] = ()
+        self.holders: Sequence[bytes] = ()
         self.is_final = True
 
     @property
@@ -149,8 +152,8 @@ class Reply:
         assert self.is_final or self.status == WAITING, "only a wait has a further reply"
         last = self.holder_xid if self.status == WAITING else self.tenure
         head = _HEAD.pack(self.status, self.range, self.index, self.term, last)
-        if self.unchanged_us:
-            head += self.unchanged_us.to_bytes(8, "big")
+        if self.unchanged_us or self.holders:
+            head += self.unchanged_us.to_bytes(8, "big") + b"".join(self.holders)
         return Outcome([head, self.detail, *self.records], is_final=self.is_final, at_us=self.at_us)
 
 
@@ -158,7 +161,9 @@ def decode_reply(outcome: Outcome) -> Reply:
     reply = Reply(DONE, outcome.rows[1], outcome.at_us)
     reply.status, reply.range, reply.index, reply.term, last = _HEAD.unpack_from(outcome.rows[0])
     if len(outcome.rows[0]) > _HEAD.size:
-        reply.unchanged_us = int.from_bytes(outcome.rows[0][_HEAD.size :], "big")
+        rest = outcome.rows[0][_HEAD.size :]
+        reply.unchanged_us = int.from_bytes(rest[:8], "big")
+        reply.holders = [rest[at : at + _ID.size] for at in range(8, len(rest), _ID.size)]
     if reply.status == WAITING:
         reply.holder_xid = last
     else:

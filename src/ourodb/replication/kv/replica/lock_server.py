@@ -104,7 +104,10 @@ class LockServer:
             return
         lease = self._lease_of(step.transaction)
         lease.until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
-        if step.kind in _WORK and not self._store.view.all_serve:
+        if self._store.view.all_serve:
+            if step.kind in _WORK or step.kind == steps.COUNT:
+                self._store.count(replica, step.positions[0])
+        elif step.kind in _WORK:
             self._store.affinity.note_step(replica.range.id, self._store.view.seat.node, len(step.positions))
         if step.kind in (steps.COMMIT, steps.RESOLVE):
             self._latest_commit.note(request)

@@ -18,6 +18,7 @@ from ourodb.errors import OuroError
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
     CONFLICTS,
+    FIRST_FREE,
     HEAD_KEY,
     IF_ABSENT,
     IF_PRESENT,
@@ -89,6 +90,7 @@ class LockingStep:
         self._at = 0
         """How many of the keys are done."""
         self._records: list[bytes] = []
+        self._holders: list[bytes] = []
         self._record_bytes = 0
         self._keeps_all = True
         self._at_us: int = step.request.at_us
@@ -225,6 +227,8 @@ class LockingStep:
                 self._fetch()
                 return False
             is_kept = keeps_lock(flags, value_of(record))
+            if flags & FIRST_FREE and is_kept and self._passes(position, CONFLICTS[mode]):
+                continue
             if self._must_wait(position, CONFLICTS[mode] if is_kept else without_lock):
                 return False
             if is_kept:
@@ -234,6 +238,22 @@ class LockingStep:
             self._records.append(record or b"")
             self._record_bytes += len(record or b"")
             self._at += 1
+            if flags & FIRST_FREE:
+                self._holders.append(steps.NO_HOLDER)
+                if is_kept:
+                    break
+        return True
+
+    def _passes(self, position: bytes, conflicts: int) -> bool:
+        """Pass a key that another transaction holds, and note which."""
+        blocker = self._blocker(position, conflicts)
+        if blocker is None or len(blocker[0]) != len(steps.NO_HOLDER):
+            return False
+        if position in self._intents.by_position:
+            self._step.replica.put_off.hurry()
+        self._holders.append(blocker[0])
+        self._records.append(b"")
+        self._at += 1
         return True
 
     def _read_ahead(self) -> Sequence[bytes | None | Later]:
@@ -274,7 +294,7 @@ class LockingStep:
         if self._needs_confirmation() or self._lacks_era():
             step.confirm(self._on_leadership_confirmed)
         else:
-            step.succeed(grant.name, self._records)
+            step.succeed(grant.name, self._records, self._holders)
 
     def _needs_confirmation(self) -> bool:
         """Whether the reply has a value without a lock, so that the commit wouldn't notice a deposed leader."""
@@ -286,7 +306,7 @@ class LockingStep:
 
     def _on_leadership_confirmed(self) -> None:
         self._table.era = self._step.request.era
-        self._step.succeed(self._grant.name, self._records)
+        self._step.succeed(self._grant.name, self._records, self._holders)
 
     def _release(self, undo_from: int) -> None:
         for position in self._step.positions:
