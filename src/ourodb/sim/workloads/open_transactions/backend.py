@@ -327,7 +327,7 @@ class Backend:
         if self._server is not None:
             # An earlier holder may have committed elsewhere, without a write here.
             self._confirmed_until_ns = 0
-            answer.cells, heads = answer.cells[: len(keys)], answer.cells[len(keys) :]
+            answer, heads = answer._replace(cells=answer.cells[: len(keys)]), answer.cells[len(keys) :]
             has_head = bool(heads) and number_in(heads[-1]) <= self._server.adopted
             yield from self._catch_up(self._server, 0 if has_head else answer.moment)
         return answer
