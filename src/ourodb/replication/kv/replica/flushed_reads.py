@@ -41,9 +41,10 @@ def intents_met(store: Store, replica: RangeReplica, item: Get | Scan, answer: A
         if is_later or flushed.transaction == checker:
             continue
         if isinstance(item, Scan):
-            for start, end in _spans_up_to(item, answer.last_key):
+            spans = _spans_up_to(item, answer.last_key)
+            for at, (start, end) in enumerate(spans):
                 if flushed.first_in(store, start, end):
-                    met.append(_nearest_piece(store, flushed, start, end, item.is_backward))
+                    met.append(_nearest_piece(store, flushed, spans[at:], item.is_backward))
                     break
         elif written := _written(store, flushed, sorted(set(item.positions[: len(answer.values)]))):
             met.append((flushed, partial(flushed.piece_at, store, written), b""))
@@ -51,15 +52,19 @@ def intents_met(store: Store, replica: RangeReplica, item: Get | Scan, answer: A
 
 
 def _nearest_piece(
-    store: Store, flushed: FlushedIntents, start: bytes, end: bytes, is_backward: bool
+    store: Store, flushed: FlushedIntents, spans: list[tuple[bytes, bytes]], is_backward: bool
 ) -> Encounter:
-    """Fix the piece that a scan resolves. Scans that come together then don't each queue a further one."""
+    """Fix the piece that a scan resolves. Scans that come together then don't each queue a further one.
+
+    It reaches over the spans, since each of ANALYZE's thousands has only a few rows.
+    """
     last_key = b""
     if flushed.commit_us:
-        piece = flushed.piece_in(store, start, end, is_backward)
-        start, end = piece[0][0], piece[-1][0] + b"\0"
+        piece = flushed.piece_among(store, spans, is_backward)
+        low, high = piece[0][0], piece[-1][0] + b"\0"
+        spans = [(max(start, low), min(end, high)) for start, end in spans if start < high and low < end]
         last_key = key_at(piece[0 if is_backward else -1][0])
-    return flushed, partial(flushed.piece_in, store, start, end, is_backward), last_key
+    return flushed, partial(flushed.piece_among, store, spans, is_backward), last_key
 
 
 def scan_up_to(item: Scan, last_key: bytes) -> Scan:

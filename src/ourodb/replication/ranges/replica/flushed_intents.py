@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
+from itertools import chain
 from typing import Final
 
 from ourodb.base import limits
@@ -109,15 +110,21 @@ class FlushedIntents:
 
     def piece_in(self, store: Store, start: bytes, end: bytes | None, is_backward: bool = False) -> Found:
         """Return the first or the last intents in [start, end), as many as one log entry takes."""
-        low, high = self._span(start, end)
+        return self.piece_among(store, [(start, end)], is_backward)
+
+    def piece_among(
+        self, store: Store, spans: Sequence[tuple[bytes, bytes | None]], is_backward: bool
+    ) -> Found:
+        """Like ``piece_in``, for several spans in the order of a scan."""
+        bounds = [self._span(start, end) for start, end in spans]
+        scans = (store.scan(LOG, low, high, reverse=is_backward) for low, high in bounds if low < high)
         found: Found = []
         size = 0
-        if low < high:
-            for key, intent in store.scan(LOG, low, high, reverse=is_backward):
-                size += len(key) + len(intent)
-                if _is_full(found, size):
-                    break
-                found.append((key[_POSITION_AT:], intent))
+        for key, intent in chain.from_iterable(scans):
+            size += len(key) + len(intent)
+            if _is_full(found, size):
+                break
+            found.append((key[_POSITION_AT:], intent))
         return found[::-1] if is_backward else found
 
     def piece_at(self, store: Store, positions: Sequence[bytes]) -> Found:
