@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter
 from itertools import count
-from random import Random
 
 import pytest
 from tests.harness.seated import Serving, key
@@ -16,11 +15,14 @@ from ourodb.cluster.metadata.ranges import ORACLE_KEYS_END, placed, replicas_led
 from ourodb.postgres.hot_spots import rising_spaces
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.ranges.placement import load_balancer
+from ourodb.replication.ranges.placement.load_plan import Step
+from ourodb.replication.ranges.replica.census import CopyState
 
 pytestmark = pytest.mark.slow
 
 SIZE = 5
 HELD = [key(row, 1 + row % 2) for row in range(0, 1_000, 97)]
+ROWS = [key(row, space) for space in (1, 2) for row in range(910) if row % 97]
 
 
 @pytest.fixture
@@ -43,39 +45,29 @@ def work(ring: Serving, seconds: int, next_key) -> None:
         ring.run_for(0.1)
 
 
-def loads(ring: Serving) -> Counter[int]:
-    stores = [ring.node(index).range_store for index in range(SIZE)]
-    return Counter(
-        {
-            index: sum(
-                store.loads.per_second(number) for number, each in store.replicas.items() if each.leads
-            )
-            for index, store in enumerate(stores)
-        }
-    )
+def leader_of(ring: Serving, row: bytes) -> int:
+    return next(index for index in range(SIZE) if (each := ring.replica(index, row)) and each.leads)
 
 
 def oracle(ring: Serving) -> tuple[int, int]:
-    replicas = {index: ring.replica(index, CEILING_KEY) for index in range(SIZE)}
-    return next((index, each.term) for index, each in replicas.items() if each is not None and each.leads)
+    index = leader_of(ring, CEILING_KEY)
+    return index, ring.replica(index, CEILING_KEY).term
 
 
 @pytest.mark.parametrize("is_dedicated", [False, True])
 def test_it_spreads_over_all_nodes_and_no_transaction_notices(ring, monkeypatch, is_dedicated):
     if is_dedicated:
         monkeypatch.setattr(limits, "DEDICATED_ORACLE_NODES_MIN", SIZE)
-    holder, random = ring.at(0).connect(), Random(1)
+    holder = ring.at(0).connect()
     lock(holder, *sorted(HELD))
     first = oracle(ring)
-    work(
-        ring.at(4),
-        70,
-        lambda: key(1 + 97 * random.randrange(10) + random.randrange(90), random.randint(1, 2)),
-    )
+    # So few requests would be too noisy at random, so they step through the rows by the golden ratio.
+    work(ring.at(4), 80, (ROWS[step * 1_113 % len(ROWS)] for step in count()).__next__)
     holder.commit(dict.fromkeys(HELD, NEW))
     assert (oracle(ring), ring.range_of(CEILING_KEY).end) == (first, ORACLE_KEYS_END)
-    others = [load for index, load in loads(ring).items() if index != first[0]]
-    assert max(others) < 1.4 * sum(others) / len(others)
+    rows_led = Counter(leader_of(ring, row) for row in ROWS)
+    others = [rows_led[index] for index in range(SIZE) if index != first[0]]
+    assert max(others) < 1.3 * sum(others) / len(others)
     led = [
         each for each in ring.node(first[0]).range_store.replicas.values() if each.leads and each.has_pieces
     ]
@@ -92,6 +84,18 @@ def test_neither_a_hot_row_nor_a_rising_key_is_split_for_ever(ring, is_rising):
     )
     advised = [space for index in range(SIZE) for space, _ in rising_spaces(ring.node(index))]
     assert advised == [key(7)[:8].hex()] * is_rising
+
+
+def test_a_burst_moves_nothing_though_another_node_had_one_before(ring):
+    balancer, commands = ring.node(0).range_store.load_balancer, []
+    balancer._submit = lambda command, done: commands.append(command)
+    number, ids = ring.range_of(key(7)).id, ring.range_of(key(7)).nodes
+    balancer._plan = lambda view, led: [Step(number, split_at=ORACLE_KEYS_END)]
+    balancer.report = lambda planner: []
+    others = [id for id in ids if id != ring.node(0).peers.me]
+    for id, expected in ((others[0], 0), (others[1], 0), (others[1], 1)):
+        balancer._on_census({id: [CopyState(number, id, per_second=1_000)]})
+        assert len(commands) == expected
 
 
 def test_a_move_that_was_planned_for_other_replicas_is_skipped(ring):

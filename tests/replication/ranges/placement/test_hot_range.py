@@ -25,7 +25,7 @@ def leaders(led: Led) -> dict[int, int]:
 
 
 def test_one_node_that_leads_everything_is_relieved(monkeypatch: pytest.MonkeyPatch) -> None:
-    for name, value in {"BUSY": 1 << 30, "TICKS": 2, "STEADY": 1}.items():
+    for name, value in {"BUSY": 1 << 30, "TICKS": 2}.items():
         monkeypatch.setattr(load_balancer, name, value)
     led = Led("append")
     nodes = [machine.program.member for machine in led.machines]
@@ -44,7 +44,7 @@ def test_one_node_that_leads_everything_is_relieved(monkeypatch: pytest.MonkeyPa
 
 def test_a_range_that_all_ask_for_is_cut(monkeypatch: pytest.MonkeyPatch) -> None:
     """Nothing is left to give away but a part of it."""
-    for name, value in {"BUSY": 5, "TICKS": 2, "STEADY": 1}.items():
+    for name, value in {"BUSY": 5, "TICKS": 2}.items():
         monkeypatch.setattr(load_balancer, name, value)
     monkeypatch.setattr(load_plan, "UNEVEN", 1)
     monkeypatch.setattr(load_plan.LoadPlan, "_next_transfer", lambda *_: None)

@@ -47,8 +47,6 @@ TICKS: Final = 5
 """The number of ``tick`` calls from the end of one round to the next census."""
 QUIET_TICKS: Final = 20
 """For how long a node leaves the planning to a lower one whose census it has heard."""
-STEADY: Final = 2
-"""The load must be uneven in this many censuses in a row before anything moves."""
 
 BUSY: Final = 500
 """Requests a second from which a node begins to balance, and below which a whole cluster isn't balanced."""
@@ -101,8 +99,8 @@ class LoadBalancer:
         self._submit = submit
         self._ticks = 0
         self._next_tick = TICKS
-        self._steady = 0
-        """How many plans in a row have had steps."""
+        self._watched: set[int] = set()
+        """The nodes that gave or got ranges in the last plan. Only these give any, so a short burst moves nothing."""
         self._is_cluster_busy = False
         self._awaited = 0
         """The census or the commands that are under way."""
@@ -128,7 +126,7 @@ class LoadBalancer:
     def report(self, planner: NodeId) -> list[CopyState]:
         """Answer a planner's census."""
         if planner < self._peers.me:
-            self._next_tick, self._is_cluster_busy, self._steady = self._ticks + QUIET_TICKS, False, 0
+            self._next_tick, self._is_cluster_busy, self._watched = self._ticks + QUIET_TICKS, False, set()
         return [self._state_of(self._replicas[number], rate) for number, rate in self._rates().items()]
 
     def _state_of(self, replica: RangeReplica, rate: float) -> CopyState:
@@ -138,8 +136,9 @@ class LoadBalancer:
         if is_local or not _may_transfer(replica):
             return CopyState(range_.id, me, per_second=rate, is_local=is_local)
         if _is_oracle(view, range_):
-            at = ORACLE_KEYS_END if range_.has(ORACLE_KEYS_END) else None
-            return CopyState(range_.id, me, per_second=rate, split_at=at)
+            # Cold halves would be merged again, and a merge empties every server's cache.
+            is_due = range_.has(ORACLE_KEYS_END) and rate * SPLIT_PARTS >= BUSY
+            return CopyState(range_.id, me, per_second=rate, split_at=ORACLE_KEYS_END if is_due else None)
         at = bound_between(view.schema.keyspaces[range_.keyspace], range_.start, positions)
         if at is not None and replica.has_pieces and at < ORACLE_KEYS_END:
             at = None
@@ -195,7 +194,7 @@ class LoadBalancer:
             return
         self._next_tick = self._ticks + TICKS
         if not self._is_cluster_busy and sum(rates.values()) < BUSY:
-            self._steady = 0
+            self._watched = set()
         elif others := sorted(self._view().members.keys() - {self._peers.me}):
             self._awaited = 1
             take_census(self._peers, others, self._on_census, is_of_loads=True)
@@ -212,9 +211,13 @@ class LoadBalancer:
         }
         self._is_cluster_busy = sum(state.per_second for told in led.values() for state in told) >= BUSY
         steps = self._plan(view, led) if self._is_cluster_busy else []
-        self._steady = self._steady + 1 if steps else 0
-        if self._steady >= STEADY:
-            self._submit_all([self._command_for(view, step) for step in steps])
+        givers = {state.range: state.leader for told in led.values() for state in told}
+        due = [step for step in steps if givers[step.range] in self._watched]
+        self._watched = {givers[step.range] for step in steps} | {step.successor for step in due}
+        if due and not self._peers.has_release_6:
+            # Locks don't travel with a leadership yet, so each transfer holds transactions up.
+            due, self._watched = due[:1], set()
+        self._submit_all([self._command_for(view, step) for step in due])
 
     def _plan(self, view: ClusterView, led: Mapping[NodeId, Sequence[CopyState]]) -> list[Step]:
         going = going_nodes(view)
@@ -228,9 +231,8 @@ class LoadBalancer:
         ranges, oracle, steps = [], NOBODY, []
         for state in {state.range: state for told in led.values() for state in told}.values():
             range_ = view.ranges[state.range]
-            each = RangeLoad(
-                range_.id, NodeId(state.leader), state.per_second, state.successors, state.split_at
-            )
+            successors = [node for node in state.successors if node in range_.nodes]
+            each = RangeLoad(range_.id, NodeId(state.leader), state.per_second, successors, state.split_at)
             preferred = range_.final_replicas[0]
             if range_.target_replicas or (preferred != each.leader and preferred in nodes):
                 each = RangeLoad(each.range, preferred, each.rate)

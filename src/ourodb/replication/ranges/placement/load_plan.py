@@ -125,13 +125,16 @@ class LoadPlan:
         """Prefer a node that has a replica. To copy a range is worth it only while the giver is overloaded."""
         movable = [each for each in self._led[giver] if each.successors]
         offers = [(each, node) for each in movable for node in self._receivers(each.successors)]
-        for each, node in self._best_first(giver, share, offers):
-            return self._transfer(each, node)
+        offers = self._best_first(giver, share, offers)
+        # What is nearly idle beside a hot row stays, since to move all of it would relieve nobody.
+        if offers and sum({each.range: each.rate for each, _ in offers}.values()) >= MARGIN * share:
+            return self._transfer(*offers[0])
         if self._loads[giver] >= UNEVEN * share:
             idle = [
                 node for node in self._neighbours(giver) if self._level(node) < self._level(giver) / UNEVEN
             ]
-            offers = [(each, node) for node in sorted(idle, key=self._level)[:PARTS] for each in movable]
+            busy = [each for each in movable if each.rate >= MARGIN * share]
+            offers = [(each, node) for node in sorted(idle, key=self._level)[:PARTS] for each in busy]
             for each, node in self._best_first(giver, share, offers):
                 if self._may_add_replica(each.range, node):
                     return self._transfer(each, node)
