@@ -221,8 +221,8 @@ def told_of_rising_keys(report: Mapping[str, Any]) -> list[str]:
         literal = f"{quoted(one['schema'])}.{quoted(one['name'])}".replace("'", "''")
         lines.append(
             f"The keys of {full_name(one)} rise, so node {one['node']} gets all {one['requests_per_s']:,} requests a"
-            f" second for the newest. To share them, run CREATE EXTENSION IF NOT EXISTS ourodb; SELECT"
-            f" ourodb.spread('{literal}'). That rewrites it, and locks the table meanwhile"
+            f" second for the newest. To share them, run CREATE EXTENSION IF NOT EXISTS ourodb; ALTER EXTENSION"
+            f" ourodb UPDATE; SELECT ourodb.spread('{literal}'). That rewrites it, and locks the table meanwhile"
         )
     return lines
 

@@ -10,9 +10,10 @@ from urllib.request import urlopen
 import pytest
 from tests.backup.commands import answer, ouro_here
 from tests.postgres.servers.sessions import begun, ended
-from tests.postgres.tables.sessions import run
+from tests.postgres.tables.sessions import outcome, run
 from tests.server.admin.browser import PROGRAM, Browser
 
+from ourodb.cli.status import told_of_rising_keys
 from ourodb.postgres.key_text import CHARACTERS_MAX, key_text
 from ourodb.testing.process import until
 
@@ -35,6 +36,15 @@ def test_a_table_counts_the_rows_of_all_servers(servers, all_serving):
 
     until(shows, pause_s=0.2)
     assert f"{database}.public.t " in ouro_here("status", f"--admin={all_serving.nodes[1].admin}").stdout
+
+
+def test_the_advice_for_rising_keys_can_be_run_as_it_is(servers):
+    run(servers.a, """CREATE TABLE "it's" (id bigint PRIMARY KEY); CREATE EXTENSION ourodb VERSION '1'""")
+    rising = {"database": "shop", "schema": "public", "name": "it's", "node": 2, "requests_per_s": 1_200}
+    (advice,) = told_of_rising_keys({"postgres": {"rising_keys": [rising]}})
+    assert "node 2 gets all 1,200 requests" in advice
+    run(servers.a, advice.partition(" run ")[2].partition(". That")[0])
+    assert outcome(servers.b, """SELECT ourodb.split('"it''s"', 5)""") == "55000"
 
 
 def test_only_the_secret_names_a_hot_row(servers, all_serving):

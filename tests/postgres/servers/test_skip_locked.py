@@ -59,6 +59,13 @@ def test_a_condition_meets_no_row_beyond_the_limit(queue):
     assert outcome(queue.b, take(condition="1 / divisor = 1")) == [(11,)]
 
 
+def test_a_condition_on_the_ctid_neither_skips_a_free_row_nor_locks_another(queue):
+    first = "(SELECT ctid FROM jobs WHERE id = 1)"
+    assert ids(queue.a, take(condition=f"id = 1 AND ctid = {first}")) == [1]
+    assert ids(queue.a, f"BEGIN; {take(condition=f'ctid <> {first}')}") == [2]
+    assert ids(queue.b, take()) == [1]
+
+
 def test_each_job_is_done_once(queue):
     def work(session) -> list[int]:
         done = []

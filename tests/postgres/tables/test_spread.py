@@ -151,6 +151,14 @@ def test_a_rewrite_keeps_the_buckets(session, rewrite):
     assert run(session, "SELECT n FROM t WHERE id = 7") == [(7,)]
 
 
+@pytest.mark.parametrize("name", ["by_n", "n" * 63])
+def test_a_concurrent_reindex_spreads_only_the_index_that_was(session, name):
+    run(session, f"DROP INDEX by_n; CREATE INDEX {name} ON t (n); CREATE INDEX by_n_too ON t (n) WHERE n > 9")
+    run(session, call("spread", name))
+    run(session, "REINDEX TABLE CONCURRENTLY t")
+    assert (refuses_borders(session, name), refuses_borders(session, "by_n_too")) == (True, False)
+
+
 def test_a_rollback_undoes_it_and_the_way_back_lasts(session):
     run(
         session,

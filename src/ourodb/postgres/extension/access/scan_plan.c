@@ -135,6 +135,16 @@ static bool may_read_by_lock(const ScanPlan *plan) {
     return plan->locker && !plan->key_update && plan->is_only_read && !plan->locker->ps.qual;
 }
 
+/* Whether lock_first_free can tell which rows the scan will return. It tests them before they have a ctid, and doesn't
+ * know which entries of an index that drifts will be skipped. */
+static bool may_test_before_lock(ScanState *node) {
+    if (!IsA(node, SeqScanState) && !IsA(node, IndexScanState)) return false;
+    Bitmapset *read = NULL;
+    pull_varattnos((Node *)node->ps.plan->qual, ((Scan *)node->ps.plan)->scanrelid, &read);
+    if (bms_is_member(CTID_COLUMN, read)) return false;
+    return IsA(node, SeqScanState) || !layout_of_index(((IndexScanState *)node)->iss_RelationDesc)->may_drift;
+}
+
 static void visit_scan(ScanState *node, Descent descent) {
     ScanPlan plan = descent.plan;
     if (plan.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
@@ -147,7 +157,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     }
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) plan.locker = node;
     if (descent.locks && descent.reads_all && IsA(node, BitmapHeapScanState)) plan.locker = node;
-    if (descent.skips_locked && all_serve && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) {
+    if (descent.skips_locked && all_serve && may_test_before_lock(node)) {
         plan.skipper = node;
         plan.skip_locked = lock_first_free;
     }

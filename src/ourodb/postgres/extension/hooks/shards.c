@@ -250,6 +250,8 @@ static void set_spread(FunctionCallInfo fcinfo, bool is_spread) {
     List *changing = NIL;
     foreach_oid(oid, relations_in(fcinfo)) {
         if (needs_rewrite(oid, is_spread)) changing = lappend_oid(changing, oid);
+        else if (!is_spread && get_rel_relkind(oid) == RELKIND_INDEX && has_release_6())
+            descriptor_wish_spread(oid, false);
     }
     foreach_oid(oid, changing) (get_rel_relkind(oid) == RELKIND_INDEX ? rewrite_index : rewrite_table)(oid, is_spread);
 }

@@ -24,6 +24,7 @@
 #include "access/xact.h"
 #include "commands/extension.h"
 #include "libpq/pqformat.h"
+#include "mb/pg_wchar.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
 #include "storage/lmgr.h"
@@ -196,6 +197,13 @@ void descriptor_wish_spread(Oid index, bool is_spread) {
 
 static bool is_wished(Oid index) { return transaction_get_one(view_newest(), key_of_wish(index)).data; }
 
+/* PostgreSQL appends "_ccnew" and perhaps a number to the original's name, which it cuts to make room. */
+static bool is_named_after(const char *copy, const char *original) {
+    size_t length = strrchr(copy, '_') ? strrchr(copy, '_') - copy : 0;
+    bool may_be_cut = strlen(copy) + MAX_MULTIBYTE_CHAR_LEN >= NAMEDATALEN;
+    return strncmp(copy, original, length) == 0 && (may_be_cut || strlen(original) == length);
+}
+
 /* REINDEX CONCURRENTLY builds a copy under another OID. */
 static bool copies_spread_index(Relation index) {
     if (index->rd_index->indisready || !statement_is(T_ReindexStmt)) return false;
@@ -206,7 +214,7 @@ static bool copies_spread_index(Relation index) {
         int2vector *columns = &index->rd_index->indkey;
         copies |= other->rd_index->indkey.dim1 == columns->dim1 &&
                   memcmp(other->rd_index->indkey.values, columns->values, columns->dim1 * sizeof(int16)) == 0 &&
-                  is_wished(oid);
+                  is_named_after(RelationGetRelationName(index), RelationGetRelationName(other)) && is_wished(oid);
         index_close(other, AccessShareLock);
     }
     table_close(table, NoLock);

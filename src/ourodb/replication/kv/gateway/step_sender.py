@@ -78,6 +78,7 @@ class StepSender:
     Attributes:
         mode, flags, holder_xid, undo_from, flush_number, at_us: the fields that each of its requests gets.
         on_piece: called with the keys and the reply of each piece that is done or waits.
+        has_repeated: a piece has been sent again.
     """
 
     def __init__(
@@ -90,6 +91,7 @@ class StepSender:
         self.keys = keys
         self.mode = self.flags = self.holder_xid = self.undo_from = self.flush_number = self.at_us = 0
         self.on_piece: Callable[[list[bytes], Reply], None] | None = None
+        self.has_repeated = False
         self._leaders = leaders
         self._handle = handle
         self._step = step
@@ -165,6 +167,7 @@ class StepSender:
             and not self._is_in_vain(piece)
         ):
             delay_ms = POLL_AGAIN_MS if status == steps.WAITING else RETRY_MS
+            self.has_repeated = True
             self._leaders.after(delay_ms, partial(self._resume, start, end))
         else:
             self._end(reply)

@@ -238,6 +238,8 @@ class Transaction:
 
     def _on_lock_reply(self, pending: PendingLock, reply: Reply) -> None:
         if reply.status == steps.DONE:
+            if pending.flags & protocol.FIRST_FREE:
+                self._unlock_passed(pending)
             self._locking = None
             self._ensure_handle().locked_bytes += pending.size
             at_us = pending.newest_us if self._leaders.all_serve else self._leaders.clock.now_us()
@@ -253,6 +255,12 @@ class Transaction:
             pending.answer(protocol.BUSY, 0, [])
         else:
             answer_failure(pending.answer, reply)
+
+    def _unlock_passed(self, pending: PendingLock) -> None:
+        """A step whose reply was lost may have found another key free than its repetition did."""
+        passed = [key for key in pending.keys if not pending.values.get(key)]
+        if passed and self._locking is not None and self._locking[1].has_repeated:
+            self._send_unlock(passed, pending.first_request)
 
     def _stop_locking(self) -> list[bytes]:
         """Give up the LOCK under way, and return its keys."""

@@ -1,0 +1,28 @@
+"""A lock of the first free row. If this fails, a queue's job stays locked by a worker that never got it."""
+
+from __future__ import annotations
+
+from tests.replication.kv.locking import OLD, A, B, lock, many_ranges
+from tests.replication.kv.test_locks import is_free
+
+from ourodb.replication.kv.gateway.step_sender import StepSender
+from ourodb.replication.kv.messages import steps
+from ourodb.replication.kv.messages.protocol import FIRST_FREE, IF_PRESENT, NO_WAIT, UNLOCK
+
+
+def test_a_repeated_step_gives_back_what_the_first_had_locked(monkeypatch):
+    def lose_first(sender, piece, start, end, reply):
+        if sender.flags & FIRST_FREE and not lost:
+            lost.append(reply)
+            holder.send(UNLOCK)
+            reply = steps.Reply(steps.AGAIN)
+        on_reply(sender, piece, start, end, reply)
+
+    ring, lost, on_reply = many_ranges().at(0), [], StepSender._on_reply
+    ring.connect().commit({B: OLD})
+    lock(holder := ring.connect(), A)
+    monkeypatch.setattr(StepSender, "_on_reply", lose_first)
+    assert lock(ring.connect(), A, B, flags=FIRST_FREE | NO_WAIT | IF_PRESENT) == [OLD, None]
+    assert [bool(record) for record in lost[0].records] == [False, True]
+    ring.run_for(0.1)
+    assert (is_free(ring, A), is_free(ring, B)) == (False, True)
