@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from tests.harness.seated import Client, Serving
-from tests.replication.kv.locking import NEW, A, C, depose, holder, is_clean, is_timestamp_request, lock
+from tests.replication.kv.locking import NEW, A, B, C, depose, holder, is_clean, is_timestamp_request, lock
 from tests.replication.kv.servers.serving import next_entry, told, word
 
 from ourodb.replication.kv.messages.protocol import UNLOCK, WITH_HEAD
@@ -40,7 +40,7 @@ def write_after_ddl(ring: Serving, writer: Client) -> None:
 
 
 def write_with_ddl(ring: Serving, writer: Client) -> None:
-    writer.commit({C: NEW})
+    writer.commit({B: NEW})
     writer.commit({**next_entry(writer), A: NEW})
 
 

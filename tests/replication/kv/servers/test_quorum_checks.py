@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from tests.harness.seated import Serving
 from tests.harness.virtual_ring import HOLD, LOSE, Message, everything_passes
-from tests.replication.kv.locking import NEW, A, C, D, depose, has_step, point_at, waits
+from tests.replication.kv.locking import NEW, A, D, depose, has_step, point_at, waits
 from tests.replication.kv.servers.serving import befall, told_in, word
 from tests.replication.kv.servers.test_sequences import ask_count, counted, next_value, two_clients
 
@@ -122,9 +122,8 @@ def test_a_count_that_meets_other_bounds_waits_for_a_majority(many: Serving) -> 
     many.split(D)
     other = many.at(4).connect()
     given = next_value(other)
-    depose(many, C, 2, 3)
-    assert given < (given := next_value(other))
+    befall(many, LOSE, is_of_raft)
     many.let_in()
-    many.run_for(0.1)
+    assert waits(many, client, number)
     many.fate = everything_passes
     assert counted(client, number)[0] > given
