@@ -297,6 +297,26 @@ def test_a_scan_of_many_spans_resolves_them_together_and_nothing_between(far: Se
     assert answer.cells[: 2 * len(wanted) : 2] == far.stored(2, space(2)) == wanted
 
 
+def test_resolution_in_the_background_rests_in_proportion_to_its_work(
+    far: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    rows, recovery = [key(number, 2) for number in range(4)], far.node(2).lock_server.shared.recovery
+    check, recovery.check_flushed = recovery.check_flushed, lambda replica: None
+    flushed(far.connect(), dict.fromkeys(rows, NEW)).commit({})
+    far.fate = lambda message: HOLD if message.verb == Verb.COPY else PASS
+    (intents,) = far.replica(2, C).intents.flushed.values()
+    intents.commit_us = far.replica(2, C).applied_us
+    far.soon(2, partial(check, far.replica(2, C)))
+    far.run_for(0.3)
+    far.fate = everything_passes
+    far.let_in()
+    far.run_for(0.4)
+    assert far.stored(2, space(2)) == rows[:2]
+    far.run_for(0.4)
+    assert far.stored(2, space(2)) == rows
+
+
 def test_only_a_run_of_new_rows_keeps_a_range_from_being_sampled(
     far: Seated, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -98,6 +98,8 @@ OPEN_PIECES_AT_ONCE_MAX: Final = 4
 
 RESOLUTIONS_AT_ONCE_MAX: Final = 2
 """Pieces of flushed intents that one node resolves at a time while no request waits for them."""
+RESOLUTION_REST_FACTOR: Final = 2
+"""After each such piece it waits so many times as long as that has taken."""
 
 OPEN_LEASE_MS: Final = 10_000
 """How long locks outlast the last message of their gateway. A later seat ends them at once."""

@@ -156,7 +156,18 @@ class IntentResolver:
                 flushed.resolving_until_ms = now_ms + limits.OPEN_LEASE_MS
                 self._resolving.append(flushed)
                 find = partial(flushed.piece_in, self._store, range_.start, range_.end)
-                self.push(replica, flushed, find, partial(self._resolve_next, replica, flushed))
+                self.push(replica, flushed, find, partial(self._rest, replica, flushed, now_ms))
+
+    def _rest(
+        self, replica: RangeReplica, flushed: FlushedIntents, began_ms: int, status: TransactionStatus
+    ) -> None:
+        """Leave the replicas to their clients for a while. The busier they are, the longer the piece has taken."""
+        client = self._writes.client
+        rest_ms = min(
+            limits.RESOLUTION_REST_FACTOR * (client.peers.now_ms() - began_ms), limits.OPEN_LEASE_MS // 2
+        )
+        flushed.resolving_until_ms = client.peers.now_ms() + limits.OPEN_LEASE_MS
+        client.scheduler.after(rest_ms, partial(self._resolve_next, replica, flushed, status))
 
 
 def _is_listed(replica: RangeReplica, flushed: FlushedIntents) -> bool:
