@@ -103,10 +103,10 @@ def setting_first(owner: object, name: str, **fields: object) -> Mistake:
 def unheard(step: int) -> Mistake:
     """The clock doesn't hear the times in the replies to a step."""
 
-    def heard(right: Any, self: Leaders, kind: int, done: Any, outcome: Any) -> None:
+    def heard(right: Any, self: Leaders, kind: int, trips: int, done: Any, outcome: Any) -> None:
         if kind == step:
             outcome.at_us = 0
-        right(self, kind, done, outcome)
+        right(self, kind, trips, done, outcome)
 
     return around(Leaders, "_on_reply", heard)
 

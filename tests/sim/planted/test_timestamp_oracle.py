@@ -54,7 +54,7 @@ def joined_to_the_timestamp_under_way(
     right: Any, self: OracleClient, flags: int, done: Any, *invalidation: bytes
 ) -> None:
     if self._asking and not flags & ~self._asked_flags:
-        self._asking.append(done)
+        self._asking.append((0, done))
     else:
         right(self, flags, done, *invalidation)
 

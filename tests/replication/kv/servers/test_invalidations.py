@@ -206,7 +206,7 @@ def test_a_new_server_takes_no_values_that_a_lone_server_has_outdated(many: Serv
 
 def test_beyond_its_allowance_a_gateway_names_only_its_busy_spaces_whole() -> None:
     allowance = invalidations.Allowance(seats=48, servers=48)
-    size = limits.ORACLE_BYTES_PER_SECOND // 48**2
+    size = limits.DEDICATED_ORACLE_FACTOR * limits.ORACLE_BYTES_PER_SECOND // 48**2
     assert allowance.take_values(1_000)
     sent = [allowance.take_invalidation([key(number)], []) for number in range(20_000)]
     assert size - 1_000 < len(invalidations.joined(sent)) < 1.02 * size
