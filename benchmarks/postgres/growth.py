@@ -37,11 +37,11 @@ from ourodb.sim.logs import captured
 from ourodb.sim.world import World
 
 LOADS: Final[dict[str, tuple[Callable[[int], Load], float]]] = {
-    "web": (HelpDesk, 0.1),
-    "tpcc": (Wholesale, 0.6),
+    "web": (HelpDesk, 0.15),
+    "tpcc": (Wholesale, 0.8),
 }
 """Each with the simulated seconds in which a client ends a few transactions."""
-UNIT_COSTS_US: Final = (60, 60, 100)
+UNIT_COSTS_US: Final = (444, 49, 0)
 """Of a request, of sending or receiving a message, and of applying an entry, from ``transaction_counts``."""
 INVALIDATION_BYTES: Final = 1_000
 

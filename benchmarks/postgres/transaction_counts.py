@@ -13,7 +13,7 @@ itself. Each server has four clients. The counts are sums over all nodes, for on
     fsyncs
     loop ms    CPU time of the nodes' main threads
     busiest    the most messages that one node sends and gets, as a multiple of the mean
-    uneven     the same for the entries that one node applies
+    uneven     the same for the CPU time of one node's main thread
     retries    attempts that met a conflict
 
 The last line fits the CPU time of each node under each load to its counts. `growth` uses these unit costs.
@@ -60,6 +60,7 @@ METRICS: Final = {
     "ouro_range_entries_total": "entries",
     "ouro_store_syncs_total": "fsyncs",
 }
+SERIALS: Final = count(1)
 COUNTED_EVERY_S: Final = 1.3
 EVENTS: Final = (
     "CREATE TABLE events (id bigserial PRIMARY KEY, at timestamptz DEFAULT clock_timestamp(), details text)",
@@ -114,7 +115,7 @@ def play(workload: Workload, sessions: Sequence[Session], seconds: float) -> Cou
     def work(session: Session) -> Counter[str]:
         done = Counter[str]()
         while time.monotonic() < end_s:
-            dice = Random(serial := next(serials))
+            dice = Random(serial := next(SERIALS))
             try:
                 workload.run(session, workload.choose(dice), serial, dice)
                 done["transactions"] += 1
@@ -124,14 +125,14 @@ def play(workload: Workload, sessions: Sequence[Session], seconds: float) -> Cou
             session.transcript.clear()
         return done
 
-    end_s, serials = time.monotonic() + seconds, count(time.monotonic_ns())
+    end_s = time.monotonic() + seconds
     with ThreadPoolExecutor(len(sessions)) as threads:
         return sum(threads.map(work, sessions), Counter[str]())
 
 
 def crowd_figures(nodes: Sequence[Counter[str]], done: Counter[str], retries: int) -> dict[str, float]:
     each, total = done["transactions"], sum(nodes, Counter[str]())
-    messages, entries = [one["sent"] + one["received"] for one in nodes], [one["entries"] for one in nodes]
+    messages, loops_us = [one["sent"] + one["received"] for one in nodes], [one["loop_us"] for one in nodes]
     return {
         "requests": total["requests"] / each,
         "messages": total["sent"] / each,
@@ -139,7 +140,7 @@ def crowd_figures(nodes: Sequence[Counter[str]], done: Counter[str], retries: in
         "fsyncs": total["fsyncs"] / each,
         "loop ms": total["loop_us"] / each / 1000,
         "busiest": max(messages) / mean(messages),
-        "uneven": max(entries) / mean(entries),
+        "uneven": max(loops_us) / mean(loops_us),
         "retries": done["retries"] + retries,
     }
 
@@ -147,9 +148,9 @@ def crowd_figures(nodes: Sequence[Counter[str]], done: Counter[str], retries: in
 def lone_trips(workload: Workload, kind: str, meter: Meter, delay_ms: int, session: Session) -> float:
     """The time that is left without all CPU time, in the best of a few tries of the same transaction."""
     waits_s = []
-    for serial in range(LONE_TRIES):
+    for _ in range(LONE_TRIES):
         start = meter.read()
-        workload.run(session, kind, time.monotonic_ns() + serial, Random(2))
+        workload.run(session, kind, next(SERIALS), Random(2))
         ended_s, end = time.monotonic(), meter.read()
         waits_s.append(ended_s - start.clock_s - (end.used_s - start.used_s))
     return max(1000 * min(waits_s) / delay_ms, 0)
@@ -158,6 +159,8 @@ def lone_trips(workload: Workload, kind: str, meter: Meter, delay_ms: int, sessi
 def unit_costs(nodes: Sequence[Counter[str]]) -> str:
     counts = [[one["requests"], one["sent"] + one["received"], one["entries"]] for one in nodes]
     costs = np.linalg.lstsq(np.array(counts), np.array([one["loop_us"] for one in nodes]), rcond=None)[0]
+    # An entry's cost can vanish in that of the messages which bring it.
+    costs = costs.clip(0)
     return "µs for a request, for sending or receiving a message, and for an entry: " + ", ".join(
         f"{cost:.0f}" for cost in costs
     )

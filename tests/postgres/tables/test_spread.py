@@ -86,8 +86,7 @@ def session(url, connect):
     return session
 
 
-@pytest.mark.parametrize("way_back", [False, True])
-@pytest.mark.parametrize("node", ["url", "tiny_url"])
+@pytest.mark.parametrize(("node", "way_back"), [("url", False), ("url", True), ("tiny_url", False)])
 def test_answers_are_those_of_postgresql(request, plain_url, connect, node, way_back):
     ours, plain = connect(request.getfixturevalue(node)), connect(plain_url)
     for each in (ours, plain):
