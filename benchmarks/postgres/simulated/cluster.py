@@ -148,6 +148,7 @@ class Cluster:
         self._until(lambda: all(node.view.epoch >= first.view.epoch for node in self._nodes))
 
     def _take_seats(self) -> None:
+        self._until(lambda: len(self._nodes[0].view.voters) >= ZONES)
         self._submit([ChooseServers(True)])
         firsts = range(0, self._size, self._cores)
         for processes in (firsts, [each for each in range(self._size) if each not in firsts]):
