@@ -328,7 +328,10 @@ class Consensus:
 
     def snapshot(self) -> Snapshot:
         """The current view as a snapshot, for a node that entries can't bring up to date."""
-        view = self.view
+        view, stored = self.view, self.log.snapshot
+        if stored is not None and stored.index > view.epoch:
+            # Another member's snapshot has replaced the log, and becomes the view once it is on disk.
+            return stored
         term = self.log.term_at(view.epoch)
         assert term is not None, "what was applied is in the log"
         return Snapshot(view.epoch, term, view.voters, encode_view(view))
