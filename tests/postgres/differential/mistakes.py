@@ -104,8 +104,8 @@ MISTAKES = (
         "full_page_ends_scan",
         2,
         "transaction/transaction.c",
-        "if (count < room)",
-        "if (PLANTED || count < room)",
+        "if (page.count < room)",
+        "if (PLANTED || page.count < room)",
     ),
     Mistake(
         "large_copy_loses_an_index",
