@@ -82,6 +82,7 @@ static uint64 take_number(StringInfo text, int bytes) {
     return number;
 }
 
+int pq_getmsgbyte(StringInfo text) { return take_number(text, 1); }
 unsigned pq_getmsgint(StringInfo text, int bytes) { return take_number(text, bytes); }
 int64 pq_getmsgint64(StringInfo text) { return take_number(text, sizeof(int64)); }
 
