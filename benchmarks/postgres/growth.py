@@ -17,7 +17,7 @@ real one does. A size such as 6x4 means `--cores 4`.
     limit       the transactions a second that would fill the busiest process
     growth      that limit, as a multiple of the first size's
 
-It leaves out PostgreSQL's own CPU time, and the disks.
+It leaves out PostgreSQL's own CPU time, and the disks. Each load takes about a quarter of an hour on 96 machines.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ def measure(
 
 def main(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
-        "--sizes", nargs="+", default=["6", "24", "96", "6x4", "24x4"], metavar="MACHINES[xCORES]"
+        "--sizes", nargs="+", default=["6", "24", "96", "6x4"], metavar="MACHINES[xCORES]"
     )
     parser.add_argument("--clients", type=int, default=16, help="for each process")
     parser.add_argument("--only", choices=list(LOADS), help="this load alone")
