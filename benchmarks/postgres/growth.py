@@ -102,9 +102,7 @@ def measure(
 
 
 def main(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--sizes", nargs="+", default=["6", "24", "96", "6x4"], metavar="MACHINES[xCORES]"
-    )
+    parser.add_argument("--sizes", nargs="+", default=["6", "24", "96", "6x4"], metavar="MACHINES[xCORES]")
     parser.add_argument("--clients", type=int, default=16, help="for each process")
     parser.add_argument("--only", choices=list(LOADS), help="this load alone")
     parser.add_argument(
