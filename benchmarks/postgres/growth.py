@@ -103,7 +103,9 @@ def measure(
 
 def main(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--sizes", nargs="+", default=["6", "24", "96", "6x4"], metavar="MACHINES[xCORES]")
-    parser.add_argument("--clients", type=int, default=16, help="for each process")
+    parser.add_argument(
+        "--clients", type=int, default=4, help="for each process; more share a timestamp request"
+    )
     parser.add_argument("--only", choices=list(LOADS), help="this load alone")
     parser.add_argument(
         "--costs", type=float, nargs=3, default=UNIT_COSTS_US, metavar="µS", help="other unit costs"
