@@ -37,7 +37,7 @@ MODES = [
 TABLES = "SELECT oid, oid::regclass::text FROM pg_class WHERE relkind IN ('r', 'p') AND oid >= 16384"
 LOCKS = "SELECT relation, mode FROM pg_locks WHERE locktype = 'relation' AND pid = pg_backend_pid()"
 BUFFERS = "SELECT oid, pg_stat_get_blocks_fetched(oid) FROM pg_class WHERE oid >= 16384"
-KEYS = "postgres_keys_read", "store_rows_written"
+KEYS = "postgres_keys_read", "postgres_keys_written"
 
 
 class Cost(NamedTuple):
@@ -138,6 +138,21 @@ def test_no_statement_grows_with_its_table_or_locks_more(plain_postgres, connect
         elif bool(faults) != bool(exception):
             wrong.append(f"{statement}: {', '.join(faults) or 'it is no exception any more'}")
     assert not wrong, "\n".join(wrong)
+
+
+def test_each_written_key_counts_once(connect) -> None:
+    """A range stores and deletes intents when it compacts its log, so they would count for some later statement."""
+    with serving_ring("--postgres-settings=autovacuum=off", nodes=1) as ring:
+        session, rows = connect(ring.postgres_url()), 20_000
+        for statement in (
+            f"CREATE TABLE t AS SELECT generate_series(1, {rows}) n, repeat('x', 500)",
+            "UPDATE t SET n = -n",
+            "DELETE FROM t",
+        ):
+            before = counted_by(ring.nodes[0], "postgres_keys_written")
+            run(session, statement)
+            run(session, "SET ourodb.use_cache = off; SELECT count(*) FROM t")
+            assert 0 <= counted_by(ring.nodes[0], "postgres_keys_written") - before - rows < SPARE_KEYS
 
 
 def test_the_manual_has_each_exception() -> None:

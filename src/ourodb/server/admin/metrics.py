@@ -342,6 +342,11 @@ def _postgres(node: Member, server: LocalServer) -> list[Family]:
             "Rows and index entries that this node's replicas have read for any server.",
             node.open_transactions.read_server.keys_read,
         ),
+        _counter(
+            "ouro_postgres_keys_written",
+            "Committed rows and index entries that this node's replicas have written or deleted.",
+            sum(use.piece_keys for _, use in node.rows.registered()),
+        ),
         _counter("ouro_postgres_starts", "Times that this node has started PostgreSQL.", server.starts),
         _gauge(
             "ouro_postgres_failed_starts",
@@ -450,11 +455,6 @@ def _singles(
             "ouro_prepared_evicted", "Prepared statements evicted from the cache.", processor.prepared.evicted
         ),
         _counter("ouro_store_puts", "Keys written.", store.puts),
-        _counter(
-            "ouro_store_rows_written",
-            "Keys of tables and their indexes written, without logs and history.",
-            store.unflushed.entries + store.bulk.ingested_keys,
-        ),
         _counter("ouro_store_syncs", "Fsyncs of the write-ahead log.", store.syncs),
         _counter("ouro_store_damaged_reads", "Reads that met damage on disk.", store.damaged),
         _gauge("ouro_store_read_only", "1 while writes are refused.", store.read_only is not None),

@@ -79,8 +79,8 @@ class BulkWrites:
         self.file_scans.unflushed.cover(keys)
         self.write_now(batch, len(keys))
 
-    def try_to_load(self, parts: Callable[[], Iterator[Part]], piece_bytes: int) -> bool:
-        """Write new ascending keys of a table whose slices nobody reads; False if they must go through the overlay."""
+    def try_to_load(self, parts: Callable[[], Iterator[Part]], piece_bytes: int) -> int:
+        """Write and count new ascending keys of a table whose slices nobody reads; 0 if they need the overlay."""
         try:
             is_file = self.health.read_only is None and self.sorted_files.takes(
                 piece_bytes, self.log_sync.sync_s
@@ -92,10 +92,10 @@ class BulkWrites:
                 if count := put_all(batch, map(self._covered, parts())):
                     self.write_now(batch, count)
         except (Overloaded, StoreReadOnly):
-            return False
+            return 0
         if count:
             self.cache.forget_absent()
-        return count > 0
+        return count
 
     def _unmarked(self, part: Part) -> Part:
         self.reads.unmark(part[0])

@@ -92,6 +92,7 @@ class TableUse:
         dead_bytes: what deletions and the purge have removed since the store was last told.
         garbage_spaces: in PostgreSQL's table, the prefixes of the spaces that have lost values since then.
         dead_spans: the node's, if this is PostgreSQL's table.
+        piece_keys: how many of PostgreSQL's keys were written since the start.
         cleared: will list the ranges that are deleted from now on.
     """
 
@@ -102,6 +103,7 @@ class TableUse:
         self.dead_bytes = 0
         self.garbage_spaces: dict[bytes, None] = {}
         self.dead_spans: DeadSpans | None = None
+        self.piece_keys = 0
         self.cleared = Cleared()
         self.gc_grace_s = self.purged_after_s = self.carried_s = gc_grace_s
         self.purge_mode = TIMEOUT

@@ -71,6 +71,7 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     if bulk is None or not bulk.try_to_write_runs(runs):
         writes = [(family, key, values[at]) for family, some, values in runs for at, key in enumerate(some)]
         apply_with_reserve(store, writes)
+    use.piece_keys += len(new_keys)
     if are_alone and len(deleted) == len(new_keys) == len(keys):
         dead_spans.note_run(keys, at_us)
     elif deleted:
@@ -88,7 +89,9 @@ def _load(store: Store, use: TableUse, piece: bytes, head: bytes) -> bool:
         for most in (1, len(piece))
     ]
     parts = partial(_parts, use, piece, head)
-    return is_empty(store, DATA, first, last + b"\x00") and bool(bulk.try_to_load(parts, len(piece)))
+    count: int = bulk.try_to_load(parts, len(piece)) if is_empty(store, DATA, first, last + b"\x00") else 0
+    use.piece_keys += count
+    return count > 0
 
 
 def _parts(use: TableUse, piece: bytes, head: bytes) -> Iterator[tuple[list[bytes], list[bytes | None]]]:
