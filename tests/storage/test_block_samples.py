@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from bisect import bisect_left
 from contextlib import closing
 from pathlib import Path
@@ -66,6 +67,20 @@ def test_blocks_and_groups_of_alternating_sizes_spoil_no_sample(tmp_path: Path) 
                 blocks, rel=0.3
             )
             assert share_within(keys, sampled_bounds(store, 0.25, chance)) == pytest.approx(0.25, rel=0.25)
+
+
+def test_a_group_costs_no_read_in_the_files_beside_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    files, reads, pread = 20, [], os.pread
+    with closing(opened(tmp_path)) as store:
+        for first in range(0, 500 * files, 500):
+            keys = list(map(key_at, range(first, first + 500)))
+            store.bulk.sorted_files.add([(keys, [bytes(1000)] * len(keys))], store.bulk.ingest)
+        assert len(store.file_scans.readers_in(START, END)) == files
+        monkeypatch.setattr(os, "pread", lambda *given: reads.append(given) or pread(*given))
+        sampled_bounds(store, 1, Random(0))
+    assert files <= len(reads) <= 4 * files
 
 
 def test_the_blocks_of_an_unreadable_file_are_unknown(tmp_path: Path) -> None:

@@ -58,7 +58,7 @@ def _sample(
     del groups[ceil(limits.SAMPLE_GROUPS_MAX / share) :]
     blocks: list[tuple[bytes, bytes]] = []
     for low, high in compress(groups, _choices(share, draws)):
-        lower = [key for reader in readers for key in reader.fences(low, high)]
+        lower = [key for reader in files.readers_in(low, high) for key in reader.fences(low, high)]
         blocks += _cut(
             low, lower + unflushed[bisect_right(unflushed, low) : bisect_left(unflushed, high)], high
         )
