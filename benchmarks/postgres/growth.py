@@ -36,11 +36,10 @@ from ourodb.replication.kv.messages.read_messages import DONE, Answer, decode_an
 from ourodb.sim.logs import captured
 from ourodb.sim.world import World
 
-LOADS: Final[dict[str, tuple[Callable[[int], Load], float]]] = {
-    "web": (HelpDesk, 0.15),
-    "tpcc": (Wholesale, 0.8),
-}
-"""Each with the simulated seconds in which a client ends a few transactions."""
+LOADS: Final[dict[str, Callable[[int], Load]]] = {"web": HelpDesk, "tpcc": Wholesale}
+WARMING_S: Final = 0.4
+COUNTED_S: Final = 1.0
+"""It spans whole periods of heartbeats, gossip and the deletion of records, which all come in bursts."""
 UNIT_COSTS_US: Final = (444, 49, 0)
 """Of a request, of sending or receiving a message, and of applying an entry, from ``transaction_counts``."""
 INVALIDATION_BYTES: Final = 1_000
@@ -84,7 +83,7 @@ def measure(
     with captured(world) as bugs:
         cluster = Cluster(world, int(machines), cores, clients, make_load)
         cluster.limit_processors(costs)
-        cluster.run(seconds / 2, read_twice)
+        cluster.run(WARMING_S, read_twice)
     assert not bugs, bugs
     done, messages, *works_us = (later - earlier for earlier, later in zip(*readings, strict=True))
     busiest = works_us.index(max(works_us))
@@ -113,10 +112,10 @@ def main(parser: argparse.ArgumentParser) -> None:
     given = parser.parse_args()
     costs = dict(zip(("requests", "messages", "entries"), given.costs, strict=True)) | invalidation_costs_us()
     print("unit costs in µs:", ", ".join(f"{name} {cost:.2f}" for name, cost in costs.items()))
-    for name, (make_load, seconds) in LOADS.items():
+    for name, make_load in LOADS.items():
         limits: list[int] = []
         for size in given.sizes if given.only in (None, name) else ():
-            row = {"load": name, "size": size, **measure(size, make_load, given.clients, seconds, costs)}
+            row = {"load": name, "size": size, **measure(size, make_load, given.clients, COUNTED_S, costs)}
             limits.append(int(str(row["limit"])))
             row["growth"] = round(limits[-1] / limits[0], 2)
             for cells in (row.keys(), row.values())[len(limits) > 1 :]:
