@@ -28,6 +28,7 @@ from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.messages.protocol import KEY_SHARE
 from ourodb.replication.ranges.placement.load_plan import PARTS, LoadPlan, RangeLoad
+from ourodb.replication.ranges.replica.census import NO_RANGE
 from ourodb.sim.machine import Process
 from ourodb.sim.network import Latency
 from ourodb.sim.ouro import build_unwatched
@@ -230,11 +231,15 @@ class Cluster:
             ]
             return Counter({each.range.id: each.requests for each in replicas})
 
-        before = requests()
+        def other_requests() -> Counter[NodeId]:
+            return Counter({node.peers.me: node.range_store.loads.other_requests for node in self._nodes})
+
+        before, others_before = requests(), other_requests()
         self.run(TRIAL_S)
         rates, (oracle, *others) = requests() - before, self._ranges()
         ranges = [RangeLoad(each.id, each.nodes[0], rates[each.id], each.nodes[1:]) for each in others]
         ranges.append(RangeLoad(oracle.id, oracle.nodes[0], rates[oracle.id]))
+        ranges += [RangeLoad(NO_RANGE, *each) for each in (other_requests() - others_before).items()]
         dedicated = oracle.nodes[0] if self._size >= limits.DEDICATED_ORACLE_NODES_MIN else NOBODY
         plan = LoadPlan(ranges, self._ids, self._nodes[0].view.sites(), lambda number, node: False, dedicated)
         self._submit([LeadRange(step.range, step.successor) for step in plan.steps(0)])

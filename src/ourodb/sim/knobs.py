@@ -54,6 +54,7 @@ OF_SERVERS: Final[dict[str, tuple[int, ...]]] = {
     "COUNTERS_MAX": (1,),
     "HEARTBEAT_NODES_MIN": (1, 2),
     "FORGET_RANGES_MIN": (1, 2),
+    "TIMESTAMP_PROXY_SERVERS_MIN": (2,),
 }
 """And those that they meet only while all nodes serve."""
 

@@ -26,6 +26,7 @@ from tests.replication.kv.servers import test_read_sets as checks
 from tests.replication.kv.servers import test_remains as remains
 from tests.replication.kv.servers import test_seats as seats
 from tests.replication.kv.servers import test_sequences as sequence
+from tests.replication.kv.servers import test_timestamp_proxies as proxied
 from tests.sim.planted.hunt import Mistake, hunt
 from tests.sim.planted.test_open_transactions import (
     BANK,
@@ -47,6 +48,7 @@ from tests.sim.planted.test_open_transactions import (
 )
 from tests.sim.planted.test_timestamp_oracle import fixed, timestamp_taken_beside_the_intents
 
+from ourodb.base import limits
 from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.metadata import ranges, seat_rules, snapshot
 from ourodb.cluster.metadata.view import ClusterView
@@ -232,6 +234,11 @@ def with_the_latest(field: str) -> Mistake:
 NO_CHECK_OF_TERMS = around(QuorumCheck, "_decide", lambda right, self, done: done(True))
 NO_FLOOR = around(InvalidationLog, "__init__", lambda right, self, floor_us: right(self, 0))
 NO_INVALIDATIONS = always(InvalidationLog, "add")
+ONLY_OWN_SINCE = around(
+    OracleClient,
+    "_make_request",
+    lambda right, self, range_: msgspec.structs.replace(right(self, range_), since_us=self._since_us()),
+)
 NO_HOLD = always(TimestampOracle, "hold")
 OLD_HEAD = around(TimestampOracle, "release", lambda right, self, head: right(self, None))
 NO_WAIT_FOR_ADOPTION = always(LockBroadcasts, "_all_have_adopted", True)
@@ -288,6 +295,25 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "the timestamp oracle checks a seat only as its timestamp request arrives": (
         around(TimestampOracle, "_issue", lambda right, self, seat, *given: right(self, 1 << 60, *given)),
         seats.test_a_timestamp_request_that_waits_at_the_oracle_gives_an_ended_seat_no_moment,
+    ),
+    # Timestamp proxies
+    "the oracle drops forwarded invalidations": (
+        always(TimestampOracle, "_take_forwarded", ()),
+        proxied.test_each_server_hears_of_all_commits_but_its_own,
+    ),
+    "a proxy asks only for the invalidations that it lacks itself": (
+        ONLY_OWN_SINCE,
+        proxied.test_each_server_hears_of_all_commits_but_its_own,
+    ),
+    "the oracle checks only the proxy's seat": (
+        around(TimestampOracle, "_take_forwarded", lambda right, *given: right(*given)[:0]),
+        proxied.test_a_seat_that_ends_while_its_request_waits_gets_no_moment,
+    ),
+    "a proxy's late answer counts": (
+        around(
+            OracleClient, "_on_proxy_reply", lambda right, self, _, reply: right(self, self._at_proxy, reply)
+        ),
+        proxied.test_a_late_answer_of_the_proxy_ends_no_later_request,
     ),
     # Quorum checks
     **{
@@ -775,7 +801,16 @@ CHANGING = of_all(entries_one_in=1)
 COUNTING = of_all(counts=True)
 HEAD = "a head is not of its moment"
 
+
+def with_proxies(patch: pytest.MonkeyPatch) -> None:
+    CACHED(patch)
+    patch.setattr(limits, "TIMESTAMP_PROXY_SERVERS_MIN", 2)
+
+
 CASES = {
+    "a proxy asks only for the invalidations that it lacks itself": Case(
+        ONLY_OWN_SINCE, STALE, LISTS, with_proxies, side_effects="before themselves"
+    ),
     "the oracle keeps no invalidation": Case(
         NO_INVALIDATIONS, STALE, LISTS, CACHED, side_effects="before themselves"
     ),

@@ -17,6 +17,17 @@ DEDICATED_ORACLE_NODES_MIN: Final = 12
 DEDICATED_ORACLE_FACTOR: Final = 3
 """From so many processes on, the timestamp oracle's leads no other busy range, and so can send this many times more."""
 
+TIMESTAMP_PROXY_SERVERS_MIN: int = 16
+"""From so many servers on, busy ones send their timestamp requests through proxies."""
+TIMESTAMP_PROXY_IDLE_MS: Final = 20
+"""A server whose last timestamp request ended longer ago isn't busy, and saves the hop to its proxy."""
+TIMESTAMP_PROXY_REST_MS: Final = 1
+"""A proxy rests so long between two requests, or those whom it has just answered would always miss the next."""
+TIMESTAMP_PROXY_WAIT_MS: Final = 100
+"""A gateway waits at least so long for its proxy, and then asks the oracle itself."""
+TIMESTAMP_PROXY_BYTES_MAX: Final = 64 * KIB
+"""A server takes larger invalidations to the oracle itself, which bounds its proxy's request."""
+
 ORACLE_BYTES_PER_SECOND: Final = 100 * MIB
 INVALIDATION_BYTES_PER_SECOND_MAX: int = MIB
 INVALIDATION_RATIONS: Final = 64

@@ -16,7 +16,7 @@ from ourodb.postgres.hot_spots import rising_spaces
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.ranges.placement import load_balancer
 from ourodb.replication.ranges.placement.load_plan import Step
-from ourodb.replication.ranges.replica.census import CopyState
+from ourodb.replication.ranges.replica.census import NO_RANGE, CopyState
 
 pytestmark = pytest.mark.slow
 
@@ -90,12 +90,32 @@ def test_a_burst_moves_nothing_though_another_node_had_one_before(ring):
     balancer, commands = ring.node(0).range_store.load_balancer, []
     balancer._submit = lambda command, done: commands.append(command)
     number, ids = ring.range_of(key(7)).id, ring.range_of(key(7)).nodes
-    balancer._plan = lambda view, led: [Step(number, split_at=ORACLE_KEYS_END)]
+    balancer._plan = lambda view, led, fixed: [Step(number, split_at=ORACLE_KEYS_END)]
     balancer.report = lambda planner: []
     others = [id for id in ids if id != ring.node(0).peers.me]
     for id, expected in ((others[0], 0), (others[1], 0), (others[1], 1)):
         balancer._on_census({id: [CopyState(number, id, per_second=1_000)]})
         assert len(commands) == expected
+
+
+@pytest.mark.parametrize("as_proxy", [0, 1_000])
+def test_a_busy_timestamp_proxy_gives_leaderships_away(ring, as_proxy):
+    for row in range(1, SIZE + 1):
+        ring.split(key(row))
+        ring.lead(key(row), leader_of(ring, CEILING_KEY))
+    balancer, commands = ring.node(0).range_store.load_balancer, []
+    balancer._submit = lambda command, done: commands.append(command)
+    ranges = [ring.range_of(key(row)) for row in range(1, SIZE + 1)]
+    proxy, *followers = ranges[0].nodes
+    states = {id: [CopyState(NO_RANGE, per_second=1_000)] for id in ring.node(0).view.members}
+    states[proxy] = [
+        CopyState(each.id, proxy, per_second=200, successors=tuple(followers)) for each in ranges
+    ]
+    states[proxy].append(CopyState(NO_RANGE, per_second=as_proxy))
+    balancer.report = states.__getitem__
+    for _ in range(2):
+        balancer._on_census(states)
+    assert bool(commands) == bool(as_proxy)
 
 
 def test_a_move_that_was_planned_for_other_replicas_is_skipped(ring):

@@ -6,7 +6,7 @@ this.
 
 While all nodes serve, a timestamp request takes its commits' invalidations to the oracle, and brings those of the other
 servers. An extra gateway asks for none, since only its server's first gateway gives moments. It also sends its
-requests through that gateway, so the oracle works for each machine, and not for each process.
+requests through that gateway, and among many servers that one has a proxy too (``timestamp_proxies``).
 """
 
 from __future__ import annotations
@@ -15,10 +15,14 @@ from collections.abc import Callable
 from functools import partial
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import NodeId
 from ourodb.cluster.peer.messages import Verb
+from ourodb.cluster.topology.placement import NOBODY
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck, QuorumChecks
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
+from ourodb.replication.kv.gateway.timestamp_proxies import answer_for, invalidations_for, proxy_of
 from ourodb.replication.kv.messages.invalidations import Allowance, InvalidationLog, joined
 from ourodb.replication.kv.messages.read_messages import (
     ASKS_VOTER,
@@ -38,7 +42,7 @@ from ourodb.replication.kv.messages.read_messages import (
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.requests import RETRY_MS
-from ourodb.replication.single_request import Heard, ask
+from ourodb.replication.single_request import Heard, Silence, ask
 
 
 class OracleClient:
@@ -57,9 +61,16 @@ class OracleClient:
         self._waiting: list[tuple[int, OnAnswer]] = []
         self._asking: list[tuple[int, OnAnswer]] = []
         self._flags = self._asked_flags = 0
-        self._asked_ms = self._direct_until_ms = 0
+        self._asked_ms = self._answered_ms = self._direct_until_ms = 0
         self._unsent: list[bytes] = []
         self._sent = b""
+        self._unforwarded: list[tuple[int, TimestampRequest]] = []
+        self._forwarded: list[tuple[int, TimestampRequest]] = []
+        """Other servers' seats and requests: those that wait for the next request, and those in the present one."""
+        self._proxy = NOBODY
+        self._view_of_proxy: object = None
+        self._at_proxy: TimestampRequest | None = None
+        self._proxy_alarm = Alarm(ranges.client.scheduler, limits.TIMESTAMP_PROXY_WAIT_MS, self._watch_proxy)
         self._allowance, self._renewed_s = Allowance(1, 1), -1
         self.moment_us, self.head = 1, 0
         self.invalidations = InvalidationLog(0)
@@ -99,6 +110,7 @@ class OracleClient:
 
     def _begin(self) -> None:
         self._asked_ms, self._asked_flags, self._sent = self._client.peers.now_ms(), 0, b""
+        self._forwarded.clear()
         self._send()
 
     def _send(self) -> None:
@@ -107,24 +119,56 @@ class OracleClient:
         self._waiting, self._flags = [], 0
         if self._unsent:
             self._sent, self._unsent = joined([self._sent, *self._unsent]), []
-        if not self._ask_first_gateway():
+        if self._unforwarded:
+            self._forwarded, self._unforwarded = self._forwarded + self._unforwarded, []
+        if not self._ask_proxy():
             self._ask_oracle()
 
-    def _ask_first_gateway(self) -> bool:
-        """Return whether the request has left for the server's first gateway."""
-        ranges, peers = self._ranges, self._client.peers
-        if not ranges.is_extra or not peers.has_release_6 or peers.now_ms() < self._direct_until_ms:
-            return False
-        first = self._client.range_store.view.seats.get(ranges.server_seat)
-        if first is None or ranges.is_closed:
-            return False
-        item = TimestampRequest(ranges.clock.now_us(), self._asked_flags | FORWARD, 0, 0, 0, self._sent)
-        question = encode(Question(ranges.seat, 0, 0, 0, 0, item))
-        return ask(peers, RequestClass.WRITE, first.node, Verb.SEAT_READ, question, self._on_forwarded_reply)
+    def _since_us(self) -> int:
+        return self.moment_us if self._ranges.all_serve and not self._ranges.is_extra else 0
 
-    def _on_forwarded_reply(self, reply: Heard) -> None:
-        if self._ranges.is_closed:
+    # Proxies
+
+    def _choose_proxy(self) -> NodeId:
+        ranges, peers, view = self._ranges, self._client.peers, self._client.range_store.view
+        if view is not self._view_of_proxy:
+            oracle_nodes = ranges.at(CEILING_POSITION).nodes
+            self._view_of_proxy, self._proxy = view, proxy_of(view, ranges.seat, oracle_nodes)
+        if not self._proxy or not peers.has_release_6 or ranges.is_closed or self._forwarded:
+            return NOBODY
+        is_busy = self.moment_us > 1 and peers.now_ms() - self._answered_ms <= limits.TIMESTAMP_PROXY_IDLE_MS
+        is_worth_it = ranges.is_extra or (is_busy and len(self._sent) <= limits.TIMESTAMP_PROXY_BYTES_MAX)
+        return self._proxy if is_worth_it and peers.now_ms() >= self._direct_until_ms else NOBODY
+
+    def _ask_proxy(self) -> bool:
+        """Return whether the request has left for a proxy."""
+        ranges, proxy = self._ranges, self._choose_proxy()
+        if not proxy:
+            return False
+        flags = self._asked_flags | FORWARD
+        item = TimestampRequest(ranges.clock.now_us(), flags, 0, 0, self._since_us(), self._sent)
+        question, done = encode(Question(ranges.seat, 0, 0, 0, 0, item)), partial(self._on_proxy_reply, item)
+        if not ask(self._client.peers, RequestClass.WRITE, proxy, Verb.SEAT_READ, question, done):
+            return False
+        self._at_proxy = item
+        self._proxy_alarm.arm()
+        return True
+
+    def _watch_proxy(self) -> None:
+        """Give up on a late proxy. It needs two trips to the oracle if its own request had just left."""
+        if self._at_proxy is None:
             return
+        peers, replicas = self._client.peers, self._ranges.at(CEILING_POSITION).nodes
+        most_ms = peers.round_trips.timeout_ms(limits.TIMESTAMP_PROXY_WAIT_MS, 6, replicas)
+        if peers.now_ms() - self._asked_ms < most_ms:
+            self._proxy_alarm.arm()
+        else:
+            self._on_proxy_reply(self._at_proxy, Silence.EXPIRED)
+
+    def _on_proxy_reply(self, request: TimestampRequest, reply: Heard) -> None:
+        if request is not self._at_proxy or self._ranges.is_closed:
+            return
+        self._at_proxy = None
         answer = decode_answer(reply) if isinstance(reply, bytes) else Answer(ELSEWHERE)
         if answer.outcome == DONE:
             self._ranges.clock.hear(answer.last_us)
@@ -134,13 +178,19 @@ class OracleClient:
             self._ask_oracle()
 
     def _forward(self, seat: int, request: TimestampRequest, done: OnAnswer) -> None:
-        """Ask for an extra gateway. The oracle's check of this seat covers that one, since they end together."""
+        """Ask as a proxy. The oracle's check of this seat covers its extra gateways, since they end together."""
         ranges = self._ranges
-        if ranges.is_closed or self._client.range_store.view.server_of(seat) != ranges.seat:
+        is_own = self._client.range_store.view.server_of(seat) == ranges.seat
+        if ranges.is_closed or not (is_own or (request.since_us > 0 and self._since_us() > 0)):
             done(Answer(ELSEWHERE))
-        else:
-            ranges.clock.hear(request.heard_us)
-            self.ask(request.flags & (NEW_TIME | NEW_ERA), partial(_pass_on, done), request.invalidation)
+            return
+        if not is_own:
+            self._unforwarded.append((seat, request))
+        ranges.clock.hear(request.heard_us)
+        answered = partial(_pass_on, seat, request.since_us, done)
+        self.ask(request.flags & (NEW_TIME | NEW_ERA), answered, request.invalidation if is_own else b"")
+
+    # The oracle
 
     def _ask_oracle(self) -> None:
         range_ = self._ranges.at(CEILING_POSITION)
@@ -155,10 +205,12 @@ class OracleClient:
 
     def _make_request(self, range_: Range) -> TimestampRequest:
         term = self._ranges.server.term_in(range_.id, range_.since, range_.forced)
-        since_us = self.moment_us if self._ranges.all_serve and not self._ranges.is_extra else 0
-        return TimestampRequest(
-            self._ranges.clock.now_us(), self._asked_flags, self._client.peers.me, term, since_us, self._sent
-        )
+        heard_us, me = self._ranges.clock.now_us(), self._client.peers.me
+        request = TimestampRequest(heard_us, self._asked_flags, me, term, self._since_us(), self._sent)
+        if self._forwarded:
+            request.since_us = min(request.since_us, *[each.since_us for _, each in self._forwarded])
+            request.forwarded = tuple([(seat, each.invalidation) for seat, each in self._forwarded])
+        return request
 
     def _on_unconfirmed_reply(self, check: QuorumCheck, answer: Answer) -> None:
         if answer.outcome == DONE:
@@ -179,7 +231,11 @@ class OracleClient:
             self._client.scheduler.after(RETRY_MS, self._send)
             return
         asking, self._asking = self._asking, []
-        if self._waiting:
+        if self._proxy:
+            self._answered_ms = self._client.peers.now_ms()
+        if self._waiting and self._forwarded:
+            self._client.scheduler.after(limits.TIMESTAMP_PROXY_REST_MS, self._begin)
+        elif self._waiting:
             self._client.range_store.at_end(self._begin)
         is_remote = self._ranges.at(CEILING_POSITION).nodes != (self._client.peers.me,)
         for trips, done in asking:
@@ -192,7 +248,7 @@ class OracleClient:
             # Earlier values may be outdated by what has no invalidation: a restore, or the commits of a lone server.
             self.invalidations = InvalidationLog(answer.last_us)
         else:
-            for at_us, invalidation in answer.invalidations:
+            for at_us, invalidation in invalidations_for(answer, self._ranges.seat, self.moment_us):
                 self.invalidations.add(at_us, 0, invalidation)
                 if self.on_invalidation is not None:
                     self.on_invalidation(invalidation)
@@ -207,7 +263,5 @@ class OracleClient:
         return self._client.peers.now_ms() - self._asked_ms < most_ms and not is_in_vain
 
 
-def _pass_on(done: OnAnswer, answer: Answer) -> None:
-    done(
-        Answer(answer.outcome, last_us=answer.last_us, reason=answer.reason, era=answer.era, head=answer.head)
-    )
+def _pass_on(seat: int, since_us: int, done: OnAnswer, answer: Answer) -> None:
+    done(answer_for(answer, seat, since_us))

@@ -12,6 +12,7 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections import deque
 from collections.abc import Collection, Iterable
+from itertools import islice
 from typing import Final
 
 from ourodb.base import limits
@@ -127,3 +128,10 @@ class InvalidationLog:
             found.append((self._floor_us, ALL_KEYS))
         found.reverse()
         return found
+
+    def with_writers(self, since_us: int) -> tuple[list[tuple[int, bytes]], list[int]]:
+        """Return all invalidations after a time, and the seat of each; 0 for the one that replaces those lost."""
+        found = self.since(since_us, -1)
+        is_incomplete = int(since_us < self._floor_us)
+        seats = [each[1] for each in islice(reversed(self._kept), len(found) - is_incomplete)]
+        return found, [0] * is_incomplete + seats[::-1]

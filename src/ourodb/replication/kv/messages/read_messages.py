@@ -70,7 +70,7 @@ NEW_ERA: Final = 2
 ASKS_VOTER: Final = 4
 """The gateway asks ``voter`` for its term, and compares the answer's. Only from ``RELEASE_6`` on."""
 FORWARD: Final = 8
-"""An extra gateway asks its server's first gateway, which asks the oracle. Only from ``RELEASE_6`` on."""
+"""A gateway asks its proxy, which asks the oracle. Only from ``RELEASE_6`` on."""
 
 
 class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
@@ -82,6 +82,8 @@ class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
         voter, term: the sender, and the term of its own replica of the range, which counts towards the majority.
         since_us: the gateway's last moment, if it wants the other seats' later invalidations.
         invalidation: what the commits that ask for this time write, and earlier commits' values (``invalidations``).
+        forwarded: the seat and the invalidation of each other server for which a proxy asks. ``since_us`` is then the
+            least of all. Only from ``RELEASE_6`` on.
     """
 
     heard_us: int
@@ -90,6 +92,7 @@ class TimestampRequest(msgspec.Struct, array_like=True, gc=False, tag=4):
     term: int
     since_us: int = 0
     invalidation: bytes = b""
+    forwarded: tuple[tuple[int, bytes], ...] = ()
 
 
 class Confirm(msgspec.Struct, array_like=True, gc=False, tag=2):
@@ -164,6 +167,8 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
         reason: why the replica is broken.
         head, invalidations: for a timestamp request, the last entry of the catalog's log, and invalidations with their
             times.
+        writers: for a proxy, which gets the invalidations of all seats: the seat of each.
+        ended_seats: the forwarded seats that must not get this answer.
     """
 
     outcome: int
@@ -179,6 +184,8 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
     era: int = 0
     head: int = 0
     invalidations: list[tuple[int, bytes]] = []
+    writers: list[int] | None = None
+    ended_seats: tuple[int, ...] = ()
 
 
 Item = Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest

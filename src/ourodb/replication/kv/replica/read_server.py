@@ -69,7 +69,7 @@ class SeatReadServer:
 
     Attributes:
         keys_read: the rows and values in its answers, counted.
-        forward: takes an extra gateway's seat and timestamp request; set by this node's gateway.
+        forward: takes another gateway's seat and timestamp request; set by this node's gateway.
     """
 
     def __init__(
@@ -120,8 +120,10 @@ class SeatReadServer:
         if self._is_deposed(question.seat):
             done(Answer(DEPOSED))
         elif isinstance(item, TimestampRequest) and item.flags & FORWARD:
+            self._store.loads.other_requests += 1
             self.forward(question.seat, item, done)
         elif isinstance(item, TermRequest):
+            self._store.loads.other_requests += 1
             done(Answer(DONE, term=self.term_in(question.range, question.since, item.forced)))
         elif replica is None or not self._has_range(replica, question.since):
             self._send_elsewhere(question, done)

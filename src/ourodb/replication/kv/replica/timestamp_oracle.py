@@ -99,7 +99,8 @@ class TimestampOracle:
         if request.flags & NEW_TIME or self._now_us > self._ceiling_us or self._lags(request):
             self._issue_new_time(seat, request, done, self._ports.clock.wall_us())
         else:
-            at_us = max(self._now_us + bool(request.invalidation), request.heard_us)
+            has_values = bool(request.invalidation) or any(each[1] for each in request.forwarded)
+            at_us = max(self._now_us + has_values, request.heard_us)
             self._issue(seat, request, done, min(at_us, self._ceiling_us))
 
     def _lags(self, request: TimestampRequest) -> bool:
@@ -131,15 +132,29 @@ class TimestampOracle:
         # Without a new time it has only values, or its commits are refused.
         if request.invalidation and at_us > self._now_us:
             self._invalidations.add(at_us, self._store.view.server_of(seat), request.invalidation)
+        ended_seats = self._take_forwarded(request, at_us) if request.forwarded else ()
         self._now_us = at_us
         if request.flags & NEW_ERA:
             self._era = self._new_era()
         answer = Answer(DONE, last_us=at_us, reason=refusal, era=self._era, head=self._head)
         if request.flags & ASKS_VOTER:
             answer.term = self._term
-        if request.since_us:
+        if request.forwarded:
+            answer.ended_seats = ended_seats
+            answer.invalidations, answer.writers = self._invalidations.with_writers(request.since_us)
+        elif request.since_us:
             answer.invalidations = self._invalidations.since(request.since_us, seat)
         done(answer)
+
+    def _take_forwarded(self, request: TimestampRequest, at_us: int) -> tuple[int, ...]:
+        """Keep the invalidations that a proxy brings for other seats, and return those seats that have ended."""
+        ended: list[int] = []
+        for seat, invalidation in request.forwarded:
+            if self._store.view.seat_has_ended(seat):
+                ended.append(seat)
+            elif invalidation and at_us > self._now_us:
+                self._invalidations.add(at_us, seat, invalidation)
+        return tuple(ended)
 
     def hold(self) -> None:
         """Give no time after the last, which is that of the head's commit, until ``release``."""

@@ -24,11 +24,13 @@ class Loads:
     Attributes:
         entries: log entries of all ranges that the node has applied since it started.
         commit_ms: moving mean of the time from when a change reaches its leader until it is applied there.
+        other_requests, other_per_second: what the node answers as a timestamp proxy, or to confirm a leader.
     """
 
     def __init__(self, clock: Clock, replicas: Mapping[int, RangeReplica]) -> None:
         self.entries = 0
-        self.commit_ms = 0.0
+        self.commit_ms = self.other_per_second = 0.0
+        self.other_requests = self._others_seen = 0
         self._clock = clock
         self._replicas = replicas
         self._seen: dict[int, tuple[int, int, float]] = {}
@@ -81,6 +83,8 @@ class Loads:
         now_ns = self._clock.monotonic_ns()
         seconds = max(now_ns - self._looked_ns, MS_NS) / 1_000_000_000
         self._looked_ns = now_ns
+        others, self._others_seen = self.other_requests - self._others_seen, self.other_requests
+        self.other_per_second += (others / seconds - self.other_per_second) * WEIGHT
         if self._timed_since_ns is not None and now_ns - self._timed_since_ns > TIMED_NS_MAX:
             # The callback of a change whose outcome stays unknown is never called.
             self._timed_since_ns = None

@@ -37,7 +37,7 @@ from ourodb.replication.ranges.placement.load import Loads
 from ourodb.replication.ranges.placement.load_plan import LoadPlan, RangeLoad, Step
 from ourodb.replication.ranges.placement.replica_changes import Submit
 from ourodb.replication.ranges.placement.sampled_keys import SampledKeys, bound_between, rising_position
-from ourodb.replication.ranges.replica.census import CopyState, States, take_census
+from ourodb.replication.ranges.replica.census import NO_RANGE, CopyState, States, take_census
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.tokens import FIRST_BOUND
 
@@ -127,7 +127,8 @@ class LoadBalancer:
         """Answer a planner's census."""
         if planner < self._peers.me:
             self._next_tick, self._is_cluster_busy, self._watched = self._ticks + QUIET_TICKS, False, set()
-        return [self._state_of(self._replicas[number], rate) for number, rate in self._rates().items()]
+        states = [self._state_of(self._replicas[number], rate) for number, rate in self._rates().items()]
+        return [*states, CopyState(NO_RANGE, per_second=self._loads.other_per_second)]
 
     def _state_of(self, replica: RangeReplica, rate: float) -> CopyState:
         view, range_, me = self._view(), replica.range, self._peers.me
@@ -204,13 +205,20 @@ class LoadBalancer:
         if self._next_tick > self._ticks + TICKS:
             return
         view, me = self._view(), self._peers.me
+        states = {**states, me: self.report(me)}
+        fixed = [
+            RangeLoad(NO_RANGE, node, state.per_second)
+            for node, told in states.items()
+            for state in told or ()
+            if state.range == NO_RANGE
+        ]
         led = {
             node: [state for state in told if state.leader == node and state.range in view.ranges]
-            for node, told in {**states, me: self.report(me)}.items()
+            for node, told in states.items()
             if told is not None and node in view.members
         }
         self._is_cluster_busy = sum(state.per_second for told in led.values() for state in told) >= BUSY
-        steps = self._plan(view, led) if self._is_cluster_busy else []
+        steps = self._plan(view, led, fixed) if self._is_cluster_busy else []
         givers = {state.range: state.leader for told in led.values() for state in told}
         due = [step for step in steps if givers[step.range] in self._watched]
         self._watched = {givers[step.range] for step in steps} | {step.successor for step in due}
@@ -219,7 +227,9 @@ class LoadBalancer:
             due, self._watched = due[:1], set()
         self._submit_all([self._command_for(view, step) for step in due])
 
-    def _plan(self, view: ClusterView, led: Mapping[NodeId, Sequence[CopyState]]) -> list[Step]:
+    def _plan(
+        self, view: ClusterView, led: Mapping[NodeId, Sequence[CopyState]], fixed: Sequence[RangeLoad]
+    ) -> list[Step]:
         going = going_nodes(view)
         # A node that is busy as the only gateway gives nothing away, so the others balance among themselves.
         nodes = {
@@ -228,7 +238,7 @@ class LoadBalancer:
             if node not in going and self._is_well(node) and view.members[node].tokens
             if sum(state.per_second for state in told if state.is_local) < BUSY
         }
-        ranges, oracle, steps = [], NOBODY, []
+        ranges, oracle, steps = list(fixed), NOBODY, []
         for state in {state.range: state for told in led.values() for state in told}.values():
             range_ = view.ranges[state.range]
             successors = [node for node in state.successors if node in range_.nodes]

@@ -21,6 +21,8 @@ from ourodb.replication.single_request import Heard, ask
 
 MEASURED: Final = 1
 OF_LOADS: Final = 2
+NO_RANGE: Final = -1
+"""Under this id, an answer to ``OF_LOADS`` has the node's load that no transfer would take from it."""
 
 NOT_WHOLE: Final = (0, 0)
 UNBORN: Final = (0, 1)
