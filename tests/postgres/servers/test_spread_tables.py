@@ -54,3 +54,16 @@ def test_other_servers_follow_a_rewrite_with_their_prepared_statements(servers):
     for turn, function in enumerate(["unspread", "spread"] * 2):
         run(servers.a, f"SELECT ourodb.{function}('t')")
         assert run(servers.b, "EXECUTE find") == [(8 + turn,)]
+
+
+@pytest.mark.parametrize("relation", ["low_n_idx", "p", "p_n_idx"])
+def test_the_call_does_not_deadlock_with_a_transaction_that_reads_and_then_writes(servers, relation):
+    run(
+        servers.a,
+        """CREATE EXTENSION ourodb; CREATE TABLE p (id int, n int) PARTITION BY LIST (id); CREATE INDEX ON p (n);
+        CREATE TABLE high PARTITION OF p FOR VALUES IN (2); CREATE TABLE low PARTITION OF p FOR VALUES IN (1)""",
+    )
+    run(servers.b, "BEGIN; SELECT FROM p WHERE id = 1")
+    spread = waiting(servers.a, f"SELECT 1 FROM ourodb.spread('{relation}')")
+    run(servers.b, "INSERT INTO p VALUES (1), (2); COMMIT")
+    assert ended(spread) == [[(1,)]]

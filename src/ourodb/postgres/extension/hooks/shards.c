@@ -234,16 +234,28 @@ static void rewrite_index(Oid oid, bool is_spread) {
     SPI_finish();
 }
 
-/* It prepares as a utility statement would (utility.c). */
 static void rewrite_table(Oid oid, bool is_spread) {
-    catalog_version_refresh();
-    claims_settle_put_off();
-    Relation table = relation_open(oid, AccessExclusiveLock);
+    Relation table = relation_open(oid, NoLock);
     CheckTableNotInUse(table, is_spread ? "ourodb.spread" : "ourodb.unspread");
     build_spread(table, is_spread);
     relation_close(table, NoLock);
     gateway_await_load();
     CommandCounterIncrement();
+}
+
+static void lock_table_of(Oid oid) {
+    Oid table = IndexGetRelation(oid, true);
+    LockRelationOid(OidIsValid(table) ? table : oid, AccessExclusiveLock);
+}
+
+/* It prepares as a utility statement would (utility.c). Queries lock a parent before its partitions, and a table before
+ * its indexes. The weaker lock of REINDEX on the table would deadlock with each transaction that reads and then writes.
+ */
+static void prepare_rewrites(Oid named, List *changing) {
+    catalog_version_refresh();
+    claims_settle_put_off();
+    lock_table_of(named);
+    foreach_oid(oid, changing) lock_table_of(oid);
 }
 
 static void set_spread(FunctionCallInfo fcinfo, bool is_spread) {
@@ -253,6 +265,7 @@ static void set_spread(FunctionCallInfo fcinfo, bool is_spread) {
         else if (!is_spread && get_rel_relkind(oid) == RELKIND_INDEX && has_release_6())
             descriptor_wish_spread(oid, false);
     }
+    if (changing) prepare_rewrites(PG_GETARG_OID(0), changing);
     foreach_oid(oid, changing) (get_rel_relkind(oid) == RELKIND_INDEX ? rewrite_index : rewrite_table)(oid, is_spread);
 }
 
