@@ -128,6 +128,20 @@ def test_the_newest_rows_cost_one_request_at_any_size(session):
     assert max(*small, *costs()) <= 2
 
 
+def test_the_planner_prefers_one_scan_to_many_searches_of_all_buckets(session):
+    def searches(source: str) -> bool:
+        return "Index Cond" in str(run(session, f"EXPLAIN SELECT t.* FROM {source}"))
+
+    run(session, call("spread", "t", "by_n"))
+    run(session, "ANALYZE t")
+    assert searches("t WHERE n = 7")
+    run(session, "INSERT INTO t SELECT n, n FROM generate_series(201, 5000) n")
+    run(session, "CREATE TABLE sought AS SELECT 150 * generate_series(1, 30) AS value; ANALYZE t, sought")
+    assert searches("t WHERE n IN (7, 8)")
+    for source in (f"t WHERE {{}} IN {tuple(range(30))}", "sought JOIN t ON {} = value"):
+        assert (searches(source.format("id")), searches(source.format("n"))) == (True, False), source
+
+
 @pytest.mark.parametrize(
     "rewrite",
     [

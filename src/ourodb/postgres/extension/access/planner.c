@@ -245,6 +245,15 @@ static void truncate_order(PlannerInfo *root, IndexPath *path, const IndexLayout
     path->path.pathkeys = list_copy_head(path->path.pathkeys, list_length(order));
 }
 
+/* The cost of one loop's spans. A spread index reads each from all buckets, and in no batch. The plan's first span is
+ * free even there, for the reason of WHOLE_TABLE_COST.
+ */
+static double cost_of_spans(const IndexLayout *layout, Reach reach, double loops) {
+    if (reach.is_of_points) return 0;
+    if (layout->is_spread) return Max(reach.spans - 1 / loops, 0) * BUCKET_COUNT * REQUEST_COST;
+    return Max(reach.spans - 1, 0) * SPAN_COST;
+}
+
 /* Gives the whole cost, but for the first request. With no selectivity PostgreSQL adds none for the table's pages, and
  * intersects no bitmaps, which bitmap_scan.c relies on.
  */
@@ -264,7 +273,7 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     double rows = clamp_row_est(table->tuples * selectivity_of(root, path, conditions));
     if (reach.is_of_points) rows = Min(rows, reach.spans);
     double scanned = layout->is_btree ? estimate_skip_scan(root, path, layout, reach, &rows) : rows;
-    double cost = scanned * SCANNED_ROW_COST + (reach.is_of_points ? 0 : Max(reach.spans - 1, 0) * SPAN_COST);
+    double cost = scanned * SCANNED_ROW_COST + cost_of_spans(layout, reach, loops);
     if (layout->has_entries && !(path->path.pathtype == T_IndexOnlyScan && stands_alone(layout)))
         cost += REQUEST_COST + rows * FETCHED_ROW_COST;
     if (conditions == NIL) cost = (cost + WHOLE_TABLE_COST) * WHOLE_INDEX_FACTOR;
