@@ -42,7 +42,7 @@ def awaited_rows(node: Member) -> list[tuple[str, float]]:
 
 
 def rising_spaces(node: Member) -> list[tuple[str, float]]:
-    """Spaces in hex that ``ourodb.spread`` would help, each with the requests a second of its range here."""
+    """Spaces in hex with rising keys and no buckets, each with the requests a second of its range here."""
     rising = [
         (key_at(position), rate) for position, rate in node.range_store.load_balancer.rising_positions()
     ]
@@ -76,7 +76,13 @@ class HotSpots:
         ]
         await self._learn([space for _, _, space in found])
         return [
-            {**_names_of(relation), "name": relation.name, "node": id, "requests_per_s": round(rate)}
+            {
+                **_names_of(relation),
+                "name": relation.name,
+                "node": id,
+                "requests_per_s": round(rate),
+                "can_spread": relation.can_spread,
+            }
             for rate, id, space in sorted(found, reverse=True)[: limits.HOT_SPOTS_SHOWN]
             if (relation := self._known.get(space))
         ]

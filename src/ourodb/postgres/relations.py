@@ -44,7 +44,7 @@ class Measured:
         whole = total(self.sizes.values()) if self.sizes else None
         size = whole if in_range is None else self.sizes.get(in_range)
         names = self.relation._asdict()
-        del names["oid"], names["is_secondary"], names["unused"]
+        del names["oid"], names["is_secondary"], names["unused"], names["can_spread"]
         first_key = f"0x{names.pop('space').hex()}"
         return names | {"first_key": first_key} | (size._asdict() if size else dict.fromkeys(Size._fields))
 

@@ -37,8 +37,8 @@ from ourodb.storage.records.catalog_rows import (
 
 T = TypeVar("T")
 
-INDEX: Final = struct.Struct("=4xI6x??")
-"""The columns indrelid, indisprimary and indisexclusion in a row of pg_index."""
+INDEX: Final = struct.Struct("=4xI4x?x???")
+"""The columns indrelid, indisunique, indisprimary, indisexclusion and indimmediate in a row of pg_index."""
 OPERATOR_CLASS: Final = struct.Struct("=8x64s")
 """The column opcname in a row of pg_opclass."""
 ATTRIBUTE: Final = struct.Struct("=68xI")
@@ -82,6 +82,7 @@ class Relation(NamedTuple):
     oid: int
     is_secondary: bool
     unused: UnusedIndex | None
+    can_spread: bool
 
 
 def read_databases(scan: Scanner) -> SlicedWork[dict[int, str]]:
@@ -95,31 +96,38 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
     classes = yield from _rows(scan, prefix + PG_CLASS.to_bytes(4), CLASS, {})
     indexes = yield from _rows(scan, prefix + PG_INDEX.to_bytes(4), INDEX, {})
     schemas = yield from _names(scan, prefix + PG_NAMESPACE.to_bytes(4), INITIAL_SCHEMAS)
-    formats = yield from _values(scan, prefix[:-1] + b"b", lambda descriptor: descriptor[0], {})
+    descriptors = yield from _values(scan, prefix[:-1] + b"b", bytes, {})
     found = []
     for oid, (name, schema, method, storage, kind) in classes.items():
-        table, is_primary, is_exclusion = indexes.get(oid, (oid, False, False))
+        table, _, is_primary, is_exclusion, _ = indexes.get(oid, (oid, False, False, False, False))
         if oid >= FIRST_USER_OID and kind in KINDS and schema in schemas and table in classes:
             names = database_name, schemas[schema], decode_name(name)
             called = "primary key" if is_primary else KINDS[kind]
-            unused = None
+            descriptor, unused = descriptors.get(storage, b"\0"), None
             if (
                 kind == b"i"
-                and formats.get(storage, 0) < FORMAT_TERMS
+                and descriptor[0] < FORMAT_TERMS
                 and (yield from _gains_by_rebuild(scan, prefix, oid, method))
             ):
                 statement = "REINDEX INDEX" if is_exclusion else "REINDEX INDEX CONCURRENTLY"
                 unused = UnusedIndex(METHODS.get(method, "vector"), statement)
-            is_old = unused is not None if kind == b"i" else formats.get(storage, 0) < FORMAT_APART
+            is_old = unused is not None if kind == b"i" else descriptor[0] < FORMAT_APART
             space = prefix[:4] + storage.to_bytes(4)
-            is_secondary = formats.get(storage) == FORMAT_SECONDARY
+            is_secondary = descriptor[0] == FORMAT_SECONDARY
+            can_spread = oid not in indexes or _can_spread(method, indexes[oid], descriptor)
+            of_table = decode_name(classes[table][0])
             found.append(
-                Relation(
-                    *names, called, decode_name(classes[table][0]), space, is_old, oid, is_secondary, unused
-                )
+                Relation(*names, called, of_table, space, is_old, oid, is_secondary, unused, can_spread)
             )
         yield 1
     return found
+
+
+def _can_spread(method: int, index: tuple[Any, ...], descriptor: bytes) -> bool:
+    """Whether ``ourodb.spread`` accepts an index, by the rule of ``descriptor_can_spread``."""
+    _, is_unique, _, is_exclusion, is_immediate = index
+    is_strict = is_immediate and all(form >= FORM_EXACT for form in descriptor[1:-1:COLUMN_FORM_BYTES])
+    return method == BTREE_METHOD and not is_exclusion and (is_strict or not is_unique)
 
 
 def _gains_by_rebuild(scan: Scanner, prefix: bytes, index: int, method: int) -> SlicedWork[bool]:

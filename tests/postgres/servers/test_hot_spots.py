@@ -41,7 +41,9 @@ def test_a_table_counts_the_rows_of_all_servers(servers, all_serving):
 def test_the_advice_for_rising_keys_can_be_run_as_it_is(servers):
     run(servers.a, """CREATE TABLE "it's" (id bigint PRIMARY KEY); CREATE EXTENSION ourodb VERSION '1'""")
     rising = {"database": "shop", "schema": "public", "name": "it's", "node": 2, "requests_per_s": 1_200}
-    (advice,) = told_of_rising_keys({"postgres": {"rising_keys": [rising]}})
+    both = [rising | {"can_spread": each} for each in (True, False)]
+    advice, other = told_of_rising_keys({"postgres": {"rising_keys": both}})
+    assert "ourodb.spread" not in other
     assert "node 2 gets all 1,200 requests" in advice
     run(servers.a, advice.partition(" run ")[2].partition(". That")[0])
     assert outcome(servers.b, """SELECT ourodb.split('"it''s"', 5)""") == "55000"

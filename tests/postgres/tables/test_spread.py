@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from tests.postgres.catalog.servers import open_store
 from tests.postgres.tables.sessions import outcome, requests_of, run
+
+from ourodb.base.time_slices import finish
+from ourodb.postgres.stored_names import read_relations
 
 EXTENSION = "CREATE EXTENSION ourodb"
 SCHEMA = """
@@ -217,6 +221,25 @@ def test_refusals(session, before, statement, code):
     run(session, before or "SELECT")
     assert outcome(session, statement) == code
     run(session, "SELECT ourodb.place('t')")
+
+
+def test_the_status_knows_which_relations_can_be_spread(session, postgres_node):
+    def scan(first, end, *_):
+        yield 1
+        return [cell for pair in store.scan(first, end) for cell in pair], None
+
+    run(
+        session,
+        """CREATE TABLE u (a int UNIQUE, b int UNIQUE DEFERRABLE, c jsonb UNIQUE, d text UNIQUE, EXCLUDE (a WITH =));
+        CREATE INDEX ON u (c); CREATE INDEX ON u USING brin (a); CREATE INDEX ON u USING hash (a);
+        CREATE INDEX ON u USING gin (c)""",
+    )
+    [database] = run(session, "SELECT oid, datname FROM pg_database WHERE datname = current_database()")
+    with open_store(postgres_node) as store:
+        relations = finish(read_relations(scan, *database))
+    told = {one.name: one.can_spread for one in relations if one.table == "u"}
+    assert len(told) == 10
+    assert told == {name: outcome(session, call("spread", name)) != "0A000" for name in told}
 
 
 def test_a_spread_index_that_becomes_deferrable_still_finds_duplicates(session):
