@@ -43,6 +43,9 @@ def accident(ring, tmp_path_factory):
         "INSERT INTO notes (body) VALUES ('one'), ('two')",
         "SELECT pg_create_logical_replication_slot('reader', 'pgoutput')",
         "CREATE EXTENSION ourodb; SELECT ourodb.split('notes_id_key', 2)",
+        "CREATE TABLE events (id int PRIMARY KEY, n int UNIQUE)",
+        "SELECT ourodb.spread('events'), ourodb.spread('events_n_key')",
+        "INSERT INTO events SELECT n, -n FROM generate_series(1, 50) n",
     )
     time.sleep(0.05)
     before = datetime.now(UTC).isoformat()
@@ -67,6 +70,9 @@ def check_restores(ring, target, before):
     ring.psql("CREATE TABLE fresh AS SELECT 1", "INSERT INTO notes (body) VALUES ('three')")
     assert ring.psql(NOTES) == "one two three"
     assert ring.psql("SET enable_seqscan = off", "SELECT id FROM notes WHERE body = 'one'") == "1"
+    assert ring.psql("SET enable_seqscan = off", "SELECT max(id), min(n) FROM events") == "50|-50"
+    with pytest.raises(RingError, match="are spread"):
+        ring.psql("REINDEX TABLE events", "SELECT ourodb.split('events_n_key', 2)")
 
 
 def test_the_backup_has_a_format_that_older_releases_refuse(accident):

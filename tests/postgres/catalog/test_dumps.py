@@ -73,3 +73,13 @@ def test_the_workers_of_a_dump_share_a_moment(level, url, connect):
     rows(worker, f"BEGIN ISOLATION LEVEL REPEATABLE READ; SET TRANSACTION SNAPSHOT '{name}'")
     assert value(worker, "TABLE t") == 1
     assert value(worker, "COMMIT; TABLE t") == 2
+
+
+def test_a_spread_table_comes_back_whole_and_without_buckets(postgres_programs, url, connect, tmp_path):
+    session, file = connect(url), tmp_path / "dump"
+    rows(session, "CREATE EXTENSION ourodb; CREATE TABLE t (id serial PRIMARY KEY, n int UNIQUE)")
+    rows(session, "SELECT ourodb.spread('t'), ourodb.spread('t_n_key')")
+    rows(session, "INSERT INTO t (n) SELECT generate_series(1, 100)")
+    run(postgres_programs / "pg_dump", "--format=custom", f"--file={file}", url)
+    run(postgres_programs / "pg_restore", "--clean", f"--dbname={url}", file)
+    assert rows(session, "TABLE t") == [(n, n) for n in range(1, 101)]

@@ -117,6 +117,17 @@ def test_so_they_are_in_pieces(name, tiny_url, plain_url, connect):
     assert messages_of(connect(tiny_url), SCRIPTS[name]) == messages_of(connect(plain_url), SCRIPTS[name])
 
 
+def test_so_they_are_of_a_spread_table_whose_rewrites_send_nothing(url, plain_url, connect):
+    script = f"""
+        {ALL}; CREATE TABLE t (id int PRIMARY KEY, n int, a text)
+        INSERT INTO t VALUES (1, 1, {LONG}), (2, 2, NULL); SPREAD; UPDATE t SET id = 3 WHERE id = 1
+        UPDATE t SET n = 4 WHERE id = 3; DELETE FROM t WHERE id = 2
+        TRUNCATE t; INSERT INTO t SELECT generate_series(1, 20)
+    """
+    spread = script.replace("SPREAD", "CREATE EXTENSION ourodb; SELECT ourodb.spread('t')")
+    assert messages_of(connect(url), spread) == messages_of(connect(plain_url), script.replace("SPREAD", ""))
+
+
 STYLED = r"""
     CREATE TYPE mood AS ENUM ('ok'); CREATE DOMAIN days AS date[];
     CREATE TYPE visit AS (note text, gone int, m mood, at timestamptz, b bytea, d days, r daterange);
