@@ -12,10 +12,11 @@ from __future__ import annotations
 import argparse
 import re
 import subprocess
+from functools import partial
 from statistics import median
 from typing import Final
 
-from benchmarks.harness.meter import processor_s, settle
+from benchmarks.harness.meter import Meter, median_pair, processor_s, settle
 from benchmarks.harness.nodes import production_ring
 from benchmarks.harness.postgres_cluster import replicated
 from ourodb.postgres.programs import find_programs
@@ -33,29 +34,47 @@ def psql(url: str, script: str) -> str:
     )
 
 
+def fill(url: str, rows: int) -> None:
+    first, last = rows // 8, rows * 5 // 8
+    load = f"""BEGIN;
+        CREATE TABLE t{rows} (tenant int, id int, note text, PRIMARY KEY (tenant, id))
+            WITH (autovacuum_enabled = off);
+        INSERT INTO t{rows} SELECT CASE WHEN n BETWEEN {first} AND {last} THEN {first} ELSE n END / 10, n,
+            repeat(md5(n::text), 2) FROM generate_series(1, {rows}) n;
+        COMMIT"""
+    psql(url, load)
+
+
 def analyze(ring: Ring, most_rows: int, target: int) -> bool:
     """Print the table; return whether the cost and the estimates are within their bounds."""
-    url, pids, costs, holds = ring.postgres_url(node=0), [node.pid for node in ring.nodes], [], True
-    print("| rows | processor seconds | reltuples | the large tenant's share |\n|" + " ---: |" * 4)
-    for rows in (most_rows // 10, most_rows):
-        table, first, last = f"t{rows}", rows // 8, rows * 5 // 8
-        load = f"""BEGIN;
-            CREATE TABLE {table} (tenant int, id int, note text, PRIMARY KEY (tenant, id))
-                WITH (autovacuum_enabled = off);
-            INSERT INTO {table} SELECT CASE WHEN n BETWEEN {first} AND {last} THEN {first} ELSE n END / 10, n,
-                repeat(md5(n::text), 2) FROM generate_series(1, {rows}) n;
-            COMMIT"""
-        psql(url, load)
+    url, pids, sizes = (
+        ring.postgres_url(node=0),
+        [node.pid for node in ring.nodes],
+        (most_rows // 10, most_rows),
+    )
+    meter, errors = Meter(pids), list[float]()
+
+    def cost_s(rows: int) -> float:
         settle(pids)
-        before = processor_s(pids)
-        psql(url, f"SET default_statistics_target = {target}; ANALYZE {table}")
-        costs.append(processor_s(pids) - before)
+        start, nodes_s = meter.read(), -processor_s(pids)
+        psql(url, f"SET default_statistics_target = {target}; ANALYZE t{rows}")
+        all_s, nodes_s = meter.read().used_s - start.used_s, nodes_s + processor_s(pids)
         estimates = f"""SELECT reltuples, most_common_freqs[1] FROM pg_class JOIN pg_stats ON tablename = relname
-            WHERE relname = '{table}' AND attname = 'tenant'"""
+            WHERE relname = 't{rows}' AND attname = 'tenant'"""
         count, share = map(float, psql(url, estimates).split("|"))
-        print(f"| {rows:,} | {costs[-1]:.2f} | {count:,.0f} | {share:.2f} |")
-        holds &= max(abs(count / rows - 1), abs(2 * share - 1)) <= ERROR_MAX
-    return holds and costs[1] <= ANALYZE_RATIO_MAX * costs[0]
+        print(f"| {rows:,} | {all_s:.2f} | {nodes_s:.2f} | {count:,.0f} | {share:.2f} |")
+        errors.append(max(abs(count / rows - 1), abs(2 * share - 1)))
+        return all_s
+
+    for rows in sizes:
+        fill(url, rows)
+    print(
+        "| rows | CPU seconds | without the servers | reltuples | the large tenant's share |\n|"
+        + " ---: |" * 5
+    )
+    small_s, large_s = median_pair(*(partial(cost_s, rows) for rows in sizes))
+    print(f"the median pair: {small_s:.2f} and {large_s:.2f} s, or {large_s / small_s:.2f} times")
+    return max(errors) <= ERROR_MAX and large_s <= ANALYZE_RATIO_MAX * small_s
 
 
 def poll_ms(polled_url: str, written_url: str, tables: int) -> float:
