@@ -125,3 +125,8 @@ def test_a_move_that_was_planned_for_other_replicas_is_skipped(ring):
     assert placed(view, stale).ranges[before.id].target_replicas[0] == one
     moving = placed(view, PlaceRanges(((before.id, (*before.nodes, other)),)))
     assert placed(moving, stale).ranges == moving.ranges
+
+
+def test_a_queue_is_not_split_whenever_its_head_reaches_the_last_range(ring):
+    work(ring, 40, (key(row + ahead) for row in count(1) for ahead in (0, 60)).__next__)
+    assert ring.range_of(key(1)) == ring.range_of(key(1_000))

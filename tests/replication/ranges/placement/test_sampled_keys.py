@@ -101,3 +101,18 @@ def test_a_sample_takes_some_seconds_and_bounded_memory() -> None:
     long_keys = [key(row) + bytes([1]) * 2_000 for row in range(1_000)]
     assert sample_of([long_keys]) == []
     assert 0 < sum(map(len, sample_of([long_keys] * 50))) < 128 * 1024
+
+
+@pytest.mark.parametrize("tail_share", [0.3, 0.5, 0.7])
+@pytest.mark.parametrize("backlog", [10, 3_000, 30_000, 1_000_000])
+def test_a_queue_is_split_only_if_its_head_is_far_behind_its_tail(backlog: int, tail_share: float) -> None:
+    random = Random(3)
+    seconds = [
+        [key(1_000 * second + row + backlog * (random.random() < tail_share)) for row in range(200)]
+        for second in range(SAMPLE_SECONDS)
+    ]
+    at = postgres_bound(sample_of(seconds))
+    if backlog < 1_000_000:
+        assert at is None
+    elif tail_share > 0.5:
+        assert at is not None

@@ -24,6 +24,8 @@ PART_LEAST: Final = 0.1
 """The least share of the requests on each side for a split to be worth it."""
 TABLES_PART_LEAST: Final = 0.2
 """With this share on each side, a border between PostgreSQL's relations is preferred to an exact half."""
+SPLIT_LASTS_SECONDS_MIN: Final = 60
+"""A split isn't worth it if the requests of its left side would reach the right one sooner."""
 
 
 class _Sample:
@@ -75,11 +77,30 @@ class SampledKeys:
 
 def bound_between(keyspace: Keyspace, start: bytes, positions: list[bytes]) -> bytes | None:
     """Return where to split a range that begins at ``start`` so that both sides get about as many requests."""
-    if keyspace.name == POSTGRES_KEYSPACE and (
-        at := _confirmed(_space_start, start, positions, TABLES_PART_LEAST)
-    ):
+    is_postgres = keyspace.name == POSTGRES_KEYSPACE
+    if is_postgres and (at := _confirmed(_space_start, start, positions, TABLES_PART_LEAST)):
         return at
-    return _confirmed(partial(bound_at, keyspace), start, positions, PART_LEAST)
+    at = _confirmed(partial(bound_at, keyspace), start, positions, PART_LEAST)
+    return None if at is None or (is_postgres and _is_soon_passed(at, positions)) else at
+
+
+def _is_soon_passed(at: bytes, positions: list[bytes]) -> bool:
+    """Whether the requests before a bound are about to cross it, as a queue's head follows its tail.
+
+    Keys are read as numbers to get their pace. So the rising keys of two tenants, which never meet, are still divided.
+    """
+    half = len(positions) // 2
+    later = sorted([position for position in positions[half:] if position < at])
+    # The bound may lie among the tail's earlier keys, so only as many of the lowest are compared.
+    earlier = sorted(positions[:half])[: len(later)]
+    middle = len(earlier) // 2
+    if later[int(len(later) * PART_LEAST)] <= earlier[middle]:
+        return False
+    keys = [key_at(position) for position in (earlier[middle], later[middle], at)]
+    width = max(map(len, keys))
+    before, now, bound = [int.from_bytes(key.ljust(width, b"\0"), "big") for key in keys]
+    # The two medians are half a sample apart.
+    return (bound - now) * SAMPLE_SECONDS < 2 * (now - before) * SPLIT_LASTS_SECONDS_MIN
 
 
 def space_of(position: bytes) -> bytes:
