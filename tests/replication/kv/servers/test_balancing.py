@@ -7,11 +7,14 @@ from itertools import count
 
 import pytest
 from tests.harness.seated import Serving, key
+from tests.harness.virtual_ring import HOLD
 from tests.replication.kv.locking import NEW, lock
+from tests.replication.kv.servers.serving import befall
 
 from ourodb.base import limits
 from ourodb.cluster.metadata.commands import PlaceRanges
 from ourodb.cluster.metadata.ranges import ORACLE_KEYS_END, placed, replicas_led_by
+from ourodb.cluster.peer.messages import Verb
 from ourodb.postgres.hot_spots import rising_spaces
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.ranges.placement import load_balancer
@@ -45,6 +48,11 @@ def work(ring: Serving, seconds: int, next_key) -> None:
         ring.run_for(0.1)
 
 
+def scattered_rows():
+    """So few requests would be too noisy at random, so they step through the rows by the golden ratio."""
+    return (ROWS[step * 1_113 % len(ROWS)] for step in count()).__next__
+
+
 def leader_of(ring: Serving, row: bytes) -> int:
     return next(index for index in range(SIZE) if (each := ring.replica(index, row)) and each.leads)
 
@@ -61,8 +69,7 @@ def test_it_spreads_over_all_nodes_and_no_transaction_notices(ring, monkeypatch,
     holder = ring.at(0).connect()
     lock(holder, *sorted(HELD))
     first = oracle(ring)
-    # So few requests would be too noisy at random, so they step through the rows by the golden ratio.
-    work(ring.at(4), 80, (ROWS[step * 1_113 % len(ROWS)] for step in count()).__next__)
+    work(ring.at(4), 80, scattered_rows())
     holder.commit(dict.fromkeys(HELD, NEW))
     assert (oracle(ring), ring.range_of(CEILING_KEY).end) == (first, ORACLE_KEYS_END)
     rows_led = Counter(leader_of(ring, row) for row in ROWS)
@@ -130,3 +137,20 @@ def test_a_move_that_was_planned_for_other_replicas_is_skipped(ring):
 def test_a_queue_is_not_split_whenever_its_head_reaches_the_last_range(ring):
     work(ring, 40, (key(row + ahead) for row in count(1) for ahead in (0, 60)).__next__)
     assert ring.range_of(key(1)) == ring.range_of(key(1_000))
+
+
+def test_a_node_that_answers_the_census_late_is_relieved(ring, monkeypatch):
+    """The oracle's node is busy too, and plans since it has the lowest id."""
+    monkeypatch.setattr(load_balancer, "BUSY", 8)
+    ring.split(key(0))
+    for row, indexes in ((key(0), (4, 3, 2)), (CEILING_KEY, (0, 1, 2))):
+        ring.move(row, *indexes)
+        ring.lead(row, indexes[0])
+    befall(ring, HOLD, lambda each: each.verb == Verb.COPIES and each.is_reply and each.sender == 4)
+    rows = scattered_rows()
+    for _ in range(25):
+        work(ring, 1, rows)
+        if ring.held:
+            work(ring, 3, rows)
+            ring.let_in()
+    assert len({leader_of(ring, row) for row in ROWS}) > 1

@@ -110,10 +110,10 @@ def take_census(
 
     kind = OF_LOADS if is_of_loads else MEASURED * are_measured
     body = bytes([kind]) + b"".join(number.to_bytes(4, "big") for number in ranges)
+    # The node that most needs relief answers last, so the balancer waits as long as a scan does.
+    request_class = RequestClass.RANGE if is_of_loads else RequestClass.WRITE
     for node in states:
-        if peers.up.get(node) and ask(
-            peers, RequestClass.WRITE, node, Verb.COPIES, body, partial(on_reply, node)
-        ):
+        if peers.up.get(node) and ask(peers, request_class, node, Verb.COPIES, body, partial(on_reply, node)):
             awaited.add(node)
     if not awaited:
         peers.later(partial(done, states))
