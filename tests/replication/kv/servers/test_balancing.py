@@ -12,7 +12,7 @@ from tests.replication.kv.locking import NEW, lock
 from tests.replication.kv.servers.serving import befall
 
 from ourodb.base import limits
-from ourodb.cluster.metadata.commands import PlaceRanges
+from ourodb.cluster.metadata.commands import LeadRange, PlaceRanges
 from ourodb.cluster.metadata.ranges import ORACLE_KEYS_END, placed, replicas_led_by
 from ourodb.cluster.peer.messages import Verb
 from ourodb.postgres.hot_spots import rising_spaces
@@ -153,4 +153,14 @@ def test_a_node_that_answers_the_census_late_is_relieved(ring, monkeypatch):
         if ring.held:
             work(ring, 3, rows)
             ring.let_in()
+    assert len({leader_of(ring, row) for row in ROWS}) > 1
+
+
+def test_a_range_is_balanced_though_its_preferred_leader_never_takes_over(ring):
+    ring.split(key(0))
+    ring.move(key(0), 0, 1, 2)
+    ring.lead(key(0), 0)
+    ring.node(1).range_store._preferred_leader._ask = lambda leader, number: None
+    ring.submit(LeadRange(ring.range_of(key(0)).id, ring.id(1)))
+    work(ring, 45, scattered_rows())
     assert len({leader_of(ring, row) for row in ROWS}) > 1

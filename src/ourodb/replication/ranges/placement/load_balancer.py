@@ -47,6 +47,8 @@ TICKS: Final = 5
 """The number of ``tick`` calls from the end of one round to the next census."""
 QUIET_TICKS: Final = 20
 """For how long a node leaves the planning to a lower one whose census it has heard."""
+TAKEOVER_TICKS: Final = 10
+"""For how long a range's load is booked on a preferred leader that has yet to take over."""
 
 BUSY: Final = 500
 """Requests a second from which a node begins to balance, and below which a whole cluster isn't balanced."""
@@ -104,6 +106,8 @@ class LoadBalancer:
         self._is_cluster_busy = False
         self._awaited = 0
         """The census or the commands that are under way."""
+        self._takeovers: dict[tuple[int, NodeId], int] = {}
+        """By range and preferred leader: the tick since which the plans have found another node leading."""
 
     # Each leader's part
 
@@ -239,12 +243,18 @@ class LoadBalancer:
             if sum(state.per_second for state in told if state.is_local) < BUSY
         }
         ranges, oracle, steps = list(fixed), NOBODY, []
+        takeovers, self._takeovers = self._takeovers, {}
         for state in {state.range: state for told in led.values() for state in told}.values():
             range_ = view.ranges[state.range]
-            successors = [node for node in state.successors if node in range_.nodes]
-            each = RangeLoad(range_.id, NodeId(state.leader), state.per_second, successors, state.split_at)
             preferred = range_.final_replicas[0]
-            if range_.target_replicas or (preferred != each.leader and preferred in nodes):
+            successors = [node for node in state.successors if node in range_.nodes and node != preferred]
+            each = RangeLoad(range_.id, NodeId(state.leader), state.per_second, successors, state.split_at)
+            is_leaving = bool(range_.target_replicas)
+            if not is_leaving and preferred != each.leader and preferred in nodes:
+                takeover = range_.id, preferred
+                self._takeovers[takeover] = takeovers.get(takeover, self._ticks)
+                is_leaving = self._ticks - self._takeovers[takeover] < TAKEOVER_TICKS
+            if is_leaving:
                 each = RangeLoad(each.range, preferred, each.rate)
             if _is_oracle(view, range_):
                 oracle = each.leader if len(nodes) >= limits.DEDICATED_ORACLE_NODES_MIN else NOBODY
