@@ -84,8 +84,16 @@ def test_one_busy_range_spreads_over_all_nodes_in_few_rounds(size):
         [RangeLoad(1, 1, 3_000.0)],
         [led_by(1, 1, 9_000.0, can_split=False)],
         [led_by(1, 1, 9_000.0, can_split=False), *(led_by(1, number, 1.0) for number in range(2, 50))],
+        [led_by(1, 1, 9_000.0, can_split=False), RangeLoad(2, 1, 200.0)],
     ],
-    ids=["little", "even enough", "pinned", "a hot row", "idle ranges beside it"],
+    ids=[
+        "little",
+        "even enough",
+        "pinned",
+        "a hot row",
+        "idle ranges beside it",
+        "a small fixed load beside it",
+    ],
 )
 def test_nothing_is_done_without_gain(ranges):
     assert steps_of(ranges, range(1, 4), may_add=True) == []

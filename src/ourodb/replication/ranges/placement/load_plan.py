@@ -19,7 +19,7 @@ from ourodb.cluster.topology.sites import Sites
 UNEVEN: Final = 1.2
 """A node with this many times its fair share is overloaded."""
 MARGIN: Final = 0.05
-"""Loads that differ by less than this part of a fair share count as equal, since rates are noisy."""
+"""Loads that differ by less than this part of a fair share, or of a larger range, count as equal: rates are noisy."""
 PARTS: Final = 4
 """An overloaded node splits its ranges until each has at most one in so many parts of its fair share."""
 
@@ -144,9 +144,12 @@ class LoadPlan:
         self, giver: NodeId, share: float, offers: list[tuple[RangeLoad, NodeId]]
     ) -> list[tuple[RangeLoad, NodeId]]:
         """Return the transfers that leave their receiver clearly less busy than the giver is now."""
-        most = self._level(giver, -MARGIN * share)
         return sorted(
-            [(each, node) for each, node in offers if self._level(node, each.rate) <= most],
+            [
+                (each, node)
+                for each, node in offers
+                if self._level(node, each.rate) <= self._level(giver, -MARGIN * max(share, each.rate))
+            ],
             key=lambda offer: (
                 max(self._level(giver, -offer[0].rate), self._level(offer[1], offer[0].rate)),
                 self._level(offer[1]),
