@@ -74,6 +74,8 @@ class HotSpots:
             for id, answer in told.items()
             for text, rate in answer.get("rising", ())
         ]
+        # A range's former leader still reports it for a while.
+        found = list({space: (rate, id, space) for rate, id, space in sorted(found)}.values())
         await self._learn([space for _, _, space in found])
         return [
             {

@@ -164,3 +164,18 @@ def test_a_range_is_balanced_though_its_preferred_leader_never_takes_over(ring):
     ring.submit(LeadRange(ring.range_of(key(0)).id, ring.id(1)))
     work(ring, 45, scattered_rows())
     assert len({leader_of(ring, row) for row in ROWS}) > 1
+
+
+def test_the_advice_on_rising_keys_outlasts_a_transfer_but_not_the_load(ring):
+    def advisers():
+        return [index for index in range(SIZE) if rising_spaces(ring.node(index))]
+
+    rows, seen = map(key, count(1)).__next__, []
+    work(ring, 6, rows)
+    for _ in range(20):
+        work(ring, 1, rows)
+        seen.append(advisers())
+    assert all(seen)
+    assert seen[0] != seen[-1]
+    ring.run_for(load_balancer.RISING_TICKS + 5)
+    assert not advisers()

@@ -49,6 +49,8 @@ QUIET_TICKS: Final = 20
 """For how long a node leaves the planning to a lower one whose census it has heard."""
 TAKEOVER_TICKS: Final = 10
 """For how long a range's load is booked on a preferred leader that has yet to take over."""
+RISING_TICKS: Final = 10
+"""For how long a node still reports rising keys. After a split or a transfer, the next sample takes some seconds."""
 
 BUSY: Final = 500
 """Requests a second from which a node begins to balance, and below which a whole cluster isn't balanced."""
@@ -108,6 +110,8 @@ class LoadBalancer:
         """The census or the commands that are under way."""
         self._takeovers: dict[tuple[int, NodeId], int] = {}
         """By range and preferred leader: the tick since which the plans have found another node leading."""
+        self._rising: dict[int, tuple[bytes, float, int]] = {}
+        """By range with rising keys: a position, the rate, and the tick at which they were last seen."""
 
     # Each leader's part
 
@@ -120,12 +124,15 @@ class LoadBalancer:
 
     def rising_positions(self) -> list[tuple[bytes, float]]:
         """Return a key and the rate of each busy range of PostgreSQL's whose keys rise, so that no split divides it."""
-        return [
-            (position, rate)
-            for number, rate in self._rates().items()
-            if rate >= BUSY and self._replicas[number].has_pieces
-            if (position := rising_position(self._sampled.positions(number)))
-        ]
+        return [(position, rate) for position, rate, _ in self._rising.values()]
+
+    def _note_rising(self, rates: Mapping[int, float]) -> None:
+        oldest = self._ticks - RISING_TICKS
+        self._rising = {number: seen for number, seen in self._rising.items() if seen[2] >= oldest}
+        for number, rate in rates.items():
+            is_watched = rate >= BUSY and self._replicas[number].has_pieces
+            if is_watched and (position := rising_position(self._sampled.positions(number))):
+                self._rising[number] = position, rate, self._ticks
 
     def report(self, planner: NodeId) -> list[CopyState]:
         """Answer a planner's census."""
@@ -194,6 +201,7 @@ class LoadBalancer:
         """Sample the busy ranges, and take a census if that is due; called about once a second."""
         self._ticks += 1
         rates = self._rates()
+        self._note_rising(rates)
         self._sampled.tick([number for number, rate in rates.items() if rate * SPLIT_PARTS >= BUSY])
         if self._ticks < self._next_tick or self._awaited:
             return
