@@ -162,3 +162,13 @@ def test_groups_stay_in_their_zones_and_nobody_answers_many(servers: int, most_a
     assert max(Counter(proxies.values()).values()) == most_askers
     for node, proxy in proxies.items():
         assert not proxy or (proxy % 3 == node % 3 and not proxies[proxy] and proxy not in oracle_nodes)
+
+
+@pytest.mark.parametrize("server", [PROXY, MEMBER])
+def test_an_extra_gateways_commit_counts_as_its_servers(many: Serving, monkeypatch, server: int) -> None:
+    clients = dict(zip((PROXY, MEMBER, OTHER), group(many, monkeypatch), strict=True))
+    many.take_seat(2, many.gateways[server].seat)
+    at_us = many.at(2).connect().commit({A: NEW})
+    for index, client in clients.items():
+        assert told(client, at_us - 1).time_of(A) == (0 if index == server else at_us)
+    assert set(asked_by_member(many)) == {PROXY}

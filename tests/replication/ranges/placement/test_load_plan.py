@@ -132,3 +132,11 @@ def test_a_dedicated_node_keeps_only_what_it_must():
     loads = loads_of(settle(ranges, range(1, 13), dedicated=1)[0])
     assert loads[1] == 10
     assert max(loads.values()) < UNEVEN * 12_000 / 11
+
+
+@pytest.mark.parametrize("fixed", [500.0, 1_500.0, 20_000.0])
+def test_a_node_whose_load_is_mostly_fixed_comes_to_rest(fixed):
+    ranges = [RangeLoad(0, 1, fixed), *(led_by(node, node, 400.0, nodes=6) for node in range(1, 7))]
+    settled, rounds = settle(ranges, range(1, 7))
+    assert rounds <= 6
+    assert len(settled) <= 3 * len(ranges)
