@@ -24,7 +24,7 @@ def joined(spans: Iterable[PositionRange]) -> list[PositionRange]:
 
 def uncovered(start: bytes, end: bytes | None, others: Iterable[PositionRange]) -> Iterator[PositionRange]:
     """The parts of [start, end) that are in none of the others."""
-    for other_start, other_end in sorted(others):
+    for other_start, other_end in sorted(others, key=lambda other: other[0]):
         if end is not None and other_start >= end:
             break
         if other_end is not None and other_end <= start:

@@ -260,7 +260,7 @@ class RangeStore:
             self.affinity.forget(number)
         self._leftovers.view_changed(view, self._held)
         for number, each in held.items():
-            self._leftovers.hold(each, view.epoch)
+            self._leftovers.hold(each, view.epoch, held.values())
             if number not in self.replicas:
                 self.replicas[number] = self._starting[number] = RangeReplica(
                     each,

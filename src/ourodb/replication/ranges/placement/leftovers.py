@@ -4,6 +4,9 @@ A note in the store records each range that the node holds, from before its firs
 node may restart with a view from before it was given a range, and must not take that range for lost: so the note has
 the epoch in which it was written.
 
+A range may shrink without leaving this node a note for its other part: it is split while it is elsewhere, or the node
+hears of a split and a move at once. Its note then keeps the former bounds until that part is deleted.
+
 A note names its keyspace, and a new keyspace may have taken that name. If the new one has leaders, what is outside
 this node's ranges is left over just the same. If it is on the ring, its rows have nothing to do with the note.
 """
@@ -73,21 +76,36 @@ class Leftovers:
             for key, value in store.scan(METADATA, NOTE, NOTE + b"\xff" * 5)
         }
         self._refused: dict[int, None] = {}
+        self._shrunk: dict[int, None] = {}
+        """The ranges whose notes have former bounds."""
         self._alarm = Alarm(scheduler, limits.MOVE_CLEAN_MS, self._clean)
         self._epoch = 0
         self._led: set[str] = set()
         """The keyspaces with leaders."""
 
-    def hold(self, range_: Range, epoch: int) -> None:
-        """Write the note of a new replica, or of new bounds. A refused write is retried with the next view."""
-        before = self._notes.get(range_.id)
-        if before is None or (before.start, before.end) != (range_.start, range_.end):
-            note = Held(epoch, range_.keyspace, range_.start, range_.end)
-            try:
-                self._store.apply(((METADATA, _key(range_.id), _encode(note)),))
-                self._notes[range_.id] = note
-            except OuroError:
-                self._refused[range_.id] = None
+    def hold(self, range_: Range, epoch: int, together: Collection[Range]) -> None:
+        """Write the note of a new replica, or of new bounds. A refused write is retried with the next view.
+
+        Args:
+            together: this range, and others that the node holds, such as the other half of a split.
+        """
+        note, before = Held(epoch, range_.keyspace, range_.start, range_.end), self._notes.get(range_.id)
+        is_unchanged = before is not None and (before.start, before.end) == (note.start, note.end)
+        if is_unchanged and range_.id not in self._shrunk:
+            return
+        if before is not None and _outside(before, together):
+            note = Held(max(epoch, before.epoch), note.keyspace, before.start, before.end)
+            self._shrunk[range_.id] = None
+            self._led.add(note.keyspace)
+            self._alarm.arm()
+        try:
+            self._write(range_.id, note)
+        except OuroError:
+            self._refused[range_.id] = None
+
+    def _write(self, number: int, note: Held) -> None:
+        self._store.apply(((METADATA, _key(number), _encode(note)),))
+        self._notes[number] = note
 
     def view_changed(self, view: ClusterView, held: Mapping[int, Range]) -> None:
         """Schedule a cleanup if the new view takes a range away."""
@@ -95,11 +113,11 @@ class Leftovers:
         refused, self._refused = self._refused, {}
         for number in refused:
             if number in held:
-                self.hold(held[number], view.epoch)
-        if self._notes.keys() <= held.keys():
+                self.hold(held[number], view.epoch, held.values())
+        if self._notes.keys() <= held.keys() and not self._shrunk:
             return
         self._led = {each.keyspace for each in view.ranges.values()}
-        if self._lost(held.values()):
+        if self._shrunk or self._lost(held.values()):
             self._alarm.arm()
 
     def _lost(self, held: Collection[Range]) -> list[int]:
@@ -112,11 +130,16 @@ class Leftovers:
     def _clean(self) -> None:
         held = self._held()
         lost = self._lost(held)
+        shrunk = [one for one in held if one.id in self._shrunk and self._notes[one.id].epoch <= self._epoch]
+        notes = [self._notes[number] for number in (*lost, *(one.id for one in shrunk))]
+        ours: list[Range | Held] = [
+            *held,
+            *(note for note in self._notes.values() if note.epoch > self._epoch),
+        ]
         clearing = RangeDeletion(self._store)
         try:
-            for note in [self._notes[number] for number in lost if self._notes[number].keyspace in self._led]:
-                ours = [(one.start, one.end) for one in held if one.keyspace == note.keyspace]
-                for start, end in uncovered(note.start, note.end, ours):
+            for note in [each for each in notes if each.keyspace in self._led]:
+                for start, end in _outside(note, ours):
                     if note.keyspace == POSTGRES_KEYSPACE:
                         clear_flushed(self._store, clearing, start, end)
                     for table, _ in list(self._rows.registered()):
@@ -129,9 +152,19 @@ class Leftovers:
                 entries.forget()
                 self._store.apply(((METADATA, mark_of(number), None), (METADATA, _key(number), None)))
                 del self._notes[number]
+                self._shrunk.pop(number, None)
+            for one in shrunk:
+                self._write(one.id, Held(self._notes[one.id].epoch, one.keyspace, one.start, one.end))
+                del self._shrunk[one.id]
         except OuroError as error:
             log.warning("rows of ranges that moved away can't be deleted yet", reason=str(error))
             self._alarm.arm()
+
+
+def _outside(note: Held, ours: Collection[Range | Held]) -> list[tuple[bytes, bytes | None]]:
+    """Return the parts of a note's range that are in none of these."""
+    spans = [(one.start, one.end) for one in ours if one.keyspace == note.keyspace]
+    return list(uncovered(note.start, note.end, spans))
 
 
 def _key(number: int) -> bytes:
