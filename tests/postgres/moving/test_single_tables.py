@@ -60,6 +60,16 @@ def test_excluded_tables_stay_in_the_source_also_on_the_way_back(moving):
     assert sql(move.source, "SELECT count(*) FROM late") == [(20,)]
 
 
+def test_a_pattern_spares_other_schemas_and_the_sequences_of_moving_tables(moving):
+    move = moving(
+        """CREATE SEQUENCE log_shared; CREATE TABLE log_old (id serial);
+        CREATE TABLE log (a serial, b int GENERATED ALWAYS AS IDENTITY, c int DEFAULT nextval('log_shared'));
+        INSERT INTO log DEFAULT VALUES; CREATE SCHEMA log_in; CREATE TABLE log_in.users ()"""
+    )
+    move.run("--yes", "--exclude-table=log_*")
+    move.assert_equal_dumps("--exclude-table=log_old*")
+
+
 def test_the_switch_reads_a_table_of_another_owner(moving, monkeypatch):
     move = moving(
         f"{ITEMS} CREATE ROLE hosted LOGIN REPLICATION PASSWORD 'hush' IN ROLE pg_read_all_data",

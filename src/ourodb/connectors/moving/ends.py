@@ -68,7 +68,8 @@ class Ends:
         self.source = self.new_source()
 
     def new_source(self) -> Session:
-        pattern = "|".join(f"^{'.*'.join(map(re.escape, one.split('*')))}$" for one in self.excluded)
+        qualified = [one if "." in one else f"public.{one}" for one in self.excluded]
+        pattern = "|".join(f"^{'.*'.join(map(re.escape, one.split('*')))}$" for one in qualified)
         # A session's first statements must be in ASCII.
         escaped = "".join(f"\\U{ord(one):08x}" for one in pattern)
         return self._session(self.source_address, f"{_SETTINGS}; SET {EXCLUSION_SETTING} = E'{escaped}'")

@@ -20,14 +20,21 @@ EXCLUDED: Final = f"""(
         SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
         WHERE {_PATTERN} IS NOT NULL AND relkind IN ('r', 'p', 'v', 'm', 'f', 'S') AND {USER_SCHEMAS}
             AND (({NAME}) ~ {_PATTERN} OR (nspname || '.' || relname) ~ {_PATTERN})
-        UNION SELECT inhrelid FROM named JOIN pg_inherits ON inhparent = oid)
+        UNION SELECT inhrelid FROM named JOIN pg_inherits ON inhparent = oid
+    ), owned (sequence, owner) AS (
+        SELECT seqrelid, refobjid FROM pg_sequence JOIN pg_depend ON classid = 'pg_class'::regclass AND objid = seqrelid
+        WHERE {_PATTERN} IS NOT NULL AND refclassid = classid)
     SELECT oid FROM named
-    UNION SELECT seqrelid FROM named JOIN pg_depend ON refclassid = 'pg_class'::regclass AND refobjid = oid
-        JOIN pg_sequence ON classid = refclassid AND objid = seqrelid
-    WHERE NOT EXISTS (
-        SELECT FROM pg_depend JOIN pg_attrdef d ON classid = d.tableoid AND objid = d.oid
-        WHERE refclassid = 'pg_class'::regclass AND refobjid = seqrelid AND adrelid NOT IN (TABLE named)))"""
-"""A subquery of their OIDs. A table takes its partitions and children along, and the sequences that only it uses."""
+    UNION SELECT sequence FROM owned WHERE owner IN (TABLE named)
+    EXCEPT SELECT sequence FROM owned WHERE owner NOT IN (TABLE named)
+    EXCEPT SELECT seqrelid FROM pg_sequence
+        JOIN pg_depend ON refclassid = 'pg_class'::regclass AND refobjid = seqrelid
+        JOIN pg_attrdef d ON classid = d.tableoid AND objid = d.oid
+    WHERE {_PATTERN} IS NOT NULL AND adrelid NOT IN (TABLE named))"""
+"""A subquery of their OIDs. A table takes its partitions and children along, and the sequences that only it uses.
+
+A sequence moves, whatever its name, with a table that owns or uses it.
+"""
 
 
 class Excluded(NamedTuple):
