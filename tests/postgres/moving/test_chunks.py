@@ -13,6 +13,7 @@ from tests.postgres.moving.moves import before, mended, sql
 
 from ourodb.base import limits
 from ourodb.connectors.moving import rows, shares
+from ourodb.connectors.moving.alignment import Alignment
 from ourodb.connectors.moving.stages import Move
 from ourodb.connectors.problems import ImportProblem, SourceAway
 
@@ -136,6 +137,26 @@ def test_the_replay_takes_turns_with_the_copy_and_only_differing_chunks_are_mend
     monkeypatch.setattr(rows, "mend", counted)
     assert mended(move.run("--switch")) == {"a": 3, "b": 1}
     assert max(sizes) <= CHUNK
+    move.assert_equal_dumps()
+
+
+def test_a_resumed_copy_is_mended_though_its_rows_share_a_key(moving, monkeypatch):
+    move = moving(
+        """CREATE TABLE a (id int PRIMARY KEY, u int NOT NULL UNIQUE);
+        ALTER TABLE a REPLICA IDENTITY USING INDEX a_u_key; INSERT INTO a SELECT n, n FROM generate_series(1, 100) n;
+        CREATE TABLE b (LIKE a); INSERT INTO b VALUES (1, 1), (1, 2); CREATE TABLE c (LIKE a); INSERT INTO c TABLE b"""
+    )
+    # The tables that seem largest are copied first.
+    sql(move.source, "UPDATE pg_class SET reltuples = 1000 WHERE relname IN ('b', 'c')")
+    before(monkeypatch, Alignment, "_commit_chunk", kill, call=2)
+    assert "killed" in move.run("--follow", "--jobs=1", code=2)
+    sql(
+        move.source,
+        """UPDATE a SET u = 0 WHERE id = 1; UPDATE a SET u = 1 WHERE id = 100;
+        DELETE FROM b WHERE u = 2; ALTER TABLE b ADD PRIMARY KEY (id);
+        DELETE FROM c WHERE u = 2; ALTER TABLE c ADD UNIQUE (id)""",
+    )
+    assert mended(move.run("--switch")) == {"a": 1, "b": 1, "c": 1}
     move.assert_equal_dumps()
 
 

@@ -151,7 +151,7 @@ def mend(
     query = f"""{_without_scan(table)} COPY (SELECT {_hash(table)}, * FROM {_with_generated(table).rows}
         WHERE {_hash(table)} & {_bucket_mask(table)} = ANY ('{{{str(buckets)[1:-1]}}}') ORDER BY 1) TO STDOUT"""
     keys: dict[str, None] = {}
-    counts = dict.fromkeys(steps, 0)
+    counts, written = dict.fromkeys(steps, 0), _with_enforced_key(table)
 
     def write(batch: Batch, last: Row) -> None:
         try:
@@ -167,7 +167,7 @@ def mend(
         source.copy(query, theirs)
         target.copy(query, ours)
         for step in steps:
-            batch, size = Batch(table), 0
+            batch, size = Batch(written), 0
             for line in _surplus(ours, theirs) if step == "delete" else _surplus(theirs, ours):
                 row = parse_line(line)[1 : 1 + len(table.columns)]
                 size += batch.add(row, None) if step == "delete" else batch.add(None, row)
@@ -176,12 +176,21 @@ def mend(
                     keys[_key_text(source, table, row)] = None
                 if counts[step] % rows_max == 0 or size >= limits.MOVE_IN_BATCH_BYTES_MAX:
                     write(batch, row)
-                    batch, size = Batch(table), 0
+                    batch, size = Batch(written), 0
             if batch:
                 write(batch, row)
     compared, _ = compare(source, target, table)
     compared.mended, compared.keys = max(counts.values()), list(keys)
     return compared
+
+
+def _with_enforced_key(table: Table) -> Table:
+    """Only a primary key is there before the rows. A surplus row may share any other key with a row that must stay."""
+    relation = table.relation
+    is_usable = (
+        relation.has_primary_key and not relation.is_deferrable and set(relation.key) <= set(table.columns)
+    )
+    return replace(table, key=relation.key if is_usable else ())
 
 
 def _key_text(source: Session, table: Table, row: Row) -> str:

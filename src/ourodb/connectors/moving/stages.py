@@ -11,7 +11,7 @@ import re
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, Literal, NoReturn
@@ -33,7 +33,7 @@ from ourodb.connectors.moving.tables import (
     read_storage,
     read_tables,
 )
-from ourodb.connectors.postgresql.session import identifier
+from ourodb.connectors.postgresql.session import StatementFailed, identifier
 from ourodb.connectors.problems import ImportProblem, LogLost, SourceAway
 from ourodb.cql.types.base import quote_string
 
@@ -98,6 +98,7 @@ class Move:
             self.display.say(warning)
         self._schema_diff.reconcile(self.entries, accepts_loss=self.accepts_loss)
         self._refuse_replica_triggers()
+        self._make_way_for_primary_keys()
         self._restore("tables", limits.MOVE_IN_ENTRIES_MAX)
         self.settings = local_settings(self.ends.source, self.ends.target)
         self.tables = [replace(one, settings=self.settings) for one in self.tables]
@@ -126,6 +127,25 @@ class Move:
                 f"the cluster's {found} would fire on replayed rows. Drop it there, and run this command again; the"
                 " switch creates those that the source has"
             )
+
+    def _make_way_for_primary_keys(self) -> None:
+        """Delete the copy's rows that share a new primary key. The next cut brings back those that the source has."""
+        titles = [one.title for one in schema.pending(self.ledger, self.entries, "tables")]
+        for table in self._in_state("copying", "astray", "copied", "verified"):
+            if table.relation.has_primary_key and any(
+                one.startswith(f"constraint {table.name} ") for one in titles
+            ):
+                key = ", ".join(map(identifier, table.relation.key))
+                settings = local_settings(self.ends.source, self.ends.target).for_rows
+                # If this fails, as for a column that the copy lacks, the refusal of the key names the cause.
+                with (
+                    suppress(StatementFailed),
+                    self.ledger.commit(progress.lead_astray(self.ledger, [table.sql])),
+                ):
+                    self.ends.target.rows(
+                        f"""{settings} {table.relation.key_path} DELETE FROM ONLY {table.sql}
+                        WHERE ({key}) IN (SELECT {key} FROM ONLY {table.sql} GROUP BY {key} HAVING count(*) > 1)"""
+                    )
 
     def _rebuild_old_indexes(self) -> None:
         """Index entries may have been computed with earlier settings of the source, or in UTC by version 0.4.0."""
