@@ -115,7 +115,9 @@ def restored(ledger: Ledger) -> dict[str, str]:
 def pending(ledger: Ledger, entries: Sequence[Entry], stage: Stage) -> list[Entry]:
     """A later partition is attached only once it has its indexes, or it would get a second set from its parent."""
     rest = [one for one in entries if not ledger.facts.get(one.fact)]
-    is_later = any(title.startswith(("constraint ", "index ")) for title in restored(ledger).values())
+    is_later = ledger.facts.get("is built") or any(
+        title.startswith(("constraint ", "index ")) for title in restored(ledger).values()
+    )
     attachments = [one for one in rest if one.title.startswith("table attach ") and is_later]
     found = [one for one in rest if one.stage == stage and one not in attachments]
     if stage == "indexes":

@@ -279,9 +279,12 @@ class Move:
         """The tables that the replay can't bring to the cut, and whose old rows could fail a new constraint."""
         pending = "".join(one.sql for one in schema.pending(self.ledger, self.entries, "indexes"))
         has_references = "FOREIGN KEY" in pending or "ATTACH PARTITION" in pending
+        # A new partition constrains its parent's default partition, which no statement names.
         named = self.ends.source.rows(
-            f"SELECT oid FROM pg_class WHERE oid = ANY (ARRAY{[one.oid for one in self.tables if one.logged != 'all']}"
-            f"::oid[]) AND strpos({quote_string(pending)}, quote_ident(relname)) > 0"
+            f"""SELECT own FROM unnest(ARRAY{[one.oid for one in self.tables if one.logged != "all"]}::oid[]) AS own,
+                LATERAL (SELECT own UNION SELECT partrelid FROM pg_partition_ancestors(own)
+                    JOIN pg_partitioned_table ON partdefid = relid) AS constrained (oid)
+            JOIN pg_class USING (oid) WHERE strpos({quote_string(pending)}, quote_ident(relname)) > 0"""
         )
         return [
             one
