@@ -144,6 +144,7 @@ def test_a_resumed_copy_is_mended_though_its_rows_share_a_key(moving, monkeypatc
     move = moving(
         """CREATE TABLE a (id int PRIMARY KEY, u int NOT NULL UNIQUE);
         ALTER TABLE a REPLICA IDENTITY USING INDEX a_u_key; INSERT INTO a SELECT n, n FROM generate_series(1, 100) n;
+        CREATE TABLE d (id int PRIMARY KEY, u int); INSERT INTO d TABLE a;
         CREATE TABLE b (LIKE a); INSERT INTO b VALUES (1, 1), (1, 2); CREATE TABLE c (LIKE a); INSERT INTO c TABLE b"""
     )
     # The tables that seem largest are copied first.
@@ -154,9 +155,10 @@ def test_a_resumed_copy_is_mended_though_its_rows_share_a_key(moving, monkeypatc
         move.source,
         """UPDATE a SET u = 0 WHERE id = 1; UPDATE a SET u = 1 WHERE id = 100;
         DELETE FROM b WHERE u = 2; ALTER TABLE b ADD PRIMARY KEY (id);
-        DELETE FROM c WHERE u = 2; ALTER TABLE c ADD UNIQUE (id)""",
+        DELETE FROM c WHERE u = 2; ALTER TABLE c ADD UNIQUE (id); INSERT INTO d VALUES (101, 101)""",
     )
-    assert mended(move.run("--switch")) == {"a": 1, "b": 1, "c": 1}
+    move.both("ALTER TABLE d ADD UNIQUE (u) DEFERRABLE")
+    assert set(mended(move.run("--switch"))) == set("abcd")
     move.assert_equal_dumps()
 
 

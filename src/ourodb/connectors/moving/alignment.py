@@ -18,7 +18,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from tempfile import SpooledTemporaryFile
-from typing import IO, NamedTuple
+from typing import IO, Final, NamedTuple
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Compared, Display, Meter
@@ -26,10 +26,13 @@ from ourodb.connectors.moving import chunks, progress, rows
 from ourodb.connectors.moving.batch import CONFLICTS, TOO_LARGE
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import Ledger
-from ourodb.connectors.moving.tables import Marks, Table, begin_reading
+from ourodb.connectors.moving.tables import ChangesLost, Marks, Table, begin_reading
 from ourodb.connectors.moving.workers import Worker, Workers
 from ourodb.connectors.postgresql.session import StatementFailed
 from ourodb.connectors.problems import ImportProblem
+
+_NO_ON_CONFLICT: Final = ("55000", "0A000")
+"""SQLSTATEs: a table that the operator has created has a deferrable unique constraint, or a rule."""
 
 
 class Cut(NamedTuple):
@@ -225,6 +228,9 @@ class Alignment:
         except StatementFailed as failure:
             if failure.code in CONFLICTS and not may_conflict:
                 return False
+            if failure.code in _NO_ON_CONFLICT and may_conflict:
+                self._ledger.store(progress.advance(self._ledger, [chunk], state="astray"), worker.target)
+                raise ChangesLost(chunk, f"its copy can't resume: {failure.reason}") from None
             if failure.code == TOO_LARGE and self._rows_max > 1:
                 raise
             raise rows.refusal(f"{chunk.name} {chunk.condition}", failure) from None
