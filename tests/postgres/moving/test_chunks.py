@@ -140,6 +140,33 @@ def test_the_replay_takes_turns_with_the_copy_and_only_differing_chunks_are_mend
     move.assert_equal_dumps()
 
 
+def test_batches_grow_again_after_one_was_too_large(moving, monkeypatch):
+    """The table's replica identity also has a type outside the search path."""
+    move = moving(
+        """CREATE SCHEMA x; CREATE EXTENSION ltree SCHEMA x;
+        CREATE TABLE t (id int PRIMARY KEY, path x.ltree NOT NULL UNIQUE, long text STORAGE EXTERNAL);
+        ALTER TABLE t REPLICA IDENTITY USING INDEX t_path_key;
+        INSERT INTO t SELECT n, n::text::x.ltree, repeat('x', 5000) FROM generate_series(1, 20) n"""
+    )
+    move.catch_up()
+    sql(
+        move.source,
+        """UPDATE t SET path = ('a.' || id)::x.ltree;
+        INSERT INTO t SELECT n, n::text::x.ltree FROM generate_series(21, 300) n""",
+    )
+    sizes, write = [], shares.Writer.write
+
+    def counting(self, batches, *given, **options):
+        write(self, batches, *given, **options)
+        sizes.append(sum(map(len, batches)))
+
+    monkeypatch.setattr(shares.Writer, "write", counting)
+    monkeypatch.setattr(limits, "MOVE_IN_FETCHED_BYTES_MAX", 50_000)
+    assert not mended(move.run("--switch"))
+    assert CHUNK in sizes[sizes.index(CHUNK // 8) :]
+    move.assert_equal_dumps()
+
+
 def test_a_resumed_copy_is_mended_though_its_rows_share_a_key(moving, monkeypatch):
     move = moving(
         """CREATE TABLE a (id int PRIMARY KEY, u int NOT NULL UNIQUE);

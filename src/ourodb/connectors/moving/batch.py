@@ -72,6 +72,23 @@ def _completed(new: Row, old: Row) -> Row:
     return tuple([before if value is UNCHANGED else value for before, value in zip(old, new, strict=True)])
 
 
+class BatchLimit:
+    """The changes in one commit. It falls when a batch is too large, and rises again once that batch is passed."""
+
+    def __init__(self) -> None:
+        self.rows = self._patience = limits.MOVE_IN_BATCH_ROWS_MAX
+        self._written = 0
+
+    def lower(self) -> None:
+        """Each failure costs a restart, so the next rise comes twice as late."""
+        self.rows, self._patience, self._written = max(1, self.rows // 8), 2 * self._patience, 0
+
+    def note_written(self, rows: int) -> None:
+        self._written += rows
+        if self._written >= self._patience:
+            self.rows = limits.MOVE_IN_BATCH_ROWS_MAX
+
+
 class Batch:
     """Attributes:
     is_divisible: the changes of each key can be written without those of the others.

@@ -20,7 +20,7 @@ from typing import Any, Final
 from ourodb.base import limits
 from ourodb.connectors.importing.source import Reached
 from ourodb.connectors.moving import progress, shares, source_log
-from ourodb.connectors.moving.batch import Batch
+from ourodb.connectors.moving.batch import Batch, BatchLimit
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.moving.source_log import marker
@@ -54,16 +54,16 @@ class Replay:
         changes: how many it has read, of any table.
     """
 
-    def __init__(self, ends: Ends, ledger: Ledger, tables: Sequence[Table], rows_max: int) -> None:
+    def __init__(self, ends: Ends, ledger: Ledger, tables: Sequence[Table], limit: BatchLimit) -> None:
         self.changes = 0
-        self._ends, self._ledger, self._rows_max = ends, ledger, rows_max
+        self._ends, self._ledger, self._limit = ends, ledger, limit
         self._known = tables
         self._tables = {
             one.oid: one for one in tables if progress.of(ledger, one).state not in ("empty", "astray")
         }
-        self._writer, self._thread = shares.Writer(ends, ledger, rows_max), ThreadPoolExecutor(1)
-        self._writing: tuple[Future[None], int] | None = None
-        """The batch that is being written, and the LSN to confirm after it."""
+        self._writer, self._thread = shares.Writer(ends, ledger, limit), ThreadPoolExecutor(1)
+        self._writing: tuple[Future[None], int, int] | None = None
+        """The batch that is being written, the LSN to confirm after it, and the number of its changes."""
         self._ahead = shares.committed_ahead(ledger)
         self._replication = ends.new_replication()
         self._stream: Stream | None = None
@@ -132,14 +132,15 @@ class Replay:
         written = self._thread.submit(
             self._writer.write, batches, self._position, self._last_commit, divides=divides, then=then
         )
-        self._writing = written, self._commit
+        self._writing = written, self._commit, self._rows
         self._batches = {}
         self._rows = self._bytes = 0
 
     def _await_write(self) -> None:
         if self._writing:
-            (written, commit), self._writing = self._writing, None
+            (written, commit, rows), self._writing = self._writing, None
             written.result()
+            self._limit.note_written(rows)
             if commit:
                 self._cursor.send_feedback(flush_lsn=commit, force=True)
 
@@ -221,7 +222,7 @@ class Replay:
             return
         self._bytes += batch.add(new if old is None and not is_insert else old, new)
         self._rows += 1
-        if self._rows >= self._rows_max or self._bytes >= limits.MOVE_IN_BATCH_BYTES_MAX:
+        if self._rows >= self._limit.rows or self._bytes >= limits.MOVE_IN_BATCH_BYTES_MAX:
             self._write()
 
     def take_stale(self) -> tuple[()]:

@@ -24,7 +24,7 @@ from ourodb.connectors.moving import (
     switch,
     way_back,
 )
-from ourodb.connectors.moving.batch import TOO_LARGE
+from ourodb.connectors.moving.batch import TOO_LARGE, BatchLimit
 from ourodb.connectors.moving.ends import ClusterAway, Ends, connect
 from ourodb.connectors.moving.ledger import Ending, Replaced
 from ourodb.connectors.moving.stages import Move
@@ -131,7 +131,7 @@ def _keep_trying(command: Command, move: Move, report: Callable[[rehearsal.Rehea
             _count_restart(move, "", str(lost))
             move.display.say(f"All tables are compared again, because {lost}.")
         except ChangesLost as lost:
-            loss, move.rows_max = lost, limits.MOVE_IN_BATCH_ROWS_MAX
+            loss, move.batch_limit = lost, BatchLimit()
             _count_restart(move, lost.table.sql, f"{lost.table.name}: {lost}")
             move.display.say(f"{lost.table.name} is compared again, because {lost}.")
         except TablesChanged as change:
@@ -139,9 +139,9 @@ def _keep_trying(command: Command, move: Move, report: Callable[[rehearsal.Rehea
                 _count_restart(move, str(change), str(change))
             move.display.say(f"Reading the schema again, because {change}.")
         except StatementFailed as failure:
-            if failure.code != TOO_LARGE or move.rows_max == 1:
+            if failure.code != TOO_LARGE or move.batch_limit.rows == 1:
                 raise
-            move.rows_max = max(1, move.rows_max // 8)
+            move.batch_limit.lower()
         except SourceAway as away:
             now_s = time.monotonic()
             if now_s - failed_s > limits.IMPORT_SCHEMA_CHECK_S:

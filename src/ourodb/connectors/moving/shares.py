@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from ourodb.base import limits
-from ourodb.connectors.moving.batch import CONFLICTS, TOO_LARGE, Batch, Row, share_of
+from ourodb.connectors.moving.batch import CONFLICTS, TOO_LARGE, Batch, BatchLimit, Row, share_of
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.moving.tables import ChangesLost
@@ -63,8 +63,8 @@ class _Conflict(Exception):
 
 
 class Writer:
-    def __init__(self, ends: Ends, ledger: Ledger, rows_max: int) -> None:
-        self._ends, self._ledger, self._rows_max = ends, ledger, rows_max
+    def __init__(self, ends: Ends, ledger: Ledger, limit: BatchLimit) -> None:
+        self._ends, self._ledger, self._limit = ends, ledger, limit
         self._workers = Workers(ends)
         self._always_replaced: set[int] = set()
         """Tables with an identity column that no UPDATE may set."""
@@ -137,7 +137,7 @@ class Writer:
                 self._always_replaced.add(batch.table.oid)
             if can_retry and failure.code in (*CONFLICTS, _GENERATED_ALWAYS):
                 raise _Conflict(batch.table.oid) from None
-            is_unfit = failure.code == TOO_LARGE and (self._rows_max == 1 or batch.oversized_row())
+            is_unfit = failure.code == TOO_LARGE and (self._limit.rows == 1 or batch.oversized_row())
             if is_unfit or failure.code.startswith(("22", "23")):
                 raise ChangesLost(batch.table, f"the cluster refuses a change: {failure.reason}") from None
             raise

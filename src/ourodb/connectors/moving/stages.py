@@ -20,6 +20,7 @@ from ourodb.base import limits
 from ourodb.connectors.importing.job import Compared, Display
 from ourodb.connectors.moving import database, drops, objects, pg_dump, progress, replay, schema, source_log
 from ourodb.connectors.moving.alignment import Alignment, Cut
+from ourodb.connectors.moving.batch import BatchLimit
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.moving.progress import Progress
@@ -43,7 +44,6 @@ _RESTRICTION: Final = re.compile(r"acl .*\bREVOKE |(trigger|rule|policy|row secu
 
 class Move:
     """Attributes:
-    rows_max: changes in one commit.
     restarts: since the tables last were in step, by their cause.
     differences: between the schemas, at their last comparison.
     """
@@ -51,7 +51,7 @@ class Move:
     def __init__(self, ends: Ends, display: Display, *, accepts_loss: bool) -> None:
         self.ends, self.display, self.accepts_loss = ends, display, accepts_loss
         self.ledger = Ledger(ends)
-        self.rows_max = limits.MOVE_IN_BATCH_ROWS_MAX
+        self.batch_limit = BatchLimit()
         self.restarts: Counter[str] = Counter()
         self.tables: list[Table] = []
         self.entries: list[schema.Entry] = []
@@ -81,7 +81,7 @@ class Move:
         return Marks(source.value("SELECT date_part('epoch', now())"), read_marks(source, self.tables))
 
     def new_replay(self) -> replay.Replay:
-        return replay.Replay(self.ends, self.ledger, self.tables, self.rows_max)
+        return replay.Replay(self.ends, self.ledger, self.tables, self.batch_limit)
 
     def forget_log(self) -> None:
         self.ledger.store({"log": None, **progress.lead_astray(self.ledger, progress.names(self.ledger))})
@@ -326,7 +326,7 @@ class Move:
             one.logged == "all"
             and one.key
             and not one.is_keyed_by_primary
-            and one.relation.rows > self.rows_max
+            and one.relation.rows > self.batch_limit.rows
             for one in self.tables
         )
         return math.inf if needs_index else limits.MOVE_IN_CUT_S
@@ -353,7 +353,7 @@ class Move:
         Returns those that are unfinished at the deadline, or whose rows the snapshot can't see any more.
         """
         alignment = Alignment(
-            self.ends, self.ledger, self.display, cut, self.rows_max, accepts_loss=self.accepts_loss
+            self.ends, self.ledger, self.display, cut, self.batch_limit.rows, accepts_loss=self.accepts_loss
         )
         return alignment.run(tables)
 

@@ -252,7 +252,7 @@ def go_back(move: Move, *, overwrites: bool) -> list[Compared]:
             found[table], buckets = rows.compare(cluster, old, table)
             if buckets:
                 found[table] = rows.mend(
-                    cluster, old, table, buckets, partial(transaction, old), move.rows_max
+                    cluster, old, table, buckets, partial(transaction, old), move.batch_limit.rows
                 )
             meter.add(table.name, found[table].source_rows)
         for view in objects.views(cluster, schema.dump(old), settings).values():

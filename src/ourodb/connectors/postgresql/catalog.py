@@ -64,7 +64,7 @@ class Relation:
     kind, identity: ``relkind`` and ``relreplident``.
     key: columns of a unique index that has every row; empty without one.
     unique_keys: those of all such indexes.
-    key_path: a statement after which the key's operators are found, to the end of the transaction.
+    key_path: a statement after which its transaction finds the operators of the key and the replica identity.
     identity_columns: what the log has of an old row.
     is_deferrable: two rows may have the same key until their transaction ends.
     leaves: the tables that store its rows.
@@ -191,8 +191,10 @@ class Catalog:
         ):
             relation, columns = self._relations[oid], tuple(names[oid][number] for number in numbers)
             relation.unique_keys.append(columns)
+            if schemas and (is_identity or not relation.key):
+                path = relation.key_path.removesuffix(";") or f"SET LOCAL search_path = {DEFAULT_SCHEMA}"
+                relation.key_path = f"{path}, {schemas};"
             if not relation.key:
-                relation.key_path = f"SET LOCAL search_path = {DEFAULT_SCHEMA}, {schemas};" if schemas else ""
                 relation.key, relation.has_primary_key = columns, is_primary
                 relation.is_deferrable = not is_immediate
             if is_immediate and {"d": is_primary, "i": is_identity}.get(relation.identity):
