@@ -64,4 +64,5 @@ def counted_by(node: RingNode, *counters: str) -> int:
     """The sum of some of a node's metrics, named without ``ouro_`` and ``_total``."""
     with build_opener(ProxyHandler({})).open(f"http://{node.admin}/metrics") as page:
         values = dict(line.rsplit(" ", 1) for line in page.read().decode().splitlines())
-    return round(sum(float(values[f"ouro_{name}_total"]) for name in counters))
+    names = ["ouro_{}_total{}{}".format(*name.partition("{")) for name in counters]
+    return round(sum(float(values[name]) for name in names))

@@ -7,6 +7,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from tests.postgres.rings import counted_by
 from tests.postgres.tables.sessions import TIMEOUT_S, blocked, outcome, run, wait_until_blocked
 
 TABLE = """
@@ -19,13 +20,15 @@ TABLE = """
     END $$
 """
 STRICT, GUARDED = "u", "(ARRAY[u])"
+LOCK_REQUESTS = 'postgres_waits{cause="lock"}'
 
 
 class Build:
     """A build that stands still once it has read its rows, and again once its validation has."""
 
     def __init__(self, url: str, connect: Any, kind: str, key: str) -> None:
-        self.writer, self.builder = connect(url), connect(url)
+        # After a failure the writer closes first, or the builder's connection would wait for it for ever.
+        self.builder, self.writer = connect(url), connect(url)
         run(self.writer, f"{TABLE}; SELECT pg_advisory_lock(1), pg_advisory_lock(2)")
         statement = f"CREATE {kind} INDEX CONCURRENTLY i ON t ({key}) WHERE gate(id)"
         self.future: Future[Any] = blocked(self.builder, statement, self.writer)
@@ -77,6 +80,29 @@ def test_a_duplicate_of_a_row_that_the_index_lacks_fails_the_build(either_url, c
     run(build.writer, "DELETE FROM t WHERE id = 201")
     run(build.writer, "REINDEX INDEX CONCURRENTLY i")
     check_index(build.writer, key, "gate(id)")
+
+
+def test_missed_entries_are_repaired_in_batches(postgres_node, url, connect):
+    build, rows = Build(url, connect, "", "u"), 2_000
+    run(build.writer, f"INSERT INTO t SELECT -i, i % 300 FROM generate_series(1, {rows}) i")
+    before = counted_by(postgres_node.nodes[0], LOCK_REQUESTS)
+    run(build.writer, "SELECT pg_advisory_unlock_all()")
+    assert build.future.result(TIMEOUT_S) == -1
+    assert 0 < counted_by(postgres_node.nodes[0], LOCK_REQUESTS) - before < rows / 10
+    check_index(build.writer, "u", "gate(id)")
+
+
+@pytest.mark.parametrize("kind", ["", "UNIQUE"])
+def test_a_batch_of_repairs_waits_for_the_writer_of_one_of_its_rows(url, connect, kind):
+    build = Build(url, connect, kind, "u")
+    run(build.writer, "INSERT INTO t SELECT -i, 100 + i FROM generate_series(1, 100) i")
+    build.open_gate(1)
+    run(build.writer, "BEGIN; UPDATE t SET u = 305 WHERE id = -50")
+    build.open_gate(2)
+    run(build.writer, "UPDATE t SET u = 306 WHERE id = -10; UPDATE t SET u = 307 WHERE id = -90")
+    run(build.writer, "COMMIT")
+    assert build.future.result(TIMEOUT_S) == -1
+    check_index(build.writer, "u", "gate(id)")
 
 
 def test_no_snapshot_from_before_the_repairs_searches_the_index(url, connect):

@@ -10,9 +10,11 @@
 #include "../format/keys.h"
 #include "../format/terms.h"
 #include "../scan/entry_checks.h"
+#include "../scan/prefetch.h"
 #include "entries.h"
 #include "unique_checks.h"
 
+#include "lib/qunique.h"
 #include "miscadmin.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -26,6 +28,8 @@ struct Repairs {
     int entry_count;
     Pair writes[REPAIR_ENTRIES_MAX];
     int write_count;
+    Pair locked[REPAIR_ENTRIES_MAX]; /* What the batch has locked at once, ascending, until its next commit. */
+    int locked_count;
 };
 
 Repairs *repairs_create(Relation table, Relation index) {
@@ -40,12 +44,45 @@ static void commit(Repairs *repairs) {
         gateway_commit(CONNECTION_REPAIRS, NULL, 0, repairs->writes, repairs->write_count);
     else if (repairs->write_count > 0)
         elog(ERROR, "the validation of index \"%s\" has lost its locks", RelationGetRelationName(repairs->index));
-    repairs->write_count = 0;
+    repairs->write_count = repairs->locked_count = 0;
+}
+
+static LockTupleMode lock_mode(const Repairs *repairs) {
+    return repairs->layout->is_strict ? LockTupleExclusive : LockTupleShare;
+}
+
+static bool is_lapse(const Repairs *repairs, Pair entry) {
+    return repairs->layout->may_lapse && bytes_equal(entry.key, key_of_lapse(repairs->layout->space));
+}
+
+static Bytes key_to_lock(const Repairs *repairs, Pair entry) {
+    IndexLayout *layout = repairs->layout;
+    Bytes space = relation_space(repairs->table);
+    if (layout->payload_bytes > 0) return bytes_join(space, entry_without_payload(layout, entry.value));
+    if (layout->is_strict) return entry.key;
+    return bytes_join(space, (Bytes){entry.value.data, entry.value.length - stamp_bytes(layout)});
+}
+
+/* One request locks the whole batch, unless a writer holds one of its keys. */
+static void lock_all_if_free(Repairs *repairs) {
+    MemoryContext caller = MemoryContextSwitchTo(repairs->memory);
+    Pair *pairs = repairs->locked;
+    int count = 0;
+    for (int i = 0; i < repairs->entry_count; i++) {
+        if (!is_lapse(repairs, repairs->entries[i])) pairs[count++].key = key_to_lock(repairs, repairs->entries[i]);
+    }
+    qsort(pairs, count, sizeof(Pair), compare_first_keys);
+    count = qunique(pairs, count, sizeof(Pair), compare_first_keys);
+    if (count > 1 && gateway_lock(CONNECTION_REPAIRS, pairs, count, lock_mode(repairs), FLAG_NO_WAIT))
+        repairs->locked_count = count;
+    MemoryContextSwitchTo(caller);
 }
 
 static Pair lock(Repairs *repairs, Bytes key) {
     Pair pair = {.key = key};
-    LockTupleMode mode = repairs->layout->is_strict ? LockTupleExclusive : LockTupleShare;
+    Pair *held = bsearch(&pair, repairs->locked, repairs->locked_count, sizeof pair, compare_first_keys);
+    if (held) return *held;
+    LockTupleMode mode = lock_mode(repairs);
     if (gateway_lock(CONNECTION_REPAIRS, &pair, 1, mode, FLAG_NO_WAIT)) return pair;
     commit(repairs);
     Assert(!gateway_has_locks(CONNECTION_REPAIRS));
@@ -59,16 +96,14 @@ static void put(Repairs *repairs, Pair entry, bool is_wanted) {
 }
 
 static void repair_plain(Repairs *repairs, Pair entry) {
-    if (repairs->layout->may_lapse && bytes_equal(entry.key, key_of_lapse(repairs->layout->space))) return;
-    Bytes named = {entry.value.data, entry.value.length - stamp_bytes(repairs->layout)};
-    Row row = lock(repairs, bytes_join(relation_space(repairs->table), named));
+    if (is_lapse(repairs, entry)) return;
+    Row row = lock(repairs, key_to_lock(repairs, entry));
     put(repairs, entry, entry_is_of_row(repairs->table, repairs->layout, entry.key, row));
 }
 
 /* A row may have changed its payload since the comparison, and kept its key. */
 static void repair_with_payload(Repairs *repairs, Pair entry) {
-    Bytes named = entry_without_payload(repairs->layout, entry.value);
-    Row row = lock(repairs, bytes_join(relation_space(repairs->table), named));
+    Row row = lock(repairs, key_to_lock(repairs, entry));
     Pair wanted = {0};
     if (row.value.length > 0) wanted = entry_of_slot(repairs->layout, row_slot(repairs->table, row.value), row.key);
     if (repairs->write_count > 0 && bytes_equal(repairs->writes[repairs->write_count - 1].key, entry.key)) return;
@@ -116,6 +151,7 @@ static void run_batch(Repairs *repairs, void (*step)(Repairs *, Pair)) {
 }
 
 void repairs_carry_out(Repairs *repairs) {
+    lock_all_if_free(repairs);
     if (repairs->layout->payload_bytes > 0) run_batch(repairs, repair_with_payload);
     else run_batch(repairs, repairs->layout->is_strict ? repair_strict : repair_plain);
     if (repairs->layout->is_guarded) run_batch(repairs, check_guarded);
