@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 from tests.harness.seated import Client, Serving
 from tests.harness.virtual_ring import HOLD, LOSE, Message, everything_passes
-from tests.replication.kv.locking import NEW, A, C, D, is_timestamp_request, waits
+from tests.replication.kv.locking import NEW, A, C, D, ask_commit, is_timestamp_request, waits
 from tests.replication.kv.servers.serving import befall, told, told_in, word
 
 from ourodb.base import limits
@@ -172,3 +172,18 @@ def test_an_extra_gateways_commit_counts_as_its_servers(many: Serving, monkeypat
     for index, client in clients.items():
         assert told(client, at_us - 1).time_of(A) == (0 if index == server else at_us)
     assert set(asked_by_member(many)) == {PROXY}
+
+
+def test_an_extra_gateway_waits_with_its_server_for_a_slow_oracle(many: Serving) -> None:
+    many.take_seat(2, many.gateways[PROXY].seat)
+    extra = many.at(2).connect()
+    extra.commit({A: NEW})
+    many.seen.clear()
+    hold_answers(many, ORACLE, PROXY)
+    number = ask_commit(extra, {A: NEW})
+    assert waits(many, extra, number, 0.4)
+    many.fate = everything_passes
+    many.let_in()
+    extra.wait(number)
+    extra.commit({A: NEW})
+    assert {each.receiver for each in many.seen if each.sender == 2 and is_timestamp_request(each)} == {PROXY}

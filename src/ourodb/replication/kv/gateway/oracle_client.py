@@ -151,7 +151,9 @@ class OracleClient:
         if not ask(self._client.peers, RequestClass.WRITE, proxy, Verb.SEAT_READ, question, done):
             return False
         self._at_proxy = item
-        self._proxy_alarm.arm()
+        # A server does nothing without its first gateway, so an extra gateway would gain nothing by passing it by.
+        if not ranges.is_extra:
+            self._proxy_alarm.arm()
         return True
 
     def _watch_proxy(self) -> None:
