@@ -6,6 +6,7 @@ import pytest
 from tests.harness.seated import Seated, key, space
 
 from ourodb.base import limits
+from ourodb.replication.ranges.placement.leftovers import Leftovers
 
 pytestmark = pytest.mark.slow
 
@@ -34,3 +35,21 @@ def test_a_node_keeps_only_the_halves_that_return(
         ring.start(3)
     ring.run_for(limits.MOVE_CLEAN_MS / 1000 + 1)
     assert ring.stored(3, space(1)) == returning
+
+
+def test_a_range_that_returns_outlasts_a_start_with_the_view_of_its_absence(monkeypatch) -> None:
+    monkeypatch.setattr(limits, "MOVE_CLEAN_MS", 20_000)
+    ring = Seated(4)
+    for index in range(4):
+        ring.node(index).metadata.range_placer._is_submitting = True
+    ring.move(LEFT, 0, 1, 3)
+    ring.move(LEFT, 0, 1, 2)
+    absent = ring.node(3).view
+    ring.move(LEFT, 0, 1, 3)
+    ring.connect().commit({LEFT: b"left"})
+    ring.until(lambda: ring.stored(3, space(1)) == [LEFT])
+    running = ring.node(3).range_store._leftovers
+    started = Leftovers(running._store, running._rows, ring.machines[3].process, list)
+    started.view_changed(absent, {})
+    started._clean()
+    assert ring.stored(3, space(1)) == [LEFT]

@@ -78,6 +78,8 @@ class Leftovers:
         self._refused: dict[int, None] = {}
         self._shrunk: dict[int, None] = {}
         """The ranges whose notes have former bounds."""
+        self._away: set[int] = set()
+        """The ranges that have left since their notes were written. One that returns needs a note of that epoch."""
         self._alarm = Alarm(scheduler, limits.MOVE_CLEAN_MS, self._clean)
         self._epoch = 0
         self._led: set[str] = set()
@@ -91,7 +93,7 @@ class Leftovers:
         """
         note, before = Held(epoch, range_.keyspace, range_.start, range_.end), self._notes.get(range_.id)
         is_unchanged = before is not None and (before.start, before.end) == (note.start, note.end)
-        if is_unchanged and range_.id not in self._shrunk:
+        if is_unchanged and range_.id not in self._shrunk and range_.id not in self._away:
             return
         if before is not None and _outside(before, together):
             note = Held(max(epoch, before.epoch), note.keyspace, before.start, before.end)
@@ -106,6 +108,7 @@ class Leftovers:
     def _write(self, number: int, note: Held) -> None:
         self._store.apply(((METADATA, _key(number), _encode(note)),))
         self._notes[number] = note
+        self._away.discard(number)
 
     def view_changed(self, view: ClusterView, held: Mapping[int, Range]) -> None:
         """Schedule a cleanup if the new view takes a range away."""
@@ -117,7 +120,9 @@ class Leftovers:
         if self._notes.keys() <= held.keys() and not self._shrunk:
             return
         self._led = {each.keyspace for each in view.ranges.values()}
-        if self._shrunk or self._lost(held.values()):
+        lost = self._lost(held.values())
+        self._away.update(lost)
+        if self._shrunk or lost:
             self._alarm.arm()
 
     def _lost(self, held: Collection[Range]) -> list[int]:
@@ -153,6 +158,7 @@ class Leftovers:
                 self._store.apply(((METADATA, mark_of(number), None), (METADATA, _key(number), None)))
                 del self._notes[number]
                 self._shrunk.pop(number, None)
+                self._away.discard(number)
             for one in shrunk:
                 self._write(one.id, Held(self._notes[one.id].epoch, one.keyspace, one.start, one.end))
                 del self._shrunk[one.id]
