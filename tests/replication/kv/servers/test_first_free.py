@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from tests.replication.kv.locking import OLD, A, B, lock, many_ranges
+import pytest
+from tests.harness.virtual_ring import HOLD
+from tests.replication.kv.locking import NEW, OLD, A, B, lock, many_ranges, waits
+from tests.replication.kv.servers.serving import befall
 from tests.replication.kv.test_locks import is_free
 
+from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.gateway.step_sender import StepSender
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import FIRST_FREE, IF_PRESENT, NO_WAIT, UNLOCK
+from ourodb.replication.kv.messages.protocol import FIRST_FREE, IF_PRESENT, LOCK, NO_WAIT, UNLOCK, UPDATE
 
 
 def test_a_repeated_step_gives_back_what_the_first_had_locked(monkeypatch):
@@ -26,3 +30,15 @@ def test_a_repeated_step_gives_back_what_the_first_had_locked(monkeypatch):
     assert [bool(record) for record in lost[0].records] == [False, True]
     ring.run_for(0.1)
     assert (is_free(ring, A), is_free(ring, B)) == (False, True)
+
+
+@pytest.mark.parametrize(("written", "needs_majority"), [({A: b"", B: NEW}, False), ({A: b"", B: b""}, True)])
+def test_deleted_rows_cost_a_round_only_if_no_row_is_locked(written, needs_majority):
+    ring = many_ranges().at(0)
+    ring.connect().commit(written)
+    lock(client := ring.connect(), A)
+    client.send(UNLOCK)
+    ring.run_for(0.1)
+    befall(ring, HOLD, lambda each: each.verb == Verb.COPY and each.sender == 1)
+    number = client.send(LOCK, [A, B], mode=UPDATE, flags=FIRST_FREE | NO_WAIT | IF_PRESENT)
+    assert waits(ring, client, number, 0.02) == needs_majority

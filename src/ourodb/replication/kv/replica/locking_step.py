@@ -93,6 +93,8 @@ class LockingStep:
         self._holders: list[bytes] = []
         self._record_bytes = 0
         self._keeps_all = True
+        self._has_first_free = False
+        """The commit checks that one lock, which vouches for the deleted rows that were passed on the way."""
         self._at_us: int = step.request.at_us
         self._seen_xid = 0
         self._reached = b""
@@ -241,6 +243,7 @@ class LockingStep:
             if flags & FIRST_FREE:
                 self._holders.append(steps.NO_HOLDER)
                 if is_kept:
+                    self._has_first_free = True
                     break
         return True
 
@@ -298,7 +301,7 @@ class LockingStep:
 
     def _needs_confirmation(self) -> bool:
         """Whether the reply has a value without a lock, so that the commit wouldn't notice a deposed leader."""
-        return not self._keeps_all
+        return not self._keeps_all and not self._has_first_free
 
     def _lacks_era(self) -> bool:
         era: int = self._step.request.era
