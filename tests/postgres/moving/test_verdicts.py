@@ -174,6 +174,14 @@ def test_a_move_of_the_last_release_goes_on(moving, monkeypatch, tmp_path):
     move.assert_equal_dumps("--exclude-table=refused")
 
 
+def test_a_copy_without_its_primary_key_loses_only_the_surplus_row(moving):
+    move = moving(f"{ITEMS} ALTER TABLE items ADD note text")
+    move.catch_up()
+    sql(move.target, "ALTER TABLE items DROP CONSTRAINT items_pkey; INSERT INTO items VALUES (1, 'surplus')")
+    move.run("--switch", "--accept-loss")
+    move.assert_equal_dumps("--data-only")
+
+
 def test_only_the_switch_accepts_migrations_that_the_cluster_lacks(moving):
     move = moving(
         f"""{ITEMS} CREATE TABLE orders (id int PRIMARY KEY CONSTRAINT known REFERENCES items);

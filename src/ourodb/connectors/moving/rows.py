@@ -151,7 +151,7 @@ def mend(
     query = f"""{_without_scan(table)} COPY (SELECT {_hash(table)}, * FROM {_with_generated(table).rows}
         WHERE {_hash(table)} & {_bucket_mask(table)} = ANY ('{{{str(buckets)[1:-1]}}}') ORDER BY 1) TO STDOUT"""
     keys: dict[str, None] = {}
-    counts, written = dict.fromkeys(steps, 0), _with_enforced_key(table)
+    counts, written = dict.fromkeys(steps, 0), _with_enforced_key(target, table)
 
     def write(batch: Batch, last: Row) -> None:
         try:
@@ -184,11 +184,16 @@ def mend(
     return compared
 
 
-def _with_enforced_key(table: Table) -> Table:
+def _with_enforced_key(target: Session, table: Table) -> Table:
     """Only a primary key is there before the rows. A surplus row may share any other key with a row that must stay."""
     relation = table.relation
     is_usable = (
-        relation.has_primary_key and not relation.is_deferrable and set(relation.key) <= set(table.columns)
+        relation.has_primary_key
+        and not relation.is_deferrable
+        and set(relation.key) <= set(table.columns)
+        and target.rows(
+            f"SELECT FROM pg_index WHERE indrelid = {quote_string(table.sql)}::regclass AND indisprimary"
+        )
     )
     return replace(table, key=relation.key if is_usable else ())
 
