@@ -174,7 +174,8 @@ static bool replaces_spread_table(Relation table, RelFileLocator locator) {
 }
 
 void descriptor_give_to_table(Relation table, RelFileLocator locator) {
-    SpaceDescriptor descriptor = {has_release_5() ? FORMAT_APART : FORMAT_PLAIN, replaces_spread_table(table, locator)};
+    SpaceDescriptor descriptor = {.format = has_release_5() ? FORMAT_APART : FORMAT_PLAIN,
+                                  .is_spread = replaces_spread_table(table, locator)};
     give(locator, encode(table, &descriptor));
 }
 
