@@ -20,7 +20,7 @@ DEDICATED_ORACLE_FACTOR: Final = 3
 TIMESTAMP_PROXY_SERVERS_MIN: int = 16
 """From so many servers on, busy ones send their timestamp requests through proxies."""
 TIMESTAMP_PROXY_IDLE_MS: Final = 20
-"""A server whose last timestamp request ended longer ago isn't busy, and saves the hop to its proxy."""
+"""A server whose backends haven't queued for a timestamp in this time isn't busy, and saves the hop to its proxy."""
 TIMESTAMP_PROXY_REST_MS: Final = 1
 """A proxy rests so long between two requests, or those whom it has just answered would always miss the next."""
 TIMESTAMP_PROXY_WAIT_MS: Final = 100

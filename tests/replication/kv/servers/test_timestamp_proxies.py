@@ -26,7 +26,7 @@ PROXY, OTHER, ORACLE, MEMBER = 0, 1, 3, 4
 def group(ring: Serving, patch: pytest.MonkeyPatch) -> list[Client]:
     """Return clients of the proxy, of the server that asks through it, and of a server outside their group."""
     patch.setattr(limits, "TIMESTAMP_PROXY_SERVERS_MIN", 2)
-    patch.setattr(limits, "TIMESTAMP_PROXY_IDLE_MS", 60_000)
+    patch.setattr(limits, "TIMESTAMP_PROXY_IDLE_MS", 1 << 62)
     ring.take_seat(OTHER)
     ring.run_for(0.5)
     clients = [ring.at(index).connect() for index in (PROXY, MEMBER, OTHER)]
@@ -137,13 +137,19 @@ def test_a_new_oracle_empties_the_cache_behind_a_proxy(many: Serving, monkeypatc
     assert set(asked_by_member(many)) == {PROXY}
 
 
-def test_an_idle_server_and_a_large_invalidation_take_the_short_way(many: Serving, monkeypatch) -> None:
+def test_a_lone_client_and_a_large_invalidation_take_the_short_way(many: Serving, monkeypatch) -> None:
     _, member, _ = group(many, monkeypatch)
     monkeypatch.setattr(limits, "TIMESTAMP_PROXY_IDLE_MS", 20)
     many.run_for(0.1)
     member.moment()
     member.moment()
-    assert asked_by_member(many) == [ORACLE, PROXY]
+    assert asked_by_member(many) == [ORACLE, ORACLE]
+    second = many.at(MEMBER).connect()
+    number = second.send(MOMENT)
+    member.moment()
+    second.wait(number)
+    member.moment()
+    assert asked_by_member(many)[-1] == PROXY
     assert many.node(PROXY).range_store.loads.other_requests
     monkeypatch.setattr(limits, "TIMESTAMP_PROXY_BYTES_MAX", 4)
     member.commit({A: NEW})

@@ -61,7 +61,7 @@ class OracleClient:
         self._waiting: list[tuple[int, OnAnswer]] = []
         self._asking: list[tuple[int, OnAnswer]] = []
         self._flags = self._asked_flags = 0
-        self._asked_ms = self._answered_ms = self._direct_until_ms = 0
+        self._asked_ms = self._queued_ms = self._direct_until_ms = 0
         self._unsent: list[bytes] = []
         self._sent = b""
         self._unforwarded: list[tuple[int, TimestampRequest]] = []
@@ -136,7 +136,7 @@ class OracleClient:
             self._view_of_proxy, self._proxy = view, proxy_of(view, ranges.seat, oracle_nodes)
         if not self._proxy or not peers.has_release_6 or ranges.is_closed or self._forwarded:
             return NOBODY
-        is_busy = self.moment_us > 1 and peers.now_ms() - self._answered_ms <= limits.TIMESTAMP_PROXY_IDLE_MS
+        is_busy = self.moment_us > 1 and peers.now_ms() - self._queued_ms <= limits.TIMESTAMP_PROXY_IDLE_MS
         is_worth_it = ranges.is_extra or (is_busy and len(self._sent) <= limits.TIMESTAMP_PROXY_BYTES_MAX)
         return self._proxy if is_worth_it and peers.now_ms() >= self._direct_until_ms else NOBODY
 
@@ -233,8 +233,8 @@ class OracleClient:
             self._client.scheduler.after(RETRY_MS, self._send)
             return
         asking, self._asking = self._asking, []
-        if self._proxy:
-            self._answered_ms = self._client.peers.now_ms()
+        if self._proxy and (self._waiting or len(asking) > 1):
+            self._queued_ms = self._client.peers.now_ms()
         if self._waiting and self._forwarded:
             self._client.scheduler.after(limits.TIMESTAMP_PROXY_REST_MS, self._begin)
         elif self._waiting:
