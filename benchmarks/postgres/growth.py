@@ -17,7 +17,7 @@ real one does. A size such as 6x4 means `--cores 4`.
     limit       the transactions a second that would fill the busiest process
     growth      that limit, as a multiple of the first size's
 
-It leaves out PostgreSQL's own CPU time, and the disks. Each load takes about a quarter of an hour on 96 machines.
+It leaves out PostgreSQL's own CPU time, and the disks. Each load takes ten minutes or more on 96 machines.
 """
 
 from __future__ import annotations

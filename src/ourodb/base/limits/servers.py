@@ -19,7 +19,7 @@ DEDICATED_ORACLE_FACTOR: Final = 3
 
 TIMESTAMP_PROXY_SERVERS_MIN: int = 16
 """From so many servers on, busy ones send their timestamp requests through proxies."""
-TIMESTAMP_PROXY_IDLE_MS: Final = 20
+TIMESTAMP_PROXY_IDLE_MS: Final = 100
 """A server whose backends haven't queued for a timestamp in this time isn't busy, and saves the hop to its proxy."""
 TIMESTAMP_PROXY_REST_MS: Final = 1
 """A proxy rests so long between two requests, or those whom it has just answered would always miss the next."""
