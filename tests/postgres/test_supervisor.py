@@ -8,6 +8,7 @@ from __future__ import annotations
 import os
 import signal
 import socket
+import threading
 import urllib.request
 from pathlib import Path
 
@@ -76,6 +77,17 @@ def test_a_broken_server_starts_anew(
         cursor.execute("COMMIT")
     assert "PostgreSQL has ended" in postgres_node.wait_for_postgres().log
     assert postgres_node.psql("INSERT INTO t VALUES (2)", "SELECT sum(k) FROM t", url=url) == "3"
+
+
+def test_a_killed_nodes_server_takes_no_more_connections(postgres_node: Ring) -> None:
+    old = Traces(postgres_node)
+    os.kill(old.watchdog, signal.SIGSTOP)
+    threading.Timer(0.5, os.kill, (old.watchdog, signal.SIGCONT)).start()
+    old.node.kill()
+    with socket.socket() as probe:
+        failure = probe.connect_ex((old.node.address, postgres_node.postgres_port))
+    postgres_node.make_whole()
+    assert failure
 
 
 def test_the_servers_log_is_in_the_nodes(postgres_node: Ring) -> None:

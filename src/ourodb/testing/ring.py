@@ -9,6 +9,7 @@ from __future__ import annotations
 import itertools
 import os
 import shutil
+import socket
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
@@ -44,6 +45,9 @@ OPTIONS: Final = (
     "--cache-mb=8",
     "--faults=on",
 )
+
+SERVER_END_S: Final = 5
+"""How long ``kill`` waits for the node's PostgreSQL server to end. A test may have paused its watchdog."""
 
 USER: Final = ("ouro", "ouro")
 """Name and password of the superuser in a ring that requires a login."""
@@ -97,6 +101,20 @@ class RingNode(ServerProcess):
         ]
         environment = staying_small(clean_environment(os.environ))
         self._launch(lambda: start_node(arguments, self.log_path, environment))
+
+    def kill(self) -> None:
+        """Send SIGKILL, as in a crash, and wait until the process and its PostgreSQL server are gone."""
+        was_running = self.is_running
+        super().kill()
+        if was_running and self._ring.postgres_port:
+            # A client that reaches the dying server would fail, where it would otherwise try the next host.
+            with suppress(RingError):
+                until(self._refuses_postgres, seconds=SERVER_END_S, pause_s=0.005)
+
+    def _refuses_postgres(self) -> bool:
+        with socket.socket() as probe:
+            probe.settimeout(1)
+            return probe.connect_ex((self.address, self._ring.postgres_port)) != 0
 
     def status(self, path: str = "/status", body: dict[str, Any] | None = None) -> dict[str, Any]:
         """Send a request to its admin API, and return the response.
