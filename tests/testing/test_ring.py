@@ -12,6 +12,7 @@ from collections.abc import Iterator
 import pytest
 from cassandra import ConsistencyLevel, Unavailable
 from cassandra.cluster import Session
+from cassandra.policies import FallthroughRetryPolicy
 from cassandra.query import SimpleStatement
 
 from ourodb.testing import cluster
@@ -55,6 +56,14 @@ def insert(session: Session, first: int, last: int, level: int = ConsistencyLeve
     statement = SimpleStatement("INSERT INTO k.rows (id, value) VALUES (%s, %s)", consistency_level=level)
     for id in range(first, last):
         session.execute(statement, (id, id))
+
+
+def refusal_of(session: Session, level: int) -> Unavailable:
+    """After a retry, the driver may raise before it has noted the reason."""
+    insertion = "INSERT INTO k.rows (id, value) VALUES (30, 30)"
+    with pytest.raises(Unavailable) as refused:
+        session.execute(SimpleStatement(insertion, FallthroughRetryPolicy(), level))
+    return refused.value
 
 
 def ids(session: Session, level: int) -> set[int]:
@@ -117,14 +126,10 @@ def test_a_partition_by_consistency_level(ring: Ring, session: Session) -> None:
     insert(smaller, 20, 30, ConsistencyLevel.ONE)
     assert ids(larger, ConsistencyLevel.ONE) == set(range(20))
     assert ids(smaller, ConsistencyLevel.ONE) == set(range(20, 30))
-    with pytest.raises(Exception) as refused:
-        insert(smaller, 30, 31)
-    reason = next(iter(getattr(refused.value, "errors", {}).values()), refused.value)
-    assert isinstance(reason, Unavailable)
+    reason = refusal_of(smaller, ConsistencyLevel.QUORUM)
     assert (reason.required_replicas, reason.alive_replicas) == (2, 1)
     for other in (larger, smaller):
-        with pytest.raises(Exception, match="Cannot achieve consistency level ALL"):
-            insert(other, 31, 32, ConsistencyLevel.ALL)
+        assert "Cannot achieve consistency level ALL" in str(refusal_of(other, ConsistencyLevel.ALL))
     ring.heal()
     ring.wait_until_all_up()
     until(lambda: not hints_waiting(ring))
