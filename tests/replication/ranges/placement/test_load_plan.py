@@ -85,6 +85,7 @@ def test_one_busy_range_spreads_over_all_nodes_in_few_rounds(size):
         [led_by(1, 1, 9_000.0, can_split=False)],
         [led_by(1, 1, 9_000.0, can_split=False), *(led_by(1, number, 1.0) for number in range(2, 50))],
         [led_by(1, 1, 9_000.0, can_split=False), RangeLoad(2, 1, 200.0)],
+        [RangeLoad(1, 1, 3_000.0), led_by(2, 2, 300.0)],
     ],
     ids=[
         "little",
@@ -93,6 +94,7 @@ def test_one_busy_range_spreads_over_all_nodes_in_few_rounds(size):
         "a hot row",
         "idle ranges beside it",
         "a small fixed load beside it",
+        "little beside a large fixed load",
     ],
 )
 def test_nothing_is_done_without_gain(ranges):
@@ -140,3 +142,12 @@ def test_a_node_whose_load_is_mostly_fixed_comes_to_rest(fixed):
     settled, rounds = settle(ranges, range(1, 7))
     assert rounds <= 6
     assert len(settled) <= 3 * len(ranges)
+
+
+@pytest.mark.parametrize("oracle", [1_500.0, 3_000.0, 5_000.0])
+def test_a_load_that_can_not_move_hides_no_unevenness_among_the_others(oracle):
+    leaders = [2] * 14 + [3, 4, 5, 6] * 9
+    ranges = [led_by(node, number, 100.0, nodes=6) for number, node in enumerate(leaders, 2)]
+    loads = loads_of(settle([RangeLoad(1, 1, oracle), *ranges], range(1, 7))[0])
+    assert loads.pop(1) == oracle
+    assert max(loads.values()) < UNEVEN * 1_000

@@ -1,8 +1,9 @@
 """Plans the leadership transfers and splits that even out the nodes' load. It is a pure function of one census.
 
-A node's *fair share* is its part, by size, of the load of the nodes that could take its ranges. An overloaded node
-gives ranges away until it is near that share. Each transfer is booked on its receiver at once, so two nodes never hand
-their loads to the same third. What is too coarse to move is split, and moves in a later round.
+A node's *fair share* is its part, by size, of the load of the nodes that could take its ranges. That leaves out a node
+which is full with load that can't move, such as the timestamp oracle's. An overloaded node gives ranges away until it
+is near its share. Each transfer is booked on its receiver at once, so two nodes never hand their loads to the same
+third. What is too coarse to move is split, and moves in a later round.
 
 Source: the hot region scheduler of TiKV's Placement Driver; CockroachDB's store rebalancer.
 """
@@ -73,6 +74,10 @@ class LoadPlan:
             if each.leader in self._led:
                 self._led[each.leader].append(each)
         self._loads = {node: sum(each.rate for each in led) for node, led in self._led.items()}
+        self._fixed_loads = {
+            node: sum(each.rate for each in led if not each.successors and each.split_at is None)
+            for node, led in self._led.items()
+        }
 
     def steps(self, least_excess: float) -> Iterator[Step]:
         """Yield the steps, those of the busiest node first. A range has at most one.
@@ -101,8 +106,15 @@ class LoadPlan:
     def _fair_share(self, node: NodeId) -> float:
         successors = self._receivers({other for each in self._led[node] for other in each.successors})
         nodes = sorted({node, *self._neighbours(node), *successors})
-        level = sum(self._loads[each] for each in nodes) / sum(map(self._sites.size, nodes))
-        return level * self._sites.size(node)
+        size = self._sites.size
+        total, sizes = sum(self._loads[each] for each in nodes), sum(map(size, nodes))
+        full = [
+            each for each in nodes if each != node and self._fixed_loads[each] / size(each) > total / sizes
+        ]
+        shared = total - sum(self._fixed_loads[each] for each in full)
+        # Beside a much larger fixed load, to even out the rest would relieve nobody.
+        level = shared / (sizes - sum(map(size, full))) if 2 * shared >= total else total / sizes
+        return level * size(node)
 
     def _dedicate(self, giver: NodeId) -> Iterator[Step]:
         for each in list(self._led[giver]):
