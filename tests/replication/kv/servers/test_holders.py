@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from tests.harness.seated import Seated, Serving, key
-from tests.harness.virtual_ring import LOSE, everything_passes
+from tests.harness.virtual_ring import HOLD, LOSE, everything_passes
 from tests.replication.kv.locking import (
     NEW,
     OLD,
@@ -31,7 +31,17 @@ from tests.replication.kv.test_eras import elect, expire, merge, with_parent
 from ourodb.base import limits
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import ABORTED, BUSY, DEADLOCK, GET, NO_WAIT, OK, UNLOCK
+from ourodb.replication.kv.messages.protocol import (
+    ABORTED,
+    BUSY,
+    DEADLOCK,
+    FIRST_FREE,
+    GET,
+    IF_PRESENT,
+    NO_WAIT,
+    OK,
+    UNLOCK,
+)
 from ourodb.sim.knobs import applied
 
 pytestmark = pytest.mark.slow
@@ -136,6 +146,43 @@ def test_a_row_is_not_busy_once_its_holder_has_given_it_up(many: Serving, savepo
     assert waits(many, other, number, 0.5)
     many.fate = everything_passes
     assert other.wait(number).cells == [OLD]
+
+
+SKIP_LOCKED = NO_WAIT | FIRST_FREE | IF_PRESENT
+
+
+@pytest.mark.parametrize("flags", [NO_WAIT, SKIP_LOCKED], ids=["nowait", "skip locked"])
+def test_a_rollback_that_overtakes_the_question_confirms_no_lock(many: Serving, flags: int) -> None:
+    client, other = holder(many, A), many.at(4).connect()
+    befall(many, HOLD, lambda each: has_step(each, steps.UNLOCK) or (is_notice(each) and each.sender == 4))
+    client.send(UNLOCK, count=1)
+    many.until(lambda: any(has_step(each, steps.UNLOCK) for each, _ in many.held))
+    number = ask_lock(other, A, flags=flags)
+    many.until(lambda: any(is_notice(each) and each.receiver == 0 for each, _ in many.held))
+    befall(many, LOSE, lambda each: has_step(each, steps.LOCK))
+    held = many.held
+    for verb in (Verb.RANGE_WRITE, Verb.NOTICES):
+        many.held = [each for each in held if each[0].verb == verb]
+        many.let_in()
+        many.run_for(0.005)
+    many.fate = everything_passes
+    assert other.wait(number).cells == [OLD]
+
+
+@pytest.mark.parametrize("fate", ["has rolled another row back", "is down"])
+@pytest.mark.parametrize(
+    ("flags", "expected"), [(NO_WAIT, (BUSY, [])), (SKIP_LOCKED, (OK, [None]))], ids=["nowait", "skip locked"]
+)
+def test_nobody_waits_for_a_holder_that(many: Serving, fate: str, flags: int, expected: tuple) -> None:
+    client = holder(many, A)
+    lock(client, B, savepoint=2)
+    client.send(UNLOCK, count=2)
+    many.run_for(0.01)
+    if fate == "is down":
+        many.kill(0, with_machine=True)
+    other = many.at(4).connect()
+    assert not waits(many, other, number := ask_lock(other, A, flags=flags))
+    assert (other.answers[number].status, other.answers[number].cells) == expected
 
 
 def test_of_two_commits_that_wait_for_each_other_one_aborts(many: Serving) -> None:

@@ -1,7 +1,8 @@
 """Asks other seats' gateways about the transactions that hold locks.
 
 A client hears that its transaction has ended before the leaders do. If it then asks for the same row on another server,
-``NOWAIT`` must not find it busy. So only the holder's own gateway can tell that a lock is held.
+``NOWAIT`` must not find it busy. So only the holder's own gateway can tell that a lock is held. It speaks of the
+transaction, and not of the row. So one that has given some locks back counts only if a leader then names it again.
 """
 
 from __future__ import annotations
@@ -21,6 +22,8 @@ from ourodb.replication.kv.messages.server_messages import (
 )
 from ourodb.replication.ranges.transactions.notices import Notices, SeatMessage
 
+OnAnswer = Callable[[HolderAnswer], None]
+
 
 def send_message(ranges: SeatRanges, notices: Notices, seat: int, message: ServerMessage) -> None:
     recipient = ranges.client.range_store.view.seats.get(seat)
@@ -39,7 +42,7 @@ class Holders:
         self._ranges = ranges
         self._notices = notices
         self._number = 0
-        self._asked: dict[int, tuple[int, Callable[[int], None]]] = {}
+        self._asked: dict[int, tuple[int, OnAnswer]] = {}
         self._states: dict[bytes, int] = {}
         self.on_wait: Callable[[], None] | None = None
 
@@ -56,12 +59,17 @@ class Holders:
             and view.server_of(steps.seat_of(transaction)) != self._ranges.server_seat
         )
 
+    def is_down(self, transaction: bytes) -> bool:
+        """Whether a transaction's gateway can't be asked. Its locks outlast it for seconds, and count as held."""
+        seat = self._ranges.client.range_store.view.seats.get(steps.seat_of(transaction))
+        return seat is not None and not self._ranges.client.reaches(seat.node)
+
     def state_of(self, transaction: bytes) -> int:
         """Return the state of another seat's transaction, as its gateway has last reported it."""
         stands = self._ranges.client.range_store.view.seat_stands(steps.seat_of(transaction))
         return self._states.get(transaction, HOLDING) if stands else GONE
 
-    def ask(self, transaction: bytes, done: Callable[[int], None] | None = None) -> None:
+    def ask(self, transaction: bytes, done: OnAnswer | None = None) -> None:
         """Ask a transaction's gateway for its state. Question or answer may be lost."""
         self._number += 1
         if done is not None:
@@ -77,4 +85,4 @@ class Holders:
         asked = self._asked.pop(answer.number, None)
         if asked is not None:
             self._ranges.trips = asked[0]
-            asked[1](answer.state)
+            asked[1](answer)

@@ -50,6 +50,7 @@ class TransactionHandle:
         deciding_pieces: how many pieces the entry that decides its commit may take.
         is_decided: its client has the outcome, and only its cleanup is left.
         unlocking: how many of its rollbacks to savepoints the leaders have yet to answer.
+        has_unlocked: they have answered one.
     """
 
     def __init__(self, id: bytes, era: int = 0) -> None:
@@ -65,6 +66,7 @@ class TransactionHandle:
         self.deciding_pieces = 1
         self.is_decided = False
         self.unlocking = 0
+        self.has_unlocked = False
 
     def request(self, step: int, keys: list[bytes]) -> RowRequest:
         """Build the next request, with the grants and values that the step needs."""
@@ -161,6 +163,9 @@ class Leaders:
         """Return the state of one of this seat's transactions, for another gateway."""
         handle = self._listed.get(transaction)
         return GONE if handle is None else ENDING if handle.is_decided or handle.unlocking else HOLDING
+
+    def has_unlocked(self, transaction: bytes) -> bool:
+        return transaction in self._listed and self._listed[transaction].has_unlocked
 
     def is_unlocking(self, transaction: bytes) -> bool:
         """Whether an undecided transaction may still hold locks that its client has given up."""

@@ -15,7 +15,7 @@ from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.step_sender import POLL_AGAIN_MS, Answer
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages.protocol import OK, WAITING
-from ourodb.replication.kv.messages.server_messages import HOLDING
+from ourodb.replication.kv.messages.server_messages import HOLDING, HolderAnswer
 
 Lock = Callable[[list[bytes], Answer], None]
 
@@ -50,6 +50,8 @@ class FirstFreeLock:
         self._unconfirmed: dict[bytes, bytes] = {}
         """The holder of each passed row that may be free by now."""
         self._unanswered: set[bytes] = set()
+        self._holding: set[bytes] = set()
+        """The holders that were confirmed before the present try began."""
         self._round = 0
 
     def begin(self) -> None:
@@ -78,17 +80,18 @@ class FirstFreeLock:
     def _confirm(self, passed: dict[bytes, bytes]) -> None:
         leaders, holders = self._leaders, self._leaders.holders
         self._round += 1
-        self._unconfirmed = {
-            key: holder
-            for key, holder in passed.items()
-            if holders.is_foreign(holder) or leaders.state_of(holder) != HOLDING
-        }
-        foreign = [
-            holder for holder in dict.fromkeys(self._unconfirmed.values()) if holders.is_foreign(holder)
-        ]
+        self._unconfirmed = {key: holder for key, holder in passed.items() if holder not in self._holding}
+        foreign = []
+        for holder in dict.fromkeys(self._unconfirmed.values()):
+            if not holders.is_foreign(holder):
+                self._note_state(holder, leaders.state_of(holder), leaders.has_unlocked(holder))
+            elif holders.is_down(holder):
+                self._note_state(holder, HOLDING, has_unlocked=False)
+            else:
+                foreign.append(holder)
         self._unanswered = set(foreign)
         for holder in foreign:
-            holders.ask(holder, partial(self._on_state, self._round, holder))
+            holders.ask(holder, partial(self._on_state, self._round))
         if foreign:
             leaders.after(
                 limits.HOLDER_QUESTION_MS + 2 * leaders.peers.round_trips.longest_base_ms,
@@ -97,12 +100,17 @@ class FirstFreeLock:
         else:
             self._end_round(self._round)
 
-    def _on_state(self, number: int, holder: bytes, state: int) -> None:
+    def _note_state(self, holder: bytes, state: int, has_unlocked: bool) -> None:
+        if state == HOLDING and has_unlocked:
+            self._holding.add(holder)
+        elif state == HOLDING:
+            self._unconfirmed = {key: each for key, each in self._unconfirmed.items() if each != holder}
+
+    def _on_state(self, number: int, answer: HolderAnswer) -> None:
         if number != self._round:
             return
-        self._unanswered.discard(holder)
-        if state == HOLDING:
-            self._unconfirmed = {key: each for key, each in self._unconfirmed.items() if each != holder}
+        self._unanswered.discard(answer.transaction)
+        self._note_state(answer.transaction, answer.state, answer.has_unlocked)
         if not self._unanswered:
             self._end_round(number)
 

@@ -26,7 +26,7 @@ from ourodb.replication.kv.gateway.step_sender import (
     ignore,
 )
 from ourodb.replication.kv.messages import protocol, steps
-from ourodb.replication.kv.messages.server_messages import HOLDING
+from ourodb.replication.kv.messages.server_messages import HOLDING, HolderAnswer
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
@@ -57,6 +57,7 @@ class PendingLock:
         first_request: the number of its first request.
         told_xid: the last holder that the client has heard.
         holder, since_us, asked_ms: the transaction that it waits for, since when, and when its gateway was last asked.
+        confirmed_request: the last request before the holder's gateway confirmed it; 0 until then.
         newest_us: the latest commit time among the values.
         unheard_us: the same among those whose leaders don't know that the gateway has their head and their era.
     """
@@ -69,7 +70,7 @@ class PendingLock:
         self.savepoint = savepoint
         self.answer = answer
         self.values: dict[bytes, bytes | None] = {}
-        self.first_request = self.told_xid = self.size = 0
+        self.first_request = self.confirmed_request = self.told_xid = self.size = 0
         self.holder = b""
         self.since_us = self.asked_ms = self.newest_us = self.unheard_us = 0
 
@@ -182,11 +183,8 @@ class Transaction:
     def _on_lock_wait(self, pending: PendingLock, reply: Reply) -> None:
         """Report a wait to the client, unless the holder has ended and only its leaders don't know yet."""
         if reply.detail != pending.holder:
-            pending.holder, pending.since_us, pending.asked_ms = (
-                reply.detail,
-                self._leaders.clock.wall_us(),
-                0,
-            )
+            pending.holder, pending.since_us = reply.detail, self._leaders.clock.wall_us()
+            pending.asked_ms = pending.confirmed_request = 0
         holders = self._leaders.holders
         is_foreign = holders.is_foreign(reply.detail)
         if is_foreign and (pending.flags & protocol.NO_WAIT or holders.is_far(reply.detail)):
@@ -209,13 +207,17 @@ class Transaction:
             pending.answer(protocol.WAITING, 0, [])
             if holders.on_wait is not None:
                 holders.on_wait()
+        elif holders.is_down(pending.holder) or 0 < pending.confirmed_request < self.next_request - 1:
+            self._answer_busy(pending)
         elif not pending.asked_ms or now_ms - pending.asked_ms >= limits.HOLDER_QUESTION_MS:
             pending.asked_ms = now_ms
             holders.ask(pending.holder, partial(self._on_holder_state, pending))
 
-    def _on_holder_state(self, pending: PendingLock, state: int) -> None:
-        if state == HOLDING:
+    def _on_holder_state(self, pending: PendingLock, answer: HolderAnswer) -> None:
+        if answer.state == HOLDING and not answer.has_unlocked:
             self._answer_busy(pending)
+        elif answer.state == HOLDING and answer.transaction == pending.holder:
+            pending.confirmed_request = pending.confirmed_request or self.next_request - 1
 
     def _answer_busy(self, pending: PendingLock) -> None:
         if pending is not self.pending:
@@ -339,6 +341,7 @@ class Transaction:
     def _on_unlock_reply(self, reply: Reply) -> None:
         assert self._ensure_handle().unlocking > 0
         self._ensure_handle().unlocking -= 1
+        self._ensure_handle().has_unlocked = True
         if reply.status != steps.DONE:
             self._failure = reply
         self._undo_flushed()

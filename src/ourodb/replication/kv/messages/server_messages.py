@@ -189,6 +189,8 @@ class HolderAnswer(msgspec.Struct, array_like=True, tag=2):
     number: int
     transaction: bytes
     state: int
+    has_unlocked: bool = False
+    """It has given some locks back, perhaps only after a leader had named it as their holder."""
 
 
 class StatusRequest(msgspec.Struct, array_like=True, tag=10):

@@ -94,7 +94,7 @@ class LockingStep:
         self._record_bytes = 0
         self._keeps_all = True
         self._has_first_free = False
-        """The commit checks that one lock, which vouches for the deleted rows that were passed on the way."""
+        """A row is locked, so the step's era vouches for the deleted rows that were passed on the way."""
         self._at_us: int = step.request.at_us
         self._seen_xid = 0
         self._reached = b""

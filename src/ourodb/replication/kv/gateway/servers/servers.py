@@ -171,8 +171,9 @@ class Servers:
             return
         message = decode_message(envelope.body)
         if isinstance(message, HolderQuestion):
+            leaders, holder = self._leaders, message.transaction
             answer = HolderAnswer(
-                message.number, message.transaction, self._leaders.state_of(message.transaction)
+                message.number, holder, leaders.state_of(holder), leaders.has_unlocked(holder)
             )
             send_message(self._ranges, self._notices, envelope.sender, answer)
         elif isinstance(message, HolderAnswer):
