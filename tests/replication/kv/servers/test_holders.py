@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 from tests.harness.seated import Seated, Serving, key
-from tests.harness.virtual_ring import HOLD, LOSE, everything_passes
+from tests.harness.virtual_ring import HOLD, LOSE, PASS, Message, everything_passes
 from tests.replication.kv.locking import (
     NEW,
     OLD,
@@ -183,6 +183,60 @@ def test_nobody_waits_for_a_holder_that(many: Serving, fate: str, flags: int, ex
     other = many.at(4).connect()
     assert not waits(many, other, number := ask_lock(other, A, flags=flags))
     assert (other.answers[number].status, other.answers[number].cells) == expected
+
+
+@pytest.mark.parametrize("flags", [NO_WAIT, SKIP_LOCKED], ids=["nowait", "skip locked"])
+def test_nobody_waits_for_a_row_whose_holders_keep_changing(many: Serving, flags: int) -> None:
+    queue = [holder(many, key(100 + at), savepoint=2) for at in range(8)]
+    for client in queue:
+        client.send(UNLOCK, count=2)
+    turns = [(client, ask_lock(client, A)) for client in queue]
+    many.run_for(0.02)
+    other = many.at(4).connect()
+    befall(many, HOLD, lambda each: each.sender == 4 and has_step(each, steps.LOCK))
+    number = ask_lock(other, A, flags=flags)
+    for _ in range(3):
+        many.let_in()
+        many.run_for(0.01)
+        turns.remove(turn := next(each for each in turns if each[1] in each[0].answers))
+        turn[0].send(UNLOCK)
+        many.run_for(0.01)
+    assert number in other.answers
+
+
+def test_a_late_confirmation_leaves_no_lock_with_the_failed_statement(many: Serving) -> None:
+    def hold_until(is_meant: Callable[[Message], bool]) -> list:
+        many.fate = lambda each: HOLD if is_meant(each) else LOSE if is_answer(each) else PASS
+        many.until(lambda: many.held)
+        many.run_for(0.006)
+        held, many.held = many.held, []
+        return held
+
+    def is_answer(message: Message) -> bool:
+        return is_notice(message) and (message.sender, message.receiver) == (0, 4)
+
+    def is_poll(message: Message) -> bool:
+        return has_step(message, steps.LOCK)
+
+    far, near, client = holder(many, A), holder(many.at(4), B), many.connect()
+    turn = ask_lock(near, A, savepoint=2)
+    many.run_for(0.02)
+    number = ask_lock(client, A, flags=NO_WAIT)
+    answers = hold_until(is_answer)
+    first_poll = hold_until(is_poll)
+    far.send(UNLOCK)
+    many.until(lambda: turn in near.answers)
+    near.send(UNLOCK, count=2)
+    unlock = hold_until(lambda each: each.sender == 4 and has_step(each, steps.UNLOCK))
+    many.held = first_poll
+    many.let_in()
+    poll = hold_until(is_poll)
+    many.fate = everything_passes
+    for many.held in (answers, unlock, poll):
+        many.let_in()
+        many.run_for(0.003)
+    assert client.answers[number].status == BUSY
+    assert lock(many.at(0).connect(), A, flags=NO_WAIT) == [OLD]
 
 
 def test_of_two_commits_that_wait_for_each_other_one_aborts(many: Serving) -> None:

@@ -2,7 +2,7 @@
 
 A client hears that its transaction has ended before the leaders do. If it then asks for the same row on another server,
 ``NOWAIT`` must not find it busy. So only the holder's own gateway can tell that a lock is held. It speaks of the
-transaction, and not of the row. So one that has given some locks back counts only if a leader then names it again.
+transaction, and not of the row. So if it has given some locks back, the leader must then find the row held again.
 """
 
 from __future__ import annotations

@@ -50,8 +50,8 @@ class FirstFreeLock:
         self._unconfirmed: dict[bytes, bytes] = {}
         """The holder of each passed row that may be free by now."""
         self._unanswered: set[bytes] = set()
-        self._holding: set[bytes] = set()
-        """The holders that were confirmed before the present try began."""
+        self._confirmed: set[bytes] = set()
+        """The rows that count as held if a later try passes them too."""
         self._round = 0
 
     def begin(self) -> None:
@@ -80,7 +80,7 @@ class FirstFreeLock:
     def _confirm(self, passed: dict[bytes, bytes]) -> None:
         leaders, holders = self._leaders, self._leaders.holders
         self._round += 1
-        self._unconfirmed = {key: holder for key, holder in passed.items() if holder not in self._holding}
+        self._unconfirmed = {key: holder for key, holder in passed.items() if key not in self._confirmed}
         foreign = []
         for holder in dict.fromkeys(self._unconfirmed.values()):
             if not holders.is_foreign(holder):
@@ -102,7 +102,7 @@ class FirstFreeLock:
 
     def _note_state(self, holder: bytes, state: int, has_unlocked: bool) -> None:
         if state == HOLDING and has_unlocked:
-            self._holding.add(holder)
+            self._confirmed.update([key for key, each in self._unconfirmed.items() if each == holder])
         elif state == HOLDING:
             self._unconfirmed = {key: each for key, each in self._unconfirmed.items() if each != holder}
 

@@ -57,7 +57,7 @@ class PendingLock:
         first_request: the number of its first request.
         told_xid: the last holder that the client has heard.
         holder, since_us, asked_ms: the transaction that it waits for, since when, and when its gateway was last asked.
-        confirmed_request: the last request before the holder's gateway confirmed it; 0 until then.
+        confirmed_request: the last request before a holder's gateway confirmed it; 0 until then.
         newest_us: the latest commit time among the values.
         unheard_us: the same among those whose leaders don't know that the gateway has their head and their era.
     """
@@ -73,6 +73,7 @@ class PendingLock:
         self.first_request = self.confirmed_request = self.told_xid = self.size = 0
         self.holder = b""
         self.since_us = self.asked_ms = self.newest_us = self.unheard_us = 0
+        self.has_asked = False
 
 
 class Transaction:
@@ -183,8 +184,8 @@ class Transaction:
     def _on_lock_wait(self, pending: PendingLock, reply: Reply) -> None:
         """Report a wait to the client, unless the holder has ended and only its leaders don't know yet."""
         if reply.detail != pending.holder:
-            pending.holder, pending.since_us = reply.detail, self._leaders.clock.wall_us()
-            pending.asked_ms = pending.confirmed_request = 0
+            pending.holder, pending.asked_ms = reply.detail, 0
+            pending.since_us = self._leaders.clock.wall_us()
         holders = self._leaders.holders
         is_foreign = holders.is_foreign(reply.detail)
         if is_foreign and (pending.flags & protocol.NO_WAIT or holders.is_far(reply.detail)):
@@ -210,20 +211,20 @@ class Transaction:
         elif holders.is_down(pending.holder) or 0 < pending.confirmed_request < self.next_request - 1:
             self._answer_busy(pending)
         elif not pending.asked_ms or now_ms - pending.asked_ms >= limits.HOLDER_QUESTION_MS:
-            pending.asked_ms = now_ms
+            pending.asked_ms, pending.has_asked = now_ms, True
             holders.ask(pending.holder, partial(self._on_holder_state, pending))
 
     def _on_holder_state(self, pending: PendingLock, answer: HolderAnswer) -> None:
         if answer.state == HOLDING and not answer.has_unlocked:
             self._answer_busy(pending)
-        elif answer.state == HOLDING and answer.transaction == pending.holder:
+        elif answer.state == HOLDING:
             pending.confirmed_request = pending.confirmed_request or self.next_request - 1
 
     def _answer_busy(self, pending: PendingLock) -> None:
         if pending is not self.pending:
             return
         # A request that is under way may yet get the lock.
-        if len(pending.keys) == 1 and not pending.asked_ms:
+        if len(pending.keys) == 1 and not pending.has_asked:
             self._stop_locking()
         else:
             self._undo(pending.first_request)
