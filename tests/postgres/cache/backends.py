@@ -67,7 +67,7 @@ class Store:
         rows_max: of one answer.
         reads_between: a scan also gives the rows between its spans, as a replica of 0.3.0 does.
         neighbours_status: of the answers to scans with ``NO_WAIT``.
-        neighbours_asked: the count of these scans.
+        neighbours_asked: the rows that each of these scans has asked for.
         all_serve, invalidations: other servers may commit; and the time and the invalidation of each such commit.
         moments: those that reads have had. While all serve, only these are fit to be used again.
     """
@@ -80,7 +80,7 @@ class Store:
         self.rows_max = 100
         self.reads_between = False
         self.neighbours_status = protocol.BUSY
-        self.neighbours_asked = 0
+        self.neighbours_asked: list[int] = []
         self.all_serve = False
         self.invalidations: list[tuple[int, bytes]] = []
         self.moments = [NEW]
@@ -214,7 +214,7 @@ class Backend:
             answer = store.read(*request[1:])
             status = OK
             if request[2] & protocol.NO_WAIT:
-                store.neighbours_asked += 1
+                store.neighbours_asked.append(request[3])
                 if (status := store.neighbours_status) != OK:
                     answer = 0, b"" if status == protocol.BUSY else protocol.encode_cells([b"refused"]), 0
             yield ANSWERED

@@ -158,6 +158,17 @@ def test_misses_bring_neighbours_only_while_the_cache_has_room(cache_driver: Pat
         assert len(reader.asked) == len(keys) if is_full else len(reader.asked) < len(keys)
 
 
+def test_reads_of_neighbours_take_all_that_misses_have_earned_and_no_more(cache_driver: Path) -> None:
+    """Each missing key earns one row, and a read is due from eight on."""
+    with started(cache_driver, 2) as (_, reader, _):
+        store = reader.store
+        store.states[0].update(dict.fromkeys(map(key, range(42)), b"row"))
+        for first in range(0, 42, 6):
+            finish(reader.get(*map(key, range(first, first + 6, 2)), moment=store.now_us))
+        assert max(store.neighbours_asked) > 8
+        assert sum(store.neighbours_asked) <= 21
+
+
 def play(driver: Path, schedule, mistake: str = "") -> None:
     with started(driver, 2, mistake) as backends:
         backends[0].store.states[0].update(ROWS)

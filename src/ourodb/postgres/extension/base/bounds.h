@@ -87,7 +87,7 @@ enum {
     CACHE_IDLE_KEYS_MAX = BOUND(64, 2),       /* A scan that has passed so many older ones removes them. */
     CACHE_HOLE_ROWS = BOUND(32, 2), /* A scan that meets so many holes, with fewer rows between them, joins them. */
     PENDING_SPANS_MAX = BOUND(128, 4),
-    NEIGHBOUR_ROWS = BOUND(1024, 8), /* Rows in one request for neighbours. */
+    NEIGHBOUR_ROWS = BOUND(1024, 8), /* Rows in the shortest request for neighbours. */
 };
 
 /* Huge pages. */

@@ -1,8 +1,8 @@
 /* Decides when neighbours are worth a request.
  *
  * Each space has a *credit* of rows. A miss earns about a tenth of its own cost, and a read of neighbours earns much
- * more for each hole that it closes. So these reads pay for the next where misses lie close together, and stay rare
- * in a huge table.
+ * more for each hole that it closes. A read takes all the credit. So these reads grow where misses lie close together,
+ * and stay rare and short in a huge table.
  */
 
 #include "neighbours.h"
@@ -26,19 +26,20 @@ Size neighbours_fetch(Moment moment, Bytes key, int hole_count) {
     Assert(!moment_is_open(moment) && key.length >= SPACE_BYTES);
     int *credit = &credits[bytes_word(key, 0) % CREDITS];
     earn(credit, MISS_ROWS + hole_count);
-    if (*credit < NEIGHBOUR_ROWS) return 0;
+    int rows_max = *credit;
+    if (rows_max < NEIGHBOUR_ROWS) return 0;
     earn(credit, -REQUEST_ROWS);
     Span span = cache_holes_near(moment, key);
     if (!span.first.data) return 0;
-    earn(credit, -NEIGHBOUR_ROWS);
-    Scanned found = gateway_try_scan(moment, span, NEIGHBOUR_ROWS);
+    earn(credit, -rows_max);
+    Scanned found = gateway_try_scan(moment, span, rows_max);
     if (!found.reached.data) return 0;
     Size bytes = 0;
     for (int i = 0; i < found.count; i++)
         bytes += sizeof(Pair) + found.pairs[i].key.length + found.pairs[i].value.length;
     /* A scan that stops early may have passed deleted keys. */
-    int rows = bytes_equal(found.reached, span.end) ? found.count : NEIGHBOUR_ROWS;
-    earn(credit, NEIGHBOUR_ROWS - Max(rows, (int)bytes / ROW_BYTES));
+    int rows = bytes_equal(found.reached, span.end) ? found.count : rows_max;
+    earn(credit, rows_max - Max(rows, (int)bytes / ROW_BYTES));
     span.end = found.reached;
     earn(credit, HOLE_ROWS * cache_close_holes(moment, span, found.pairs, found.count));
     return bytes;
