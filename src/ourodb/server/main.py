@@ -10,6 +10,7 @@ import signal
 import socket
 import sys
 from dataclasses import replace
+from functools import partial
 
 import structlog
 import uvloop
@@ -82,7 +83,7 @@ async def _serve(config: Config) -> int:
         garbage = Garbage(
             daemon.scheduler,
             lambda: len(daemon.member.slicer) > 0,
-            lambda: compiler.planned,
+            partial(getattr, compiler, "planned"),
             lambda: sum(replica.locks.row_count for replica in daemon.member.range_store.replicas.values()),
         )
         gc.freeze()

@@ -33,11 +33,17 @@ def is_from_oracles_follower(message: Message) -> bool:
     return message.verb == Verb.SEAT_READ and message.is_reply and message.sender != 3
 
 
-@pytest.mark.parametrize("has_replica", [False, True])
-def test_a_moment_and_a_number_need_no_round_of_their_leaders(many: Serving, has_replica: bool) -> None:
+@pytest.mark.parametrize(
+    ("seat", "questions"),
+    [(0, 2), (1, 0), (2, 1), (3, 1)],
+    ids=["no replica", "follower", "leader", "oracle"],
+)
+def test_a_moment_and_a_number_need_no_round_of_their_leaders(
+    many: Serving, seat: int, questions: int
+) -> None:
     client, _ = two_clients(many)
-    if has_replica:
-        many.take_seat(1)
+    if seat:
+        many.take_seat(seat)
         client = many.connect()
     client.moment()
     given = next_value(client)
@@ -46,7 +52,7 @@ def test_a_moment_and_a_number_need_no_round_of_their_leaders(many: Serving, has
     assert not waits(many, client, client.send(MOMENT))
     assert not waits(many, client, number := ask_count(client))
     assert counted(client, number)[0] == given + 1
-    assert sum(map(is_term_request, many.seen)) == (0 if has_replica else 2)
+    assert sum(map(is_term_request, many.seen)) == questions
 
 
 def answers_rightly(ring: Serving, patch: pytest.MonkeyPatch, term: int) -> None:
@@ -79,6 +85,22 @@ def test_a_deposed_oracle_gives_no_moment(many: Serving, follower: Callable[...,
         number = reader.send(MOMENT, [word(0)])
         assert waits(many, reader, number, 0.02)
     many.run_for(0.1)
+    many.fate = everything_passes
+    assert told_in(reader.wait(number)).moment >= at_us
+
+
+@pytest.mark.parametrize("follower", [answers_rightly, is_silent])
+def test_a_deposed_oracle_gives_its_own_gateway_no_moment(
+    many: Serving, follower: Callable[..., None]
+) -> None:
+    many.take_seat(3)
+    reader, writer = many.connect(), many.at(4).connect()
+    reader.moment()
+    depose(many, CEILING_KEY, 3, 1)
+    at_us = writer.commit({A: NEW})
+    assert many.replica(3, CEILING_KEY).leads
+    follower(many, None, 0)
+    assert waits(many, reader, number := reader.send(MOMENT, [word(0)]), 0.1)
     many.fate = everything_passes
     assert told_in(reader.wait(number)).moment >= at_us
 

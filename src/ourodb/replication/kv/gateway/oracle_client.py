@@ -198,7 +198,8 @@ class OracleClient:
         range_ = self._ranges.at(CEILING_POSITION)
         item = self._make_request(range_) if self._ranges.has_release_5 else Confirm()
         done: OnAnswer = self._on_reply
-        if isinstance(item, TimestampRequest) and not item.term:
+        leads = self._client.range_store.leader_of(range_.id) == self._client.peers.me
+        if isinstance(item, TimestampRequest) and (leads or not item.term):
             check = self.quorum_checks.begin(range_)
             if check is not None:
                 item.flags, item.voter = item.flags | ASKS_VOTER, check.follower

@@ -4,7 +4,8 @@ Timestamps and the numbers of sequences come from a leader's memory, so a depose
 index has it ask a majority first. Here the gateway collects that majority: it asks one follower for its term as the
 request leaves, and the leader answers at once with its own. Equal terms prove that no later leader had been elected
 when the request began. If the follower fails, is late or names another term, the leader's answer waits for an ordinary
-confirmation in the same term, so that no number is lost.
+confirmation in the same term, so that no number is lost. The leader's own gateway does the same, since a question costs
+both nodes less than a round of Raft.
 
 See "The oracle is the first range's leader" in docs/internals/commit.md.
 """
@@ -52,9 +53,9 @@ class QuorumChecks:
         view, me = self._client.range_store.view, self._client.peers.me
         leader = self._client.choose_node(range_, NodeId(0))
         is_possible = view.all_serve and view.feature_level >= RELEASE_6 and len(range_.nodes) <= _VOTERS_MAX
-        if not is_possible or leader == me:
+        if not is_possible:
             return None
-        own_term = self.ranges.server.term_in(range_.id, range_.since, range_.forced)
+        own_term = 0 if leader == me else self.ranges.server.term_in(range_.id, range_.since, range_.forced)
         if own_term:
             return QuorumCheck(self, range_, me, own_term)
         follower = self._nearest_follower(range_, leader)

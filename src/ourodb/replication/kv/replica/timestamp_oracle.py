@@ -126,7 +126,7 @@ class TimestampOracle:
             self._held.append((seat, request, done))
             return
         # The other servers may have passed the seat's table locks, while its request waited here.
-        if self._store.view.seat_has_ended(seat):
+        if seat not in self._store.seats and self._store.view.seat_has_ended(seat):
             done(Answer(DEPOSED))
             return
         # Without a new time it has only values, or its commits are refused.
