@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
+from itertools import product
 
 import pytest
 from tests.postgres.tables.sessions import outcome, run
@@ -86,3 +87,22 @@ def test_held_rows_cost_no_request_each(servers):
     reports = [run(servers.b, f"EXPLAIN (ANALYZE, FORMAT JSON) {take()}")[0][0][0] for _ in range(5)]
     assert min(report["Store Requests"] for report in reports) <= 3
     assert 2 <= min(report["Round Trips"] for report in reports) <= 4
+
+
+@pytest.mark.parametrize("holder", ["b", "same server"])
+def test_a_snapshot_fails_at_a_changed_row_that_is_held_again(queue, holder):
+    other = queue.b if holder == "b" else queue.on(0)
+    changes = {
+        "UPDATE jobs SET divisor = 2 WHERE id = 1": ["UPDATE", "SHARE"],
+        "DELETE FROM jobs WHERE id = 1; INSERT INTO jobs VALUES (1)": ["UPDATE", "KEY SHARE"],
+        "SELECT": ["UPDATE", "KEY SHARE"],
+    }
+    for change, modes in changes.items():
+        for mode, (policy, if_unchanged) in product(modes, [("NOWAIT", "55P03"), ("SKIP LOCKED", [(2,)])]):
+            run(queue.a, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT FROM jobs")
+            run(other, change)
+            run(other, "BEGIN; SELECT FROM jobs WHERE id = 1 FOR UPDATE SKIP LOCKED")
+            found = outcome(queue.a, f"SELECT id FROM jobs ORDER BY id LIMIT 1 FOR {mode} {policy}")
+            assert found == (if_unchanged if change == "SELECT" else "40001"), (change, mode, policy)
+            run(queue.a, "ROLLBACK")
+            run(other, "ROLLBACK")

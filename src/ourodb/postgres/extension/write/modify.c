@@ -316,6 +316,14 @@ static bool may_be_locked_ahead(void) {
             !plan->state->es_subplanstates);
 }
 
+/* A heap looks at the holders of the version that it was given, and not at those of a newer one. */
+static bool is_outdated(Row row, LockTupleMode mode) {
+    if (item_write_seen(buffer_find(row.key), InvalidCommandId)) return false;
+    Bytes now = transaction_get_one(view_of(SnapshotSelf), row.key);
+    if (!row_lives_in(row, now)) return true;
+    return mode == LockTupleKeyShare ? row_head(now).keyed != row_head(row.value).keyed : !row_is_version(row, now);
+}
+
 TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
@@ -326,6 +334,9 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
     TM_Result result = policy == LockWaitSkip ? taken_rows_add(table, asked, mode) : TM_Ok;
     if (result == TM_Ok) result = take(&attempt, ctid, failure);
     if (result != TM_Ok && policy == LockWaitSkip) taken_rows_remove(asked);
+    if (result == TM_WouldBlock && IsolationUsesXactSnapshot() && is_outdated(asked, mode))
+        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                errmsg("could not serialize access due to concurrent update"));
     if (result == TM_WouldBlock && policy == LockWaitError)
         ereport(ERROR, errcode(ERRCODE_LOCK_NOT_AVAILABLE),
                 errmsg("could not obtain lock on row in relation \"%s\"", RelationGetRelationName(table)));
