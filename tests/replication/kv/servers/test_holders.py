@@ -204,6 +204,19 @@ def test_nobody_waits_for_a_row_whose_holders_keep_changing(many: Serving, flags
     assert number in other.answers
 
 
+def test_nowait_asks_again_as_soon_as_another_rows_rollback_may_have_ended(many: Serving) -> None:
+    client, other = holder(many, A), many.at(4).connect()
+    lock(client, B, savepoint=2)
+    befall(many, HOLD, lambda each: has_step(each, steps.UNLOCK))
+    client.send(UNLOCK, count=2)
+    number = ask_lock(other, A, flags=NO_WAIT)
+    assert waits(many, other, number, 0.01)
+    many.fate = everything_passes
+    many.let_in()
+    assert not waits(many, other, number, limits.HOLDER_QUESTION_MS / 2_000)
+    assert other.answers[number].status == BUSY
+
+
 def test_a_late_confirmation_leaves_no_lock_with_the_failed_statement(many: Serving) -> None:
     def hold_until(is_meant: Callable[[Message], bool]) -> list:
         many.fate = lambda each: HOLD if is_meant(each) else LOSE if is_answer(each) else PASS

@@ -26,7 +26,7 @@ from ourodb.replication.kv.gateway.step_sender import (
     ignore,
 )
 from ourodb.replication.kv.messages import protocol, steps
-from ourodb.replication.kv.messages.server_messages import HOLDING, HolderAnswer
+from ourodb.replication.kv.messages.server_messages import ENDING, HOLDING, HolderAnswer
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
@@ -219,6 +219,9 @@ class Transaction:
             self._answer_busy(pending)
         elif answer.state == HOLDING:
             pending.confirmed_request = pending.confirmed_request or self.next_request - 1
+        elif answer.state == ENDING:
+            # It may only be giving other rows back, so the next poll asks again.
+            pending.asked_ms = 0
 
     def _answer_busy(self, pending: PendingLock) -> None:
         if pending is not self.pending:
