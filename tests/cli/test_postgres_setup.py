@@ -1,8 +1,10 @@
-"""If this fails, a command fetches PostgreSQL unasked, or a held upgrade's refusal gives the wrong advice."""
+"""If this fails, a command fetches PostgreSQL unasked, returns before it serves, or gives the wrong advice."""
 
 from __future__ import annotations
 
+import socket
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -29,3 +31,13 @@ def test_nodes_that_hold_an_upgrade_need_no_other() -> None:
     assert (
         how_to_upgrade([f"a:1{HOLDS}", "b:1"]) == f"upgrade b:1 first, or start what is down; then {finish}"
     )
+
+
+def test_a_restarted_node_is_awaited_although_others_serve(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(postgres_setup, "check_upgrade", lambda client: None)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        port = server.getsockname()[1]
+        both = [{"id": id, "address": f"127.0.0.{id}:{port}", "problem": ""} for id in (1, 2)]
+        reports = iter({"postgres": {"node": 1, "candidates": both[:count]}} for count in (1, 2))
+        client = SimpleNamespace(ask=lambda path: next(reports))
+        assert postgres_setup.await_server(client, {"127.0.0.2"})["candidates"] == both

@@ -5,6 +5,7 @@ from __future__ import annotations
 import socket
 import sys
 import time
+from collections.abc import Collection
 from contextlib import ExitStack, suppress
 from importlib.util import find_spec
 from pathlib import Path
@@ -73,9 +74,9 @@ def check_upgrade(client: AdminClient) -> None:
 
 
 def await_server(
-    client: AdminClient, candidates: int = 1, seconds: float = START_SECONDS_MAX
+    client: AdminClient, hosts: Collection[str] = (), seconds: float = START_SECONDS_MAX
 ) -> dict[str, Any]:
-    """Wait until a server takes logins, and its URL has so many nodes. Return the status's key "postgres".
+    """Wait until a server takes logins, and its URL has these hosts. Return the status's key "postgres".
 
     Raises:
         AdminError: no node can start one, or it takes too long.
@@ -89,7 +90,8 @@ def await_server(
                 report: dict[str, Any] = status.get("postgres", {})
                 found = report.get("candidates", ())
                 serving = next((one for one in found if one["id"] == report["node"]), None)
-                if serving and len(found) >= candidates and not _refuses(serving["address"]):
+                known = {host_and_port(one["address"])[0] for one in found}
+                if serving and known.issuperset(hosts) and not _refuses(serving["address"]):
                     return report
                 if found and all(one["problem"] for one in found):
                     raise AdminError(found[0]["problem"])

@@ -132,8 +132,9 @@ def up(folder: Path, asked: Asked, *, as_json: bool = False) -> int:
                 ring.plan = ring.plan.grown(more)
                 bring_up(ring)
             _await_rest(ring)
-            if _postgres_port(ring.plan) and (asked.postgres or len(ring.nodes) > len(running)):
-                _await_postgres(ring, len(ring.nodes) - len(running))
+            started = {node.address for node in ring.nodes} - {node.address for node in running}
+            if _postgres_port(ring.plan) and (asked.postgres or started):
+                _await_postgres(ring, started)
     except LayoutError as error:
         return refuse(f"ouro up: {error}")
     except UpError as error:
@@ -473,7 +474,7 @@ def _await_rest(ring: LocalRing) -> None:
             time.sleep(REST_LOOK_EVERY_S)
 
 
-def _await_postgres(ring: LocalRing, started: int) -> None:
+def _await_postgres(ring: LocalRing, started: set[str]) -> None:
     """Wait until a server takes logins, and the URL has the nodes that were started.
 
     With ``--postgres-servers all``, wait for every server, or say that the cluster keeps another choice.

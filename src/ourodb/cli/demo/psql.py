@@ -129,7 +129,7 @@ def _scripts() -> Iterator[tuple[str, str]]:
 def _await_all(ring: LocalRing) -> None:
     """Wait until each node's server takes logins."""
     client = client_of(None, str(ring.folder))
-    await_server(client, len(ring.nodes))
+    await_server(client, [node.address for node in ring.nodes])
     if (report := await_servers(client))["missing"]:
         raise UpError(causes(report))
 
