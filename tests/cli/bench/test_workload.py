@@ -96,6 +96,8 @@ def test_payloads_depend_on_key_and_version() -> None:
     [
         ({"reads": 1.5}, "share of reads"),
         ({"keys": 0}, "keys must be at least 1"),
+        ({"rate": 1e-300}, "rate must be 0, or between"),
+        ({"duration_s": 1e-12}, "duration must be 0, or between"),
         ({"rate": float("nan")}, "rate must be at least 0, not nan"),
         ({"duration_s": float("inf")}, "duration must be at least 0, not inf"),
         ({"duration_s": 0.0}, "say when to stop"),

@@ -133,6 +133,9 @@ class Options:
         ):
             if not least <= number < math.inf:
                 raise BenchError(f"{what} must be at least {least}, not {number}")
+        for what, number in (("rate", self.rate), ("duration", self.duration_s), ("warm-up", self.warm_up_s)):
+            if number and not 0.001 <= number <= 1e9:
+                raise BenchError(f"{what} must be 0, or between 0.001 and 1,000,000,000, not {number}")
         if not 0 <= self.reads <= 1:
             raise BenchError(f"the share of reads must be between 0 and 1, not {self.reads}")
         if self.distribution == "zipf" and not 0 < self.zipf_exponent < math.inf:
