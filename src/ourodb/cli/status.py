@@ -220,11 +220,12 @@ def told_of_rising_keys(report: Mapping[str, Any]) -> list[str]:
     for one in report.get("postgres", {}).get("rising_keys", ()):
         literal = f"{quoted(one['schema'])}.{quoted(one['name'])}".replace("'", "''")
         remedy = (
-            "To share them, run CREATE EXTENSION IF NOT EXISTS ourodb; ALTER EXTENSION ourodb UPDATE;"
+            f"To share them, connect to the database {quoted(one['database'])} and run"
+            " CREATE EXTENSION IF NOT EXISTS ourodb; ALTER EXTENSION ourodb UPDATE;"
             f" SELECT ourodb.spread('{literal}'). That rewrites it, and locks the table meanwhile"
             if one["can_spread"]
             else "This kind of index can't be spread. To share them, partition its table by hash, or replace it"
-            " with a plain B-tree and spread that"
+            " with a non-unique B-tree and spread that"
         )
         lines.append(
             f"The keys of {full_name(one)} rise, so node {one['node']} gets all {one['requests_per_s']:,} requests a"

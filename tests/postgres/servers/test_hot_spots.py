@@ -45,6 +45,7 @@ def test_the_advice_for_rising_keys_can_be_run_as_it_is(servers):
     advice, other = told_of_rising_keys({"postgres": {"rising_keys": both}})
     assert "ourodb.spread" not in other
     assert "node 2 gets all 1,200 requests" in advice
+    assert "connect to the database shop and run" in advice
     run(servers.a, advice.partition(" run ")[2].partition(". That")[0])
     assert outcome(servers.b, """SELECT ourodb.split('"it''s"', 5)""") == "55000"
 
