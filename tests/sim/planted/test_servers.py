@@ -84,6 +84,7 @@ from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.read_server import SeatReadServer
 from ourodb.replication.kv.replica.timestamp_oracle import TimestampOracle
 from ourodb.replication.kv.replica.versions import Versions
+from ourodb.replication.ranges.replica.lock_copy import LockCopy
 from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 from ourodb.sim.workloads.open_transactions import workload
 from ourodb.sim.workloads.open_transactions.backend import Backend
@@ -173,10 +174,24 @@ def believed_whenever_it_comes(right: Any, self: OtherSeats, seat: int, update: 
 
 
 def counted_on(right: Any, self: Counters, step: Any) -> Any:
-    counter = self._counters.get(step.positions[0])
-    found = right(self, step)
-    is_kept = found is not None and counter is not None and counter.origin[0] is found.origin[0]
-    return counter if is_kept else found
+    found, kept = right(self, step), step.replica.begin_row_locks().counters.get(step.positions[0])
+    return Counter.decode(kept) if found and kept else found
+
+
+def every_term_is_the_next(patch: pytest.MonkeyPatch) -> None:
+    right = LockCopy.end
+
+    def end(self: LockCopy, term: int, now_ms: int, *, has_won: bool) -> Any:
+        self._term = term - 1
+        return right(self, term, now_ms, has_won=has_won)
+
+    patch.setattr(LockCopy, "end", end)
+
+
+def counters_left_behind(right: Any, self: RowLocks, start: bytes) -> Any:
+    kept, locks = self.counters, right(self, start)
+    self.counters = kept
+    return locks
 
 
 def with_any_ticket(right: Any, *given: Any) -> Any:
@@ -576,9 +591,13 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         around(RowLocks, "blocker", passed_by_ceilings),
         sequence.test_no_ceiling_passes_a_setval_that_has_its_time,
     ),
-    "a leader forgets a counter that waits": (
-        around(Counters, "_forget_one", lambda right, self: self._counters.clear()),
-        sequence.test_sequences_beyond_a_leaders_room_get_their_numbers,
+    "any later term takes the copied counts": (
+        every_term_is_the_next,
+        sequence.test_a_forced_recovery_takes_no_count_that_a_lost_leader_has_used,
+    ),
+    "a count stays with the range that was split": (
+        around(RowLocks, "take_out", counters_left_behind),
+        sequence.test_a_count_from_before_a_split_does_not_return_with_a_merge,
     ),
     # Lock broadcasts
     "a broadcast waits for no lock proxy": (

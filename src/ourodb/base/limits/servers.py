@@ -111,7 +111,7 @@ NUMBERS_RESERVED_MAX: Final = 32_768
 NUMBERS_BUSY_MS: Final = 1_000
 """How far a sequence's ceiling lies ahead: twice as far as the last if that lasted less than this time, else half."""
 COUNTERS_MAX: int = 4_096
-"""The sequences that one leader counts. One that it forgets goes on at its ceiling."""
+"""The sequences that one range's leader counts. One that it forgets goes on at its ceiling."""
 
 XID_OUTCOMES_KEPT: Final = 1 << 26
 """``pg_xact_status()`` knows so many of the latest global transaction ids."""

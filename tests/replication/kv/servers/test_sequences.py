@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import pytest
-from tests.harness.seated import Client, Serving
-from tests.harness.virtual_ring import HOLD, PASS, everything_passes
-from tests.replication.kv.locking import C, D, has_step, held_commit, point_at, waits
+from tests.harness.seated import Client, Serving, key
+from tests.harness.virtual_ring import HOLD, LOSE, PASS, Message, everything_passes
+from tests.replication.kv import test_lock_transfer as planned
+from tests.replication.kv.locking import A, C, D, depose, has_step, held_commit, point_at, waits
 from tests.replication.kv.servers.serving import befall
 from tests.replication.kv.test_eras import elect
 
 from ourodb.base import limits
+from ourodb.cluster.metadata.commands import ForceRanges
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import COUNT, COUNTED, COUNTING, FAILED
@@ -83,6 +87,123 @@ def test_a_new_leader_goes_on_at_the_ceiling_and_the_old_one_gives_no_number(man
     many.run_for(0.1)
     many.fate = everything_passes
     assert counted(client, number)[0] > given
+
+
+def split_before(ring: Serving) -> None:
+    ring.split(C)
+
+
+def split_behind(ring: Serving) -> None:
+    ring.split(D)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        split_before,
+        split_behind,
+        planned.stop,
+        planned.lead_in_turn,
+        planned.move,
+        planned.merge,
+        planned.merge_move_and_split,
+        planned.split_during_the_transfer,
+    ],
+)
+def test_a_planned_change_skips_no_number(many: Serving, change: Callable[[Serving], None]) -> None:
+    client, other = two_clients(many)
+    first, _, _, ticket = counted(client, ask_count(client, 8))
+    change(many)
+    many.run_for(1)
+    client.wait(ask_count(client, 0, ticket, 5))
+    assert [first, next_value(other), next_value(client)] == [1, 6, 7]
+
+
+def test_more_counters_travel_than_fit_into_one_entry(many: Serving, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "LOCK_COPY_PART_BYTES", 100)
+    client, keys = many.connect(), [key(6_000 + at) for at in range(5)]
+    client.commit(dict.fromkeys(keys, STATE.pack(1, False)))
+    for expected in (1, 2):
+        assert [counted(client, ask_count(client, at=each))[0] for each in keys] == [expected] * 5
+        many.lead(C, 3)
+
+
+def test_numbers_that_are_given_while_locks_are_copied_do_not_come_again(many: Serving) -> None:
+    client, _ = two_clients(many)
+    next_value(client)
+    befall(many, HOLD, lambda each: each.verb == Verb.COPY and each.receiver == 3)
+    planned.begin_transfer(many, C, 2, 3)
+    assert next_value(client) == 2
+    many.fate = everything_passes
+    many.let_in()
+    many.until(lambda: many.replica(3, C).is_current)
+    assert next_value(client) == 3
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_copy_of_a_count_serves_no_later_leader(many: Serving, is_cancelled: bool) -> None:
+    client = many.connect()
+    client.commit({A: STATE.pack(1, False)})
+    counted(client, ask_count(client, at=A))
+    if is_cancelled:
+        planned.freeze(many)
+    else:
+        planned.transfer(many, A, 1, 2)
+    assert counted(client, ask_count(client, at=A))[0] == 2
+    depose(many, A, *((1, 2) if is_cancelled else (2, 3)))
+    assert counted(client, ask_count(client, at=A))[0] > 2
+
+
+def test_a_forced_recovery_takes_no_count_that_a_lost_leader_has_used(many: Serving) -> None:
+    client = many.connect()
+    client.commit({A: STATE.pack(1, False)})
+    counted(client, ask_count(client, at=A))
+    planned.freeze(many)
+    many.until(lambda: many.replica(3, A).applied == many.replica(1, A)._log.last_index)
+    range_ = many.range_of(A)
+    group = range_.id.to_bytes(4, "big")
+
+    def cut_off(each: Message) -> str:
+        return (
+            LOSE
+            if each.verb == Verb.COPY and each.body[:4] == group and 3 in (each.sender, each.receiver)
+            else PASS
+        )
+
+    many.let_in()
+    many.fate = cut_off
+    many.until(lambda: many.replica(2, A).is_current)
+    assert counted(client, ask_count(client, at=A))[0] == 2
+    many.submit(ForceRanges(((range_.id, range_.generation, many.id(3)),)))
+    many.until(lambda: many.replica(3, A).is_current)
+    many.take_seat(0)
+    client = many.connect()
+    assert counted(client, ask_count(client, at=A))[0] > 2
+
+
+def test_a_ceiling_whose_request_is_refused_leaves_the_last_value(many: Serving) -> None:
+    client, other = two_clients(many)
+    next_value(client)
+    befall(many, HOLD, lambda each: each.verb == Verb.COPY and each.sender == 2)
+    ask_count(client, 100)
+    many.until(lambda: many.replica(2, C).row_locks.count)
+    many.replica(2, C).proposer.frozen_term = many.replica(2, C).term
+    many.let_in()
+    befall(many, LOSE, lambda each: has_step(each, steps.COUNT) and each.sender == 0)
+    many.until(lambda: not many.replica(2, C).row_locks.count)
+    many.replica(2, C).proposer.frozen_term = 0
+    assert counted(other, ask_count(other, 0))[:3] == (1, 0, True)
+
+
+def test_a_count_from_before_a_split_does_not_return_with_a_merge(many: Serving) -> None:
+    """The new range gives a number, and then loses its table of locks."""
+    client, _ = two_clients(many)
+    next_value(client)
+    many.split(C)
+    assert next_value(client) == 2
+    many.replica(2, C).locks.rows = None
+    many.merge(C)
+    assert next_value(client) > 2
 
 
 @pytest.mark.parametrize("is_split_off", [False, True])

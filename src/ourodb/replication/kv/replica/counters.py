@@ -1,9 +1,10 @@
 """Counts the numbers of sequences, at the leaders of their keys, so that they rise over all servers.
 
 A key's value is a *ceiling*: the sequence has given no number beyond it. The leader counts below it in memory, and a
-majority confirms the leader before any number reaches a client. A new term, new bounds or another's write of the key
-void the count, which then goes on at the stored value. The leader stores a ceiling under the key's lock, so that no
-commit with an earlier time comes after it. See "Sequences and NOWAIT" in docs/internals/servers.md.
+majority confirms the leader before any number reaches a client. The count lies in the leader's table of row locks, and
+so outlasts splits, merges and planned transfers. Another's write of the key, or the loss of that table, voids it, and
+it goes on at the stored value. The leader stores a ceiling under the key's lock, so that no commit with an earlier time
+comes after it. See "Sequences and NOWAIT" in docs/internals/servers.md.
 """
 
 from __future__ import annotations
@@ -33,6 +34,7 @@ from ourodb.storage.records.record import greatest_timestamp
 
 STATE: Final = struct.Struct(">q?")
 """A stored value: a number, and whether the sequence has given it."""
+_COUNTER: Final = struct.Struct(">qq??qqqq")
 _TICKETS: Final = 1 << 61
 
 
@@ -53,21 +55,38 @@ class Counting(NamedTuple):
 
 
 class Counter:
-    """One sequence at one leader.
+    """How far a leader has counted one sequence. ``RowLocks.counters`` keeps it encoded.
 
     Attributes:
-        origin: what the count rests on: the table of locks, the range's bounds, and the time of the stored value.
+        stored_us: the time of the stored value that the count rests on.
         ceiling: the last reserved number; None: the stored value covers no further number.
         ticket: identifies the last count.
-        waiting: the steps that wait for a ceiling to be stored; None if none is being stored.
     """
 
-    def __init__(self, origin: tuple[RowLocks, int, int], state: bytes) -> None:
-        self.origin = origin
-        self.value, self.is_given = STATE.unpack_from(state)
+    def __init__(self, stored_us: int, value: int, is_given: bool) -> None:
+        self.stored_us, self.value, self.is_given = stored_us, value, is_given
         self.ceiling: int | None = None
         self.reserved = self.reserved_ms = self.ticket = 0
-        self.waiting: list[LeaderStep] | None = None
+
+    @staticmethod
+    def decode(encoded: bytes) -> Counter:
+        stored_us, value, is_given, has_ceiling, ceiling, *rest = _COUNTER.unpack(encoded)
+        counter = Counter(stored_us, value, is_given)
+        counter.ceiling = ceiling if has_ceiling else None
+        counter.reserved, counter.reserved_ms, counter.ticket = rest
+        return counter
+
+    def encode(self) -> bytes:
+        return _COUNTER.pack(
+            self.stored_us,
+            self.value,
+            self.is_given,
+            self.ceiling is not None,
+            self.ceiling or 0,
+            self.reserved,
+            self.reserved_ms,
+            self.ticket,
+        )
 
     def next_value(self, counting: Counting) -> int | None:
         value: int = self.value + counting.increment * self.is_given
@@ -87,7 +106,8 @@ class Counters:
     def __init__(self, store: Store, random: Random) -> None:
         self._store = store
         self._random = random
-        self._counters: dict[bytes, Counter] = {}
+        self._waiting: dict[tuple[RowLocks, bytes], list[LeaderStep]] = {}
+        """For each ceiling that is being stored, the steps that wait for it."""
 
     def count(self, step: LeaderStep) -> None:
         if not step.is_still_valid():
@@ -103,8 +123,10 @@ class Counters:
         asked = step.request.values[0]
         assert isinstance(asked, bytes)
         counting = Counting(*COUNTING.unpack(asked))
+        table, position = step.replica.begin_row_locks(), step.positions[0]
         if counting.ticket == counter.ticket > 0:
             counter.value, counter.ticket = counting.kept, 0
+            _keep(table, position, counter)
         value = counter.next_value(counting) if counting.wanted else None
         if value is None:
             self._answer(step, COUNTED.pack(counter.value, 0, counter.is_given, 0))
@@ -115,6 +137,7 @@ class Counters:
             return
         counter.value, counter.is_given = value + (count - 1) * counting.increment, True
         counter.ticket = 1 + self._random.below(_TICKETS)
+        _keep(table, position, counter)
         self._answer(step, COUNTED.pack(value, count, True, counter.ticket))
 
     def _answer(self, step: LeaderStep, counted: bytes) -> None:
@@ -128,9 +151,9 @@ class Counters:
     def _counter_for(self, step: LeaderStep) -> Counter | None:
         """Return a sequence's counter; None if the step has been answered, or goes on later."""
         replica, position = step.replica, step.positions[0]
-        table, counter = replica.begin_row_locks(), self._counters.get(position)
-        if counter is not None and counter.waiting is not None and counter.origin[0] is table:
-            counter.waiting.append(step)
+        table = replica.begin_row_locks()
+        if (waiting := self._waiting.get((table, position))) is not None:
+            waiting.append(step)
             return None
         if table.blocker(_grant_of(table, position), position, CONFLICTS[UPDATE]) is not None:
             replica.put_off.hurry()
@@ -145,17 +168,10 @@ class Counters:
         if not record or not state:
             step.reply(Reply(steps.BROKEN, b"the cluster has no value of the sequence"))
             return None
-        origin = table, replica.range.since, greatest_timestamp(record)
-        if counter is None or counter.origin != origin:
-            if counter is None and len(self._counters) >= limits.COUNTERS_MAX:
-                self._forget_one()
-            counter = self._counters[position] = Counter(origin, state)
-        return counter
-
-    def _forget_one(self) -> None:
-        """Evict a counter, but none whose ceiling is being stored: its steps would never get a number."""
-        idle = (position for position, counter in self._counters.items() if counter.waiting is None)
-        self._counters.pop(next(idle, b""), None)
+        stored_us, encoded = greatest_timestamp(record), table.counters.get(position)
+        if encoded is not None and (counter := Counter.decode(encoded)).stored_us == stored_us:
+            return counter
+        return Counter(stored_us, *STATE.unpack_from(state))
 
     def _on_disk_read(self, step: LeaderStep, value: object) -> None:
         if isinstance(value, Exception):
@@ -166,7 +182,8 @@ class Counters:
     def _reserve(
         self, step: LeaderStep, counter: Counter, counting: Counting, value: int, count: int
     ) -> None:
-        table, position, now_ms = counter.origin[0], step.positions[0], step.replica.locks.now_ms()
+        table, position = step.replica.begin_row_locks(), step.positions[0]
+        now_ms = step.replica.locks.now_ms()
         is_busy = now_ms - counter.reserved_ms < limits.NUMBERS_BUSY_MS
         reserved = min(
             counter.reserved * 2 if is_busy else counter.reserved // 2, limits.NUMBERS_RESERVED_MAX
@@ -174,39 +191,42 @@ class Counters:
         counter.reserved, counter.reserved_ms = max(reserved, limits.NUMBERS_RESERVED_MIN), now_ms
         ahead = min(count + counter.reserved, counting.steps_between(value, counting.last))
         ceiling = value + (ahead - 1) * counting.increment
-        counter.waiting = [step]
+        counter.ceiling, counter.ticket = ceiling, 0
+        if not counter.covered(counting, value):
+            # A new cycle begins.
+            counter.value, counter.is_given = value, False
+        self._waiting[table, position] = [step]
         grant = _grant_of(table, position)
         table.take(grant, position, UPDATE, 0, 0)
         grant.is_writing = True
         change = Change(
             (), step.refuse, False, Holder(b"", Purpose.GRANTED), 0, partial(_entry, step, ceiling)
         )
-        change.done = partial(self._on_ceiling_stored, step, counter, change, value, ceiling)
+        change.done = partial(self._on_ceiling_stored, table, position, counter, change)
         change.space = DiskRoom.CRITICAL
         step.replica.lead(change, 0)
 
     def _on_ceiling_stored(
-        self,
-        step: LeaderStep,
-        counter: Counter,
-        change: Change,
-        value: int,
-        ceiling: int,
-        error: Exception | None,
+        self, table: RowLocks, position: bytes, counter: Counter, change: Change, error: Exception | None
     ) -> None:
-        table, since, _ = counter.origin
-        grant = _grant_of(table, step.positions[0])
+        grant = _grant_of(table, position)
         grant.is_writing = False
-        waiting, counter.waiting = counter.waiting or [], None
+        waiting = self._waiting.pop((table, position))
         if error is None:
-            counter.origin, counter.ceiling = (table, since, change.at_us), ceiling
-            counter.value, counter.is_given, counter.ticket = value, False, 0
-        table.release(grant, step.positions[0])
+            counter.stored_us = change.at_us
+            _keep(table, position, counter)
+        table.release(grant, position)
         for each in waiting:
             if error is None:
                 self.count(each)
             else:
                 each.refuse(error)
+
+
+def _keep(table: RowLocks, position: bytes, counter: Counter) -> None:
+    if position not in table.counters and len(table.counters) >= limits.COUNTERS_MAX:
+        del table.counters[next(iter(table.counters))]
+    table.counters[position] = counter.encode()
 
 
 def _grant_of(table: RowLocks, position: bytes) -> RowGrant:

@@ -14,7 +14,8 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 def hand_over(replica: RangeReplica, to: NodeId) -> None:
     """Transfer the leadership to another replica, if this one leads: with its row locks, or after a ``drain``."""
     table = replica.row_locks
-    is_idle = may_copy_locks(replica) and (table is None or not table.grants) and replica.group.lag(to) == 0
+    is_empty = table is None or not (table.grants or table.counters)
+    is_idle = may_copy_locks(replica) and is_empty and replica.group.lag(to) == 0
     if not replica.carries_locks or (is_idle and not replica.is_transferring):
         drain(replica, partial(replica.group.transfer, to))
     elif not replica.is_transferring:

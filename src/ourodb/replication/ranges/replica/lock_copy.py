@@ -2,7 +2,7 @@
 
 The copy is a series of numbered parts, each the body of an entry of the format ``LOCKS``:
 
-``u32 number | u32 the successor's node | u8 is the last | LZ4 block of MessagePack [runs, grants]``
+``u32 number | u32 the successor's node | u8 is the last | LZ4 block of MessagePack [runs, grants, counters]``
 
 A run has some locks, and the positions that have exactly these. It replaces what earlier parts said of the positions.
 Part 0 discards any earlier copy.
@@ -28,11 +28,14 @@ Run = tuple[list[tuple[bytes, int, int, int]], list[bytes]]
 Grant = tuple[bytes, bytes, list[FormerName], int, bool]
 """The transaction, the name, the former names, the request number, and whether the gateway was told the name."""
 
+Counter = tuple[bytes, bytes]
+"""An item of ``RowLocks.counters``."""
+
 _HEAD: Final = struct.Struct(">II?")
 _LOCK_BYTES: Final = 40
 _GRANT_BYTES: Final = 64
 """The most that a lock, and a grant or a former name, take in a part beside their positions."""
-_decode: Final = msgspec.msgpack.Decoder(tuple[list[Run], list[Grant]]).decode
+_decode: Final = msgspec.msgpack.Decoder(tuple[list[Run], list[Grant], list[Counter]]).decode
 
 
 def take_runs(table: RowLocks, positions: deque[bytes]) -> list[Run]:
@@ -72,10 +75,26 @@ def take_grants(grants: deque[RowGrant]) -> list[Grant]:
     return taken
 
 
+def take_counters(counters: deque[Counter]) -> list[Counter]:
+    """Remove and return as many of the counters as fit into one part."""
+    taken: list[Counter] = []
+    size = 0
+    while counters and size < limits.LOCK_COPY_PART_BYTES:
+        taken.append(counters.popleft())
+        size += sum(map(len, taken[-1]))
+    return taken
+
+
 def encode_part(
-    number: int, successor: NodeId, runs: list[Run], grants: list[Grant], *, is_last: bool
+    number: int,
+    successor: NodeId,
+    runs: list[Run],
+    grants: list[Grant],
+    counters: list[Counter],
+    *,
+    is_last: bool,
 ) -> bytes:
-    block: bytes = lz4.block.compress(msgspec.msgpack.encode((runs, grants)))
+    block: bytes = lz4.block.compress(msgspec.msgpack.encode((runs, grants, counters)))
     return _HEAD.pack(number, successor, is_last) + block
 
 
@@ -91,19 +110,19 @@ class LockCopy:
         self._intents = intents
         self._table: RowLocks | None = None
         self._blocks: list[bytes] = []
-        self._next_number = 0
+        self._next_number = self._term = 0
         self._is_complete = False
 
     def discard(self) -> None:
         self._table, self._blocks, self._next_number, self._is_complete = None, [], 0, False
 
-    def add(self, part: bytes, now_ms: int) -> None:
+    def add(self, part: bytes, term: int, now_ms: int) -> None:
         """Apply a part. A replica that has missed an earlier one, as after a restart, ignores it."""
         number, successor, is_last = _HEAD.unpack_from(part)
         if not number:
             self.discard()
         if number == self._next_number:
-            self._next_number, self._is_complete = number + 1, is_last
+            self._next_number, self._is_complete, self._term = number + 1, is_last, term
             self._blocks.append(part[_HEAD.size :])
             if successor == self._me:
                 self._build(now_ms)
@@ -112,16 +131,20 @@ class LockCopy:
         """End the copy at the first entry of a term. Return its table if it is complete, and this replica has won.
 
         A later leader must not use it, since this term's leader gives and frees locks without any entry.
+        After a forced recovery the log may lack such a leader, so only the very next term gets the counters.
         """
         table = self._build(now_ms) if has_won and self._is_complete else None
         if table is not None:
             table.term = term
+            if term != self._term + 1:
+                table.counters.clear()
         self.discard()
         return table
 
     def _build(self, now_ms: int) -> RowLocks:
         table = self._table = self._table or RowLocks(self._range_id, 0, self._intents)
-        for runs, grants in map(_decode, map(lz4.block.decompress, self._blocks)):
+        for runs, grants, counters in map(_decode, map(lz4.block.decompress, self._blocks)):
+            table.counters.update(counters)
             for locks, positions in runs:
                 table.clear(positions)
                 for transaction, mode, request_number, holder_xid in locks:

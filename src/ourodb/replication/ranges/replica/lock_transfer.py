@@ -3,7 +3,7 @@
 1. The leader writes its locks into the log (``lock_copy``), one part at a time, and serves on meanwhile. Each further
    pass has the positions that have changed during the one before. So the pause doesn't grow with the locks.
 2. It *freezes*: it serves no request, and proposes no change. Once its entries are applied, and so have freed their
-   locks, it logs the rest and the grants. Then Raft transfers the leadership.
+   locks, it logs the rest, the grants and the sequences' counters. Then Raft transfers the leadership.
 3. The leader whose first entry follows the complete copy starts with these locks.
 4. If the transfer fails, the leader logs that the copy is void. It thaws only once that entry is committed.
 
@@ -21,7 +21,15 @@ from collections.abc import Callable
 from ourodb.base import limits
 from ourodb.base.ports import NodeId, Scheduler
 from ourodb.replication.ranges.replica.entries import LOCKS, Head, encode_changes
-from ourodb.replication.ranges.replica.lock_copy import Grant, Run, encode_part, take_grants, take_runs
+from ourodb.replication.ranges.replica.lock_copy import (
+    Counter,
+    Grant,
+    Run,
+    encode_part,
+    take_counters,
+    take_grants,
+    take_runs,
+)
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 
@@ -54,6 +62,7 @@ class LockTransfer:
         """The ``Range.since`` for which the copy is made."""
         self._positions: deque[bytes] = deque()
         self._grants: deque[RowGrant] = deque()
+        self._counters: deque[Counter] = deque()
         """What is still to be logged in this pass."""
         self._pass_size = 0
         self._number = self._index = 0
@@ -76,7 +85,7 @@ class LockTransfer:
             self._positions = deque(self._table.positions())
             self._table.changed, self._pass_size = {}, len(self._positions)
             self._step = self._copy
-            self._log(take_runs(self._table, self._positions), [])
+            self._log(take_runs(self._table, self._positions), [], [])
         elif self._has_waited(limits.MERGE_SEALED_MS_MAX + limits.LOCK_TRANSFER_TIMEOUT_MS):
             self._step = self._cancel
 
@@ -91,7 +100,7 @@ class LockTransfer:
             if self._has_waited(limits.LOCK_TRANSFER_TIMEOUT_MS):
                 self._step = self._cancel
         elif self._positions:
-            self._log(take_runs(table, self._positions), [])
+            self._log(take_runs(table, self._positions), [], [])
         elif limits.OPEN_PIECE_KEYS_MAX < len(table.changed) < self._pass_size:
             self._positions, self._pass_size, table.changed = deque(table.changed), len(table.changed), {}
         else:
@@ -104,6 +113,7 @@ class LockTransfer:
         assert table is not None
         if self._has_applied_all():
             self._positions, self._grants = deque(table.changed or ()), deque(table.grants.values())
+            self._counters = deque(table.counters.items())
             self._step = self._finish
             self._step()
         elif self._has_waited(2 * limits.LOCK_TRANSFER_TIMEOUT_MS):
@@ -113,15 +123,16 @@ class LockTransfer:
         assert self._table is not None
         runs = take_runs(self._table, self._positions)
         grants = [] if self._positions else take_grants(self._grants)
-        is_last = not self._positions and not self._grants
-        if self._log(runs, grants, is_last=is_last) and is_last:
+        counters = [] if self._positions or self._grants else take_counters(self._counters)
+        is_last = not (self._positions or self._grants or self._counters)
+        if self._log(runs, grants, counters, is_last=is_last) and is_last:
             self._leader.group.transfer(self.successor)
             self._step = self._cancel
 
     def _cancel(self) -> None:
         """Log that the copy is void. Raft refuses this entry for as long as it tries to transfer the leadership."""
         self._number = 0
-        if self._log([], []):
+        if self._log([], [], []):
             self._step = self._thaw
 
     def _thaw(self) -> None:
@@ -135,10 +146,13 @@ class LockTransfer:
         self.is_active, self._table = False, None
         self._positions.clear()
         self._grants.clear()
+        self._counters.clear()
 
-    def _log(self, runs: list[Run], grants: list[Grant], *, is_last: bool = False) -> bool:
+    def _log(
+        self, runs: list[Run], grants: list[Grant], counters: list[Counter], *, is_last: bool = False
+    ) -> bool:
         """Propose the next part. If Raft refuses it, the attempt fails."""
-        part = encode_part(self._number, self.successor, runs, grants, is_last=is_last)
+        part = encode_part(self._number, self.successor, runs, grants, counters, is_last=is_last)
         index = self._propose_locks(part)
         if index is None:
             self._step = self._cancel

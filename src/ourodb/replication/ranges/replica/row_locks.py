@@ -106,6 +106,7 @@ class RowLocks:
     Attributes:
         grants: the grants, by transaction.
         intending: the grants that may have unlogged intents.
+        counters: how far each sequence has counted, by position. It lasts and travels as a lock does.
         readers: the callbacks of the reads that wait for an unlogged intent.
         era: the last era in which a majority has confirmed this leader.
         losses: how often it has taken the locks of transactions that may still commit.
@@ -119,6 +120,7 @@ class RowLocks:
         self.term = term
         self.grants: dict[bytes, RowGrant] = {}
         self.intending: dict[RowGrant, None] = {}
+        self.counters: dict[bytes, bytes] = {}
         self.readers: list[Callable[[], None]] = []
         self.era = self.losses = self.size = 0
         self.closed_until_ms = 0
@@ -295,7 +297,8 @@ class RowLocks:
                     self._newest = []
 
     def take_out(self, start: bytes) -> dict[bytes, list[RowLock]]:
-        """Remove and return the locks from a position on."""
+        """Remove the locks and counters from a position on, and return the locks."""
+        self.counters = {position: each for position, each in self.counters.items() if position < start}
         found = {position: locks for position, locks in self._locks.items() if position >= start}
         for position, locks in found.items():
             del self._locks[position]
@@ -309,6 +312,7 @@ class RowLocks:
     def split_off(self, number: int, start: bytes, intents: Intents) -> RowLocks:
         """Return the table of a range that was split off. It counts only if this node is that range's first leader."""
         table = RowLocks(number, FIRST_TERM, intents)
+        table.counters = {position: each for position, each in self.counters.items() if position >= start}
         for old in self.grants.values():
             grant = table.grants[old.transaction] = RowGrant(old.transaction, old.name)
             grant.request_number, grant.named_ms, grant.is_void = (
@@ -349,6 +353,7 @@ class RowLocks:
             for lock in locks:
                 lock.grant = self.grants[lock.grant.transaction]
         self._locks.update(right._locks)
+        self.counters.update(right.counters)
         self.size += right.size
 
     @property

@@ -90,7 +90,7 @@ class Seals:
             drain(right, then)
         elif left is None or left.leads or not left.leader or {*left.range.nodes} != {*right.range.nodes}:
             then()
-        elif right.has_lock_holders:
+        elif right.has_lock_holders or (right.row_locks is not None and right.row_locks.counters):
             hand_over(right, left.leader)
             self._await_leader(right, then, limits.LOCK_TRANSFER_TIMEOUT_MS)
         else:

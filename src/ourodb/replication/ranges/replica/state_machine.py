@@ -86,7 +86,7 @@ class StateMachine:
         elif entry.payload[0] == CLOSING:
             self.closed_us = head.stamp
         elif entry.payload[0] == LOCKS:
-            self.lock_copy.add(body_of(entry), self._driver.now_ms)
+            self.lock_copy.add(body_of(entry), entry.term, self._driver.now_ms)
         mutations = changes.made(entry.index, entry.term) or changes_of(entry)
         if head.epoch < range_.since:
             mutations = within(mutations, partial(self._may_write, range_))
