@@ -849,7 +849,7 @@ CASES = {
         1,
         side_effects="before themselves",
     ),
-    "a new oracle lacks no invalidation": Case(NO_FLOOR, STALE, under(LISTS, "depose"), CACHED, 2, first=3),
+    "a new oracle lacks no invalidation": Case(NO_FLOOR, STALE, under(LISTS, "depose"), CACHED, 2, first=4),
     "a lock lacks its values' time": Case(NO_TIME_OF_LOCKS, "behind its lock", BANK, CHANGING),
     "a nested query needs no timestamp request after a lock": Case(
         around(Backend, "_lock", confirmed_after_a_lock), "an orphan", FAMILIES, of_all(nests_one_in=1), 1
