@@ -266,6 +266,10 @@ MERGE_RETRY_MS: Final = 60_000
 MERGE_SEALED_MS_MAX: Final = 5_000
 """A replica cancels a merge that has kept its range sealed for so long."""
 
+MERGE_WAIT_MS: Final = 200
+MERGE_WAITS_MAX: Final = 25
+"""An operator's merge waits so long, and so often, for replicas that aren't ready, as just after a split."""
+
 MERGE_POLL_MS: Final = 20
 """Between two looks at the replicas of a sealed range."""
 

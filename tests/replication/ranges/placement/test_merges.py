@@ -8,7 +8,7 @@ from __future__ import annotations
 from itertools import combinations
 
 import pytest
-from tests.harness.virtual_ring import as_int, everything_passes
+from tests.harness.virtual_ring import LOSE, PASS, as_int, everything_passes
 from tests.replication.ranges.placement.neighbours import FAR, LEFT, RIGHT, Neighbours, split_at
 from tests.replication.ranges.replica.test_history_fetch import sources_give_no_history
 from tests.replication.ranges.replica.test_lost_majority import transfer, warnings
@@ -17,6 +17,7 @@ from tests.sim.planted.test_refill import what_is_deleted_is_soon_purged
 from ourodb.base import limits
 from ourodb.cluster.metadata.commands import CancelMerge, FinishMerge, ForceRanges, PlaceRanges
 from ourodb.cluster.metadata.entries import EntryLog
+from ourodb.cluster.peer.messages import Verb
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
 from ourodb.query.feed.basis import basis_of
@@ -303,6 +304,18 @@ def test_the_feed_still_knows_that_an_absorbed_range_was_forced() -> None:
     basis = basis_of(ring.node(0).view, table)
     ring.merge()
     assert basis_of(ring.node(0).view, table) == basis
+
+
+@pytest.mark.parametrize("is_soon", [True, False])
+def test_an_operators_merge_waits_a_little_for_the_replicas_of_a_new_range(is_soon: bool) -> None:
+    ring = Neighbours()
+    ring.fate = lambda message: LOSE if (message.verb, message.receiver) == (Verb.COPY, 2) else PASS
+    split_at(ring, RIGHT + 1)
+    told = ring.begin_merge(RIGHT + 1)
+    ring.run_for(1 if is_soon else 7)
+    ring.fate = everything_passes
+    ring.until(lambda: bool(told))
+    assert told[0]["is_merged"] if is_soon else "needs all replicas" in str(told[0])
 
 
 def test_an_operator_is_told_why_ranges_dont_merge() -> None:

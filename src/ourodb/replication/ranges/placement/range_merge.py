@@ -1,6 +1,7 @@
 """One attempt to merge a range into its left neighbour. Any node can make it; the metadata log alone decides.
 
-1. The node asks all replicas of both ranges whether they run, and how large they are.
+1. The node asks all replicas of both ranges whether they run, and how large they are. For an operator it waits a
+   few seconds for those that are starting.
 2. If the two are on different nodes, it moves the right range to those of the left one, and the attempt ends.
 3. It *seals* the right range, whose replicas then refuse writes, and reads that need the leader. Coordinators retry.
 4. It waits until every replica is prepared (``replication.ranges.replica.seals``). A majority won't do: the sealed log
@@ -83,6 +84,7 @@ class RangeMerge:
         self._done: OnProgress | None = done
         self._has_begun = False
         self._sealed = 0
+        self._waits_left = 0 if needs_cold else limits.MERGE_WAITS_MAX
 
     def start(self) -> None:
         """Ask the replicas of both ranges for their state."""
@@ -121,7 +123,10 @@ class RangeMerge:
 
     def _begin(self, states: States) -> None:
         left, right = self._left, self._right
-        if obstacle := self._obstacle(states) or self._size_obstacle(states):
+        if self._waits_left and None not in states.values() and self._obstacle(states):
+            self._waits_left -= 1
+            self._context.scheduler.after(limits.MERGE_WAIT_MS, self.start)
+        elif obstacle := self._obstacle(states) or self._size_obstacle(states):
             self._end(InvalidRequest(obstacle))
         elif {*left.nodes} != {*right.nodes}:
             self._context.submit(PlaceRanges(((right.id, left.nodes),)), self._on_move_outcome)
