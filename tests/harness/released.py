@@ -16,6 +16,7 @@ RELEASE_2 = "b5f00b098d7b97bb945378b8a31b78879b876f5e"
 RELEASE_3 = "c15e8f425fd5a0a14dae2a9bf346d46d82f631cb"
 RELEASE_4 = "d9f7fa1647ee20e0b3df435e933529bfaa64fae7"
 RELEASE_5 = "d7cf532069837acc2fd55b487221b3abe1cbfda7"
+RELEASE_6 = "2c83e5a24b77ba33dff1423d4976bbb562daa108"
 PROJECT = Path(__file__).resolve().parents[2]
 UNPACKED = PROJECT / "build" / "released"
 """Tests share the sources, so that Python compiles them once."""

@@ -7,7 +7,7 @@ import re
 
 from ourodb.base import limits
 from ourodb.base.observe.metrics import STEPS
-from ourodb.cluster.gossip.features import RELEASE_5, RELEASE_6
+from ourodb.cluster.gossip.features import RELEASE_5, RELEASE_6, RELEASE_7
 from ourodb.postgres import activity_file, folder, stored_settings, xids
 from ourodb.postgres.library import SOURCES
 from ourodb.replication.kv.messages import protocol
@@ -67,6 +67,7 @@ def header() -> str:
         "TABLE_SLOTS": activity_file.TABLE_SLOTS,
         "RELEASE_5": RELEASE_5,
         "RELEASE_6": RELEASE_6,
+        "RELEASE_7": RELEASE_7,
     }
     strings = {
         "VALUE_MOVED": protocol.MOVED,

@@ -22,9 +22,11 @@ RELEASE_4: Final = 14
 RELEASE_5: Final = 15
 """Commit d7cf5320, 0.4.0: PostgreSQL on every node, its feed and its past, and encrypted backups."""
 RELEASE_6: Final = 16
-"""This release, 0.5.0; docs/internals/formats.md lists what it adds."""
-NEWEST: Final = RELEASE_6
-PREVIOUS: Final = RELEASE_5
+"""Commit 2c83e5a2, 0.5.0: large transactions, spread tables, more kinds of index, and locks that travel."""
+RELEASE_7: Final = 17
+"""This release, 0.6.0; docs/internals/formats.md lists what it adds."""
+NEWEST: Final = RELEASE_7
+PREVIOUS: Final = RELEASE_6
 """The level of a cluster whose founder holds the upgrade."""
 OLDEST_HELD: Final = RELEASE_3
 """The oldest release to which a held upgrade can return."""

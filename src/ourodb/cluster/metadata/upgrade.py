@@ -12,14 +12,26 @@ from contextlib import suppress
 from typing import Final
 
 from ourodb.base.ports import NodeId, Store
-from ourodb.cluster.gossip.features import NEWEST, OLDEST_HELD, RELEASE_4, RELEASE_5
+from ourodb.cluster.gossip.features import NEWEST, OLDEST_HELD, RELEASE_4, RELEASE_5, RELEASE_6
 from ourodb.cluster.gossip.gossip import Gossip
 from ourodb.cluster.gossip.state import FEATURE_LEVEL, HELD_LEVEL
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
-from ourodb.storage.engine.families import FORMAT, FORMAT_KEY, METADATA, RELEASE_4_FORMAT, RELEASE_5_FORMAT
+from ourodb.storage.engine.families import (
+    FORMAT,
+    FORMAT_KEY,
+    METADATA,
+    RELEASE_4_FORMAT,
+    RELEASE_5_FORMAT,
+    RELEASE_6_FORMAT,
+)
 
-STORE_FORMATS: Final = ((NEWEST, FORMAT), (RELEASE_5, RELEASE_5_FORMAT), (RELEASE_4, RELEASE_4_FORMAT))
+STORE_FORMATS: Final = (
+    (NEWEST, FORMAT),
+    (RELEASE_6, RELEASE_6_FORMAT),
+    (RELEASE_5, RELEASE_5_FORMAT),
+    (RELEASE_4, RELEASE_4_FORMAT),
+)
 """(a feature level, the store format that keeps all earlier releases out), the newest first."""
 
 HOLDS: Final = " (holds the upgrade)"

@@ -35,7 +35,8 @@ FORMAT_KEY: Final = b"store/format"
 FIRST_FORMAT: Final = 1
 RELEASE_4_FORMAT: Final = 2
 RELEASE_5_FORMAT: Final = 3
-FORMAT: Final = 4
+RELEASE_6_FORMAT: Final = 4
+FORMAT: Final = 5
 """All formats have the same keys and rows. A finished upgrade raises the number, to keep older releases out."""
 
 PAST_SINCE: Final = b"past-since/"

@@ -112,6 +112,7 @@ enum {
     TABLE_SLOTS = 2048,
     RELEASE_5 = 15,
     RELEASE_6 = 16,
+    RELEASE_7 = 17,
 };
 
 #define MOMENT_NEW UINT64CONST(0x0)
