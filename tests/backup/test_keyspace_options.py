@@ -55,7 +55,20 @@ def test_postgres_gets_its_options_or_the_difference_is_named(saved, centers, pr
     new = grown(before, *map(schema_change, options_of_backup(as_requested(old, POSTGRES_KEYSPACE), before)))
     expected = old if is_brought else before
     assert as_requested(new, POSTGRES_KEYSPACE) == as_requested(expected, POSTGRES_KEYSPACE)
-    assert len(steps_between(old, new, POSTGRES_KEYSPACE)) == (not is_brought)
+    assert bool(steps_between(old, new, POSTGRES_KEYSPACE)) == (not is_brought)
+
+
+@pytest.mark.parametrize(
+    ("saved", "options"),
+    [
+        (TWO, "--copies=2"),
+        ("replication = {'class': 'NetworkTopologyStrategy', 'eu': 2, 'us': 1}", "--copies=eu=2,us=1"),
+        (f"{TWO} AND history_seconds = 5400", "--history=90m --copies=2"),
+    ],
+)
+def test_the_copies_and_the_history_of_postgres_come_back_without_cql(saved, options) -> None:
+    (step,) = steps_between(with_postgres("eu eu us", saved), with_postgres("eu", DEFAULT), POSTGRES_KEYSPACE)
+    assert step["command"] == f"ouro storage {options}"
 
 
 @pytest.mark.slow

@@ -416,7 +416,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         ),
     },
     "docs/operations/backup.md": {
-        "--keyspace system-postgres": NotTyped(
+        "--postgres --replace": NotTyped(
             "this page's cluster has no PostgreSQL",
             "tests/postgres/test_settings.py::test_settings_return_with_a_backup_and_the_option_ends_a_lockout",
         ),

@@ -27,6 +27,7 @@ ON_POSTGRESQL = (
     "docs/migrating/",
     "docs/operations/point-in-time.md",
     "docs/operations/sizing-postgresql.md",
+    "docs/operations/storage.md",
     "docs/reference/differences.md",
 )
 """Prefixes of the pages whose examples need a cluster that serves PostgreSQL."""

@@ -58,7 +58,7 @@ def accident(ring, tmp_path_factory):
 
 
 def check_restores(ring, target, before):
-    restore = ["restore", target, *home(ring), "--keyspace", POSTGRES_KEYSPACE, "--at", before]
+    restore = ["restore", target, *home(ring), "--postgres", "--at", before]
     assert "has PostgreSQL's data" in refusal(ouro_here(*restore))
     answer(ouro_here(*restore, "--replace", "--json"))
     ring.wait_for_postgres()
@@ -135,12 +135,12 @@ def test_a_new_cluster_replaces_a_lost_one(postgres_programs, tmp_path):
             )
         )
         assert "another cluster" in ouro_here(*backup).stderr
-        shell, servers, schedule = (
+        storage, servers, schedule = (
             shlex.split(line) for line in printed.splitlines() if line.startswith("    ouro")
         )
-        assert shell == ["ouro", "shell", "-e", f"{alter} history_seconds = 600"]
+        assert storage == ["ouro", "storage", "--history=10m"]
         assert schedule[3:] == ["--every", "1h", "--keep", "7d", "--take-over"]
-        new.session.execute(shell[-1])
+        assert answer(ouro_here(*storage[1:], *home(new), "--json"))["history_s"] == 600
         answer(ouro_here(*servers[1:], *home(new), "--json"))
         new.wait_for_postgres()
         new.psql("INSERT INTO notes VALUES (2, 'new')")
@@ -155,6 +155,7 @@ def test_a_new_cluster_replaces_a_lost_one(postgres_programs, tmp_path):
 def test_a_merge_leaves_the_keyspace_out(ring, accident):
     merge = ["restore", accident[0], *home(ring), "--merge"]
     assert "only whole" in refusal(ouro_here(*merge, "--keyspace", POSTGRES_KEYSPACE))
+    assert "--postgres restores PostgreSQL" in refusal(ouro_here(*merge, "--keyspace", "postgres"))
     report = answer(ouro_here(*merge, "--json"))
     assert list(report["keyspaces"]) == ["shop"]
     assert any(POSTGRES_KEYSPACE in warning for warning in report["warnings"])

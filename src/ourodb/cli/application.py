@@ -44,6 +44,7 @@ from ourodb.cli.ring import ring
 from ourodb.cli.servers import Choice, servers
 from ourodb.cli.snapshot import snapshot, snapshots
 from ourodb.cli.status import status
+from ourodb.cli.storage import storage
 from ourodb.cli.tables import tables
 from ourodb.cli.upgrade import upgrade
 from ourodb.cli.users import add
@@ -280,6 +281,7 @@ application.command("start", help="The same as up.")(up)
 application.command("stop", help="The same as down.")(down)
 application.command()(install_postgres)
 application.command()(servers)
+application.command()(storage)
 application.command()(handover)
 application.command()(ok_to_stop)
 

@@ -37,7 +37,7 @@ GROUPS: Final = {
     "Work with data": "shell psql import export follow bench",
     "Inspect a cluster": "status tables ring ranges operations gossip metadata",
     "Change a cluster": "decommission remove rebalance heal upgrade servers handover lead move split merge",
-    "Keep data safe": "backup snapshot snapshots restore repair views user certificates",
+    "Keep data safe": "storage backup snapshot snapshots restore repair views user certificates",
 }
 """The commands, as the help lists them."""
 _GROUP_OF: Final = {name: group for group, names in GROUPS.items() for name in names.split()}

@@ -73,7 +73,7 @@ def choose(options: RestoreOptions, keyspaces: Mapping[str, Keyspace], what: str
     if options.tables:
         choices = _of_tables(options.tables, there, named, what)
     elif absent := [source for source, _ in named if source not in there]:
-        raise NotThereError(f"{what} has no keyspace {absent[0]}; it has {listed(there)}")
+        raise NotThereError(_absence(absent[0], there, what))
     else:
         choices = [Selection(new, source, {}) for source, new in named or [(name, name) for name in there]]
     if options.as_keyspace is not None:
@@ -95,6 +95,18 @@ def choose(options: RestoreOptions, keyspaces: Mapping[str, Keyspace], what: str
         if found.setdefault(choice.name, choice) is not choice:
             raise RestoreError(f"two keyspaces can't both be called {choice.name}")
     return [found[name] for name in sorted(found)]
+
+
+def _absence(name: str, there: Collection[str], what: str) -> str:
+    """Say that a keyspace isn't there.
+
+    ``--keyspace postgres`` gets a hint, and isn't taken for PostgreSQL: it may name a dropped keyspace of CQL, and with
+    ``--replace`` a wrong guess would discard PostgreSQL's data.
+    """
+    if name == POSTGRES_KEYSPACE:
+        return f"{what} has no data of PostgreSQL, and so no keyspace {name}; it has {listed(there)}"
+    hint = ". --postgres restores PostgreSQL, with all its databases" if POSTGRES_KEYSPACE in there else ""
+    return f"{what} has no keyspace {name}; it has {listed(there)}{hint}"
 
 
 def _keyspace(text: str, there: Mapping[str, Keyspace]) -> tuple[str, str]:
@@ -156,7 +168,7 @@ def _table(text: str, there: Mapping[str, Keyspace], sources: Sequence[str], wha
         cql_names = [name for name in names if POSTGRES_KEYSPACE not in name]
         raise NotThereError(
             f"{what} has no table {text}{where} in CQL{f', only {listed(cql_names)}' if cql_names else ''}. --table"
-            f" can't restore a table of PostgreSQL: restore a backup with --keyspace {POSTGRES_KEYSPACE} into a second"
+            " can't restore a table of PostgreSQL: restore a backup with --postgres into a second"
             " cluster, and copy the table from there with pg_dump --table"
         )
     raise NotThereError(f"{what} has no table {text}{where}; {hint}")

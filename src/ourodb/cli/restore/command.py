@@ -15,6 +15,7 @@ from ourodb.client.admin import AdminError, split
 from ourodb.client.credentials import current
 from ourodb.client.local.layout import LayoutError
 from ourodb.config import expanded
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
 
 BACKUPS = "From backups"
@@ -49,6 +50,10 @@ def restore(
             " --into.",
         ),
     ] = None,
+    postgres: Annotated[
+        bool,
+        typer.Option("--postgres", help="Only PostgreSQL's data: all its databases, roles and settings."),
+    ] = False,
     keyspace: Annotated[
         list[str] | None,
         typer.Option(metavar="NAME[=NEW]", help="Only this keyspace; NAME=NEW renames it. May be repeated."),
@@ -133,7 +138,7 @@ def restore(
     places = into or []
     options = RestoreOptions(
         sources or [],
-        keyspace or (),
+        [*(keyspace or ()), *[POSTGRES_KEYSPACE] * postgres],
         replication,
         consistency,
         tables=table or (),

@@ -6,15 +6,18 @@ A restore leaves these to the operator, since the cluster may only be a copy for
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+import shlex
+from collections.abc import Collection, Iterator, Sequence
 from typing import TypedDict
 
 from ourodb.backup.load.messages import Settings
 from ourodb.backup.plan.options import RestoreOptions
 from ourodb.backup.plan.search import RestorePoint, newest_of
 from ourodb.cql.schema.cql_text import alter_keyspace, alterable_options
+from ourodb.cql.schema.keyspaces import centers_with_replicas
+from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
-from ourodb.server.admin.backups import schedule_command
+from ourodb.server.admin.backups import duration_text, schedule_command
 
 
 class NextStep(TypedDict):
@@ -53,6 +56,10 @@ def _of_keyspace(one: RestorePoint, here: Settings, options: RestoreOptions) -> 
         differing.pop("leaders", None)
     if options.replication is not None or name == POSTGRES_KEYSPACE:
         differing.pop("spans", None)
+    if name == POSTGRES_KEYSPACE:
+        yield from _of_storage(one.keyspace, differing)
+        differing.pop("history_seconds", None)
+        differing.pop("replication", None)
     if differing:
         has = " and ".join(f"{option} = {present[option]}" for option in differing)
         # Single quotes around the statement would make its own unreadable.
@@ -60,4 +67,23 @@ def _of_keyspace(one: RestorePoint, here: Settings, options: RestoreOptions) -> 
         yield NextStep(
             text=f"Keyspace {name} has {has}, unlike in the backup. If the backup's options fit this cluster",
             command=f'ouro shell -e "{statement}"',
+        )
+
+
+def _of_storage(saved: Keyspace, differing: Collection[str]) -> Iterator[NextStep]:
+    """The differences in PostgreSQL's keyspace that ``ouro storage`` removes, so that its operator needs no CQL."""
+    options = {}
+    if "history_seconds" in differing:
+        options["history"] = duration_text(saved.history_seconds)
+    if "replication" in differing:
+        centers = ",".join(
+            f"{center}={count}" for center, count in centers_with_replicas(saved.replication).items()
+        )
+        options["copies"] = centers or saved.replication.options["replication_factor"]
+    if options:
+        yield NextStep(
+            text=f"The backup has other settings for PostgreSQL's {' and '.join(options)}. If they fit this cluster",
+            command=shlex.join(
+                ["ouro", "storage", *(f"--{name}={value}" for name, value in options.items())]
+            ),
         )

@@ -55,6 +55,12 @@ class Servers(Struct):
     all_serve: bool
 
 
+class Storage(Struct):
+    history_s: int | None = None
+    copies: int | dict[str, int] | None = None
+    """In all, or for each data centre."""
+
+
 class Move(Struct, rename={"source": "from"}):
     range: int
     source: NodeId

@@ -13,7 +13,7 @@ from ourodb.backup.taking.schedule import Wanted
 from ourodb.base.addresses import host_and_port
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
-from ourodb.server.admin import bodies, operations, ranges, repair, status, upgrade
+from ourodb.server.admin import bodies, operations, ranges, repair, status, storage, upgrade
 from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Probe, Run, RunEnd, RunFile, RunJob
 from ourodb.server.admin.changes import changes
 from ourodb.server.admin.handover import Handovers
@@ -69,6 +69,7 @@ def route_table(
         Route("GET", "/operations", MONITOR, None, partial(operations.operations_report, node)),
         Route("GET", "/handover", MONITOR, None, handovers.report),
         Route("GET", "/servers", MONITOR, None, handovers.report_servers),
+        Route("GET", "/storage", MONITOR, None, partial(storage.storage_report, node)),
         Route("GET", "/stopping", MONITOR, None, readiness.report_stopping),
         Route("GET", "/heal", MONITOR, None, partial(operations.healing_report, node)),
         Route("GET", "/upgrade", MONITOR, None, partial(upgrade.upgrade_report, node)),
@@ -96,6 +97,7 @@ def route_table(
         Route("POST", "/snapshots/delete", OPERATE, bodies.Snapshot, snapshots.delete),
         Route("POST", "/user", SUPERUSER, bodies.User, _awaited(operations.add_user, node)),
         # No permission of CQL covers PostgreSQL's rows.
+        Route("POST", "/storage", SUPERUSER, bodies.Storage, _awaited(storage.set_storage, node)),
         Route("GET", "/hot-rows", SUPERUSER, None, reports.hot_rows),
         Route("GET", "/range-keys", SUPERUSER, None, reports.range_keys.report),
         # A backup is the right to read everything.
