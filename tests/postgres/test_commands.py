@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 from tests.harness.nodes import free_port
-from tests.postgres.rings import postgres_ring
+from tests.postgres.rings import postgres_ring, shared_programs
 
 from ourodb.base.children import child_command
 from ourodb.base.trust import Trust
@@ -46,6 +46,13 @@ def test_install_postgres_keeps_the_programs_and_has_the_extension(postgres_prog
     installed = json.loads(ouro("install-postgres", "--json"))
     assert installed["programs"] == str(postgres_programs)
     assert b"_PG_init" in Path(installed["extension"]).read_bytes()
+
+
+def test_install_postgres_builds_for_the_programs_that_a_node_is_given(tmp_path: Path) -> None:
+    own = f"--postgres-bin={shared_programs()}"
+    assert json.loads(ouro("install-postgres", own, "--json"))["programs"] == str(shared_programs())
+    assert "no program 'postgres'" in ouro("install-postgres", f"--postgres-bin={tmp_path}", code=1)
+    assert "without --postgres-bin" in ouro("install-postgres", own, "--with=postgis", code=2)
 
 
 def test_up_prints_a_url_that_psql_takes(tmp_path: Path, postgres_programs: Path) -> None:

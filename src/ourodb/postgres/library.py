@@ -160,7 +160,7 @@ def build(
     except OSError as error:
         raise ConfigurationProblem(
             f"can't build OuroDB's extension of PostgreSQL in {cache}: {error.strerror}. Run `ouro install-postgres`"
-            " as root, or name another folder in XDG_CACHE_HOME"
+            " as root, with the node's --postgres-bin if it has one, or name another folder in XDG_CACHE_HOME"
         ) from error
     return library
 
