@@ -60,6 +60,7 @@ def test_servers_through_restarts(make_ring: Callable[..., Ring]) -> None:
     "commit",
     [
         released.RELEASE_5,
+        released.RELEASE_6,
         *(
             pytest.param(one, marks=pytest.mark.soak)
             for one in (released.RELEASE_2, released.RELEASE_3, released.RELEASE_4)

@@ -14,7 +14,7 @@ from random import Random
 
 import pytest
 from tests.cluster.metadata.changes import CLUSTER, keyspace, newcomer, schema_change, table, with_leaders
-from tests.harness.released import RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, sources
+from tests.harness.released import RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, RELEASE_6, sources
 
 from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import commands
@@ -35,6 +35,7 @@ SHARED = {
     features.RELEASE_3: [features.RELEASE_3, features.NEWEST],
     features.RELEASE_4: [features.RELEASE_4, features.NEWEST],
     features.RELEASE_5: [features.RELEASE_5, features.NEWEST],
+    features.RELEASE_6: [features.RELEASE_6, features.NEWEST],
 }
 """The levels that a log may reach before a node of the older release joins."""
 
@@ -127,8 +128,9 @@ def views(logs: str, **environment: str) -> list[str]:
         (RELEASE_3, features.RELEASE_3),
         (RELEASE_4, features.RELEASE_4),
         (RELEASE_5, features.RELEASE_5),
+        (RELEASE_6, features.RELEASE_6),
     ],
-    ids=["release_2", "release_3", "release_4", "release_5"],
+    ids=["release_2", "release_3", "release_4", "release_5", "release_6"],
 )
 def test_the_same_entries_give_the_same_views(release: str, older: int, tmp_path: Path) -> None:
     logs = "\n".join(log_of(seed, older) for seed in range(LOGS))

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from cassandra.auth import PlainTextAuthProvider
 from tests.harness.nodes import NodeProcess
-from tests.harness.released import RELEASE_2, RELEASE_3, RELEASE_5, sources
+from tests.harness.released import RELEASE_2, RELEASE_3, RELEASE_5, RELEASE_6, sources
 from tests.harness.ring import SECRET, Ring, connect_to, eventually
 
 import ourodb
@@ -27,6 +27,7 @@ pytestmark = pytest.mark.slow
 each_release = pytest.mark.parametrize(
     "release", [RELEASE_3, pytest.param(RELEASE_2, marks=pytest.mark.thorough)], ids=lambda commit: commit[:7]
 )
+VERSIONS = {RELEASE_2: "0.2.0", RELEASE_3: "0.2.0", RELEASE_5: "0.4.0", RELEASE_6: "0.5.0"}
 WORDS = """'org.apache.cassandra.index.sasi.SASIIndex' WITH OPTIONS = {'tokenization_skip_stop_words': 'true',
     'analyzer_class': 'org.apache.cassandra.index.sasi.analyzer.StandardAnalyzer'}"""
 SHOP = (
@@ -45,7 +46,7 @@ def replaced(folder: Path, release: str, *options: str) -> Iterator[NodeProcess]
     package.symlink_to(sources(folder, release) / "ourodb")
     with Ring(folder, 1, options=options, environment=lambda _: {"PYTHONPATH": str(package.parent)}) as ring:
         node = ring.nodes[0].start()
-        assert f"OuroDB {'0.4.0' if release == RELEASE_5 else '0.2.0'} ready" in node.output
+        assert f"OuroDB {VERSIONS[release]} ready" in node.output
         package.unlink()
         package.symlink_to(Path(ourodb.__file__).parent)
         yield node
@@ -85,7 +86,9 @@ def test_logins_joins_and_functions(tmp_path: Path, release: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "release", [RELEASE_3, pytest.param(RELEASE_5, marks=pytest.mark.thorough)], ids=["3", "5"]
+    "release",
+    [RELEASE_3, *(pytest.param(one, marks=pytest.mark.thorough) for one in (RELEASE_5, RELEASE_6))],
+    ids=["3", "5", "6"],
 )
 def test_the_page_word_lists_backups_and_restores(tmp_path: Path, release: str) -> None:
     with replaced(tmp_path, release) as node:

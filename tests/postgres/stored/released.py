@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from unittest.mock import patch
 
-from tests.harness.released import PROJECT, RELEASE_4, RELEASE_5, sources
+from tests.harness.released import PROJECT, RELEASE_4, RELEASE_5, RELEASE_6, sources
 from tests.postgres.builds import ASSERTIONS, checking_compiler
 
 from ourodb.base.children import OURO, child_command
@@ -18,7 +18,11 @@ from ourodb.postgres.library import COMPILER_VARIABLE
 from ourodb.testing.ring import Ring, RingNode
 
 BUILD = "from {} import library, programs; library.find_library(programs.find_programs())"
-RELEASES = {RELEASE_4: ("0.3.0", "ourodb.server.postgres"), RELEASE_5: ("0.4.0", "ourodb.postgres")}
+RELEASES = {
+    RELEASE_4: ("0.3.0", "ourodb.server.postgres"),
+    RELEASE_5: ("0.4.0", "ourodb.postgres"),
+    RELEASE_6: ("0.5.0", "ourodb.postgres"),
+}
 """Each one's version, and its package that builds the extension."""
 
 

@@ -1,6 +1,6 @@
-"""``ouro`` of 0.3.0, whose gateway never asks to resolve the second half of a large commit's intents.
+"""``ouro`` of older releases, stalled so that a large commit's intents stay unresolved.
 
-Only that release's packages may be imported here.
+Each function may import only the packages of its release.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ STALLED = "half of a large commit is resolved"
 
 
 def main() -> None:
+    """0.3.0, whose gateway never asks to resolve the second half of the intents."""
     from ourodb import cli
     from ourodb.replication.ranges.open_transactions import steps
     from ourodb.replication.ranges.open_transactions.errand import Errand
@@ -36,4 +37,13 @@ def main() -> None:
         heard(errand, piece, start, end, reply)
 
     Errand._send, Errand._heard = send_first_half, count
+    cli.main()
+
+
+def without_resolver() -> None:
+    """0.5.0, whose leaders resolve only those flushed intents that a request meets."""
+    from ourodb import cli
+    from ourodb.replication.kv.replica.intent_resolver import IntentResolver
+
+    IntentResolver._resolve_next = lambda *_: None
     cli.main()

@@ -1,4 +1,4 @@
-"""A ring of 0.3.0 or 0.4.0 is upgraded node by node while pgbench writes to its PostgreSQL.
+"""A ring of 0.3.0, 0.4.0 or 0.5.0 is upgraded node by node while pgbench writes to its PostgreSQL.
 
 If this fails, an upgrade or its rollback loses commits, or the older release opens data that it would misread.
 """
@@ -14,10 +14,11 @@ from functools import partial
 import psycopg2
 import pytest
 from tests.backup.commands import answer, home, ouro_here
-from tests.harness.released import RELEASE_5
+from tests.harness.released import RELEASE_5, RELEASE_6
 from tests.postgres.catalog.test_starts import problem_of
 from tests.postgres.faults.audit import audit
 from tests.postgres.faults.load import INTERRUPTIONS, TABLES, Migrator, Pgbench
+from tests.postgres.stored.large import FLUSHING
 from tests.postgres.stored.released import released_cluster
 from tests.postgres.tables.sessions import outcome, run
 
@@ -39,6 +40,8 @@ BOOKINGS = """CREATE TABLE bookings (during int4range, EXCLUDE USING gist (durin
     CREATE INDEX ON bookings USING brin (lower(during));
     CREATE INDEX ON bookings USING gist (during); INSERT INTO bookings VALUES ('[1,5)')"""
 """0.4.0 can write these indexes only without cells and BRIN's entries."""
+SPREAD = """CREATE EXTENSION ourodb; CREATE TABLE spread (id int PRIMARY KEY, turn int); SELECT ourodb.spread('spread');
+    INSERT INTO spread SELECT generate_series(1, 200), 0"""
 INDEXED = "CREATE TABLE {0} AS SELECT 1 AS id; CREATE UNIQUE INDEX {0}_key ON {0} (id)"
 
 
@@ -108,7 +111,7 @@ def test_forth_and_back_and_forth_under_pgbench(postgres_programs, tmp_path):
         ring.wait_for_postgres()
         assert_whole(ring, pgbench)
         serving.is_released = True
-        with pytest.raises(RingError, match="store format 4"):
+        with pytest.raises(RingError, match="store format 5"):
             serving.start()
 
     with released_cluster(1) as ring:
@@ -117,11 +120,16 @@ def test_forth_and_back_and_forth_under_pgbench(postgres_programs, tmp_path):
 
 
 @pytest.mark.parametrize("rolled_back", [1, pytest.param(3, marks=pytest.mark.soak)])
-def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_path, connect, rolled_back):
+@pytest.mark.parametrize("release", [RELEASE_5, RELEASE_6], ids=["0.4.0", "0.5.0"])
+def test_forth_and_back_and_forth_while_all_nodes_serve(
+    postgres_programs, tmp_path, connect, release, rolled_back
+):
     over = threading.Event()
-    with released_cluster(3, release=RELEASE_5) as ring, ThreadPoolExecutor(1) as pool:
+    with released_cluster(3, release=release) as ring, ThreadPoolExecutor(1) as pool:
         ring.let_all_serve()
         ring.psql(TABLES, BOOKINGS, *map(INDEXED.format, ("held", "finished")))
+        if release == RELEASE_6:
+            ring.psql(SPREAD)
         urls = [ring.postgres_url(node=node.number) for node in ring.nodes]
         anywhere = f"{ring.postgres_url()}&load_balance_hosts=random"
         pgbench, migrators = (
@@ -165,6 +173,16 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
                 )
             return False
 
+        def check_large_update(node) -> bool:
+            """One server flushes its locks and writes to leaders of either release, and all must see the commit."""
+            with suppress(*INTERRUPTIONS):
+                turn = next(turns)
+                run(connect(urls[node.number]), f"{FLUSHING}; UPDATE spread SET turn = {turn}")
+                for url in urls:
+                    assert run(connect(url), "SELECT turn, count(*) FROM spread GROUP BY 1") == [(turn, 200)]
+                return True
+            return False
+
         def check(node) -> None:
             """One server changes the schema, and all must see that and each other's commits."""
             ring.wait_for_postgres()
@@ -174,20 +192,12 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
                 until(partial(audit, url, pgbench, *migrators), node.last_words)
             until(check_locks, node.last_words)
             until(partial(check_bookings, node), node.last_words)
+            if release == RELEASE_6:
+                until(partial(check_large_update, node), node.last_words)
             labels.extend(int(ring.psql("SELECT txid_current()", url=url)) for url in urls)
 
-        writer = pool.submit(pgbench.run, over)
-        try:
-            wait_for_commit(pgbench, ring.nodes[0])
-            for is_released, count in ((False, 3), (True, rolled_back), (False, rolled_back)):
-                for node in ring.nodes[:count]:
-                    # After a kill, one release replays the logs of the other.
-                    node.kill() if node.number == 0 else node.stop()
-                    node.is_released, node.extra_options = is_released, ("--upgrade=hold",)
-                    node.start()
-                    ring.wait_until_all_up()
-                    check(node)
-            until(lambda: len(node.status("/upgrade")["held_by"]) == 3)
+        def finish_from_release_5(node) -> None:
+            """What 0.5.0 has added waits for the end of the upgrade."""
             assert adoption_rewrites(ring, "held")
             early, reader, snapshot = connect(urls[1]), connect(urls[2]), "SELECT pg_current_snapshot()"
             assert outcome(reader, snapshot) == "0A000"
@@ -204,10 +214,29 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(postgres_programs, tmp_p
                 ring.psql(f"INSERT INTO finished VALUES ({number})", url=url)
             inserts = "SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 'finished'"
             until(lambda: run(reader, inserts) == [(2,)])
+
+        writer = pool.submit(pgbench.run, over)
+        try:
+            wait_for_commit(pgbench, ring.nodes[0])
+            for is_released, count in ((False, 3), (True, rolled_back), (False, rolled_back)):
+                for node in ring.nodes[:count]:
+                    # After a kill, one release replays the logs of the other.
+                    node.kill() if node.number == 0 else node.stop()
+                    node.is_released, node.extra_options = is_released, ("--upgrade=hold",)
+                    node.start()
+                    ring.wait_until_all_up()
+                    check(node)
+            until(lambda: len(node.status("/upgrade")["held_by"]) == 3)
+            if release == RELEASE_5:
+                finish_from_release_5(node)
+            else:
+                assert node.status("/upgrade", {"finish": True})["is_finished"]
+                check(node)
+                assert labels == sorted(set(labels))
         finally:
             over.set()
             writer.result()
         assert node.stop() == 0
         node.is_released = True
-        with pytest.raises(RingError, match="store format 4"):
+        with pytest.raises(RingError, match="store format 5"):
             node.start()

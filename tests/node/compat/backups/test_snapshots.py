@@ -11,7 +11,7 @@ import pytest
 from cassandra.cluster import Cluster
 from tests.backup.commands import ouro_here
 from tests.harness.nodes import NodeProcess
-from tests.harness.released import RELEASE_1, RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, sources
+from tests.harness.released import RELEASE_1, RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, RELEASE_6, sources
 
 from ourodb.client.admin import call
 
@@ -42,15 +42,13 @@ def take(node: NodeProcess) -> str:
 
 
 @pytest.mark.parametrize(
-    "release", [RELEASE_1, RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5], ids=list("12345")
+    "release", [RELEASE_1, RELEASE_2, RELEASE_3, RELEASE_4, RELEASE_5, RELEASE_6], ids=list("123456")
 )
 def test_a_released_snapshot_restores(release: str, tmp_path: Path) -> None:
     """As a node and as rows. While the upgrade is held, the releases from 3 on also restore a snapshot of this one."""
     released = {"PYTHONPATH": str(sources(tmp_path / "released", release))}
     old, back = (NodeProcess(tmp_path / name, environment=released) for name in ("old", "back"))
-    new = NodeProcess(
-        tmp_path / "new", *["--upgrade", "hold"] * (release in (RELEASE_3, RELEASE_4, RELEASE_5))
-    )
+    new = NodeProcess(tmp_path / "new", *["--upgrade", "hold"] * (release not in (RELEASE_1, RELEASE_2)))
     try:
         execute(old.start(), *SHOP)
         made = take(old)
@@ -60,7 +58,7 @@ def test_a_released_snapshot_restores(release: str, tmp_path: Path) -> None:
         merged = ouro_here("restore", made, "--into", admin(new), "--keyspace", "shop=again")
         assert merged.returncode == 0, merged.stderr
         assert execute(new, "SELECT c FROM again.t") == [0, 1]
-        if release in (RELEASE_3, RELEASE_4, RELEASE_5):
+        if release not in (RELEASE_1, RELEASE_2):
             restore = [sys.executable, "-m", "ourodb.cli", "restore", take(new)]
             new.kill()
             subprocess.run([*restore, "--data", back.data], env=os.environ | released, check=True)

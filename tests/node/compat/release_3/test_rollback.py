@@ -107,7 +107,7 @@ def test_a_finished_upgrade_refuses_the_older_release(make_ring, released, tmp_p
     assert "upgrade" not in str(first.admin("status")["warnings"])
 
     second.stop()
-    with pytest.raises(RuntimeError, match="store format 4"):
+    with pytest.raises(RuntimeError, match="store format 5"):
         start_as(second, released)
 
     shutil.rmtree(second.data)
