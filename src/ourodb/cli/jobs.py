@@ -52,6 +52,7 @@ def backup_scheduled() -> None:
             schedule.rate,
             run=request["run"],
             recipients=schedule.recipients,
+            continues=schedule.last_us > 0,
         )
         outcome = runner.take()
         _print({"warnings": [*outcome.warnings, *(last_copies(outcome.pruned) if outcome.pruned else ())]})

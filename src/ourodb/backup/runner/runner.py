@@ -29,7 +29,7 @@ from ourodb.backup.runner.uploads import CopyLost, Uploads
 from ourodb.backup.targets import ownership, publication
 from ourodb.backup.targets.publication import Displaced, Incomplete
 from ourodb.backup.targets.retention import Pruned, prune
-from ourodb.backup.targets.target import Target
+from ourodb.backup.targets.target import Target, TargetError
 from ourodb.base.limits.backup import BACKUP_CUTS_MAX, BACKUP_HEARTBEAT_SECONDS
 from ourodb.client.admin import AdminClient, AdminError, NoAnswerError
 from ourodb.cluster.metadata.snapshot import decode_view
@@ -80,6 +80,7 @@ class Runner:
         rate: bytes a second for each node; 0: any number.
         run: the run that the schedule has begun; 0: begin one, which ends any other.
         recipients: the public keys to encrypt to, if any.
+        continues: the schedule has succeeded before, so the target must have backups.
     """
 
     client: AdminClient
@@ -90,6 +91,7 @@ class Runner:
     on_progress: Callable[[Progress], None] = lambda progress: None
     run: int = 0
     recipients: Sequence[str] = ()
+    continues: bool = False
 
     def __post_init__(self) -> None:
         self.warnings: list[str] = []
@@ -196,6 +198,8 @@ class Runner:
     def _attempt(self) -> Backup:
         self.on_progress(Progress(CUTTING))
         self._attempts += 1
+        if self._attempts == 1:
+            self._check_has_last()
         # A mistake in the target's address must not end the run of another command.
         self.claim()
         if self.recipients:
@@ -225,6 +229,27 @@ class Runner:
             with suppress(OuroError):
                 publication.abandon(self.target, name)
             raise
+
+    def _check_has_last(self) -> None:
+        """Notice a target that lacks the cluster's last backup to it.
+
+        The mount point of a share that isn't mounted looks like a new target. A schedule would fill the machine's own
+        disk there, and nobody would know. So its run fails before it writes anything. An operator only gets a warning.
+        """
+        address, last = self.target.address, self.client.call("/status").get("backups", {}).get("last")
+        names = self.target.names()
+        if last is not None and last["target"] == address and last["name"] not in names:
+            lack = f"{address} lacks the last backup, {last['name']}"
+        elif self.continues and not names:
+            lack = f"{address} lacks all earlier backups"
+        else:
+            return
+        if self.continues:
+            raise TargetError(
+                f"{lack}. If it is a share, mount it on all machines. If the backups were deleted on purpose, set the"
+                " schedule again"
+            )
+        self.warnings.append(f"{lack}; if it is a share, check that it is mounted")
 
     def _cut(self) -> Cut:
         asked: dict[str, Any] = {"run": self.run, "without": self.without, "avoid": self._failed}
