@@ -259,7 +259,10 @@ def _adopt(programs: Path, folder: Path, databases: Mapping[int, bool], options:
     empty = template.rename(base / "empty")
     finished.mkdir()
     for oid, differs in databases.items():
-        shutil.copytree(empty, template, copy_function=shutil.copyfile)
+        # copytree would go on after an error, and raise a list of all files that it couldn't copy.
+        template.mkdir()
+        for path in empty.iterdir():
+            shutil.copyfile(path, template / path.name)
         if differs:
             _run_alone(programs, folder, options, f"SET ourodb.adopt = '{oid}'\n")
         template.rename(finished / str(oid))

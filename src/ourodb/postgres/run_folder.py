@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import fcntl
 import os
+import re
 import shutil
 import tempfile
 from collections.abc import Iterator
@@ -24,6 +25,22 @@ EXTENSION_FILES: Final = {
     for name in ("ourodb.control", "ourodb--1.sql", "ourodb--1--2.sql")
 }
 """The extension's files, read at import, since an upgrade may replace the package under a running node."""
+
+NO_ROOM: Final = re.compile(r"No space left on device|Disk quota exceeded")
+NOT_OF_FOLDER: Final = re.compile(r"could not create (semaphores|shared memory segment)|is read-only")
+"""The kernel gives that error also for System V's limits, and a node quotes it for the disk of its data."""
+
+
+def parent_folder() -> Path:
+    return Path(os.environ.get("TMPDIR") or "/var/tmp").absolute()
+
+
+def explained(failure: str) -> str:
+    """Return a server's failure for the operator. On a full disk, the file that didn't fit is of no interest."""
+    cause = NO_ROOM.search(failure)
+    if cause is None or NOT_OF_FOLDER.search(failure):
+        return failure
+    return f"the disk of {parent_folder()} is full ({cause[0]}); make room there, or name another place with TMPDIR"
 
 
 class RunFolder:
@@ -46,7 +63,7 @@ class RunFolder:
     @classmethod
     def create(cls, owner: str, account: Account) -> RunFolder:
         """Make a folder for the node with this name, and remove those that a crash of its machine has left."""
-        parent, prefix = Path(os.environ.get("TMPDIR") or "/var/tmp").absolute(), f"ouro-pg-{owner}-"
+        parent, prefix = parent_folder(), f"ouro-pg-{owner}-"
         for path in parent.glob(f"{prefix}*"):
             with suppress(OSError):
                 if path.lstat().st_uid == os.geteuid():

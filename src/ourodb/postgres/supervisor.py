@@ -31,6 +31,7 @@ from ourodb.postgres.extra_gateways import RESTART, Extras
 from ourodb.postgres.gateway_socket import GatewaySocket, LoopPasses
 from ourodb.postgres.installation import Installation
 from ourodb.postgres.option_warnings import announce_options, ignored_servers_notice, passwords_agree
+from ourodb.postgres.run_folder import explained
 from ourodb.postgres.server import Server
 from ourodb.postgres.snapshot_holder import SafePointAnnouncer
 from ourodb.postgres.status import (
@@ -80,7 +81,7 @@ class Supervisor:
         config = installation.config
         self._address = format_address(config.advertise or config.listen, config.postgres)
         self._local = LocalServer(str(installation.programs), installation.account.name)
-        self._problem = installation.problem
+        self._problem = explained(installation.problem)
         self._server: Server | None = None
         """The server of the present seat, which may still wait for the last server's processes to end."""
         self._seated = asyncio.Event()
@@ -203,7 +204,7 @@ class Supervisor:
         self._withdraw()
 
     async def _serve(self, server: Server) -> None:
-        reason = await server.run(partial(self._on_ready, server))
+        reason = explained(await server.run(partial(self._on_ready, server)))
         if server is not self._server:
             log.info("PostgreSQL has ended on this node", seat=server.seat)
         elif self._stopped.is_set():
