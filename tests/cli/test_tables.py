@@ -260,7 +260,8 @@ def test_where_to_ask(tmp_path: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(AdminError, match="isn't the layout of a ring"):
         candidates(None, "ouro-ring")
     with pytest.raises(
-        NoAnswerError, match=r"none of 127.0.0.1:1, 127.0.0.2:1 answers; name a node with --admin"
+        NoAnswerError,
+        match=r"none of 127.0.0.1:1, 127.0.0.2:1 answers \(Connection refused\); name a node with",
     ):
         AdminClient(["127.0.0.1:1", "127.0.0.2:1"]).ask("/status")
 

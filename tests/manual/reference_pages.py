@@ -46,7 +46,7 @@ METRIC_SECTIONS = {
     "PostgreSQL": "ouro_postgres",
     "Backups": "ouro_(backup|restore)",
     "Storage": "ouro_(store|disk|compaction|purge|table_disk)",
-    "Cluster": "ouro_(build|loop|member|voter|epoch|peer|link|move|healing)",
+    "Cluster": "ouro_(build|certificate|loop|member|voter|epoch|peer|link|move|healing)",
     "Ranges": "ouro_(range|replicas)",
     "CQL": "",
 }

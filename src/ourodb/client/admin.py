@@ -7,6 +7,7 @@ of a folder's stopped node, because another cluster may have those ports.
 from __future__ import annotations
 
 import json
+import ssl
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -30,6 +31,9 @@ SILENCE_SECONDS_MAX: Final = 60.0
 POLL_SECONDS: Final = 0.5
 RETRY_SECONDS: Final = 0.2
 UNAUTHORIZED: Final = 401
+RENEW: Final = (
+    "renew the certificate or its authority, as with ouro certificates; a node needs no restart for that"
+)
 
 Reply = dict[str, Any]
 
@@ -113,6 +117,7 @@ class AdminClient:
     def ask(self, path: str, body: object = None, timeout_s: float = 0) -> Reply:
         """Send a request that is safe to repeat to each node in turn, until one responds."""
         until_s = time.monotonic() + self._retry_timeout_s
+        causes: dict[str, None] = {}
         for _ in count() if self._retry_timeout_s else self.addresses:
             try:
                 return self.call(path, body, timeout_s)
@@ -122,12 +127,12 @@ class AdminClient:
                 elif self._retry_timeout_s or not isinstance(error, NoAnswerError):
                     raise
                 reason = str(error)
+                causes[_cause_of(error.__cause__) if error.__cause__ else reason] = None
             self.next_node()
         if len(self.addresses) > 1:
-            reason = f"none of {', '.join(self.addresses)} answers"
-        raise NoAnswerError(
-            f"{reason}; name a node with --admin HOST:PORT, or the folder of a ring with --data"
-        )
+            reason = f"none of {', '.join(self.addresses)} answers ({'; '.join(causes)})"
+        advice = "name a node with --admin HOST:PORT, or the folder of a ring with --data"
+        raise NoAnswerError(f"{reason}; {RENEW if any('expired' in one for one in causes) else advice}")
 
     def change(self, path: str, body: object) -> Reply:
         """Send a request only to the first node that is up: a node that responds late may still have accepted it."""
@@ -250,13 +255,19 @@ def stream(
                 " otherwise (or it speaks TLS: ouro --tls-ca FILE ...)",
                 is_temporary=True,
             ) from error
-        reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-        raise NoAnswerError(f"no node answers on {address} ({reason})") from error
+        raise NoAnswerError(f"no node answers on {address} ({_cause_of(error)})") from error
     except UnicodeError as error:
         raise AdminError(f"'{address}' isn't HOST:PORT") from error
     finally:
         if address not in (pool or {}):
             connection.close()
+
+
+def _cause_of(error: BaseException) -> str:
+    """Return why a connection has failed, without the source locations that OpenSSL's errors include."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"certificate verify failed: {error.verify_message}"
+    return getattr(error, "strerror", None) or str(error) or type(error).__name__
 
 
 def _decode(url: str, response: HTTPResponse) -> Reply:

@@ -31,11 +31,12 @@ class Activity:
         counts: the counters as of the last ``refresh``.
         blocked: the backends that then waited for another transaction's row.
         clients: the clients that were then logged in.
+        clients_max: how many sessions of ordinary roles the server admits; 0 without a server.
     """
 
     def __init__(self, node: Member) -> None:
         self.counts: Counts = Counter()
-        self.blocked = self.clients = 0
+        self.blocked = self.clients = self.clients_max = 0
         self.cpu = CpuUse()
         self.sessions = SessionMonitor()
         self._node = node
@@ -57,14 +58,15 @@ class Activity:
                 yield
             finally:
                 self.refresh()
-                self._file, self._of_former, self.blocked, self.clients = None, self.counts, 0, 0
+                self._file, self._of_former = None, self.counts
+                self.blocked = self.clients = self.clients_max = 0
                 self._table_samples.clear()
                 self.cpu.postmaster = None
 
     def refresh(self) -> None:
         if self._file is None:
             return
-        counts, self.blocked, self.clients, slow = self._file.read()
+        counts, self.blocked, self.clients, self.clients_max, slow = self._file.read()
         self.counts = self._of_former + counts
         for entry in slow:
             self._node.processor.journal.keep_slow(entry, ("database", "pid"))
@@ -72,6 +74,13 @@ class Activity:
         if now_ms - self._samples[-1][0] >= SAMPLE_MS:
             self._samples.append((now_ms, self.counts))
             self._table_samples.append((now_ms, self._file.tables()))
+
+    def client_certificate(self, now_s: float) -> tuple[str, int] | None:
+        """Return the name and end of the certificate that expires first, of those that clients have lately shown."""
+        if self._file is None:
+            return None
+        name, expires_s, shown_s = self._file.client_certificate()
+        return (name, expires_s) if now_s - shown_s < limits.CLIENT_CERTIFICATE_KEPT_SECONDS else None
 
     def hottest_tables(self) -> list[tuple[str, float, float]]:
         """Spaces in hex, each with the rows that were lately read and written there in a second."""

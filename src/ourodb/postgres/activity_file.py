@@ -22,8 +22,13 @@ ERRORS: Final = (
     "constraint",
     "resources",
     "limit",
+    "connection",
+    "system",
+    "internal",
     "other",
 )
+REFUSALS: Final = ("connections", "authentication", "unavailable", "tls", "other")
+"""The causes of refused logins."""
 WAITS: Final = ("read", "lock", "transaction", "commit", "load")
 LOOKUPS: Final = ("hit", "miss")
 OUTCOMES: Final = ("commit", "abort")
@@ -31,6 +36,8 @@ OUTCOMES: Final = ("commit", "abort")
 Counts = Counter[tuple[str, str | int]]
 """Counters, keyed by the names in ``COUNTERS``."""
 COUNTERS: Final[list[tuple[str, str | int]]] = [
+    ("logins", ""),
+    *(("logins_refused", cause) for cause in REFUSALS),
     *(("cache", lookup) for lookup in LOOKUPS),
     *(("transactions", outcome) for outcome in OUTCOMES),
     ("statements_us", ""),
@@ -39,13 +46,16 @@ COUNTERS: Final[list[tuple[str, str | int]]] = [
     *((group, cause) for group in ("waits", "waits_us") for cause in WAITS),
     *(("steps", step) for step in range(STEPS)),
 ]
-HEAD: Final = struct.Struct(f"=16x3Q{len(COUNTERS)}Q")
+HEAD: Final = struct.Struct(f"=16x4Q{len(COUNTERS)}Q")
+CERTIFICATE: Final = struct.Struct("=2q64s")
+"""When a client's certificate expires, when it was last shown, and its name."""
+SLOW_AT: Final = HEAD.size + CERTIFICATE.size
 SLOW: Final = struct.Struct("=Q3q8s64s64s64s2048s")
 SLOW_SLOTS: Final = 100
 TABLE: Final = struct.Struct("=Q8x2Q")
 """A space, and the rows that were read and written in this slot."""
 TABLE_SLOTS: Final = 2048
-TABLES_AT: Final = HEAD.size + SLOW_SLOTS * SLOW.size
+TABLES_AT: Final = SLOW_AT + SLOW_SLOTS * SLOW.size
 TABLES_BYTES: Final = TABLE_SLOTS * TABLE.size
 STATEMENT: Final = struct.Struct("=Q8x2Q")
 """A fingerprint, its calls, and their microseconds (``statement_stats.h``)."""
@@ -90,12 +100,17 @@ class ActivityFile:
         self._slow_written = 0
         self._numbers = [0] * SLOW_SLOTS
 
-    def read(self) -> tuple[Counts, int, int, list[dict[str, Any]]]:
-        """Return the counts, the backends that wait for a row, the clients, and new slow statements, oldest first."""
-        written, blocked, clients, *counts = HEAD.unpack(self._bytes_at(0, HEAD.size))
+    def read(self) -> tuple[Counts, int, int, int, list[dict[str, Any]]]:
+        """Return the counts, the backends that wait for a row, the clients, their limit, and new slow statements."""
+        written, blocked, clients, clients_max, *counts = HEAD.unpack(self._bytes_at(0, HEAD.size))
         slow = self._new_slow() if written != self._slow_written else []
         self._slow_written = written
-        return Counter(dict(zip(COUNTERS, counts, strict=True))), blocked, clients, slow
+        return Counter(dict(zip(COUNTERS, counts, strict=True))), blocked, clients, clients_max, slow
+
+    def client_certificate(self) -> tuple[str, int, int]:
+        """Return the name and end of the client's certificate that expires first, and when it was last shown."""
+        expires_s, shown_s, name = CERTIFICATE.unpack(self._bytes_at(HEAD.size, CERTIFICATE.size))
+        return _text(name), expires_s, shown_s
 
     def tables(self) -> bytes:
         return self._bytes_at(TABLES_AT, TABLES_BYTES)
@@ -125,7 +140,7 @@ class ActivityFile:
 
     def _new_slow(self) -> list[dict[str, Any]]:
         found = {}
-        slots = SLOW.iter_unpack(self._bytes_at(HEAD.size, SLOW_SLOTS * SLOW.size))
+        slots = SLOW.iter_unpack(self._bytes_at(SLOW_AT, SLOW_SLOTS * SLOW.size))
         for slot, (number, time_us, took_us, pid, *texts) in enumerate(slots):
             if number > self._numbers[slot]:
                 self._numbers[slot] = number

@@ -41,6 +41,7 @@ from ourodb.errors import OuroError, YetToHandOver
 from ourodb.node.member import Member
 from ourodb.node.node import Node
 from ourodb.postgres.activity import Activity
+from ourodb.postgres.client_warnings import ClientWarnings
 from ourodb.postgres.extra_gateways import ExtraGateway
 from ourodb.query.session.access.logins import password_of_nodes
 from ourodb.replication.peer_admission import REMOVED
@@ -62,6 +63,7 @@ from ourodb.server.admin.snapshot_routes import SnapshotRoutes
 from ourodb.server.admin.status import status_report
 from ourodb.server.admin.system_views import Monitoring, client_infos
 from ourodb.server.admin.tables import Tables
+from ourodb.server.admin.warning_reports import WarningReports, Warnings
 from ourodb.server.memory import fitted
 from ourodb.server.net.acceptance import Acceptance
 from ourodb.server.net.admin import AdminServer
@@ -328,13 +330,15 @@ class Daemon:
 
     def _build_admin(self, node: Member) -> Readiness:
         self._activity = Activity(node)
-        self.overview = Overview(node)
         self.tables = Tables(node, lambda: [*self.store.files(), self.store.in_memory()])
         self.gate = Gate(node, self._secret, self.admin_port, asks_all=self.config.auth == "password")
         self._monitoring = Monitoring(node, self.store)
         self.restoring = MergeReceiver(node, node.members_without)
         self.calls = Calls(node.peers)
         node.serve(self.calls)
+        self._client_warnings = ClientWarnings(self._activity, node.peers.now_ms())
+        self._warnings = WarningReports(node, self.calls, self._own_warnings)
+        self.overview = Overview(node, self._warnings.attention)
         self._handovers = Handovers(node, self.calls)
         self._readiness = readiness = Readiness(
             node,
@@ -362,12 +366,20 @@ class Daemon:
                 shutil.disk_usage(self.config.data_path),
                 self._activity,
                 readiness.lag_reports.count_of(node.peers.me),
+                security.certificate_expiries(self.tls, self._activity, time.time()),
                 None if self._postgres is None else self._postgres.local(),
             ),
             on_leave=self._note_leaving,
         )
-        self._stops += self.restoring.stop, self.backups.stop, self.restores.stop
+        self._stops += self.restoring.stop, self.backups.stop, self.restores.stop, self._warnings.stop
         return readiness
+
+    def _own_warnings(self) -> Warnings:
+        now_s = time.time()
+        expiries = security.certificate_expiries(self.tls, self._activity, now_s)
+        return self._client_warnings.look(self.member.peers.now_ms()) + security.expiry_warnings(
+            expiries, now_s
+        )
 
     async def _wait_for(self, condition: Callable[[], bool], seconds_max: float) -> None:
         deadline_s = self.loop.time() + seconds_max
@@ -572,6 +584,7 @@ class Daemon:
             **report,
             "warnings": [
                 *report["warnings"],
+                *(text for item in self._warnings.attention() for text in item["texts"]),
                 *readiness.lag_reports.warnings(),
                 *security.tls_warnings(self.member, self.tls, self.transport),
                 *security.exposure_warnings(self.config, self.tls),

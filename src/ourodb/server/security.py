@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import ipaddress
+import time
+from collections.abc import Sequence
 
+from ourodb.base import limits
 from ourodb.base.secret import make_secret, read_secret, secret_of
 from ourodb.cluster.peer.faults import NoTls
 from ourodb.config import Config, expanded
@@ -12,11 +15,26 @@ from ourodb.cql.auth.demands import demands, lacking, refusal
 from ourodb.errors import ConfigurationProblem
 from ourodb.node.member import Member
 from ourodb.node.node import Node
+from ourodb.postgres.activity import Activity
+from ourodb.server.net.expiry import AUTHORITY, CLIENT, NODE, Expiry
 from ourodb.server.net.peers import PeerTransport
 from ourodb.server.net.tls import LOOK_SECONDS, Tls
 
 SECRET = "secret"
 """File in the data folder."""
+
+CERTIFICATES_OF = {
+    NODE: (
+        "the certificate in --tls-cert",
+        "Renew it, as with `ouro certificates`, and replace the file. The node needs no restart.",
+    ),
+    AUTHORITY: (
+        "the certificate of the authority {!r}",
+        "Change to a new authority on all nodes and clients, and then delete the old one from their files.",
+    ),
+    CLIENT: ("the certificate of the client {!r}", "Give that client a new certificate."),
+}
+"""By its owner: what a warning calls a certificate, and the remedy."""
 
 
 def load_secret(config: Config) -> bytes | None:
@@ -85,6 +103,25 @@ def tls_warnings(node: Member, tls: Tls | None, transport: PeerTransport) -> lis
         for member in members
         if isinstance(faults.get(member.peer), NoTls)
     ]
+
+
+def certificate_expiries(tls: Tls | None, activity: Activity, now_s: float) -> list[Expiry]:
+    """Return the ends of the certificates that this node and its PostgreSQL depend on."""
+    found = [] if tls is None else tls.expiries(now_s)
+    shown = activity.client_certificate(now_s)
+    return found if shown is None else [*found, Expiry(CLIENT, *shown)]
+
+
+def expiry_warnings(expiries: Sequence[Expiry], now_s: float) -> list[tuple[str, str]]:
+    """Return a warning and its remedy for each owner's first certificate to expire, if that is soon or has passed."""
+    found = []
+    for owner, (called, remedy) in CERTIFICATES_OF.items():
+        first = min((one for one in expiries if one.owner == owner), key=lambda one: one.at_s, default=None)
+        if first is not None and first.at_s - now_s < limits.CERTIFICATE_WARNING_DAYS * 86_400:
+            when = time.strftime("%Y-%m-%d at %H:%M UTC", time.gmtime(first.at_s))
+            verb = "expires" if first.at_s >= now_s else "has expired"
+            found.append((f"{called.format(first.name)} {verb} on {when}", remedy))
+    return found
 
 
 def exposure_warnings(config: Config, tls: Tls | None) -> list[str]:

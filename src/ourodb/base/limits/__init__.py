@@ -41,6 +41,7 @@ from ourodb.base.limits.row_locks import *  # noqa: F403
 from ourodb.base.limits.row_locks import DECIDING_PIECES_MAX, OPEN_PIECE_BYTES_MAX
 from ourodb.base.limits.servers import *  # noqa: F403
 from ourodb.base.limits.storage import *  # noqa: F403
+from ourodb.base.limits.warnings import *  # noqa: F403
 
 # --- Restoring -------------------------------------------------------------------------------------------------
 

@@ -15,7 +15,7 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import accumulate
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from ourodb import __version__
 from ourodb.base import limits
@@ -24,19 +24,19 @@ from ourodb.base.ports import MICROS, MS_NS, NodeId
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
-from ourodb.postgres.activity_file import COMMANDS, ERRORS, LOOKUPS, OUTCOMES, WAITS
-from ourodb.postgres.status import LocalServer, candidates
+from ourodb.postgres.status import LocalServer
 from ourodb.replication.detours import broken_links
 from ourodb.server.admin.backups import is_overdue
+from ourodb.server.admin.families import Family, Labels, counter, gauge
+from ourodb.server.admin.postgres_metrics import of_activity, of_servers
 from ourodb.server.net.clients import ClientServer
+from ourodb.server.net.expiry import OWNERS, Expiry
 from ourodb.server.net.peers import PeerTransport
 from ourodb.storage.engine.inventory import DataFile
 from ourodb.storage.engine.rocks import RocksStore
 
 if TYPE_CHECKING:
     from prometheus_client import Metric
-
-Labels = tuple[str, ...]
 
 NS: Final = 1_000_000_000
 FIRST_STEP: Final = 28
@@ -52,24 +52,6 @@ OF_TABLES: Final = "ouro_table_request_duration_seconds"
 OF_POSTGRES: Final = "ouro_postgres_statement_duration_seconds"
 
 
-class Family(NamedTuple):
-    """One metric: a "counter" or a "gauge", with its help text and its values by label."""
-
-    kind: str
-    name: str
-    meaning: str
-    labels: Labels
-    values: Mapping[Labels, float]
-
-
-def _gauge(name: str, meaning: str, value: float) -> Family:
-    return Family("gauge", name, meaning, (), {(): value})
-
-
-def _counter(name: str, meaning: str, value: float) -> Family:
-    return Family("counter", name, meaning, (), {(): value})
-
-
 def exposition(
     node: Member,
     store: RocksStore,
@@ -78,6 +60,7 @@ def exposition(
     disk: tuple[int, int, int],
     activity: Activity,
     replicas_behind: int,
+    expiries: Sequence[Expiry],
     postgres: LocalServer | None = None,
 ) -> Callable[[], bytes]:
     """Collect the current numbers, and return a function that formats them on any thread.
@@ -90,16 +73,17 @@ def exposition(
         *_singles(node, store, clients, transport, disk),
         *_labelled(node),
         *_health(node),
-        _gauge(
+        gauge(
             "ouro_replicas_behind", "Replicas on this node that are behind a live leader.", replicas_behind
         ),
         *_backups(node),
         *_feeds(node),
-        *_postgres(node, postgres or LocalServer("", "")),
+        *of_servers(node, postgres or LocalServer("", "")),
+        _certificates(expiries),
     ]
     collected += _change_indexes(node)
     statements = activity.tally()
-    collected += _activity(activity)
+    collected += of_activity(activity)
     tallies = tallies_of(node)
     tables_max = node.config.tables_measured
 
@@ -278,7 +262,7 @@ def _health(node: Member) -> list[Family]:
         Family(
             "gauge", "ouro_member_slow", "1 for a member too slow to lead.", ("member", "cause"), slow or none
         ),
-        _counter(
+        counter(
             "ouro_peer_messages_relayed",
             "Messages carried around broken links.",
             node.foundation.detours.relayed,
@@ -301,7 +285,7 @@ def _change_indexes(node: Member) -> list[Family]:
     return [
         Family("gauge", "ouro_table_changes_bytes", "Bytes of the kept changes, uncompressed.", names, sizes),
         Family("gauge", "ouro_table_changes_age_seconds", "Age of the oldest kept change.", names, ages),
-        _counter(
+        counter(
             "ouro_changes_dropped_early",
             "Times that changes were dropped before --cdc-retention, to keep to --cdc-disk-percent.",
             node.change_indexes.dropped_early,
@@ -321,70 +305,16 @@ def _feeds(node: Member) -> list[Family]:
     return [
         Family("gauge", "ouro_feed_followers", "Followers of a table at this node.", labels, counts),
         Family("gauge", "ouro_feed_lag_seconds", lag, labels, lags),
-        _counter("ouro_feed_events", "Rows and deletions that were sent to followers.", node.feeds.events),
+        counter("ouro_feed_events", "Rows and deletions that were sent to followers.", node.feeds.events),
     ]
 
 
-def _postgres(node: Member, server: LocalServer) -> list[Family]:
-    return [
-        _gauge(
-            "ouro_postgres_candidates",
-            "Nodes that are configured to serve PostgreSQL, up or down.",
-            len(candidates(node)),
-        ),
-        _gauge(
-            "ouro_postgres_serving",
-            "1 while this node's PostgreSQL accepts connections.",
-            server.pid is not None,
-        ),
-        _counter(
-            "ouro_postgres_keys_read",
-            "Rows and index entries that this node's replicas have read for any server.",
-            node.open_transactions.read_server.keys_read,
-        ),
-        _counter(
-            "ouro_postgres_keys_written",
-            "Committed rows and index entries that this node's replicas have written or deleted.",
-            sum(use.piece_keys for _, use in node.rows.registered()),
-        ),
-        _counter("ouro_postgres_starts", "Times that this node has started PostgreSQL.", server.starts),
-        _gauge(
-            "ouro_postgres_failed_starts",
-            "Starts of PostgreSQL that have failed in a row.",
-            server.failed_starts,
-        ),
-        _gauge(
-            "ouro_postgres_connections",
-            "Connections of PostgreSQL's backends to this node.",
-            server.connections,
-        ),
-    ]
-
-
-def _activity(activity: Activity) -> list[Family]:
-    counts = activity.counts
-    waited: dict[Labels, float] = {(cause,): counts["waits_us", cause] / MICROS for cause in WAITS}
-
-    def counted(group: str, meaning: str, label: str, names: Labels) -> Family:
-        return Family(
-            "counter",
-            f"ouro_postgres_{group}",
-            meaning,
-            (label,),
-            {(one,): counts[group, one] for one in names},
-        )
-
-    return [
-        counted("statements", "Successful PostgreSQL statements, by command.", "command", COMMANDS),
-        counted("errors", "Failed PostgreSQL statements, by error.", "error", ERRORS),
-        counted("transactions", "PostgreSQL transactions, by outcome.", "outcome", OUTCOMES),
-        counted("cache", "Hits and misses of PostgreSQL's row cache.", "lookup", LOOKUPS),
-        counted("waits", "Completed waits of PostgreSQL sessions for storage, by cause.", "cause", WAITS),
-        Family("counter", "ouro_postgres_wait_seconds", "Time in completed waits.", ("cause",), waited),
-        _gauge(
-            "ouro_postgres_blocked", "Sessions that wait for another transaction's row.", activity.blocked
-        ),
-    ]
+def _certificates(expiries: Sequence[Expiry]) -> Family:
+    first: dict[Labels, float] = {
+        (owner,): min((one.at_s for one in expiries if one.owner == owner), default=0) for owner in OWNERS
+    }
+    meaning = "Unix time at which the first certificate of this node, its authorities or its clients expires; 0: none."
+    return Family("gauge", "ouro_certificate_expiry_time_seconds", meaning, ("owner",), first)
 
 
 def _backups(node: Member) -> list[Family]:
@@ -392,28 +322,28 @@ def _backups(node: Member) -> list[Family]:
     backups, now_us = node.view.backups, node.ports.clock.wall_us()
     last, schedule = backups.last, backups.schedule
     return [
-        _gauge(
+        gauge(
             "ouro_backup_time_seconds",
             "Unix time of the data in the last backup; 0 if there is none.",
             0 if last is None else last.moment_us / MICROS,
         ),
-        _gauge(
+        gauge(
             "ouro_backup_interval_seconds",
             "Interval of the schedule of backups; 0 if there is none.",
             0 if schedule is None else schedule.every_s,
         ),
-        _gauge(
+        gauge(
             "ouro_backup_overdue",
             "1 while the schedule is paused, or has had no backup for two intervals.",
             schedule is not None and (schedule.is_paused or is_overdue(schedule, now_us)),
         ),
-        _gauge(
+        gauge(
             "ouro_backup_failures",
             "Scheduled backups that have failed in a row.",
             0 if schedule is None else schedule.failures,
         ),
-        _gauge("ouro_backup_under_way", "1 while the cluster is being backed up.", backups.run is not None),
-        _gauge(
+        gauge("ouro_backup_under_way", "1 while the cluster is being backed up.", backups.run is not None),
+        gauge(
             "ouro_restore_under_way",
             "1 while a backup is being restored.",
             node.view.restores.run is not None,
@@ -433,200 +363,200 @@ def _singles(
     disk_bytes, _, free_bytes = disk
     compactions = store.compactions()
     return [
-        _gauge("ouro_client_connections", "Connected clients.", clients.connections),
-        _counter("ouro_clients_refused", "Client connections refused on arrival.", clients.refused),
-        _counter("ouro_clients_cut_off", "Clients cut off for not keeping up.", clients.cut_off),
-        _gauge(
+        gauge("ouro_client_connections", "Connected clients.", clients.connections),
+        counter("ouro_clients_refused", "Client connections refused on arrival.", clients.refused),
+        counter("ouro_clients_cut_off", "Clients cut off for not keeping up.", clients.cut_off),
+        gauge(
             "ouro_requests",
             "Requests of the clients that are connected now.",
             sum(session.requests for session in clients.sessions()),
         ),
-        _gauge(
+        gauge(
             "ouro_requests_waiting", "Requests of clients that wait for their turn.", node.admission.waiting
         ),
-        _counter(
+        counter(
             "ouro_requests_refused",
             "Requests refused because the node was overloaded.",
             node.admission.refused,
         ),
-        _gauge("ouro_loop_late_ms", "Lag of the node's event loop.", node.peers.congestion.late_ms),
-        _gauge("ouro_prepared_statements", "Prepared statements kept.", len(processor.prepared)),
-        _counter(
+        gauge("ouro_loop_late_ms", "Lag of the node's event loop.", node.peers.congestion.late_ms),
+        gauge("ouro_prepared_statements", "Prepared statements kept.", len(processor.prepared)),
+        counter(
             "ouro_prepared_evicted", "Prepared statements evicted from the cache.", processor.prepared.evicted
         ),
-        _counter("ouro_store_puts", "Keys written.", store.puts),
-        _counter("ouro_store_syncs", "Fsyncs of the write-ahead log.", store.syncs),
-        _counter("ouro_store_damaged_reads", "Reads that met damage on disk.", store.damaged),
-        _gauge("ouro_store_read_only", "1 while writes are refused.", store.read_only is not None),
-        _gauge("ouro_store_bytes", "Bytes in data files and in memory.", store.size_bytes()),
-        _gauge("ouro_disk_bytes", "Size of the data directory's disk.", disk_bytes),
-        _gauge("ouro_disk_free_bytes", "Free bytes on the data directory's disk.", free_bytes),
-        _gauge("ouro_compactions_running", "Compactions under way.", compactions.running),
-        _gauge(
+        counter("ouro_store_puts", "Keys written.", store.puts),
+        counter("ouro_store_syncs", "Fsyncs of the write-ahead log.", store.syncs),
+        counter("ouro_store_damaged_reads", "Reads that met damage on disk.", store.damaged),
+        gauge("ouro_store_read_only", "1 while writes are refused.", store.read_only is not None),
+        gauge("ouro_store_bytes", "Bytes in data files and in memory.", store.size_bytes()),
+        gauge("ouro_disk_bytes", "Size of the data directory's disk.", disk_bytes),
+        gauge("ouro_disk_free_bytes", "Free bytes on the data directory's disk.", free_bytes),
+        gauge("ouro_compactions_running", "Compactions under way.", compactions.running),
+        gauge(
             "ouro_compaction_pending_bytes",
             "Bytes that compactions have still to rewrite.",
             compactions.pending_bytes,
         ),
-        _counter(
+        counter(
             "ouro_tombstone_warnings",
             "Reads that met many tombstones in one partition (--tombstone-warn).",
             node.rows.tombstones.warned,
         ),
-        _counter(
+        counter(
             "ouro_tombstone_failures",
             "Reads that failed on too many tombstones (--tombstone-fail).",
             node.rows.tombstones.failed,
         ),
-        _counter("ouro_purge_slices", "Slices of purging done.", node.upkeep.purge_slices),
-        _gauge("ouro_members", "Members of the cluster.", len(node.view.members)),
-        _gauge("ouro_members_up", "Members that this node considers up.", up),
-        _gauge("ouro_voters", "Voters of the metadata log.", len(node.view.voters)),
-        _gauge(
+        counter("ouro_purge_slices", "Slices of purging done.", node.upkeep.purge_slices),
+        gauge("ouro_members", "Members of the cluster.", len(node.view.members)),
+        gauge("ouro_members_up", "Members that this node considers up.", up),
+        gauge("ouro_voters", "Voters of the metadata log.", len(node.view.voters)),
+        gauge(
             "ouro_voters_up",
             "Voters that this node considers up. More than half are needed.",
             sum(bool(node.peers.up.get(voter)) for voter in node.view.voters),
         ),
-        _gauge("ouro_epoch", "Entries of the metadata log that are applied.", node.view.epoch),
-        _gauge("ouro_peer_requests", "Operations that wait for peers.", node.peers.in_flight),
-        _counter("ouro_peer_timeouts", "Operations that timed out.", node.peers.expired),
-        _counter("ouro_peer_requests_in", "Requests of peers about rows.", node.foundation.requests_in),
-        _counter("ouro_peer_messages_in", "Messages of peers.", transport.messages_in),
-        _counter("ouro_peer_messages_out", "Messages to peers.", transport.messages_out),
-        _counter(
+        gauge("ouro_epoch", "Entries of the metadata log that are applied.", node.view.epoch),
+        gauge("ouro_peer_requests", "Operations that wait for peers.", node.peers.in_flight),
+        counter("ouro_peer_timeouts", "Operations that timed out.", node.peers.expired),
+        counter("ouro_peer_requests_in", "Requests of peers about rows.", node.foundation.requests_in),
+        counter("ouro_peer_messages_in", "Messages of peers.", transport.messages_in),
+        counter("ouro_peer_messages_out", "Messages to peers.", transport.messages_out),
+        counter(
             "ouro_peer_messages_shed",
             "Messages dropped because a peer doesn't keep up.",
             transport.messages_shed,
         ),
-        _counter(
+        counter(
             "ouro_peer_handshakes_refused",
             "Connections to the peer port that failed their handshake.",
             transport.handshakes_refused,
         ),
-        _gauge(
+        gauge(
             "ouro_ranges_led",
             "Ranges of keyspaces with leaders that this node leads.",
             sum(replica.leads for replica in node.range_store.replicas.values()),
         ),
-        _gauge(
+        gauge(
             "ouro_range_copies", "Replicas of ranges that this node holds.", len(node.range_store.replicas)
         ),
-        _counter(
+        counter(
             "ouro_range_slices_compared",
             "Slices of ranges that this node has scrubbed as their leader.",
             node.range_store.scrub.slices,
         ),
-        _counter(
+        counter(
             "ouro_range_slices_unequal",
             "Scrubbed slices in which a replica had different rows.",
             node.range_store.scrub.differences,
         ),
-        _counter(
+        counter(
             "ouro_range_entries",
             "Committed entries of the ranges' logs that this node has applied.",
             node.range_store.loads.entries,
         ),
-        _gauge(
+        gauge(
             "ouro_range_commit_ms",
             "Recent mean time to commit a write in ranges that this node leads.",
             node.range_store.loads.commit_ms,
         ),
-        _counter(
+        counter(
             "ouro_range_requests_refused",
             "Requests of clients refused because the range had no leader.",
             node.coordinator.range_client.refused,
         ),
-        _gauge(
+        gauge(
             "ouro_transactions_under_way",
             "Transactions that this node coordinates.",
             node.transactions.under_way,
         ),
-        _counter(
+        counter(
             "ouro_transactions_done",
             "Transactions that this node has committed as coordinator.",
             node.transactions.counts.done,
         ),
-        _counter(
+        counter(
             "ouro_transactions_refused",
             "Transactions that this node coordinated and that didn't commit.",
             node.transactions.counts.refused,
         ),
-        _counter(
+        counter(
             "ouro_transactions_unknown",
             "Transactions that this node coordinated whose outcome was unknown.",
             node.transactions.counts.unknown,
         ),
-        _counter(
+        counter(
             "ouro_transactions_settled_later",
             "Intents that this node has recovered after their coordinator was gone.",
             node.recovery.settled,
         ),
-        _counter(
+        counter(
             "ouro_partition_waits",
             "Requests that waited for a transaction's lock in ranges that this node leads.",
             node.range_store.contention.waits,
         ),
-        _gauge("ouro_move_ranges", "Ranges that this node streams in for a move.", copying.ranges),
-        _gauge(
+        gauge("ouro_move_ranges", "Ranges that this node streams in for a move.", copying.ranges),
+        gauge(
             "ouro_move_ranges_done",
             "Ranges that this node has finished streaming in for the move.",
             copying.ranges_done,
         ),
-        _gauge("ouro_move_rows", "Rows that this node has streamed in for the move.", copying.rows),
-        _gauge("ouro_move_bytes", "Bytes that this node has streamed in for the move.", copying.bytes),
-        _gauge(
+        gauge("ouro_move_rows", "Rows that this node has streamed in for the move.", copying.rows),
+        gauge("ouro_move_bytes", "Bytes that this node has streamed in for the move.", copying.bytes),
+        gauge(
             "ouro_moves_waiting",
             "Moves that wait for their turn.",
             len((*node.view.wishes, *node.view.put_off)),
         ),
-        _gauge(
+        gauge(
             "ouro_healing_nodes",
             "Members that are down, and will be removed if they stay down.",
             len(node.metadata.prospects()),
         ),
-        _gauge("ouro_hints", "Hints kept for peers.", node.hints.total),
-        _gauge("ouro_hint_bytes", "Bytes of hints kept.", node.hints.bytes),
-        _counter("ouro_hints_delivered", "Hints delivered.", node.hints.delivered),
-        _counter("ouro_hints_dropped", "Hints dropped.", node.hints.dropped),
-        _gauge(
+        gauge("ouro_hints", "Hints kept for peers.", node.hints.total),
+        gauge("ouro_hint_bytes", "Bytes of hints kept.", node.hints.bytes),
+        counter("ouro_hints_delivered", "Hints delivered.", node.hints.delivered),
+        counter("ouro_hints_dropped", "Hints dropped.", node.hints.dropped),
+        gauge(
             "ouro_copies_compared_time_seconds",
             "Unix time as of which all of this node's replicas are repaired; 0 if some never were.",
             node.repairs.compared_s,
         ),
-        _gauge(
+        gauge(
             "ouro_members_behind",
             "Members that were down for longer than hints last, and need repair.",
             sum(node.repairs.missed.since(member) > 0 for member in node.view.members),
         ),
-        _counter(
+        counter(
             "ouro_repair_rows_compared",
             "Rows that this node has compared with other replicas.",
             node.repairs.tally.rows,
         ),
-        _counter(
+        counter(
             "ouro_repair_rows_mended",
             "Rows that this node found missing or different on a replica.",
             node.repairs.tally.mended,
         ),
-        _counter(
+        counter(
             "ouro_repair_asked_bytes",
             "Bytes that repair exchanged to find differing rows.",
             node.repairs.tally.asked_bytes,
         ),
-        _counter(
+        counter(
             "ouro_repair_bytes",
             "Bytes that repair exchanged to fix differing rows.",
             node.repairs.tally.bytes,
         ),
-        _counter("ouro_read_mismatches", "Reads whose digests differed.", fetches.mismatches),
-        _counter("ouro_read_repairs", "Replicas repaired by reads.", fetches.repairs),
-        _counter("ouro_read_speculations", "Reads sent to one more replica.", fetches.speculations),
-        _counter("ouro_paxos_contentions", "Ballots lost to others.", node.paxos.contentions),
-        _counter("ouro_paxos_states_purged", "Old Paxos states deleted.", node.paxos_sweep.purged),
-        _counter("ouro_paxos_rounds_finished", "Open rounds that a sweep ended.", node.paxos_sweep.finished),
-        _gauge(
+        counter("ouro_read_mismatches", "Reads whose digests differed.", fetches.mismatches),
+        counter("ouro_read_repairs", "Replicas repaired by reads.", fetches.repairs),
+        counter("ouro_read_speculations", "Reads sent to one more replica.", fetches.speculations),
+        counter("ouro_paxos_contentions", "Ballots lost to others.", node.paxos.contentions),
+        counter("ouro_paxos_states_purged", "Old Paxos states deleted.", node.paxos_sweep.purged),
+        counter("ouro_paxos_rounds_finished", "Open rounds that a sweep ended.", node.paxos_sweep.finished),
+        gauge(
             "ouro_index_builds",
             "Indexes and views that are being built from existing rows.",
             len(node.processor.index_builds.under_way),
         ),
-        _counter("ouro_batches_replayed", "Logged batches replayed.", node.batches.replayed),
+        counter("ouro_batches_replayed", "Logged batches replayed.", node.batches.replayed),
     ]

@@ -8,7 +8,7 @@ estimates sizes from a few thousand keys, in time slices, and only while a page 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any, Final
 
@@ -61,8 +61,10 @@ Size = tuple[int, int]
 class Overview:
     """Builds one node's reports for the admin page."""
 
-    def __init__(self, node: Member) -> None:
+    def __init__(self, node: Member, reported: Callable[[], list[Item]] = list) -> None:
+        """``reported`` returns the problems that the members have told this node."""
         self._node = node
+        self._reported = reported
         self._owned: tuple[object, Mapping[NodeId, float]] = None, {}
         """Cache: a ring, and each node's share of it as primary."""
         self._lacking: tuple[object, tuple[list[str], list[str]]] = None, ([], [])
@@ -141,7 +143,7 @@ class Overview:
         down = [id for id in node.view.members if not node.peers.up.get(id)]
         of_down = [fates.get(id, f"node {id} at {node.view.members[id].peer[0]} is down") for id in down]
         found = problems(node, *self._lacking_keyspaces(), of_down=of_down)
-        return [{"texts": texts, "remedy": remedy} for texts, remedy in found if texts]
+        return [{"texts": texts, "remedy": remedy} for texts, remedy in found if texts] + self._reported()
 
     def _lacking_keyspaces(self) -> tuple[list[str], list[str]]:
         """Return the keyspace warnings, cached because finding them visits every range."""

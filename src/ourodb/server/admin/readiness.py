@@ -4,6 +4,9 @@ The route needs no login, so its reasons are fixed phrases that name nothing of 
 
 A script that starts a stopped cluster may wait for each node before it starts the next. So a node that lacks nothing
 but other nodes since its start counts as ready after a while. ``/ready?strict`` makes no such exception.
+
+A balancer asks ``/ready?postgres``: whether this node's own server takes logins. That answer waits for no other core,
+because the balancer takes a late answer for a frozen machine, and ends its sessions.
 """
 
 from __future__ import annotations
@@ -90,7 +93,10 @@ class Readiness:
         from aiohttp import web
 
         is_strict = "strict" in request.query
-        reasons = await self._reasons_of_other_cores() + self.own_reasons()
+        if "postgres" in request.query:
+            reasons = self._reasons_of_own_server()
+        else:
+            reasons = await self._reasons_of_other_cores() + self.own_reasons()
         texts = sorted({one.text for one in reasons if is_strict or not one.awaits_peers})
         if texts:
             return web.json_response({"ready": False, "reasons": texts}, status=503)
@@ -123,6 +129,13 @@ class Readiness:
         ids = list(view.members) if view.feature_level >= RELEASE_3 else []
         answers = await asyncio.gather(*map(self._reasons_of, ids))
         return {"nodes": [id for id, reasons in zip(ids, answers, strict=True) if STOPPING in reasons]}
+
+    def _reasons_of_own_server(self) -> list[Reason]:
+        if self._is_stopping:
+            return [STOPPING]
+        node = self._node
+        serves = any(one.id == node.peers.me and one.state == SERVING for one in candidates(node))
+        return [] if serves else [Reason("PostgreSQL doesn't serve on this node")]
 
     def _reasons_of_postgres(self, *, has_waited: bool) -> list[Reason]:
         node, now_ms = self._node, self._node.peers.now_ms()

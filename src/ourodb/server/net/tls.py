@@ -27,6 +27,7 @@ from ourodb.config import Config, expanded
 from ourodb.errors import ConfigurationProblem
 from ourodb.server.net.callers import Proof
 from ourodb.server.net.certificates import EXPIRED, Certificates, reason_of
+from ourodb.server.net.expiry import ClientExpiry, Expiry, expiries
 from ourodb.server.net.sockets import hand_over
 
 log = structlog.get_logger()
@@ -101,6 +102,7 @@ class _Handshake(ssl.SSLObject):
     """Reports why a caller's certificate is refused, since the loop closes such a connection silently."""
 
     refuse: Callable[[str], None]
+    shown: ClientExpiry | None
 
     def do_handshake(self) -> None:
         try:
@@ -109,6 +111,10 @@ class _Handshake(ssl.SSLObject):
             if isinstance(error, ssl.SSLCertVerificationError) or error.reason == NONE_SHOWN:
                 self.refuse(reason_of(error))
             raise
+        if self.shown is not None and (verified := cast(dict[str, Any], self.getpeercert())):
+            names = dict(pair for part in verified["subject"] for pair in part)
+            ends_s = ssl.cert_time_to_seconds(verified["notAfter"])
+            self.shown.note(names.get("commonName", ""), ends_s, time.time())
 
 
 class _Newest(ssl.SSLContext):
@@ -116,12 +122,13 @@ class _Newest(ssl.SSLContext):
 
     newest: Callable[[], ssl.SSLContext]
     refuse: Callable[[str], None]
+    shown: ClientExpiry | None
 
     def wrap_bio(self, *arguments: Any, **options: Any) -> ssl.SSLObject:
         context = self.newest()
         context.sslobject_class = _Handshake
         handshake = cast(_Handshake, context.wrap_bio(*arguments, **options))
-        handshake.refuse = self.refuse
+        handshake.refuse, handshake.shown = self.refuse, self.shown
         return handshake
 
 
@@ -162,6 +169,9 @@ class Tls:
         """Why what is in the files now isn't used."""
         self._told_s: dict[str, float] = {}
         """By kind of caller: when the log last said that one was refused."""
+        self._shown = ClientExpiry()
+        self._expiries: tuple[Pems | None, list[Expiry]] = None, []
+        """Cache: the files' contents, and the ends of their certificates."""
         self._seen, self._read_s = self._stamps(), time.monotonic()
         self.certificates, self.pems = self._read(self._ask_for_passphrase)
         self.clients = self._port("client", lambda: self.certificates.clients)
@@ -209,6 +219,16 @@ class Tls:
             found.append(self._told(flaw))
         return found
 
+    def expiries(self, now_s: float) -> list[Expiry]:
+        """Return the ends of the certificates in use, and of the first to expire that a client has lately shown."""
+        pems = self.pems
+        if self._expiries[0] is not pems:
+            self._expiries = (
+                pems,
+                expiries(pems.certificate, pems.authorities, verifies_clients=self.asks_clients),
+            )
+        return [*self._expiries[1], *filter(None, [self._shown.first(now_s)])]
+
     def _told(self, flaw: ssl.SSLCertVerificationError) -> str:
         if flaw.verify_code == EXPIRED:
             return f"--tls-cert {self._cert} has expired, or its authority has: renew it"
@@ -253,6 +273,8 @@ class Tls:
     def _port(self, caller: str, newest: Callable[[], ssl.SSLContext]) -> ssl.SSLContext:
         context = _Newest(ssl.PROTOCOL_TLS_SERVER)
         context.newest, context.refuse = newest, partial(self._tell_refused, caller)
+        # Each node reports its own certificate.
+        context.shown = None if caller == "node" else self._shown
         return context
 
     def _tell_refused(self, caller: str, reason: str) -> None:

@@ -1,4 +1,4 @@
-/* Counts statements and waits for the node's metrics.
+/* Counts logins, statements and waits for the node's metrics.
  *
  * The counters lie in a file that the node has made, and reads at its own pace (activity_file.py).
  *
@@ -14,6 +14,7 @@
 #include <fcntl.h>
 #include <math.h>
 #include <sys/mman.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "masking.h"
@@ -29,6 +30,7 @@
 #include "libpq/protocol.h"
 #include "miscadmin.h"
 #include "port/atomics.h"
+#include "postmaster/postmaster.h"
 #include "storage/ipc.h"
 #include "storage/lock.h"
 #include "tcop/tcopprot.h"
@@ -39,9 +41,12 @@
 
 /* The starts of command tags and of SQLSTATEs, as in activity_file.py. The first that fits counts. */
 static const char *const COMMANDS[] = {"SELECT", "INSERT", "UPDATE", "DELETE", ""};
-static const char *const ERRORS[] = {"40001", "40P01", "55P03", "57014", "23", "53", "54", ""};
+static const char *const ERRORS[] = {"40001", "40P01", "55P03", "57014", "23", "53", "54", "0800", "58", "XX", ""};
+/* The refusals of logins. A failed handshake of TLS has no SQLSTATE of its own. */
+#define TLS_FAILURE "tls"
+static const char *const REFUSALS[] = {"53300", "28", "57", TLS_FAILURE, ""};
 
-enum { TEXT_BYTES = 2048, TABLE_PROBES = 8, TABLE_IDLE_S = 10 };
+enum { TEXT_BYTES = 2048, TABLE_PROBES = 8, TABLE_IDLE_S = 10, CLIENT_CERTIFICATE_KEPT_SECONDS = 86400 };
 
 typedef pg_atomic_uint64 Counter;
 
@@ -64,12 +69,24 @@ typedef struct {
     Counter rows[ROW_USES];
 } TableSlot;
 
+/* Of the certificates that clients have lately shown, the one that expires first. Times are Unix seconds. Two logins
+ * may write it at once, and then the next login corrects it.
+ */
+typedef struct {
+    int64 expires_s;
+    int64 shown_s;
+    char name[64];
+} ClientCertificate;
+
 static struct {
     int64 slow_us; /* From the node; 0: no statement is slow. */
     Counter slow_begun;
     Counter slow_written;
     Counter blocked; /* The backends in a WAIT_TRANSACTION. */
     Counter clients;
+    int64 clients_max; /* For ordinary roles. */
+    Counter logins;
+    Counter refusals[lengthof(REFUSALS)];
     Counter hits;
     Counter misses;
     Counter commits;
@@ -80,6 +97,7 @@ static struct {
     Counter waits[WAIT_NONE];
     Counter waits_us[WAIT_NONE];
     Counter steps[HISTOGRAM_STEPS]; /* By the bit length of the squared nanoseconds. */
+    ClientCertificate certificate;
     Slow slow[SLOW_SLOTS];
     TableSlot tables[TABLE_SLOTS];
     StatementStats statements;
@@ -104,6 +122,7 @@ static Wait wait_cause = WAIT_NONE;
 static TimestampTz wait_since;
 static PQcommMethods methods;
 static const PQcommMethods *next_methods;
+static emit_log_hook_type next_log_hook;
 
 static void add(Counter *counter, int64 count) { pg_atomic_fetch_add_u64(counter, count); }
 
@@ -223,10 +242,24 @@ static const char *sqlstate_in(const char *fields) {
 
 static void on_exit_of_client(int code, Datum argument) { add(&shared->clients, -1); }
 
+/* A certificate with the same name has replaced the kept one. */
+static void note_certificate(const Port *port) {
+#ifdef USE_OPENSSL
+    struct tm end;
+    if (!port->peer_cert_valid || !ASN1_TIME_to_tm(X509_get0_notAfter(port->peer), &end)) return;
+    ClientCertificate own = {.expires_s = timegm(&end), .shown_s = time(NULL)}, *first = &shared->certificate;
+    strlcpy(own.name, port->peer_cn ? port->peer_cn : "", sizeof own.name);
+    bool is_forgotten = own.shown_s - first->shown_s >= CLIENT_CERTIFICATE_KEPT_SECONDS;
+    if (is_forgotten || own.expires_s < first->expires_s || strcmp(own.name, first->name) == 0) *first = own;
+#endif
+}
+
 static void note_ready(void) {
     static CacheCounts counted;
     if (!has_client) {
         add(&shared->clients, 1);
+        add(&shared->logins, 1);
+        note_certificate(MyProcPort);
         session_monitor_note_login();
         on_proc_exit(on_exit_of_client, 0);
     }
@@ -239,6 +272,8 @@ static void note_ready(void) {
 
 static int on_message(char type, const char *body, size_t length) {
     if (type == PqMsg_ReadyForQuery) note_ready();
+    if (type == PqMsg_ErrorResponse && !has_client && MyProcPort)
+        add(&shared->refusals[place_in(REFUSALS, sqlstate_in(body))], 1);
     switch (has_client ? type : 0) {
     case PqMsg_ParseComplete:
     case PqMsg_BindComplete: end_step(); break;
@@ -248,6 +283,14 @@ static int on_message(char type, const char *body, size_t length) {
     case PqMsg_ErrorResponse: complete_statement(""); count_statement(sqlstate_in(body));
     }
     return next_methods->putmessage(type, body, length);
+}
+
+/* A client whose handshake fails gets no message, so only the log tells of it. */
+static void on_log(ErrorData *error) {
+    static const char FAILED[] = "could not accept SSL connection";
+    if (error->message_id && strncmp(error->message_id, FAILED, strlen(FAILED)) == 0)
+        add(&shared->refusals[place_in(REFUSALS, TLS_FAILURE)], 1);
+    if (next_log_hook) next_log_hook(error);
 }
 
 static void on_transaction(XactEvent event, void *argument) {
@@ -271,6 +314,9 @@ void activity_init(void) {
     if (shared == MAP_FAILED) ereport(FATAL, errmsg("could not map the file for the node's metrics: %m"));
     if (lseek(file, 0, SEEK_END) != sizeof *shared) elog(FATAL, "the file for the node's metrics has another layout");
     close(file);
+    shared->clients_max = MaxConnections - SuperuserReservedConnections - ReservedConnections;
+    next_log_hook = emit_log_hook;
+    emit_log_hook = on_log;
     session_monitor_init();
     next_methods = PqCommMethods;
     methods = *next_methods;

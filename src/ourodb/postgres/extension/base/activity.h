@@ -1,4 +1,4 @@
-/* Counts clients' statements, commits, aborts and waits for the node's metrics, and notes slow statements. */
+/* Counts clients' logins, statements, commits, aborts and waits for the node's metrics, and notes slow statements. */
 
 #pragma once
 
