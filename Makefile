@@ -29,7 +29,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .DEFAULT_GOAL := help
 .PHONY: help setup demo quick quick-tests quick-seeds test tests test-all tests-together tests-of-sources tests-apart tests-demo \
   tests-compiled seeds-compiled thorough sweep soak soak-tests soak-hours soak-postgres check lint types layers format accept figures compiled lock clean \
-  quick-instructions instructions wheels wheel-tried soak-suites analyse tests-uncompiled tests-planted figures-sql
+  quick-instructions instructions wheels wheel-tried oldest-tried soak-suites analyse tests-uncompiled tests-planted figures-sql
 
 help:
 	@echo "make demo    start OuroDB, load a real data set, ask it a dozen questions"
@@ -116,7 +116,7 @@ test-all:
 	@$(ALL_OF) --jobs 4 setup
 	@failed=; \
 	$(ALL_OF) --jobs 2 tests-of-sources compiled || failed=yes; \
-	$(ALL_OF) --jobs 2 wheel-tried analyse || failed=yes; \
+	$(ALL_OF) --jobs 2 wheel-tried oldest-tried analyse || failed=yes; \
 	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled tests-planted || failed=yes; \
 	[ -z "$$failed" ] && echo "make test-all: all tests passed" || { echo "make test-all: something failed; see above"; exit 1; }
 
@@ -261,6 +261,13 @@ wheel-tried: build/compiled/.stamp
 	PATH="$(CURDIR)/build/installed/bin"; \
 	  { $(call install,build/installed,--only-binary :all: --require-hashes -r requirements/runtime.txt); } && \
 	  python $(PIP_INSTALL) --only-binary :all: $(THE_WHEEL) && python -I tests/deploy/installed.py
+
+# The locks have the newest versions, so nothing else shows that the lower bounds in pyproject.toml are true.
+oldest-tried: $(VENV)/.stamp-uv
+	$(PYTHON) -m venv --clear --without-pip build/oldest
+	$(BIN)/uv pip install --quiet --system-certs --python build/oldest --resolution lowest-direct --only-binary :all: \
+	  --requirements pyproject.toml $(addprefix --extra ,driver import vectors kafka s3)
+	PYTHONPATH="$(CURDIR)/src" build/oldest/bin/python tests/deploy/oldest.py
 
 # For `make sweep`: the same code by this machine's compiler, which takes less time without optimizing.
 build/unoptimized/.stamp: $(VENV)/.stamp-dev $(SOURCES)
