@@ -7,6 +7,8 @@ from dataclasses import replace
 import pytest
 from tests.harness.variants import sampled
 
+from ourodb.base import limits
+from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.sim.__main__ import judged, main, told
 from ourodb.sim.checkers.servers import Numbers, ServerLog, check_catalog_log, check_numbers
 from ourodb.sim.checkers.transcripts import Hold, Look, Transcript, check_transcripts
@@ -15,6 +17,7 @@ from ourodb.sim.profiles import SEATED, drawn
 from ourodb.sim.run import Plan
 from ourodb.sim.workloads.open_transactions import workload
 from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS
+from ourodb.sim.workloads.open_transactions.operator import ACTS
 
 KEY = b"k"
 DONE, REFUSED, UNKNOWN = Outcome
@@ -104,6 +107,23 @@ def test_without_faults_nothing_is_aborted_and_a_run_repeats(
 def test_seeds(seed: int, name: str) -> None:
     verdict = judged(drawn(seed, workloads=[name]))
     assert verdict.is_ok, "\n".join(told(verdict))
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", SEATED)
+@pytest.mark.parametrize("seed", sampled(range(1, 11), gate=[1]))
+def test_seeds_with_full_lock_tables(seed: int, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    flushes, on_room_made = [], Transaction._on_room_made
+    monkeypatch.setattr(Transaction, "_on_room_made", lambda *given: flushes.append(on_room_made(*given)))
+    monkeypatch.setattr(limits, "ROW_LOCKS_BYTES_MAX", 2 * limits.ROW_LOCK_BYTES)
+    monkeypatch.setattr(limits, "FLUSHED_LOCKS_MIN", 1)
+    setting = workload.Setting(
+        tuple(APPLICATIONS), splits=3, acts=ACTS, stalls_one_in=50, late_one_in=100, flushes_one_in=5
+    )
+    monkeypatch.setattr(workload, "draw_setting", lambda chance: setting)
+    verdict = judged(Plan(seed, name, consistency="global", seconds=3, quiet_seconds=0))
+    assert verdict.is_ok, "\n".join(told(verdict))
+    assert flushes
 
 
 @pytest.mark.thorough

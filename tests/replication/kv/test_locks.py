@@ -405,19 +405,6 @@ def test_no_wait_locks_none_of_too_many_keys(ring: Seated, monkeypatch: pytest.M
     assert client.wait(ask_lock(client, C, flags=NO_WAIT)).status == TOO_LARGE
 
 
-def test_a_crowded_node_refuses_the_large_transaction_first(
-    ring: Seated, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    large = holder(ring, *map(key, range(100, 100 + limits.OPEN_PIECE_KEYS_MAX)))
-    monkeypatch.setattr(limits, "ROW_LOCKS_BYTES_MAX", ring.replica(1, A).row_locks.size + 1)
-    assert large.wait(ask_lock(large, A)).status == TOO_LARGE
-    small = holder(ring, A)
-    assert small.wait(ask_lock(small, B)).status == TOO_LARGE
-    large.close()
-    ring.run_for(0.1)
-    assert lock(small, B) == [None]
-
-
 def test_a_split_and_a_slow_leader_wait_for_many_locks(ring: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "MANY_LOCKS_MIN", 2)
     ring.connect().commit(dict.fromkeys(map(key, range(10, 30)), bytes(1000)))

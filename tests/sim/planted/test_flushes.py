@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from tests.replication.kv import test_flushes as schedules
+from tests.replication.kv import test_lock_room as room
 from tests.sim.planted.hunt import Mistake, hunt
 from tests.sim.planted.test_open_transactions import (
     BANK,
@@ -22,9 +23,12 @@ from tests.sim.planted.test_open_transactions import (
 )
 
 from ourodb.backup.taking import copies
+from ourodb.replication.kv.gateway.flushes import Flushes
+from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.replica import locking_step, read_server
 from ourodb.replication.kv.replica.flushed_locks import FlushedLocks
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver
+from ourodb.replication.kv.replica.lock_room import LockRoom
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.ranges.replica import row_intents, snapshot_source
 
@@ -79,3 +83,36 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
 @pytest.mark.parametrize("name", TOO_RARE_FOR_SEEDS)
 def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     fail_schedule(*TOO_RARE_FOR_SEEDS[name], monkeypatch)
+
+
+def noted_only_if_flushed(right: Any, self: Transaction, flushes: Flushes, kept: set[bytes]) -> None:
+    staying = [taken for taken in self._taken if taken[2] in kept]
+    self._taken = [taken for taken in self._taken if taken[2] not in kept]
+    right(self, flushes, kept)
+    self._taken += staying
+
+
+FOR_ROOM: dict[str, tuple[Mistake, Callable[..., None]]] = {
+    "a full leader grants every lock": (
+        always(LockRoom, "refuses", False),
+        partial(room.test_workers_lock_ten_times_the_room_without_a_notice, how={}),
+    ),
+    "the last request's locks are flushed too": (
+        always(Transaction, "_revocable_keys", set()),
+        room.test_the_last_locks_can_be_given_back_after_a_flush,
+    ),
+    "only flushed locks have their savepoints noted": (
+        around(Transaction, "_hand_over_savepoints", noted_only_if_flushed),
+        room.test_a_kept_key_keeps_the_savepoint_of_its_first_lock,
+    ),
+    "a rollback overtakes the flush": (
+        around(Flushes, "after_flush", lambda right, self, send: send()),
+        partial(room.test_a_rollback_during_a_flush_frees_the_locks_of_its_savepoints, savepoint=1),
+    ),
+}
+
+
+@pytest.mark.parametrize("name", FOR_ROOM)
+def test_schedules_find_mistakes_in_making_room(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    room.shrink(monkeypatch)
+    fail_schedule(*FOR_ROOM[name], monkeypatch)

@@ -36,7 +36,13 @@ OPEN_LOCKED_BYTES_MAX: int = 64 * MIB
 
 ROW_LOCKS_BYTES_MAX: int = 512 * MIB
 ROW_LOCK_BYTES: Final = 256
-"""The row locks of one node's leaders, if it allows ``OPEN_KEYS_MAX``, and what each counts beside its position."""
+"""The row locks of one node's leaders, if it allows ``OPEN_KEYS_MAX``, and what each counts beside its position.
+The locked keys of one gateway's transactions have as much room.
+"""
+FLUSHED_LOCKS_MIN: int = 64
+"""A transaction with fewer locks isn't flushed to make room. Its connection costs more memory than these do."""
+FLUSH_REQUEST_MS: Final = 250
+"""How often a node that is short of that room has its largest holders flushed."""
 
 OPEN_PIECE_KEYS_MAX: int = 1_024
 OPEN_PIECE_BYTES_MAX: int = 512 * KIB

@@ -37,6 +37,16 @@ def of_servers(node: Member, server: LocalServer) -> list[Family]:
             "Committed rows and index entries that this node's replicas have written or deleted.",
             sum(use.piece_keys for _, use in node.rows.registered()),
         ),
+        gauge(
+            "ouro_postgres_row_locks",
+            "Rows and index entries that are locked in the memory of this node's leaders.",
+            node.lock_server.count_locks(),
+        ),
+        counter(
+            "ouro_postgres_forced_flushes",
+            "Times that this node has moved a transaction's locks to disk, since some node was short of room.",
+            node.lock_server.room.flushes,
+        ),
         counter("ouro_postgres_starts", "Times that this node has started PostgreSQL.", server.starts),
         gauge(
             "ouro_postgres_failed_starts",

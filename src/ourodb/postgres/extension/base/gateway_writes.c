@@ -123,6 +123,13 @@ void gateway_flush(const Pair *writes, int count) {
     answer_accepted(line_await(line));
 }
 
+bool gateway_has_flushed(void) {
+    if (!gateway_has_locks(CONNECTION_MAIN)) return false;
+    Line *line = connection_line(CONNECTION_MAIN);
+    line_add_head(line, (Request){.verb = VERB_FLUSH, .flags = FLAG_NO_WAIT});
+    return answer_accepted(line_await(line)).moment != 0;
+}
+
 void gateway_send_reads(Moment moment, const Span *spans, int count) {
     Line *line = connection_line(CONNECTION_MAIN);
     line->savepoint = Max(line->savepoint, TopSubTransactionId);

@@ -24,6 +24,9 @@ void gateway_give_back(const Pair *pairs, int count);
 /* Flushes ascending writes of the coming commit, or without any the locks of the main connection. */
 void gateway_flush(const Pair *writes, int count);
 
+/* Whether some locks of the main connection were flushed, perhaps because a node was short of room. */
+bool gateway_has_flushed(void);
+
 bool gateway_has_locks(Connection connection);
 
 /* Writes ascending keys of one new space. The next request waits for that, and raises its error. */

@@ -78,7 +78,10 @@ void flushes_before_commit(void) {
         count += space->write_count;
         bytes += space->written_bytes;
     }
-    if (!is_large(count, bytes)) return;
+    /* An ordinary commit would bring the flushed locks back into memory as intents. Many such commits at once would
+     * fill the nodes that the flushes have just relieved.
+     */
+    if (!is_large(count, bytes) && !(count > BATCH_KEYS_MAX && gateway_has_flushed())) return;
     if (!can_flush()) {
         gateway_check_commit_bytes(bytes);
         return;

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from array import array
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 
 from ourodb.base import limits
@@ -28,12 +28,15 @@ class Flushes:
     Attributes:
         status_key: the key that the transaction locks before its first flush, and writes with its commit.
         written_spaces: the spaces in which it has flushed values.
+        is_flushing: a flush is under way.
     """
 
     def __init__(self, leaders: Leaders, handle: TransactionHandle) -> None:
         # With the time, the key differs from those in another cluster's backup.
         self.status_key: bytes = steps.STATUS_KEYS + handle.id + leaders.clock.wall_us().to_bytes(8, "big")
         self.written_spaces: dict[bytes, None] = {}
+        self.is_flushing = False
+        self._deferred: list[Callable[[], None]] = []
         self._leaders = leaders
         self._handle = handle
         self._count = 0
@@ -61,10 +64,24 @@ class Flushes:
                 self._spans.append((self._handle.request_number, first, last))
         self._handle.writes = dict(zip(keys, values, strict=False))
         self._count += 1
+        self.is_flushing, done = True, partial(self._on_flushed, done)
         if self.status_key in self._handle.grants:
             self._send_step(steps.FLUSH, keys, done)
         else:
             self._send_step(steps.HOLD, [self.status_key], partial(self._on_status_key_locked, keys, done))
+
+    def _on_flushed(self, done: OnReply, reply: Reply) -> None:
+        deferred, self._deferred, self.is_flushing = self._deferred, [], False
+        for send in deferred:
+            send()
+        done(reply)
+
+    def after_flush(self, send: Callable[[], None]) -> None:
+        """Call ``send`` once no flush is under way, since a transaction has one step at a time in a range."""
+        if self.is_flushing:
+            self._deferred.append(send)
+        else:
+            send()
 
     def stop(self) -> None:
         """Give up the flush under way, since the transaction has ended."""

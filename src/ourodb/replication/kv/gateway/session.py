@@ -595,6 +595,9 @@ class Session:
         self._loader.load(piece_of(request, size), self._reply)
 
     def _flush(self, request: bytes, size: int) -> None:
+        if self._flags & NO_WAIT:
+            self._reply(OK, int(self._open().has_flushed), ())
+            return
         try:
             keys, values = writes_of(cells_of(request, size))
             if self._ranges.client.range_store.view.feature_level < RELEASE_6:

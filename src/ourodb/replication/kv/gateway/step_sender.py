@@ -35,7 +35,7 @@ _FAILURES: Final = {
     steps.DEPOSED: (protocol.ABORTED, "another server has taken over; connect again"),
     steps.CROWDED: (
         protocol.TOO_LARGE,
-        "a node has no room for more row locks (--postgres-keys); lock fewer rows, or run large transactions in turn",
+        "a node has no room for more row locks; lock fewer rows, or lift this limit by finishing `ouro upgrade`",
     ),
     steps.OUTDATED: (
         protocol.UNSERIALIZABLE,
@@ -77,8 +77,9 @@ class StepSender:
 
     Attributes:
         mode, flags, holder_xid, undo_from, flush_number, at_us: the fields that each of its requests gets.
-        on_piece: called with the keys and the reply of each piece that is done or waits.
+        on_piece: called with the keys and the reply of each piece that is done, waits, or finds no room.
         has_repeated: a piece has been sent again.
+        is_paused: it sends nothing until ``unpause``.
     """
 
     def __init__(
@@ -91,7 +92,8 @@ class StepSender:
         self.keys = keys
         self.mode = self.flags = self.holder_xid = self.undo_from = self.flush_number = self.at_us = 0
         self.on_piece: Callable[[list[bytes], Reply], None] | None = None
-        self.has_repeated = False
+        self.has_repeated = self.is_paused = False
+        self._on_paused: Callable[[], None] | None = None
         self._leaders = leaders
         self._handle = handle
         self._step = step
@@ -103,6 +105,9 @@ class StepSender:
 
     def send_more(self) -> None:
         """Send the pieces that there is room for. Locks that may wait are taken in the order of their keys."""
+        if self.is_paused:
+            self._report_pause()
+            return
         is_ordered = self._step == steps.LOCK and (
             not self.flags & protocol.NO_WAIT or self._locks_first_free
         )
@@ -124,7 +129,21 @@ class StepSender:
 
     def stop(self) -> None:
         """Send and report nothing more."""
-        self._done = self.on_piece = None
+        self._done = self.on_piece = self._on_paused = None
+
+    def pause(self, then: Callable[[], None]) -> None:
+        """Send no further piece, and call ``then`` once those in flight have ended. At least one must be in flight."""
+        self.is_paused, self._on_paused = True, then
+
+    def _report_pause(self) -> None:
+        then = self._on_paused
+        if then is not None and not self._in_flight:
+            self._on_paused = None
+            then()
+
+    def unpause(self) -> None:
+        self.is_paused, self._progress_ms = False, self._leaders.peers.now_ms()
+        self.send_more()
 
     def _send(self, piece: list[bytes], start: int, end: int) -> None:
         assert len(piece) == 1 or piece == sorted(piece), "the keys of a step ascend"
@@ -138,7 +157,7 @@ class StepSender:
 
     def _on_reply(self, piece: list[bytes], start: int, end: int, reply: Reply) -> None:
         status, now_ms = reply.status, self._leaders.peers.now_ms()
-        if self.on_piece is not None and status <= steps.WAITING:
+        if self.on_piece is not None and (status <= steps.WAITING or status == steps.CROWDED):
             self.on_piece(piece, reply)
         if self._done is None or not reply.is_final:
             return
@@ -157,16 +176,16 @@ class StepSender:
             if start + len(piece) < end and self._step in _OF_INTENTS:
                 self._leaders.note_piece()
             self._resume(start + (len(reply.records) or len(piece)), end)
-            if not self._in_flight:
+            if not self._in_flight and not self._spans:
                 self._end(reply)
         elif is_stuck(self._leaders, self._handle, reply, now_ms - self._progress_ms):
             self._end(Reply(steps.STUCK))
         elif (
-            status <= steps.AGAIN
+            (status <= steps.AGAIN or status == steps.CROWDED)
             and now_ms - self._progress_ms < limits.OPEN_TIMEOUT_MS
             and not self._is_in_vain(piece)
         ):
-            delay_ms = POLL_AGAIN_MS if status == steps.WAITING else RETRY_MS
+            delay_ms = POLL_AGAIN_MS if status == steps.WAITING or self.is_paused else RETRY_MS
             self.has_repeated = True
             self._leaders.after(delay_ms, partial(self._resume, start, end))
         else:

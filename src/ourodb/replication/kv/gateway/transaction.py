@@ -2,6 +2,9 @@
 
 It names the grant of a key in every later request about that key, so it never takes a lost lock again. After a rollback
 to a savepoint it sends nothing until the leaders have undone those locks.
+
+If a leader or the gateway is short of room (``replica.lock_room``), the gateway flushes the transaction's locks without
+the client's knowledge. The client's requests may come at any point of such a flush, and their steps wait for its end.
 """
 
 from __future__ import annotations
@@ -11,6 +14,8 @@ from collections.abc import Callable, Collection
 from functools import partial
 
 from ourodb.base import limits
+from ourodb.base.alarm import Alarm
+from ourodb.base.ports import NodeId
 from ourodb.replication.kv.gateway.commit import Attempts, Commit, Commits
 from ourodb.replication.kv.gateway.flushes import Flushes
 from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
@@ -28,14 +33,20 @@ from ourodb.replication.kv.gateway.step_sender import (
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.server_messages import ENDING, HOLDING, HolderAnswer
 from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.replica.lock_room import largest_holders
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.locking_step import keeps_lock
+from ourodb.replication.ranges.transactions.notices import FlushRequest
 from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.record import greatest_timestamp
 
 
 class Transactions:
-    """The open transactions of one seat."""
+    """The open transactions of one seat.
+
+    Attributes:
+        large: those that have had enough locks for a flush, by their ids.
+    """
 
     def __init__(
         self, server: LockServer, ranges: SeatRanges, oracle: OracleClient, older: type[Commit]
@@ -43,10 +54,30 @@ class Transactions:
         self.leaders = Leaders(server, ranges, oracle)
         self._commits = Commits(self.leaders, ranges.end_seat, older)
         self.sequences = Sequences(self.leaders)
+        self.large: dict[bytes, Transaction] = {}
+        self._alarm = Alarm(ranges.client.scheduler, limits.FLUSH_REQUEST_MS, self._check_room)
+        server.notices.listeners[FlushRequest] = self._on_flush_request
 
     def begin(self) -> Transaction:
         """Return a new transaction, which costs nothing until it locks or writes."""
-        return Transaction(self._commits)
+        return Transaction(self._commits, self)
+
+    def note_large(self, transaction: Transaction) -> None:
+        self.large[transaction.id] = transaction
+        self._alarm.arm()
+
+    def _on_flush_request(self, sender: NodeId, request: FlushRequest) -> None:
+        transaction = self.large.get(request.transaction)
+        if transaction is not None:
+            transaction.make_room()
+
+    def _check_room(self) -> None:
+        """The gateway keeps every locked key too. Its keys may outgrow it while each of many leaders has room."""
+        if self.leaders.server.room.is_short(sum([each.size for each in self.large.values()])):
+            for each in largest_holders({id: each.new_locks for id, each in self.large.items()}):
+                self.large[each].make_room()
+        if self.large:
+            self._alarm.arm()
 
 
 class PendingLock:
@@ -83,21 +114,24 @@ class Transaction:
         passed: the keys that its last lock has passed under ``FIRST_FREE``, each with its holder.
     """
 
-    def __init__(self, commits: Commits) -> None:
+    def __init__(self, commits: Commits, transactions: Transactions) -> None:
         self._commits = commits
+        self._transactions = transactions
         self._leaders = commits.leaders
         self.attempts = Attempts(self._leaders.clock)
         self.passed: dict[bytes, bytes] = {}
         self._handle: TransactionHandle | None = None
         self._modes: dict[bytes, int] = {}
         self._key_bytes = 0
+        self._kept_locks = 0
+        """How many locks the last flush for room had to leave in memory."""
         self._taken: list[tuple[int, int, bytes, int]] = []
         """The savepoint, the request's number, the key and the earlier mode, or -1, of each lock and upgrade.
         Keys with flushed values stay.
         """
         self._locking: tuple[PendingLock, StepSender] | None = None
         self._next: Callable[[], None] | None = None
-        """The request that waits until the leaders have answered an unlock."""
+        """The request that waits until the leaders have answered an unlock or a flush."""
         self._failure: Reply | None = None
         self._flushes: Flushes | None = None
         self._has_ended = False
@@ -115,6 +149,21 @@ class Transaction:
     def next_request(self) -> int:
         return 1 if self._handle is None else self._handle.request_number + 1
 
+    @property
+    def size(self) -> int:
+        """About the bytes that its locks take at the gateway."""
+        return limits.ROW_LOCK_BYTES * len(self._modes) + self._key_bytes
+
+    @property
+    def new_locks(self) -> int:
+        """How many locks it has taken since its last flush."""
+        return len(self._modes) - self._kept_locks
+
+    def _is_occupied(self) -> bool:
+        """Whether an unlock or a flush is under way, for which the client's next request has to wait."""
+        is_flushing = self._flushes is not None and self._flushes.is_flushing
+        return is_flushing or (self._handle is not None and self._handle.unlocking > 0)
+
     def _ensure_handle(self) -> TransactionHandle:
         if self._handle is None:
             self._handle = self._leaders.open()
@@ -129,7 +178,7 @@ class Transaction:
         assert self._locking is None, "a transaction takes one lock at a time"
         if self._failure is not None:
             answer_failure(answer, self._failure)
-        elif self._handle is not None and self._handle.unlocking:
+        elif self._is_occupied():
             self._next = partial(self.lock, keys, mode, flags, savepoint, holder_xid, answer)
         elif not keys:
             answer(protocol.OK, 0, [])
@@ -139,6 +188,9 @@ class Transaction:
                 self._leaders, handle, steps.LOCK, sorted(keys), partial(self._on_lock_reply, pending)
             )
             sender.mode, sender.flags, sender.holder_xid = mode, flags, holder_xid
+            self._kept_locks = min(self._kept_locks, len(self._modes))
+            if self._can_make_room():
+                sender.flags |= steps.CAN_FLUSH
             sender.on_piece = partial(self._on_piece_reply, pending)
             self.passed = {}
             pending.first_request, self._locking = handle.request_number + 1, (pending, sender)
@@ -147,6 +199,9 @@ class Transaction:
     def _on_piece_reply(self, pending: PendingLock, keys: list[bytes], reply: Reply) -> None:
         if reply.status == steps.WAITING:
             self._on_lock_wait(pending, reply)
+            return
+        if reply.status == steps.CROWDED:
+            self._on_crowded(pending)
             return
         pending.holder = b""
         for at, holder in enumerate(reply.holders):
@@ -162,6 +217,8 @@ class Transaction:
             pending.size += len(value or b"")
             if keeps_lock(pending.flags, value):
                 self._note_lock(pending, keys[at], reply.detail)
+        if len(self._modes) >= limits.FLUSHED_LOCKS_MIN:
+            self._transactions.note_large(self)
         if (
             len(self._modes) > self._leaders.server.keys_max
             or max(self._key_bytes, pending.size) > limits.OPEN_LOCKED_BYTES_MAX
@@ -257,10 +314,7 @@ class Transaction:
         if reply.status <= steps.DEPOSED:
             self._failure = reply
         self._undo(pending.first_request)
-        if reply.status == steps.CROWDED and pending.is_batch:
-            pending.answer(protocol.BUSY, 0, [])
-        else:
-            answer_failure(pending.answer, reply)
+        answer_failure(pending.answer, reply)
 
     def _unlock_passed(self, pending: PendingLock) -> None:
         """A step whose reply was lost may have found another key free than its repetition did."""
@@ -312,7 +366,7 @@ class Transaction:
         handle = self._ensure_handle()
         if self._flushes is not None and self._flushes.owes_rollback and not handle.unlocking:
             handle.unlocking += 1
-            self._flushes.roll_back(self._on_unlock_reply)
+            self._flushes.after_flush(partial(self._flushes.roll_back, self._on_unlock_reply))
 
     def _forget(self, key: bytes) -> None:
         del self._modes[key], self._ensure_handle().grants[key]
@@ -340,7 +394,10 @@ class Transaction:
         self._ensure_handle().unlocking += 1
         sender = StepSender(self._leaders, self._ensure_handle(), steps.UNLOCK, keys, self._on_unlock_reply)
         sender.undo_from = undo_from
-        sender.send_more()
+        if self._flushes is None:
+            sender.send_more()
+        else:
+            self._flushes.after_flush(sender.unpause)
 
     def _on_unlock_reply(self, reply: Reply) -> None:
         assert self._ensure_handle().unlocking > 0
@@ -349,6 +406,9 @@ class Transaction:
         if reply.status != steps.DONE:
             self._failure = reply
         self._undo_flushed()
+        self._begin_next()
+
+    def _begin_next(self) -> None:
         waiting, self._next = self._next, None
         if waiting is not None:
             waiting()
@@ -356,6 +416,7 @@ class Transaction:
     def _roll_back(self, handle: TransactionHandle) -> None:
         """Free a few locks at once; many go with the next heartbeat."""
         self._has_ended = handle.is_decided = True
+        self._transactions.large.pop(handle.id, None)
         keys = [*self._stop_locking(), *self._modes]
         if self._flushes is not None:
             self._flushes.stop()
@@ -364,7 +425,93 @@ class Transaction:
             StepSender(self._leaders, handle, steps.UNLOCK, sorted(keys), ignore).send_more()
         self._leaders.end(handle)
 
+    # Making room
+
+    def _can_make_room(self) -> bool:
+        """Whether a flush is worth its entries. Once values are flushed, their locks are about to go anyway."""
+        return (
+            self.new_locks >= limits.FLUSHED_LOCKS_MIN
+            and self._leaders.peers.has_release_6
+            and self._failure is None
+            and not self._is_occupied()
+            and not self.flushed_spaces
+        )
+
+    def _on_crowded(self, pending: PendingLock) -> None:
+        """Flush, or have the client lock row by row. If neither can help, the sender repeats the piece."""
+        assert self._locking is not None
+        sender = self._locking[1]
+        if sender.flags & steps.CAN_FLUSH:
+            sender.flags &= ~steps.CAN_FLUSH
+            self.make_room()
+        elif pending.is_batch and not sender.is_paused:
+            self._answer_busy(pending)
+
+    def make_room(self) -> None:
+        """Flush the locks, unless this is a bad time. A node that stays short of room asks again."""
+        if not self._can_make_room():
+            return
+        if self._locking is None:
+            self._flush_for_room()
+        else:
+            # A flush would displace the LOCK at its leader, and the LOCK's repetition would displace the flush.
+            self._locking[1].pause(self._flush_for_room)
+
+    def _flush_for_room(self) -> None:
+        pending, kept = self.pending, self._revocable_keys()
+        keys = sorted([key for key in self._modes if key not in kept and not protocol.is_catalog_key(key)])
+        self._kept_locks = len(self._modes) - len(keys)
+        if not keys:
+            self._resume_locking()
+            return
+        if pending is not None:
+            # The deadlock detector must not rely on a wait that nobody polls.
+            pending.holder = b""
+        flushes = self._flushes = self._flushes or Flushes(self._leaders, self._ensure_handle())
+        self._hand_over_savepoints(flushes, kept)
+        # From now on a rollback treats these locks as flushed. Their grants' names stay for the flush to check.
+        for key in keys:
+            del self._modes[key]
+            self._key_bytes -= len(key)
+        self._leaders.server.room.flushes += 1
+        flushes.send(keys, [], partial(self._on_room_made, keys))
+
+    def _revocable_keys(self) -> set[bytes]:
+        """Return the keys of the LOCK under way, and of the last one before it.
+
+        The client may give single ones of these back, which only a lock in memory allows.
+        """
+        pending, last_request = self.pending, 0
+        keys: set[bytes] = set() if pending is None else set(pending.keys)
+        for _, request, key, _ in reversed(self._taken):
+            if request < last_request:
+                break
+            if pending is None or request < pending.first_request:
+                last_request = request
+            keys.add(key)
+        return keys
+
+    def _on_room_made(self, keys: list[bytes], reply: Reply) -> None:
+        grants, pending = self._ensure_handle().grants, self.pending
+        for key in keys:
+            del grants[key]
+        if reply.status != steps.DONE:
+            self._failure = reply
+            if pending is not None:
+                self._on_lock_reply(pending, reply)
+        self._resume_locking()
+        self._begin_next()
+
+    def _resume_locking(self) -> None:
+        if self._locking is not None:
+            self._locking[1].flags &= ~steps.CAN_FLUSH
+            self._locking[1].unpause()
+
     # Writing
+
+    @property
+    def has_flushed(self) -> bool:
+        return self._flushes is not None
 
     @property
     def flushed_spaces(self) -> list[bytes]:
@@ -376,22 +523,24 @@ class Transaction:
         handle = self._ensure_handle()
         if self._failure is not None:
             answer_failure(answer, self._failure)
-        elif handle.unlocking:
+        elif self._is_occupied():
             self._next = partial(self.flush, keys, values, answer)
         elif keys := keys or sorted([key for key in self._modes if not protocol.is_catalog_key(key)]):
             flushes = self._flushes = self._flushes or Flushes(self._leaders, handle)
             if not values:
-                self._hand_over_savepoints(flushes)
+                self._hand_over_savepoints(flushes, set())
             flushes.send(keys, values, partial(self._on_flush_reply, keys, answer))
         else:
             answer(protocol.OK, 0, [])
 
-    def _hand_over_savepoints(self, flushes: Flushes) -> None:
+    def _hand_over_savepoints(self, flushes: Flushes, kept: set[bytes]) -> None:
+        """Note the savepoints of all locks, since ``Flushes`` can't take that of a kept one after a later one."""
         before, self._taken = self._taken, []
         for taken in before:
-            if protocol.is_catalog_key(taken[2]):
+            is_of_catalog = protocol.is_catalog_key(taken[2])
+            if is_of_catalog or taken[2] in kept:
                 self._taken.append(taken)
-            else:
+            if not is_of_catalog:
                 flushes.note_lock(taken[0], taken[1])
 
     def _on_flush_reply(self, keys: list[bytes], answer: Answer, reply: Reply) -> None:
@@ -415,11 +564,12 @@ class Transaction:
         """
         assert self._locking is None, "a commit follows the answer to the last lock"
         self._has_ended = True
+        self._transactions.large.pop(self.id, None)
         self.attempts.began_us = self._leaders.clock.wall_us()
         if self._failure is not None:
             self._roll_back(self._ensure_handle())
             answer_failure(answer, self._failure)
-        elif self._handle is not None and self._handle.unlocking:
+        elif self._is_occupied():
             self._next = partial(self.commit, keys, values, answer, spaces)
         elif keys or self._modes or self._flushes is not None:
             anchor = self._anchor()

@@ -80,6 +80,7 @@ FLUSH: Final = 12
 """Moves the transaction's locks from the nodes' memory to their disks, except the catalog's. With cells, it moves
 these writes of the coming ``COMMIT`` instead: pairs of a key outside the catalog and its value. No key is written
 twice, and no rollback to a savepoint follows. After a failure the transaction can't commit. From ``RELEASE_6`` on.
+The gateway may also flush locks unasked. With ``NO_WAIT`` this only answers in ``moment`` whether any were flushed.
 """
 SHARDS: Final = 13
 """Carries out the task ``mode``. Answers in ``moment`` whether it has changed any span; without cells, with the

@@ -65,6 +65,9 @@ SWEEP: Final = 13
 
 AT_ONCE: Final = 8
 
+CAN_FLUSH: Final = 1 << 16
+"""Beside the client's flags of a ``LOCK``: the transaction has locks that its gateway would flush after ``CROWDED``."""
+
 LOCKED: Final = 0
 """In place of a value: the key is only locked."""
 
@@ -81,6 +84,7 @@ AGAIN: Final = 2
 LOST: Final = 3
 DEPOSED: Final = 4
 CROWDED: Final = 5
+"""The leader's node is short of room for locks, and has taken none (``replica.lock_room``)."""
 FULL: Final = 6
 BROKEN: Final = 7
 """The store has failed. As with ``FULL``, the reply has the text of its error."""

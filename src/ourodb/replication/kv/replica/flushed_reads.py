@@ -38,7 +38,7 @@ def intents_met(store: Store, replica: RangeReplica, item: Get | Scan, answer: A
     checker = item.checker if isinstance(item, Scan) else b""
     for flushed in intents_of(replica).flushed.values():
         is_later = item.at_us <= flushed.after_us and not item.is_newest and not checker
-        if is_later or flushed.transaction == checker:
+        if is_later or not flushed.has_values or flushed.transaction == checker:
             continue
         if isinstance(item, Scan):
             spans = _spans_up_to(item, answer.last_key)

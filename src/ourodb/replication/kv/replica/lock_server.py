@@ -18,12 +18,13 @@ from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.counters import Counters
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver, tell_status
 from ourodb.replication.kv.replica.leader_step import LatestCommit, LeaderStep
+from ourodb.replication.kv.replica.lock_room import LockRoom
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.resolution import recover, settle
 from ourodb.replication.kv.replica.timestamp_oracle import OracleHost
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
-from ourodb.replication.ranges.transactions.notices import Notices, SeatHeartbeat, SeatMessage
+from ourodb.replication.ranges.transactions.notices import FlushRequest, Notices, SeatHeartbeat, SeatMessage
 from ourodb.replication.ranges.transactions.participant import OnAnswer, Participants
 from ourodb.replication.ranges.write_messages import RowRequest
 
@@ -54,7 +55,6 @@ class LockServer:
         self, shared: Participants, notices: Notices, oracle_host: OracleHost, random: Random, keys_max: int
     ) -> None:
         self._oracle_host = oracle_host
-        self._keys_max = keys_max
         self.shared = shared
         self.notices = notices
         self._store = shared.client.range_store
@@ -67,12 +67,11 @@ class LockServer:
         self._latest_commit = LatestCommit()
         self._counters = Counters(shared.rows.store, random)
         self.resolver = IntentResolver(shared.writes, shared.rows.store)
-        self._size = 0
-        """The size of all lock tables at the last tick, plus what requests have added since."""
+        self.room = LockRoom(self._store, notices, keys_max)
         self._alarm = Alarm(shared.client.scheduler, limits.ROW_LOCK_TICK_MS, self._tick)
         notices.listeners[SeatHeartbeat] = self._on_heartbeat
-        # A gateway replaces this listener, if this node has one.
-        notices.listeners[SeatMessage] = lambda sender, message: None
+        # A gateway replaces these listeners, if this node has one.
+        notices.listeners[SeatMessage] = notices.listeners[FlushRequest] = lambda sender, message: None
         shared.recovery.recover_rows = partial(recover, shared.recovery, self.is_alive)
         shared.recovery.check_flushed = self.resolver.check
         self._store.on_locks_adopted = self._renew_leases
@@ -80,7 +79,12 @@ class LockServer:
     @property
     def keys_max(self) -> int:
         """How many keys of one transaction fit into this node's memory."""
-        return self._keys_max or limits.OPEN_KEYS_MAX
+        return self.room.keys_max
+
+    def count_locks(self) -> int:
+        """Return how many keys are locked in the memory of this node's leaders."""
+        tables = [replica.row_locks for replica in self._store.replicas.values()]
+        return sum([table.count for table in tables if table is not None])
 
     def awaited(self) -> list[bytes]:
         """The position of each step that has waited for a lock, at each tick of the last ``HOT_ROWS_MS``."""
@@ -118,7 +122,7 @@ class LockServer:
             self._alarm.arm()
         elif lease.omits(step.transaction):
             step.reply(Reply(steps.LOST))
-        elif step.kind == steps.LOCK and self._is_crowded(replica, step.transaction):
+        elif step.kind == steps.LOCK and self.room.refuses(request):
             step.reply(Reply(steps.CROWDED))
         else:
             table = replica.begin_row_locks()
@@ -126,7 +130,7 @@ class LockServer:
             LockingStep(
                 step, table, self.shared.rows.store, self._oracle_host, self.resolver, self._waiting
             ).begin()
-            self._size += table.size - before
+            self.room.size += table.size - before
             self._alarm.arm()
 
     def is_alive(self, transaction: bytes, now_ms: int = 0) -> bool:
@@ -161,14 +165,6 @@ class LockServer:
         is_omitted = lease is not None and lease.omits(grant.transaction)
         return grant.named_ms >= 0 and not is_omitted
 
-    def _is_crowded(self, replica: RangeReplica, transaction: bytes) -> bool:
-        """Whether the node has no room for more of a transaction's locks. The last eighth is for small ones."""
-        most = limits.ROW_LOCKS_BYTES_MAX * self.keys_max // limits.OPEN_KEYS_MAX
-        if self._size < most - most // 8:
-            return False
-        grant = replica.begin_row_locks().grants.get(transaction)
-        return self._size >= most or (grant is not None and len(grant.modes) >= limits.OPEN_PIECE_KEYS_MAX)
-
     def _on_heartbeat(self, sender: NodeId, heartbeat: SeatHeartbeat) -> None:
         lease = self._lease_of(heartbeat.last)
         if heartbeat.last >= lease.last:
@@ -187,7 +183,8 @@ class LockServer:
         table.expire(alive.__contains__)
 
     def _tick(self) -> None:
-        now_ms, size = self._peers.now_ms(), 0
+        now_ms = self._peers.now_ms()
+        tables: list[RowLocks] = []
         for replica in list(self._store.replicas.values()):
             table = replica.locks.rows
             if table is None:
@@ -200,8 +197,8 @@ class LockServer:
                 self._expire(table, now_ms)
             if table.grants or table.readers:
                 self._alarm.arm()
-            size += table.size
-        self._size = size
+            tables.append(table)
+        self.room.check(tables, now_ms)
         if self._waiting:
             self._samples.append((now_ms, [grant.awaited for grant in self._waiting if grant.awaited]))
         for waiter in list(self._waiting.values()):

@@ -79,6 +79,7 @@ class FlushedIntents:
 
     Attributes:
         first: the replica has no intent before this position. It spares scans the tombstones of resolved intents.
+        has_values: False if this replica has seen all the intents come, and they were only locks.
         after_us: the transaction commits later than this, if at all.
         commit_us: the time of its commit; 0 until this replica has heard of one.
         resolving_until_ms: until then the leader counts on the resolution that it has under way in the background.
@@ -89,6 +90,7 @@ class FlushedIntents:
         self.transaction = name[:16]
         self.table = int.from_bytes(name[-4:], "big")
         self.first = b""
+        self.has_values = False
         self.after_us = self.commit_us = self.resolving_until_ms = 0
         self._prefix = _PREFIX + name
 

@@ -25,7 +25,7 @@ from typing import Final
 import lz4.block
 
 from ourodb.base import limits
-from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, write_intents
+from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, has_write, write_intents
 from ourodb.replication.ranges.replica.intents import Noted, intent_table_change, intent_table_row
 from ourodb.replication.ranges.replica.transaction_records import WRITES, RowIntent
 from ourodb.storage.read.row import Wait
@@ -84,6 +84,12 @@ def flushed_piece(name: bytes, keys: list[bytes], intents: list[bytes | None], h
     """Return the change that puts or deletes the flushed intents of ascending keys."""
     suffix = name + packed(encode_piece(keys, intents))
     return Mutation(FLUSHED, position_of(keys[0]), [(suffix, record_of(b"." if has_values else MOVED, 1))])
+
+
+def has_flushed_values(mutation: Mutation) -> bool:
+    """Whether a ``flushed_piece`` gives some key a value or a deletion."""
+    intents = decode_cells(_unpacked(mutation.writes[0][0], NAME_BYTES))[1::2]
+    return any(map(has_write, filter(None, intents)))
 
 
 def _flushed_within(mutation: Mutation, has: Callable[[bytes], bool]) -> list[Mutation]:

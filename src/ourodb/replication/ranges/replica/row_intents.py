@@ -19,7 +19,7 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
 from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, FlushedIntents, names_in
 from ourodb.replication.ranges.replica.intents import Intents, Noted
-from ourodb.replication.ranges.replica.pieces import FLUSHED, INTENTS, IntentPiece
+from ourodb.replication.ranges.replica.pieces import FLUSHED, INTENTS, IntentPiece, has_flushed_values
 from ourodb.replication.ranges.replica.transaction_records import LARGE, WRITES
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.mutation import Mutation
@@ -121,11 +121,12 @@ class RowIntents(Intents):
     def adopt(self, store: Store, start: bytes, end: bytes | None) -> None:
         super().adopt(store, start, end)
         for name in names_in(store, start, end):
-            self._note_flushed(name, start)
+            self._note_flushed(name, start).has_values = True
 
-    def _note_flushed(self, name: bytes, position: bytes) -> None:
+    def _note_flushed(self, name: bytes, position: bytes) -> FlushedIntents:
         flushed = self.flushed.setdefault(name, FlushedIntents(name))
         flushed.first = min(flushed.first, position)
+        return flushed
 
     def save(self, store: Store, is_ours: Callable[[bytes], bool]) -> None:
         for piece in self._unsaved:
@@ -180,7 +181,8 @@ class RowIntents(Intents):
                 else:
                     self._add_piece(piece)
             elif mutation.incarnation == FLUSHED:
-                self._note_flushed(mutation.writes[0][0][:NAME_BYTES], mutation.position)
+                flushed = self._note_flushed(mutation.writes[0][0][:NAME_BYTES], mutation.position)
+                flushed.has_values = flushed.has_values or has_flushed_values(mutation)
         return is_gone
 
     def _add_piece(self, piece: IntentPiece) -> None:

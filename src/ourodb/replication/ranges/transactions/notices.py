@@ -59,7 +59,13 @@ class SeatMessage(msgspec.Struct, array_like=True, gc=False, tag=4):
     body: bytes
 
 
-Notice = Heartbeat | Wound | Vote | SeatHeartbeat | SeatMessage
+class FlushRequest(msgspec.Struct, array_like=True, gc=False, tag=5):
+    """To a gateway: the sender needs the room of this transaction's row locks. Only from RELEASE_7 on."""
+
+    transaction: bytes
+
+
+Notice = Heartbeat | Wound | Vote | SeatHeartbeat | SeatMessage | FlushRequest
 
 decode_notices = msgspec.msgpack.Decoder(list[Notice]).decode
 
