@@ -42,8 +42,8 @@ CREATE TABLE outbox (id xid8 DEFAULT pg_current_xact_id());
 """
 ADOPTION = "ALTER TABLE adopted ADD PRIMARY KEY USING INDEX adopted_key"
 ONLY_OURS = (
-    "CREATE EXTENSION ourodb; SELECT ourodb.spread('events'), ourodb.spread('events_at'),"
-    " ourodb.split('accounts', 300)",
+    "CREATE EXTENSION ourodb; SELECT ourodb.spread('events'), ourodb.spread('events_at')",
+    "SELECT ourodb.split('accounts', 300)",
     "CREATE INDEX ON documents USING hnsw (embedding vector_l2_ops)",
     "INSERT INTO outbox DEFAULT VALUES",
 )
