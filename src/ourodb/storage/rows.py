@@ -70,6 +70,7 @@ from ourodb.storage.records.record import (
     decode_row,
 )
 from ourodb.storage.write.apply import TableUse, UnknownIncarnation, apply_all, apply_plain
+from ourodb.storage.write.checked_spans import Checks
 from ourodb.storage.write.gather import AtomicWrite
 from ourodb.storage.write.past import Past, split_at_range_tombstones
 from ourodb.storage.write.range_deletion import RangeDeletion
@@ -111,6 +112,7 @@ class Rows:
         self.graphs: dict[int, VectorGraph] = {}
         self.readings = Readings(store)
         self.dead_spans = DeadSpans(store)
+        self.checks = Checks()
         self.compared = Compared(store)
         self.given = Compared(store, GIVEN)
         self.hint_window_s = hint_window_s
@@ -400,7 +402,7 @@ class Rows:
             # Shards, and the intent tables of ranges, are also written past ``TableUse.note``.
             use.parts = ANY_PARTS
         if table.keyspace == POSTGRES_KEYSPACE and table.name == POSTGRES_TABLE:
-            use.dead_spans = self.dead_spans
+            use.dead_spans, use.checks = self.dead_spans, self.checks
             if (unflushed := getattr(self.store, "unflushed", None)) is not None:
                 unflushed.divided = use.incarnation
         use.stamped_from_s = self.given.latest(table.incarnation) - limits.COMPARED_SKEW_S
@@ -410,6 +412,7 @@ class Rows:
         if error is not None:
             self.batches_lost += 1
             self.dead_spans.note_lost_batch()
+            self.checks.note_lost_batch()
             for rows in self._tables.values():
                 # The lost batch may have held these entries.
                 rows.use.indexed.clear()

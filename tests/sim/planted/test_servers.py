@@ -89,6 +89,7 @@ from ourodb.replication.ranges.replica.row_locks import RowGrant, RowLocks
 from ourodb.sim.workloads.open_transactions import workload
 from ourodb.sim.workloads.open_transactions.backend import Backend
 from ourodb.sim.workloads.open_transactions.cache import Cache
+from ourodb.storage.write.checked_spans import Checks
 
 pytestmark = pytest.mark.thorough
 
@@ -511,6 +512,10 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
     "a commit is later than its check": (
         around(Commit, "_decide", timestamp_taken_after_the_check),
         checks.test_a_commit_precedes_what_has_changed_after_its_check,
+    ),
+    "a write leaves checked spans unchanged": (
+        always(Checks, "note_written"),
+        checks.test_a_write_behind_the_early_check_fails_the_commit,
     ),
     # The catalog's log
     "timestamp requests pass the head's entry": (

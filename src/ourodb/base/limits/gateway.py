@@ -63,6 +63,20 @@ GATEWAY_OPTIONAL_READ_MS_MAX: Final = 20
 GATEWAY_RETRY_TIMEOUT_MS: Final = 1_000
 """After so long without an answer, a request turns to a new leader, and a confirmation to another range."""
 
+CHECK_SPANS_MAX: Final = 512
+CHECK_REQUESTS_MAX: Final = 64
+EARLY_CHECK_REQUESTS_MAX: Final = 4
+"""The spans in one request of a serializable transaction's check, and its requests in flight. An early one scans."""
+EARLY_CHECK_PASSES_MAX: Final = 4
+
+CHECKS_KEPT_MAX: Final = 64
+CHECKED_BOUNDS_MAX: Final = 1 << 17
+"""The checks that a node remembers (``storage.write.checked_spans``), and the bounds of all their spans."""
+CHECKS_TICK_MS: Final = 30_000
+EARLY_CHECK_TICKS_KEPT: Final = 240
+CHECK_TICKS_KEPT: Final = 2
+"""How long it remembers one after an early request, while other nodes may still scan, and after a decisive one."""
+
 FOLLOWER_WAIT_MS: Final = 25
 """How long a leader's answer waits at least for the follower that is to confirm it."""
 FOLLOWER_AVOIDED_MS: Final = 5_000

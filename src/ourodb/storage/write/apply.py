@@ -44,10 +44,12 @@ from ourodb.storage.records.record import (
     ROW_FORMAT,
     decode_range,
     encode_range,
+    greatest_timestamp,
     is_of_counters,
     is_plain,
     restamp,
 )
+from ourodb.storage.write.checked_spans import Checks
 from ourodb.storage.write.past import Past
 from ourodb.storage.write.range_deletion import Cleared, is_empty
 from ourodb.storage.write.recent import overtakes, summary_of
@@ -91,7 +93,7 @@ class TableUse:
         is_written: the table has changed since repair last reset this, at ``unchanged_since_s``.
         dead_bytes: what deletions and the purge have removed since the store was last told.
         garbage_spaces: in PostgreSQL's table, the prefixes of the spaces that have lost values since then.
-        dead_spans: the node's, if this is PostgreSQL's table.
+        dead_spans, checks: the node's, if this is PostgreSQL's table.
         piece_keys: how many of PostgreSQL's keys were written since the start.
         cleared: will list the ranges that are deleted from now on.
     """
@@ -103,6 +105,7 @@ class TableUse:
         self.dead_bytes = 0
         self.garbage_spaces: dict[bytes, None] = {}
         self.dead_spans: DeadSpans | None = None
+        self.checks = Checks()
         self.piece_keys = 0
         self.cleared = Cleared()
         self.gc_grace_s = self.purged_after_s = self.carried_s = gc_grace_s
@@ -200,9 +203,15 @@ class TableUse:
         if self.dead_spans is not None:
             for suffix, record in mutation.writes:
                 keys = [self.incarnation + mutation.position + suffix]
-                self.dead_spans.note_written(keys)
+                self.note_keys(keys, greatest_timestamp(record))
                 if not is_plain(record):
                     self.dead_spans.note_deleted(keys)
+
+    def note_keys(self, keys: list[bytes], at_us: int) -> None:
+        """Tell those who spare scans of PostgreSQL's table that ascending stored keys get records of a time."""
+        assert self.dead_spans is not None
+        self.dead_spans.note_written(keys)
+        self.checks.note_written(keys, at_us)
 
     def touch(self, position: bytes, suffixes: Iterable[bytes]) -> None:
         """Report changed keys of a partition to the large writes in progress."""

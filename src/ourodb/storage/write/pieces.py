@@ -43,10 +43,10 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     """Write what a range has committed at a time, also on a full disk. Returns and raises as ``apply_all``."""
     dead_spans, head = use.dead_spans, record_head(at_us)
     assert dead_spans is not None
-    if len(piece) >= limits.FILE_PIECE_BYTES_MIN and _load(store, use, piece, head):
+    if len(piece) >= limits.FILE_PIECE_BYTES_MIN and _load(store, use, piece, at_us):
         return None
     keys, records = positions_in(piece, use.incarnation, ROW_BYTE), records_in(piece, head)
-    dead_spans.note_written(keys)
+    use.note_keys(keys, at_us)
     stored, are_alone = _scanned(store, keys)
     wait = _get_rest(store, keys, stored)
     if wait is not None:
@@ -79,7 +79,7 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     return None
 
 
-def _load(store: Store, use: TableUse, piece: bytes, head: bytes) -> bool:
+def _load(store: Store, use: TableUse, piece: bytes, at_us: int) -> bool:
     """Write the piece without a read, if it has many keys, and no stored key lies between them."""
     bulk = getattr(store, "bulk", None)
     if bulk is None or cut_piece(piece, limits.UNREAD_PIECE_KEYS_MIN - 1, len(piece), None)[0] == len(piece):
@@ -88,21 +88,20 @@ def _load(store: Store, use: TableUse, piece: bytes, head: bytes) -> bool:
         use.incarnation + position_of(cut_piece(piece, most, most, None)[1]) + ROW_BYTE
         for most in (1, len(piece))
     ]
-    parts = partial(_parts, use, piece, head)
+    parts = partial(_parts, use, piece, at_us)
     count: int = bulk.try_to_load(parts, len(piece)) if is_empty(store, DATA, first, last + b"\x00") else 0
     use.piece_keys += count
     return count > 0
 
 
-def _parts(use: TableUse, piece: bytes, head: bytes) -> Iterator[tuple[list[bytes], list[bytes | None]]]:
+def _parts(use: TableUse, piece: bytes, at_us: int) -> Iterator[tuple[list[bytes], list[bytes | None]]]:
     """Yield a few keys and records at a time, which then share their memory with the next."""
-    dead_spans, end = use.dead_spans, 0
-    assert dead_spans is not None
+    head, end = record_head(at_us), 0
     while end < len(piece):
         start, end = end, cut_piece(piece, len(piece), limits.FILE_PART_BYTES, None, end)[0]
         part = piece[start:end]
         keys = positions_in(part, use.incarnation, ROW_BYTE)
-        dead_spans.note_written(keys)
+        use.note_keys(keys, at_us)
         yield keys, records_in(part, head)
 
 

@@ -9,7 +9,7 @@ from tests.replication.kv.locking import NEW, A, C, ask_commit, held_commit, hol
 from tests.replication.kv.servers.serving import befall
 
 from ourodb.cluster.peer.messages import Verb
-from ourodb.replication.kv.messages.protocol import OK, READ_SET, UNSERIALIZABLE
+from ourodb.replication.kv.messages.protocol import EARLY, OK, READ_SET, UNSERIALIZABLE
 from ourodb.replication.kv.messages.read_messages import decode_answer
 
 pytestmark = pytest.mark.slow
@@ -26,6 +26,15 @@ def test_a_later_commit_fails_the_check(many: Serving, value: bytes | None) -> N
     first, second = reader_of(many.at(0), C, A), reader_of(many.at(4), A, C)
     first.commit({A: value})
     assert second.wait(ask_commit(second, {C: value})).status == UNSERIALIZABLE
+
+
+def test_a_write_behind_the_early_check_fails_the_commit(many: Serving) -> None:
+    client = holder(many.at(0), A)
+    moment = client.moment()
+    client.ok(READ_SET, [C, C + b"\0"], moment=moment, flags=EARLY)
+    many.at(4).connect().commit({C: NEW})
+    client.send(READ_SET, [C, C + b"\0"], moment=moment)
+    assert client.wait(ask_commit(client, {A: NEW})).status == UNSERIALIZABLE
 
 
 def test_an_intent_fails_the_check(many: Serving) -> None:

@@ -110,6 +110,7 @@ enum {
     TREE_NODE_BYTES = BOUND(4096, 160),
     TREE_KEY_BYTES_MAX = BOUND(502, 14), /* So much of a key has a copy in its node. */
     READ_SPANS_MAX = BOUND(4096, 4),     /* A serializable transaction that has read more joins neighbouring ones. */
+    EARLY_CHECK_KEYS = BOUND(4096, 40),  /* One that has read more has its reads checked before its commit, too. */
     LARGE_COMMIT_BYTES = BOUND(4 << 20, 512), /* A larger commit first loads the spaces that it made. */
 };
 

@@ -130,13 +130,14 @@ bool gateway_has_flushed(void) {
     return answer_accepted(line_await(line)).moment != 0;
 }
 
-void gateway_send_reads(Moment moment, const Span *spans, int count) {
+void gateway_send_reads(Moment moment, const Span *spans, int count, int flags) {
     Line *line = connection_line(CONNECTION_MAIN);
     line->savepoint = Max(line->savepoint, TopSubTransactionId);
-    Request request = {.verb = VERB_READ_SET, .moment = moment};
+    Request request = {.verb = VERB_READ_SET, .flags = flags, .moment = moment};
     for (int i = 0; i < count; i++) request.cell_bytes += size_of_pairs(&(Pair){spans[i].first, spans[i].end}, 1);
     line_add_head(line, request);
     for (int i = 0; i < count; i++) line_add_pairs(line, &(Pair){spans[i].first, spans[i].end}, 1);
+    if (flags & FLAG_EARLY) answer_accepted(line_await(line));
 }
 
 void gateway_check_commit_bytes(Size bytes) {

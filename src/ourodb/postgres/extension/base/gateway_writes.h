@@ -32,8 +32,10 @@ bool gateway_has_locks(Connection connection);
 /* Writes ascending keys of one new space. The next request waits for that, and raises its error. */
 void gateway_load(const Pair *pairs, int count);
 
-/* Has the next commit of the main connection check that no key of these ascending spans has changed since a moment. */
-void gateway_send_reads(Moment moment, const Span *spans, int count);
+/* Has the next commit of the main connection check that no key of these ascending spans has changed since a moment.
+ * With FLAG_EARLY it also waits for such a check now, and raises 40001 if that fails.
+ */
+void gateway_send_reads(Moment moment, const Span *spans, int count, int flags);
 
 /* Raises 54000 if one commit can't take so much. */
 void gateway_check_commit_bytes(Size bytes);

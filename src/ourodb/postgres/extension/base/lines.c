@@ -157,6 +157,7 @@ static int error_code_of(Status status) {
 static Wait wait_of(Verb verb) {
     switch (verb) {
     case VERB_LOCK: return WAIT_LOCK;
+    case VERB_READ_SET:
     case VERB_COMMIT: return WAIT_COMMIT;
     case VERB_FLUSH: return WAIT_LOAD;
     default: return WAIT_READ;

@@ -80,6 +80,7 @@ enum {
     FLAG_WITH_HEAD = 1024,
     FLAG_FIRST_FREE = 2048,
     FLAG_EACH = 8192,
+    FLAG_EARLY = 16384,
 };
 
 enum {

@@ -104,6 +104,7 @@ static void on_transaction(XactEvent event, void *argument) {
         transaction_flush();
         catalog_publish();
         outbox_before_commit();
+        transaction_check_reads();
         global_xid_before_commit();
         notifications_before_commit();
         transaction_commit();

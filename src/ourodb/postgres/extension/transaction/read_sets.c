@@ -11,11 +11,16 @@
 /* Longer keys count by their first bytes, so that all spans fit one request. */
 enum { BOUND_BYTES_MAX = 256 };
 
+/* A page of a scan may have passed deleted keys, so it counts for more than its rows. */
+enum { KEYS_OF_PAGE = 32 };
+
 static struct {
     MemoryContext memory;
     Span *spans;
     int count;
     int room;
+    int64 keys;      /* About so many lie in the spans, */
+    bool is_widened; /* or else any number. */
 } reads;
 
 static int compare_firsts(const void *left, const void *right) {
@@ -24,6 +29,7 @@ static int compare_firsts(const void *left, const void *right) {
 
 /* Sorts the spans, and joins those that touch. With `widens`, it also joins each second one within a space. */
 static void join_spans(bool widens) {
+    reads.is_widened |= widens;
     qsort(reads.spans, reads.count, sizeof(Span), compare_firsts);
     int kept = 1;
     for (int i = 1; i < reads.count; i++) {
@@ -55,8 +61,9 @@ static void make_room(void) {
     reads.room = 2 * reads.count + 4;
 }
 
-void read_set_add(Span span) {
+static void add_span(Span span, int keys) {
     if (span_is_empty(span)) return;
+    reads.keys += keys;
     if (reads.count == reads.room) make_room();
     span.first.length = Min(span.first.length, BOUND_BYTES_MAX);
     if (span.end.length > BOUND_BYTES_MAX) span.end = span_under((Bytes){span.end.data, BOUND_BYTES_MAX}).end;
@@ -64,7 +71,9 @@ void read_set_add(Span span) {
     reads.count++;
 }
 
-void read_set_add_key(Bytes key) { read_set_add((Span){key, bytes_join(key, (Bytes){"", 1})}); }
+void read_set_add_page(Span span, int rows) { add_span(span, rows + KEYS_OF_PAGE); }
+
+void read_set_add_key(Bytes key) { add_span((Span){key, bytes_join(key, (Bytes){"", 1})}, 1); }
 
 bool read_set_has(Bytes key) {
     for (int i = 0; i < reads.count; i++) {
@@ -89,11 +98,20 @@ void read_set_lock_relations(bool (*is_own_drop)(Bytes space)) {
     }
 }
 
-void read_set_send(Moment moment) {
-    if (reads.count == 0) return;
+static void send_spans(Moment moment, int flags) {
     require_release_5("SERIALIZABLE");
     join_spans(false);
-    gateway_send_reads(moment, reads.spans, reads.count);
+    gateway_send_reads(moment, reads.spans, reads.count, flags);
+}
+
+void read_set_check_early(Moment *moment) {
+    if (reads.keys <= EARLY_CHECK_KEYS && !reads.is_widened) return;
+    gateway_fix_moment(moment);
+    send_spans(*moment, FLAG_EARLY);
+}
+
+void read_set_send(Moment moment) {
+    if (reads.count > 0) send_spans(moment, 0);
 }
 
 void read_set_end(void) { memset(&reads, 0, sizeof reads); }

@@ -185,7 +185,7 @@ static Scanned finish_scan(ReadView view, Span covered, bool is_backward, int co
     ddl_barrier_await_space(covered.first);
     note_read(view, covered.first);
     *(is_backward ? &covered.first : &covered.end) = stored.reached;
-    if (view.moment == &transaction.moment && is_serializable(covered.first)) read_set_add(covered);
+    if (view.moment == &transaction.moment && is_serializable(covered.first)) read_set_add_page(covered, stored.count);
     if (!space || space->written_bytes == 0) return stored;
     int room = stored.count + Min(count_max, BATCH_KEYS_MAX);
     Scanned page = {palloc_array(Pair, room), .reached = stored.reached};
@@ -374,6 +374,15 @@ void transaction_flush(void) {
         if (cache_covers(space_prefix(space)) && is_dropped(space_prefix(space))) buffer_clear(space);
     }
     flushes_before_commit();
+}
+
+void transaction_check_reads(void) {
+    /* The reads of a transaction without writes are never checked. */
+    foreach_ptr(Space, space, buffer_spaces()) {
+        if (space->write_count == 0 && !space->is_flushed) continue;
+        read_set_check_early(&transaction.moment);
+        return;
+    }
 }
 
 void transaction_commit(void) {

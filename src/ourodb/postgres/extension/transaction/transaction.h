@@ -62,6 +62,9 @@ void transaction_changes_definitions(void);
 /* Does the slow part of a large commit in advance, once the rows of tables are complete. */
 void transaction_flush(void);
 
+/* Does the slow part of a serializable transaction's validation, before it takes anything that others wait for. */
+void transaction_check_reads(void);
+
 /* Commits in the store. */
 void transaction_commit(void);
 

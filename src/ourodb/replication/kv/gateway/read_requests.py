@@ -19,6 +19,7 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.messages.read_messages import (
+    COMMIT_UNDER_WAY,
     DEPOSED,
     DONE,
     ELSEWHERE,
@@ -110,6 +111,7 @@ class SeatRanges:
         self.is_draining = False
         self.is_closed = False
         self.piece_ms = self.trips = 0
+        self._checks = 0
         self._followed: object = None
         self._ranges: list[Range] = []
         self._starts: list[bytes] = []
@@ -121,6 +123,11 @@ class SeatRanges:
     @property
     def is_lowest(self) -> bool:
         return self.seat <= min(self.client.range_store.view.seats, default=self.seat)
+
+    def new_check_id(self) -> bytes:
+        """Return an id that no other gateway gives out, and that is shorter than any transaction's."""
+        self._checks += 1
+        return self.seat.to_bytes(8, "big") + self._checks.to_bytes(7, "big")
 
     def heard_of(self, number: int) -> Heard:
         """Return what is known of the leaders of the range with this id."""
@@ -147,13 +154,23 @@ class SeatRanges:
         """Return the range with the last positions before a bound."""
         return self.all()[bisect_left(self._starts, end) - 1]
 
-    def ask(self, range_: Range, item: Item, within_ms: int, done: OnAnswer) -> None:
+    def ask(
+        self,
+        range_: Range,
+        item: Item,
+        within_ms: int,
+        done: OnAnswer,
+        is_wanted: Callable[[], bool] | None = None,
+    ) -> None:
         """Call ``done`` with a replica's answer, perhaps at once.
 
         ``ELSEWHERE`` never comes at once. It says that the time is up, or that the range has other bounds.
+
+        Args:
+            is_wanted: while it holds, a read's wait for a commit doesn't count towards its time.
         """
         if not self.is_closed:
-            SeatRequest(self, range_, item, within_ms, done).start()
+            SeatRequest(self, range_, item, within_ms, done, is_wanted).start()
 
 
 def within(range_: Range, start: bytes, end: bytes) -> tuple[bytes, bytes]:
@@ -171,8 +188,10 @@ class SeatRequest:
         item: Item,
         within_ms: int,
         done: OnAnswer,
+        is_wanted: Callable[[], bool] | None,
     ) -> None:
         self.started_ms = 0
+        self._is_wanted = is_wanted
         self._ranges = ranges
         self._client = ranges.client
         self._range = range_
@@ -183,6 +202,8 @@ class SeatRequest:
         self._done = done
         self._tries = 0
         """How many tries have ended."""
+        self._is_overdue = False
+        """A try has expired, and no leader has answered since."""
         self._trips = ranges.trips
         self._asked = NodeId(0)
         self._request = 0
@@ -222,11 +243,23 @@ class SeatRequest:
         return is_lost
 
     def on_expired(self) -> None:
-        """A silent leader may wait for the intents of a large commit, so a read waits on while one makes progress."""
-        has_progress = self._is_read and self._ranges.piece_ms >= self.started_ms
-        if has_progress and not any(map(self._client.is_away, self._ranges.all())):
-            self._until_ms = self._client.peers.now_ms() + self._within_ms
+        """A silent leader may wait for the intents of a large commit, so the next try asks it to say so.
+
+        A leader of 0.5.0 doesn't. For its sake a read also waits on while a commit of this gateway makes progress.
+        """
+        self._is_overdue = self._is_read
+        if self._is_read and self._ranges.piece_ms >= self.started_ms:
+            self._wait_for_commit()
         self._give_up_try()
+
+    def _wait_for_commit(self) -> None:
+        """Give the read its whole time again.
+
+        Each step of a commit has its own timeout, and the intents of a dead gateway expire. So a commit goes on or
+        ends, unless a range has lost its majority, and only then does the read blame the nodes.
+        """
+        if not any(map(self._client.is_away, self._ranges.all())):
+            self._until_ms = self._client.peers.now_ms() + self._within_ms
 
     def _give_up_try(self) -> None:
         if self._request:
@@ -244,6 +277,7 @@ class SeatRequest:
         index, term = self._position
         era = ranges.clock.era if self._is_read else 0
         question = Question(ranges.seat, self._range.id, self._range.since, index, term, self._item, era)
+        question.is_overdue = self._is_overdue
         self._asked = node
         if node == peers.me:
             ranges.server.serve(question, partial(self._on_answer, tries))
@@ -277,7 +311,10 @@ class SeatRequest:
         elif answer.outcome == DEPOSED:
             self._ranges.end_seat("another node has taken over")
         elif answer.outcome == ELSEWHERE:
-            self._redirect(NodeId(answer.leader))
+            self._redirect(
+                NodeId(answer.leader),
+                self._on_commit_met() if answer.reason == COMMIT_UNDER_WAY else RETRY_MS,
+            )
         else:
             self._unable.append(self._asked)
             if answer.index and not self._position[0]:
@@ -286,6 +323,13 @@ class SeatRequest:
                 self._client.scheduler.soon(self._retry)
             else:
                 self._done(answer)
+
+    def _on_commit_met(self) -> int:
+        """Return the pause before the next try. Most commits end within a few round trips, so it begins short."""
+        self._is_overdue = False
+        if self._is_wanted is not None and self._is_wanted():
+            self._wait_for_commit()
+        return min(self._tries, RETRY_MS)
 
     def _take_over(self, position: tuple[int, int]) -> None:
         item = self._item
@@ -307,7 +351,7 @@ class SeatRequest:
         if isinstance(self._item, Advance) and not self._ranges.clock.era:
             heard.index = max(heard.index, answer.index)
 
-    def _redirect(self, leader: NodeId) -> None:
+    def _redirect(self, leader: NodeId, pause_ms: int) -> None:
         client = self._client
         client.heard(self._range, leader)
         self._until_ms = self._until_ms or (self.started_ms or client.peers.now_ms()) + self._within_ms
@@ -317,7 +361,7 @@ class SeatRequest:
         elif self._tries == 1 and client.reaches(leader):
             self._ask(leader)
             return
-        client.scheduler.after(RETRY_MS, self._retry)
+        client.scheduler.after(pause_ms, self._retry)
 
     def _remaining_replicas(self) -> list[NodeId]:
         if not self._is_read or not self._position[0]:

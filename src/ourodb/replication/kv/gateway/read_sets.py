@@ -3,69 +3,124 @@
 If no key has changed since the snapshot, and no other transaction has an intent there, its reads are also those of its
 commit's time. A later writer gets a later time. So the times are a serial order, and a mere reader needs no check.
 This is optimistic validation; see "Serializable" in docs/internals/commit.md.
+
+Readers wait for the transaction's intents during that check, which takes as long as reading all the keys again. So a
+large read set first gets an *early check*, without intents. That proves nothing, but each node remembers the spans that
+it has scanned (``storage.write.checked_spans``), and the decisive check then costs one short request for each range.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Callable
 from functools import partial
-from itertools import groupby
 
 from ourodb.base import limits
-from ourodb.replication.kv.gateway.read_requests import SeatRanges
-from ourodb.replication.kv.gateway.reads import Read, SpanRead
+from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
+from ourodb.replication.kv.gateway.reads import Read
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import ABORTED, MORE, OK, SPACE_BYTES, decode_cells
+from ourodb.replication.kv.messages.protocol import ABORTED
+from ourodb.replication.kv.messages.read_messages import DONE, Answer, Scan
 from ourodb.replication.kv.messages.steps import Reply
+from ourodb.storage.records.pieces import position_of
+
+Spans = list[tuple[bytes, bytes]]
+"""Ascending positions [start, end)."""
 
 
 class ReadSet:
-    """The spans that a serializable transaction has read as of its snapshot (``protocol.READ_SET``)."""
+    """The spans that a serializable transaction has read as of its snapshot (``protocol.READ_SET``).
 
-    def __init__(self, ranges: SeatRanges, bounds: list[bytes], at_us: int) -> None:
+    Attributes:
+        check_id: the name under which nodes remember its early check; empty if it has had none.
+    """
+
+    def __init__(self, ranges: SeatRanges, bounds: list[bytes], at_us: int, earlier: ReadSet | None) -> None:
         self.ranges = ranges
         self.at_us = at_us
-        spans = zip(bounds[::2], bounds[1::2], strict=True)
-        self.by_space = [
-            [bound for span in some for bound in span]
-            for _, some in groupby(spans, lambda span: span[0][:SPACE_BYTES])
+        self.spans: Spans = [
+            (position_of(bounds[at]), position_of(bounds[at + 1]))
+            for at in range(0, len(bounds), 2)
+            if bounds[at] < bounds[at + 1]
         ]
+        self.check_id: bytes = earlier.check_id if earlier is not None and earlier.at_us == at_us else b""
 
 
 class Check:
-    """Validates one read set. It gives up if no space makes progress, since two checks may wait for each other."""
+    """Validates one read set, in several ranges at once.
+
+    Attributes:
+        has_scanned: some range has needed more than one page.
+    """
 
     def __init__(self, reads: ReadSet, transaction: bytes, done: Callable[[Reply], None]) -> None:
+        self.has_scanned = False
         self._reads = reads
         self._transaction = transaction
         self._done: Callable[[Reply], None] | None = done
-        self._awaited = len(reads.by_space)
+        self._left: list[Spans] = [reads.spans] if reads.spans else []
+        self._awaited = 0
         self._answers = 0
+        self._is_wanted: Callable[[], bool] | None = None
+        """Set only for an early check."""
 
     def begin(self) -> None:
-        for bounds in self._reads.by_space:
-            self._ask(bounds)
+        """Begin the decisive check. It gives up if it makes no progress, since two checks may wait for each other."""
+        self._ask_more()
         self._check_progress(-1)
 
-    def _ask(self, bounds: list[bytes]) -> None:
-        if self._done is not None:
-            read = Read(self._reads.ranges, self._reads.at_us, False, partial(self._on_scan_reply, bounds))
-            read.checker = self._transaction
-            SpanRead(read, bounds, 1, False).start()
+    def begin_early(self, is_wanted: Callable[[], bool]) -> None:
+        """Begin an early check, which ends without an answer once it isn't wanted."""
+        self._is_wanted = is_wanted
+        self._ask_more()
 
-    def _on_scan_reply(self, bounds: list[bytes], status: int, body: list[bytes], flags: int) -> None:
+    def _ask_more(self) -> None:
+        is_wanted = self._is_wanted
+        if is_wanted is not None and not is_wanted():
+            self._done = None
+        most = limits.CHECK_REQUESTS_MAX if is_wanted is None else limits.EARLY_CHECK_REQUESTS_MAX
+        # An answer may come at once, and put the rest of its spans back. Other work goes on before that page.
+        for _ in range(most - self._awaited):
+            if self._left and self._done is not None:
+                self._ask(self._left.pop())
+        if not self._left and not self._awaited:
+            self._end(steps.DONE)
+
+    def _ask(self, spans: Spans) -> None:
+        """Ask for the first spans that share a range, and leave the others for further requests."""
+        reads = self._reads
+        range_ = reads.ranges.at(spans[0][0])
+        parts = [within(range_, start, end) for start, end in spans[: limits.CHECK_SPANS_MAX]]
+        asked = [part for part in parts if part[0] < part[1]]
+        self._put_back(spans, asked[-1][1])
+        item = Scan(asked[0][0], asked[-1][1], reads.at_us, False, 1, 1, False, False)
+        item.spans = asked if len(asked) > 1 else None
+        item.checker, item.check_id = self._transaction, reads.check_id
+        item.is_early = self._is_wanted is not None
+        self._awaited += 1
+        reads.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._on_answer, range_, asked))
+
+    def _put_back(self, spans: Spans, first: bytes) -> None:
+        if rest := [(max(start, first), end) for start, end in spans if first < end]:
+            self._left.append(rest)
+
+    def _on_answer(self, range_: Range, asked: Spans, answer: Answer) -> None:
+        ranges = self._reads.ranges
+        self._awaited -= 1
         self._answers += 1
-        if status != OK:
-            self._end(steps.AGAIN if status == ABORTED else steps.OUTDATED)
-        elif flags & MORE:
-            first = decode_cells(b"".join(body))[0] or b""
-            at = bisect_right(bounds, first)
-            self._reads.ranges.client.scheduler.soon(partial(self._ask, [first] * (at % 2) + bounds[at:]))
-        else:
-            self._awaited -= 1
-            if not self._awaited:
-                self._end(steps.DONE)
+        if answer.outcome != DONE:
+            if Read(ranges, self._reads.at_us, False, self._on_failure).may_retry(range_, answer):
+                self._left.append(asked)
+        elif answer.last_key is not None:
+            self.has_scanned = True
+            self._put_back(asked, position_of(answer.last_key + b"\0"))
+        if not self._left and not self._awaited:
+            self._end(steps.DONE)
+        elif self._left:
+            ranges.client.scheduler.soon(self._ask_more)
+
+    def _on_failure(self, status: int, body: list[bytes], flags: int) -> None:
+        self._end(steps.AGAIN if status == ABORTED else steps.OUTDATED)
 
     def _check_progress(self, answers: int) -> None:
         if answers == self._answers:
@@ -79,3 +134,38 @@ class Check:
         done, self._done = self._done, None
         if done is not None and not self._reads.ranges.is_closed:
             done(Reply(status))
+
+
+class EarlyCheck:
+    """Checks a read set until the present leaders remember all of it.
+
+    A range may get another leader during a long pass. That leader would scan under the commit's intents, so the pass is
+    repeated until it has been short.
+    """
+
+    def __init__(
+        self, reads: ReadSet, transaction: bytes, is_wanted: Callable[[], bool], done: Callable[[Reply], None]
+    ) -> None:
+        """
+        Args:
+            transaction: its id, for its own flushed intents; empty if it has none yet.
+        """
+        reads.check_id = reads.check_id or reads.ranges.new_check_id()
+        self._reads = reads
+        self._transaction = transaction or reads.check_id
+        self._is_wanted = is_wanted
+        self._done = done
+        self._passes = 0
+        self._check: Check | None = None
+
+    def begin_pass(self) -> None:
+        self._passes += 1
+        self._check = Check(self._reads, self._transaction, self._on_pass)
+        self._check.begin_early(self._is_wanted)
+
+    def _on_pass(self, reply: Reply) -> None:
+        was_long = self._check is not None and self._check.has_scanned
+        if reply.status == steps.DONE and was_long and self._passes < limits.EARLY_CHECK_PASSES_MAX:
+            self.begin_pass()
+        elif self._is_wanted():
+            self._done(reply)

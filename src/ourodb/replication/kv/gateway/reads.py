@@ -53,7 +53,8 @@ class Read:
         self.is_newest = is_newest
         self.done = done
         self.is_optional = self.is_strict = False
-        self.checker = b""
+        self.is_wanted: Callable[[], bool] | None = None
+        """Whether its client still waits, so that the read may outwait a long commit."""
 
     def may_retry(self, range_: Range, answer: Answer) -> bool:
         """Whether a range gave no rows only because its bounds have changed; if not, the read fails."""
@@ -108,7 +109,11 @@ class KeysRead:
             share = limits.GATEWAY_ANSWER_BYTES_MAX * len(places) // len(keys)
             item = Get(positions, read.at_us, read.is_newest, share, read.is_strict)
             read.ranges.ask(
-                range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._on_answer, range_, places)
+                range_,
+                item,
+                limits.GATEWAY_READ_MS_MAX,
+                partial(self._on_answer, range_, places),
+                read.is_wanted,
             )
 
     def _on_answer(self, range_: Range, places: list[int], answer: Answer) -> None:
@@ -180,10 +185,12 @@ class SpanRead:
         item = Scan(
             start, end, read.at_us, read.is_newest, room, self._rows_left, self._is_backward, self._has_times
         )
-        item.is_optional, item.checker, item.is_strict = read.is_optional, read.checker, read.is_strict
+        item.is_optional, item.is_strict = read.is_optional, read.is_strict
         if len(spans) > 1:
             item.spans = spans
-        read.ranges.ask(range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._on_answer, range_, item))
+        read.ranges.ask(
+            range_, item, limits.GATEWAY_READ_MS_MAX, partial(self._on_answer, range_, item), read.is_wanted
+        )
 
     def _on_answer(self, range_: Range, item: Scan, answer: Answer) -> None:
         read, last_key = self._read, answer.last_key

@@ -12,12 +12,12 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
-from ourodb.cluster.gossip.features import RELEASE_6
+from ourodb.cluster.gossip.features import RELEASE_6, RELEASE_7
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.replication.kv.gateway.commit import Attempts
 from ourodb.replication.kv.gateway.context import SessionContext
 from ourodb.replication.kv.gateway.loading import Loader
-from ourodb.replication.kv.gateway.read_sets import ReadSet
+from ourodb.replication.kv.gateway.read_sets import EarlyCheck, ReadSet
 from ourodb.replication.kv.gateway.reads import (
     NO_MAJORITY,
     EachSpanRead,
@@ -48,6 +48,7 @@ from ourodb.replication.kv.gateway.servers.servers import Servers
 from ourodb.replication.kv.gateway.skip_locked import FirstFreeLock
 from ourodb.replication.kv.gateway.spaces import state_key
 from ourodb.replication.kv.gateway.step_sender import Answer as OnClientAnswer
+from ourodb.replication.kv.gateway.step_sender import answer_failure
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
@@ -59,6 +60,7 @@ from ourodb.replication.kv.messages.protocol import (
     COUNTERS_KEY,
     COUNTING,
     EACH,
+    EARLY,
     FIRST_FREE,
     FLUSH,
     FRACTION_BITS,
@@ -217,7 +219,7 @@ class Session:
                 self._cancel_wait()
             elif self._verb == COMMIT:
                 self._cancel_commit()
-            elif self._verb in (SIZE, SAMPLE) or self._verb >= BROADCAST_LOCKS:
+            elif self._verb in (SIZE, SAMPLE, READ_SET) or self._verb >= BROADCAST_LOCKS:
                 self._verb = IDLE
             # A cancelled client leaves its answer unread, and must not keep its locks for that.
             if self._verb != IDLE or not (self._is_writable or self._requests.waiting[0][VERB_AT] == UNLOCK):
@@ -457,7 +459,7 @@ class Session:
         is_newest = is_own or self._moment == NEWEST
         done = self._finish_newest if is_newest else partial(self._finish_read, self._ranges.clock.missed_us)
         read = Read(self._ranges, at_us, is_newest, done)
-        read.is_strict = is_past
+        read.is_strict, read.is_wanted = is_past, self._awaits_read
         if self._verb == SCAN:
             most = self._count or limits.GATEWAY_SCAN_KEYS_MAX
             is_backward = bool(self._flags & BACKWARD)
@@ -469,6 +471,10 @@ class Session:
                 SpanRead(read, self._keys, most, is_backward, bool(self._flags & WITH_TIMES)).start()
         else:
             KeysRead(read, keys, len(self._keys)).start()
+
+    def _awaits_read(self) -> bool:
+        """A client sends no further request until it has the answer to its read, or has given that up."""
+        return not self._is_closed and not self._requests.waiting
 
     def _reply_with_invalidations(self) -> None:
         oracle = self._context.oracle
@@ -539,17 +545,35 @@ class Session:
         return self._transaction
 
     def _note_reads(self, request: bytes, size: int) -> None:
-        """Record a read set. If it is wrong, the commit fails, since this request has no answer."""
-        self._verb = IDLE
+        """Record a read set. If it is wrong, the commit fails, since this request may have no answer."""
+        transaction = self._open()
         try:
             bounds = bounds_of(cells_of(request, size))
             if not self._ranges.has_release_5:
                 raise Refused("a check of reads needs the timestamp oracle")
             for first in bounds[::2]:
                 self._context.spaces.check_moment(first, self._moment)
-            self._open().attempts.reads = ReadSet(self._ranges, bounds, self._moment)
+            transaction.attempts.reads = ReadSet(
+                self._ranges, bounds, self._moment, transaction.attempts.reads
+            )
         except Refused:
-            self._open().fail(Reply(steps.OUTDATED))
+            transaction.attempts.reads = None
+            transaction.fail(Reply(steps.OUTDATED))
+        reads = transaction.attempts.reads
+        if not self._flags & EARLY:
+            self._verb = IDLE
+        elif reads is None or self._ranges.client.range_store.view.feature_level < RELEASE_7:
+            # A node of 0.5.0 remembers no check, and would only scan more often.
+            self._reply(OK, 0, ())
+        else:
+            is_wanted = partial(self._awaits, READ_SET, self._number)
+            EarlyCheck(reads, transaction.id, is_wanted, self._on_early_check).begin_pass()
+
+    def _on_early_check(self, reply: Reply) -> None:
+        if reply.status == steps.DONE:
+            self._reply(OK, 0, ())
+        else:
+            answer_failure(self._reply, reply)
 
     def _count_numbers(self, cells: list[bytes]) -> None:
         if len(cells) != 2 or len(cells[1]) != COUNTING.size or not COUNTING.unpack(cells[1])[0]:
@@ -565,11 +589,11 @@ class Session:
         lock = partial(
             _lock, transaction, mode, self._flags | NO_WAIT | IF_PRESENT, self._count, self._moment
         )
-        is_awaited = partial(self._awaits_lock, self._number)
+        is_awaited = partial(self._awaits, LOCK, self._number)
         FirstFreeLock(leaders, transaction, keys, lock, self._on_lock_answer, is_awaited).begin()
 
-    def _awaits_lock(self, number: int) -> bool:
-        return self._verb == LOCK and self._number == number and not self._is_closed
+    def _awaits(self, verb: int, number: int) -> bool:
+        return self._verb == verb and self._number == number and not self._is_closed
 
     def _on_lock_answer(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
         if status == WAITING:

@@ -74,7 +74,8 @@ their keys and values, those of each space rounded up to a multiple of ``count``
 """
 READ_SET: Final = 11
 """Cells: the first key and the end of ascending spans, which the transaction has read as of ``moment``. Its commit gets
-``UNSERIALIZABLE`` if another has changed one of their keys since, or is about to. It has no answer.
+``UNSERIALIZABLE`` if another has changed one of their keys since, or is about to. It has no answer, unless it
+is ``EARLY``.
 """
 FLUSH: Final = 12
 """Moves the transaction's locks from the nodes' memory to their disks, except the catalog's. With cells, it moves
@@ -215,6 +216,10 @@ has a value and no holder. The cells of held keys, and of those after it, are nu
 EACH: Final = 8192
 """On a ``SCAN``: read up to ``count`` rows of each span, which may be of any space and in any order. The answer has a
 cell for each of the first spans: the flags (u8) and the cells of a ``SCAN`` of its own, or null if it wasn't read.
+"""
+EARLY: Final = 16384
+"""On a ``READ_SET`` that takes long to check: check it now, and answer, so that the commit's own check is short. A
+later ``READ_SET`` must have at least these keys. The next request cancels it.
 """
 
 # Flags of answers

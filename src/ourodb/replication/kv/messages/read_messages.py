@@ -35,6 +35,8 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
         is_optional: the answer is ``HIDDEN`` in place of a wait for an intent.
         checker: the transaction that has read these keys as of the moment. The answer has no rows, and is ``HIDDEN`` if
             a key has changed since, or has another's intent. Only from ``RELEASE_5`` on.
+        check_id: the node remembers under this id which keys it has checked, and skips these. 0.5.0 ignores it.
+        is_early: the checker has no intents yet, and will check again.
     """
 
     start: bytes
@@ -49,6 +51,8 @@ class Scan(msgspec.Struct, array_like=True, gc=False, tag=1, omit_defaults=True)
     is_optional: bool = False
     checker: bytes = b""
     is_strict: bool = False
+    check_id: bytes = b""
+    is_early: bool = False
 
 
 class Sample(msgspec.Struct, array_like=True, gc=False, tag=5):
@@ -128,6 +132,8 @@ class Question(msgspec.Struct, array_like=True, gc=False):
         index, term: any replica that has applied this entry may answer; 0: only the leader.
         era: a leader that was confirmed in this era answers a read at once; 0: none does.
         applied: the applied index of the sender's replica. A leader that is no further answers ``LEFT``; 0: never.
+        is_overdue: the read's last try got no answer in time. In place of a wait for an intent, the answer is
+            ``ELSEWHERE`` with the reason ``COMMIT_UNDER_WAY``. 0.5.0 ignores it.
     """
 
     seat: int
@@ -138,11 +144,14 @@ class Question(msgspec.Struct, array_like=True, gc=False):
     item: Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest
     era: int = 0
     applied: int = 0
+    is_overdue: bool = False
 
 
 DONE: Final = 0
 ELSEWHERE: Final = 1
 """Another replica may answer, or this one later."""
+COMMIT_UNDER_WAY: Final = "a commit of these keys is under way"
+"""The reason of ``ELSEWHERE`` from a leader that is well, and only waits for a commit's outcome."""
 NOT_KEPT: Final = 2
 """The replica lacks the history of the moment."""
 BROKEN: Final = 3
@@ -164,7 +173,7 @@ class Answer(msgspec.Struct, array_like=True, gc=False):
         cells, rows: the keys and values of a ``Scan`` as ``protocol`` encodes them, and the number of these pairs.
         last_key: where the scan has stopped; None: at the end of its span.
         leader: the range's leader, as far as the replica knows.
-        reason: why the replica is broken.
+        reason: why the replica is broken, or can't answer yet.
         head, invalidations: for a timestamp request, the last entry of the catalog's log, and invalidations with their
             times.
         writers: for a proxy, which gets the invalidations of all seats: the seat of each.

@@ -12,6 +12,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from ourodb.base import limits
+from ourodb.base.alarm import Alarm
 from ourodb.base.ports import DiskRoom, Link, NodeId, Ports, Store
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.peer.messages import Verb
@@ -20,6 +22,7 @@ from ourodb.errors import OuroError
 from ourodb.replication.kv.messages.read_messages import (
     ASKS_VOTER,
     BROKEN,
+    COMMIT_UNDER_WAY,
     DEPOSED,
     DONE,
     ELSEWHERE,
@@ -62,6 +65,7 @@ from ourodb.storage.engine.block_samples import sample_blocks
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.keys import next_position
 from ourodb.storage.rows import TableRows
+from ourodb.storage.write.checked_spans import CheckedSpans
 
 
 class SeatReadServer:
@@ -87,6 +91,7 @@ class SeatReadServer:
         self._replica = replica
         self._ports = ports
         self._oracle_host = oracle_host
+        self._checks_alarm = Alarm(ports.scheduler, limits.CHECKS_TICK_MS, self._age_checks)
         self.keys_read = 0
         self.forward: Callable[[int, TimestampRequest, OnAnswer], None] = _refuse_to_forward
 
@@ -177,6 +182,10 @@ class SeatReadServer:
     def _send_elsewhere(self, question: Question, done: OnAnswer) -> None:
         done(Answer(ELSEWHERE, leader=self._store.leader_of(question.range)))
 
+    def _report_commit(self, question: Question, done: OnAnswer) -> None:
+        """Have the gateway ask again, however long the commit in its read's way takes."""
+        done(Answer(ELSEWHERE, leader=self._store.leader_of(question.range), reason=COMMIT_UNDER_WAY))
+
     def _serve_in_turn(self, question: Question, done: OnAnswer, confirmed_term: int) -> SlicedWork[None]:
         self.serve(question, done, True, confirmed_term)
         yield 1
@@ -246,6 +255,8 @@ class SeatReadServer:
             self._read_rows(replica, question, item, done)
         elif isinstance(item, Scan) and item.is_optional:
             done(Answer(HIDDEN))
+        elif question.is_overdue and replica.leads:
+            self._report_commit(question, done)
         elif hidden is not None and replica.leads:
             replica.put_off.hurry()
             replica.read_gate.when(
@@ -274,7 +285,9 @@ class SeatReadServer:
                 self._ports.arm()
                 if not item.checker:
                     versions.scan(item, answer)
-                elif _has_later_intents(replica, item) or versions.has_changed(item, answer):
+                elif _has_later_intents(replica, item) or versions.has_changed(
+                    item, answer, self._checked(item)
+                ):
                     answer.outcome = HIDDEN
             elif (wait := versions.get(item, answer)) is not None:
                 self._ports.store.fetch(DATA, wait.key, partial(self._on_disk_read, replica, question, done))
@@ -295,6 +308,19 @@ class SeatReadServer:
             pushed = partial(self._on_pushed, question, answer, last_key, done)
             push_all(self._resolver, replica, met, pushed, TransactionStatus.OPEN)
 
+    def _checked(self, item: Scan) -> CheckedSpans:
+        """Return what this node remembers of a check's earlier requests."""
+        if not item.check_id:
+            return CheckedSpans(item.at_us)
+        self._checks_alarm.arm()
+        ticks = limits.EARLY_CHECK_TICKS_KEPT if item.is_early else limits.CHECK_TICKS_KEPT
+        return self._rows.checks.use(item.check_id, item.at_us, ticks)
+
+    def _age_checks(self) -> None:
+        self._rows.checks.tick()
+        if self._rows.checks.by_id:
+            self._checks_alarm.arm()
+
     def _on_pushed(
         self, question: Question, answer: Answer, last_key: bytes, done: OnAnswer, status: TransactionStatus
     ) -> None:
@@ -313,6 +339,8 @@ class SeatReadServer:
             self.serve(question, done)
         elif status == TransactionStatus.COMMITTING and isinstance(item, Scan) and item.checker:
             done(Answer(HIDDEN))
+        elif status == TransactionStatus.COMMITTING:
+            self._report_commit(question, done)
         else:
             self._send_elsewhere(question, done)
 
@@ -370,6 +398,9 @@ def _meets_unlogged(table: RowLocks, item: Get | Scan) -> bool:
 
 def _has_later_intents(replica: RangeReplica, item: Scan) -> bool:
     """Whether others have intents in a checked span. Waiting for later ones could deadlock with their checks."""
+    if item.is_early:
+        # Such an intent may yet abort. If it commits, its write marks the checked spans as changed.
+        return False
     table = replica.row_locks
     for start, end in item.spans or [(item.start, item.end)]:
         if intents_of(replica).hidden(start, end, 0, item.checker):

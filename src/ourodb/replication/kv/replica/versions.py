@@ -21,10 +21,11 @@ from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE
-from ourodb.storage.records.pieces import copy_rows, encode_cells, key_of
+from ourodb.storage.records.pieces import copy_rows, encode_cells, key_of, position_of
 from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.rows import TableRows
 from ourodb.storage.write.apply import wait_for
+from ourodb.storage.write.checked_spans import CheckedSpans
 from ourodb.storage.write.past_groups import EarlierRecords
 
 EVER_US: Final = 1 << 61
@@ -37,12 +38,13 @@ def is_long(item: Scan) -> bool:
 class Versions:
     """The keys of a replica as of a moment, until the next wait. Its reads raise ``NotKept``, or the store's errors."""
 
-    __slots__ = ("_at_us", "_earlier", "_may_be_newer", "_replica", "_rows")
+    __slots__ = ("_at_us", "_checked_keys", "_earlier", "_may_be_newer", "_replica", "_rows")
 
     def __init__(self, replica: RangeReplica, rows: TableRows, at_us: int, is_newest: bool) -> None:
         self._replica = replica
         self._rows = rows
         self._at_us = at_us
+        self._checked_keys = 0
         self._earlier: EarlierRecords | None = None
         self._may_be_newer = not is_newest and at_us < replica.last_us
 
@@ -120,18 +122,34 @@ class Versions:
                 break
         answer.cells, answer.rows = b"".join(cells), rows
 
-    def has_changed(self, item: Scan, answer: Answer) -> bool:
-        """Whether a key has a later record. If not, the answer may say where the search has stopped."""
-        dead_spans, keys_left = self._rows.use.dead_spans, limits.GATEWAY_SCAN_KEYS_MAX
+    def has_changed(self, item: Scan, answer: Answer, checked: CheckedSpans) -> bool:
+        """Whether a key has a later record. If not, the answer may say where the search has stopped.
+
+        Args:
+            checked: the keys to skip, to which those of this search are added.
+        """
+        if checked.has_changed:
+            return True
+        prefix = self._rows.use.incarnation
+        for first, last in item.spans or [(item.start, item.end)]:
+            for start, end in checked.gaps(prefix + first, prefix + last):
+                if self._may_be_newer and self._has_later_record(start, end, answer):
+                    return True
+                if answer.last_key is not None:
+                    checked.add(start, prefix + position_of(answer.last_key + b"\0"))
+                    return False
+                checked.add(start, end)
+        return False
+
+    def _has_later_record(self, start: bytes, end: bytes, answer: Answer) -> bool:
+        dead_spans = self._rows.use.dead_spans
         assert dead_spans is not None
-        if not self._may_be_newer:
-            return False
-        for pairs in self._scans(item, dead_spans, self._at_us):
-            for stored_key, record in pairs:
+        for low, high in dead_spans.around(start, end, self._at_us, False):
+            for stored_key, record in self._rows.store.scan(DATA, low, high):
                 if self._is_newer(record):
                     return True
-                keys_left -= 1
-                if not keys_left:
+                self._checked_keys += 1
+                if self._checked_keys == limits.GATEWAY_SCAN_KEYS_MAX:
                     answer.last_key = key_of(stored_key)
                     return False
         return False
