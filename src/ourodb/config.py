@@ -82,10 +82,14 @@ class Config:
         " have the same options. A new node waits for its seeds indefinitely.",
         choices=("off", "on"),
     )
-    replace: int = _option(0, "Number of a dead node that this one replaces; 0 for none.", least=0)
+    replace: int | str = _option(
+        0,
+        "Dead machine that this one replaces, with all its processes: its host name, its address, or the number"
+        " of one of its nodes; 0 for none.",
+    )
     take_back: str = _option(
         "off",
-        "If the data directory is empty, replace the dead node that had this address, as --replace would."
+        "If the data directory is empty, replace the dead machine that had this address, as --replace would."
         " Leave it off if the disk may be unmounted at startup.",
         choices=("off", "on"),
     )
@@ -124,7 +128,7 @@ class Config:
     cores: int = _option(
         1,
         "Number of node processes, on consecutive ports; 0 for one per core. An existing data directory"
-        " keeps its number unless you raise it. A new one gets all cores by default, but only one if you set"
+        " keeps its number unless you change it. A new one gets all cores by default, but only one if you set"
         " any option other than --data, --durability, --auth, --memory-mb and --log-level.",
         most=limits.CORES_MAX,
     )
@@ -276,6 +280,11 @@ class Config:
     processes: int = _option(
         1, "Number of processes that share --memory-mb, if not those of --cores.", least=1, hidden=True
     )
+    new_cores: str = _option(
+        "",
+        "For a new --cores that may replace a dead machine: an id of this start, then all peer addresses.",
+        hidden=True,
+    )
     prepared_mb: int = _option(0, "Memory for prepared statements, MiB.", least=1, most=1 << 20)
     memtable_mb: int = _option(
         0, "Memtable size: memory for writes that aren't in data files yet, MiB.", least=1, most=65536
@@ -398,6 +407,12 @@ class Config:
         return addresses
 
     @property
+    def start_of_new_cores(self) -> tuple[str, tuple[tuple[str, int], ...]]:
+        """The id and the addresses in ``new_cores``, which the supervisor has written."""
+        start, *peers = self.new_cores.split(",")
+        return start, tuple(host_and_port(peer, DEFAULT_PEER_PORT) for peer in peers)
+
+    @property
     def seeds(self) -> list[tuple[str, int]]:
         """The peer addresses in ``join``.
 
@@ -499,7 +514,8 @@ def _from_environment(environment: Mapping[str, str]) -> dict[str, object]:
 def _checked(name: str, value: object, source: str) -> object:
     """The value in the option's own type, or a ConfigurationProblem that names the source."""
     option = OPTIONS[name]
-    if option.type == "int":
+    is_name = isinstance(value, str) and not value.lstrip("+-").strip().isdecimal() and bool(value)
+    if option.type == "int" or (option.type == "int | str" and not is_name):
         if isinstance(value, str):
             try:
                 value = int(value)

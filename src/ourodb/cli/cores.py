@@ -10,12 +10,16 @@ The parent logs and restarts a process that dies, at once and then with growing 
 process can't start as configured (exit code 2) on its first try, the parent stops all: a restart won't help. A process
 that the cluster has removed (exit code 3) isn't restarted while its data exist. SIGTERM and SIGINT stop all cleanly; if
 the parent is killed, the kernel signals the processes to stop.
+
+The processes of a new folder replace a dead machine together (``cluster.metadata.machine_replacement``), so the parent
+tells each the addresses of all.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import secrets
 import shlex
 import signal
 import socket
@@ -107,10 +111,12 @@ def planned(config: Config) -> RingPlan:
         LayoutError: the folder holds something else, or more of them.
     """
     folder = config.data_path
-    present = layout.load(folder).with_those_back(folder) if layout.is_there(folder) else None
+    saved = layout.load(folder) if layout.is_there(folder) else RingPlan(())
+    present = saved.with_those_back(folder) if saved.nodes else None
     if layout.holds_store(folder):
         raise LayoutError(
-            f"{folder} holds the data of a node that used one core; --cores {config.cores} needs a folder of its own"
+            f"{folder} holds the data of a node that used one core. For --cores {config.cores}, stop it, and make that"
+            f" folder the subfolder core1 of a new {folder} (docs/operations/nodes.md)"
         )
     addresses = config.addresses_of_cores
     if addresses and config.advertise:
@@ -122,9 +128,10 @@ def planned(config: Config) -> RingPlan:
     if present is not None:
         if not present.is_of_cores:
             raise LayoutError(f"{folder} holds a ring that `ouro up` made")
-        if len(present.nodes) > config.cores:
+        if surplus := [node.peer for node in saved.nodes[config.cores :] if not node.has_left]:
             raise LayoutError(
-                f"{folder} holds the data of {len(present.nodes)} cores; it can't be run with fewer"
+                f"{folder} holds the data of {len(present.nodes)} cores; it can't be run with fewer until the last have"
+                f" left. Start it as before, and run: ouro decommission {' '.join(surplus)}"
             )
     shared = resolved(config.advertise or config.listen, "--advertise" if config.advertise else "--listen")
     host_id = config.host_id or socket.gethostname()
@@ -179,6 +186,7 @@ class Cores:
         self._exit_code = 0
         self._is_ready = False
         self._url_line = ""
+        self._start = secrets.token_hex(8)
 
     async def serve(self) -> int:
         """Start all, and watch; returns the exit code."""
@@ -277,6 +285,11 @@ class Cores:
         if self.config.join:
             seeds = ",".join(format_address(*seed) for seed in self.config.seeds)
             arguments.append(f"--join={seeds}")
+        if self.ring.plan.is_formed:
+            # What --replace names is long gone. A process that has lost its data takes its own place.
+            arguments.append("--replace=0")
+        elif self.config.join and (self.config.replace or self.config.take_back == "on"):
+            arguments.append(f"--new-cores={','.join([self._start, *(one.seed for one in self.ring.nodes)])}")
         if self.config.postgres and node.name != self.ring.nodes[0].name:
             # With the bound, it sets memory aside for PostgreSQL's writes.
             keys = fitted(self.config).postgres_keys

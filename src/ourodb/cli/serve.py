@@ -21,6 +21,7 @@ from ourodb.base.children import RUN_MODULE
 from ourodb.cli import rejoin
 from ourodb.cli.core_count import counted
 from ourodb.cli.output import folding, say
+from ourodb.client.local import layout
 from ourodb.client.local.layout import LayoutError, holds_store, is_there
 from ourodb.client.local.process import CANT_START, WAS_REMOVED
 from ourodb.config import OPTIONS, Config, load
@@ -88,7 +89,7 @@ def serve(arguments: Sequence[str]) -> int:
         # A program reads logs in JSON, a line at a time, even from a container's terminal.
         errors = folding(sys.stderr) if config.log_format == "text" else sys.stderr
         with redirect_stdout(folding(sys.stdout)), redirect_stderr(errors):
-            if config.cores > 1:
+            if config.cores > 1 or _has_cores(config):
                 if config.rejoin != "off":
                     raise ConfigurationProblem(f"--rejoin is for a node of one process, not {config.cores}")
                 from ourodb.cli.cores import run as run_cores
@@ -159,11 +160,16 @@ def _load_log() -> None:
         del sys.modules["rich"]
 
 
+def _has_cores(config: Config) -> bool:
+    """Whether the data folder is that of several processes, of which all but one may have left."""
+    return is_there(config.data_path) and layout.load(config.data_path).is_of_cores
+
+
 def _check_folder(config: Config) -> None:
     """Raise ConfigurationProblem if the data folder holds a ring, into which one node's data must not go."""
     if is_there(config.data_path):
         raise ConfigurationProblem(
-            f"{config.data_path} holds several nodes: start them with `ouro serve --cores`, or `ouro up`, as before"
+            f"{config.data_path} holds several nodes: start them with `ouro up`, as before"
         )
     cores = [folder for folder in config.data_path.glob("core*") if holds_store(folder)]
     if cores and not holds_store(config.data_path):

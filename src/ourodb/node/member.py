@@ -102,6 +102,7 @@ from ourodb.replication.ring.paxos.sweep import PaxosSweep
 from ourodb.replication.ring.repair.missed import Missed
 from ourodb.replication.ring.repair.repairs import Repairs
 from ourodb.replication.ring.shards import Shards
+from ourodb.replication.ring.streaming.absence import Absences
 from ourodb.replication.ring.streaming.cleanup import Cleanup
 from ourodb.replication.ring.streaming.receiver import StreamReceiver
 from ourodb.replication.ring.streaming.salvage import Salvage, noted
@@ -209,6 +210,7 @@ class Member:
         self.cleanup = Cleanup(
             self._bulk, self.acceptor, self.coordinator, lambda epoch: self.reads.began_before(epoch)
         )
+        self._absences = Absences(self._bulk, self._missed.note)
         self.repairs = Repairs(
             self._bulk, lambda: self.view, self._missed, self.members_without, config.repair_every
         )
@@ -512,6 +514,7 @@ class Member:
             self.runtime.on_leaving()
             give_hints_away(self.hints, self.coordinator, self.rows, self.identity.host_id)
         try:
+            self._absences.view_changed(view)
             self.stream_receiver.view_changed(view)
             self.cleanup.view_changed(view)
         except OuroError as error:

@@ -36,8 +36,7 @@ from ourodb.cluster.identity import (
     mark_clean_stop,
 )
 from ourodb.cluster.metadata.commands import NewMember
-from ourodb.cluster.metadata.join import JoinAttempt, check_place, new_member
-from ourodb.cluster.metadata.messages import Join
+from ourodb.cluster.metadata.join import JoinAttempt, check_place, join_request, new_member
 from ourodb.cluster.metadata.metadata import VERBS as METADATA_VERBS
 from ourodb.cluster.metadata.metadata import Metadata
 from ourodb.cluster.metadata.peers import NO_REPORTS
@@ -184,7 +183,7 @@ class Node:
         elif config.join:
             attempt = JoinAttempt(
                 Seeds(config.seeds, me.peer, self.ports.resolve),
-                Join(config.cluster_name, me, asks=demands(config), is_forced=config.force == "on"),
+                join_request(config, me, demands(config)),
                 self._joined,
                 # The cache logs each message once: retries keep getting the same response.
                 progress=cache(lambda text: log.info("joining", what=text)),

@@ -147,6 +147,7 @@ class Machine:
         holds_upgrade: it runs with ``--upgrade hold``.
         held_level: the feature level of a cluster that it founds under that hold.
         hint_window_s: how long it keeps hints for a peer.
+        options: further options of its node, by their names in ``Config``.
         replaces: id of the node that it replaces; 0 for none.
         may_be_refused: the cluster may refuse its program without failing the run.
         has_handed_over: it was removed, and the cluster has every write that it accepted.
@@ -193,6 +194,7 @@ class Machine:
         self.holds_upgrade = False
         self.held_level = PREVIOUS
         self.replaces = 0
+        self.options: dict[str, Any] = {}
         self.may_be_refused = self.is_stranger = self.has_handed_over = False
         self._begins_anew = False
         world.network.machines[self.address] = self

@@ -10,6 +10,7 @@ inside, with the nodes' own code: all hints must be delivered, replicas must be 
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final
 
 from ourodb.base.ports import Address, NodeId, Ports
@@ -189,7 +190,7 @@ def config_of(machine: Machine) -> Config:
     others = [other for other in machine.world.machines if other is not machine]
     seeds = ",".join(f"{other.address[0]}:{other.address[1]}" for other in others)
     host, port = machine.address
-    return Config(
+    usual = Config(
         listen=host,
         cql_port=machine.native[1],
         peer_port=port,
@@ -207,6 +208,7 @@ def config_of(machine: Machine) -> Config:
         hint_window=machine.hint_window_s,
         durability="group" if machine.sync_period_ms is None else "periodic",
     )
+    return replace(usual, **machine.options)
 
 
 def build_node(machine: Machine, ports: Ports) -> Program:

@@ -140,6 +140,8 @@ def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
         traits["link_kbit"] = profile.child("link").choice(LINKS_KBIT)
         if traits["round_trip_ms"] >= 100 and traits["data_centers"] == 1:
             traits["seconds"] = DISTANT_SECONDS * (3 if traits["workload"] == "transaction" else 1)
+    if said.get("workload", traits["workload"]) == "machines":
+        traits |= _of_machines(profile.child("machines"))
     traits |= said
     if "level" not in said:
         knows = traits["workload"] in TO_SIDES and traits["data_centers"] > 1 and not traits.get("pins")
@@ -163,6 +165,28 @@ def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
     if "faults" not in traits:
         traits["faults"] = _faults(profile.child("faults"), traits["sync_period_ms"] is not None)
     return Plan(seed, **traits)
+
+
+def _of_machines(chance: Chance) -> dict[str, Any]:
+    """The workload ``machines`` brings its own faults, and takes ``nodes`` for its number of machines."""
+    return {
+        "nodes": chance.choice((3, 3, 4, 4, 5)),
+        "data_centers": 1,
+        "racks": chance.choice((1, 3, 3)),
+        "factor": 3,
+        "clients": 4,
+        "leisure": 30,
+        "seconds": 6.0,
+        "quiet_seconds": 1.0,
+        "consistency": EVENTUAL,
+        "heal_after_s": HEAL_AFTER_S,
+        "sync_period_ms": None,
+        "round_trip_ms": 0,
+        "link_kbit": 0,
+        "outage_days": 0,
+        "small_limits": (("MOVE_DOWN_MS", 4_000),),
+        "faults": chance.choice(((), ("reset", "slow"))),
+    }
 
 
 def _pinned(chance: Chance, said: dict[str, Any]) -> dict[str, Any]:

@@ -40,6 +40,7 @@ from ourodb.sim.trace import WORLD, Kind
 from ourodb.sim.workloads import WORKLOADS
 from ourodb.sim.workloads.backup import BackupWorkload
 from ourodb.sim.workloads.feed import FeedWorkload
+from ourodb.sim.workloads.machines.workload import MachinesWorkload
 from ourodb.sim.workloads.open_transactions.workload import OpenWorkload, among_many_servers
 from ourodb.sim.workloads.sides import SINGLE
 from ourodb.sim.workloads.stage import NeverDone, Reply, Script, Stage, Workload
@@ -79,6 +80,7 @@ STRUCK = "while faults struck"
 IN_SIMULATOR: dict[str, Callable[[Stage, World], Workload]] = {
     "backup": BackupWorkload,
     "feed": FeedWorkload,
+    "machines": MachinesWorkload,
     "open": OpenWorkload,
     "open-all": among_many_servers,
 }
@@ -482,7 +484,9 @@ def _play(
     if pins is not None:
         clients.append(world.spawn(pins.alter(plan.pins - 1, plan.seconds)))
     faults = world.spawn(nemesis.run(until_ns))
-    world.loop.run_until(until_ns)
+    if isinstance(workload, MachinesWorkload):
+        world.carry_out(workload.operate(nemesis), FINISH_SECONDS_MAX)
+    world.loop.run_until(max(until_ns, world.loop.now_ns))
     world.run_until(lambda: faults.is_kept, FINISH_SECONDS_MAX)
     world.tell("world", "all is healed")
     stage.leisure *= QUIET_LEISURE

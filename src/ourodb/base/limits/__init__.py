@@ -240,7 +240,7 @@ MOVE_HINTS_MS: Final = 30_000
 MOVE_VOTERS_MS: Final = 10_000
 """The longest that a leaving node stays for another voter to replace it."""
 
-MOVE_DOWN_MS: Final = 30_000
+MOVE_DOWN_MS: int = 30_000
 """A move is rolled back if a receiving node, or too many sources, were down this long during streaming."""
 
 MOVE_CLEAN_MS: Final = 5_000

@@ -15,10 +15,12 @@ replication. Each stage is an entry:
 4. The move ends: the members have their new tokens, or the keyspace has its new replication.
 
 A stage ends when all live members have applied it and earlier requests have drained. The leader aborts a move if a new
-replica, or a source that it needs, stays down for half a minute.
+replica, or a source that it needs, stays down for half a minute. It begins it again without a dead member that the
+move can spare. An operator can cancel a move until it has switched.
 
     metadata                              one node's part, put together; read it first
     commands, evolution, view, snapshot   what an entry says, and the view that it leads to
+    member_rules, move_rules              parts of ``evolution``: members come and go; wishes become moves
     ranges, operations, refusals          parts of ``evolution``: the range map, the history of moves, errors
     entries, consensus                    the log on disk; running Raft and applying committed entries
     submissions                           a change's way from any node to the leader, and to every live member
@@ -26,5 +28,6 @@ replica, or a source that it needs, stays down for half a minute.
     move_driver, range_placement, healing the leader drives moves, places ranges, and evicts dead members
     voters, amnesia                       choosing the voters; a voter that was restored from a snapshot
     join, readmission, departure          a node joins, returns without its disk, or leaves
+    machine_replacement                   a machine with all its processes replaces a dead one
     messages, peers                       requests between nodes, and how they are sent
 """

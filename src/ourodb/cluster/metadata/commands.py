@@ -61,6 +61,17 @@ class AddMember(_Command, frozen=True, tag="add_member"):
     member: NewMember
 
 
+class ReplaceMachine(_Command, frozen=True, tag="replace_machine"):
+    """Adds the processes of a new machine, which replace those of a dead one in one move. Only from RELEASE_7 on.
+
+    Attributes:
+        gone: the dead members; there may be more or fewer of them.
+    """
+
+    members: tuple[NewMember, ...]
+    gone: tuple[int, ...]
+
+
 class UpdateMember(_Command, frozen=True, tag="update_member"):
     """A member restarted with other addresses."""
 
@@ -119,10 +130,12 @@ class BeginMove(_Command, frozen=True, tag="begin_move"):
     Attributes:
         at_ms: the proposer's wall clock, since 1970, for the history. The same in the other commands.
         keyspace: start the postponed wish of this keyspace instead. Only from RELEASE_3 on.
+        down: members that have been down for long, and that the move should do without. Only from RELEASE_7 on.
     """
 
     at_ms: int = 0
     keyspace: str = ""
+    down: tuple[int, ...] = ()
 
 
 class NodeCopied(_Command, frozen=True, tag="node_copied"):
@@ -158,12 +171,21 @@ class AbortMove(_Command, frozen=True, tag="abort_move"):
 
     Attributes:
         blamed: the member that is down; the other joining or replacing nodes try again. 0: none tries again.
+        again: the members that were to leave or be removed try again, too. Only from RELEASE_7 on.
     """
 
     move: int
     reason: str
     at_ms: int = 0
     blamed: int = 0
+    again: bool = False
+
+
+class CancelMove(_Command, frozen=True, tag="cancel_move"):
+    """An operator takes back what these members were to do, whether it is queued or running. Only from RELEASE_7 on."""
+
+    nodes: tuple[int, ...]
+    at_ms: int = 0
 
 
 class HandedOver(_Command, frozen=True, tag="handed_over"):
@@ -420,6 +442,7 @@ class ChangeAccess(_Command, frozen=True, tag="change_access"):
 Command: TypeAlias = (
     FoundCluster
     | AddMember
+    | ReplaceMachine
     | UpdateMember
     | RemoveMember
     | Leave
@@ -431,6 +454,7 @@ Command: TypeAlias = (
     | NodeCopied
     | AdvanceMove
     | AbortMove
+    | CancelMove
     | HandedOver
     | LeadRange
     | PlaceRanges
@@ -497,7 +521,9 @@ def summary(command: Command) -> str:
         return f"{tag} {command.node} by {command.by}: {'down' if command.is_down else 'up again'}"
     if isinstance(command, PauseHealing):
         return tag if command.is_paused else "resume_healing"
-    if isinstance(command, Heal):
+    if isinstance(command, ReplaceMachine):
+        return f"{tag} {', '.join(map(str, command.gone))} by {command.members[0].host}"
+    if isinstance(command, Heal | CancelMove):
         return f"{tag} {', '.join(map(str, command.nodes))}"
     if isinstance(command, NodeCopied):
         return f"{tag} {command.node} in move {command.move}"

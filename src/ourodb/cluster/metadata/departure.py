@@ -1,15 +1,23 @@
-"""Checks that members can be decommissioned or removed, and builds the commands for it."""
+"""Checks that members can be decommissioned or removed, and builds the commands for it, or for taking it back."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.features import RELEASE_3
-from ourodb.cluster.metadata.commands import Leave, RemoveMember
+from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_7
+from ourodb.cluster.metadata.commands import AbortMove, CancelMove, Command, Leave, RemoveMember
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.healing import awaited, lost_with
-from ourodb.cluster.metadata.ranges import TOO_FEW_DECIDE, lingering, undecided_ranges
+from ourodb.cluster.metadata.move_rules import pending_for
+from ourodb.cluster.metadata.operations import CANCELLED
+from ourodb.cluster.metadata.ranges import (
+    TOO_FEW_DECIDE,
+    holds_ranges,
+    lingering,
+    too_few_machines,
+    undecided_ranges,
+)
 from ourodb.cluster.metadata.submissions import Applied, OnApplied
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.model import Member
@@ -24,7 +32,7 @@ def departures(
 
     Args:
         is_dead: they are down for good, so their ranges are streamed from other replicas.
-        is_forced: go ahead even if data is lost that only the dead members have.
+        is_forced: go ahead even if data is lost that only the dead members have, or a machine gets two replicas.
     Raises:
         InvalidRequest: there is no such member, it is (not) down, data would be lost, or too few nodes would remain.
     """
@@ -42,7 +50,64 @@ def departures(
     _check_ranges_can_go_on(view, nodes, live, is_dead=is_dead)
     if is_dead and not is_forced:
         _check_nothing_is_lost(view, nodes)
+    if not is_forced and (shortage := too_few_machines(view, [one.id for one in members if one.tokens])):
+        named, verb = " ".join(map(str, nodes)), "remove" if is_dead else "decommission"
+        first = (
+            f"replace the machine (ouro serve --replace {nodes[0]})"
+            if is_dead
+            else "let another machine join first"
+        )
+        raise InvalidRequest(
+            f"{shortage}; {first}, or accept two replicas on one machine (ouro {verb} {named} --force)"
+        )
     return commands
+
+
+def cancellations(view: ClusterView, nodes: Sequence[NodeId], wall_ms: int) -> list[Command]:
+    """The commands that take back these members' joining, replacement or departure.
+
+    Raises:
+        InvalidRequest: there is nothing to cancel, or it is too late.
+    """
+    pending, move = pending_for(view, nodes), view.move
+    if not pending:
+        who = (
+            f"node {nodes[0]} isn't"
+            if len(nodes) == 1
+            else f"none of the nodes {', '.join(map(str, nodes))} is"
+        )
+        raise InvalidRequest(
+            f"{who} joining, leaving or being replaced; ouro operations shows what is under way"
+        )
+    commands: list[Command] = []
+    if view.feature_level >= RELEASE_7:
+        commands.append(CancelMove(tuple(nodes), wall_ms))
+    else:
+        if move is not None and any(wish.node in move.tokens for wish in pending):
+            commands.append(AbortMove(move.id, CANCELLED, wall_ms))
+        for member in (view.members[wish.node] for wish in pending if wish in view.wishes):
+            if member.tokens or holds_ranges(view, member.id):
+                raise InvalidRequest(
+                    f"node {member.id} waits for its turn, and until the upgrade is finished only a move that has"
+                    " begun can be cancelled; try again when ouro operations shows it"
+                )
+            commands.append(RemoveMember(member.host_id))
+    for command in commands:
+        view, _ = carry_out(view, command)
+    return commands
+
+
+def replacements_in_the_way(
+    view: ClusterView, nodes: Sequence[NodeId], live: Collection[NodeId], *, is_forced: bool
+) -> list[NodeId]:
+    """The newcomers whose replacements have to be cancelled so that these members can go.
+
+    To send a newcomer away is to cancel. A dead member's removal cancels only if its successor is down, or by force.
+    """
+    wishes = [wish for wish in pending_for(view, nodes) if wish.replaces]
+    newcomers = sorted({wish.node for wish in wishes})
+    is_wanted = {*nodes}.isdisjoint(newcomers) and any(node in live for node in newcomers)
+    return [] if is_wanted and not is_forced else newcomers
 
 
 def _check_ranges_can_go_on(

@@ -8,7 +8,7 @@ so the next leader continues.
 A dead node isn't evicted
 
 - while healing is paused, or another move is running or queued;
-- if too few nodes would remain for a keyspace's replication factor;
+- if too few nodes or machines would remain for a keyspace's replication factor;
 - if its rows can't be streamed from live nodes: it was the only replica, or too many others are down too;
 - right after a member went up or down, or the leader changed: nodes that failed together may return one by one;
 - if its whole rack, of two hosts or more, or its whole data centre is down: that suggests a network partition.
@@ -36,10 +36,11 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import Command, Heal, Suspect
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.evolution import carry_out
-from ourodb.cluster.metadata.ranges import TOO_FEW_DECIDE, undecided_ranges
+from ourodb.cluster.metadata.move_rules import without_waiting_for
+from ourodb.cluster.metadata.ranges import TOO_FEW_DECIDE, too_few_machines, undecided_ranges
 from ourodb.cluster.metadata.submissions import Applied, Submissions
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.cluster.topology.moves import HEAL, Move, MovedRange, Stage, ring_after
+from ourodb.cluster.topology.moves import HEAL, REMOVE, Move, MovedRange, Stage, ring_after
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import OuroError, RequestError
 
@@ -94,6 +95,9 @@ def plan(
     whole = {} if is_asked else whole_domains(view, down)
     for node in sorted(down):
         obstacle = _obstacle(view, node, whole, is_asked)
+        if not obstacle and not is_asked:
+            host = view.members[node].host
+            obstacle = too_few_machines(view, [other for other in down if view.members[other].host == host])
         if obstacle:
             obstacles[node] = obstacle
     able = [node for node in sorted(due) if node in down and node not in obstacles]
@@ -199,10 +203,10 @@ def _consequences(
     return sorted(concerned), obstacle
 
 
-def _without(view: ClusterView, going: Collection[NodeId]) -> ClusterView:
+def _without(view: ClusterView, going: Collection[NodeId], kind: str = HEAL) -> ClusterView:
     """The view during a move that evicts these members."""
     tokens: dict[NodeId, tuple[int, ...]] = dict.fromkeys(sorted(going), ())
-    move = Move(0, HEAL, MappingProxyType(tokens), Stage.COPYING, 0)
+    move = Move(0, kind, MappingProxyType(tokens), Stage.COPYING, 0)
     return replace(view, move=move, next_ring=ring_after(view.members, move))
 
 
@@ -226,15 +230,17 @@ def lost_with(view: ClusterView, going: Collection[NodeId]) -> tuple[list[str], 
 
 def awaited(view: ClusterView, going: Collection[NodeId], live: Collection[NodeId]) -> list[NodeId]:
     """Other members that are down, and that removing these needs as new replicas or as sources."""
-    after = _without(view, going)
+    after = without_waiting_for(
+        _without(view, going, REMOVE), [node for node in view.members if node not in live]
+    )
     found: set[NodeId] = set()
-    for name, keyspace in view.schema.keyspaces.items():
-        for one in after.moved_ranges(keyspace):
-            found |= {*one.gaining}
-            if not is_system_keyspace(name) and any(
-                node in live and one.sources(node, live, going, makes_do=True) is None for node in one.gaining
-            ):
-                found |= {*one.before.nodes}
+    for one in after.moved_user_ranges():
+        found |= {*one.gaining} - {*one.absent}
+        if any(
+            node in live and one.sources(node, live, going, makes_do=True) is None
+            for node in (*one.gaining, *one.merging)
+        ):
+            found |= {*one.before.nodes}
     return sorted(found - {*live} - {*going})
 
 
@@ -284,6 +290,11 @@ class Healing:
         }
         if self._down_since_ms.keys() != since.keys():
             self._changed_ms = now_ms
+
+    def long_down(self) -> tuple[NodeId, ...]:
+        """The members that have been down for so long that moves no longer wait for them."""
+        due_ms = self._consensus.now_ms - limits.MOVE_DOWN_MS
+        return tuple(node for node, since_ms in self._down_since_ms.items() if since_ms <= due_ms)
 
     def on_leader(self) -> None:
         """Restart the settling time, so that members can reach the new leader first."""

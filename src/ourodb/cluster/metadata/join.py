@@ -8,12 +8,13 @@ With ``--bootstrap on`` the first seed founds the cluster instead, once every ot
 member either. Silence never counts: a seed that is down may hold the cluster, and this node may have lost its disk.
 
 ``Admissions`` runs on a member. It submits ``AddMember``, and responds with the view that the newcomer starts from. If
-a dead member has the newcomer's address, it first submits what ``readmission`` says.
+a dead member has the newcomer's address, it first submits what ``readmission`` says. For a machine of
+several processes, ``machine_replacement`` says what comes before that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 from uuid import UUID
@@ -24,10 +25,16 @@ from ourodb.base import limits
 from ourodb.base.ports import Address, Link, NodeId, Transport
 from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.metadata.catch_up import CatchUp
-from ourodb.cluster.metadata.commands import AddMember, Command, NewMember
+from ourodb.cluster.metadata.commands import AddMember, NewMember
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.entries import decode_snapshot
-from ourodb.cluster.metadata.messages import Join, Joined, decode_body, encode_body
+from ourodb.cluster.metadata.machine_replacement import (
+    Arrivals,
+    is_of_machine,
+    next_step_of_machine,
+    with_number,
+)
+from ourodb.cluster.metadata.messages import BY_NAME, Join, Joined, decode_body, encode_body
 from ourodb.cluster.metadata.peers import Peers, Reports
 from ourodb.cluster.metadata.readmission import Obstacle, address_text, former_self, loss, next_step
 from ourodb.cluster.metadata.snapshot import decode_view
@@ -53,6 +60,7 @@ Progress = Callable[[str], None]
 
 _NO_MEMBER: Final = "the node that was asked isn't a member of a cluster itself"
 _NO_SEED: Final = "there is no node to join: give --join the address of another node than this one"
+_CORES_MISSING: Final = "the other processes of this machine haven't asked to join yet"
 _LATER: Final = (InDoubt, Overloaded, StoreError, Unavailable)
 """Errors that say nothing about the newcomer: the next seed is asked, or this one again."""
 
@@ -67,8 +75,25 @@ def new_member(config: Config, host_id: UUID, peer: Address, native: Address) ->
         rack=config.rack,
         host=config.host_id,
         token_count=config.num_tokens,
-        replaces=config.replace,
+        replaces=config.replace if isinstance(config.replace, int) else 0,
         knows=NEWEST,
+    )
+
+
+def join_request(config: Config, member: NewMember, asks: str) -> Join:
+    """Build the request by which this node joins."""
+    start, cores = config.start_of_new_cores
+    # An older release would give the number to the first of several processes, and refuse the others.
+    name = str(config.replace) if config.replace and (cores or isinstance(config.replace, str)) else ""
+    return Join(
+        config.cluster_name,
+        msgspec.structs.replace(member, replaces=BY_NAME) if name else member,
+        asks=asks,
+        is_forced=config.force == "on",
+        cores=cores,
+        start=start,
+        is_one_core=config.processes > 1 and not cores,
+        replaces_name=name,
     )
 
 
@@ -182,6 +207,10 @@ class Joiner:
             self.tick(self._consensus.now_ms)
         elif reply.replaces:
             self._end(AddressOfDeadMember(reply.refusal, reply.replaces))
+        elif f"no node {BY_NAME} " in reply.refusal:
+            attempt.reason = (
+                "the node that was asked runs an older release, which can't replace a whole machine"
+            )
         elif reply.refusal:
             self._end(ConfigurationProblem(reply.refusal))
         elif reply.snapshot:
@@ -248,7 +277,7 @@ def _failure(attempt: JoinAttempt) -> str:
 class Admissions:
     """The member's side of a join."""
 
-    __slots__ = ("_catch_up", "_consensus", "_peers", "_reports", "_submissions", "_waiting")
+    __slots__ = ("_arrivals", "_catch_up", "_consensus", "_peers", "_reports", "_submissions", "_waiting")
 
     def __init__(
         self,
@@ -263,6 +292,7 @@ class Admissions:
         self._submissions = submissions
         self._catch_up = catch_up
         self._reports = reports
+        self._arrivals = Arrivals()
         # By host id of the newcomer: the last of its requests, which is the one that is answered.
         self._waiting: dict[UUID, tuple[Link, int]] = {}
 
@@ -273,18 +303,32 @@ class Admissions:
             ProtocolError: the request can't be read.
         """
         join = decode_body(Join, body)
-        member, rejection = join.member, self._rejection(link, join)
-        if rejection is not None:
-            self._answer(link, request, rejection)
+        view, is_up = self._consensus.view, self._peers.is_up
+        rejection = self._rejection_of_stranger(join)
+        if rejection is None:
+            try:
+                join = with_number(view, join, is_up)
+                rejection = self._rejection(link, join)
+            except RequestError as error:
+                rejection = Joined(refusal=str(error))
+        processes: list[NewMember] | None = []
+        if rejection is None and is_of_machine(view, join, is_up):
+            processes = (
+                self._arrivals.complete(view, join, is_up, self._consensus.now_ms)
+                if join.cores
+                else [join.member]
+            )
+        if rejection is not None or processes is None:
+            self._answer(link, request, rejection or Joined(later=_CORES_MISSING))
             return
-        is_under_way = member.host_id in self._waiting
-        self._waiting[member.host_id] = (link, request)
+        is_under_way = join.member.host_id in self._waiting
+        self._waiting[join.member.host_id] = (link, request)
         if not is_under_way:
-            self._decide(member)
+            self._decide(join, processes)
 
-    def _rejection(self, link: Link, join: Join) -> Joined | None:
-        """The response to a request that isn't put to the log; None if it is."""
-        view, member = self._consensus.view, join.member
+    def _rejection_of_stranger(self, join: Join) -> Joined | None:
+        """The response to a node that can't be in this cluster at all; None if it can."""
+        view = self._consensus.view
         if not self._consensus.me:
             return Joined(later=_NO_MEMBER)
         if join.cluster_name != view.cluster_name or join.cluster_id not in (None, view.cluster_id):
@@ -294,6 +338,11 @@ class Admissions:
             )
         if join.asks and (refusal := self._reports().refusal(join.asks)):
             return Joined(refusal=refusal)
+        return None
+
+    def _rejection(self, link: Link, join: Join) -> Joined | None:
+        """The response to a request that isn't put to the log; None if it is."""
+        view, member = self._consensus.view, join.member
         replaces = NodeId(member.replaces)
         if replaces and self._peers.is_up(replaces) and view.member_of_host(member.host_id) is None:
             return Joined(refusal=f"node {replaces} is up: only a node that is gone for good can be replaced")
@@ -304,26 +353,32 @@ class Admissions:
             return Joined(later="the node that was asked can't reach this one yet")
         return None
 
-    def _decide(self, member: NewMember) -> None:
-        """Submit the next command, until the newcomer is a member or is refused."""
-        consensus = self._consensus
+    def _decide(self, join: Join, processes: Sequence[NewMember]) -> None:
+        """Submit the next command, until the newcomer is a member or is refused.
+
+        Args:
+            processes: all of its machine, if that is to replace a dead one.
+        """
+        view, wall_ms, is_up = self._consensus.view, self._consensus.wall_ms, self._peers.is_up
+        # What a machine hasn't replaced as a whole, none of its processes replaces alone.
+        member = msgspec.structs.replace(join.member, replaces=0) if processes else join.member
         try:
-            step = next_step(consensus.view, member, self._peers.is_up, consensus.wall_ms)
+            of_machine = next_step_of_machine(view, processes, is_up, wall_ms, is_forced=join.is_forced)
+            step = of_machine or next_step(view, member, is_up, wall_ms)
         except RequestError as error:
             self._decided(member, error)
             return
+
+        def follow(outcome: Applied | OuroError) -> None:
+            if isinstance(outcome, OuroError) or (of_machine is None and isinstance(step, AddMember)):
+                self._decided(member, outcome)
+            else:
+                self._decide(join, processes)
+
         if isinstance(step, Obstacle):
             self._decided(member, step)
         else:
-            self._submissions.submit_command(
-                step, lambda outcome: self._follow(member, step, outcome), spreads=False
-            )
-
-    def _follow(self, member: NewMember, step: Command, outcome: Applied | OuroError) -> None:
-        if isinstance(outcome, OuroError) or isinstance(step, AddMember):
-            self._decided(member, outcome)
-        else:
-            self._decide(member)
+            self._submissions.submit_command(step, follow, spreads=False)
 
     def _decided(self, member: NewMember, outcome: Applied | Obstacle | OuroError) -> None:
         link, request = self._waiting.pop(member.host_id)

@@ -13,7 +13,7 @@ from uuid import UUID
 
 from ourodb.base import limits
 from ourodb.base.ports import Address, NodeId
-from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_2
+from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_2, RELEASE_7
 from ourodb.cluster.metadata import backups
 from ourodb.cluster.metadata.commands import (
     AddMember,
@@ -24,6 +24,7 @@ from ourodb.cluster.metadata.commands import (
     PauseHealing,
     Rebalance,
     RemoveMember,
+    ReplaceMachine,
     Suspect,
     UpdateMember,
 )
@@ -73,6 +74,24 @@ def added(view: ClusterView, command: AddMember) -> ClusterView:
     new = command.member
     if view.member_of_host(new.host_id) is not None:
         return view
+    _check_newcomer(view, new)
+    if new.knows < max(view.feature_level, RELEASE_2):
+        refuse_former(view)
+        _check_older_can_follow(view)
+        # Before RELEASE_3 no wish is postponed.
+        view = replace(view, feature_level=RELEASE_1, wishes=(*view.wishes, *view.put_off), put_off=())
+        # The joining node has no such parts in its view.
+        view = replace(view, backups=backups.Backups(), restores=Restores())
+    if new.replaces:
+        return _replace(view, new, NodeId(new.replaces))
+    if _moves_at_once(view):
+        return _with_member(view, new)
+    waiting = _with_member(view, new, tokens=())
+    wish = Wish(view.next_node, JOIN, new.token_count)
+    return replace(waiting, wishes=(*view.wishes, wish))
+
+
+def _check_newcomer(view: ClusterView, new: NewMember) -> None:
     if new.host_id in view.removed:
         raise InvalidRequest(
             f"the node with host id {new.host_id} was removed from the cluster {view.cluster_name}, and its rows have"
@@ -85,19 +104,34 @@ def added(view: ClusterView, command: AddMember) -> ClusterView:
             f"a member has between 1 and {limits.TOKENS_PER_NODE_MAX} tokens, not {new.token_count}"
         )
     _check_addresses(view, new.host_id, new.peer, new.native)
-    if new.knows < max(view.feature_level, RELEASE_2):
-        refuse_former(view)
-        # Before RELEASE_3 no wish is postponed.
-        view = replace(view, feature_level=RELEASE_1, wishes=(*view.wishes, *view.put_off), put_off=())
-        # The joining node has no such parts in its view.
-        view = replace(view, backups=backups.Backups(), restores=Restores())
-    if new.replaces:
-        return _replace(view, new, NodeId(new.replaces))
-    if _moves_at_once(view):
-        return _with_member(view, new)
-    waiting = _with_member(view, new, tokens=())
-    wish = Wish(view.next_node, JOIN, new.token_count)
-    return replace(waiting, wishes=(*view.wishes, wish))
+
+
+def _check_older_can_follow(view: ClusterView) -> None:
+    """A release before RELEASE_7 would grant a machine's wishes one by one, and wait for absent members."""
+    kinds = [one.kind for one in (view.move, *view.wishes) if one is not None]
+    if view.feature_level >= RELEASE_7 and (REPLACE in kinds or (view.move is not None and view.move.absent)):
+        raise InvalidRequest(
+            "this version of OuroDB can't join while dead nodes are replaced or removed; start the version that the"
+            " other nodes have"
+        )
+
+
+def machine_replaced(view: ClusterView, command: ReplaceMachine) -> ClusterView:
+    """Add a machine's processes without tokens, and queue the wishes by which they replace the dead members."""
+    if any(view.member_of_host(new.host_id) is not None for new in command.members):
+        return view
+    if view.feature_level < RELEASE_7:
+        raise InvalidRequest("a node of an older release has joined meanwhile; try again")
+    gone = [NodeId(node) for node in command.gone]
+    after, wishes = view, []
+    for index, new in enumerate(command.members):
+        _check_newcomer(after, new)
+        for node in gone:
+            _check_replaceable(view, new, node)
+        wishes.append(Wish(after.next_node, REPLACE, new.token_count, gone[index % len(gone)]))
+        after = _with_member(after, new, tokens=())
+    wishes += [replace(wishes[0], replaces=node) for node in gone[len(wishes) :]]
+    return replace(after, wishes=(*view.wishes, *wishes))
 
 
 def updated(view: ClusterView, command: UpdateMember) -> ClusterView:
@@ -193,6 +227,15 @@ def _replace(view: ClusterView, new: NewMember, gone: NodeId) -> ClusterView:
     Raises:
         InvalidRequest: there is no such member, or it was in another rack or data centre.
     """
+    _check_replaceable(view, new, gone)
+    member = view.members[gone]
+    if _moves_at_once(view) and not holds_ranges(view, gone):
+        return _with_member(without_member(view, member), new, tokens=member.tokens)
+    wish = Wish(view.next_node, REPLACE, replaces=gone)
+    return replace(_with_member(view, new, tokens=()), wishes=(*view.wishes, wish))
+
+
+def _check_replaceable(view: ClusterView, new: NewMember, gone: NodeId) -> None:
     member = view.members.get(gone)
     if member is None or not member.tokens:
         raise InvalidRequest(f"there is no node {gone} to replace; ouro status shows all")
@@ -210,10 +253,6 @@ def _replace(view: ClusterView, new: NewMember, gone: NodeId) -> ClusterView:
         raise InvalidRequest(
             f"node {gone} is the only voter of the metadata log; ouro metadata recover makes another node the voter"
         )
-    if _moves_at_once(view) and not holds_ranges(view, gone):
-        return _with_member(without_member(view, member), new, tokens=member.tokens)
-    wish = Wish(view.next_node, REPLACE, replaces=gone)
-    return replace(_with_member(view, new, tokens=()), wishes=(*view.wishes, wish))
 
 
 def _moves_at_once(view: ClusterView) -> bool:
@@ -242,9 +281,14 @@ def _wish_to_go(view: ClusterView, member: Member, kind: str) -> ClusterView:
     if any(wish.node == member.id for wish in view.wishes) or member.id in lingering(view):
         return view
     if _is_moving(view, member):
-        raise InvalidRequest(f"node {member.id} is joining or leaving already; wait until that is over")
+        raise InvalidRequest(
+            f"node {member.id} is joining or leaving already; wait until that is over, or cancel it (ouro cancel"
+            f" {member.id})"
+        )
     if any(wish.replaces == member.id for wish in view.wishes):
-        raise InvalidRequest(f"node {member.id} is about to be replaced; wait until that is over")
+        raise InvalidRequest(
+            f"node {member.id} is about to be replaced; wait until that is over, or cancel it (ouro cancel {member.id})"
+        )
     going = {wish.node for wish in view.wishes if wish.kind != JOIN} | {member.id}
     if view.move is not None:
         going.update(view.move.departing)

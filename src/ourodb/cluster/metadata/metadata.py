@@ -91,11 +91,14 @@ class Metadata:
         self._upkeep = VoterUpkeep(self._consensus, self._peers)
         self.admissions = Admissions(self._consensus, self._peers, self._submissions, self._catch_up, reports)
         self._inquiries = Inquiries(self._consensus, self._peers, ports.scheduler, self._submissions.live)
-        self.moves = MoveDriver(self._consensus, self._submissions, reports, lambda: self._upkeep.is_at_rest)
-        self.range_placer = RangePlacer(
-            self._consensus, self._submissions, reports, Slicer(ports.clock, ports.scheduler)
-        )
         self._healing = Healing(self._consensus, self._submissions)
+        long_down = self._healing.long_down
+        self.moves = MoveDriver(
+            self._consensus, self._submissions, reports, lambda: self._upkeep.is_at_rest, long_down
+        )
+        self.range_placer = RangePlacer(
+            self._consensus, self._submissions, reports, Slicer(ports.clock, ports.scheduler), long_down
+        )
         self._amnesia = Amnesia(self._consensus, self._submissions, self._catch_up, ports.clock)
         self._joining = Joiner(self._consensus, self._peers, ports.transport)
         self._timer: Timer | None = None
@@ -120,6 +123,11 @@ class Metadata:
     def me(self) -> NodeId:
         """This node's id; 0 while it is no member."""
         return self._consensus.me
+
+    @property
+    def wall_ms(self) -> int:
+        """The time for commands that enter the history."""
+        return self._consensus.wall_ms
 
     @property
     def is_removed(self) -> bool:

@@ -10,6 +10,9 @@ are being evicted.
 A move starts only after the live members have handed over what they lost in the last one: a node that gained such rows
 back would refuse writes to them meanwhile. Evicting a dead member doesn't wait.
 
+A member that would only gain ranges, and has been down for MOVE_DOWN_MS, holds no move up. A move begins without it
+(``Move.absent``), or is aborted and begins again. If it gains only system keyspaces, the leader reports it as done.
+
 A postponed replication change starts once it needs no node that is down (``awaited_for``).
 """
 
@@ -21,10 +24,11 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.features import RELEASE_3
-from ourodb.cluster.metadata.commands import AbortMove, AdvanceMove, BeginMove, Command
+from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_7
+from ourodb.cluster.metadata.commands import AbortMove, AdvanceMove, BeginMove, Command, NodeCopied
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.healing import whole_domains
+from ourodb.cluster.metadata.move_rules import without_waiting_for
 from ourodb.cluster.metadata.peers import Reports
 from ourodb.cluster.metadata.ranges import can_hand_on, holds_ranges
 from ourodb.cluster.metadata.submissions import Applied, Submissions
@@ -61,7 +65,9 @@ class MoveDriver:
         submissions: Submissions,
         reports: Callable[[], Reports],
         voters_are_at_rest: Callable[[], bool],
+        long_down: Callable[[], tuple[NodeId, ...]],
     ) -> None:
+        self._long_down = long_down
         self._reports = reports
         self.voters_are_at_rest = voters_are_at_rest
         self._consensus = consensus
@@ -104,7 +110,8 @@ class MoveDriver:
             elif view.wishes != self._wishes:
                 self._wishes, self._wishes_since_ms = view.wishes, now_ms
             elif now_ms - self._wishes_since_ms >= limits.MOVE_GATHER_MS and not self._awaits_handover(view):
-                self._submit(BeginMove(self._consensus.wall_ms))
+                down = self._long_down() if view.feature_level >= RELEASE_7 else ()
+                self._submit(BeginMove(self._consensus.wall_ms, down=down))
             return
         self._supervise(view, view.move, now_ms)
 
@@ -129,13 +136,19 @@ class MoveDriver:
             self._move = move.id
             self._down_since_ms.clear()
             self._missing_since_ms = None
-        gone = self._gone(view, move, now_ms)
+        spared = self._spared(view, move)
+        if unreported := [node for node in spared if node not in move.copied]:
+            self._submit(NodeCopied(move.id, unreported[0]))
+            return
+        copying = [node for node in view.copying if node not in spared]
+        gone = self._gone(view, move, copying, now_ms)
         if gone is not None:
             blamed, reason = gone
-            self._submit(AbortMove(move.id, reason, self._consensus.wall_ms, blamed))
+            again = self._can_do_without(view, move, blamed)
+            self._submit(AbortMove(move.id, reason, self._consensus.wall_ms, blamed, again))
             return
         if move.stage is Stage.COPYING and any(
-            node not in move.copied or not self._is_live(node) for node in view.copying
+            node not in move.copied or not self._is_live(node) for node in copying
         ):
             # Reads must not switch to a replica that is incomplete or down.
             self._known_since_ms = None
@@ -153,6 +166,21 @@ class MoveDriver:
             or now_ms - self._known_since_ms[1] >= limits.MOVE_VOTERS_MS
         ):
             self._submit(AdvanceMove(move.id, int(move.stage), self._consensus.wall_ms))
+
+    def _spared(self, view: ClusterView, move: Move) -> list[NodeId]:
+        """The members that have been down for long, and would stream only system keyspaces, which can do without."""
+        down = [node for node in self._long_down() if node not in move.tokens]
+        if not down or move.stage is not Stage.COPYING:
+            return []
+        needed = {node for one in view.moved_user_ranges() for node in (*one.gaining, *one.merging)}
+        return [node for node in view.copying if node in down and node not in needed]
+
+    def _can_do_without(self, view: ClusterView, move: Move, blamed: NodeId) -> bool:
+        """Whether the departure that this member holds up would succeed in another move, from which it is absent."""
+        if move.kind not in (LEAVE, REMOVE) or blamed not in view.copying:
+            return False
+        down = [node for node in view.members if not self._is_live(node)]
+        return blamed not in without_waiting_for(view, down).copying
 
     def _awaits_ranges(self, view: ClusterView, move: Move) -> bool:
         """Whether a departing member still has ranges with leaders to hand on. The move doesn't wait for a dead
@@ -178,27 +206,31 @@ class MoveDriver:
         )
         return limits.MOVE_DRAIN_MS + min(write_ms, limits.WRITE_TIMEOUT_MS_MAX) - limits.WRITE_TIMEOUT_MS
 
-    def _gone(self, view: ClusterView, move: Move, now_ms: int) -> tuple[NodeId, str] | None:
+    def _gone(
+        self, view: ClusterView, move: Move, copying: Sequence[NodeId], now_ms: int
+    ) -> tuple[NodeId, str] | None:
         """(the node to blame, the reason) if the move has to be aborted."""
         if move.stage is not Stage.COPYING:
             return None
         back = [node for node in gone_for_good(move) if move.kind == HEAL and self._is_live(node)]
         if back:
             return back[0], f"node {back[0]} is back"
-        down = [node for node in view.copying if not self._is_live(node)]
+        down = [node for node in copying if not self._is_live(node)]
         self._down_since_ms = {node: self._down_since_ms.get(node, now_ms) for node in down}
-        for node in down:
-            if now_ms - self._down_since_ms[node] >= limits.MOVE_DOWN_MS:
-                return node, f"node {node} has been down for {limits.MOVE_DOWN_MS // 1000} seconds"
-        missing = self._missing(view, move)
+        overdue = [node for node in down if now_ms - self._down_since_ms[node] >= limits.MOVE_DOWN_MS]
+        if overdue:
+            # A dead newcomer goes first: if another node got the blame, it would queue again, and fail again.
+            node = next((node for node in overdue if not view.members[node].tokens), overdue[0])
+            return node, f"node {node} has been down for {limits.MOVE_DOWN_MS // 1000} seconds"
+        missing = self._missing(view, move) or self._needed_by_ranges(view, move)
         if missing is None:
             self._missing_since_ms = None
         elif self._missing_since_ms is None:
             self._missing_since_ms = now_ms
         elif now_ms - self._missing_since_ms >= limits.MOVE_DOWN_MS:
             return missing, (
-                f"node {missing} is down, and too few others have what is to be copied: start it, or remove it, too, if"
-                f" it is gone for good (ouro remove {missing})"
+                f"node {missing} is down, and too few others have or can take what is to be copied: start it, or"
+                f" remove it, too, if it is gone for good (ouro remove {missing})"
             )
         return None
 
@@ -211,11 +243,28 @@ class MoveDriver:
             if not keyspace.tables or is_system_keyspace(keyspace.name):
                 continue
             for one in view.moved_ranges(keyspace):
-                copying = [node for node in (*one.gaining, *one.merging) if node not in move.copied]
+                copying = [
+                    node for node in (*one.gaining, *one.merging) if node not in (*move.copied, *move.absent)
+                ]
                 if any(sources_in(move, one, node, live) is None for node in copying):
                     down = [node for node in one.before.nodes if node not in live]
                     return next((node for node in down if node not in move.tokens), down[0])
         return None
+
+    def _needed_by_ranges(self, view: ClusterView, move: Move) -> NodeId | None:
+        """A member that has been down for long, while a leaving node's ranges with leaders find no place.
+
+        The decommission must give up then, or it would hold up the very move that replaces this member.
+        """
+        if move.kind != LEAVE or not self._awaits_ranges(view, move):
+            return None
+        live = {node for node in view.members if self._is_live(node)}
+        if any(
+            one.target_replicas and 2 * len(live.intersection(one.nodes)) > len(one.nodes)
+            for one in view.ranges.values()
+        ):
+            return None
+        return next((node for node in self._long_down() if node not in move.tokens), None)
 
     def _is_known(self, view: ClusterView, move: Move) -> bool:
         """Whether all live members, and a quorum of each moving range's replicas, have applied the stage.

@@ -1,17 +1,25 @@
-"""The part of the metadata state machine that turns wishes into moves."""
+"""The part of the metadata state machine that turns wishes into moves.
+
+``BeginMove`` grants wishes, ``NodeCopied`` and ``AdvanceMove`` take the move through its stages
+(``cluster.topology.moves``). ``AbortMove`` undoes it because a node is down, and ``CancelMove`` on an operator's word.
+
+A machine is replaced as a whole or not at all. While half of it had another host name, placement would take the two
+halves for two machines, and put a replica on each.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 
 from ourodb.base.ports import NodeId
-from ourodb.cluster.gossip.features import RELEASE_2, RELEASE_3
+from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_2, RELEASE_3, RELEASE_7
 from ourodb.cluster.metadata.commands import (
     AbortMove,
     AdvanceMove,
     BeginMove,
+    CancelMove,
     HandedOver,
     NodeCopied,
 )
@@ -26,6 +34,7 @@ from ourodb.cluster.topology.moves import (
     ALTER,
     HEAL,
     JOIN,
+    LEAVE,
     REBALANCE,
     REMOVE,
     REPLACE,
@@ -43,9 +52,7 @@ from ourodb.errors import InvalidRequest
 
 
 def begun(view: ClusterView, command: BeginMove) -> ClusterView:
-    """Start the move for the oldest wish. All queued joins share one move. So do all removals, because a dead node
-    can't stream the rows of another.
-    """
+    """Start the move for the oldest wish, and for those that share it."""
     if view.move is not None:
         return view
     put_off = [wish for wish in view.put_off if wish.keyspace == command.keyspace]
@@ -53,31 +60,65 @@ def begun(view: ClusterView, command: BeginMove) -> ClusterView:
         return _with_move(view, ALTER, {}, put_off)
     if not view.wishes:
         return view
-    kind = view.wishes[0].kind
-    together = kind in (JOIN, HEAL) or (kind == REMOVE and view.feature_level >= RELEASE_2)
-    granted = [wish for wish in view.wishes if wish.kind == kind] if together else [view.wishes[0]]
-    tokens: dict[NodeId, tuple[int, ...]] = {}
+    kind, granted = view.wishes[0].kind, _granted(view)
     if kind == REBALANCE:
         tokens = dict(evened(tuple(view.members.values())))
-        if not tokens:
-            return replace(view, wishes=view.wishes[1:])
-        return _with_move(view, kind, tokens, view.wishes[:1])
-    members = dict(view.members)
+        return _with_move(view, kind, tokens, granted) if tokens else replace(view, wishes=view.wishes[1:])
+    after = _with_move(view, kind, {} if kind == ALTER else _tokens_after(view, granted), granted)
+    return without_waiting_for(after, [NodeId(node) for node in command.down])
+
+
+def _granted(view: ClusterView) -> list[Wish]:
+    """The wishes of the next move.
+
+    All queued joins share one. So do all removals and all replacements, because a dead node can't stream the rows of
+    another. The processes of a machine leave together, or the first would stream its rows to the second.
+    """
+    first = view.wishes[0]
+    alike = [wish for wish in view.wishes if wish.kind == first.kind]
+    shared_since = {JOIN: RELEASE_1, HEAL: RELEASE_1, REMOVE: RELEASE_2, REPLACE: RELEASE_7, LEAVE: RELEASE_7}
+    if first.kind not in shared_since or view.feature_level < shared_since[first.kind]:
+        return [first]
+    if first.kind == LEAVE:
+        return [wish for wish in alike if view.members[wish.node].host == view.members[first.node].host]
+    return alike
+
+
+def _tokens_after(view: ClusterView, granted: Sequence[Wish]) -> dict[NodeId, tuple[int, ...]]:
+    """The new tokens of the members that these wishes concern."""
+    tokens: dict[NodeId, tuple[int, ...]] = {}
     for wish in granted:
-        if kind == ALTER:
-            break
-        member = members[wish.node]
-        if kind == JOIN:
-            others = tuple(members.values())
-            chosen = choose_tokens(others, member.data_center, member.rack, member.host, wish.token_count)
-            members[wish.node] = replace(member, tokens=tuple(sorted(chosen)))
-            tokens[wish.node] = members[wish.node].tokens
-        elif kind == REPLACE:
-            tokens[wish.node] = members[wish.replaces].tokens
-            tokens[wish.replaces] = ()
-        else:
-            tokens[wish.node] = ()
-    return _with_move(view, kind, tokens, granted)
+        if wish.kind == REPLACE and wish.node not in tokens and wish.replaces not in tokens:
+            tokens[wish.node] = view.members[wish.replaces].tokens
+        if wish.kind != JOIN:
+            tokens[wish.replaces or wish.node] = ()
+    members = {node: replace(one, tokens=tokens.get(node, one.tokens)) for node, one in view.members.items()}
+    for wish in granted:
+        if wish.node not in tokens:
+            new = members[wish.node]
+            chosen = choose_tokens(
+                tuple(members.values()), new.data_center, new.rack, new.host, wish.token_count
+            )
+            tokens[wish.node] = chosen
+            members[wish.node] = replace(new, tokens=chosen)
+    # A snapshot sorts them, and a node that has started from one must remove the members in the same order.
+    return dict(sorted(tokens.items())) if view.feature_level >= RELEASE_7 else tokens
+
+
+def without_waiting_for(view: ClusterView, down: Collection[NodeId]) -> ClusterView:
+    """The view in which these members are absent from the move; unchanged if it needs none, or can't spare them."""
+    move = view.move
+    if move is None or move.kind not in (JOIN, LEAVE, REMOVE, REPLACE) or view.feature_level < RELEASE_7:
+        return view
+    absent = {node for node in down if node in view.members and node not in move.tokens}
+    if not absent or absent.isdisjoint(view.copying):
+        return view
+    for one in view.moved_user_ranges():
+        if not absent.isdisjoint((*one.gaining, *one.merging)) and any(
+            2 * len(absent.intersection(nodes)) >= len(nodes) for nodes in one.after.by_dc.values()
+        ):
+            return view
+    return replace(view, move=replace(move, absent=tuple(sorted(absent))))
 
 
 def _with_move(
@@ -139,9 +180,7 @@ def aborted(view: ClusterView, command: AbortMove) -> ClusterView:
     move = view.move
     if move is None or move.id != command.move:
         return view
-    if move.stage is not Stage.COPYING:
-        raise InvalidRequest("a move can't be undone once reads go to the new replicas")
-    after = replace(view, move=None, next_ring=None, moved=view.epoch + 1)
+    after = _without_move(view, move)
     if (
         move.keyspace
         and view.feature_level >= RELEASE_3
@@ -149,19 +188,78 @@ def aborted(view: ClusterView, command: AbortMove) -> ClusterView:
     ):
         wish = Wish(NOBODY, ALTER, keyspace=move.keyspace, replication=move.replication)
         return replace(after, put_off=(*view.put_off, wish))
-    replaced = next(iter(move.departing), NOBODY)
+    granted = _wishes_of(view, move)
+    if not command.blamed or (move.kind not in (JOIN, REPLACE) and not command.again):
+        return _without_wishes(after, granted)
+    is_newcomer = bool(move.tokens.get(NodeId(command.blamed)))
+    dropped = _concerning(view, granted, [NodeId(command.blamed)]) if is_newcomer else []
+    return _without_wishes(replace(after, wishes=(*after.wishes, *granted)), dropped)
+
+
+def cancelled(view: ClusterView, command: CancelMove) -> ClusterView:
+    """Drop these members' wishes. If that undoes the move, its other members queue again."""
+    nodes, move = [NodeId(node) for node in command.nodes], view.move
+    dropped, after = pending_for(view, nodes), view
+    if move is not None and any(wish.node in move.tokens for wish in dropped):
+        after = replace(_without_move(view, move), wishes=(*_wishes_of(view, move), *view.wishes))
+    return _without_wishes(after, dropped) if dropped else view
+
+
+def pending_for(view: ClusterView, nodes: Collection[NodeId]) -> list[Wish]:
+    """The wishes, granted or queued, by which these members come or go; all of a replacement that they are part of."""
+    granted = [] if view.move is None else _wishes_of(view, view.move)
+    return _concerning(view, [*granted, *view.wishes], nodes)
+
+
+def _concerning(view: ClusterView, wishes: Sequence[Wish], nodes: Collection[NodeId]) -> list[Wish]:
+    def machines(wish: Wish) -> tuple[str, str]:
+        return view.members[wish.node].host, view.members[wish.replaces].host
+
+    named = [wish for wish in wishes if wish.node and (wish.node in nodes or wish.replaces in nodes)]
+    replacements = {machines(wish) for wish in named if wish.replaces}
+    return [wish for wish in wishes if wish in named or (wish.replaces and machines(wish) in replacements)]
+
+
+def _wishes_of(view: ClusterView, move: Move) -> list[Wish]:
+    """Wishes for which the same members would come and go as in this move."""
+    members = view.members
+    coming = [node for node, tokens in move.tokens.items() if tokens and not members[node].tokens]
+    if move.kind != REPLACE:
+        joins = [Wish(node, JOIN, len(move.tokens[node])) for node in coming]
+        return joins + [Wish(node, move.kind) for node in move.departing]
+    owners = {members[node].tokens: node for node in move.departing}
+    pairs = [
+        Wish(node, REPLACE, replaces=owners[move.tokens[node]])
+        for node in coming
+        if move.tokens[node] in owners
+    ]
+    paired = {node for wish in pairs for node in (wish.node, wish.replaces)}
+    of_new_host = {members[wish.node].host: wish for wish in pairs}
+    of_dead_host = {members[wish.replaces].host: wish for wish in pairs}
+    wishes = list(pairs)
     for node, tokens in move.tokens.items():
-        member = after.members.get(node)
-        if member is None or member.tokens:
-            continue
-        if not command.blamed or node == command.blamed:
-            # A node that has been given ranges meanwhile lingers until they have left it.
-            if view.feature_level < RELEASE_3 or not holds_ranges(view, node):
-                after = without_member(after, member)
-        elif move.kind == REPLACE:
-            after = replace(after, wishes=(*after.wishes, Wish(node, REPLACE, replaces=replaced)))
-        else:
-            after = replace(after, wishes=(*after.wishes, Wish(node, JOIN, len(tokens))))
+        if node not in paired and tokens:
+            pair = of_new_host.get(members[node].host, pairs[0])
+            wishes.append(replace(pair, node=node, token_count=len(tokens)))
+        elif node not in paired:
+            wishes.append(replace(of_dead_host.get(members[node].host, pairs[0]), replaces=node))
+    return wishes
+
+
+def _without_move(view: ClusterView, move: Move) -> ClusterView:
+    if move.stage is not Stage.COPYING:
+        raise InvalidRequest("a move can't be undone once reads go to the new replicas")
+    return replace(view, move=None, next_ring=None, moved=view.epoch + 1)
+
+
+def _without_wishes(view: ClusterView, dropped: Sequence[Wish]) -> ClusterView:
+    """The view without these wishes, and without the newcomers that had them."""
+    after = replace(view, wishes=tuple(wish for wish in view.wishes if wish not in dropped))
+    for node in dict.fromkeys(wish.node for wish in dropped):
+        member = view.members[node]
+        # A newcomer that has been given ranges meanwhile lingers until they have left it.
+        if not member.tokens and (view.feature_level < RELEASE_3 or not holds_ranges(view, node)):
+            after = without_member(after, member)
     return after
 
 

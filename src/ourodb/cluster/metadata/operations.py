@@ -6,15 +6,19 @@ only for display.
 
 from __future__ import annotations
 
+from typing import Final
+
 import msgspec
 from msgspec.structs import replace
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
-from ourodb.cluster.metadata.commands import AbortMove, Command, NodeCopied
+from ourodb.cluster.metadata.commands import AbortMove, CancelMove, Command, NodeCopied
 from ourodb.cluster.topology.moves import HEAL, REMOVE, REPLACE, Move, Stage
 
 Operations = tuple["Operation", ...]
+
+CANCELLED: Final = "an operator has cancelled it"
 
 
 class Operation(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -31,6 +35,8 @@ class Operation(msgspec.Struct, frozen=True, omit_defaults=True):
         rows, bytes: streamed by the nodes that have finished.
         keyspace: that gets another replication; empty: none.
         handed_over: the evicted nodes that came back since, and delivered the writes that they had accepted.
+        replaced: those of ``nodes`` that a replacement evicts; empty if one node replaces one.
+        absent: see ``Move``.
     """
 
     move: int
@@ -46,6 +52,8 @@ class Operation(msgspec.Struct, frozen=True, omit_defaults=True):
     bytes: int = 0
     keyspace: str = ""
     handed_over: tuple[NodeId, ...] = ()
+    replaced: tuple[NodeId, ...] = ()
+    absent: tuple[NodeId, ...] = ()
 
     @property
     def missing(self) -> tuple[NodeId, ...]:
@@ -53,7 +61,7 @@ class Operation(msgspec.Struct, frozen=True, omit_defaults=True):
         if not self.is_done or self.kind not in (HEAL, REMOVE, REPLACE):
             return ()
         # A replacement has a higher id than the node that it replaces.
-        given_up = self.nodes[:1] if self.kind == REPLACE else self.nodes
+        given_up = (self.replaced or self.nodes[:1]) if self.kind == REPLACE else self.nodes
         return tuple(node for node in given_up if node not in self.handed_over)
 
 
@@ -80,9 +88,21 @@ def followed(operations: Operations, before: Move | None, after: Move | None, co
             found = _changed(found, before.id, ended_ms=at_ms, is_over=True, is_done=True)
             if isinstance(command, AbortMove):
                 found = _changed(found, before.id, is_done=False, reason=command.reason)
+            elif isinstance(command, CancelMove):
+                found = _changed(found, before.id, is_done=False, reason=CANCELLED)
         if after is not None:
             nodes = tuple(sorted(after.tokens))
-            found = (*found, Operation(after.id, after.kind, nodes, at_ms, keyspace=after.keyspace))
+            replaced = after.departing if after.kind == REPLACE and len(nodes) > 2 else ()
+            begun = Operation(
+                after.id,
+                after.kind,
+                nodes,
+                at_ms,
+                keyspace=after.keyspace,
+                replaced=replaced,
+                absent=after.absent,
+            )
+            found = (*found, begun)
         return found[-limits.OPERATIONS_MAX :]
     if before.stage is not after.stage and after.stage is Stage.SWITCHED:
         return _changed(operations, after.id, switched_ms=at_ms)

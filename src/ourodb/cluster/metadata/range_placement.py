@@ -36,8 +36,14 @@ class RangePlacer:
     """Submits ``PlaceRanges``, ``SplitRange`` and ``AllKnow`` while this node leads the metadata log."""
 
     def __init__(
-        self, consensus: Consensus, submissions: Submissions, reports: Callable[[], Reports], slicer: Slicer
+        self,
+        consensus: Consensus,
+        submissions: Submissions,
+        reports: Callable[[], Reports],
+        slicer: Slicer,
+        long_down: Callable[[], tuple[NodeId, ...]],
     ) -> None:
+        self._long_down = long_down
         self._reports = reports
         self._consensus = consensus
         self._is_live = consensus.is_live
@@ -114,18 +120,22 @@ class RangePlacer:
         forced = max(one.forced for one in view.ranges.values())
         # A restore, or a split beside a merge, brings new ranges and may leave their number as it is.
         ranges = len(view.ranges), view.next_range
-        key = view.members, view.move, view.wishes, rules, live, ranges, kept, forced
+        # Only a departing node's ranges can give up waiting for a node that is down.
+        long_down = self._long_down() if going else ()
+        key = view.members, view.move, view.wishes, rules, live, long_down, ranges, kept, forced
         # Meanwhile a merge may have moved a range to the former nodes of its neighbour, and then failed.
         has_spread = self._is_spreading and not self._left and not _moving(view)
         if key != self._key or has_spread:
             if self._planning is not None:
                 self._planning.close()
             self._key, self._left, self._is_spreading = key, deque(), False
-            self._planning = self._make_plan(view, live)
+            self._planning = self._make_plan(view, live, long_down)
             self._slicer.begin(self._planning, self._on_plan_failed)
 
-    def _make_plan(self, view: ClusterView, live: frozenset[NodeId]) -> SlicedWork[None]:
-        self._left = deque((yield from wanted_places(view, live)))
+    def _make_plan(
+        self, view: ClusterView, live: frozenset[NodeId], long_down: tuple[NodeId, ...]
+    ) -> SlicedWork[None]:
+        self._left = deque((yield from wanted_places(view, live, long_down)))
         crowded = crowded_ranges(view) if self._left else {}
         self._is_spreading = any(number in crowded for number, _ in self._left)
         self._planning = None

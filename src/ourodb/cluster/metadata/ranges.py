@@ -40,7 +40,7 @@ from ourodb.cql.schema.changes import AlterKeyspace, Change, CreateKeyspaceWithL
 from ourodb.cql.schema.difference import changed
 from ourodb.cql.schema.keyspaces import SIMPLE
 from ourodb.cql.schema.model import KEY, Keyspace, Schema, with_entries
-from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, is_system_keyspace
 from ourodb.errors import InvalidRequest
 from ourodb.storage.records.pieces import position_of
 
@@ -367,7 +367,7 @@ def going_nodes(view: ClusterView) -> set[NodeId]:
 
 
 def wanted_places(
-    view: ClusterView, live: Collection[NodeId]
+    view: ClusterView, live: Collection[NodeId], long_down: Collection[NodeId] = ()
 ) -> SlicedWork[list[tuple[int, tuple[NodeId, ...]]]]:
     """The ranges that should move, with their target replicas; see ``range_planner.plan``."""
     ranges, keyspaces = tuple(view.ranges.values()), view.schema.keyspaces
@@ -375,8 +375,39 @@ def wanted_places(
     pinned = {one.id: view.rule_of(one) for one in ranges if keyspaces[one.keyspace].is_pinned}
     # During an upgrade, a metadata leader of an older release would move the replicas back to even out the nodes.
     is_mixed = view.feature_level < RELEASE_6
-    members = _lasting_members(view)
-    return plan(ranges, replications, members, live, pinned, view.sites(), simple_ignores_racks=is_mixed)
+    # While a replacement is queued, the ranges stay where they are. They would move to other machines and then back.
+    queued = {node for wish in view.wishes if wish.replaces for node in (wish.node, wish.replaces)}
+    able = {member.id for member in _lasting_members(view)}
+    able.update(node for node in queued if view.members[node].tokens or holds_ranges(view, node))
+    members = [member for node, member in view.members.items() if node in able]
+    return plan(
+        ranges,
+        replications,
+        members,
+        live,
+        pinned,
+        view.sites(),
+        simple_ignores_racks=is_mixed,
+        long_down=long_down,
+    )
+
+
+def too_few_machines(view: ClusterView, going: Collection[NodeId]) -> str:
+    """Which keyspace would get two replicas on one machine only because these members go; empty if none would."""
+    lasting = {member.id for member in _lasting_members(view)}.union(going)
+    before = [member for node, member in view.members.items() if node in lasting]
+    for keyspace in view.schema.keyspaces.values():
+        if not keyspace.tables or is_system_keyspace(keyspace.name):
+            continue
+        for replication in (keyspace.replication, *(span.replication for span in keyspace.spans)):
+            for zone in parts_of(replication, before) if replication else ():
+                left = {member.host for member in zone.members if member.id not in going}
+                if len(left) < min(zone.copies, len({member.host for member in zone.members})):
+                    return (
+                        f"there would be too few machines for keyspace {keyspace.name}: {zone.copies} copies, and"
+                        f" {len(left)} {'machine' if len(left) == 1 else 'machines'}"
+                    )
+    return ""
 
 
 def crowded_ranges(view: ClusterView) -> dict[int, str]:

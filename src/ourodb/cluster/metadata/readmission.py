@@ -16,13 +16,13 @@ replica of some rows, ``loss`` says so, and the operator needs ``--force``. A me
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import msgspec
 
 from ourodb.base.ports import Address, NodeId
-from ourodb.cluster.gossip.features import RELEASE_3
+from ourodb.cluster.gossip.features import RELEASE_3, RELEASE_7
 from ourodb.cluster.metadata.commands import (
     AbortMove,
     AddMember,
@@ -32,9 +32,10 @@ from ourodb.cluster.metadata.commands import (
     RemoveMember,
     UpdateMember,
 )
+from ourodb.cluster.metadata.departure import cancellations
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.healing import lost_with
-from ourodb.cluster.metadata.ranges import lingering
+from ourodb.cluster.metadata.ranges import holds_ranges, lingering
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Stage
@@ -88,8 +89,11 @@ def _step_of_members(
     move = view.move
     if not former.tokens and former.id not in given_up:
         if move is None or former.id not in move.tokens:
-            return RemoveMember(former.host_id)
-        if move.stage is Stage.COPYING:
+            if not holds_ranges(view, former.id):
+                return RemoveMember(former.host_id)
+            if view.feature_level >= RELEASE_7:
+                return cancellations(view, [former.id], wall_ms)[0]
+        elif move.stage is Stage.COPYING:
             reason = f"node {former.id} has lost what it had copied"
             return AbortMove(move.id, reason, wall_ms, blamed=former.id)
     if (move is not None and former.id in move.tokens) or any(
@@ -104,11 +108,16 @@ def _step_of_members(
         )
     if new.peer != former.peer and new.native != former.native:
         return command
-    moved = UpdateMember(former.host_id, _without_port(former.peer), _without_port(former.native))
+    moved = release_of(former)
     after, _ = carry_out(view, moved)
     # The member must not lose its address to a newcomer that is then refused.
     carry_out(after, command)
     return moved
+
+
+def release_of(member: Member) -> UpdateMember:
+    """The command by which a dead member gives up its addresses."""
+    return UpdateMember(member.host_id, _without_port(member.peer), _without_port(member.native))
 
 
 def loss(view: ClusterView, new: NewMember, is_up: Callable[[NodeId], bool]) -> str:
@@ -122,17 +131,23 @@ def loss(view: ClusterView, new: NewMember, is_up: Callable[[NodeId], bool]) -> 
         return ""
     if not gone.tokens and gone.id not in lingering(view):
         return ""
-    rows = lost_with(view, [gone.id])[0]
+    text = loss_of(view, [gone])
+    if text and new.knows < RELEASE_3:
+        return f"{text}, which takes the version of OuroDB that the others run"
+    return text
+
+
+def loss_of(view: ClusterView, gone: Sequence[Member]) -> str:
+    """A refusal that names the rows which only these dead members of one machine have; empty if there are none."""
+    rows, first = lost_with(view, [one.id for one in gone])[0], gone[0]
     if not rows:
         return ""
-    text = (
-        f"node {gone.id} ({address_text(gone.peer)}) is down, and has the only copies of some rows of keyspace"
-        f" {', '.join(rows)}: start it with its data, whose disk may only not be mounted; or give these rows up"
-        f" for good, and let this node take its place: --replace {gone.id} --force (for a ring of ouro up: ouro up"
-        " --force)"
-    )
+    who = f"node {first.id}" if len(gone) == 1 else f"machine {first.host}"
     return (
-        text if new.knows >= RELEASE_3 else f"{text}, which takes the version of OuroDB that the others run"
+        f"{who} ({address_text(first.peer)}) is down, and has the only copies of some rows of keyspace"
+        f" {', '.join(rows)}: start it with its data, whose disk may only not be mounted; or give these rows up"
+        f" for good, and let this node take its place: --replace {first.id} --force (for a ring of ouro up: ouro up"
+        " --force)"
     )
 
 

@@ -79,6 +79,7 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     seat: Seat | None = None
     all_serve: bool = False
     seats: list[Seat] = []
+    absent: tuple[NodeId, ...] = ()
 
 
 # The hook is for the options of a replication, which are a read-only mapping.
@@ -105,6 +106,7 @@ def encode_view(view: ClusterView) -> bytes:
         backups=None if view.backups == Backups() else view.backups,
         seat=view.seat if view.seat.number else None,
         seats=list(view.seats.values()),
+        absent=() if move is None else move.absent,
     )
     return bytes([VERSION]) + zlib.compress(_encoder.encode(written), 1)
 
@@ -147,7 +149,7 @@ def decode_view(encoded: bytes) -> ClusterView:
     members = by_id({member.id: member for member in read.members})
     move = None
     if read.move is not None:
-        move = recast(read.move, Move, tokens=MappingProxyType(dict(read.move.tokens)))
+        move = recast(read.move, Move, tokens=MappingProxyType(dict(read.move.tokens)), absent=read.absent)
     return recast(
         read,
         ClusterView,

@@ -161,18 +161,30 @@ class ClusterView:
         if keyspace.replication.strategy == LOCAL or keyspace.has_leaders:
             return ()
         before, after = self.placements(keyspace)
-        return () if after is None else moved_ranges(before, after)
+        if after is None or self.move is None:
+            return ()
+        # Any live replica of a system keyspace is good enough, so its other replicas needn't merge.
+        return moved_ranges(before, after, () if is_system_keyspace(keyspace.name) else self.move.absent)
+
+    def moved_user_ranges(self) -> list[MovedRange]:
+        """The ranges of all users' tables on the ring that get other replicas in the current move."""
+        return [
+            one
+            for keyspace in self.schema.keyspaces.values()
+            if keyspace.tables and not is_system_keyspace(keyspace.name)
+            for one in self.moved_ranges(keyspace)
+        ]
 
     @property
     def copying(self) -> tuple[NodeId, ...]:
-        """The nodes that gain or merge ranges in the current move, ascending."""
+        """The nodes that gain or merge ranges in the current move, ascending; without the absent ones."""
         copying = {
             node
             for keyspace in self.schema.keyspaces.values()
             for one in self.moved_ranges(keyspace)
             for node in (*one.gaining, *one.merging)
         }
-        return tuple(sorted(copying))
+        return tuple(sorted(copying.difference(() if self.move is None else self.move.absent)))
 
     def is_to_come(self, incarnation: int) -> bool:
         """Whether a later view may have a table with this incarnation, so that it must not be taken for dropped."""

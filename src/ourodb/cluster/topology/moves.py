@@ -22,6 +22,11 @@ quorum, of its data centre and of all. When the replication factor is lowered, e
 *merges*): a quorum of three may have missed the very replica that is kept. If too few old replicas are left because the
 others are being removed, those left have to do: the operator has accepted the loss.
 
+**Absent members.** A member that has been down for long can't stream what it would gain, and the move doesn't wait for
+it. It becomes a replica without the rows, so a later quorum that includes it must find them on the others. Therefore
+all other new replicas of such a range merge enough old ones to have every acknowledged write. The move does without a
+member only if these others are a quorum. Repair fills the member when it returns.
+
 Source: DESIGN of transactional metadata in Cassandra (CEP-21), ``MovementMap``, ``UniformRangePlacement``.
 """
 
@@ -64,8 +69,9 @@ class Wish:
     Attributes:
         node: NOBODY for ALTER and REBALANCE.
         kind: JOIN, LEAVE, REMOVE, REPLACE, HEAL, REBALANCE or ALTER.
-        token_count: for JOIN.
-        replaces: for REPLACE: the member whose tokens the node takes over.
+        token_count: for JOIN, and for a REPLACE whose node finds no tokens to take over.
+        replaces: for REPLACE: the member that goes. If a machine's successor has more or fewer processes, several
+            wishes name one member, or have one node. The first of them passes the tokens on.
         keyspace, replication: for ALTER: the keyspace and its new replication.
     """
 
@@ -89,6 +95,7 @@ class Move:
         copied: nodes that have streamed all that they gain or merge, ascending.
         keyspace, replication: for ALTER: the keyspace and its new replication.
         skipped: losing nodes that were down, so their range was streamed from others; ascending.
+        absent: members that were down when it began, and that it doesn't wait for; ascending.
     """
 
     id: int
@@ -100,6 +107,7 @@ class Move:
     keyspace: str = ""
     replication: Replication | None = None
     skipped: tuple[NodeId, ...] = ()
+    absent: tuple[NodeId, ...] = ()
 
     @property
     def departing(self) -> tuple[NodeId, ...]:
@@ -136,12 +144,17 @@ def ring_after(members: Mapping[NodeId, Member], move: Move) -> Ring:
 
 @dataclass(frozen=True)
 class MovedRange:
-    """The positions [start, end), whose replicas change; an end of None is the end of all positions."""
+    """The positions [start, end), whose replicas change; an end of None is the end of all positions.
+
+    Attributes:
+        absent: see ``Move``.
+    """
 
     start: bytes
     end: bytes | None
     before: ReplicaSet
     after: ReplicaSet
+    absent: tuple[NodeId, ...] = ()
 
     @cached_property
     def gaining(self) -> tuple[NodeId, ...]:
@@ -152,12 +165,16 @@ class MovedRange:
         return tuple(node for node in self.before.nodes if node not in self.after.nodes)
 
     @cached_property
+    def has_absent_gainer(self) -> bool:
+        return any(node in self.absent for node in self.gaining)
+
+    @cached_property
     def merging(self) -> tuple[NodeId, ...]:
         """The remaining replicas that have to merge the others' data, because an old quorum may not intersect a new
         one, globally or in their data centre.
         """
-        staying = [node for node in self.after.nodes if node in self.before.nodes]
-        if _may_miss(self.before.nodes, self.after.nodes):
+        staying = [node for node in self.after.nodes if node in self.before.nodes and node not in self.absent]
+        if self.has_absent_gainer or _may_miss(self.before.nodes, self.after.nodes):
             return tuple(staying)
         before = self.before.by_dc
         return tuple(
@@ -213,7 +230,7 @@ class MovedRange:
         losing = [other for other in before if other in self.losing]
         number = [other for other in after if other in self.gaining].index(node)
         shrinks = len(after) < len(before) or self.after.total < self.before.total
-        return NOBODY if shrinks or number >= len(losing) else losing[number]
+        return NOBODY if shrinks or self.has_absent_gainer or number >= len(losing) else losing[number]
 
     def _near(self, node: NodeId, replicas: ReplicaSet) -> tuple[NodeId, ...]:
         """Those of ``replicas`` in the data centre of the new replica ``node``."""
@@ -247,7 +264,9 @@ def overlaid(
 
 
 @lru_cache(maxsize=64)
-def moved_ranges(before: Placement, after: Placement) -> tuple[MovedRange, ...]:
+def moved_ranges(
+    before: Placement, after: Placement, absent: tuple[NodeId, ...] = ()
+) -> tuple[MovedRange, ...]:
     """The ranges that get other replicas, in position order; neighbours that move alike are joined.
 
     Cached, because callers ask about the same move again and again.
@@ -260,5 +279,5 @@ def moved_ranges(before: Placement, after: Placement) -> tuple[MovedRange, ...]:
         if last is not None and last.end == start and (last.before, last.after) == (old, new):
             found[-1] = replace(last, end=end)
         else:
-            found.append(MovedRange(start, end, old, new))
+            found.append(MovedRange(start, end, old, new, absent))
     return tuple(found)

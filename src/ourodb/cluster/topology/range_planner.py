@@ -4,6 +4,9 @@ Replicas follow the zones of the range's replication, which is its span's or its
 share a rack while another rack is free, nor a host while another host is. On the ring, SimpleStrategy ignores data
 centres and racks, because drivers expect that. No driver computes a range's replicas, so here it spreads over both.
 
+A host counts as free even while its nodes are down, and a range that needs it waits. If it has been down for long, the
+range gives up a departing replica all the same, and has one fewer until the host is back or replaced.
+
 Within these rules, the nodes share the replicas of all keyspaces by their sizes (``sites``), so a node of a small rack
 may hold more than its share. Surplus replicas are dropped from dead nodes first. The plan moves only the
 replicas that must move, and as few more as evenness needs. Of the replicas that may lead a range that moves, the one
@@ -37,6 +40,7 @@ def plan(
     sites: Sites = ALIKE,
     *,
     simple_ignores_racks: bool = False,
+    long_down: Collection[NodeId] = (),
 ) -> SlicedWork[list[tuple[int, tuple[NodeId, ...]]]]:
     """The ranges that should move, by id, with their target replicas.
 
@@ -46,8 +50,9 @@ def plan(
         live: those of them that can get new replicas now.
         pinned: the rules of the ranges whose keyspace has ``leaders`` or ``spans``, by id.
         simple_ignores_racks: SimpleStrategy spreads only over hosts, as it did before 0.5.0.
+        long_down: members that no range waits for.
     """
-    planner = _Planner(ranges, live, {member.id for member in members}, sites)
+    planner = _Planner(ranges, live, long_down, {member.id: member.host for member in members}, sites)
     rules = {one.id: Rule(replications[one.keyspace]) for one in ranges} | dict(pinned or {})
     zones: dict[_Kind, list[_Zone]] = {}
     for number, (replication, _) in rules.items():
@@ -117,15 +122,22 @@ class _Planner:
     """
 
     def __init__(
-        self, ranges: Sequence[Range], live: Collection[NodeId], members: Collection[NodeId], sites: Sites
+        self,
+        ranges: Sequence[Range],
+        live: Collection[NodeId],
+        long_down: Collection[NodeId],
+        hosts: Mapping[NodeId, str],
+        sites: Sites,
     ) -> None:
         self.placed = {one.id: list(one.final_replicas) for one in ranges}
         self.kinds: dict[int, _Kind] = {}
         self._sites = sites
         self._steps = 0
         self._live = live
-        self._held: dict[NodeId, set[int]] = {node: set() for node in members}
-        self._leads = dict.fromkeys(members, 0)
+        self._long_down = long_down
+        self._hosts = hosts
+        self._held: dict[NodeId, set[int]] = {node: set() for node in hosts}
+        self._leads = dict.fromkeys(hosts, 0)
         self._waiting: set[int] = set()
         """Ranges that need a replica on a node that is down at the moment."""
         for one in ranges:
@@ -162,6 +174,8 @@ class _Planner:
             self.drop(one, [worst])
             here.remove(worst)
         while free:
+            if len(here) < wanted and self._awaits_host(here, free, zone):
+                break
             if len(here) >= wanted:
                 misplaced = self._misplaced(here, free, zone)
                 if misplaced is None:
@@ -173,8 +187,21 @@ class _Planner:
             self._add(one, best)
             here.append(best)
             free.remove(best)
-        if len(here) < wanted:
+        if len(here) < wanted and not self._can_go_short(one, here, zone):
             self._waiting.add(one.id)
+
+    def _awaits_host(self, here: Sequence[NodeId], free: Sequence[NodeId], zone: _Zone) -> bool:
+        """Whether some hosts have no replica of the range yet, and all of those are down."""
+        hosts = self._hosts
+        unused = {hosts[node] for node in zone.nodes} - {hosts[node] for node in here}
+        return bool(unused) and all(hosts[node] not in unused for node in free)
+
+    def _can_go_short(self, one: Range, here: Sequence[NodeId], zone: _Zone) -> bool:
+        """Whether a range may do with these replicas in a zone, since the nodes that it waits for seem gone."""
+        if any(node not in self._live and node not in self._long_down for node in zone.nodes):
+            return False
+        loses_live = any(node in self._live and node not in self._hosts for node in one.nodes)
+        return 2 * len(here) > zone.copies or (bool(here) and not loses_live)
 
     def _misplaced(self, here: Sequence[NodeId], free: Sequence[NodeId], zone: _Zone) -> NodeId | None:
         """The most crowded replica that would share fewer failure domains on one of the free nodes."""

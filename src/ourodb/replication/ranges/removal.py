@@ -7,9 +7,16 @@ from collections.abc import Callable, Sequence
 
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
-from ourodb.cluster.metadata.departure import awaited_by, departures, together
+from ourodb.cluster.metadata.departure import (
+    awaited_by,
+    cancellations,
+    departures,
+    replacements_in_the_way,
+    together,
+)
+from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.metadata import Metadata
-from ourodb.cluster.metadata.submissions import Applied
+from ourodb.cluster.metadata.submissions import Applied, OnApplied
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census
@@ -18,6 +25,14 @@ from ourodb.replication.ranges.store import RangeStore
 
 OnRemoved = Callable[[list[str] | OuroError], None]
 """Called once the removal is committed, with sentences on what keyspaces with leaders may have lost."""
+
+
+def cancel(metadata: Metadata, nodes: Sequence[NodeId], done: OnApplied) -> None:
+    """Take back what these members were to do. Raises as ``cancellations``."""
+    commands = cancellations(metadata.view, nodes, metadata.wall_ms)
+    each = together(len(commands), done)
+    for command in commands:
+        metadata.submit_member(command, each)
 
 
 def send_away(
@@ -31,6 +46,40 @@ def send_away(
     is_forced: bool,
 ) -> list[NodeId]:
     """Remove members from the cluster; see ``Node`` for the arguments and the result."""
+    view = metadata.view
+    live = [node for node, is_up in peers.up.items() if is_up]
+    newcomers = replacements_in_the_way(view, nodes, live, is_forced=is_forced)
+    if not newcomers:
+        return _send_away(metadata, peers, range_store, nodes, done, is_dead=is_dead, is_forced=is_forced)
+    others = [node for node in nodes if node not in newcomers]
+    # A removal that would be refused must not cancel anything.
+    for command in cancellations(view, newcomers, metadata.wall_ms):
+        view, _ = carry_out(view, command)
+    departures(view, others, live, is_dead=is_dead, is_forced=is_forced)
+
+    def on_cancelled(outcome: Applied | OuroError) -> None:
+        if isinstance(outcome, OuroError):
+            done(outcome)
+            return
+        try:
+            _send_away(metadata, peers, range_store, others, done, is_dead=is_dead, is_forced=is_forced)
+        except InvalidRequest as error:
+            done(error)
+
+    cancel(metadata, newcomers, on_cancelled)
+    return awaited_by(view, others, live) if is_dead and others else []
+
+
+def _send_away(
+    metadata: Metadata,
+    peers: Peers,
+    range_store: RangeStore,
+    nodes: Sequence[NodeId],
+    done: OnRemoved,
+    *,
+    is_dead: bool,
+    is_forced: bool,
+) -> list[NodeId]:
     view = metadata.view
     live = [node for node, is_up in peers.up.items() if is_up]
     commands = departures(view, nodes, live, is_dead=is_dead, is_forced=is_forced)

@@ -17,6 +17,8 @@ A node whose lost range wasn't copied from it, because it was down or no node ta
 some writes. It writes them to the current replicas before it deletes them (``row_forwarder``). ``salvage`` does
 likewise for rows that a node accepted while it missed a TRUNCATE.
 
+A move doesn't wait for a dead member that would only gain ranges. Repair fills it when it returns (``absence``).
+
 Both sides work in small pieces between the requests of clients, and slow down when they are busy
 (``replication.pace``).
 """
