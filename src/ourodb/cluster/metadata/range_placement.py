@@ -41,7 +41,7 @@ class RangePlacer:
         submissions: Submissions,
         reports: Callable[[], Reports],
         slicer: Slicer,
-        long_down: Callable[[], tuple[NodeId, ...]],
+        long_down: Callable[[], tuple[NodeId, ...]] = tuple,
     ) -> None:
         self._long_down = long_down
         self._reports = reports
