@@ -59,6 +59,8 @@ def test_answers_arrive_before_a_close(tmp_path, monkeypatch, ends_seat) -> None
     monkeypatch.chdir(tmp_path)
 
     class Gateway:
+        ending = ""
+
         def connect(self, send, close, set_reading):
             send(b"one ")
             send(b"two")

@@ -119,6 +119,24 @@ def test_a_node_that_could_not_start_its_server_tries_again_on_request(postgres_
         assert ouro(node, "handover", 1).stdout == "PostgreSQL serves on node 1\n"
 
 
+def test_a_commit_without_an_outcome_says_why_its_server_has_ended(
+    postgres_cluster: Ring, cluster_url, psql
+) -> None:
+    serving, client = postgres_cluster.wait_for_postgres(), psql(cluster_url, "-vVERBOSITY=verbose")
+    print(
+        "CREATE TABLE t (n int); BEGIN; INSERT INTO t VALUES (1) RETURNING n;", file=client.stdin, flush=True
+    )
+    assert int(client.stdout.readline()) == 1
+    for node in postgres_cluster.nodes:
+        if node is not serving:
+            node.pause()
+    error = client.communicate("COMMIT;", timeout=TIMEOUT_S)[1]
+    assert "FATAL:  08007" in error
+    assert (
+        "DETAIL:  The node has stopped serving PostgreSQL: most voters of the metadata log are down." in error
+    )
+
+
 def test_a_terminated_commit_lets_its_client_go_and_keeps_its_locks(
     postgres_node: Ring, url, connect, psql
 ) -> None:

@@ -20,6 +20,7 @@ from ourodb.base import limits
 from ourodb.postgres.account import Account
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.gateway.session import Session
+from ourodb.replication.kv.messages.protocol import ENDED, encode_answer, encode_cells
 
 log = structlog.get_logger()
 
@@ -119,6 +120,8 @@ class BackendConnection(asyncio.Protocol):
         self._listener.send(self._transport, data)
 
     def _close(self) -> None:
+        if reason := self._listener.gateway.ending:
+            self._send(encode_answer(0, ENDED, body=encode_cells([reason.encode()])))
         self._listener.flush()
         self._transport.close()
 

@@ -51,6 +51,8 @@ class KeyClient:
         while True:
             size, _, status, flags, moment = protocol.ANSWER.unpack(self._read(protocol.ANSWER.size))
             found = protocol.decode_cells(self._read(size - protocol.ANSWER.size))
+            if status == protocol.ENDED:
+                raise ConnectionResetError((found[0] or b"").decode())
             if status >= protocol.ABORTED:
                 raise GatewayError(status, (found[0] or b"").decode())
             if status != protocol.WAITING:

@@ -7,7 +7,7 @@ import json
 import psycopg2
 import pytest
 from tests.backup.commands import ouro_here
-from tests.postgres.rings import postgres_ring
+from tests.postgres.rings import counted_by, postgres_ring
 from tests.postgres.servers.sessions import Servers, begun, ended, schema_of, waiting
 from tests.postgres.tables.sessions import TIMEOUT_S, outcome, run
 
@@ -91,6 +91,23 @@ def test_transactions_outlast_the_clean_stop_of_their_rows_leader(servers, all_s
         run(holder, "INSERT INTO t (n) VALUES (2); COMMIT")
     assert ended(waiter) == [[(11,)]]
     assert run(holders[0], "SELECT array_agg(n ORDER BY id) FROM t") == [([11, 1, 1, 2, 2, 2],)]
+    all_serving.make_whole()
+
+
+def test_a_lost_lock_has_its_cause_in_the_error_the_metrics_and_the_log(servers, all_serving):
+    run(servers.a, TABLES)
+    ranges = all_serving.nodes[0].status("/ranges")["ranges"]
+    leader = [each["leader"] for each in ranges if each["keyspace"] == "system-postgres"][-1] - 1
+    node, holder = all_serving.nodes[leader - 1], servers.all[leader - 1]
+    counter = 'postgres_failures{cause="leader_changed"}'
+    before = counted_by(node, counter)
+    run(holder, "BEGIN; UPDATE t SET n = 1")
+    all_serving.nodes[leader].kill()
+    with pytest.raises(psycopg2.errors.SerializationFailure, match="lost a lock") as failure:
+        run(holder, "COMMIT")
+    assert "was elected to lead range" in failure.value.diag.message_detail
+    assert counted_by(node, counter) > before
+    assert "cause=leader_changed" in node.log
     all_serving.make_whole()
 
 

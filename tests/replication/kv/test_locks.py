@@ -28,6 +28,7 @@ from tests.replication.kv.locking import (
 )
 
 from ourodb.base import limits
+from ourodb.cluster.gossip.features import RELEASE_5
 from ourodb.cluster.metadata.commands import LeadRange, SplitRange
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
@@ -182,7 +183,7 @@ def test_a_cancelled_lock_that_reaches_the_next_leader_holds_nothing(ring: Seate
 
 def test_a_lock_that_outlasts_its_request_holds_nothing_in_a_later_term() -> None:
     """During an upgrade no grant travels, so only its term shows that the request is late."""
-    ring = two_ranges(holds_upgrade=True)
+    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_5)
     client = ring.connect()
     once(ring, steps.LOCK, HOLD)
     lock(client, A)
@@ -195,7 +196,7 @@ def test_a_lock_that_outlasts_its_request_holds_nothing_in_a_later_term() -> Non
 
 def test_a_cancelled_lock_holds_nothing_in_a_merged_range() -> None:
     """Both ranges are in their first term. During an upgrade no grant travels, to show that the request is late."""
-    ring = Seated(holds_upgrade=True)
+    ring = Seated(holds_upgrade=True, held_level=RELEASE_5)
     ring.lead(A, 1)
     for at in (B, BORDER):
         ring.split(at)
@@ -336,7 +337,7 @@ def test_a_new_range_with_another_first_leader_has_no_locks(ring: Seated) -> Non
 def test_during_an_upgrade_planned_changes_wait_a_second_for_holders(
     change: str, seconds: float, status: int
 ) -> None:
-    ring = two_ranges(holds_upgrade=True)
+    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_5)
     client, late, replica = holder(ring, C), ring.connect(), ring.replica(2, C)
     if change == "merge":
         ring.soon(0, lambda: ring.node(0).range_store.auto_merge.merge(replica.range.id, lambda _: None))
@@ -364,7 +365,7 @@ def test_a_leader_gives_no_first_lock_while_it_hands_over() -> None:
 
 
 def test_during_an_upgrade_the_preferred_leader_waits_for_a_long_transaction() -> None:
-    ring = two_ranges(holds_upgrade=True)
+    ring = two_ranges(holds_upgrade=True, held_level=RELEASE_5)
     client = holder(ring, A)
     ring.submit(LeadRange(ring.range_of(A).id, ring.id(2)))
     ring.run_for(5)

@@ -123,6 +123,12 @@ ROW_LOCK_FRONT_WAITERS: Final = 2
 ROW_LOCKS_FREED_PER_TICK_MAX: int = 4_096
 """Locks of ended transactions that a leader frees in one tick."""
 
+LOCK_LOSSES_KEPT_MAX: Final = 4_096
+"""A leader remembers for so many transactions why it has freed their locks."""
+
+EVENT_LOG_MS: Final = 10_000
+"""A node logs each cause of failed transactions at most this often."""
+
 COMMIT_WAIT_MS_MAX: Final = 2_000
 """How long a commit waits for an older open transaction to free a key; twice as long for a younger one."""
 

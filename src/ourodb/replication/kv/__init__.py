@@ -15,7 +15,9 @@ keys (``reads``, ``read_server``).
 their ``transaction``. The gateway asks for ``steps`` (``step_sender``, ``leaders``), and the leaders carry them out
 (``lock_server``, ``locking_step``). A waiter hears the xid of a holder, and the client looks for deadlocks. A split, a
 merge and a planned change of leader pass the locks on (``ranges.replica.lock_transfer``). When a leader fails they are
-lost, and their transactions abort.
+lost, and their transactions abort. A node that is short of room for locks has them flushed (``lock_room``).
+
+**A failure** carries its cause from where that is known (``lock_losses``, ``timeouts``) to the client (``failures``).
 
 **The commit** (``commit``) makes intents of all writes, and then takes its time. It needs one entry, if all keys fit
 into one piece of one range. That entry leaves a record, so the gateway can ask for an outcome that it hasn't heard.

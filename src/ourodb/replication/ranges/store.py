@@ -119,6 +119,7 @@ class RangeStore:
         auto_merge: begins merges.
         memory: whether the store was restored from a snapshot.
         contention: partitions that requests had to wait for.
+        events: what has gone wrong with PostgreSQL's transactions.
         scrub: compares the rows here with those of other replicas.
         sampled: the keys that requests name, from which the load balancer takes split points.
         load_balancer: spreads the requests over the nodes.
@@ -209,6 +210,7 @@ class RangeStore:
             self._may_be_absorbed,
             self._on_locks_adopted,
         )
+        self.events = self._context.events
         self.quiescence = Quiescence(self.replicas, peers, ports)
         self._on_caught_up: Callable[[], None] | None = None
         self._followed = blank_view()

@@ -60,6 +60,34 @@ def of_servers(node: Member, server: LocalServer) -> list[Family]:
         ),
         _servers_down(node),
         *_temporary_disk(node),
+        *_transaction_events(node),
+    ]
+
+
+def _transaction_events(node: Member) -> list[Family]:
+    events = node.range_store.events
+    meanings = {
+        "failures": (events.failures, "Statements and commits that the cluster has failed, by cause."),
+        "lock_expiries": (events.expiries, "Transactions whose row locks a leader here has freed, by cause."),
+        "commit_recoveries": (events.recoveries, "Times that a commit had to ask for its outcome, by cause."),
+        "abandoned_proxies": (
+            events.abandoned_proxies,
+            "Times that a timestamp proxy was bypassed, by cause.",
+        ),
+        "cancelled_lock_transfers": (
+            events.cancelled_transfers,
+            "Failed attempts to hand a range over with its row locks, by cause.",
+        ),
+    }
+    return [
+        Family(
+            "counter",
+            f"ouro_postgres_{name}",
+            meaning,
+            ("cause",),
+            {(cause,): count for cause, count in event.counts.items()},
+        )
+        for name, (event, meaning) in meanings.items()
     ]
 
 

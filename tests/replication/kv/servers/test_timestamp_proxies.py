@@ -114,6 +114,7 @@ def test_a_silent_proxy_costs_one_short_wait_and_no_invalidation(many: Serving, 
     many.run_for(limits.FOLLOWER_AVOIDED_MS / 1000)
     member.moment()
     assert asked_by_member(many) == [PROXY, ORACLE, ORACLE, PROXY]
+    assert many.node(MEMBER).range_store.events.abandoned_proxies.counts == {"no_answer": 1, "refused": 0}
 
 
 def test_a_late_answer_of_the_proxy_ends_no_later_request(many: Serving, monkeypatch) -> None:

@@ -19,14 +19,20 @@
 
 enum { SQLSTATE_BYTES = 5 };
 
-pg_noreturn static void report_loss(Line *line) {
+/* A node that dies gives no reason. */
+static int detail_of_loss(Bytes reason) {
+    if (reason.length == 0) return 0;
+    return errdetail("The node has stopped serving PostgreSQL: %.*s.", reason.length, reason.data);
+}
+
+pg_noreturn static void report_loss(Line *line, Bytes reason) {
     line->is_broken = true;
     if (line->is_committing)
         ereport(FATAL, errcode(ERRCODE_TRANSACTION_RESOLUTION_UNKNOWN),
-                errmsg("the server lost its OuroDB node during the commit"),
+                errmsg("the server lost its OuroDB node during the commit"), detail_of_loss(reason),
                 errhint("Connect again, and look whether the transaction was committed."));
     ereport(FATAL, errcode(ERRCODE_CONNECTION_FAILURE), errmsg("the server lost its OuroDB node"),
-            errhint("Connect again. The open transaction was not committed."));
+            detail_of_loss(reason), errhint("Connect again. The open transaction was not committed."));
 }
 
 void line_flush(Line *line) {
@@ -92,14 +98,14 @@ static void give_up_commit(Line *line) {
 /* Returns how many bytes came. It sleeps in poll(), since Linux also wakes a recv() when the gateway reads a request.
  */
 static int read_some(Line *line, char *into, int room, int timeout_ms) {
-    if (line->is_broken) report_loss(line);
+    if (line->is_broken) report_loss(line, NO_BYTES);
     pgstat_report_wait_start(activity_wait_event());
     poll(&(struct pollfd){.fd = line->socket, .events = POLLIN}, 1, timeout_ms);
     pgstat_report_wait_end();
     ssize_t count = recv(line->socket, into, room, MSG_DONTWAIT);
     if (count > 0) return count;
-    if (count == 0 || (errno != EINTR && errno != EAGAIN)) report_loss(line);
-    if (IsUnderPostmaster && !PostmasterIsAlive()) report_loss(line);
+    if (count == 0 || (errno != EINTR && errno != EAGAIN)) report_loss(line, NO_BYTES);
+    if (IsUnderPostmaster && !PostmasterIsAlive()) report_loss(line, NO_BYTES);
     if (line->is_committing && termination_is_due()) give_up_commit(line);
     CHECK_FOR_INTERRUPTS();
     return 0;
@@ -138,6 +144,7 @@ Answer line_receive(Line *line) {
     line_trip_count += pq_getmsgbyte(&answer.cells);
     answer.flags = pq_getmsgint(&answer.cells, 2);
     answer.moment = pq_getmsgint64(&answer.cells);
+    if (answer.status == ANSWER_ENDED) report_loss(line, take_cell(&answer));
     return answer;
 }
 
@@ -177,6 +184,7 @@ Answer line_await(Line *line) {
 Answer answer_accepted(Answer answer) {
     if (answer.status < ANSWER_ABORTED) return answer;
     Bytes message = take_cell(&answer);
+    Bytes detail = has_cells(&answer) ? take_cell(&answer) : NO_BYTES;
     if (answer.status == ANSWER_STOPPING)
         ereport(FATAL, errcode(ERRCODE_ADMIN_SHUTDOWN), errmsg("%.*s", message.length, message.data),
                 errhint("Connect again. The open transaction was not committed."));
@@ -186,5 +194,6 @@ Answer answer_accepted(Answer answer) {
         message = bytes_from(message, SQLSTATE_BYTES);
     }
     ereport(ERROR, errcode(code), errmsg("%.*s", message.length, message.data),
+            detail.length > 0 ? errdetail("%.*s", detail.length, detail.data) : 0,
             answer.status == ANSWER_UNSERIALIZABLE ? errhint(UNSERIALIZABLE_HINT) : 0);
 }

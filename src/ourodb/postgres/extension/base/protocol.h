@@ -50,6 +50,7 @@ typedef enum {
     ANSWER_UNSERIALIZABLE = 10,
     ANSWER_RELAYED = 11,
     ANSWER_INVALID = 12,
+    ANSWER_ENDED = 13,
 } Status;
 
 enum {

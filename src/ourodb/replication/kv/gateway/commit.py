@@ -32,22 +32,18 @@ from typing import Final
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.replication.kv.gateway.clock import SeatClock
-from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionHandle
+from ourodb.replication.kv.gateway.failures import answer_failure, answer_too_large
+from ourodb.replication.kv.gateway.leaders import OF_ORACLE, Leaders, OnReply, TransactionHandle
 from ourodb.replication.kv.gateway.read_sets import Check, ReadSet
 from ourodb.replication.kv.gateway.records import Records
-from ourodb.replication.kv.gateway.step_sender import (
-    Answer,
-    StepSender,
-    answer_failure,
-    answer_too_large,
-    ignore,
-)
+from ourodb.replication.kv.gateway.step_sender import Answer, StepSender, ignore
 from ourodb.replication.kv.messages import protocol, read_messages, steps
 from ourodb.replication.kv.messages.invalidations import values_of
 from ourodb.replication.kv.messages.protocol import HEAD_KEY, is_of_long_value
-from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.messages.steps import Reply, failure
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.ranges.client.requests import RETRY_MS
+from ourodb.replication.ranges.replica import transaction_events as causes
 from ourodb.storage.records.pieces import position_of
 
 
@@ -329,7 +325,7 @@ class Commit:
         if self._leaders.all_serve and self._anchor != HEAD_KEY:
             self._handle.timestamp = timestamp
         if timestamp.outcome != read_messages.DONE:
-            self._abort(Reply(steps.AGAIN))
+            self._abort(Reply(steps.AGAIN, OF_ORACLE))
         elif timestamp.reason:
             self._abort(Reply(steps.FULL, timestamp.reason.encode()))
         elif not self._may_have_lost_locks(timestamp.era):
@@ -370,7 +366,13 @@ class Commit:
             self._on_committed(reply.at_us)
         elif reply.is_final:
             self._enter(CommitState.RECOVERING)
+            self._note_recovery(reply)
             self._ask_for_status(reply)
+
+    def _note_recovery(self, refusal: Reply) -> None:
+        """Only a reply from a leader names a range."""
+        cause, now_ms = causes.REFUSED if refusal.range else causes.NO_ANSWER, self._leaders.peers.now_ms()
+        self._leaders.events.recoveries.note(cause, now_ms, range=self._leaders.range_of(self._anchor).id)
 
     def _ask_for_status(self, refusal: Reply) -> None:
         self._send_step(steps.ASK, [self._anchor], partial(self._on_status_reply, refusal))
@@ -423,7 +425,16 @@ class Commit:
             again._began_ms = self._began_ms
             again.begin()
         else:
-            answer_failure(self._answer, reply)
+            answer_failure(self._answer, self._explained(reply))
+
+    def _explained(self, reply: Reply) -> Reply:
+        if reply.status != steps.AGAIN or reply.explanation()[0]:
+            return reply
+        if self._attempts.is_given_up:
+            return failure(steps.AGAIN, causes.CANCELLED, "")
+        # The deciding entry's range comes first, but any other may be the one that lacks its majority.
+        keys = [self._anchor], self._keys, self._only_locked
+        return self._leaders.explain_timeout(next(filter(self._leaders.is_away, keys), keys[0]), reply)
 
     # The cleanup
 

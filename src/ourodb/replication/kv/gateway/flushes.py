@@ -143,6 +143,8 @@ class Flushes:
             self._roll_back_next(spans, undo_from, done)
         elif reply.status == steps.AGAIN and now_ms - self._progress_ms < limits.OPEN_TIMEOUT_MS:
             self._leaders.after(RETRY_MS, partial(self._roll_back_next, spans, undo_from, done))
+        elif reply.status == steps.AGAIN:
+            done(self._leaders.explain_timeout_at(spans[-1][0], reply))
         else:
             done(reply)
 

@@ -24,6 +24,7 @@ from ourodb.replication.kv.gateway.transaction import Transactions
 from ourodb.replication.kv.messages.invalidations import end_of
 from ourodb.replication.kv.messages.protocol import OWN_SPACE, SPACE_BYTES
 from ourodb.replication.kv.messages.read_messages import DONE, NEW_TIME, Advance, Answer
+from ourodb.replication.ranges.replica.transaction_events import UNKNOWN_OUTCOME
 
 
 class SeatGateway:
@@ -32,6 +33,7 @@ class SeatGateway:
     Attributes:
         sessions: the open sessions, each with the function that closes its connection.
         servers: the link to the other servers, while all nodes serve.
+        ending: why it has closed, if it has and was told.
     """
 
     def __init__(self, node: SeatContext, seat: int, on_ended: Callable[[str], None]) -> None:
@@ -42,6 +44,7 @@ class SeatGateway:
         self.seat = seat
         self.counters = Counters()
         self.sessions: dict[Session, Callable[[], None]] = {}
+        self.ending = ""
         self._on_ended = on_ended
         self._unfenced = 0
         self._fenced_since: dict[int, int] = {}
@@ -163,14 +166,19 @@ class SeatGateway:
         """Whether a client waits for the outcome of a commit."""
         return any(session.is_committing for session in self.sessions)
 
-    def close(self) -> None:
+    def close(self, reason: str = "") -> None:
         """Close all sessions, and give no further answer."""
         if not self._ranges.is_closed:
-            self._ranges.is_closed = True
+            self._ranges.is_closed, self.ending = True, reason
+            client = self._ranges.client
             for session in list(self.sessions):
+                if session.is_committing:
+                    client.range_store.events.failures.note(
+                        UNKNOWN_OUTCOME, client.peers.now_ms(), detail=reason
+                    )
                 session.close()
 
     def _end(self, reason: str) -> None:
         if not self._ranges.is_closed:
-            self.close()
+            self.close(reason)
             self._on_ended(reason)

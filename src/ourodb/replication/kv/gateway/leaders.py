@@ -17,19 +17,26 @@ from ourodb.replication.kv.gateway.holders import Holders
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck
 from ourodb.replication.kv.gateway.read_requests import Heard, SeatRanges
+from ourodb.replication.kv.gateway.timeouts import explain_timeout
 from ourodb.replication.kv.messages import read_messages, steps
 from ourodb.replication.kv.messages.server_messages import ENDING, GONE, HOLDING
-from ourodb.replication.kv.messages.steps import Reply, decode_reply
+from ourodb.replication.kv.messages.steps import Reply, decode_reply, failure
+from ourodb.replication.kv.replica.lock_room import node_of
 from ourodb.replication.kv.replica.lock_server import LockServer
+from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.writes import MESSAGE_BYTES, Request
 from ourodb.replication.ranges.replica.row_locks import FIRST_TERM
+from ourodb.replication.ranges.replica.transaction_events import KEY_HELD
 from ourodb.replication.ranges.routes import RangeRoute
 from ourodb.replication.ranges.transactions.notices import SeatHeartbeat
 from ourodb.replication.ranges.write_messages import Outcome, RowRequest
 from ourodb.storage.records.pieces import position_of
 
 OnReply = Callable[[Reply], None]
+
+OF_ORACLE: Final = b"oracle"
+"""The detail of an ``AGAIN`` that the timestamp oracle has caused, and not the step's own range."""
 
 _WRITING: Final = (steps.PREPARE, steps.FLUSH, steps.COMMIT, steps.COMMIT_FROM)
 _LOCKING: Final = (steps.LOCK, steps.HOLD, steps.INTEND, steps.PREPARE, steps.FLUSH, steps.LOAD)
@@ -106,6 +113,7 @@ class Leaders:
         self.peers = server.shared.client.peers
         self.slicer = server.shared.slicer
         self.server = server
+        self.events = ranges.client.range_store.events
         self.seat = ranges.seat
         self.oracle = oracle
         self.all_serve = ranges.all_serve
@@ -235,6 +243,29 @@ class Leaders:
         bound = self.range_of(keys[at]).end if at + 1 < end else None
         return end if bound is None else bisect_left(keys, bound, at + 1, end, key=position_of)
 
+    # Failures
+
+    def explain_timeout(self, keys: list[bytes], last: Reply) -> Reply:
+        """Return why a request for ascending keys is given up, after this reply. It has also needed the oracle."""
+        ranges, at = [], 0
+        while at < len(keys):
+            ranges.append(self.range_of(keys[at]))
+            at = self.range_end(keys, at, len(keys))
+        oracle = self.range_of(CEILING_KEY)
+        ranges.insert(0 if last.detail == OF_ORACLE else len(ranges), oracle)
+        return explain_timeout(self._client, ranges, was_refused=last.range > 0)
+
+    def explain_timeout_at(self, position: bytes, last: Reply) -> Reply:
+        """As ``explain_timeout``, for a step without keys."""
+        return explain_timeout(self._client, [self._ranges.at(position)], was_refused=last.range > 0)
+
+    def explain_holder(self, holder: bytes) -> Reply:
+        """Return why a commit or a load gives up its wait for a key."""
+        node = node_of(self._client.range_store.view, holder)
+        return failure(
+            steps.STUCK, KEY_HELD, f"The holder is an open transaction of the server on node {node}."
+        )
+
     # Steps
 
     def send(self, item: RowRequest, done: OnReply) -> None:
@@ -296,7 +327,7 @@ class Leaders:
             heard.tenure = reply.term, reply.tenure
             self._deliver(step, done, heard, reply)
         else:
-            done(Reply(steps.AGAIN))
+            done(Reply(steps.AGAIN, OF_ORACLE))
 
     def _deliver(self, step: int, done: OnReply, heard: Heard, reply: Reply) -> None:
         if reply.status == steps.DONE and (step in _WRITING or step == steps.LOAD):

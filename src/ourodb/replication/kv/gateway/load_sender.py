@@ -9,9 +9,10 @@ from __future__ import annotations
 from functools import partial
 
 from ourodb.base import limits
+from ourodb.replication.kv.gateway.failures import answer_failure
 from ourodb.replication.kv.gateway.leaders import Leaders
 from ourodb.replication.kv.gateway.requests import first_key, writes_of
-from ourodb.replication.kv.gateway.step_sender import Answer, answer_failure, is_stuck
+from ourodb.replication.kv.gateway.step_sender import Answer, is_stuck
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
@@ -82,7 +83,7 @@ class LoadSender:
             if not self._in_flight:
                 self._end(reply)
         elif is_stuck(leaders, self._handle, reply, now_ms - self._progress_ms):
-            self._end(Reply(steps.STUCK))
+            self._end(leaders.explain_holder(reply.detail))
         elif (
             reply.status <= steps.LOST
             and now_ms - self._progress_ms < limits.OPEN_TIMEOUT_MS
@@ -92,6 +93,8 @@ class LoadSender:
                 # On a thin link, the same part would take too long again.
                 self._bytes_max = max(end // 4, limits.OPEN_PIECE_BYTES_MAX // 2)
             leaders.after(RETRY_MS, partial(self._resume, piece))
+        elif reply.status == steps.AGAIN:
+            self._end(leaders.explain_timeout([first_key(piece)], reply))
         else:
             self._end(reply)
 

@@ -42,6 +42,7 @@ from ourodb.replication.kv.messages.read_messages import (
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.requests import RETRY_MS
+from ourodb.replication.ranges.replica.transaction_events import NO_ANSWER, REFUSED
 from ourodb.replication.single_request import Heard, Silence, ask
 
 
@@ -176,7 +177,9 @@ class OracleClient:
             self._ranges.clock.hear(answer.last_us)
             self._on_reply(answer)
         else:
-            self._direct_until_ms = self._client.peers.now_ms() + limits.FOLLOWER_AVOIDED_MS
+            now_ms, cause = self._client.peers.now_ms(), NO_ANSWER if isinstance(reply, Silence) else REFUSED
+            self._client.range_store.events.abandoned_proxies.note(cause, now_ms, proxy=self._proxy)
+            self._direct_until_ms = now_ms + limits.FOLLOWER_AVOIDED_MS
             self._ask_oracle()
 
     def _forward(self, seat: int, request: TimestampRequest, done: OnAnswer) -> None:

@@ -13,16 +13,23 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from typing import Final
 
 from ourodb.base import limits
 from ourodb.cluster.topology.ranges import Range
+from ourodb.replication.kv.gateway.failures import parts_of_failure
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
 from ourodb.replication.kv.gateway.reads import Read
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.protocol import ABORTED
+from ourodb.replication.kv.messages.protocol import ABORTED, BUSY, decode_cells
 from ourodb.replication.kv.messages.read_messages import DONE, Answer, Scan
-from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.messages.steps import Reply, failure
+from ourodb.replication.ranges.replica.transaction_events import CHECK_STALLED
 from ourodb.storage.records.pieces import position_of
+
+_STALLED: Final = (
+    "No conflict was found, but the check of its reads waited too long for another commit or for a leader."
+)
 
 Spans = list[tuple[bytes, bytes]]
 """Ascending positions [start, end)."""
@@ -84,7 +91,7 @@ class Check:
             if self._left and self._done is not None:
                 self._ask(self._left.pop())
         if not self._left and not self._awaited:
-            self._end(steps.DONE)
+            self._end(Reply(steps.DONE))
 
     def _ask(self, spans: Spans) -> None:
         """Ask for the first spans that share a range, and leave the others for further requests."""
@@ -115,25 +122,33 @@ class Check:
             self.has_scanned = True
             self._put_back(asked, position_of(answer.last_key + b"\0"))
         if not self._left and not self._awaited:
-            self._end(steps.DONE)
+            self._end(Reply(steps.DONE))
         elif self._left:
             ranges.client.scheduler.soon(self._ask_more)
 
     def _on_failure(self, status: int, body: list[bytes], flags: int) -> None:
-        self._end(steps.AGAIN if status == ABORTED else steps.OUTDATED)
+        """Only ``BUSY`` is a conflict. After any other status the reads may well be valid, but nobody can tell."""
+        if status == BUSY:
+            self._end(Reply(steps.OUTDATED))
+            return
+        message, detail, cause = parts_of_failure(status, decode_cells(b"".join(body)))
+        if status == ABORTED:
+            self._end(failure(steps.AGAIN, cause, detail))
+        else:
+            self._end(failure(steps.OUTDATED, cause, f"Its reads could not be checked: {message}."))
 
     def _check_progress(self, answers: int) -> None:
         if answers == self._answers:
-            self._end(steps.OUTDATED)
+            self._end(failure(steps.OUTDATED, CHECK_STALLED, _STALLED))
         elif self._done is not None:
             self._reads.ranges.client.scheduler.after(
                 limits.COMMIT_WAIT_MS_MAX, partial(self._check_progress, self._answers)
             )
 
-    def _end(self, status: int) -> None:
+    def _end(self, reply: Reply) -> None:
         done, self._done = self._done, None
         if done is not None and not self._reads.ranges.is_closed:
-            done(Reply(status))
+            done(reply)
 
 
 class EarlyCheck:

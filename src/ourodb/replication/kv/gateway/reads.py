@@ -9,6 +9,7 @@ from typing import Final, NamedTuple
 from ourodb.base import limits
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
+from ourodb.replication.kv.gateway.timeouts import timeout_of_read
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
     BUSY,
@@ -33,7 +34,6 @@ from ourodb.storage.records.pieces import position_of
 OnRead = Callable[[int, list[bytes], int], None]
 """Called with the status, the parts of the encoded cells and the flags of the answer, perhaps at once."""
 
-NO_MAJORITY: Final = "too few nodes of the cluster answer; see 'ouro status', and run the transaction again"
 NO_HISTORY: Final = (
     "no replica keeps these rows as they were when the snapshot was taken: it is older than the history, which a"
     " snapshot in use extends by up to a day unless a disk is full; run the transaction again"
@@ -65,8 +65,9 @@ class Read:
             present = self.ranges.at(range_.start)
             if present.id != range_.id or present.since != range_.since:
                 return True
-            status, text = ABORTED, NO_MAJORITY
-        elif answer.outcome == NOT_KEPT:
+            self.done(ABORTED, [encode_cells(timeout_of_read(self.ranges.client, present).cells())], 0)
+            return False
+        if answer.outcome == NOT_KEPT:
             status, text = HISTORY_GONE, NO_HISTORY
         else:
             status, text = FAILED, f"no replica of range {range_.id} can read its rows: {answer.reason}"

@@ -30,9 +30,16 @@ SHUTDOWN: Final = "terminating connection due to administrator command"
 class Refused(Exception):
     """A request that the gateway doesn't carry out, with the status of its answer."""
 
-    def __init__(self, text: str, status: int = FAILED) -> None:
+    def __init__(self, text: str, status: int = FAILED, cause: str = "", detail: str = "") -> None:
         super().__init__(text)
         self.status = status
+        self._cause = cause
+        self._detail = detail
+
+    def cells(self) -> list[bytes | None]:
+        """Return the cells of the answer (``failures``)."""
+        message = str(self).encode()
+        return [message, self._detail.encode(), self._cause.encode()] if self._cause else [message]
 
 
 class Requests:

@@ -11,10 +11,8 @@ from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork, waiting
 from ourodb.cluster.gossip.features import RELEASE_6
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
-from ourodb.replication.kv.gateway.reads import NO_MAJORITY
-from ourodb.replication.kv.gateway.requests import Refused
+from ourodb.replication.kv.gateway.timeouts import timeout_of_read
 from ourodb.replication.kv.gateway.weighing import Page, Size, size_of, total
-from ourodb.replication.kv.messages.protocol import ABORTED
 from ourodb.replication.kv.messages.read_messages import ELSEWHERE, Answer, Sample
 from ourodb.storage.engine.block_samples import BlockSample
 from ourodb.storage.records.pieces import position_of
@@ -37,7 +35,7 @@ def ask_for_blocks(
             break
         present = ranges.at(item.start)
         if (present.id, present.since) == (range_.id, range_.since):
-            raise Refused(NO_MAJORITY, ABORTED)
+            raise timeout_of_read(ranges.client, present)
     keys = [_key_at(position or b"") for position in answer.values]
     bounds = [key for span in zip(keys[::2], keys[1::2], strict=True) if span[0] < span[1] for key in span]
     reached = _key_at(answer.last_key or item.end)

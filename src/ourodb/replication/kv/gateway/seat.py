@@ -120,7 +120,7 @@ class Candidate:
         else:
             log.info("this node has stopped running PostgreSQL", seat=self._number, reason=reason)
         self._soon.arm()
-        held.close()
+        held.close(reason)
         if was_open and listener is not None:
             listener.on_unseated()
 

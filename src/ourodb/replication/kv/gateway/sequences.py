@@ -12,8 +12,9 @@ from functools import partial
 from typing import NamedTuple
 
 from ourodb.base import limits
+from ourodb.replication.kv.gateway.failures import answer_failure
 from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionHandle
-from ourodb.replication.kv.gateway.step_sender import Answer, StepSender, answer_failure
+from ourodb.replication.kv.gateway.step_sender import Answer, StepSender
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import COUNTED, COUNTING, OK
 from ourodb.replication.kv.messages.steps import Reply

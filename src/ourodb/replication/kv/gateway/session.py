@@ -16,10 +16,10 @@ from ourodb.cluster.gossip.features import RELEASE_6, RELEASE_7
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.replication.kv.gateway.commit import Attempts
 from ourodb.replication.kv.gateway.context import SessionContext
+from ourodb.replication.kv.gateway.failures import answer_failure, note_failure
 from ourodb.replication.kv.gateway.loading import Loader
 from ourodb.replication.kv.gateway.read_sets import EarlyCheck, ReadSet
 from ourodb.replication.kv.gateway.reads import (
-    NO_MAJORITY,
     EachSpanRead,
     KeysRead,
     OptionalRead,
@@ -48,7 +48,7 @@ from ourodb.replication.kv.gateway.servers.servers import Servers
 from ourodb.replication.kv.gateway.skip_locked import FirstFreeLock
 from ourodb.replication.kv.gateway.spaces import state_key
 from ourodb.replication.kv.gateway.step_sender import Answer as OnClientAnswer
-from ourodb.replication.kv.gateway.step_sender import answer_failure
+from ourodb.replication.kv.gateway.timeouts import timeout_of_read
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
@@ -96,13 +96,16 @@ from ourodb.replication.kv.messages.protocol import (
     UPDATE,
     WAITING,
     WITH_TIMES,
+    decode_cells,
     encode_answer,
     encode_cells,
     encode_head,
     is_catalog_key,
 )
 from ourodb.replication.kv.messages.read_messages import DONE, NEW_TIME, Answer
-from ourodb.replication.kv.messages.steps import Reply
+from ourodb.replication.kv.messages.steps import Reply, failure
+from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION
+from ourodb.replication.ranges.replica.transaction_events import EARLIER_COMMIT, STALE_SNAPSHOT
 
 IDLE: Final = -1
 AFTER_ALL_SAVEPOINTS: Final = 1 << 32
@@ -321,7 +324,10 @@ class Session:
     # Answers
 
     def _refuse(self, refusal: Refused) -> None:
-        self._reply(refusal.status, 0, [str(refusal).encode()])
+        self._reply(refusal.status, 0, refusal.cells())
+
+    def _oracle_timeout(self) -> Refused:
+        return timeout_of_read(self._ranges.client, self._ranges.at(CEILING_POSITION))
 
     def _reply(self, status: int, moment: int, cells: Sequence[bytes | None]) -> None:
         if self._verb == LOAD and status != OK:
@@ -347,6 +353,8 @@ class Session:
 
     def _finish(self, status: int, body: list[bytes], flags: int) -> None:
         if not self._is_closed:
+            if status >= ABORTED:
+                note_failure(self._ranges.client, status, decode_cells(b"".join(body)))
             trips = self._ranges.trips if self._verb in _WITH_TRIPS else 0
             self._verb, self._keys = IDLE, []
             size = sum(len(part) for part in body)
@@ -382,7 +390,7 @@ class Session:
         if timestamp.outcome == DONE:
             self._reply(OK, timestamp.last_us, ())
         else:
-            self._refuse(Refused(NO_MAJORITY, ABORTED))
+            self._refuse(self._oracle_timeout())
 
     # Reads
 
@@ -417,7 +425,7 @@ class Session:
 
     def _on_timestamp(self, answer: Answer) -> None:
         if answer.outcome != DONE:
-            self._refuse(Refused(NO_MAJORITY, ABORTED))
+            self._refuse(self._oracle_timeout())
         elif not self._is_closed:
             at_us = self._ranges.clock.now_us()
             if self._moment != NEWEST:
@@ -495,7 +503,8 @@ class Session:
     def _finish_read(self, missed_us: int, status: int, body: list[bytes], flags: int) -> None:
         """Answer a read, unless it may have waited for an abandoned commit that got a time after its moment."""
         if max(missed_us, self._moment) < self._ranges.clock.missed_us:
-            self._refuse(Refused("a terminated session's commit has just taken place; try again", ABORTED))
+            text = "a terminated session's commit has just taken place; try again"
+            self._refuse(Refused(text, ABORTED, EARLIER_COMMIT))
         else:
             self._finish(status, body, flags)
 
@@ -556,9 +565,11 @@ class Session:
             transaction.attempts.reads = ReadSet(
                 self._ranges, bounds, self._moment, transaction.attempts.reads
             )
-        except Refused:
+        except Refused as refusal:
             transaction.attempts.reads = None
-            transaction.fail(Reply(steps.OUTDATED))
+            transaction.fail(
+                failure(steps.OUTDATED, STALE_SNAPSHOT, f"Its reads could not be checked: {refusal}.")
+            )
         reads = transaction.attempts.reads
         if not self._flags & EARLY:
             self._verb = IDLE

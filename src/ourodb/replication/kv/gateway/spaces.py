@@ -22,6 +22,7 @@ from typing import Final
 
 from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.messages.protocol import ABORTED, HISTORY_GONE, OWN_SPACE, SPACE_BYTES
+from ourodb.replication.ranges.replica.transaction_events import STALE_SNAPSHOT
 
 BUILDING: Final = b"b"
 ABANDONED: Final = b"a"
@@ -85,10 +86,14 @@ class Spaces:
             text = "the snapshot is older than the history, which a full disk may cut short; run the transaction again"
             raise Refused(text, HISTORY_GONE)
         if at_us < self.opened_us and not is_past:
-            raise Refused("the snapshot is older than this connection's gateway; export a new one", ABORTED)
+            raise Refused(
+                "the snapshot is older than this connection's gateway; export a new one",
+                ABORTED,
+                STALE_SNAPSHOT,
+            )
         if self._made_us.get(key[:SPACE_BYTES], 0) > at_us:
             text = "a table or index was created or rewritten after the snapshot was taken; run the transaction again"
-            raise Refused(text, ABORTED)
+            raise Refused(text, ABORTED, STALE_SNAPSHOT)
 
     def check_new(self, space: bytes) -> None:
         """Refuse a space whose number was used before: the cleaner might take its rows."""

@@ -24,43 +24,6 @@ Answer = Callable[[int, int, list[bytes | None]], None]
 POLL_AGAIN_MS: Final = 2
 _OF_INTENTS: Final = (steps.PREPARE, steps.RESOLVE, steps.RELEASE)
 
-_FAILURES: Final = {
-    steps.AGAIN: (protocol.ABORTED, "a range has had no leader for too long; see ouro status"),
-    steps.WAITING: (protocol.ABORTED, "an earlier commit of the same rows is still being applied; try again"),
-    steps.STUCK: (protocol.ABORTED, "another transaction holds a key that the commit writes; try again"),
-    steps.LOST: (
-        protocol.ABORTED,
-        "the transaction has lost a lock, since its range's leader has changed; try again",
-    ),
-    steps.DEPOSED: (protocol.ABORTED, "another server has taken over; connect again"),
-    steps.CROWDED: (
-        protocol.TOO_LARGE,
-        "a node has no room for more row locks; lock fewer rows, or lift this limit by finishing `ouro upgrade`",
-    ),
-    steps.OUTDATED: (
-        protocol.UNSERIALIZABLE,
-        "could not serialize access due to read/write dependencies among transactions",
-    ),
-    steps.DEADLOCKED: (protocol.DEADLOCK, "deadlock detected"),
-    steps.FULL: (protocol.DISK_FULL, ""),
-    steps.BROKEN: (protocol.FAILED, ""),
-}
-
-
-def answer_failure(answer: Answer, reply: Reply) -> None:
-    """Tell the client of the reply with which a step has failed."""
-    status, text = _FAILURES[reply.status]
-    answer(status, 0, [text.encode() or reply.detail])
-
-
-def answer_too_large(answer: Answer, keys_max: int) -> None:
-    text = (
-        f"a transaction may lock and write {keys_max:,} rows and index entries (--postgres-keys), and lock"
-        f" {limits.OPEN_LOCKED_BYTES_MAX // limits.MIB} MiB of keys; use smaller transactions, or lift this limit"
-        " by finishing `ouro upgrade`"
-    )
-    answer(protocol.TOO_LARGE, 0, [text.encode()])
-
 
 def ignore(reply: Reply) -> None:
     """Ignore the reply to an unlock: the next heartbeat frees whatever the leader has kept."""
@@ -179,7 +142,7 @@ class StepSender:
             if not self._in_flight and not self._spans:
                 self._end(reply)
         elif is_stuck(self._leaders, self._handle, reply, now_ms - self._progress_ms):
-            self._end(Reply(steps.STUCK))
+            self._end(self._leaders.explain_holder(reply.detail))
         elif (
             (status <= steps.AGAIN or status == steps.CROWDED)
             and now_ms - self._progress_ms < limits.OPEN_TIMEOUT_MS
@@ -188,6 +151,8 @@ class StepSender:
             delay_ms = POLL_AGAIN_MS if status == steps.WAITING or self.is_paused else RETRY_MS
             self.has_repeated = True
             self._leaders.after(delay_ms, partial(self._resume, start, end))
+        elif status == steps.AGAIN:
+            self._end(self._leaders.explain_timeout(piece[:1], reply))
         else:
             self._end(reply)
 

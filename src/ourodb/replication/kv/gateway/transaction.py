@@ -17,19 +17,14 @@ from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import NodeId
 from ourodb.replication.kv.gateway.commit import Attempts, Commit, Commits
+from ourodb.replication.kv.gateway.failures import answer_failure, answer_too_large
 from ourodb.replication.kv.gateway.flushes import Flushes
 from ourodb.replication.kv.gateway.leaders import Leaders, TransactionHandle
 from ourodb.replication.kv.gateway.load_sender import LoadSender
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.sequences import Sequences
-from ourodb.replication.kv.gateway.step_sender import (
-    Answer,
-    StepSender,
-    answer_failure,
-    answer_too_large,
-    ignore,
-)
+from ourodb.replication.kv.gateway.step_sender import Answer, StepSender, ignore
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.server_messages import ENDING, HOLDING, HolderAnswer
 from ourodb.replication.kv.messages.steps import Reply
@@ -74,8 +69,8 @@ class Transactions:
     def _check_room(self) -> None:
         """The gateway keeps every locked key too. Its keys may outgrow it while each of many leaders has room."""
         if self.leaders.server.room.is_short(sum([each.size for each in self.large.values()])):
-            for each in largest_holders({id: each.new_locks for id, each in self.large.items()}):
-                self.large[each].make_room()
+            for holder in largest_holders({each.id: each.new_locks for each in self.large.values()}):
+                self.large[holder].make_room()
         if self.large:
             self._alarm.arm()
 

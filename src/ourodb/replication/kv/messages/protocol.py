@@ -226,7 +226,7 @@ later ``READ_SET`` must have at least these keys. The next request cancels it.
 
 MORE: Final = 1
 
-# Statuses. From ``ABORTED`` on, the only cell is a message in UTF-8.
+# Statuses. From ``ABORTED`` on, the first cell is a message in UTF-8. A detail and a cause may follow.
 
 OK: Final = 0
 WAITING: Final = 1
@@ -247,6 +247,8 @@ RELAYED: Final = 11
 """The message is that of a lock proxy, and begins with its SQLSTATE."""
 INVALID: Final = 12
 """A user has asked for shards that are impossible."""
+ENDED: Final = 13
+"""Answers no request: the seat has ended for this reason, and the socket closes. A commit may have taken place."""
 
 # Spaces
 

@@ -152,6 +152,13 @@ class Reply:
         """``Range.since`` of the range that has answered, unless the status is ``WAITING``."""
         return self.tenure >> 32
 
+    def explanation(self) -> tuple[str, str]:
+        """Return the cause and the sentence of a ``failure``. Both are empty for any other reply."""
+        if self.status not in (AGAIN, LOST, STUCK, OUTDATED):
+            return "", ""
+        cause, colon, sentence = self.detail.decode().partition(":")
+        return (cause, sentence) if colon else ("", "")
+
     def encode(self) -> Outcome:
         assert self.is_final or self.status == WAITING, "only a wait has a further reply"
         last = self.holder_xid if self.status == WAITING else self.tenure
@@ -159,6 +166,11 @@ class Reply:
         if self.unchanged_us or self.holders:
             head += self.unchanged_us.to_bytes(8, "big") + b"".join(self.holders)
         return Outcome([head, self.detail, *self.records], is_final=self.is_final, at_us=self.at_us)
+
+
+def failure(status: int, cause: str, sentence: str) -> Reply:
+    """Return a reply with its cause, and a sentence for the client. Nodes of 0.5.0 neither send nor read these."""
+    return Reply(status, f"{cause}:{sentence}".encode())
 
 
 def decode_reply(outcome: Outcome) -> Reply:

@@ -15,13 +15,22 @@ See "A full lock table" in docs/internals/large-transactions.md.
 from __future__ import annotations
 
 from ourodb.base import limits
+from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_7
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cluster.topology.placement import NOBODY
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import FIRST_FREE, NO_WAIT
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.ranges.store import RangeStore
 from ourodb.replication.ranges.transactions.notices import FlushRequest, Notices
 from ourodb.replication.ranges.write_messages import RowRequest
+
+
+def node_of(view: ClusterView, transaction: bytes) -> NodeId:
+    """Return the node of a transaction's gateway, or ``NOBODY`` if its seat doesn't stand."""
+    number = steps.seat_of(transaction)
+    return view.seats.get(number, view.seat).node if view.seat_stands(number) else NOBODY
 
 
 def largest_holders(counts: dict[bytes, int]) -> list[bytes]:
@@ -84,8 +93,5 @@ class LockRoom:
             for transaction, grant in table.grants.items():
                 if not grant.is_void:
                     counts[transaction] = counts.get(transaction, 0) + len(grant.modes)
-        view = self._store.view
         for transaction in largest_holders(counts):
-            seat = view.seats.get(steps.seat_of(transaction)) if view.all_serve else view.seat
-            if seat is not None:
-                self._notices.send(seat.node, FlushRequest(transaction))
+            self._notices.send(node_of(self._store.view, transaction), FlushRequest(transaction))

@@ -18,6 +18,7 @@ from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.counters import Counters
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver, tell_status
 from ourodb.replication.kv.replica.leader_step import LatestCommit, LeaderStep
+from ourodb.replication.kv.replica.lock_losses import LockLosses
 from ourodb.replication.kv.replica.lock_room import LockRoom
 from ourodb.replication.kv.replica.locking_step import LockingStep
 from ourodb.replication.kv.replica.resolution import recover, settle
@@ -67,6 +68,7 @@ class LockServer:
         self._latest_commit = LatestCommit()
         self._counters = Counters(shared.rows.store, random)
         self.resolver = IntentResolver(shared.writes, shared.rows.store)
+        self._losses = LockLosses(self._store)
         self.room = LockRoom(self._store, notices, keys_max)
         self._alarm = Alarm(shared.client.scheduler, limits.ROW_LOCK_TICK_MS, self._tick)
         notices.listeners[SeatHeartbeat] = self._on_heartbeat
@@ -128,7 +130,13 @@ class LockServer:
             table = replica.begin_row_locks()
             before = table.size
             LockingStep(
-                step, table, self.shared.rows.store, self._oracle_host, self.resolver, self._waiting
+                step,
+                table,
+                self.shared.rows.store,
+                self._oracle_host,
+                self.resolver,
+                self._waiting,
+                self._losses,
             ).begin()
             self.room.size += table.size - before
             self._alarm.arm()
@@ -179,6 +187,8 @@ class LockServer:
                 alive.add(transaction)
             elif self._may_commit(grant):
                 has_loss = True
+                if not grant.is_void and grant.modes and steps.seat_of(transaction) in self._store.seats:
+                    self._losses.note_expiry(transaction, now_ms)
         table.losses += has_loss
         table.expire(alive.__contains__)
 

@@ -33,6 +33,7 @@ from ourodb.replication.kv.replica.flushed_locks import FlushedLocks
 from ourodb.replication.kv.replica.flushing import make_flush, make_rollback
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver
 from ourodb.replication.kv.replica.leader_step import LeaderStep, intents_of
+from ourodb.replication.kv.replica.lock_losses import LockLosses
 from ourodb.replication.kv.replica.resolution import resolve
 from ourodb.replication.kv.replica.timestamp_oracle import OracleHost, TimestampOracle
 from ourodb.replication.messages import NotLeading
@@ -70,6 +71,7 @@ class LockingStep:
         oracle_host: OracleHost,
         resolver: IntentResolver,
         waiting: dict[RowGrant, LockingStep],
+        losses: LockLosses,
     ) -> None:
         """
         Args:
@@ -82,6 +84,8 @@ class LockingStep:
         self._resolver = resolver
         self._flushed_locks: FlushedLocks | None = None
         self._waiting = waiting
+        self._losses = losses
+        self._lost_name = b""
         self._grant = table.grant_of(step.transaction)
         self._intents = intents_of(step.replica)
         keyspace = step.store.view.schema.keyspaces[step.replica.range.keyspace]
@@ -110,7 +114,7 @@ class LockingStep:
         if earlier is not None:
             earlier._step.refuse()
         if self._has_lost():
-            self._end(Reply(steps.LOST))
+            self._end(self._losses.explain(step.replica, self._table, step.transaction, self._lost_name))
         else:
             self._advance()
 
@@ -137,6 +141,7 @@ class LockingStep:
                 and not self._has_intent(position)
                 and not self._has_flushed(position)
             ):
+                self._lost_name = name
                 return True
         return False
 

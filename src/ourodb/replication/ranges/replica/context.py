@@ -14,6 +14,7 @@ from ourodb.replication.ranges.replica.epoch_wait import EpochWait
 from ourodb.replication.ranges.replica.full_disks import FullDisks
 from ourodb.replication.ranges.replica.log_retention import LogBudget
 from ourodb.replication.ranges.replica.row_locks import RowLocks
+from ourodb.replication.ranges.replica.transaction_events import TransactionEvents
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,3 +38,4 @@ class ReplicaContext:
     may_be_absorbed: Callable[[Range], bool]
     on_locks_adopted: Callable[[RowLocks], None]
     epoch_waits: dict[EpochWait, None] = field(default_factory=dict)
+    events: TransactionEvents = field(default_factory=TransactionEvents)

@@ -135,7 +135,7 @@ class LockCopy:
         """
         table = self._build(now_ms) if has_won and self._is_complete else None
         if table is not None:
-            table.term = term
+            table.term, table.is_inherited = term, True
             if term != self._term + 1:
                 table.counters.clear()
         self.discard()

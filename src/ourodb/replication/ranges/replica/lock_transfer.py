@@ -20,6 +20,7 @@ from collections.abc import Callable
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId, Scheduler
+from ourodb.replication.ranges.replica import transaction_events as causes
 from ourodb.replication.ranges.replica.entries import LOCKS, Head, encode_changes
 from ourodb.replication.ranges.replica.lock_copy import (
     Counter,
@@ -57,6 +58,8 @@ class LockTransfer:
         self._scheduler = scheduler
         self.term = leader.term
         self._step: Callable[[], None] = self._begin
+        self._cause = ""
+        """Why the attempt is cancelled, if it is."""
         self._table: RowLocks | None = None
         self._since = 0
         """The ``Range.since`` for which the copy is made."""
@@ -87,7 +90,7 @@ class LockTransfer:
             self._step = self._copy
             self._log(take_runs(self._table, self._positions), [], [])
         elif self._has_waited(limits.MERGE_SEALED_MS_MAX + limits.LOCK_TRANSFER_TIMEOUT_MS):
-            self._step = self._cancel
+            self._fail(causes.RANGE_BUSY)
 
     def _copy(self) -> None:
         """Log the next part while the range serves. A successor that lags or is dead thus holds nobody up."""
@@ -98,7 +101,7 @@ class LockTransfer:
             self._step = self._begin
         elif not self._has_arrived():
             if self._has_waited(limits.LOCK_TRANSFER_TIMEOUT_MS):
-                self._step = self._cancel
+                self._fail(causes.SUCCESSOR_LAGS)
         elif self._positions:
             self._log(take_runs(table, self._positions), [], [])
         elif limits.OPEN_PIECE_KEYS_MAX < len(table.changed) < self._pass_size:
@@ -117,7 +120,7 @@ class LockTransfer:
             self._step = self._finish
             self._step()
         elif self._has_waited(2 * limits.LOCK_TRANSFER_TIMEOUT_MS):
-            self._step = self._cancel
+            self._fail(causes.ENTRIES_PENDING)
 
     def _finish(self) -> None:
         assert self._table is not None
@@ -127,13 +130,23 @@ class LockTransfer:
         is_last = not (self._positions or self._grants or self._counters)
         if self._log(runs, grants, counters, is_last=is_last) and is_last:
             self._leader.group.transfer(self.successor)
-            self._step = self._cancel
+            # If this leader still leads once Raft has stopped trying, the successor hasn't won.
+            self._fail(causes.NOT_ELECTED)
+
+    def _fail(self, cause: str) -> None:
+        self._step, self._cause = self._cancel, cause
 
     def _cancel(self) -> None:
         """Log that the copy is void. Raft refuses this entry for as long as it tries to transfer the leadership."""
         self._number = 0
         if self._log([], [], []):
             self._step = self._thaw
+            self._leader.context.events.cancelled_transfers.note(
+                self._cause,
+                self._leader.locks.now_ms(),
+                range=self._leader.range.id,
+                successor=self.successor,
+            )
 
     def _thaw(self) -> None:
         if self._leader.applied >= self._index:
@@ -155,7 +168,7 @@ class LockTransfer:
         part = encode_part(self._number, self.successor, runs, grants, counters, is_last=is_last)
         index = self._propose_locks(part)
         if index is None:
-            self._step = self._cancel
+            self._fail(self._cause or causes.REFUSED)
             return False
         self._number, self._index, self._progress_ms = self._number + 1, index, self._leader.locks.now_ms()
         return True

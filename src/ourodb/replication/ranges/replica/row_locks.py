@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Callable, Sequence
 from itertools import islice
 from typing import Final
@@ -29,7 +30,14 @@ Blocker = tuple[bytes, int]
 FormerName = tuple[bytes, bytes, bytes | None]
 """The name that a grant had before a merge, and the start and the end of the positions for which it still counts."""
 
-_pack_name: Final = struct.Struct(">IIQ").pack
+_NAME: Final = struct.Struct(">IIQ")
+_pack_name: Final = _NAME.pack
+
+
+def origin_of(name: bytes) -> tuple[int, int]:
+    """Return the range and the term in which a grant got this name."""
+    number, term, _ = _NAME.unpack(name)
+    return number, term
 
 
 class RowGrant:
@@ -110,6 +118,8 @@ class RowLocks:
         readers: the callbacks of the reads that wait for an unlogged intent.
         era: the last era in which a majority has confirmed this leader.
         losses: how often it has taken the locks of transactions that may still commit.
+        is_inherited: it began with the locks of an earlier leader, or of the range that it was split from.
+        given_up: the latest transactions that ``void`` has taken locks from.
         size: about the bytes that the locks take.
         closed_until_ms: until then only transactions that hold locks here get more.
         drains: how many drains wait for the holders to end (``drain``).
@@ -123,6 +133,8 @@ class RowLocks:
         self.counters: dict[bytes, bytes] = {}
         self.readers: list[Callable[[], None]] = []
         self.era = self.losses = self.size = 0
+        self.is_inherited = False
+        self.given_up: deque[bytes] = deque(maxlen=limits.LOCK_LOSSES_KEPT_MAX)
         self.closed_until_ms = 0
         self.drains = 0
         self.changed: dict[bytes, None] | None = None
@@ -281,6 +293,7 @@ class RowLocks:
         """Let no further entry of the transaction be made under its present grant."""
         if transaction in self.grants:
             self.grants[transaction].is_void = True
+            self.given_up.append(transaction)
 
     def expire(self, is_alive: Callable[[bytes], bool]) -> None:
         """Void the grants of the transactions that have ended, and free some locks of void grants."""
@@ -312,6 +325,7 @@ class RowLocks:
     def split_off(self, number: int, start: bytes, intents: Intents) -> RowLocks:
         """Return the table of a range that was split off. It counts only if this node is that range's first leader."""
         table = RowLocks(number, FIRST_TERM, intents)
+        table.is_inherited = True
         table.counters = {position: each for position, each in self.counters.items() if position >= start}
         for old in self.grants.values():
             grant = table.grants[old.transaction] = RowGrant(old.transaction, old.name)
