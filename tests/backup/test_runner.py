@@ -68,6 +68,15 @@ def test_a_backup_is_listed_verified_and_mended(
     assert (len(target.names()), target.list("runs")) == (2, {})
 
 
+def test_a_backup_warns_of_a_target_that_lacks_the_last_one(source: Source, tmp_path: Path) -> None:
+    """Broken, cron's backups go to the mount point of a share that isn't mounted, and nobody knows."""
+    command = "backup", str(tmp_path / "share"), "--json", "--data", str(source.ring.nodes[0].data)
+    name = answer(ouro_here(*command))["name"]
+    (tmp_path / "share").rename(tmp_path / "unmounted")
+    (warning,) = answer(ouro_here(*command))["warnings"]
+    assert f"lacks the last backup, {name}" in warning
+
+
 def test_a_run_that_fails_prunes_too(source: Source, tmp_path: Path) -> None:
     """Broken, a target that is full never gets room again."""
     ring = ["--data", str(source.ring.nodes[0].data)]

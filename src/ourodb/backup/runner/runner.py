@@ -231,20 +231,28 @@ class Runner:
             raise
 
     def _check_has_last(self) -> None:
-        """Notice a target that lacks the cluster's last backup to it.
+        """Notice a target that lacks the cluster's last backup to it, before anything is written there.
 
         The mount point of a share that isn't mounted looks like a new target. A schedule would fill the machine's own
-        disk there, and nobody would know. So its run fails before it writes anything. An operator only gets a warning.
+        disk there, and nobody would know. So its run fails. So does an operator's run to the schedule's target, whose
+        backup would pass for the last one from then on. Scripts may empty any other target, and only get a warning.
         """
-        address, last = self.target.address, self.client.call("/status").get("backups", {}).get("last")
-        names = self.target.names()
-        if last is not None and last["target"] == address and last["name"] not in names:
+        address, names = self.target.address, self.target.names()
+        backups = self.client.call("/status").get("backups", {})
+        last, schedule = backups.get("last"), backups.get("schedule")
+
+        def is_here(report: dict[str, Any] | None) -> bool:
+            return report is not None and report["target"].removeprefix("file://") == address.removeprefix(
+                "file://"
+            )
+
+        if is_here(last) and last["name"] not in names:
             lack = f"{address} lacks the last backup, {last['name']}"
         elif self.continues and not names:
             lack = f"{address} lacks all earlier backups"
         else:
             return
-        if self.continues:
+        if self.continues or (is_here(schedule) and not self._is_scheduled):
             raise TargetError(
                 f"{lack}. If it is a share, mount it on all machines. If the backups were deleted on purpose, set the"
                 " schedule again"
