@@ -44,8 +44,9 @@ spec:
   replicas: 3
   # A pod with an empty volume is ready only once the others run.
   podManagementPolicy: Parallel
-  # An upgrade goes on to the next pod once this one has caught up, and has stayed ready for this long.
-  minReadySeconds: 15
+  # Under that policy, a rolling update may delete a pod while another is down, and the cluster would lose its majority.
+  # So a change reaches a pod only when you delete it: see "Restart and upgrade" in docs/operations/deploying.md.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app: ouro}
   template:
@@ -90,6 +91,9 @@ spec:
             # Kubernetes copies this label from the pod's machine, from version 1.35 on.
             - name: ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+            # Sorts and large transactions spill here. On the machine's root disk, they could get the pod evicted.
+            - name: TMPDIR
+              value: /var/lib/ourodb
             - name: OURO_AUTH
               value: password
             - name: OURO_SECRET
