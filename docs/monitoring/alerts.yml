@@ -157,6 +157,93 @@ groups:
           summary: No node runs PostgreSQL
           description: Its clients can't connect. ouro status says why.
 
+      - alert: OuroPostgresServerDown
+        expr: min by (job, member, address) (ouro_postgres_server_down) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: PostgreSQL doesn't serve on node {{ $labels.member }} at {{ $labels.address }}
+          description: The other servers have to take its clients. ouro status says why.
+
+      - alert: OuroPostgresFull
+        expr: rate(ouro_postgres_logins_refused_total{cause="connections"}[3m]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} refuses logins to PostgreSQL for too many connections'
+          description: Shrink the clients' pools, or raise max_connections or the role's limit. See ouro status.
+
+      - alert: OuroPostgresNearlyFull
+        expr: ouro_postgres_clients / (ouro_postgres_clients_max > 0) >= 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its connections to PostgreSQL in use'
+
+      # In the next three rules "for" is longer than the window, so that the brief failures of a restart fire none.
+      - alert: OuroPostgresLoginsFail
+        expr: >
+          rate(ouro_postgres_logins_refused_total{cause!="connections"}[3m]) / ignoring (cause) group_left ()
+          (rate(ouro_postgres_logins_total[3m]) + sum without (cause) (rate(ouro_postgres_logins_refused_total[3m])))
+          > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of logins to PostgreSQL fail on {{ $labels.instance }} ({{ $labels.cause }})'
+          description: The node's log has the errors.
+
+      - alert: OuroPostgresStatementsFail
+        expr: >
+          sum without (error) (rate(ouro_postgres_errors_total{error=~"resources|limit|connection|system|internal"}[3m]))
+          / rate(ouro_postgres_statement_duration_seconds_count[3m]) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of statements fail on {{ $labels.instance }}, through no fault of their own'
+          description: ouro status names the class of the errors, and the node's log has them.
+
+      - alert: OuroPostgresErrors
+        expr: >
+          sum by (job, error) (rate(ouro_postgres_errors_total{error!~"resources|limit|connection|system|internal"}[3m]))
+          / ignoring (error) group_left sum by (job) (rate(ouro_postgres_statement_duration_seconds_count[3m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of statements fail ({{ $labels.error }})'
+          description: The nodes' logs have the errors, and ouro status the most contended rows.
+
+      - alert: OuroPostgresSlow
+        expr: histogram_quantile(0.99, rate(ouro_postgres_statement_duration_seconds_bucket[5m])) > 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: One statement in a hundred takes more than {{ $value | humanizeDuration }} on {{ $labels.instance }}
+          description: The node's web page lists slow statements, and what they wait for.
+
+      - alert: OuroPostgresTempDiskFillsUp
+        expr: ouro_postgres_temp_disk_free_bytes / ouro_postgres_temp_disk_bytes < 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of the disk of /var/tmp or TMPDIR free'
+          description: Without room there, sorts and large transactions fail, and PostgreSQL can't start.
+
+      - alert: OuroCertificateExpiresSoon
+        expr: (ouro_certificate_expiry_time_seconds > 0) - time() < 30 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate ({{ $labels.owner }}) on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+          description: ouro status names it. Replace the file; the node needs no restart.
+
+      # Once the certificate has expired, Prometheus can't scrape the node over TLS. So this rule uses the last value.
+      - alert: OuroCertificateExpiring
+        expr: (last_over_time(ouro_certificate_expiry_time_seconds[6h]) > 0) - time() < 3 * 86400
+        labels: {severity: critical}
+        annotations:
+          summary: A certificate ({{ $labels.owner }}) on {{ $labels.instance }} has {{ $value | humanizeDuration }} left
+          description: Every login that verifies it fails from then on. Replace the file; the node needs no restart.
+
       - alert: OuroPostgresRestarts
         expr: sum by (job) (increase(ouro_postgres_starts_total[15m])) > 5
         labels: {severity: warning}

@@ -35,19 +35,21 @@ class Prometheus:
         port: where it is asked.
     """
 
-    def __init__(self, folder: Path, targets: Iterable[str], rules: str) -> None:
+    def __init__(self, folder: Path, targets: Iterable[str], rules: str, ca: Path | None = None) -> None:
         """
         Args:
             targets: HOST:PORT of admin ports.
             rules: of alerts, as YAML.
+            ca: the nodes' authority, if they speak TLS.
         """
         self.port = free_port()
         folder.mkdir()
         (folder / "rules.yml").write_text(rules, encoding="utf-8")
+        tls = {} if ca is None else {"scheme": "https", "tls_config": {"ca_file": str(ca)}}
         config = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": ["rules.yml"],
-            "scrape_configs": [{"job_name": "ouro", "static_configs": [{"targets": list(targets)}]}],
+            "scrape_configs": [{"job_name": "ouro", "static_configs": [{"targets": list(targets)}], **tls}],
         }
         # JSON is YAML.
         (folder / "prometheus.yml").write_text(json.dumps(config), encoding="utf-8")

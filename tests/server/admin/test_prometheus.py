@@ -30,6 +30,8 @@ ALERTS = MONITORING / "alerts.yml"
 VARIABLES = {"$__rate_interval": "30s", "$job": "ouro", "$instance": ".*", "$quantile": "0.99"}
 FORMER_NAMES = ("ouro_loop_late_ms", "ouro_range_commit_ms")
 """Promised, though promtool would rather have seconds."""
+SLOW = {"1.07": 90, "1.52": 100, "+Inf": 100}
+"""Buckets in which a tenth of the statements take over a second."""
 
 
 def queries_of_dashboard() -> Iterator[tuple[str, str]]:
@@ -83,7 +85,8 @@ def test_dashboard_and_alerts_of_a_ring(tmp_path: Path) -> None:
             prometheus.wait_for_scrapes(2)
 
         for title, query in queries_of_dashboard():
-            assert prometheus.query(query), f"{title} is empty: {query}"
+            # This ring has no certificates; tests/deploy/test_signals.py draws that panel.
+            assert prometheus.query(query) or "certificate" in title, f"{title} is empty: {query}"
 
         with urllib.request.urlopen(f"http://{ring.nodes[0].admin}/metrics") as answer:
             told = answer.read()
@@ -145,14 +148,53 @@ def test_an_alert_fires_while_no_candidate_runs_postgres(tmp_path: Path) -> None
     check_firing('alertname="OuroPostgresDown"', values, tmp_path)
 
 
+@pytest.mark.parametrize(
+    ("alert", "rises"),
+    [
+        (
+            "OuroPostgresErrors",
+            {'errors_total{error="deadlock"}': 11, "statement_duration_seconds_count": 100},
+        ),
+        ("", {'errors_total{error="constraint"}': 9, "statement_duration_seconds_count": 100}),
+        (
+            "OuroPostgresStatementsFail",
+            {'errors_total{error="limit"}': 2, "statement_duration_seconds_count": 100},
+        ),
+        ("OuroPostgresLoginsFail", {'logins_refused_total{cause="authentication"}': 2, "logins_total": 8}),
+        ("", {'logins_refused_total{cause="authentication"}': 1, "logins_total": 99}),
+        (
+            "OuroPostgresSlow",
+            {f'statement_duration_seconds_bucket{{le="{le}"}}': n for le, n in SLOW.items()},
+        ),
+    ],
+)
+def test_the_shipped_thresholds_of_postgres(alert: str, rises: dict[str, int], tmp_path: Path) -> None:
+    """The counters rise by so much each minute, for twenty minutes."""
+    values = {f"ouro_postgres_{series}": f"0+{rise}x20" for series, rise in rises.items()}
+    wanted = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
+    firing = 'count by (alertname) (ALERTS{alertstate="firing", alertname!="OuroAllDown"})'
+    check_rules(values, [{"expr": firing, "eval_time": "20m", "exp_samples": wanted}], tmp_path)
+
+
+def test_an_expired_certificate_keeps_its_alert_when_scrapes_fail(tmp_path: Path) -> None:
+    values = {'ouro_certificate_expiry_time_seconds{owner="node"}': "60 60 stale"}
+    firing = 'count(ALERTS{alertstate="firing", alertname="OuroCertificateExpiring"})'
+    wanted = [{"labels": "{}", "value": 1}]
+    check_rules(values, [{"expr": firing, "eval_time": "1h", "exp_samples": wanted}], tmp_path)
+
+
 def check_firing(labels: str, values: dict[str, str], tmp_path: Path) -> None:
     """With these values of four minutes, one such alert fires, and only in the third."""
-    need_prometheus()
     firing = f'count(ALERTS{{{labels},alertstate="firing"}}) or vector(0)'
     checks = [
         {"expr": firing, "eval_time": f"{minute}m", "exp_samples": [{"labels": "{}", "value": count}]}
         for minute, count in enumerate([0, 0, 1, 0])
     ]
+    check_rules(values, checks, tmp_path)
+
+
+def check_rules(values: dict[str, str], checks: list[dict[str, object]], tmp_path: Path) -> None:
+    need_prometheus()
     inputs = [{"series": series, "values": each} for series, each in values.items()]
     test = {"interval": "1m", "input_series": inputs, "promql_expr_test": checks}
     path = tmp_path / "test.yml"
