@@ -236,6 +236,26 @@ def test_the_manifest_serves_postgres_as_the_compose_file_does() -> None:
     assert pod["spec"]["terminationGracePeriodSeconds"] > hook_s + STOP_SECONDS_MAX
 
 
+def test_kubernetes_neither_replaces_nor_evicts_a_pod_by_itself() -> None:
+    """Under the policy Parallel, a rolling update ignores pods that are down. A full root disk gets a pod evicted."""
+    spec = manifest_specs()["StatefulSet", "ouro"]
+    assert spec["updateStrategy"] == {"type": "OnDelete"}
+    (node,) = spec["template"]["spec"]["containers"]
+    variables = {one["name"]: one.get("value") for one in node["env"]}
+    mounts = {one["name"]: one["mountPath"] for one in node["volumeMounts"]}
+    assert variables["TMPDIR"] == mounts[spec["volumeClaimTemplates"][0]["metadata"]["name"]]
+
+
+def test_the_guide_has_the_settings_of_the_shipped_balancer() -> None:
+    def settings(text: str) -> list[str]:
+        lines = text.partition("listen postgres\n")[2].partition("```")[0].splitlines()
+        own = [line.partition(" init-addr")[0].strip() for line in lines]
+        return [line for line in own if not line.startswith(("#", "bind", "server"))]
+
+    guide = (DEPLOY.parent / "docs/operations/three-machines.md").read_text()
+    assert settings(guide) == settings((DEPLOY / "haproxy.cfg").read_text()) != []
+
+
 def test_each_deployment_runs_compiled_nodes() -> None:
     guides = [DEPLOY.parent / "docs/operations" / name for name in ("deploying.md", "three-machines.md")]
     for path in (DEPLOY / "Dockerfile", DEPLOY / "ourodb.service", *guides):

@@ -473,7 +473,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "generic ouro-options": KUBERNETES,
         "backup s3://": KUBERNETES,
         "kubectl apply": KUBERNETES,
-        "kubectl patch": KUBERNETES,
+        "kubectl delete pod": KUBERNETES,
     },
     "docs/operations/security.md": {
         "ALTER SYSTEM": NotTyped(

@@ -110,8 +110,7 @@ class Readiness:
             return [CORE_MISSING]
         node = self._node
         has_waited = node.peers.now_ms() - self._started_ms > limits.READY_FAILOVER_MS
-        live = sum(bool(node.peers.up.get(id)) for id in node.view.voters)
-        in_minority = live < quorum(len(node.view.voters))
+        in_minority = self._is_in_minority()
         texts = []
         if not self._lag.has_metadata:
             texts.append("the node is catching up with the metadata log")
@@ -135,7 +134,14 @@ class Readiness:
             return [STOPPING]
         node = self._node
         serves = any(one.id == node.peers.me and one.state == SERVING for one in candidates(node))
-        return [] if serves else [Reason("PostgreSQL doesn't serve on this node")]
+        if not serves:
+            return [Reason("PostgreSQL doesn't serve on this node")]
+        # A server that is cut off runs on for a while, and its logins hang.
+        return [Reason("the node doesn't reach most other nodes")] if self._is_in_minority() else []
+
+    def _is_in_minority(self) -> bool:
+        voters, up = self._node.view.voters, self._node.peers.up
+        return sum(bool(up.get(id)) for id in voters) < quorum(len(voters))
 
     def _reasons_of_postgres(self, *, has_waited: bool) -> list[Reason]:
         node, now_ms = self._node, self._node.peers.now_ms()
