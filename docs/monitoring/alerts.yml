@@ -180,7 +180,7 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} has {{ $value | humanizePercentage }} of its connections to PostgreSQL in use'
 
-      # In the next three rules "for" is longer than the window, so that the brief failures of a restart fire none.
+      # In the next four rules "for" is longer than the window, so that the brief failures of a restart fire none.
       - alert: OuroPostgresLoginsFail
         expr: >
           rate(ouro_postgres_logins_refused_total{cause!="connections"}[3m]) / ignoring (cause) group_left ()
@@ -201,6 +201,17 @@ groups:
         annotations:
           summary: '{{ $value | humanizePercentage }} of statements fail on {{ $labels.instance }}, through no fault of their own'
           description: ouro status names the class of the errors, and the node's log has them.
+
+      - alert: OuroPostgresTransactionsFail
+        expr: >
+          sum by (job, cause) (rate(ouro_postgres_failures_total{
+          cause=~"leader_changed|no_heartbeat|taken_for_dead|check_stalled|no_history|no_majority|no_leader|no_answer|refused"}[3m]))
+          / ignoring (cause) group_left sum by (job) (rate(ouro_postgres_transactions_total[3m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The cluster fails {{ $value | humanizePercentage }} of transactions ({{ $labels.cause }})
+          description: Most of them get 40001. ouro status names the nodes, whose logs have the details.
 
       - alert: OuroPostgresErrors
         expr: >

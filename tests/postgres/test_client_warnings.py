@@ -21,6 +21,8 @@ from ourodb.postgres.run_folder import explained
         ({("logins_refused", "authentication"): 9}, 0, ""),
         ({("logins_refused", "authentication"): 10, ("logins", ""): 200}, 0, ""),
         ({("logins_refused", "authentication"): 10, ("logins", ""): 20}, 0, "10 of 30 logins"),
+        ({("failures", "no_heartbeat"): 10, ("statements", "select"): 90}, 1, "with the cause no_heartbeat"),
+        ({("failures", "deadlock"): 10}, 1, ""),
         ({("errors", "constraint"): 500, ("errors", "other"): 500}, 1, ""),
         ({("errors", "resources"): 10, ("statements", "select"): 2_000}, 1, ""),
         ({("errors", "resources"): 10, ("statements", "select"): 90}, 1, "10 of 100 statements"),

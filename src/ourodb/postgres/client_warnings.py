@@ -6,12 +6,13 @@ the errors of statements only if the server is at fault.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from typing import Final
 
 from ourodb.base import limits
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import COMMANDS, ERRORS, REFUSALS, Counts
+from ourodb.replication.ranges.replica import transaction_events as causes
 
 MORE_CONNECTIONS: Final = "Close idle sessions or shrink the clients' pools. Or raise max_connections, and run `ouro servers --restart`."
 SEE_LOG: Final = "That node's log has the errors."
@@ -28,23 +29,38 @@ FAILED_FOR: Final = {
     "system": "an error of the operating system (SQLSTATE class 58)",
     "internal": "an internal error or damaged data (SQLSTATE class XX)",
 }
+OF_CLUSTER: Final = (
+    *(
+        causes.LEADER_CHANGED,
+        causes.NO_HEARTBEAT,
+        causes.TAKEN_FOR_DEAD,
+        causes.CHECK_STALLED,
+        causes.NO_HISTORY,
+    ),
+    *(causes.NO_MAJORITY, causes.NO_LEADER, causes.NO_ANSWER, causes.REFUSED),
+)
+"""The cluster's own faults that hide among the application's errors, as 40001 or 72000."""
 
 
 class ClientWarnings:
-    """Judges the last minute of a node's ``Activity``."""
+    """Judges the last minute of a node's ``Activity``, and of its gateways' failures."""
 
-    def __init__(self, activity: Activity, now_ms: int) -> None:
+    def __init__(self, activity: Activity, failures: causes.CountedEvent, now_ms: int) -> None:
         self._activity = activity
-        self._samples = deque([(now_ms, activity.counts)])
+        self._failures = failures
+        self._samples: deque[tuple[int, Counts]] = deque([(now_ms, Counter())])
 
     def look(self, now_ms: int) -> list[tuple[str, str]]:
         """Take a sample, and return the warnings with their remedies. Call it every few seconds."""
         activity, samples = self._activity, self._samples
         activity.refresh()
-        samples.append((now_ms, activity.counts))
+        counts = activity.counts.copy()
+        for cause in OF_CLUSTER:
+            counts["failures", cause] = self._failures.counts[cause]
+        samples.append((now_ms, counts))
         while now_ms - samples[1][0] >= limits.FAILURES_WINDOW_MS:
             samples.popleft()
-        return warnings_of_clients(activity.counts - samples[0][1], activity.clients, activity.clients_max)
+        return warnings_of_clients(counts - samples[0][1], activity.clients, activity.clients_max)
 
 
 def warnings_of_clients(recent: Counts, clients: int, clients_max: int) -> list[tuple[str, str]]:
@@ -73,6 +89,11 @@ def warnings_of_clients(recent: Counts, clients: int, clients_max: int) -> list[
         count = recent["errors", error]
         if _is_frequent(count, statements, limits.STATEMENTS_FAILED_WARNING_FRACTION):
             text = f"{count:,} of {statements:,} statements have failed in the last minute, for {reason}"
+            found.append((text, SEE_LOG))
+    for cause in OF_CLUSTER:
+        count = recent["failures", cause]
+        if _is_frequent(count, statements, limits.STATEMENTS_FAILED_WARNING_FRACTION):
+            text = f"the cluster has failed {count:,} transactions in the last minute, with the cause {cause}"
             found.append((text, SEE_LOG))
     return found
 

@@ -35,6 +35,15 @@ def parent_folder() -> Path:
     return Path(os.environ.get("TMPDIR") or "/var/tmp").absolute()
 
 
+def temporary_disk() -> tuple[int, int]:
+    """Return the size and the free bytes of the folders' disk; zeros if their place is missing, which fails a start."""
+    try:
+        size, _, free = shutil.disk_usage(parent_folder())
+    except OSError:
+        return 0, 0
+    return size, free
+
+
 def explained(failure: str) -> str:
     """Return a server's failure for the operator. On a full disk, the file that didn't fit is of no interest."""
     cause = NO_ROOM.search(failure)

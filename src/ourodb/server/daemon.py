@@ -336,7 +336,9 @@ class Daemon:
         self.restoring = MergeReceiver(node, node.members_without)
         self.calls = Calls(node.peers)
         node.serve(self.calls)
-        self._client_warnings = ClientWarnings(self._activity, node.peers.now_ms())
+        self._client_warnings = ClientWarnings(
+            self._activity, node.range_store.events.failures, node.peers.now_ms()
+        )
         self._warnings = WarningReports(node, self.calls, self._own_warnings)
         self.overview = Overview(node, self._warnings.attention)
         self._handovers = Handovers(node, self.calls)

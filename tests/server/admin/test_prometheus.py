@@ -160,6 +160,8 @@ def test_an_alert_fires_while_no_candidate_runs_postgres(tmp_path: Path) -> None
             "OuroPostgresStatementsFail",
             {'errors_total{error="limit"}': 2, "statement_duration_seconds_count": 100},
         ),
+        ("OuroPostgresTransactionsFail", {'failures_total{cause="no_leader"}': 2, "transactions_total": 100}),
+        ("", {'failures_total{cause="read_conflict"}': 2, "transactions_total": 100}),
         ("OuroPostgresLoginsFail", {'logins_refused_total{cause="authentication"}': 2, "logins_total": 8}),
         ("", {'logins_refused_total{cause="authentication"}': 1, "logins_total": 99}),
         (

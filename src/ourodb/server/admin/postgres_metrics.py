@@ -2,14 +2,11 @@
 
 from __future__ import annotations
 
-import shutil
-from contextlib import suppress
-
 from ourodb.base.ports import MICROS
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import COMMANDS, ERRORS, LOOKUPS, OUTCOMES, REFUSALS, WAITS
-from ourodb.postgres.run_folder import parent_folder
+from ourodb.postgres.run_folder import temporary_disk
 from ourodb.postgres.status import SERVING, LocalServer, candidates
 from ourodb.postgres.successors import is_leaving
 from ourodb.server.admin.families import Family, Labels, counter, gauge
@@ -104,11 +101,7 @@ def _servers_down(node: Member) -> Family:
 
 
 def _temporary_disk(node: Member) -> list[Family]:
-    size = free = 0
-    if node.config.postgres:
-        # A folder that is missing shows as a failed start.
-        with suppress(OSError):
-            size, _, free = shutil.disk_usage(parent_folder())
+    size, free = temporary_disk() if node.config.postgres else (0, 0)
     return [
         gauge(
             "ouro_postgres_temp_disk_bytes",
