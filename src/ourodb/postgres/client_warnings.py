@@ -14,7 +14,9 @@ from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import COMMANDS, ERRORS, REFUSALS, Counts
 from ourodb.replication.ranges.replica import transaction_events as causes
 
-MORE_CONNECTIONS: Final = "Close idle sessions or shrink the clients' pools. Or raise max_connections, and run `ouro servers --restart`."
+MORE_CONNECTIONS: Final = (
+    "Shrink the clients' pools. Or raise max_connections, and run `ouro servers --restart`."
+)
 SEE_LOG: Final = "That node's log has the errors."
 REFUSED_FOR: Final = {
     "authentication": "their passwords or the rules for logins don't admit them",
