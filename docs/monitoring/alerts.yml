@@ -270,6 +270,21 @@ groups:
           summary: The clocks of {{ $labels.instance }} and {{ $labels.address }} differ by {{ $value | humanizeDuration }}
           description: Of two writes of a cell the newer one may lose.
 
+      - alert: OuroClocksStepped
+        expr: max by (job) (abs(ouro_clock_step_seconds)) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The clocks have stepped by {{ $value | humanizeDuration }}, and the cluster keeps its own time
+          description: If the clocks are wrong, set them right. If they are right now, run ouro clock --accept.
+
+      - alert: OuroTimestampsAhead
+        expr: max by (job) (ouro_timestamps_ahead_seconds) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The commit timestamps are {{ $value | humanizeDuration }} ahead of the clocks
+          description: The clocks are behind, or were ahead. ouro clock shows the times that a recovery refuses.
+
       - alert: OuroUpgradeUnfinished
         expr: count by (job) (count by (job, version) (ouro_build_info)) > 1
         for: 1d

@@ -5,11 +5,12 @@ If this fails, ``ouro restore --at`` reads a moment that a backup doesn't have, 
 
 from __future__ import annotations
 
+import msgspec
 import pytest
 from tests.cluster.metadata.changes import CLUSTER, keyspace, table, with_leaders
 from tests.cluster.metadata.test_history import begun, changed
 
-from ourodb.backup.contents.moments import choose, last_with, moment_text, moments_of
+from ourodb.backup.contents.moments import choose, last_with, moment_named, moment_text, moments_of
 from ourodb.backup.manifest import Backup, Copy, Cut, Span
 from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.snapshot import encode_view
@@ -92,3 +93,11 @@ def test_the_last_moment_of_a_dropped_table() -> None:
     assert last_with([first, backup(view, 20, since_s=15)], "app", ["t"]) == 10 * MICROS
     with pytest.raises(InvalidRequest, match=r"no backup has app\.v"):
         last_with([first, second], "app", ["v"])
+
+
+def test_no_time_is_taken_for_a_moment_of_a_backup_that_an_older_release_has_stamped_ahead() -> None:
+    sound = msgspec.structs.replace(backup(begun(), 100), ended_us=101 * MICROS)
+    ahead = msgspec.structs.replace(backup(begun(), 86_400), ended_us=200 * MICROS)
+    assert moment_named([sound], 90 * MICROS) == 90 * MICROS
+    with pytest.raises(InvalidRequest, match="step of the clocks"):
+        moment_named([sound, ahead], 150 * MICROS)

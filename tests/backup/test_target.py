@@ -14,6 +14,7 @@ from pathlib import Path
 from unittest.mock import Mock
 from uuid import UUID
 
+import msgspec
 import pytest
 import typer
 from tests.backup.commands import answer, ouro_here
@@ -208,6 +209,14 @@ def test_a_prune_leaves_three_whole_backups_and_the_one_that_is_restored(place: 
     assert prune(place, 0, lambda: 10 * DAY_US).deleted_bytes == 10
     assert verify(place, Meter()).whole == [names[1], *names[3:6]]
     assert len(place.list("backups")) == 10
+
+
+def test_a_backup_from_the_future_expires_with_the_one_after_it(place: Target) -> None:
+    names = [back_up(place, b"hot %d" % number).name for number in range(5)]
+    wrong = msgspec.structs.replace(place.read(names[0]), ended_us=365 * DAY_US)
+    place.put(manifest_path(names[0]), manifest.encode_backup(wrong))
+    assert prune(place, 10 * 86_400, lambda: 9 * DAY_US).removed == []
+    assert prune(place, 86_400, lambda: 9 * DAY_US).removed == names[:2]
 
 
 def test_a_full_target_says_how_to_make_room(place: Target, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,10 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import os
+import subprocess
+import sys
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 import pytest
+
+from ourodb import cli
+from ourodb.base import limits
+from ourodb.base.children import child_command
+from ourodb.client.local.process import start_detached
 
 PLACES = ("/usr/lib/*/faketime/libfaketimeMT.so.1", "/usr/lib*/faketime/libfaketimeMT.so.1")
 READ_AGAIN_SECONDS = 1
@@ -44,6 +52,22 @@ class Clocks:
             "FAKETIME_CACHE_DURATION": str(READ_AGAIN_SECONDS),
         }
 
+    def give_to_nodes(self, monkeypatch: pytest.MonkeyPatch, *, lets_time_pass: bool = False) -> None:
+        """Let all nodes that start from now on have the first clock.
+
+        Args:
+            lets_time_pass: they take each step for time that has passed, in place of holding it back.
+        """
+        environment = self.environment(1)
+
+        def start(arguments: Sequence[str], log: Path, given: Mapping[str, str]) -> subprocess.Popen[bytes]:
+            paths = [given.get("PYTHONPATH") or os.environ.get("PYTHONPATH"), str(Path(__file__).parents[2])]
+            own = {**environment, "PYTHONPATH": os.pathsep.join(filter(None, paths))}
+            command = child_command([lets_time_pass, *arguments], entry=f"{__name__}:main")
+            return start_detached(command, log, {**given, **own})
+
+        monkeypatch.setattr("ourodb.testing.ring.start_node", start)
+
     def set(self, number: int, ahead_s: int) -> None:
         """Set the clock of a node."""
         new = self._file(number).with_suffix(".new")
@@ -52,3 +76,10 @@ class Clocks:
 
     def _file(self, number: int) -> Path:
         return self._folder / f"clock{number}"
+
+
+def main() -> None:
+    """``ouro``, whose arguments follow ``lets_time_pass``."""
+    if sys.argv.pop(1) == "True":
+        limits.CLOCK_HOLD_S_MAX = 0
+    cli.main()

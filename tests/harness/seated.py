@@ -56,8 +56,15 @@ class Seated(Ring):
         splits: Iterable[bytes] = (),
         holds_upgrade: bool = False,
         held_level: int = PREVIOUS,
+        holds_clock_steps: bool = False,
     ) -> None:
-        super().__init__(nodes, seed=seed, holds_upgrade=holds_upgrade, held_level=held_level)
+        super().__init__(
+            nodes,
+            seed=seed,
+            holds_upgrade=holds_upgrade,
+            held_level=held_level,
+            holds_clock_steps=holds_clock_steps,
+        )
         self.ended: list[str] = []
         self.until(lambda: all(self.node(index).peers.has_release_4 for index in range(nodes)))
         self.take_seat(0)

@@ -152,6 +152,7 @@ class Ring:
         tokens: int | None = None,
         holds_upgrade: bool = False,
         held_level: int = PREVIOUS,
+        holds_clock_steps: bool = False,
     ) -> None:
         self.fate: Fate = everything_passes
         self.seen: list[Message] = []
@@ -171,6 +172,7 @@ class Ring:
             machine.repair_every_s = 0
             machine.holds_upgrade = holds_upgrade
             machine.held_level = held_level
+            machine.holds_clock_steps = holds_clock_steps
             machine.tokens = tokens or machine.tokens
         self.world.start(machines)
         self._clients: dict[int, CqlClient] = {}

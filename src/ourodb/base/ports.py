@@ -402,6 +402,9 @@ class Ports:
         engine: runs joins; None: only CQL is accepted.
         functions: runs user-defined functions; None: they are disabled.
         resolve: gives the addresses of a seed.
+        holds_clock_steps: the cluster's time holds a step of the clocks back (``cluster.gossip.common_time``). If not,
+            it follows at once and records nothing, so that a simulation can let days pass by setting the clocks.
+        asleep_us: returns how long the machine has been suspended, which the monotonic clock leaves out.
     """
 
     clock: Clock
@@ -415,3 +418,5 @@ class Ports:
     engine: Engine | None = None
     functions: Functions | None = None
     resolve: Resolve = without_names
+    holds_clock_steps: bool = False
+    asleep_us: Callable[[], int] = int

@@ -25,6 +25,7 @@ from ourodb.base import limits
 from ourodb.base.addresses import with_port
 from ourodb.cli.arguments import HERE, Admin, AsJson, Commands, Data
 from ourodb.cli.backup.commands import commands as backup_commands
+from ourodb.cli.clock import clock
 from ourodb.cli.exporting import export
 from ourodb.cli.follow import follow
 from ourodb.cli.gossip import gossip
@@ -396,6 +397,7 @@ for command in (
     rebalance,
     operations,
     upgrade,
+    clock,
 ):
     application.command()(command)
 

@@ -77,6 +77,7 @@ from ourodb.replication.pace import Pace
 from ourodb.replication.ranges import removal
 from ourodb.replication.ranges.client.baselines import Baselines
 from ourodb.replication.ranges.client.requests import RangeClient
+from ourodb.replication.ranges.clock_watch import ClockWatch
 from ourodb.replication.ranges.read_server import ReadServer
 from ourodb.replication.ranges.replica.truncated import Truncated
 from ourodb.replication.ranges.store import RangeStore
@@ -188,6 +189,12 @@ class Member:
             lambda command, done: self.metadata.submit_member(command, done),
             is_restored=self.is_restored,
         )
+        time = self.foundation.time
+        self.clock_watch = ClockWatch(
+            time, self.metadata, ports.holds_clock_steps, self.range_store.last_change_us
+        )
+        self.range_store.is_time_settled = lambda: not time.is_unsettled
+        self.range_store.timeline_for_names = self.clock_watch.timeline
         self.range_store.split_past(self.config.range_mb * limits.MIB)
         client = RangeClient(peers, self.range_store, self.coordinator.fetches, ports.scheduler)
         server = ReadServer(client, self.coordinator.attach(client), self.replica)
@@ -433,6 +440,7 @@ class Member:
         """Pass a new view from the metadata log to every part."""
         # Before anything is read or written by the new view.
         self.fence.view_changed(view)
+        self.clock_watch.view_changed(view)
         self.upgrade.view_changed(view)
         members_changed = self._members is not view.members
         self.coordinator.view_changed(view)
@@ -599,6 +607,7 @@ class Member:
         if is_up:
             self.ports.scheduler.soon(self.hints.deliver)
             self.foundation.address_change.tell()
+            self.foundation.pings.greet(node)
         else:
             self.peers.lost(node)
         self.processor.listeners.tell_status(is_up, member)
@@ -627,6 +636,7 @@ class Member:
 
     def _maintain_store(self) -> None:
         self.runtime.check_disk()
+        self.clock_watch.tick()
         self.processor.index_builds.resume(self.view.schema)
         self.rows.readings.age()
         self.change_indexes.tick(is_clock_checked=self.foundation.time.is_checked)

@@ -107,7 +107,7 @@ class Node:
             StoreError: the store is damaged; the message is for the operator.
         """
         self.config = config
-        own_clock, self.time = ports.clock, CommonTime(ports.clock)
+        own_clock, self.time = ports.clock, CommonTime(ports.clock, ports.asleep_us)
         self.ports = ports = replace(ports, clock=self.time)
         self.peer = peer
         self.native = native

@@ -142,7 +142,8 @@ class Relations:
 
     def _ranges(self, on_takeover: Callable[[], None]) -> SeatRanges:
         view, context = self._node.view, self._node.open_transactions
-        clock, seat = SeatClock(context.clock.wall_us), view.seat.number + view.all_serve
+        clock = SeatClock(context.clock.wall_us, context.client.range_store.timestamp_us)
+        seat = view.seat.number + view.all_serve
         return SeatRanges(context.client, context.read_server, seat, clock, lambda _: on_takeover())
 
     def _begin(self) -> asyncio.Event:

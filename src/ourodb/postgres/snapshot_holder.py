@@ -30,15 +30,16 @@ class SafePointAnnouncer:
     def tick(self, *, has_server: bool) -> None:
         """Ask the server for its oldest snapshot. While it doesn't answer, the safe point stays where it is."""
         node, now_us = self._node, self._node.ports.clock.wall_us()
-        keyspace = node.view.schema.keyspaces.get(POSTGRES_KEYSPACE)
+        timeline, keyspace = node.view.timeline, node.view.schema.keyspaces.get(POSTGRES_KEYSPACE)
+        present_us = timeline.timestamp_at(now_us)
         if keyspace is None or not has_server:
-            self._announce(now_us, 0, None)
+            self._announce(present_us, 0, None)
             return
-        retained_us = now_us - retention_s(node.view, keyspace) * MICROS
+        retained_us = timeline.timestamp_ago(now_us, retention_s(node.view, keyspace) * MICROS)
         if node.range_store.has_full_disk(POSTGRES_KEYSPACE):
             self._given_up_us = retained_us
         after_us = max(self._given_up_us, retained_us - limits.SNAPSHOT_HOLD_S_MAX * MICROS)
-        self._monitor.ask_for_oldest(after_us, partial(self._announce, now_us, retained_us))
+        self._monitor.ask_for_oldest(after_us, partial(self._announce, present_us, retained_us))
 
     def _announce(self, asked_us: int, retained_us: int, oldest: OldestSnapshot | None) -> None:
         at_us = min(asked_us, oldest.moment_us) if oldest else asked_us
@@ -61,6 +62,6 @@ def history_holders(node: Member) -> list[dict[str, Any]]:
         if fields and node.view.seat_for(id).node == id:
             second, pid, user, database, application, *_ = fields.split("\t")
             holder: dict[str, Any] = {"node": id, "pid": int(pid), "user": user, "database": database}
-            age_s = node.ports.clock.wall_us() // MICROS - int(second)
+            age_s = node.view.timeline.age_us(node.ports.clock.wall_us(), int(second) * MICROS) // MICROS
             holders.append(holder | {"application": application, "snapshot_age_s": age_s})
     return sorted(holders, key=lambda one: -one["snapshot_age_s"])

@@ -75,7 +75,7 @@ from ourodb.server.net.engine import JOINS, EngineProcess, Hatch, own_address
 from ourodb.server.net.functions import FunctionProcesses
 from ourodb.server.net.gate import Gate
 from ourodb.server.net.heap import Heap, resident_bytes
-from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom
+from ourodb.server.net.loop import LoopScheduler, Passes, SystemClock, SystemRandom, asleep_us
 from ourodb.server.net.names import Resolver, family_of
 from ourodb.server.net.peers import PeerTransport
 from ourodb.server.net.second_cluster import SecondClusterGuard
@@ -299,6 +299,8 @@ class Daemon:
             self.engine if config.joins == "on" else None,
             self.functions,
             resolve=Resolver(family_of(address)),
+            holds_clock_steps=limits.CLOCK_HOLD_S_MAX > 0,
+            asleep_us=asleep_us,
         )
         peer, native = (address, self.peer_port), (address, self.cql_port)
         is_restored = (config.data_path / RESTORED).exists()

@@ -191,7 +191,7 @@ class Machine:
         self.stream_bytes_per_s = 0
         self.repair_every_s = 0
         self.hint_window_s = limits.HINT_WINDOW_S
-        self.holds_upgrade = False
+        self.holds_upgrade = self.holds_clock_steps = False
         self.held_level = PREVIOUS
         self.replaces = 0
         self.options: dict[str, Any] = {}
@@ -400,6 +400,7 @@ class Process:
             store=self.store,
             transport=self.transport,
             arm=self.arm,
+            holds_clock_steps=machine.holds_clock_steps,
         )
         self.post(Kind.START, self._start, None, number.to_bytes(4, "big"))
 

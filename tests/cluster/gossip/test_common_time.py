@@ -72,3 +72,16 @@ def test_small_differences_are_left_alone_and_former_members_forgotten() -> None
     assert time.wall_us() == clock.now_us + 60 * S
     time.keep({1})
     assert time.wall_us() == clock.now_us
+
+
+def test_a_machine_that_has_slept_has_had_no_step() -> None:
+    clock, asleep_us = Clock(), [0]
+    time = CommonTime(clock, lambda: asleep_us[0])
+    time.may_hold = True
+    time.keep({1})
+    clock.now_us += 3_600 * S
+    asleep_us[0] += 3_600 * S
+    assert (time.wall_us(), time.doubted_since_us()) == (clock.now_us, None)
+    clock.now_us += 60 * S
+    time.tick()
+    assert (time.wall_us(), time.step_us) == (clock.now_us - 60 * S, 60 * S)

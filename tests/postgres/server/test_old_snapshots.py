@@ -19,7 +19,6 @@ from tests.postgres.tables.sessions import TIMEOUT_S, outcome, run
 from ourodb.base import limits
 from ourodb.cli.status import rendered
 from ourodb.testing.process import until
-from ourodb.testing.ring import RingNode
 
 BEGIN = "BEGIN ISOLATION LEVEL REPEATABLE READ"
 AHEAD_S = 3 * 3_600
@@ -32,15 +31,7 @@ def clocks(tmp_path):
 
 @pytest.fixture
 def ring(postgres_programs, clocks, monkeypatch):
-    environment, start = clocks.environment(1), RingNode.launch
-
-    def launch(node):
-        with monkeypatch.context() as patch:
-            for name, value in environment.items():
-                patch.setenv(name, value)
-            start(node)
-
-    monkeypatch.setattr(RingNode, "launch", launch)
+    clocks.give_to_nodes(monkeypatch, lets_time_pass=True)
     with postgres_ring() as ring:
         ring.let_all_serve()
         yield ring

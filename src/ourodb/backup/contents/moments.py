@@ -12,10 +12,13 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime, timedelta
 from functools import cached_property
 
 from ourodb.backup.manifest import Backup
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
+from ourodb.base.timeline import NO_STEPS, ClockStep, Timeline
+from ourodb.base.timeline import moment_text as moment_text
 from ourodb.cluster.metadata.history import kept_tables, keyspace_at, known_since_us
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cluster.metadata.view import ClusterView
@@ -38,6 +41,11 @@ class SavedKeyspace:
     at_us: int
     keyspace: Keyspace
     view: ClusterView
+
+    @property
+    def time_us(self) -> int:
+        """The time of the moment that is read."""
+        return self.view.timeline.time_of(self.at_us)
 
 
 class _Opened:
@@ -133,9 +141,13 @@ def last_with(backups: Iterable[Backup], keyspace: str, tables: Collection[str])
 
 
 def moments_of(backups: Iterable[Backup]) -> dict[str, dict[str, int]]:
-    """By the name of a backup, the earliest moment of each keyspace with leaders; the latest is the backup's own."""
+    """By the name of a backup, the earliest time of each keyspace with leaders; the latest is the backup's own."""
     return {
-        one.backup.name: {name: since_us for name, since_us in one.since_us.items() if one.has_leaders(name)}
+        one.backup.name: {
+            name: one.view.timeline.time_of(since_us)
+            for name, since_us in one.since_us.items()
+            if one.has_leaders(name)
+        }
         for one in map(_Opened, backups)
     }
 
@@ -150,9 +162,31 @@ def contents_of(backup: Backup) -> dict[str, list[Table]]:
     return contents
 
 
-def moment_text(at_us: int) -> str:
-    """A moment as ``--at`` takes it."""
-    return f"{datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=at_us):%Y-%m-%d %H:%M:%S.%f} UTC"
+def timeline_of(backup: Backup) -> Timeline:
+    """The steps of the clocks up to a backup."""
+    timeline = NO_STEPS if backup.is_outline else decode_view(backup.cut.view).timeline
+    ahead_us = backup.cut.moment_us - backup.ended_us
+    if not timeline.steps and ahead_us > limits.RESTORE_AHEAD_SECONDS_MAX * MICROS:
+        # Releases before 0.6.0 recorded no steps, so any time may be one whose commits have later timestamps.
+        return timeline.with_step(ClockStep(0))
+    return timeline
+
+
+def moment_named(backups: Sequence[Backup], time_us: int) -> int:
+    """Return the moment that a time names. The newest backup knows the most steps of the clocks.
+
+    Raises:
+        InvalidRequest: a step has made the time ambiguous.
+    """
+    newest = _in_order(backups)[-1].backup
+    found = timeline_of(newest).timestamp_of(time_us)
+    if not isinstance(found, ClockStep):
+        return found
+    advice = "name another time" if found.is_resolved else "take a backup once `ouro clock` shows their end"
+    raise InvalidRequest(
+        f"by backup {newest.name}, a step of the clocks has made {found.times} ambiguous; {advice}, or name a backup"
+        " with --backup"
+    )
 
 
 def _in_order(backups: Iterable[Backup]) -> list[_Opened]:
@@ -161,6 +195,10 @@ def _in_order(backups: Iterable[Backup]) -> list[_Opened]:
     if not opened:
         raise InvalidRequest("there is no complete backup; `ouro backup TARGET` takes one")
     return opened
+
+
+def _text(opened: Sequence[_Opened], at_us: int) -> str:
+    return moment_text(opened[-1].view.timeline.time_of(at_us))
 
 
 def _last_having(opened: Sequence[_Opened], name: str) -> _Opened:
@@ -184,7 +222,7 @@ def _names_at(opened: Sequence[_Opened], at_us: int) -> list[str]:
             if not is_newer:
                 names[name] = None
     if not names:
-        raise InvalidRequest(f"no backup has a keyspace as of {moment_text(at_us)}; name a later moment")
+        raise InvalidRequest(f"no backup has a keyspace as of {_text(opened, at_us)}; name a later moment")
     return list(names)
 
 
@@ -205,10 +243,10 @@ def _no_such_moment(
 ) -> InvalidRequest:
     _last_having(opened, name)
     later = [one.since_us[name] for one in opened if one.moment_us > at_us and name in one.keyspaces]
-    nearest = [] if before is None else [f"before it is {moment_text(before.moment_us)}"]
+    nearest = [] if before is None else [f"before it is {_text(opened, before.moment_us)}"]
     if later:
-        nearest.append(f"after it is {moment_text(min(later))}")
-    text = f"no backup has the keyspace {name} as of {moment_text(at_us)}; the nearest moment "
+        nearest.append(f"after it is {_text(opened, min(later))}")
+    text = f"no backup has the keyspace {name} as of {_text(opened, at_us)}; the nearest moment "
     text += ", and the nearest ".join(nearest)
     if at_us > opened[-1].moment_us:
         text += ". The cluster may still know that moment: take a backup now, and try again"

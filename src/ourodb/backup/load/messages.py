@@ -31,6 +31,7 @@ class Wanted(msgspec.Struct, frozen=True):
         tables: the names in the backup of the tables that have others here.
         seat: the number of the backup's seat.
         cluster_id: of the cluster that took the backup; None from a command before 0.5.0.
+        ended_us: when the backup was complete; 0 from a command before 0.6.0.
     """
 
     definition: bytes
@@ -42,6 +43,7 @@ class Wanted(msgspec.Struct, frozen=True):
     tables: dict[str, str] = {}
     seat: int = 0
     cluster_id: UUID | None = None
+    ended_us: int = 0
 
 
 class Begin(msgspec.Struct, frozen=True):

@@ -22,7 +22,7 @@ from ourodb.backup.load.pieces import Piece, writing
 from ourodb.backup.plan.locations import as_requested
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
-from ourodb.base.ports import NodeId
+from ourodb.base.ports import MICROS, NodeId
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.state import LOADING
 from ourodb.cluster.metadata.commands import CancelRestore, Command, FinishRestore, NodeLoaded
@@ -179,8 +179,19 @@ class Restorer:
             f"{run.id} {round(1000 * (1 if self._share is None else self._share))} {self.admin} {self.error}"
         )
         self.on_work(None if self._share is None else run)
-        if self._node.metadata.leads and self._may_finish(run):
-            self._submit(FinishRestore(run.id, self._node.ports.clock.wall_us()))
+        if self._node.metadata.leads and self._may_finish(run) and (at_us := self._end_us(run)):
+            self._submit(FinishRestore(run.id, at_us))
+
+    def _end_us(self, run: Restore) -> int:
+        """Return a time for the restore's end whose timestamp follows its moment; 0: there will be one soon."""
+        node = self._node
+        now_us = node.ports.clock.wall_us()
+        ahead_us = run.at_us - node.view.timeline.timestamp_at(now_us)
+        if ahead_us < 0:
+            return now_us
+        # The clock watch moves the timestamps past the moment. An older cluster has none, so this entry has to.
+        is_soon = node.foundation.time.may_hold or ahead_us <= limits.RESTORE_AHEAD_SECONDS_MAX * MICROS
+        return 0 if is_soon else run.at_us + 1
 
     def _count(self, run: Restore) -> None:
         """Find how much is loaded here, and have the log say whether all is."""
@@ -217,7 +228,6 @@ class Restorer:
         }
         return (
             all(now_ms - self._down_since_ms.get(other, now_ms) >= limits.RESTORE_DOWN_MS for other in late)
-            and node.ports.clock.wall_us() > run.at_us
             and not is_moving(node.view, run)
             and not needed(node.view, run, late)
         )

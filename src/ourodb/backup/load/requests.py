@@ -42,6 +42,7 @@ def begin(node: Member, asked: Begin, done: Callable[[Begun | OuroError], None])
             done(_joined(run, asked, sources))
             return
         _check(node, sources)
+        _check_ring_is_past(node, asked, restored)
         command, warnings = _command(node, asked, sources, restored)
         planned = carry_out(node.view, command)[0].restores.run
     except OuroError as error:
@@ -98,12 +99,24 @@ def _check(node: Member, sources: tuple[Source, ...]) -> None:
     name, count = Counter(source.keyspace for source in sources).most_common(1)[0]
     if count > 1:
         raise InvalidRequest(f"two keyspaces would be restored as {name}")
-    ahead_s = (max(source.at_us for source in sources) - node.ports.clock.wall_us()) // MICROS
-    if ahead_s > limits.RESTORE_AHEAD_SECONDS_MAX:
-        raise InvalidRequest(
-            f"the backup is from {ahead_s} seconds in the future by this cluster's clock, so its rows would win over"
-            " new writes; set the clocks of all machines right, or wait"
-        )
+
+
+def _check_ring_is_past(node: Member, asked: Begin, restored: list[Keyspace]) -> None:
+    """Raises InvalidRequest if restored rows would win over new writes.
+
+    That can't happen with leaders, which stamp all writes after the restore's moment. On the ring the clocks decide. A
+    backup's moment is no measure for these, since it is a timestamp of the ranges, and may be ahead by itself.
+    """
+    for wanted, keyspace in zip(asked.keyspaces, restored, strict=True):
+        taken_us = min(wanted.at_us, wanted.ended_us or wanted.at_us)
+        ahead_s = (taken_us - node.ports.clock.wall_us()) // MICROS
+        present = node.view.schema.keyspaces.get(keyspace.name, keyspace)
+        if ahead_s > limits.RESTORE_AHEAD_SECONDS_MAX and not present.has_leaders:
+            raise InvalidRequest(
+                f"the backup is from {ahead_s} seconds in the future by this cluster's clock, so the rows of keyspace"
+                f" {keyspace.name} would win over new writes; set the clocks of all machines right, or wait, or name"
+                " another backup with --backup, or only the other keyspaces with --keyspace"
+            )
 
 
 def _last_seat(node: Member, asked: Begin, sources: tuple[Source, ...]) -> int:

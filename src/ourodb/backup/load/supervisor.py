@@ -218,6 +218,7 @@ def _wanted(one: RestorePoint, replication: dict[str, str] | None) -> Wanted:
         renamed,
         one.saved.view.seat.number,
         one.saved.view.cluster_id,
+        one.saved.backup.ended_us,
     )
 
 

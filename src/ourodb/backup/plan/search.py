@@ -59,7 +59,7 @@ class RestorePoint:
         return {
             "from": self.choice.source,
             "backup": self.saved.backup.name,
-            "at": moment_text(self.saved.at_us),
+            "at": moment_text(self.saved.time_us),
             "at_us": self.saved.at_us,
         }
 
@@ -109,7 +109,8 @@ def find(
         if at_us is None:
             found = [_last(choice, backups, unread) for choice in _choices(options, unread, what)]
         else:
-            found = _as_of(options, [*unread], at_us, what)
+            at_us = moments.moment_named([*unread], at_us)
+            found = _as_of(options, backups, at_us, what)
     except (RestoreError, InvalidRequest) as error:
         causes = [*lost.values(), *damaged.values(), *unopened]
         if causes := [cause for cause in causes if cause not in str(error)]:
@@ -226,10 +227,11 @@ def _as_of(options: RestoreOptions, backups: Sequence[Backup], at_us: int, what:
     sources = [] if options.is_everything else [choice.source for choice in _choices(options, backups, what)]
     saved = moments.choose(backups, sources, at_us)
     keyspaces = {name: one.keyspace for name, one in saved.items()}
-    note = f"the last before {moment_text(at_us)}: the ring has only the moments of its backups"
+    time = moment_text(moments.timeline_of(backups[0]).time_of(at_us))
+    note = f"the last before {time}: the ring has only the moments of its backups"
     return [
         RestorePoint(choice, saved[choice.source], "" if saved[choice.source].at_us == at_us else note)
-        for choice in choose(options, keyspaces, f"as of {moment_text(at_us)}, {what}")
+        for choice in choose(options, keyspaces, f"as of {time}, {what}")
     ]
 
 
@@ -273,7 +275,7 @@ def _too_new(options: RestoreOptions, later: Sequence[Backup], saved: Saved) -> 
         if what:
             yield (
                 f"this leaves out {what}, which may have existed at that moment: the ring has only the moments of its"
-                f" backups; --backup {one.backup.name} without --at has the state of {moment_text(one.at_us)}"
+                f" backups; --backup {one.backup.name} without --at has the state of {moment_text(one.time_us)}"
             )
 
 

@@ -63,6 +63,19 @@ def now_us() -> int:
     return time.time_ns() // 1000
 
 
+def cluster_clock(client: AdminClient) -> Callable[[], int]:
+    """Return a clock that goes on from the cluster's time, since this machine's may have stepped.
+
+    It is this machine's clock if the node is of a release before 0.6.0, or doesn't answer.
+    """
+    try:
+        time_us = int(client.ask("/clock")["time_us"])
+    except AdminError:
+        return now_us
+    asked_ns = time.monotonic_ns()
+    return lambda: time_us + (time.monotonic_ns() - asked_ns) // 1000
+
+
 def being_restored(client: AdminClient) -> set[str]:
     """The names of the backups that a restore into this cluster reads. Raises AdminError."""
     restore = client.call("/restore/state", {}).get("restore")
@@ -133,7 +146,7 @@ class Runner:
     def _prune(self) -> Pruned | None:
         try:
             self.claim()
-            return prune(self.target, self.keep_s, now_us, being_restored(self.client))
+            return prune(self.target, self.keep_s, cluster_clock(self.client), being_restored(self.client))
         except (StoreError, AdminError) as error:
             self.warnings.append(f"the target wasn't pruned: {error}")
             return None
@@ -220,7 +233,7 @@ class Runner:
             uploads = Uploads(self.client, self.run, cut, self.target, name, self.rate, self.recipients)
             cut = uploads.run(self.on_progress)
             self.on_progress(Progress(FINISHING))
-            backup = Backup(name, __version__, now_us(), cut, self._added(cut))
+            backup = Backup(name, __version__, cluster_clock(self.client)(), cut, self._added(cut))
             self.claim()
             return publication.publish(
                 self.target, backup, schema_text(schema), self._is_current, self.recipients

@@ -126,7 +126,7 @@ class _Taking:
             if not is_system_keyspace(name) and name not in request.without
         ]
         self._moment_us = max(
-            [node.ports.clock.wall_us(), *(one.changed_us for one in view.histories.values())]
+            [node.range_store.timestamp_us(), *(one.changed_us for one in view.histories.values())]
         )
         self._unknown: dict[RangeRoute, None] = {}
         """The ranges whose leaders have yet to say their last change."""
@@ -280,8 +280,11 @@ class _Taking:
         without, forced = self._request.without, _forced_lately(view, names)
         encoded: list[bytes] = []
 
+        # A restore must refuse the times that are in doubt now, even if no later backup tells what became of them.
+        timeline = node.range_store.timeline_for_names(self._moment_us)
+
         def encode() -> None:
-            encoded.append(encode_view(_only(view, {*names, *without})))
+            encoded.append(encode_view(replace(_only(view, {*names, *without}), timeline=timeline)))
 
         def tell() -> None:
             admins = tuple(offer.admin for offer in self._offers.values())

@@ -110,7 +110,9 @@ def prune(
     """
     now_us = clock_us()
     notes = _notes(target)
-    survey = _survey(target, now_us - keep_s * 1_000_000 if keep_s else 0, spared, keeps_last and keep_s > 0)
+    survey = _survey(
+        target, now_us, now_us - keep_s * 1_000_000 if keep_s else 0, spared, keeps_last and keep_s > 0
+    )
     unused = {path for path in survey.sizes if path not in survey.named and _is_settled(path, survey)}
     noted: set[str] = set()
     deleted: set[str] = set()
@@ -157,13 +159,15 @@ def prune_at_once(
     )
 
 
-def _survey(target: Target, oldest_us: int, spared: Collection[str], keeps_last: bool) -> _Survey:
+def _survey(
+    target: Target, now_us: int, oldest_us: int, spared: Collection[str], keeps_last: bool
+) -> _Survey:
     """Decide which manifests stay, from the newest to the oldest, with one in memory at a time."""
     # In this order: a run writes its note, its objects and its manifest, and then deletes its note.
     lost, names, unchecked = target.lost(), target.names(), target.list(RUNS)
     survey = _Survey(target.list(OBJECTS), target.list(DAMAGED))
     whole, covered = 0, set[str]()
-    has_expired = False
+    has_expired, ended_us = False, now_us
     for name in reversed(in_order([*names, *lost])):
         try:
             backup = target.read(name)
@@ -177,7 +181,9 @@ def _survey(target: Target, oldest_us: int, spared: Collection[str], keeps_last:
         else:
             objects, is_checked = backup.objects, run_path(name) not in unchecked
             is_there = not lacking(backup, survey.sizes)
-            is_expired = whole >= BACKUPS_KEPT_MIN and backup.ended_us < oldest_us
+            # A backup from the future had a wrong clock. It is at least as old as the one after it.
+            ended_us = backup.ended_us if backup.ended_us <= now_us else ended_us
+            is_expired = whole >= BACKUPS_KEPT_MIN and ended_us < oldest_us
             is_void = not is_checked and not is_there and number_of(name) < survey.newest
             contents = coverage(backup) if keeps_last else {}
             lacked = {its for key, its in contents.items() if key not in covered and its not in covered}

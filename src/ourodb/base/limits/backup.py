@@ -132,7 +132,7 @@ RESTORE_LOOK_MS: Final = 100
 """How often a node looks at the restore under way: whether it has loaded all, and whether all nodes have."""
 
 RESTORE_AHEAD_SECONDS_MAX: Final = 60
-"""How far ahead of the clock a restored moment may be. The restore ends after it, so that later writes are newer."""
+"""How far ahead of the clock a backup of the ring may be. The restore ends after it, so that later writes are newer."""
 
 RESTORE_DOWN_MS: Final = 10_000
 """How long a restore waits for a node that is down and that it can do without."""

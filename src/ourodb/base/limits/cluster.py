@@ -387,6 +387,26 @@ CLOCK_SAMPLE_MS_MAX: Final = 60_000
 CLOCK_PING_MS: Final = 5_000
 """How often each peer's clock is sampled; every round until there are CLOCK_SAMPLES_MAX samples."""
 
+CLOCK_SETTLE_MS: Final = 10_000
+"""How long a node that starts waits for a member with the cluster's time, before it believes most clocks."""
+
+CLOCK_HOLD_S_MIN: Final = 60
+CLOCK_HOLD_S_MAX: int = 3_600
+"""A step of the clocks is followed once it has lasted for its own size, within these bounds. By default, chrony and
+systemd-timesyncd ask their server again well within an hour. Tests that let time pass by steps set the maximum to 0."""
+
+CLOCK_STEP_UNATTENDED_S_MAX: Final = 2 * 86_400
+"""A larger step is followed only on an operator's word."""
+
+CLOCK_STEP_SEEN_US_MAX: Final = 10_000_000
+"""How long it may take a node to see a step: two pings to each peer."""
+
+CLOCK_LEAD_US_MAX: Final = 2_000_000
+"""How far timestamps may be ahead of a node's time without a step: two nodes' skews, and the oracle's ceiling."""
+
+CLOCK_STEPS_MAX: Final = 64
+"""Steps of the clocks that the metadata log remembers. The times before them are refused."""
+
 CLOCK_PINGS_PER_ROUND: Final = 8
 """Peers whose clocks are sampled in one round."""
 

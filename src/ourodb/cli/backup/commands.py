@@ -5,7 +5,7 @@ Each imports what it needs when it runs, so that no other command starts more sl
 
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -219,7 +219,7 @@ def prune(
     Taking a backup also prunes. A backup is kept while the cluster is restoring it.
     """
     from ourodb.backup.clients import connect
-    from ourodb.backup.runner.runner import being_restored, now_us
+    from ourodb.backup.runner.runner import being_restored, cluster_clock, now_us
     from ourodb.backup.targets import retention
     from ourodb.cli.backup.reports import print_pruned
 
@@ -227,10 +227,13 @@ def prune(
     if last_copies and not keep_s:
         raise typer.BadParameter("say with --keep which backups are old", param_hint="--last-copies")
     spared, warnings = set[str](), []
+    clock_us: Callable[[], int] = now_us
     with _reporting("ouro backup prune"):
         place = _existing(target, identity)
         try:
-            spared = being_restored(connect(_addresses(admin, data))) if keep_s else spared
+            if keep_s:
+                client = connect(_addresses(admin, data))
+                spared, clock_us = being_restored(client), cluster_clock(client)
         except AdminError:
             if admin or data:
                 raise
@@ -238,7 +241,7 @@ def prune(
                 "no cluster said whether it restores one of these; name a node with --admin to ask it"
             )
         pruned = (retention.prune_at_once if now else retention.prune)(
-            place, keep_s, now_us, spared, keeps_last=not last_copies
+            place, keep_s, clock_us, spared, keeps_last=not last_copies
         )
     print_pruned(pruned, warnings if pruned.removed else [], as_json=as_json)
     return 0

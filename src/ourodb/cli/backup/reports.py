@@ -10,7 +10,7 @@ from dataclasses import asdict
 from shlex import quote
 from typing import Any, Final
 
-from ourodb.backup.contents.moments import moment_text, moments_of
+from ourodb.backup.contents.moments import moment_text, moments_of, timeline_of
 from ourodb.backup.manifest import FORCED, Backup
 from ourodb.backup.plan.selection import listed
 from ourodb.backup.runner.runner import Outcome
@@ -78,10 +78,11 @@ class Pace:
 
 
 def _facts(backup: Backup) -> dict[str, Any]:
+    time_us = timeline_of(backup).time_of(backup.cut.moment_us)
     return {
         "name": backup.name,
-        "moment": moment_text(backup.cut.moment_us),
-        "moment_us": backup.cut.moment_us,
+        "moment": moment_text(time_us),
+        "moment_us": time_us,
         "ended_us": backup.ended_us,
         "version": backup.version,
         "bytes": backup.size,

@@ -135,7 +135,7 @@ def _moments(found: Sequence[RestorePoint], doing: str) -> list[str]:
     """A line for each moment that is read."""
     names: dict[str, list[str]] = {}
     for one in found:
-        text = f"as of {moment_text(one.saved.at_us)}, from backup {one.saved.backup.name}"
+        text = f"as of {moment_text(one.saved.time_us)}, from backup {one.saved.backup.name}"
         names.setdefault(f"{text} ({one.note})" if one.note else text, []).extend(one.names)
     return [f"{doing} {listed(its)} {text}" for text, its in names.items()]
 

@@ -1,60 +1,217 @@
-"""A wall clock that falls back on the members' median when the node's own clock is wrong.
+"""The cluster's time, which a node uses in place of its wall clock.
 
-Expiry, the purge of tombstones and the order of writes depend on time, and a node whose clock is a day ahead would get
-all of them wrong. So a node whose clock is more than CLOCK_SKEW_WARNING_MS from the median uses the median. It keeps
-that as an offset from its monotonic clock, so the fallback works from the moment its wall clock is stepped.
+Expiry, the purge of tombstones and the order of writes depend on time, and a clock that is a day ahead would get all of
+them wrong, partly for good. Two rules guard against that.
 
+**One clock is wrong.** A node whose clock is more than CLOCK_SKEW_WARNING_MS from the members' median uses the median.
+It keeps that as an offset from its monotonic clock, so the fallback works from the moment its wall clock is stepped.
 Two nodes that differ both use the earlier time, so nothing expires too soon.
+
+**Most clocks step**, as after a bad answer of their time server. The median then steps too. So the nodes also tell each
+other the time that they keep. If the median has left all of these, the node *holds*: it goes on by its monotonic clock,
+until the clocks come back or the metadata log says to follow them (``replication.ranges.clock_watch``).
+
+A node that starts has no time of its own to keep, and is *settled* by the first member that has one. If all start
+together, they have to believe their clocks. Older releases follow every step, and would overrule the writes of a node
+that didn't, so nodes hold only from RELEASE_7 on.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from typing import Final
 
-from ourodb.base.limits import CLOCK_SKEW_WARNING_MS
+from ourodb.base import limits
 from ourodb.base.ports import Clock, NodeId
 
-NEAR_US: Final = CLOCK_SKEW_WARNING_MS * 1_000
+NEAR_US: Final = limits.CLOCK_SKEW_WARNING_MS * 1_000
 
 
 class CommonTime:
-    """One node's corrected clock. Implements ``Clock``."""
+    """One node's corrected clock. Implements ``Clock``.
 
-    __slots__ = ("_clock", "_has_others", "_others_us", "_since_us", "monotonic_ns")
+    All its readings of other clocks are offsets from this node's monotonic clock.
 
-    def __init__(self, clock: Clock) -> None:
+    Attributes:
+        may_hold: the second rule is in force.
+        steps_known: how many steps the node's view has recorded. Times that are kept after another count don't compare.
+        is_moved_by_newcomer: the median has left the cluster's time because a member joined, and no clock has stepped.
+    """
+
+    def __init__(self, clock: Clock, asleep_us: Callable[[], int] = int) -> None:
+        """
+        Args:
+            asleep_us: returns how long the machine has been suspended, which its monotonic clock leaves out.
+        """
         self.monotonic_ns = clock.monotonic_ns
+        self.may_hold = False
+        self.steps_known = 0
+        self.is_moved_by_newcomer = False
         self._clock = clock
-        self._has_others = False
+        self._asleep_us = asleep_us
+        self._slept_us = asleep_us()
+        self._members: frozenset[NodeId] = frozenset()
+        self._newcomers: frozenset[NodeId] = frozenset()
         self._others_us: dict[NodeId, int] = {}
-        """The offset of each peer's wall clock from this node's monotonic clock."""
+        """The peers' wall clocks."""
+        self._kept_us: dict[NodeId, tuple[int, int]] = {}
+        """The times that settled peers keep, each with the monotonic time at which it was heard."""
         self._since_us: int | None = None
-        """The same offset of the median clock."""
+        """The cluster's time."""
+        self._own_us = self._median_us = 0
+        """This node's wall clock and the median of all, when they were last compared."""
+        self._is_settled = self._is_behind = False
+        self._settles_us = 0
+        """The monotonic time from which a majority's clocks are enough to settle."""
+        self._stepped_us = 0
+        """The monotonic time of the median's last step."""
+        self._held: tuple[int, int] | None = None
+        """While it holds: the monotonic time at which it began, and the least offset that the median has had since."""
 
     def wall_us(self) -> int:
-        """The node's own wall clock if it is near the median, else the median."""
+        """The node's own wall clock if it is near the cluster's time, else the cluster's time."""
         own_us = self._clock.wall_us()
         if self._since_us is None:
             return own_us
         common_us = self._since_us + self.monotonic_ns() // 1_000
-        return own_us if -NEAR_US <= own_us - common_us <= NEAR_US else common_us
+        if -NEAR_US <= own_us - common_us <= NEAR_US:
+            return own_us
+        return self.wall_us() if self._wake() else common_us
 
     @property
     def is_checked(self) -> bool:
-        """Whether the node has heard another member's clock since it started, or there is no other member."""
-        return self._since_us is not None or not self._has_others
+        """Whether the time is more than this node's own guess, so that data may expire by it."""
+        return self._is_settled if self.may_hold else self._since_us is not None or len(self._members) < 2
+
+    @property
+    def is_unsettled(self) -> bool:
+        return self.may_hold and not self._is_settled
+
+    @property
+    def step_us(self) -> int:
+        """How far the clocks are ahead of the cluster's time while it holds, else 0."""
+        return 0 if self._held is None or self._since_us is None else self._median_us - self._since_us
+
+    @property
+    def held_us(self) -> int:
+        """For how long it has been holding back a step of the present size."""
+        return 0 if self._held is None else self._uptime_us() - self._stepped_us
+
+    def doubted_since_us(self) -> int | None:
+        """Return the earliest time that either reading has shown since the clocks stepped; None: they haven't."""
+        if not self.may_hold or self._since_us is None:
+            return None
+        self._wake()
+        own_us = self._offset_us()
+        if self._held is not None:
+            return self._held[0] + min(self._held[1], self._since_us)
+        # This machine's clock has just stepped, and the next pings will tell whether the others' have.
+        return (
+            self._uptime_us() + min(own_us, self._since_us) if abs(own_us - self._own_us) > NEAR_US else None
+        )
 
     def heard(self, node: NodeId, ahead_us: int) -> None:
         """Record how far another node's clock is ahead of this node's own."""
-        own_us = self._clock.wall_us() - self.monotonic_ns() // 1_000
-        self._others_us[node] = own_us + ahead_us
-        clocks = sorted([own_us, *self._others_us.values()])
-        self._since_us = clocks[(len(clocks) - 1) // 2]
+        self._wake()
+        was_holding = self._held is not None
+        self._own_us = self._offset_us()
+        self._others_us[node] = self._own_us + ahead_us
+        self._compare()
+        if node in self._newcomers:
+            self._newcomers -= {node}
+            self.is_moved_by_newcomer |= self._held is not None and not was_holding
+
+    def heard_kept(self, node: NodeId, time_us: int, steps_known: int, sent_us: int | None) -> None:
+        """Record the time that a settled peer has told, in answer to a ping of this monotonic time (None: long ago)."""
+        self._wake()
+        now_us = self._uptime_us()
+        if steps_known == self.steps_known:
+            # A slow answer allows a wide range of times. It must not move a node whose time is within that range.
+            believed_us = self.wall_us() - now_us
+            if sent_us is None:
+                sent_us = now_us - limits.CLOCK_SETTLE_MS * 1_000
+            self._kept_us[node] = min(max(believed_us, time_us - now_us), time_us - sent_us), now_us
+        elif steps_known > self.steps_known:
+            # The cluster has a time, which this node can take once it has caught up with the metadata log.
+            self._is_behind = True
 
     def keep(self, nodes: Collection[NodeId]) -> None:
         """These are the members, this node among them; forget all others."""
-        self._has_others = len(nodes) > 1
-        self._others_us = {node: at_us for node, at_us in self._others_us.items() if node in nodes}
-        if not self._others_us:
+        members = frozenset(nodes)
+        if self._members:
+            self._newcomers = (self._newcomers | (members - self._members)) & members
+        self._members = members
+        self._others_us = {node: at_us for node, at_us in self._others_us.items() if node in members}
+        self._kept_us = {node: kept for node, kept in self._kept_us.items() if node in members}
+        if not self._others_us and not self.may_hold:
             self._since_us = None
+        self.tick()
+
+    def tick(self) -> None:
+        """Compare the clocks anew; called every few seconds, since a lone node hears no pings."""
+        if self.may_hold:
+            self._wake()
+            if len(self._members) == 1:
+                self._own_us = self._offset_us()
+            if self._others_us or len(self._members) == 1:
+                self._compare()
+
+    def follow(self, steps_known: int, by_us: int) -> None:
+        """Note that the log has recorded a step, and follow it if it is the one that this node holds back."""
+        self.steps_known, self._is_behind = steps_known, False
+        self._kept_us.clear()
+        if by_us and 2 * abs(by_us - self.step_us) < abs(by_us):
+            self._take_median()
+
+    def _compare(self) -> None:
+        now_us = self._uptime_us()
+        former_us, self._median_us = self._median_us, _median([self._own_us, *self._others_us.values()])
+        if self._held is None or abs(self._median_us - former_us) > NEAR_US:
+            self._stepped_us = now_us
+        oldest_us = now_us - limits.CLOCK_SAMPLE_MS_MAX * 1_000
+        kept = [offset_us for offset_us, heard_us in self._kept_us.values() if heard_us >= oldest_us]
+        if self._is_settled and self._since_us is not None:
+            kept.append(self._since_us)
+        self._is_settled = self._is_settled or bool(kept) or self._has_heard_enough(now_us)
+        # One member that has arrived at the median's time without a step proves that the others were paused.
+        if not self.may_hold or not kept or any(abs(each - self._median_us) <= NEAR_US for each in kept):
+            self._take_median()
+            return
+        self._since_us = _median(kept)
+        began_us, least_us = self._held or (now_us, self._median_us)
+        self._held = began_us, min(least_us, self._median_us)
+
+    def _take_median(self) -> None:
+        self._since_us, self._held, self.is_moved_by_newcomer = self._median_us, None, False
+
+    def _has_heard_enough(self, now_us: int) -> bool:
+        """Whether no member that keeps a time is likely to be heard any more."""
+        heard = len(self._others_us) + 1
+        if not self._settles_us:
+            self._settles_us = now_us + limits.CLOCK_SETTLE_MS * 1_000
+        has_majority = now_us >= self._settles_us and 2 * heard > len(self._members)
+        return not self._is_behind and (heard >= len(self._members) > 0 or has_majority)
+
+    def _wake(self) -> bool:
+        """Add the time for which the machine was suspended to all offsets, and return whether there was any."""
+        slept_us = self._asleep_us() - self._slept_us
+        if slept_us < NEAR_US // 2:
+            return False
+        self._slept_us += slept_us
+        self._own_us += slept_us
+        self._median_us += slept_us
+        self._others_us = {node: at_us + slept_us for node, at_us in self._others_us.items()}
+        self._kept_us.clear()
+        if self._since_us is not None:
+            self._since_us += slept_us
+        return True
+
+    def _uptime_us(self) -> int:
+        return self.monotonic_ns() // 1_000
+
+    def _offset_us(self) -> int:
+        return self._clock.wall_us() - self._uptime_us()
+
+
+def _median(offsets_us: list[int]) -> int:
+    return sorted(offsets_us)[(len(offsets_us) - 1) // 2]

@@ -15,6 +15,7 @@ from uuid import UUID
 import msgspec
 
 from ourodb.base.ports import Address
+from ourodb.base.timeline import ClockStep
 from ourodb.cluster.metadata.restore_state import Source
 from ourodb.cql.auth.changes import AccessChange, CreateRole
 from ourodb.cql.schema.changes import decode_change
@@ -346,6 +347,17 @@ class ScheduleBackups(_Command, frozen=True, tag="schedule_backups"):
     recipients: tuple[str, ...] = ()
 
 
+class StepClock(_Command, frozen=True, tag="step_clock"):
+    """Records a step of the clocks, which the nodes then follow. Only from RELEASE_7 on.
+
+    Attributes:
+        after: the count of steps that the sender knew. With another count, the command has no effect.
+    """
+
+    after: int
+    step: ClockStep
+
+
 class BeginRestore(_Command, frozen=True, tag="begin_restore"):
     """Begins a restore; see ``restores.Restore``. Only from RELEASE_3 on, as the next three.
 
@@ -469,6 +481,7 @@ Command: TypeAlias = (
     | BeginBackup
     | EndBackup
     | ScheduleBackups
+    | StepClock
     | BeginRestore
     | NodeLoaded
     | FinishRestore
@@ -548,6 +561,8 @@ def summary(command: Command) -> str:
         return f"{tag} step {command.step}"
     if isinstance(command, BeginBackup | ScheduleBackups):
         return f"{tag} {command.target or 'off'}"
+    if isinstance(command, StepClock):
+        return f"{tag} by {command.step.by_us / 1e6:+.1f} s"
     if isinstance(command, EndBackup):
         return f"{tag} {command.name or command.error}"
     if isinstance(command, BeginRestore):

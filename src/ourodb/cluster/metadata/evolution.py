@@ -71,6 +71,7 @@ from ourodb.cluster.metadata.commands import (
     RestoreSeen,
     ScheduleBackups,
     SplitRange,
+    StepClock,
     Suspect,
     TakeSeat,
     UpdateMember,
@@ -310,6 +311,12 @@ def _without_events(rule: Callable[[ClusterView, Any], ClusterView]) -> Callable
     return lambda view, command: (rule(view, command), ())
 
 
+def _step_clock(view: ClusterView, command: StepClock) -> _Step:
+    if command.after != view.timeline.count:
+        return view, ()
+    return replace(view, timeline=view.timeline.with_step(command.step)), ()
+
+
 _CARRIERS: dict[type[Command], Callable[[ClusterView, Any], _Step]] = {
     FoundCluster: _without_events(member_rules.founded),
     AddMember: _without_events(member_rules.added),
@@ -351,6 +358,7 @@ _CARRIERS: dict[type[Command], Callable[[ClusterView, Any], _Step]] = {
         replace(view, backups=backups.scheduled(view.backups, command)),
         (),
     ),
+    StepClock: _step_clock,
     TakeSeat: _take_seat,
     LeaveSeat: lambda view, command: (seat_rules.left(view, command), ()),
     ChooseServers: lambda view, command: (seat_rules.chosen(view, command), ()),

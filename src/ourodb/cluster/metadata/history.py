@@ -73,19 +73,21 @@ def recorded(before: ClusterView, after: ClusterView, at_us: int) -> ClusterView
         return after
     # A backup under way needs the versions since its moment, however long it takes.
     now_us = at_us if after.backups.run is None else min(at_us, after.backups.run.began_us)
+    timeline = after.timeline
+    stamp_us = at_us and timeline.timestamp_at(at_us)
     keyspaces = after.schema.keyspaces
     gone, come, _, _ = changed(before.schema, after.schema)
     histories = copy_of(before.histories)
     for keyspace in gone:
         histories.pop(keyspace.name, None)
-    for keyspace in (*come, *_due(after.schema, before.histories, now_us)):
+    for keyspace in (*come, *_due(after.schema, before.histories, timeline.timestamp_at(now_us))):
         name = keyspace.name
-        history = _followed(before, keyspace, at_us) if keyspace.has_leaders else None
+        history = _followed(before, keyspace, stamp_us) if keyspace.has_leaders else None
         if history is not None:
             # A retention that is raised brings nothing back.
             former = before.schema.keyspaces.get(name, keyspace)
             kept_s = min(retention_s(before, former), retention_s(after, keyspace))
-            needed = history.after(now_us - kept_s * MICROS)
+            needed = history.after(timeline.timestamp_ago(now_us, kept_s * MICROS))
             histories[name] = history.without(len(history.versions) - len(needed))
     return replace(after, histories=_bounded(histories, keyspaces))
 

@@ -116,7 +116,8 @@ def finished(view: ClusterView, command: FinishRestore) -> tuple[ClusterView, tu
     run = _running(view, command.restore)
     if is_moving(view, run) or needed(view, run, lacking(view, run)):
         raise InvalidRequest("the restore can't end yet: not all nodes have loaded their rows")
-    if command.at_us <= run.at_us:
+    stamp_us = view.timeline.timestamp_at(command.at_us)
+    if stamp_us <= run.at_us:
         # Ranges stamp their writes later than this entry (``history``), and so later than the restored rows.
         raise InvalidRequest("the restore can't end before its moment")
     epoch, at_us = view.epoch + 1, command.at_us
@@ -128,7 +129,7 @@ def finished(view: ClusterView, command: FinishRestore) -> tuple[ClusterView, tu
     for source, definition in zip(run.keyspaces, run.definitions, strict=True):
         before = schema.keyspaces[source.keyspace]
         both = _combined(before, run, source, definition)
-        schema = installed(schema, both, incarnations[source.keyspace], epoch, at_us)
+        schema = installed(schema, both, incarnations[source.keyspace], epoch, stamp_us)
         events += events_between(before, schema.keyspaces[source.keyspace])
     schema = with_redefinitions(view.schema, replace(schema, epoch=schema.epoch + 1), epoch)
     access = follow_schema(view.access, view.schema, schema)

@@ -16,6 +16,7 @@ import msgspec
 
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
+from ourodb.base.timeline import NO_STEPS, Timeline
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.restore_state import Restores
@@ -80,6 +81,7 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     all_serve: bool = False
     seats: list[Seat] = []
     absent: tuple[NodeId, ...] = ()
+    timeline: Timeline | None = None
 
 
 # The hook is for the options of a replication, which are a read-only mapping.
@@ -107,6 +109,7 @@ def encode_view(view: ClusterView) -> bytes:
         seat=view.seat if view.seat.number else None,
         seats=list(view.seats.values()),
         absent=() if move is None else move.absent,
+        timeline=view.timeline if view.timeline.count else None,
     )
     return bytes([VERSION]) + zlib.compress(_encoder.encode(written), 1)
 
@@ -167,5 +170,6 @@ def decode_view(encoded: bytes) -> ClusterView:
         access=_read_access(read.access),
         backups=read.backups or Backups(),
         seat=read.seat or Seat(),
+        timeline=read.timeline or NO_STEPS,
         seats=MappingProxyType({seat.number: seat for seat in read.seats}),
     )

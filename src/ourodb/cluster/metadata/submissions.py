@@ -147,7 +147,10 @@ class Submissions:
 
     def submit_change(self, change: Change, done: OnApplied, creator: str = "", least_us: int = 0) -> None:
         """See ``Metadata.submit``."""
-        command = ChangeSchema(encode_change(change), creator, max(self._consensus.wall_us, least_us))
+        # The command has a time, while ``least_us`` is a timestamp, which may be ahead of the clocks.
+        timeline, now_us = self._consensus.view.timeline, self._consensus.wall_us
+        at_us = now_us if timeline.timestamp_at(now_us) >= least_us else timeline.time_of(least_us)
+        command = ChangeSchema(encode_change(change), creator, at_us)
         self._begin(command, "Changing the schema", lambda view: check_change(view, change), True, done)
 
     def submit_command(self, command: Command, done: OnApplied, *, spreads: bool = True) -> None:

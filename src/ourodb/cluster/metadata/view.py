@@ -17,6 +17,7 @@ from typing import Final
 from uuid import UUID
 
 from ourodb.base.ports import NodeId
+from ourodb.base.timeline import NO_STEPS, Timeline
 from ourodb.cluster.gossip.features import RELEASE_1, RELEASE_4
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
@@ -70,6 +71,7 @@ class ClusterView:
         seat: the node that runs open transactions. While all serve it is free, and has the last number given.
         all_serve: each node may have a seat of its own.
         seats: those that stand then, by their numbers, ascending.
+        timeline: the steps of the clocks.
         feature_level: a level that all members have (``cluster.gossip.features``).
     """
 
@@ -102,6 +104,7 @@ class ClusterView:
     seat: Seat = field(default_factory=Seat)
     all_serve: bool = False
     seats: Mapping[int, Seat] = field(default_factory=lambda: MappingProxyType({}))
+    timeline: Timeline = NO_STEPS
 
     def seat_stands(self, number: int) -> bool:
         """If not, the seat has ended, or this view lags."""

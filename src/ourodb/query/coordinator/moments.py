@@ -24,8 +24,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from ourodb.base.ports import MICROS
+from ourodb.base.timeline import ClockStep
 from ourodb.cql.wire.primitives import Value
-from ourodb.errors import RequestError, Unavailable
+from ourodb.errors import InvalidRequest, RequestError, Unavailable
 from ourodb.query.coordinator.coordinator import Coordinator
 from ourodb.query.coordinator.isolation import RESTARTS_MAX, PresentRead, TornRead
 from ourodb.query.coordinator.paging import PagingSeal
@@ -69,12 +70,13 @@ class ReadMoments:
         if not routes.keyspace.has_leaders:
             return False
         at_us, now_s = self._of_pages(plan, options, routes.keyspace.history_seconds)
-        at_us = at_us or plan.at_us(values, options)
+        if not at_us and plan.names_moment:
+            at_us = self._named(plan.at_us(values, options), options)
         if at_us:
-            kept_us = routes.keyspace.history_seconds * MICROS
-            if plan.names_moment and at_us < options.clock.wall_us() - kept_us:
+            timeline, kept_us = self._coordinator.cluster.timeline, routes.keyspace.history_seconds * MICROS
+            if plan.names_moment and at_us < timeline.timestamp_ago(options.clock.wall_us(), kept_us):
                 raise not_kept(routes.keyspace)
-            options.at_us, options.now_s = at_us, now_s or at_us // MICROS
+            options.at_us, options.now_s = at_us, now_s or self._second_of(at_us, options)
             return False
         if not plan.is_of_many and not options.restarts:
             return False
@@ -91,7 +93,7 @@ class ReadMoments:
         def told(moment: int | RequestError) -> None:
             if isinstance(moment, int):
                 moment = self._lasting(moment, routes.keyspace.history_seconds)
-                options.at_us, options.now_s = moment, max(options.now_s, moment // MICROS)
+                options.at_us, options.now_s = moment, max(options.now_s, self._second_of(moment, options))
                 command.now_s = options.now_s
                 chosen(None, command)
             else:
@@ -143,7 +145,7 @@ class ReadMoments:
     def of_keyspaces(
         self, names: Iterable[str], level: int, chosen: Callable[[int | RequestError], None]
     ) -> None:
-        """Call ``chosen`` with a moment (us) as of which all these keyspaces can be read; 0: none is needed."""
+        """Call ``chosen`` with a time (us) as of which all these keyspaces can be read; 0: none is needed."""
         routes = _spans_by_range(
             part for name in names for part in self._coordinator.routes(name).between(*EVERYWHERE)
         )
@@ -153,14 +155,36 @@ class ReadMoments:
         kept_s = min(route.keyspace.history_seconds for route in routes)
 
         def told(moment: int | RequestError) -> None:
-            chosen(self._lasting(moment, kept_s) if isinstance(moment, int) else moment)
+            if isinstance(moment, int):
+                timeline = self._coordinator.cluster.timeline
+                moment = timeline.time_of(self._lasting(moment, kept_s))
+            chosen(moment)
 
         choose_moment(self._coordinator.range_client, routes, level, told)
 
+    def _named(self, time_us: int, options: ExecuteOptions) -> int:
+        """Return the moment that the time of AS OF names. Raises InvalidRequest if it is ambiguous."""
+        if options.is_clusters_time:
+            return self._coordinator.cluster.timeline.timestamp_at(time_us)
+        found = self._coordinator.range_client.range_store.timeline_for_names(0).timestamp_of(time_us)
+        if isinstance(found, ClockStep):
+            raise InvalidRequest(
+                f"AS OF: a step of the clocks has made {found.times} ambiguous; see ouro clock"
+            )
+        return found
+
+    def _second_of(self, moment_us: int, options: ExecuteOptions) -> int:
+        """Return the second as of which TTLs expire at a moment. They count by the clocks, which it may be ahead of."""
+        timeline = self._coordinator.cluster.timeline
+        if not timeline.steps:
+            return moment_us // MICROS
+        return min(timeline.time_of(moment_us), options.clock.wall_us()) // MICROS
+
     def _lasting(self, last_us: int, kept_s: int) -> int:
         """Return the time of the last change, or the present if its history may expire during the read."""
-        now_us = self._coordinator.fetches.clock.wall_us()
-        return now_us if now_us - last_us > kept_s * MICROS // 2 else last_us
+        timeline, now_us = self._coordinator.cluster.timeline, self._coordinator.fetches.clock.wall_us()
+        is_old = last_us < timeline.timestamp_ago(now_us, kept_s * MICROS // 2)
+        return timeline.timestamp_at(now_us) if is_old else last_us
 
     def _of_pages(self, plan: SelectPlan, options: ExecuteOptions, kept_s: int) -> tuple[int, int]:
         """Return the earlier pages' moment and their second of expiry; zeros: they had none, or another will do."""

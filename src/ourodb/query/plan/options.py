@@ -41,13 +41,14 @@ class ExecuteOptions:
         partitions: (keyspace, position) of the only ones to change; None: all that the statements name.
         epoch: of the metadata log, as of which the statement is compiled.
         is_clients_now: the client has sent ``now_s``.
+        is_clusters_time: the time of AS OF comes from a node's clock, as for a join, so no step makes it ambiguous.
         counts_rows_read: ``page_size`` counts the rows that fail a filter too, so a page may be short or empty.
     """
 
     __slots__ = (
         "at_us", "avoided", "calls", "clock", "consistency", "counts_rows_read", "draws", "epoch", "is_clients_now",
-        "keyspace", "lacks_moment", "now_s", "page_size", "paging_state", "partitions", "random", "restarts",
-        "serial_consistency", "timestamp_us", "version",
+        "is_clusters_time", "keyspace", "lacks_moment", "now_s", "page_size", "paging_state", "partitions", "random",
+        "restarts", "serial_consistency", "timestamp_us", "version",
     )  # fmt: skip
 
     def __init__(
@@ -80,7 +81,7 @@ class ExecuteOptions:
         self.is_clients_now = is_clients_now
         self.at_us = self.restarts = 0
         self.avoided: tuple[NodeId, ...] = ()
-        self.counts_rows_read = self.lacks_moment = False
+        self.counts_rows_read = self.lacks_moment = self.is_clusters_time = False
         self.calls: Calls | None = None
         self.draws: Draws | None = None
         self.partitions: frozenset[tuple[str, bytes]] | None = None

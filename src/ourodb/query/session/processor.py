@@ -30,6 +30,7 @@ from ourodb.cql.schema.evolution import have_same_functions
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.cql.schema.system import NodeInfo
+from ourodb.cql.wire.codes import IN_COLUMNS
 from ourodb.cql.wire.requests import (
     Execute,
     Query,
@@ -399,6 +400,7 @@ class QueryProcessor:
         options = self._options(session, parameters, session.keyspace)
         options.calls = answer.calls
         options.counts_rows_read = session.connection.options.get("DRIVER_NAME") == DRIVER_NAME
+        options.is_clusters_time = plan.names_moment and IN_COLUMNS in session.connection.options
         answer.skips_metadata = parameters.skip_metadata and not (options.version < 5 and plan.may_change)
         self._reads.run(plan, parameters.values, options, answer)
 

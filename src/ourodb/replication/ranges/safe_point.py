@@ -50,10 +50,10 @@ class SafePoint:
         ]
         self._recent_us.append(min(map(safe_point_of, states), default=NOT_HELD_US))
         now_us = self._ports.clock.wall_us()
-        bound_us = now_us - (past.kept_s + limits.SNAPSHOT_HOLD_S_MAX) * MICROS
+        bound_us = view.timeline.timestamp_ago(now_us, (past.kept_s + limits.SNAPSHOT_HOLD_S_MAX) * MICROS)
         heard_us = max(min(self._recent_us), bound_us)
         self.held_us = heard_us if all(state.generation for state in states) else bound_us
         if self._ports.store.read_only is None:
-            past.hold(self.held_us, (now_us - heard_us) // MICROS)
+            past.hold(self.held_us, view.timeline.age_us(now_us, heard_us) // MICROS)
         else:
             past.hold(NOT_HELD_US, 0)

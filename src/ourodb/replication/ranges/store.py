@@ -18,6 +18,7 @@ import structlog
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import DATA, URGENT, Link, NodeId, Timer
+from ourodb.base.timeline import Timeline
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cluster.metadata.view import ClusterView, blank_view
 from ourodb.cluster.peer.messages import Verb
@@ -126,6 +127,8 @@ class RangeStore:
         affinity: the nodes that send the ranges their steps.
         safe_point: how far back PostgreSQL's snapshots need the history.
         is_past_held: no old values or truncated tables expire, since a backup is about to copy the store.
+        is_time_settled: if not, the node has only its own clock, by which nothing may expire.
+        timeline_for_names: see ``ClockWatch.timeline``.
         on_locks_adopted: called with the row locks that a replica has taken over from the leader before it.
     """
 
@@ -149,6 +152,8 @@ class RangeStore:
         ports, rows, peers = bulk.ports, bulk.rows, bulk.peers
         self.replicas: dict[int, RangeReplica] = {}
         self.is_past_held = False
+        self.is_time_settled: Callable[[], bool] = lambda: True
+        self.timeline_for_names: Callable[[int], Timeline] = lambda heard_us: self._view.timeline
         self.safe_point = SafePoint(ports)
         self.on_locks_adopted: Callable[[RowLocks], None] = lambda table: None
         self._logs = logs
@@ -332,6 +337,8 @@ class RangeStore:
                 intent_table = self._intent_tables[name] = make_intent_table(name, first)
                 self._rows.register(intent_table, intent_table_keys(intent_table))
                 self._pasts[name] = Past(self._ports.store, intent_table.incarnation, HISTORY_SECONDS)
+        for past in self._pasts.values():
+            past.timeline = view.timeline
         _, keyspaces, _, tables = changed(before.schema, view.schema)
         # A schedule of backups sets the retention of all.
         is_for_all = before.backups.schedule != view.backups.schedule
@@ -348,6 +355,14 @@ class RangeStore:
     def _follow_safe_point(self) -> None:
         if POSTGRES_KEYSPACE in self._pasts:
             self.safe_point.hold_back(self._pasts[POSTGRES_KEYSPACE], self._view)
+
+    def timestamp_us(self) -> int:
+        """Return the timestamp for the present time."""
+        return self._view.timeline.timestamp_at(self._ports.clock.wall_us())
+
+    def last_change_us(self) -> int:
+        """Return the latest timestamp in this node's replicas."""
+        return max([replica.last_us for replica in self.replicas.values()], default=0)
 
     def held_since_us(self) -> int:
         """Return the earliest moment that a snapshot of PostgreSQL may need."""
@@ -533,7 +548,7 @@ class RangeStore:
         stirred = self.quiescence.take_awake()
         self.loads.tick(stirred)
         self._follow_safe_point()
-        if not self.is_past_held:
+        if not self.is_past_held and self.is_time_settled():
             for past in self._pasts.values():
                 # If the store refuses writes, the next call tries again.
                 with suppress(OuroError):

@@ -11,7 +11,7 @@ from typing import Any, Final
 from ourodb.backup.targets.encryption import hints_of
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
-from ourodb.cluster.metadata.backups import Backups, Schedule
+from ourodb.cluster.metadata.backups import Run, Schedule
 from ourodb.cluster.metadata.restore_state import Restore
 from ourodb.node.member import Member
 
@@ -31,7 +31,7 @@ def backups_report(node: Member) -> dict[str, Any]:
             "name": last.name,
             "target": last.target,
             "moment_us": last.moment_us,
-            "age_s": _age_s(last.moment_us, now_us),
+            "age_s": _age_s(backup_time_us(node, last), now_us),
             "bytes": last.bytes,
         }
     if failed is not None:
@@ -55,12 +55,19 @@ def backups_report(node: Member) -> dict[str, Any]:
             "is_overdue": is_overdue(schedule, now_us),
             "failures": schedule.failures,
         }
-    texts, restore = _texts(backups, now_us), node.view.restores.run
+    texts, restore = _texts(node, now_us), node.view.restores.run
     if restore is not None:
         names = [source.keyspace for source in restore.keyspaces]
         report["restore"] = {"target": restore.target, "began_us": restore.began_us, "keyspaces": names}
         texts.append(_restore_text(restore, now_us))
     return {**report, "texts": texts}
+
+
+def backup_time_us(node: Member, run: Run) -> int:
+    """Return the time of a backup's data by the present clocks. Its moment is a timestamp, which may be ahead."""
+    now_us = node.ports.clock.wall_us()
+    time_us = now_us - node.view.timeline.age_us(now_us, run.moment_us)
+    return min(time_us, run.ended_us) if run.moment_us > run.ended_us else time_us
 
 
 def is_overdue(schedule: Schedule, now_us: int) -> bool:
@@ -97,11 +104,12 @@ def warnings_of_backups(node: Member) -> tuple[list[str], str]:
     return found, "The leader of the metadata log has to begin it; `ouro metadata` shows that node."
 
 
-def _texts(backups: Backups, now_us: int) -> list[str]:
+def _texts(node: Member, now_us: int) -> list[str]:
+    backups = node.view.backups
     last, failed, run, schedule = backups.last, backups.failed, backups.run, backups.schedule
     texts = []
     if last is not None:
-        age = _since(last.moment_us, now_us)
+        age = _since(backup_time_us(node, last), now_us)
         texts.append(f"The last backup is {age} old: {last.name} in {last.target}")
     if failed is not None and (schedule is None or schedule.failed != failed):
         age = _since(failed.ended_us, now_us)
@@ -128,7 +136,7 @@ def _schedule_text(schedule: Schedule, now_us: int, *, is_running: bool) -> str:
         return f"{text}; paused"
     since_us, wait_s = schedule.next_run
     left_s = wait_s - _age_s(since_us, now_us)
-    return text if is_running or left_s <= 0 else f"{text}; the next in {_rounded(left_s)}"
+    return text if is_running or left_s <= 0 else f"{text}; the next in {rounded_duration(left_s)}"
 
 
 def _restore_text(restore: Restore, now_us: int) -> str:
@@ -161,7 +169,7 @@ def _age_s(moment_us: int, now_us: int) -> int:
 
 
 def _since(moment_us: int, now_us: int) -> str:
-    return _rounded(_age_s(moment_us, now_us))
+    return rounded_duration(_age_s(moment_us, now_us))
 
 
 def duration_text(seconds: int) -> str:
@@ -169,7 +177,7 @@ def duration_text(seconds: int) -> str:
     return next(f"{seconds // length}{unit}" for unit, length in UNITS if seconds % length == 0)
 
 
-def _rounded(seconds: int) -> str:
+def rounded_duration(seconds: int) -> str:
     """Format a duration in the largest unit of which it has two."""
     return next(
         (f"{seconds // length}{unit}" for unit, length in UNITS if seconds >= 2 * length), f"{seconds}s"

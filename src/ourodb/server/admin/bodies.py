@@ -98,6 +98,10 @@ class Recovery(Struct):
     confirm: bool = False
 
 
+class Clock(Struct):
+    accept: bool = False
+
+
 class Upgrade(Struct):
     finish: bool = False
 

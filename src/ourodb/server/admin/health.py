@@ -14,6 +14,7 @@ from ourodb.replication.consistency import quorum
 from ourodb.replication.detours import broken_links
 from ourodb.replication.ranges.placement.slow_nodes import DISK
 from ourodb.server.admin.backups import warnings_of_backups
+from ourodb.server.admin.clock import STEP_REMEDY, lead_remedy, warnings_of_lead, warnings_of_step
 from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
 from ourodb.server.admin.repair import warnings_of_copies
 from ourodb.server.admin.zones import warnings_of_zones
@@ -62,6 +63,8 @@ def problems(
         warnings_of_zones(node.view),
         warnings_of_backups(node),
         warnings_of_options(node),
+        (warnings_of_step(node), STEP_REMEDY),
+        (warnings_of_lead(node), lead_remedy(node)),
         (_of_clocks(node), "Have all machines take the time from the same servers (NTP)."),
         (of_upgrade, ""),
         (shortages, "Start the nodes that are down." if down else MORE_NODES),

@@ -26,7 +26,7 @@ from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.status import LocalServer
 from ourodb.replication.detours import broken_links
-from ourodb.server.admin.backups import is_overdue
+from ourodb.server.admin.backups import backup_time_us, is_overdue
 from ourodb.server.admin.families import Family, Labels, counter, gauge
 from ourodb.server.admin.postgres_metrics import of_activity, of_servers
 from ourodb.server.net.clients import ClientServer
@@ -246,6 +246,16 @@ def _labelled(node: Member) -> list[Family]:
         Family("gauge", "ouro_member_up", "1 for members that this node considers up, else 0.", labels, up),
         Family("gauge", "ouro_member_hints", "Hints that this node keeps for a member.", labels, hints),
         Family("gauge", "ouro_member_clock_ahead_seconds", ahead, labels, ahead_s),
+        gauge(
+            "ouro_clock_step_seconds",
+            "How far the clocks have stepped ahead of the time that the cluster keeps; negative if back.",
+            node.foundation.time.step_us / MICROS,
+        ),
+        gauge(
+            "ouro_timestamps_ahead_seconds",
+            "How far the commit timestamps are ahead of the cluster's time; 0 up to two seconds.",
+            node.clock_watch.lead_us / MICROS,
+        ),
     ]
 
 
@@ -325,7 +335,7 @@ def _backups(node: Member) -> list[Family]:
         gauge(
             "ouro_backup_time_seconds",
             "Unix time of the data in the last backup; 0 if there is none.",
-            0 if last is None else last.moment_us / MICROS,
+            0 if last is None else backup_time_us(node, last) / MICROS,
         ),
         gauge(
             "ouro_backup_interval_seconds",

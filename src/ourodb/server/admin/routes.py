@@ -13,7 +13,7 @@ from ourodb.backup.taking.schedule import Wanted
 from ourodb.base.addresses import host_and_port
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
-from ourodb.server.admin import bodies, operations, ranges, repair, status, storage, upgrade
+from ourodb.server.admin import bodies, clock, operations, ranges, repair, status, storage, upgrade
 from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Probe, Run, RunEnd, RunFile, RunJob
 from ourodb.server.admin.changes import changes
 from ourodb.server.admin.handover import Handovers
@@ -72,6 +72,7 @@ def route_table(
         Route("GET", "/storage", MONITOR, None, partial(storage.storage_report, node)),
         Route("GET", "/stopping", MONITOR, None, readiness.report_stopping),
         Route("GET", "/heal", MONITOR, None, partial(operations.healing_report, node)),
+        Route("GET", "/clock", MONITOR, None, partial(clock.clock_report, node)),
         Route("GET", "/upgrade", MONITOR, None, partial(upgrade.upgrade_report, node)),
         Route("GET", "/repair", MONITOR, None, partial(repair.repairs_report, node)),
         Route("GET", "/snapshots", MONITOR, None, snapshots.report),
@@ -88,6 +89,7 @@ def route_table(
         Route("POST", "/decommission", OPERATE, bodies.Removal, decommission),
         Route("POST", "/remove", OPERATE, bodies.Removal, _awaited(operations.remove, node)),
         Route("POST", "/heal", OPERATE, bodies.Healing, _awaited(operations.heal, node)),
+        Route("POST", "/clock", OPERATE, bodies.Clock, _awaited(clock.accept_step, node)),
         Route("POST", "/upgrade", OPERATE, bodies.Upgrade, _awaited(upgrade.finish_upgrade, node)),
         Route("POST", "/repair", OPERATE, bodies.Scope, partial(repair.repair, node)),
         Route("POST", "/rebalance", OPERATE, None, _awaited(operations.rebalance, node)),

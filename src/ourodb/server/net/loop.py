@@ -26,6 +26,12 @@ class SystemClock:
     """Asked often, so without a function of ours in between."""
 
 
+def asleep_us() -> int:
+    """Return how long the machine has been suspended since it booted."""
+    # In this order, a delay between the two readings can't look like a sleep.
+    return (time.clock_gettime_ns(time.CLOCK_BOOTTIME) - time.monotonic_ns()) // 1000
+
+
 class SystemRandom:
     """The operating system's generator. It only seeds the numbers: they are no secrets, and drawn often."""
 

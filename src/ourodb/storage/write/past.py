@@ -23,6 +23,7 @@ from operator import itemgetter
 from typing import Final
 
 from ourodb.base.ports import MICROS, Later, Store, Write, value_of
+from ourodb.base.timeline import NO_STEPS, Timeline
 from ourodb.errors import StoreError
 from ourodb.storage.engine.families import DATA, METADATA, PAST, PAST_SINCE
 from ourodb.storage.records.keys import RANGE_TOMBSTONE
@@ -126,6 +127,7 @@ class Past:
         kept_s: the least time for which old values are kept.
         forgotten_us: old values up to this time may have been deleted.
         spoiled_us: the rows as of an earlier time can be read, but may be no state that the keyspace ever had.
+        timeline: converts the node's time to the timestamps of changes.
         schema_us: the time of the keyspace's last schema change, which all new changes of rows follow.
         emptied_us: that of the last one that truncated, dropped or replaced a table.
         incomplete: by range, a test for the positions whose old values are still being fetched.
@@ -150,6 +152,7 @@ class Past:
         self.forgotten_us = int.from_bytes(value_of(store, METADATA, self._forgotten_key) or b"", "big")
         self._spoiled_key = b"past-spoiled/" + _prefix(keyspace)
         self.spoiled_us = int.from_bytes(value_of(store, METADATA, self._spoiled_key) or b"", "big")
+        self.timeline: Timeline = NO_STEPS
         self.schema_us = 0
         self.emptied_us = 0
         self.incomplete: dict[int, Callable[[bytes], bool]] = {}
@@ -189,7 +192,11 @@ class Past:
 
     def needed_since_us(self, now_us: int) -> int:
         """Return the earliest moment that the retention or a snapshot asks for."""
-        return min(now_us - self.kept_s * MICROS, self._held_us)
+        return min(self.retained_since_us(now_us), self._held_us)
+
+    def retained_since_us(self, now_us: int) -> int:
+        """Return the earliest moment that the retention asks for."""
+        return self.timeline.timestamp_ago(now_us, self.kept_s * MICROS)
 
     def _begin(self, at_us: int) -> bytes:
         """Switch to the period of a change, creating it if needed; return the prefix of its keys."""

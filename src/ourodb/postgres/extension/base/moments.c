@@ -7,6 +7,7 @@
 #include "oldest_moments.h"
 #include "servers.h"
 #include "shared_memory.h"
+#include "timeline.h"
 #include "timestamp_requests.h"
 
 #include "access/xact.h"
@@ -20,6 +21,7 @@ Moment *gateway_moment_of_wait;
 static pg_atomic_uint64 *last_heard;
 static pg_atomic_uint64 *least_proposal; /* The gateway may move earlier proposals. */
 static pg_atomic_uint64 *lead_us;        /* How far this machine's clock is ahead of the gateway's. */
+static pg_atomic_uint64 *slow_base;      /* The gateway's clock has reached this plus half of this machine's. */
 uint64 observation_count;
 static int outside_call_count;
 static Moment last_locked; /* The latest commit time of the values that this backend's locks have brought. */
@@ -36,6 +38,7 @@ void moments_init(void) {
     pg_atomic_init_u64(last_heard, 0);
     least_proposal = shared_memory(sizeof *least_proposal);
     lead_us = shared_memory(sizeof *lead_us);
+    slow_base = shared_memory(sizeof *slow_base);
     timestamp_requests_init();
 }
 
@@ -59,12 +62,16 @@ Moment moments_note_present(Moment present, TimestampTz sent) {
     uint64 most = Max(wall_at(GetCurrentTimestamp()), present) - present;
     uint64 lead = pg_atomic_read_u64(lead_us);
     if (lead < least || lead > most) pg_atomic_write_u64(lead_us, least);
+    pg_atomic_write_u64(slow_base, present - wall_at(GetCurrentTimestamp()) / 2);
     return note_time(present);
 }
 
-/* The wall clock only keeps the moment of an idle server within the history. A future one would see later commits. */
+/* The wall clock only keeps the moment of an idle server within the history. A future one would see later commits.
+ * A gateway that is ahead of this machine's clock runs at half speed at least (timeline.h), and its history expires.
+ */
 Moment gateway_propose_moment(void) {
-    Moment wall = moment_at(GetCurrentTimestamp());
+    TimestampTz now = GetCurrentTimestamp();
+    Moment wall = Max(moment_at(now), pg_atomic_read_u64(slow_base) + wall_at(now) / 2);
     Moment heard = gateway_last_heard();
     oldest_moment_note(Max(wall, heard));
     return Max(wall, heard) | MOMENT_PROPOSED;
@@ -228,7 +235,9 @@ void gateway_fix_moment(Moment *moment) {
 Moment gateway_new_moment(void) {
     Line *line = connection_line(CONNECTION_MAIN);
     line_add_head(line, (Request){.verb = VERB_MOMENT, .flags = FLAG_LASTING});
-    Moment moment = note_time(answer_accepted(line_await(line)).moment);
+    Answer answer = answer_accepted(line_await(line));
+    Moment moment = note_time(answer.moment);
+    timeline_note(&answer);
     gateway_catch_up(moment);
     return moment;
 }

@@ -7,6 +7,7 @@
 #include "pgoutput.h"
 
 #include "../base/errors.h"
+#include "../base/timeline.h"
 #include "../format/rows.h"
 #include "reader.h"
 #include "styles.h"
@@ -299,7 +300,7 @@ void output_send(Output *output, List *records) {
     output->transaction = (ReorderBufferTXN){.xid = ((FeedRecord *)linitial(records))->head.xid,
                                              .final_lsn = lsn_of_commit(time),
                                              .end_lsn = lsn_behind(time),
-                                             .xact_time.commit_time = time + time_t_to_timestamptz(0)};
+                                             .xact_time.commit_time = time_of_moment(time)};
     output->has_begun = false;
     uint64 left = 0;
     foreach_ptr(FeedRecord, record, records) left += record->head.item_count;

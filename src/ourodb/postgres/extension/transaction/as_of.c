@@ -5,6 +5,7 @@
 #include "../base/errors.h"
 #include "../base/oldest_moments.h"
 #include "../base/release.h"
+#include "../base/timeline.h"
 #include "../format/catalog_keys.h"
 #include "../format/column_forms.h"
 #include "../format/rows.h"
@@ -82,14 +83,16 @@ static void assign_setting(const char *text, void *extra) {
 
 Moment as_of_named(void) {
     require_release_5("ourodb.as_of");
-    TimestampTz epoch = time_t_to_timestamptz(0), now = gateway_new_moment() + epoch, time = wanted->time;
+    Moment present = gateway_new_moment();
+    TimestampTz now = time_of_moment(present), time = wanted->time;
     if (time == 0)
         time = DatumGetTimestampTz(DirectFunctionCall2(timestamptz_pl_interval, TimestampTzGetDatum(now),
                                                        IntervalPGetDatum(&wanted->distance)));
-    if (time > now)
+    Moment moment = moment_of_time(Max(time, 0));
+    if (moment > present)
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE), errmsg("ourodb.as_of lies in the future"),
                 errdetail("The cluster's time is %s.", timestamptz_to_str(now)));
-    return gateway_past_moment = Max(time, 0) - epoch;
+    return gateway_past_moment = moment;
 }
 
 Moment *as_of_moment(void) {

@@ -82,9 +82,9 @@ class Cleaner:
             self._alarm.arm()
 
     def _choose(self) -> None:
-        now_us, most = self._wall_us(), limits.CLEARED_SPACES_MAX
-        abandoned = self.spaces.take_ended(ABANDONED, now_us - limits.CLEANER_ABANDONED_MS * 1000, most)
-        dead = self.spaces.take_ended(DEAD, self._needed_since_us(now_us), most - len(abandoned))
+        most = limits.CLEARED_SPACES_MAX
+        abandoned = self.spaces.take_ended(ABANDONED, self._ago_us(limits.CLEANER_ABANDONED_MS * 1000), most)
+        dead = self.spaces.take_ended(DEAD, self._needed_since_us(), most - len(abandoned))
         if dead and self._needs_space():
             self._forget_before(max(dead.values()))
         if not self._ranges.is_lowest:
@@ -101,10 +101,13 @@ class Cleaner:
         self._chosen = sorted(spans)
         self._spans = {each: spans[each] for each in self._chosen}
 
-    def _needed_since_us(self, now_us: int) -> int:
+    def _needed_since_us(self) -> int:
         if self._needs_space():
-            return now_us - limits.CLEANER_FULL_DISK_S * MICROS
-        return self._or_held(now_us - self._retention_s() * MICROS)
+            return self._ago_us(limits.CLEANER_FULL_DISK_S * MICROS)
+        return self._or_held(self._ago_us(self._retention_s() * MICROS))
+
+    def _ago_us(self, span_us: int) -> int:
+        return self._ranges.client.range_store.view.timeline.timestamp_ago(self._wall_us(), span_us)
 
     def _or_held(self, at_us: int) -> int:
         """Return a time, or the safe point if that is earlier."""

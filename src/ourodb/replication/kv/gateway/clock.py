@@ -20,14 +20,19 @@ class SeatClock:
         missed_us: the time of the last commit that took place without an oracle after its client had left.
     """
 
-    def __init__(self, wall_us: Callable[[], int]) -> None:
+    def __init__(self, wall_us: Callable[[], int], timestamp_us: Callable[[], int]) -> None:
+        """
+        Args:
+            timestamp_us: returns the timestamp for the present time (``base.timeline``).
+        """
         self.wall_us = wall_us
+        self._timestamp_us = timestamp_us
         self._now_us = self.opened_us = self.missed_us = self.era = 0
         self._skipped_us = (0, 0)
 
     def now_us(self) -> int:
         """Return the present time, which never falls."""
-        self._now_us = max(self._now_us, self.wall_us())
+        self._now_us = max(self._now_us, self._timestamp_us())
         return self._now_us
 
     def hear(self, at_us: int) -> None:

@@ -48,7 +48,7 @@ class SeatGateway:
         self._on_ended = on_ended
         self._unfenced = 0
         self._fenced_since: dict[int, int] = {}
-        clock = SeatClock(node.clock.wall_us)
+        clock = SeatClock(node.clock.wall_us, node.client.range_store.timestamp_us)
         self._ranges = ranges = SeatRanges(node.client, node.read_server, seat, clock, self._end)
         oracle = OracleClient(ranges)
         transactions = Transactions(node.lock_server, ranges, oracle, node.older_commit)

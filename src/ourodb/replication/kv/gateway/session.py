@@ -96,6 +96,7 @@ from ourodb.replication.kv.messages.protocol import (
     UPDATE,
     WAITING,
     WITH_TIMES,
+    cells_of_timeline,
     decode_cells,
     encode_answer,
     encode_cells,
@@ -388,7 +389,8 @@ class Session:
 
     def _on_lasting_timestamp(self, timestamp: Answer) -> None:
         if timestamp.outcome == DONE:
-            self._reply(OK, timestamp.last_us, ())
+            timeline = self._ranges.client.range_store.timeline_for_names(timestamp.last_us)
+            self._reply(OK, timestamp.last_us, cells_of_timeline(timeline))
         else:
             self._refuse(self._oracle_timeout())
 

@@ -18,6 +18,7 @@ import struct
 from collections.abc import Iterable
 from typing import Final
 
+from ourodb.base.timeline import Timeline
 from ourodb.storage.records import key_values
 from ourodb.storage.records.key_values import MOVED as MOVED
 from ourodb.storage.records.pieces import decode_cells as decode_cells
@@ -333,3 +334,12 @@ def encode_head(number: int, status: int, moment: int, body_bytes: int, flags: i
 def encode_answer(number: int, status: int, moment: int = 0, body: bytes = b"", flags: int = 0) -> bytes:
     """Encode an answer whose cells are already encoded in ``body``."""
     return encode_head(number, status, moment, len(body), flags) + body
+
+
+def cells_of_timeline(timeline: Timeline) -> list[bytes]:
+    """Encode the steps of the clocks as ``timeline.c`` reads them: one cell for all, or none."""
+    steps = [
+        struct.pack(">4q", one.since_us, one.until_us if one.is_resolved else 0, one.at_us, one.timestamp_us)
+        for one in timeline.steps
+    ]
+    return [b"".join(steps)] if steps else []

@@ -75,7 +75,7 @@ class TimestampOracle:
         """The timestamp requests that wait for a new ceiling, with their seats; None if none is being stored."""
         self._held: list[tuple[int, TimestampRequest, OnAnswer]] | None = None
         """The requests that wait for the commit of the catalog's head; None if none is under way."""
-        ahead_us = min(self._now_us - ports.clock.wall_us(), limits.ORACLE_CEILING_US)
+        ahead_us = min(self._now_us - store.timestamp_us(), limits.ORACLE_CEILING_US)
         self._opens_ns = ports.clock.monotonic_ns() + 1000 * ahead_us
         """When a new oracle starts to answer, so that its times don't run ahead of the clocks; 0 once it has."""
 
@@ -97,7 +97,7 @@ class TimestampOracle:
             return
         self._opens_ns = 0
         if request.flags & NEW_TIME or self._now_us > self._ceiling_us or self._lags(request):
-            self._issue_new_time(seat, request, done, self._ports.clock.wall_us())
+            self._issue_new_time(seat, request, done, self._store.timestamp_us())
         else:
             has_values = bool(request.invalidation) or any(each[1] for each in request.forwarded)
             at_us = max(self._now_us + has_values, request.heard_us)
@@ -106,7 +106,7 @@ class TimestampOracle:
     def _lags(self, request: TimestampRequest) -> bool:
         """Whether the answer is a moment, and would drift out of the history."""
         return (
-            request.since_us > 0 and self._ports.clock.wall_us() - self._ceiling_us > limits.MOMENT_LAG_US_MAX
+            request.since_us > 0 and self._store.timestamp_us() - self._ceiling_us > limits.MOMENT_LAG_US_MAX
         )
 
     def _issue_new_time(self, seat: int, request: TimestampRequest, done: OnAnswer, least_us: int) -> None:
@@ -190,7 +190,7 @@ class TimestampOracle:
         for seat, request, done in waiting:
             if error is None and self.is_of(self._replica):
                 # On slow disks or links, the wall clock has passed every ceiling by now.
-                self._issue_new_time(seat, request, done, min(self._ports.clock.wall_us(), ceiling_us - 1))
+                self._issue_new_time(seat, request, done, min(self._store.timestamp_us(), ceiling_us - 1))
             elif isinstance(error, StoreReadOnly):
                 self._issue(seat, request, done, self._now_us, str(error))
             else:

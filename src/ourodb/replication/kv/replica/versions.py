@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.base.ports import MICROS, Later, Pairs
+from ourodb.base.ports import Later, Pairs
 from ourodb.replication.kv.messages.read_messages import Answer, Get, Scan
 from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica.replica import RangeReplica
@@ -58,7 +58,7 @@ class Versions:
             if self._at_us < max(past.forgotten_us, past.needed_since_us(wall_us)):
                 raise NotKept
             # The replica that gave the rows may not have kept more than the retention.
-            if self._at_us < wall_us - past.kept_s * MICROS and self._at_us < self._replica.past_since_us:
+            if self._at_us < past.retained_since_us(wall_us) and self._at_us < self._replica.past_since_us:
                 raise NotKept
 
     def get(self, item: Get, answer: Answer) -> Wait | None:

@@ -105,7 +105,8 @@ class Proposer:
                 self._arm()
         self._locks.await_freed(self._ports.scheduler, self._arm)
         if chosen:
-            stamp = max(self._ports.clock.wall_us(), self.stamp + 1, self._past.schema_us + 1)
+            now_us = self._past.timeline.timestamp_at(self._ports.clock.wall_us())
+            stamp = max(now_us, self.stamp + 1, self._past.schema_us + 1)
             payload, stamp, made = entry_of(chosen, Head(raft.least_match, stamp, self._epoch()))
             index, output = raft.propose(self._driver.now_ms, payload)
             if index is None:

@@ -60,7 +60,7 @@ def open_log(
     is_forced = state.forced < range_.forced
     if has_forgotten or is_forced:
         # The end of the range's log may be lost for good.
-        past.spoil(ports.clock.wall_us())
+        past.spoil(past.timeline.timestamp_at(ports.clock.wall_us()))
     if is_forced:
         if least is not None or not range_.is_left_to(me):
             return 0

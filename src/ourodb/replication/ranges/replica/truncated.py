@@ -171,7 +171,8 @@ class Truncated:
         for incarnation, kept in list(self._kept.items()):
             past = pasts[kept.keyspace]
             kept_s = 0 if needs_space else past.kept_s
-            if kept.until_us + kept_s * MICROS < now_us or kept.until_us <= past.forgotten_us:
+            retained_us = past.timeline.timestamp_ago(now_us, kept_s * MICROS)
+            if kept.until_us < retained_us or kept.until_us <= past.forgotten_us:
                 try:
                     # A failed store refuses this note, and takes the deletion. The next call writes the note.
                     with suppress(StoreReadOnly):

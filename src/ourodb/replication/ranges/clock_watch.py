@@ -1,0 +1,165 @@
+"""Decides when the cluster follows a step of its clocks, and records it in the metadata log (``base.timeline``).
+
+While the clocks have stepped, the nodes hold to their former time (``cluster.gossip.common_time``). A wrong step
+usually ends at the time server's next answer, and a correction doesn't. So the metadata leader follows a step once
+it has lasted. Following a wrong step of days would expire rows and backups for good, so that takes an operator's word.
+
+Timestamps can get ahead of the cluster's time without a step that anybody saw: 0.5.0 followed every step, all nodes may
+start under a wrong clock, and a backup may come from such a cluster. Each node looks for that in its replicas.
+
+A command names the count of steps that its sender knew. So of several nodes that see the same, only the first counts.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import structlog
+
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
+from ourodb.base.timeline import ClockStep, Timeline
+from ourodb.cluster.gossip.common_time import CommonTime
+from ourodb.cluster.gossip.features import RELEASE_7
+from ourodb.cluster.metadata.commands import StepClock
+from ourodb.cluster.metadata.metadata import Metadata
+from ourodb.cluster.metadata.view import ClusterView
+from ourodb.errors import OuroError
+
+log = structlog.get_logger()
+
+
+class ClockWatch:
+    """One member's watch over the cluster's time and timestamps."""
+
+    def __init__(
+        self, time: CommonTime, metadata: Metadata, is_on: bool, last_change_us: Callable[[], int]
+    ) -> None:
+        """
+        Args:
+            is_on: see ``Ports.holds_clock_steps``.
+            last_change_us: returns the latest timestamp in this node's replicas.
+        """
+        self._time = time
+        self._metadata = metadata
+        self._is_on = is_on
+        self._last_change_us = last_change_us
+        self._view = metadata.view
+        self._latest_us = 0
+        """The latest timestamp that the last tick has found."""
+        self._level_us = 0
+        """When the timestamps were last seen in their place; 0: not since this node started."""
+        self._offset_us: int | None = None
+        """The cluster's time less the monotonic clock, at the last tick."""
+        self._has_leapt = self._was_ahead = self._was_holding = self._is_submitting = False
+        self.view_changed(metadata.view)
+
+    def view_changed(self, view: ClusterView) -> None:
+        """Call this before any timestamp is given under the view: its timeline fits only the time after the step."""
+        self._view, timeline = view, view.timeline
+        if self._is_on and not self._time.may_hold and view.feature_level >= RELEASE_7:
+            self._time.may_hold = True
+            self._time.tick()
+        if timeline.count != self._time.steps_known:
+            self._time.follow(timeline.count, timeline.steps[-1].by_us)
+            self._was_ahead, self._level_us = False, min(self._level_us, self._time.wall_us())
+
+    @property
+    def lead_us(self) -> int:
+        """How far the timestamps are ahead of the cluster's time; 0 if that is only the usual skew."""
+        now_us = self._time.wall_us()
+        lead_us = max(self._latest_us, self._view.timeline.timestamp_at(now_us)) - now_us
+        return lead_us if lead_us > limits.CLOCK_LEAD_US_MAX else 0
+
+    @property
+    def wait_us(self) -> int | None:
+        """For how long the held step must have lasted to be followed; None: only an operator's word will do."""
+        step_us = self._time.step_us
+        # A clock that is set forward to the timestamps was wrong before, as after a start with a dead battery.
+        if self._time.is_moved_by_newcomer or 0 < step_us <= 2 * self.lead_us:
+            return 0
+        if abs(step_us) > limits.CLOCK_STEP_UNATTENDED_S_MAX * MICROS:
+            return None
+        return min(max(abs(step_us), limits.CLOCK_HOLD_S_MIN * MICROS), limits.CLOCK_HOLD_S_MAX * MICROS)
+
+    def timeline(self, heard_us: int = 0) -> Timeline:
+        """Return the timeline by which to take a time that somebody names, with what the log doesn't have yet.
+
+        Args:
+            heard_us: a timestamp that the caller has heard of, since this node may have no replica.
+        """
+        doubts = [self._time.doubted_since_us()]
+        if self._is_ahead(max(heard_us, self._latest_us)):
+            doubts.append(min(self._level_us, self._time.wall_us()))
+        since = [each for each in doubts if each is not None]
+        timeline = self._view.timeline
+        return timeline.with_step(ClockStep(_with_margin(min(since)))) if since else timeline
+
+    def tick(self) -> None:
+        """Called every few seconds."""
+        time, view = self._time, self._view
+        time.tick()
+        if not self._is_on or not time.is_checked:
+            return
+        if self._was_holding != bool(time.step_us):
+            self._was_holding = bool(time.step_us)
+            if time.step_us:
+                log.warning(
+                    "the clocks have stepped, and the cluster keeps its time", by_ms=time.step_us // 1000
+                )
+            else:
+                log.info("the cluster's time agrees with the clocks again")
+        changes_us = [history.changed_us for history in view.histories.values()]
+        self._latest_us = max([self._last_change_us(), *changes_us])
+        restored_us = 0 if view.restores.run is None else view.restores.run.at_us
+        latest_us = max(self._latest_us, restored_us)
+        # A node that lags in the log may see timestamps of a step that it has yet to follow. So look twice.
+        was_ahead, self._was_ahead = self._was_ahead, self._is_ahead(latest_us)
+        self._note_level()
+        if not time.may_hold or self._is_submitting:
+            return
+        if was_ahead and self._was_ahead:
+            step = ClockStep(_with_margin(self._level_us), time.wall_us(), latest_us)
+            self._submit(StepClock(view.timeline.count, step))
+        elif time.step_us and self._metadata.leads:
+            wait_us = self.wait_us
+            if wait_us is not None and time.held_us >= wait_us:
+                self._submit(self.following())
+
+    def _note_level(self) -> None:
+        """Move ``_level_us`` along, but not past a step that nothing has recorded: its way back leaves a lead."""
+        now_us = self._time.wall_us()
+        former_us, self._offset_us = self._offset_us, now_us - self._time.monotonic_ns() // 1_000
+        if self._time.may_hold:
+            self._has_leapt = False
+        elif former_us is not None and abs(self._offset_us - former_us) > limits.CLOCK_LEAD_US_MAX:
+            self._has_leapt = True
+        self._level_us = min(self._level_us, now_us) if self._was_ahead or self._has_leapt else now_us
+
+    def following(self) -> StepClock:
+        """Return the command that makes the cluster follow the step which this node holds back."""
+        time, timeline = self._time, self._view.timeline
+        now_us, since_us = time.wall_us(), time.doubted_since_us()
+        assert since_us is not None
+        at_us = now_us + time.step_us
+        timestamp_us = max(at_us, timeline.timestamp_at(now_us))
+        return StepClock(timeline.count, ClockStep(_with_margin(since_us), at_us, timestamp_us, time.step_us))
+
+    def _is_ahead(self, timestamp_us: int) -> bool:
+        """Whether a timestamp is further ahead than the timeline explains."""
+        present_us = self._view.timeline.timestamp_at(self._time.wall_us())
+        return self._is_on and timestamp_us - present_us > limits.CLOCK_LEAD_US_MAX
+
+    def _submit(self, command: StepClock) -> None:
+        def done(outcome: object) -> None:
+            self._is_submitting = False
+            if isinstance(outcome, OuroError):
+                log.warning("a step of the clocks isn't recorded yet", reason=str(outcome))
+
+        self._is_submitting = True
+        self._metadata.submit_member(command, done)
+
+
+def _with_margin(seen_us: int) -> int:
+    """The clocks have stepped a little before a node could see it."""
+    return max(seen_us - limits.CLOCK_STEP_SEEN_US_MAX, 0)

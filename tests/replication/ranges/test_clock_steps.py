@@ -1,0 +1,259 @@
+"""Steps of the clocks, on virtual time. The judge is the simulator's own time, which no step touches.
+
+If this fails, a short error of the time server expires rows or history, a time names the wrong commits, or a backup
+can't be restored.
+"""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from tests.backup.restores import Backup, Loader
+from tests.harness.seated import Seated, key
+from tests.harness.virtual_ring import Ring
+
+from ourodb.backup.load.requests import begin
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.server.admin.clock import clock_report, warnings_of_lead, warnings_of_step
+from ourodb.sim.clock import EPOCH_US
+
+pytestmark = pytest.mark.slow
+
+HOUR_S, DAY_S, YEAR_S = 3_600, 86_400, 365 * 86_400
+KEYSPACE = (
+    "CREATE KEYSPACE ks WITH replication = {{'class': 'SimpleStrategy', 'replication_factor': {}}}"
+    " AND consistency = 'global' AND history_seconds = 60"
+)
+
+
+class Cluster(Seated):
+    """One value is written to a key of PostgreSQL and to a row of CQL, with a TTL of an hour."""
+
+    def __init__(self, nodes: int = 3, *, holds_upgrade: bool = False) -> None:
+        super().__init__(nodes, holds_upgrade=holds_upgrade, holds_clock_steps=True)
+        self.done(0, KEYSPACE.format(nodes))
+        self.done(0, "CREATE TABLE ks.t (id int PRIMARY KEY, n int)")
+        self.run_for(3)
+        self.value = 0
+
+    def step(self, by_s: int, *indexes: int) -> None:
+        for index in indexes or range(len(self.machines)):
+            self.machines[index].jump(by_s * MICROS)
+
+    def true_us(self) -> int:
+        return EPOCH_US + self.world.loop.now_ns // 1000
+
+    def errors_s(self) -> list[int]:
+        """How far each node's time is from the true one."""
+        nodes = [self.node(each.index) for each in self.machines]
+        return [round((node.ports.clock.wall_us() - self.true_us()) / MICROS) for node in nodes]
+
+    def write(self) -> tuple[int, int]:
+        """Write the next value; return it, and a true time that lies a second from any write."""
+        self.value += 1
+        self.connect().commit({key(1): bytes([self.value])})
+        self.done(0, f"UPDATE ks.t USING TTL {HOUR_S} SET n = {self.value} WHERE id = 1")
+        self.run_for(1)
+        time_us = self.true_us()
+        self.run_for(1)
+        return self.value, time_us
+
+    def as_of(self, time_us: int) -> int | None:
+        """The value at a time, on which CQL and PostgreSQL's keys must agree; None: the time is refused."""
+        reply = self.run(0, f"SELECT n FROM ks.t WHERE id = 1 AS OF {time_us // 1000}")
+        moment = self.node(0).clock_watch.timeline().timestamp_of(time_us)
+        if not isinstance(moment, int):
+            assert re.search("ambiguous|still to come", str(reply.error))
+            return None
+        assert reply.error is None, reply.error
+        [value] = self.connect().get(key(1), moment=moment)
+        assert int.from_bytes(reply.rows[0][0], "big") == value[0]
+        return value[0]
+
+    def accept(self) -> None:
+        self.until(lambda: self.node(0).foundation.time.step_us)
+        self.run_for(6)
+        self.submit(self.node(0).clock_watch.following())
+
+    def restart_all(self, by_s: int) -> None:
+        """The clocks are set while no node runs."""
+        for machine in self.machines:
+            machine.kill()
+        self.step(by_s)
+        self._clients.clear()
+        for machine in self.machines:
+            machine.start()
+        self.until(lambda: all(each.is_ready for each in self.machines) and self.is_whole())
+        self.run_for(3)
+        self.take_seat(0)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "by_s", "wrong"),
+    [
+        (3, DAY_S, ()),
+        (3, -YEAR_S, ()),
+        (3, 5, ()),
+        (3, YEAR_S, (0,)),
+        (3, -DAY_S, (1, 2)),
+        (1, YEAR_S, ()),
+        (1, -5, ()),
+    ],
+)
+def test_a_short_step_leaves_no_trace(nodes: int, by_s: int, wrong: tuple[int, ...]) -> None:
+    cluster = Cluster(nodes)
+    written = [cluster.write()]
+    cluster.step(by_s, *wrong)
+    written += [cluster.write() for _ in range(5)]
+    assert cluster.errors_s() == [0] * nodes
+    assert bool(warnings_of_step(cluster.node(0))) == (wrong != (0,))
+    cluster.step(-by_s, *wrong)
+    written += [cluster.write() for _ in range(4)]
+    assert [cluster.as_of(time_us) for _, time_us in written] == [value for value, _ in written]
+    assert clock_report(cluster.node(0))["text"].count("\n") == 0
+
+
+@pytest.mark.parametrize("by_s", [YEAR_S, -YEAR_S, HOUR_S])
+def test_the_oracles_node_starts_under_the_wrong_clocks(by_s: int) -> None:
+    cluster = Cluster()
+    written = [cluster.write()]
+    cluster.step(by_s)
+    cluster.kill(0)
+    cluster.start(0)
+    cluster.lead(key(1), 0)
+    cluster.take_seat(0)
+    written.append(cluster.write())
+    assert cluster.errors_s() == [0, 0, 0]
+    cluster.step(-by_s)
+    written += [cluster.write() for _ in range(4)]
+    assert [cluster.as_of(time_us) for _, time_us in written] == [value for value, _ in written]
+
+
+def test_a_machine_that_was_paused_returns_to_the_others_time() -> None:
+    cluster = Cluster(2)
+    # To the node, an hour that its monotonic clock has missed looks as if only that clock were set back.
+    time = cluster.node(1).foundation.time
+    time._since_us -= HOUR_S * MICROS
+    cluster.run_for(12)
+    assert cluster.errors_s() == [0, 0]
+    assert cluster.node(0).view.timeline.count == 0
+
+
+@pytest.mark.parametrize("wrong_by_s", [30, -30])
+def test_a_small_correction_is_followed_by_itself(wrong_by_s: int) -> None:
+    cluster = Cluster()
+    cluster.restart_all(wrong_by_s)
+    cluster.run_for(2 * abs(wrong_by_s) + 10)
+    cluster.step(-wrong_by_s)
+    held = cluster.write()
+    assert cluster.as_of(held[1]) is None
+    cluster.run_for(limits.CLOCK_HOLD_S_MIN + 10)
+    assert cluster.errors_s() == [0, 0, 0]
+    written = [cluster.write() for _ in range(3)]
+    assert [cluster.as_of(time_us) for _, time_us in (held, *written)] == [
+        None,
+        *(value for value, _ in written),
+    ]
+
+
+def test_a_step_of_days_waits_for_the_operator_and_then_spares_the_history() -> None:
+    cluster = Cluster(1)
+    value, time_us = cluster.write()
+    moment = cluster.connect().moment()
+    cluster.run_for(12)
+    cluster.connect().commit({key(1): b"later"})
+    cluster.step(YEAR_S)
+    cluster.until(lambda: cluster.node(0).foundation.time.step_us)
+    assert cluster.node(0).clock_watch.wait_us is None
+    cluster.accept()
+    cluster.run_for(5)
+    assert cluster.errors_s() == [YEAR_S]
+    assert cluster.connect().get(key(1), moment=moment) == [bytes([value])]
+    assert cluster.as_of(time_us) == value
+
+
+@pytest.mark.parametrize("is_restarted", [False, True], ids=["accepted", "restarted"])
+def test_timestamps_that_are_a_year_ahead_name_times_and_expire(is_restarted: bool) -> None:
+    cluster = Cluster()
+    cluster.restart_all(YEAR_S)
+    cluster.write()
+    if is_restarted:
+        cluster.restart_all(-YEAR_S)
+    else:
+        cluster.step(-YEAR_S)
+        cluster.accept()
+    cluster.until(lambda: cluster.node(0).view.timeline.count)
+    cluster.run_for(3)
+    assert cluster.errors_s() == [0, 0, 0]
+    assert "364d ahead of the clocks, and run at half speed" in warnings_of_lead(cluster.node(0))[0]
+    written = [cluster.write() for _ in range(3)]
+    cluster.done(0, "TRUNCATE ks.t")
+    assert [cluster.as_of(time_us) for _, time_us in written] == [value for value, _ in written]
+    last_us = cluster.node(0).range_store.last_change_us()
+    cluster.run_for(90)
+    assert cluster.node(0).range_store._pasts["ks"].forgotten_us >= last_us - MICROS
+    assert cluster.node(0).view.timeline.count == 1
+
+
+def test_a_start_with_a_dead_battery_is_corrected_at_once() -> None:
+    cluster = Cluster(1)
+    cluster.write()
+    cluster.restart_all(-20 * YEAR_S)
+    cluster.run_for(6)
+    cluster.step(20 * YEAR_S)
+    cluster.run_for(8)
+    assert cluster.errors_s() == [0]
+    assert not warnings_of_lead(cluster.node(0))
+    value, time_us = cluster.write()
+    assert cluster.as_of(time_us) == value
+
+
+def test_nodes_that_may_be_rolled_back_follow_as_the_older_release_does_and_refuse_the_times() -> None:
+    cluster = Cluster(holds_upgrade=True)
+    cluster.step(DAY_S)
+    cluster.run_for(7)
+    assert cluster.errors_s() == [DAY_S] * 3
+    _, during_us = cluster.write()
+    cluster.run_for(12)
+    cluster.step(-DAY_S)
+    cluster.run_for(9)
+    assert [cluster.as_of(during_us), cluster.as_of(cluster.write()[1])] == [None, None]
+    assert "recovery to a time is refused" in warnings_of_lead(cluster.node(0))[0]
+    assert cluster.node(0).view.timeline.count == 0
+
+
+@pytest.mark.parametrize("holds_upgrade", [False, True])
+def test_a_backup_from_next_year_restores(holds_upgrade: bool) -> None:
+    source, target = Cluster(1), Cluster(1, holds_upgrade=holds_upgrade)
+    source.restart_all(YEAR_S)
+    committed_us = source.connect().commit({key(1): b"saved"})
+    source.run_for(1)
+    backup, node = Backup(source.node(0), POSTGRES_KEYSPACE, "0"), target.node(0)
+    Loader(node, {backup.name: backup})
+    target.soon(0, lambda: begin(node, backup.request(), lambda outcome: None))
+    target.until(lambda: node.view.restores.last)
+    target.take_seat(0)
+    assert target.connect().get(key(1)) == [b"saved"]
+    assert target.connect().commit({key(1): b"new"}) > committed_us
+    assert target.connect().get(key(1)) == [b"new"]
+
+
+def test_a_founder_with_a_wrong_clock_yields_to_those_who_join() -> None:
+    ring = Ring(1, holds_clock_steps=True)
+    [founder] = ring.machines
+    founder.kill()
+    founder.jump(-YEAR_S * MICROS)
+    ring.start(0)
+    ring.run_for(5)
+    joining = ring.world.add_machines(2, founder.build)
+    for machine in joining:
+        machine.holds_clock_steps = True
+        machine.start()
+    ring.run_for(40)
+    assert all(
+        abs(ring.node(index).ports.clock.wall_us() - joining[0].clock.wall_us()) < MICROS
+        for index in range(3)
+    )
