@@ -11,12 +11,12 @@ BETWEEN_LITERALS = re.compile(r'"\n\s*f?"')
 
 
 def messages() -> list[str]:
-    """What the page quotes in its columns "message"."""
+    """What the page quotes in its columns "message", or else "cause"."""
     found = []
     for table in TABLE.findall(text_of("docs/operations/troubleshooting.md")):
         head, _, *rows = (line.split("|") for line in table.splitlines())
         for row in rows:
-            quoted = QUOTED.findall(row[head.index(" message ")])
+            quoted = QUOTED.findall(row[head.index(" message " if " message " in head else " cause ")])
             assert quoted, row
             found += quoted
     return found
