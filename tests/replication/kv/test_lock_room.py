@@ -242,6 +242,21 @@ def test_a_lock_of_several_ranges_gets_all_its_keys_around_a_flush(ring: Seated)
     assert holder(ring, B).ok(FLUSH, flags=NO_WAIT).moment == 0
 
 
+def test_a_large_lock_meets_locks_that_are_flushed_while_it_waits(
+    ring: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shrink(monkeypatch, 1_000)
+    medium_holder(ring, LEFT + 200).ok(FLUSH)
+    first, last, client = holder(ring, key(LEFT + 1)), holder(ring, key(LEFT + 99)), ring.connect()
+    number = ask_lock(client, *rows(LEFT, 100))
+    assert waits(ring, client, number)
+    last.ok(FLUSH)
+    first.close()
+    assert waits(ring, client, number)
+    last.close()
+    assert client.wait(number).status == OK
+
+
 def test_a_scan_passes_the_flushed_locks_of_a_commit(ring: Seated) -> None:
     client, reader = holder(ring, A, *rows(LEFT, 10)), ring.connect()
     lock(client, C)

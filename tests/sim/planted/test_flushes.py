@@ -105,6 +105,14 @@ FOR_ROOM: dict[str, tuple[Mistake, Callable[..., None]]] = {
         around(Transaction, "_hand_over_savepoints", noted_only_if_flushed),
         room.test_a_kept_key_keeps_the_savepoint_of_its_first_lock,
     ),
+    "a step looks for flushed locks only once": (
+        around(
+            FlushedLocks,
+            "_candidates",
+            lambda right, self: right(self) if self._applied < 0 else self._within,
+        ),
+        room.test_a_large_lock_meets_locks_that_are_flushed_while_it_waits,
+    ),
     "a rollback overtakes the flush": (
         around(Flushes, "after_flush", lambda right, self, send: send()),
         partial(room.test_a_rollback_during_a_flush_frees_the_locks_of_its_savepoints, savepoint=1),

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from ourodb.base import limits
 from ourodb.base.ports import Store
 from ourodb.errors import OuroError
 from ourodb.replication.kv.messages.steps import TransactionStatus
@@ -26,16 +27,39 @@ class FlushedLocks:
         """The transactions that were still open after the step had come, so that it needn't see their values."""
         self._blocking: FlushedIntents | None = None
         self._is_pushing = False
+        self._within: list[FlushedIntents] = []
+        self._applied = -1
+        """The transactions with intents in the step's span, as of this entry."""
 
     def blocker(self, position: bytes, conflicts: int) -> Blocker | None:
         """As ``RowLocks.blocker``. An intent that can't be read blocks too."""
-        for flushed in self._flushed.values():
-            if flushed.transaction != self._step.transaction:
+        for flushed in self._candidates():
+            if flushed.transaction != self._step.transaction and flushed.name in self._flushed:
                 blocker = self._blocker_in(flushed, position, conflicts)
                 if blocker is not None:
                     self._blocking = flushed
                     return blocker
         return None
+
+    def _candidates(self) -> list[FlushedIntents]:
+        """Return the transactions that may have intents on the step's keys.
+
+        Each key costs one lookup for each of them, and parallel workers mostly lock spans of their own. So a large step
+        first seeks which have any intent in its span. That holds until the replica applies another entry.
+        """
+        if len(self._step.positions) < limits.UNREAD_PIECE_KEYS_MIN:
+            return list(self._flushed.values())
+        applied: int = self._step.replica.applied
+        if applied != self._applied:
+            self._applied, self._within = applied, list(filter(self._is_within, self._flushed.values()))
+        return self._within
+
+    def _is_within(self, flushed: FlushedIntents) -> bool:
+        positions = self._step.positions
+        try:
+            return bool(flushed.first_in(self._store, positions[0], positions[-1] + b"\0"))
+        except OuroError:
+            return True
 
     def _blocker_in(self, flushed: FlushedIntents, position: bytes, conflicts: int) -> Blocker | None:
         try:

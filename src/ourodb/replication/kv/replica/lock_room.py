@@ -8,8 +8,8 @@ request waits for that, and the node takes these measures as its room fills:
 2. From seven eighths on, a transaction with locks to flush gets no more until it has flushed them.
 3. Once the room is full, it refuses batches. The backend then locks row by row, so rule 2 soon applies to it.
 
-Any other lock is granted. Beyond its room, the node thus grants each connection little more than ``FLUSHED_LOCKS_MIN``.
-See "A full lock table" in docs/internals/large-transactions.md.
+Any other lock is granted. Beyond its room, the node thus grants each connection ``FLUSHED_LOCKS_MIN`` locks, and those
+of its last two requests. See "A full lock table" in docs/internals/large-transactions.md.
 """
 
 from __future__ import annotations
