@@ -175,6 +175,49 @@ def test_a_core_that_has_left_is_not_started_again(served: Served) -> None:
     assert served.pid(2) is None
 
 
+@pytest.mark.thorough
+def test_the_number_of_cores_changes_as_the_manual_says(served: Served) -> None:
+    """The steps of "Change the number of cores" in nodes.md: from 1 to 3, and back to 1."""
+
+    def run(statement: str) -> str:
+        return said(ouro("shell", "--data=data", "--json", "-e", statement, cwd=served.place))
+
+    def settles_with(count: int) -> None:
+        until(
+            lambda: (
+                [bool(one["tokens"]) and not one["movement"] for one in served.status()["members"]]
+                == [True] * count
+            ),
+            TIMEOUT_S,
+        )
+        for name in ("ring", "led"):
+            assert len(run(f"SELECT k FROM {name}.t").splitlines()) == 20
+
+    data = served.place / "data"
+    served.start(["--cores=1"])
+    for name, consistency in (("ring", "eventual"), ("led", "global")):
+        run(
+            f"CREATE KEYSPACE {name} WITH replication = {{'class': 'SimpleStrategy', 'replication_factor': 1}}"
+            f" AND consistency = '{consistency}'; CREATE TABLE {name}.t (k int PRIMARY KEY);"
+            + "".join(f"INSERT INTO {name}.t (k) VALUES ({key});" for key in range(20))
+        )
+    assert served.stop() == 0
+    assert "subfolder data/core1" in refused(ouro(*served.arguments, "--cores=3", cwd=served.place))
+    files = [path for path in data.iterdir() if path.name != "secret"]
+    (data / "core1").mkdir()
+    for path in files:
+        path.rename(data / "core1" / path.name)
+    served.start(["--cores=3"])
+    settles_with(3)
+    last = sorted(one["address"] for one in served.status()["members"])[1:]
+    assert "isn't joining, leaving" in refused(ouro("cancel", "1", "--data=data", cwd=served.place), code=1)
+    assert said(ouro("decommission", *last, "--data=data", cwd=served.place)).count("no member any more") == 2
+    until(lambda: served.errors.read_text().count("isn't started again") == 2)
+    assert served.stop() == 0
+    served.start(["--cores=1"])
+    settles_with(1)
+
+
 def test_cores_end_with_a_parent_that_is_killed(served: Served, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(subprocess, "Popen", fork.REAL)
     served.start()
@@ -264,7 +307,7 @@ def test_a_core_that_cannot_start_ends_all(tmp_path: Path) -> None:
         assert f"core2 | ouro serve: port {ports[0] + 1} on 127.0.0.1 is taken" in process.stderr
         assert process.stdout == ""
         line = refused(ouro(*Served(tmp_path, ports).arguments, "--cores=1", cwd=tmp_path))
-        assert "holds several nodes" in line
+        assert "can't be run with fewer" in line
     finally:
         other.kill()
         other.communicate()

@@ -126,6 +126,30 @@ def names(admin: str | None, data: str | None) -> Mapping[str, str]:
         return {}
 
 
+def numbers_of(client: AdminClient, nodes: Sequence[str], named: Mapping[str, str]) -> list[int]:
+    """Resolve nodes and machines to members. A host name, or an address without a port, means all its processes.
+
+    Args and errors are as for ``number_of``.
+    """
+    members = [] if all(node.isdecimal() for node in nodes) else client.ask("/status")["members"]
+    numbers: list[int] = []
+    for node in nodes:
+        is_one = node.isdecimal() or node in named.values()
+        found = [
+            one for one in members if not is_one and node in (one["host"], _without_port(one["address"]))
+        ]
+        if len({one["host"] for one in found}) == 1:
+            numbers += [one["id"] for one in found]
+        else:
+            numbers.append(number_of(client, node, named))
+    return list(dict.fromkeys(numbers))
+
+
+def _without_port(address: str) -> str:
+    """Return a member's address without its port, which is 0 once a successor has taken it."""
+    return address.rpartition(":")[0]
+
+
 def number_of(client: AdminClient, node: str, named: Mapping[str, str]) -> int:
     """Resolve a node's number, address or name to its number in the cluster.
 
@@ -140,7 +164,7 @@ def number_of(client: AdminClient, node: str, named: Mapping[str, str]) -> int:
         member["id"]
         for member in client.ask("/status")["members"]
         if node in (named.get(member["address"]), member["address"], member["cql"])
-        or node == split(member["address"])[0]
+        or node == _without_port(member["address"])
     ]
     if len(found) != 1:
         what = f"{len(found)} nodes are at {node}" if found else f"there is no node '{node}'"

@@ -115,8 +115,8 @@ def planned(config: Config) -> RingPlan:
     present = saved.with_those_back(folder) if saved.nodes else None
     if layout.holds_store(folder):
         raise LayoutError(
-            f"{folder} holds the data of a node that used one core. For --cores {config.cores}, stop it, and make that"
-            f" folder the subfolder core1 of a new {folder} (docs/operations/nodes.md)"
+            f"{folder} holds the data of a node that used one core. For --cores {config.cores}, first move all"
+            f" but its secret into the subfolder {folder / 'core1'} (docs/operations/nodes.md)"
         )
     addresses = config.addresses_of_cores
     if addresses and config.advertise:

@@ -1,14 +1,14 @@
-"""``ouro decommission``, ``remove`` and ``heal``: take live or dead nodes out of the cluster, with a progress bar."""
+"""``ouro decommission``, ``remove`` and ``heal`` take nodes or machines out of the cluster; ``cancel`` stops it."""
 
 import sys
 import textwrap
 import time
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Annotated, Any
 
 import typer
 
-from ourodb.cli.admin import client_of, names, number_of
+from ourodb.cli.admin import client_of, names, numbers_of
 from ourodb.cli.arguments import Admin, AsJson, Data, Wait
 from ourodb.cli.console import Bar
 from ourodb.cli.move_bar import MoveBar
@@ -17,38 +17,78 @@ from ourodb.client.admin import POLL_SECONDS, AdminClient, AdminError, NoAnswerE
 
 IDLE_SECONDS_MAX = 15.0
 """Without a move for this long, the removal counts as rolled back; an uncommitted change fails sooner."""
+LINGER_SECONDS_MAX = 120.0
+"""How long a command waits for a cancelled newcomer to give its ranges up."""
 
 
 def decommission(
     node: Annotated[
-        str | None,
-        typer.Argument(help="The node's number, address or name; by default the node at --admin."),
+        list[str] | None,
+        typer.Argument(
+            help="A machine's host name or address, for all its nodes; or one node's number, HOST:PORT or name.",
+            show_default="the node at --admin, or the machine in --data",
+        ),
     ] = None,
-    admin: Admin = None,
-    data: Data = None,
-    wait: Wait = True,
-    as_json: AsJson = False,
-) -> int:
-    """Move a live node's rows to the other nodes, and take it out of the cluster."""
-    client = client_of(admin, data)
-    numbers = [] if node is None else [number_of(client, node, names(admin, data))]
-    return leave(client, numbers, is_dead=False, wait=wait, as_json=as_json)
-
-
-def remove(
-    node: Annotated[list[str], typer.Argument(help="Numbers, addresses or names of nodes that are down.")],
     force: Annotated[
-        bool, typer.Option("--force", help="Remove them even if that loses rows or recent writes.")
+        bool, typer.Option("--force", help="Go ahead even if a machine then holds two replicas of a row.")
     ] = False,
     admin: Admin = None,
     data: Data = None,
     wait: Wait = True,
     as_json: AsJson = False,
 ) -> int:
-    """Remove nodes that are gone for good; their rows are copied from the replicas that remain."""
+    """Move a live machine's or node's rows to the others, and take it out of the cluster."""
+    client, named = client_of(admin, data), names(admin, data)
+    numbers = numbers_of(client, node or (), named)
+    if not node and named and all(name.startswith("core") for name in named.values()):
+        numbers = [one["id"] for one in client.ask("/status")["members"] if one["address"] in named]
+    return leave(client, numbers, is_dead=False, wait=wait, as_json=as_json, is_forced=force)
+
+
+def remove(
+    node: Annotated[
+        list[str],
+        typer.Argument(
+            help="Host names or addresses of machines that are down, or numbers or names of nodes."
+        ),
+    ],
+    force: Annotated[
+        bool,
+        typer.Option(
+            "--force",
+            help="Remove them even if that loses rows or recent writes, leaves two replicas of a row on one machine, or"
+            " cancels a replacement.",
+        ),
+    ] = False,
+    admin: Admin = None,
+    data: Data = None,
+    wait: Wait = True,
+    as_json: AsJson = False,
+) -> int:
+    """Remove machines or nodes that are gone for good; their rows are copied from the replicas that remain."""
     client = client_of(admin, data)
-    numbers = list(dict.fromkeys(number_of(client, one, names(admin, data)) for one in node))
+    numbers = numbers_of(client, node, names(admin, data))
     return leave(client, numbers, is_dead=True, wait=wait, as_json=as_json, is_forced=force)
+
+
+def cancel(
+    node: Annotated[
+        list[str], typer.Argument(help="Host names or addresses of machines, or numbers of nodes.")
+    ],
+    admin: Admin = None,
+    data: Data = None,
+    as_json: AsJson = False,
+) -> int:
+    """Cancel the joining, replacement, decommission or removal of machines or nodes."""
+    client = client_of(admin, data)
+    answer = client.change("/cancel", {"nodes": numbers_of(client, node, names(admin, data))})
+    lines = ["cancelled"]
+    if staying := answer["staying"]:
+        lines.append(f"{nodes_are(staying)} still in the cluster")
+    if newcomers := answer["newcomers"]:
+        lines.append(f"{nodes_are(newcomers)} leaving again, and can join only with an empty data directory")
+    say_result(answer, "; ".join(lines), as_json=as_json)
+    return 0
 
 
 def leave(
@@ -82,18 +122,19 @@ def leave(
     _warn(answer.get("awaits", ()), nodes)
     for loss in answer.get("losses", ()):
         sys.stderr.write(textwrap.fill(f"ouro: {loss}", 80, subsequent_indent="  ") + "\n")
-    stays = False
-    for going in nodes or [answer["node"]]:
-        done = not wait or watch(client, going, is_asked=not nodes)
-        stays |= not done
+    numbers = nodes or [answer["node"]]
+    if cancelled := answer.get("cancelled", ()):
+        sys.stderr.write(f"ouro: the replacement is cancelled, and {nodes_are(cancelled)} leaving again\n")
+    stayed = watch(client, numbers, is_asked=not nodes, cancelled=cancelled) if wait else []
+    for going in numbers:
         if not wait:
             text = f"node {going} is leaving; ouro status shows how far it is"
-        elif done:
-            text = f"node {going} is no member any more"
-        else:
+        elif going in stayed:
             text = f"node {going} stays; ouro operations or ouro status says why"
-        say_result({"node": going, "is_gone": wait and done}, text, as_json=as_json)
-    return 1 if stays else 0
+        else:
+            text = f"node {going} is no member any more"
+        say_result({"node": going, "is_gone": wait and going not in stayed}, text, as_json=as_json)
+    return 1 if stayed else 0
 
 
 def _warn(awaited: Sequence[int], nodes: Sequence[int]) -> None:
@@ -106,39 +147,48 @@ def _warn(awaited: Sequence[int], nodes: Sequence[int]) -> None:
         )
 
 
-def watch(client: AdminClient, node: int, *, is_asked: bool = False) -> bool:
-    """Show progress until the node is gone; False if it stays: its move failed, or ranges with leaders still need it.
+def watch(
+    client: AdminClient, nodes: Sequence[int], *, is_asked: bool = False, cancelled: Collection[int] = ()
+) -> list[int]:
+    """Show progress until the nodes are gone. Return those that stay: their move failed, or ranges still need them.
 
     Args:
-        is_asked: the leaving node is the one being polled, so its silence means that it has left.
+        is_asked: only leaving nodes are being polled, so their silence means that they have left.
+        cancelled: newcomers, which linger only until their ranges have left them.
     Raises:
         AdminError: no node responds for a while, so the outcome is unknown.
     """
+    if not nodes:
+        return []
     has_begun = False
     idle_since = time.monotonic()
-    with Bar(f"node {node} waits for its turn") as bar:
+    who = f"node {nodes[0]}" if len(nodes) == 1 else f"the move of nodes {', '.join(map(str, nodes))}"
+    with Bar(f"{who} waits for its turn") as bar:
         progress = MoveBar(bar)
         while True:
             try:
                 report = client.poll("/status", may_end=is_asked)
             except AdminError as error:
                 if is_asked and isinstance(error, NoAnswerError):
-                    return True
-                raise AdminError(f"whether node {node} has left can't be told: {error}") from error
-            now = time.monotonic()
-            member = next((one for one in report["members"] if one["id"] == node), None)
-            if member is None:
-                return True
-            if member.get("lingers"):
-                return False
-            is_asked = len(client.addresses) == 1 and bool(member.get("is_this_node"))
+                    return []
+                raise AdminError(f"whether node {nodes[0]} has left can't be told: {error}") from error
+            members = [one for one in report["members"] if one["id"] in nodes]
+            is_asked = len(client.addresses) <= len(nodes) and any(one.get("is_this_node") for one in members)
             move: dict[str, Any] | None = report["move"]
-            if member["movement"] is not None or move is not None:
-                idle_since = now
-                has_begun |= member["movement"] is not None
-            if member["movement"] is None and (has_begun or now - idle_since > IDLE_SECONDS_MAX):
-                return False
-            if move is not None and node in move["nodes"]:
+            is_moving = any(one["movement"] is not None and not one.get("lingers") for one in members)
+            has_begun |= is_moving
+            if is_moving or move is not None:
+                idle_since = time.monotonic()
+            idle_s = time.monotonic() - idle_since
+            is_awaited = idle_s < LINGER_SECONDS_MAX and any(one["id"] in cancelled for one in members)
+            may_begin = (
+                not has_begun
+                and idle_s <= IDLE_SECONDS_MAX
+                and any(not one.get("lingers") for one in members)
+            )
+            if not (is_moving or is_awaited or may_begin):
+                return [one["id"] for one in members]
+            if move is not None and not {*nodes}.isdisjoint(move["nodes"]):
                 progress.show(move)
             time.sleep(POLL_SECONDS)
 
@@ -162,7 +212,7 @@ def heal(
     client = client_of(admin, data)
     report = client.change("/heal", asked or None)
     healed = report["nodes"] if now and wait else []
-    stayed = [node for node in healed if not watch(client, node)]
+    stayed = watch(client, healed)
     lines = _healed(report, is_over=wait and not stayed) if now else _healing_status(report)
     say_result(report, *lines, as_json=as_json)
     is_refused = now and report["obstacles"] and not report["nodes"]

@@ -367,6 +367,9 @@ def told(move: Mapping[str, Any]) -> str:
     elif move["kind"] == "replace" and len(move["nodes"]) == 2:
         # Numbers only grow.
         who = f"node {max(move['nodes'])} takes the place of node {min(move['nodes'])}"
+    elif replaced := move.get("replaced"):
+        newcomers = [node for node in move["nodes"] if node not in replaced]
+        who = f"{nodes_are(replaced)} {what} by {', '.join(map(str, newcomers))}"
     else:
         who = f"{nodes_are(move['nodes'])} {what}"
     waits = next((one["waits"] for one in copying if one["waits"] and not one["is_over"]), "")

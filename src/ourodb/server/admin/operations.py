@@ -11,7 +11,9 @@ from typing import Any, Final
 
 from ourodb.cluster.gossip.features import RELEASE_2
 from ourodb.cluster.metadata.commands import ChangeAccess, Heal, PauseHealing, Rebalance
+from ourodb.cluster.metadata.departure import replacements_in_the_way
 from ourodb.cluster.metadata.healing import PAUSED, Prospect, plan
+from ourodb.cluster.metadata.move_rules import pending_for
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.ranges import evenly_led
 from ourodb.cluster.metadata.upgrade import how_to_upgrade
@@ -20,8 +22,10 @@ from ourodb.cql.auth.changes import AccessChange, AlterRole, CreateRole
 from ourodb.cql.auth.model import Role
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
+from ourodb.replication.ranges import removal
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, carry_out, no_keyspace
+from ourodb.server.admin.down_nodes import may_be_cut_off
 from ourodb.server.admin.status import moves_report
 from ourodb.storage.indexes.verifier import Drift
 
@@ -71,18 +75,40 @@ def rebalance(node: Member, done: OnAnswer) -> None:
 def remove(node: Member, asked: bodies.Removal, done: OnAnswer, *, is_dead: bool = True) -> None:
     """Remove dead nodes or decommission live ones, by default this node; responds once the metadata log has decided.
 
-    ``awaits`` names other nodes that are down and block it; ``losses`` says what keyspaces with leaders may have lost.
+    ``awaits`` names other nodes that are down and block it; ``losses`` says what keyspaces with leaders may have lost;
+    ``cancelled`` names the newcomers of a replacement that had to be cancelled for it.
     """
     nodes = asked.numbers(node.peers.me)
     if not nodes:
         raise InvalidRequest("a node is named by its number; ouro status shows all")
     awaited: list[int] = []
+    live = [id for id, is_up in node.peers.up.items() if is_up]
+    cancelled = replacements_in_the_way(node.view, nodes, live, is_forced=bool(asked.force))
 
     def decided(outcome: object) -> None:
         answer = {"node": nodes[0], "nodes": nodes, "awaits": awaited, "losses": outcome}
+        answer |= {"cancelled": cancelled} if cancelled else {}
         done(outcome if isinstance(outcome, OuroError) else answer)
 
     awaited.extend(node.send_away(*nodes, is_dead=is_dead, is_forced=bool(asked.force), done=decided))
+
+
+def cancel(node: Member, asked: bodies.Removal, done: OnAnswer) -> None:
+    """Take back what some members were to do, by default this node; responds once the metadata log has decided.
+
+    ``newcomers`` leave the cluster again, and ``staying`` were to leave it.
+    """
+    view, nodes = node.view, asked.numbers(node.peers.me)
+    if not nodes:
+        raise InvalidRequest("a node is named by its number; ouro status shows all")
+    concerned = sorted({id for wish in pending_for(view, nodes) for id in (wish.node, wish.replaces) if id})
+    answer = {
+        "newcomers": [id for id in concerned if not view.members[id].tokens],
+        "staying": [id for id in concerned if view.members[id].tokens],
+    }
+    removal.cancel(
+        node.metadata, nodes, lambda outcome: done(outcome if isinstance(outcome, OuroError) else answer)
+    )
 
 
 def recover(node: Member, asked: bodies.Recovery) -> dict[str, Any]:
@@ -147,6 +173,14 @@ def _told(node: Member, prospect: Prospect) -> str:
     member = node.view.members[prospect.node]
     seconds = f"{prospect.down_ms // 1000:,}"
     who = f"node {prospect.node} at {member.peer[0]} has been down for {seconds} s"
+    if may_be_cut_off(node):
+        return f"this node hasn't reached node {prospect.node} at {member.peer[0]} for {seconds} s"
+    if successors := [wish.node for wish in pending_for(node.view, [prospect.node]) if wish.replaces]:
+        successor = node.view.members[successors[0]]
+        state = (
+            "is replacing it" if node.peers.up.get(successor.id) else "was to replace it, but is down, too"
+        )
+        return f"{who}; machine {successor.host} {state}"
     if prospect.is_under_way:
         return f"{who}; its ranges are getting new replicas"
     if prospect.obstacle:

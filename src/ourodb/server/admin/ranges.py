@@ -15,7 +15,7 @@ from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.gossip.features import RELEASE_2
 from ourodb.cluster.gossip.state import UNEQUAL
 from ourodb.cluster.metadata.commands import LeadRange, SplitRange
-from ourodb.cluster.metadata.ranges import lingering, move_of_copy
+from ourodb.cluster.metadata.ranges import can_hand_on, lingering, move_of_copy
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import KEY, Keyspace
@@ -32,6 +32,7 @@ from ourodb.replication.ranges.placement.split_point import key_type, middle
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import OnAnswer, carry_out, no_keyspace
+from ourodb.server.admin.down_nodes import may_be_cut_off
 from ourodb.server.admin.locations import Locations, warnings_of_locations
 from ourodb.storage.tokens import bound_of, token_of
 
@@ -164,19 +165,22 @@ def warnings_of_ranges(node: Member) -> list[str]:
     found = []
     for (keyspace, down), count in unled.items():
         why = (
-            f"{_named(down)} down, and most replicas are needed; nothing can be written there. If gone for good: ouro"
-            f" remove {' '.join(map(str, down))}"
+            f"{_named(down)} down, and most replicas are needed; nothing can be written there"
             if down
             else "their replicas are electing one"
         )
+        if down and not may_be_cut_off(node):
+            why += f". If gone for good: ouro remove {' '.join(map(str, down))}"
         found.append(f"keyspace {keyspace}: {count} of {ranges[keyspace]} ranges without a leader: {why}")
     found += [
         f"range {number} takes no requests until the metadata log ends its merge: start most of the log's voters, or"
         " mend the links to them"
         for number in node.range_store.seals.overdue
     ]
-    given_up = [id for id in lingering(view) if not node.peers.up.get(id)]
-    if given_up:
+    live = [id for id, is_up in node.peers.up.items() if is_up]
+    # Ranges that have a majority, like those of a cancelled newcomer, leave a member by themselves.
+    given_up = [id for id in lingering(view) if id not in live and not can_hand_on(view, id, live)]
+    if given_up and not may_be_cut_off(node):
         found.append(
             f"{_named(tuple(given_up))} given up, but still needed for ranges with leaders: start what has its data, or"
             f" go on with the replicas that are left (ouro remove {' '.join(map(str, given_up))} --force)"

@@ -195,6 +195,7 @@ def moves_report(node: Member) -> dict[str, Any]:
             "kind": move.kind,
             "stage": move.stage.name.lower(),
             "nodes": sorted(move.tokens),
+            **({"replaced": sorted(move.departing)} if move.kind == REPLACE else {}),
             "keyspace": move.keyspace or None,
             "copying": copying,
             "led_ranges_left": sum(
@@ -212,7 +213,10 @@ def _movement(node: Member, id: NodeId) -> str | None:
     move = node.view.move
     if move is not None and id in move.tokens:
         return JOIN if move.tokens[id] and move.kind == REPLACE else move.kind
-    return next((wish.kind for wish in node.view.wishes if wish.node == id), None)
+    wish = next((wish for wish in node.view.wishes if id in (wish.node, wish.replaces)), None)
+    if wish is None:
+        return None
+    return JOIN if wish.replaces and wish.node == id else wish.kind
 
 
 def warnings_of_keyspaces(node: Member) -> tuple[list[str], list[str]]:

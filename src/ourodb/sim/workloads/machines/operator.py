@@ -174,7 +174,7 @@ class Operator:
         yield from self._until(f"nodes {nodes} go", lambda: not self._is_moving())
         left = [node for node in nodes if node in self.view.members]
         if left and not is_cancelled:
-            raise NeverDone(f"nodes {left} stay: {outcomes[0] or self.view.operations[-1].reason}")
+            raise NeverDone(f"nodes {left} stay: {outcomes[0] or self._undone()}")
         return not left
 
     def _cancel(self, nodes: Sequence[NodeId]) -> Script[bool]:
@@ -226,8 +226,15 @@ class Operator:
             if condition():
                 return
             yield self._world.sleep(LOOK_S)
-        undone = [one.reason for one in self.view.operations if one.reason]
-        raise NeverDone(f"it never ends: {what}; moves were undone {len(undone)} times: {undone[-1:]}")
+        raise NeverDone(f"it never ends: {what}; {self._undone()}")
+
+    def _undone(self) -> str:
+        reasons = [one.reason for one in self.view.operations if one.reason]
+        return (
+            f"{len(reasons)} moves were undone, the last because {reasons[-1]}"
+            if reasons
+            else "no move was undone"
+        )
 
     def _has_joined(self, host: Host) -> bool:
         ids = host.ids()

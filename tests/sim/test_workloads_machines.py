@@ -1,0 +1,43 @@
+"""The workload ``machines`` passes, and finds planted mistakes.
+
+If these fail, a machine's replacement or removal may never end, or leave two replicas on one machine.
+"""
+
+from __future__ import annotations
+
+import pytest
+
+from ourodb.cluster.metadata import move_rules
+from ourodb.cluster.topology import range_planner
+from ourodb.sim.__main__ import judged
+from ourodb.sim.profiles import command, drawn
+
+pytestmark = pytest.mark.thorough
+
+MISTAKES = {
+    "two replicas on one machine": (range_planner._Planner, "_awaits_host", lambda *_: False, 1),
+    "moves were undone": (move_rules, "without_waiting_for", lambda view, down: view, 1),
+}
+"""By the words of the problem: what to patch with what, and the first seed to try."""
+
+
+def problems(seed: int) -> list[str]:
+    return judged(drawn(seed, workloads=["machines"])).problems
+
+
+@pytest.mark.parametrize("seed", [2, 6])
+def test_every_operation_ends(seed: int) -> None:
+    assert problems(seed) == []
+
+
+def test_a_seed_alone_replays_its_run() -> None:
+    assert command(drawn(7, workloads=["machines"])) == "python -m ourodb.sim --seed 7 --workload machines"
+
+
+@pytest.mark.parametrize("words", MISTAKES)
+def test_a_planted_mistake_is_found(words: str) -> None:
+    *patched, first = MISTAKES[words]
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(*patched)
+        seed = next(seed for seed in range(first, first + 20) if words in " ".join(problems(seed)))
+    assert problems(seed) == []
