@@ -188,7 +188,7 @@ def test_the_number_of_cores_changes_as_the_manual_says(served: Served) -> None:
                 [bool(one["tokens"]) and not one["movement"] for one in served.status()["members"]]
                 == [True] * count
             ),
-            TIMEOUT_S,
+            seconds=TIMEOUT_S,
         )
         for name in ("ring", "led"):
             assert len(run(f"SELECT k FROM {name}.t").splitlines()) == 20

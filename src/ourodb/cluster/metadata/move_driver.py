@@ -222,15 +222,17 @@ class MoveDriver:
             # A dead newcomer goes first: if another node got the blame, it would queue again, and fail again.
             node = next((node for node in overdue if not view.members[node].tokens), overdue[0])
             return node, f"node {node} has been down for {limits.MOVE_DOWN_MS // 1000} seconds"
-        missing = self._missing(view, move) or self._needed_by_ranges(view, move)
+        source = self._missing(view, move)
+        missing = source or self._needed_by_ranges(view, move)
         if missing is None:
             self._missing_since_ms = None
         elif self._missing_since_ms is None:
             self._missing_since_ms = now_ms
         elif now_ms - self._missing_since_ms >= limits.MOVE_DOWN_MS:
+            lack = "have what is to be copied" if source else "can take the ranges of the node that leaves"
             return missing, (
-                f"node {missing} is down, and too few others have or can take what is to be copied: start it, or"
-                f" remove it, too, if it is gone for good (ouro remove {missing})"
+                f"node {missing} is down, and too few others {lack}: start it, or remove it, too, if it is gone for"
+                f" good (ouro remove {missing})"
             )
         return None
 
