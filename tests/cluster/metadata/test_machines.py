@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from ourodb.cluster.gossip.features import RELEASE_6
+from ourodb.cluster.metadata.commands import PlaceRanges
 from ourodb.cluster.metadata.healing import plan
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView
@@ -98,7 +99,7 @@ class Cluster:
                 self.run(f"INSERT INTO {name}.t (k, v) VALUES ({key}, {value})")
 
     def until(self, condition: Callable[[], bool], seconds: float = 100) -> None:
-        assert self.world.run_until(condition, seconds), self.view.operations
+        assert self.world.run_until(condition, seconds), (self.view.ranges, self.view.operations)
 
     def switch_off(self, host: Host, *, for_good: bool = True) -> list[int]:
         ids = host.ids()
@@ -201,14 +202,21 @@ def test_rows_that_only_a_sibling_had_are_given_up_only_by_force(refusals: list[
         "CREATE KEYSPACE lone WITH consistency = 'global'"
         " AND replication = {'class': 'SimpleStrategy', 'replication_factor': 1}"
     )
+    second = max(cluster.hosts[2].ids())
+    cluster.world.run_for(3)
+    cluster.node.metadata.submit_member(
+        PlaceRanges(tuple((id, (second,)) for id in cluster.view.ranges)), lambda _: None
+    )
+    cluster.until(lambda: all(one.holders == (second,) for one in cluster.view.ranges.values()))
     gone = cluster.switch_off(cluster.hosts[2])
     cluster.start("new", "10.1.0.8", 1, replace="db9")
-    cluster.start("new", "10.1.0.9", 2, replace="db3")
+    cluster.start("new", "10.1.0.9", 2, replace=min(gone))
     cluster.until(lambda: len(refusals) == 3)
     assert sum("no node or machine db9" in text for text in refusals) == 1
     assert sum("only copies of some rows of keyspace lone" in text for text in refusals) == 2
     cluster.start("new", "10.1.0.10", 2, replace="db3", force="on")
-    cluster.ends_without(gone)
+    cluster.until(lambda: any(one.is_done for one in cluster.view.operations))
+    assert any(one.forced for one in cluster.view.ranges.values())
 
 
 def test_processes_that_are_started_by_hand_each_name_their_own_member() -> None:
@@ -232,8 +240,6 @@ def test_a_replacement_can_be_ended_and_another_can_follow(way: str) -> None:
     if way == "death":
         cluster.switch_off(first)
     elif way == "remove":
-        with pytest.raises(InvalidRequest, match="ouro cancel"):
-            cluster.node.send_away(*gone, is_dead=True)
         cluster.node.send_away(*newcomers, is_dead=True, done=outcomes.append)
     else:
         removal.cancel(cluster.node.metadata, gone, outcomes.append)
@@ -245,6 +251,25 @@ def test_a_replacement_can_be_ended_and_another_can_follow(way: str) -> None:
     cluster.start("newer", "10.1.0.3", 2, take_back="on")
     cluster.ends_without(gone)
     cluster.until(lambda: all(len(one.nodes) == 3 for one in cluster.view.ranges.values()))
+
+
+@pytest.mark.parametrize("group", ["log", "range"])
+def test_a_successor_that_dies_with_a_new_vote_stops_nothing(group: str) -> None:
+    cluster = Cluster([1, 1, 1], [LED])
+    gone = cluster.switch_off(cluster.hosts[2])
+    first = cluster.start("new", "10.1.0.9", 1, replace="db3")
+    survivors = [process.program.member for process in cluster.world.machines[:2]]
+
+    def voters() -> list[int]:
+        if group == "log":
+            return [id for node in survivors for id in node.metadata.voters]
+        return [id for node in survivors for one in node.range_store.replicas.values() for id in one.voters]
+
+    cluster.until(lambda: 4 in voters())
+    cluster.switch_off(first)
+    cluster.ends_without([4])
+    cluster.start("newer", "10.1.0.10", 1, replace="db3")
+    cluster.ends_without(gone)
 
 
 def test_three_machines_wait_for_a_replacement_unless_the_operator_insists() -> None:

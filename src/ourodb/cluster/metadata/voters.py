@@ -216,6 +216,15 @@ class VoterUpkeep:
             self.is_at_rest = True
             return
         after = next_voters(members, voters, lost, consensus.me)
+        dead = [node for node in voters if node in leaving and node in down]
+        if (
+            after
+            and dead
+            and len(voters) % 2
+            and any(not members[node].tokens for node in {*after} - {*voters})
+        ):
+            # If the dead voter's successor died with its new vote, half of the voters would be down for good.
+            after = tuple(node for node in voters if node != dead[0])
         self.is_at_rest = after is None
         if after is None:
             self._settled = (members, voters, lost)

@@ -40,7 +40,7 @@ class Reason(NamedTuple):
     """Why a node isn't ready.
 
     Attributes:
-        awaits_peers: it has held since the node's start, and only other nodes can end it.
+        awaits_peers: it has held since the node's start, and only other nodes can end it. Only ``strict`` minds it.
     """
 
     text: str
@@ -48,6 +48,8 @@ class Reason(NamedTuple):
 
 
 STOPPING: Final = Reason("the node is stopping")
+JOINING: Final = Reason("the node hasn't finished joining", awaits_peers=True)
+"""It serves clients, but the cluster can't count on its replicas yet."""
 CORE_MISSING: Final = Reason("another core of this node is down or starting")
 
 
@@ -120,6 +122,9 @@ class Readiness:
         if self._lag.awaits_leader and in_minority:
             texts.append("replicas are waiting for other nodes to elect a leader")
         found = [Reason(text, awaits_peers=has_waited and in_minority) for text in texts]
+        me = node.view.members.get(node.peers.me)
+        if me is not None and not me.tokens:
+            found.append(JOINING)
         return found + self._reasons_of_postgres(has_waited=has_waited)
 
     async def report_stopping(self) -> dict[str, list[NodeId]]:

@@ -4,6 +4,9 @@ New replicas are learners first: they fetch the rows and follow the log. Each ge
 the outgoing replicas lose theirs, one at a time, and only while a majority of the rest is up. An outgoing leader
 transfers the leadership to a replica that stays. Each step is in the range's own log and nowhere else, so the next
 leader continues from there.
+
+An outgoing replica that is down loses its vote just before the new one gets its own. In the other order, two of four
+voters would be down if the new replica died in between, and the range would stop although two of its three are well.
 """
 
 from __future__ import annotations
@@ -60,7 +63,10 @@ class ReplicaChanges:
         me = self._peers.me
         if lacking:
             ready = [node for node in lacking if self._is_ready(replica, node)]
-            if ready:
+            dead = [node for node in going if node != me and not self._up.get(node)]
+            if ready and dead and len(voters) % 2:
+                replica.group.change_voters(tuple(node for node in voters if node != dead[0]))
+            elif ready:
                 replica.group.change_voters((*voters, ready[0]))
         elif not going:
             if replica.range.target_replicas:
