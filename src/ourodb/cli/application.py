@@ -38,7 +38,7 @@ from ourodb.cli.operations import operations, rebalance
 from ourodb.cli.output import folding, refuse, set_encoding_errors
 from ourodb.cli.postgres import install_postgres
 from ourodb.cli.ranges import lead, merge, move, ranges, split
-from ourodb.cli.removal import decommission, heal, remove
+from ourodb.cli.removal import cancel, decommission, heal, remove
 from ourodb.cli.repair import repair, verify
 from ourodb.cli.restore.command import restore
 from ourodb.cli.ring import ring
@@ -392,6 +392,7 @@ for command in (
     gossip,
     decommission,
     remove,
+    cancel,
     heal,
     repair,
     rebalance,

@@ -36,7 +36,9 @@ GROUPS: Final = {
     "Start and stop": "demo up down serve logs start stop ok-to-stop install-postgres",
     "Work with data": "shell psql import export follow bench",
     "Inspect a cluster": "status tables ring ranges operations gossip metadata",
-    "Change a cluster": "decommission remove rebalance heal upgrade clock servers handover lead move split merge",
+    "Change a cluster": (
+        "decommission remove cancel rebalance heal upgrade clock servers handover lead move split merge"
+    ),
     "Keep data safe": "storage backup snapshot snapshots restore repair views user certificates",
 }
 """The commands, as the help lists them."""

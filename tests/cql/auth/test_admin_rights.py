@@ -73,6 +73,7 @@ ROUTES: Mapping[str, list[str]] = {
     "POST /metadata/recover": OPERATES,
     "POST /decommission": OPERATES,
     "POST /remove": OPERATES,
+    "POST /cancel": OPERATES,
     "POST /clock": OPERATES,
     "POST /upgrade": OPERATES,
     "POST /heal": OPERATES,

@@ -15,6 +15,7 @@ from ourodb.replication.detours import broken_links
 from ourodb.replication.ranges.placement.slow_nodes import DISK
 from ourodb.server.admin.backups import warnings_of_backups
 from ourodb.server.admin.clock import STEP_REMEDY, lead_remedy, warnings_of_lead, warnings_of_step
+from ourodb.server.admin.down_nodes import remedy_for_down
 from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
 from ourodb.server.admin.repair import warnings_of_copies
 from ourodb.server.admin.zones import warnings_of_zones
@@ -33,7 +34,6 @@ def problems(
 ) -> list[tuple[Sequence[str], str]]:
     """Return all kinds of warnings, worst first, each with its remedy; the caller's own get their places among them."""
     down = [id for id in node.view.members if not node.peers.up.get(id)]
-    it, it_is = ("it", "it is") if len(down) == 1 else ("them", "they are")
     return [
         (outages, "Start the nodes that are down." if down else MORE_NODES),
         (
@@ -46,13 +46,7 @@ def problems(
         ),
         (_of_metadata(node), ""),
         warnings_of_postgres(node),
-        (
-            of_down,
-            (
-                f"Start {it} again: `ouro up` for a ring on one machine, else `ouro serve` as before. If {it_is}"
-                f" gone for good: `ouro remove {' '.join(map(str, down))}`."
-            ),
-        ),
+        (of_down, remedy_for_down(node, down) if of_down else ""),
         (_of_links(node), "Check the routes and firewalls between these nodes' peer ports."),
         (_of_slow_nodes(node), "Look for a quota, another process or failing hardware there."),
         (warnings_of_unequal_copies(node), "If it happens again, replace the disk, or the node."),
@@ -126,7 +120,7 @@ def _of_metadata(node: Member) -> list[str]:
     if up < quorum(len(view.voters)):
         found.append(
             f"{up} of {len(view.voters)} voters are up, no majority: the schema can't change and no node can join."
-            " If they are lost for good: ouro metadata recover"
+            " Unless another machine still reaches them, and only if they are lost for good: ouro metadata recover"
         )
     elif not metadata.leader:
         found.append("no voter leads the metadata log at the moment")

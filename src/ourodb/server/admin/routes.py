@@ -88,6 +88,7 @@ def route_table(
         Route("POST", "/metadata/recover", OPERATE, bodies.Recovery, partial(operations.recover, node)),
         Route("POST", "/decommission", OPERATE, bodies.Removal, decommission),
         Route("POST", "/remove", OPERATE, bodies.Removal, _awaited(operations.remove, node)),
+        Route("POST", "/cancel", OPERATE, bodies.Removal, _awaited(operations.cancel, node)),
         Route("POST", "/heal", OPERATE, bodies.Healing, _awaited(operations.heal, node)),
         Route("POST", "/clock", OPERATE, bodies.Clock, _awaited(clock.accept_step, node)),
         Route("POST", "/upgrade", OPERATE, bodies.Upgrade, _awaited(upgrade.finish_upgrade, node)),
