@@ -79,6 +79,7 @@ def header() -> str:
         "GLIBC_KEY": folder.GLIBC_KEY,
         "OID_CEILING_KEY": folder.OID_CEILING_KEY,
         "XID_CEILING_KEY": xids.CEILING_KEY,
+        "XID_BASE_KEY": xids.BASE_KEY,
         "XID_COUNTER_KEY": protocol.XID_COUNTER_KEY,
         "OPEN_XIDS_PREFIX": protocol.OPEN_XIDS,
         "ABORTED_XIDS_PREFIX": protocol.ABORTED_XIDS,

@@ -15,6 +15,8 @@ from ourodb.replication.kv.messages.protocol import LEVEL, XID_COUNTER, XID_COUN
 
 CEILING_KEY: Final = (1).to_bytes(8) + b"xids"
 """Holds the end of the last block, with its epoch, in eight bytes."""
+BASE_KEY: Final = CEILING_KEY + b"/base"
+"""Holds the epoch to which a move has last raised the ids (``xid_epochs.c``). The seats' epochs count from there."""
 BLOCK: Final = 1 << 20
 """One file of PostgreSQL's commit log."""
 EPOCH: Final = 1 << 32
@@ -52,6 +54,7 @@ def take_block(store: KeyClient, seat: int, all_serve: bool = False) -> int:
         xid = BLOCK
     # A new epoch also passes the ids that a server has shown and not committed, and those after a restored backup.
     # The epoch right after the last server's is left to the global ids.
-    first = max((seat - 1) * EPOCHS_PER_SEAT + 1, epoch + 2 if epoch else 0) * EPOCH + xid
+    base = int.from_bytes(store.get(BASE_KEY) or b"")
+    first = max(base + (seat - 1) * EPOCHS_PER_SEAT + 1, epoch + 2 if epoch else 0) * EPOCH + xid
     store.commit(writes | {CEILING_KEY: (first + BLOCK).to_bytes(8)})
     return first

@@ -5,6 +5,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from tests.backup.commands import answer, home, ouro_here
 from tests.postgres.catalog.servers import new_seat, rows, run, value
 from tests.postgres.rings import postgres_ring
 
@@ -67,3 +68,49 @@ def test_no_table_seems_near_a_wraparound(either_url, connect):
         FROM pg_class c LEFT JOIN pg_class t ON t.oid = c.reltoastrelid WHERE c.relname IN ('t', 'm')"""
     assert 0 <= value(one, ages) < 1000
     assert value(one, "SELECT least(age('0'::xid), age(xmax)) FROM t") == 2**31 - 1
+
+
+@pytest.mark.parametrize("mode", ["one", "all"])
+def test_raised_ids_keep_their_order_and_last(postgres_programs, connect, tmp_path, mode):
+    """A move raises the ids while another database's outbox has an open writer."""
+
+    def raise_above(epoch):
+        rows(
+            connect(ring.postgres_url()),
+            f"""CREATE FUNCTION pg_temp.f(xid8) RETURNS void LANGUAGE C AS 'ourodb', 'ourodb_raise_xids';
+            SELECT pg_temp.f('{epoch * EPOCH}')""",
+        )
+        assert ask() > (epoch + 1) * EPOCH
+
+    def ask():
+        ids.append(value(connect(ring.postgres_url()), "SELECT txid_current()"))
+        return ids[-1]
+
+    ids = []
+    with postgres_ring(f"--postgres-servers={mode}") as ring:
+        raise_above(1000)
+        writer, reader = connect(ring.postgres_url()), connect(ring.postgres_url())
+        early = value(writer, "BEGIN; SELECT txid_current()")
+        raise_above(2000)
+        assert value(writer, "SELECT txid_current_if_assigned()") == early
+        judged = f"""SELECT txid_status(x), txid_visible_in_snapshot(x, txid_current_snapshot())
+            FROM unnest(ARRAY[{early}, {2000 * EPOCH + 7}, {ids[-1]}]) x"""
+        assert rows(reader, judged) == [("in progress", False), (None, True), ("committed", True)]
+        assert value(reader, "SELECT txid_snapshot_xmin(txid_current_snapshot())") == early
+        rows(writer, "COMMIT")
+        assert value(reader, "SELECT txid_snapshot_xmin(txid_current_snapshot())") > ids[-1]
+        raise_above(5)
+        assert ids[-1] - ids[-2] < 100
+
+        answer(ouro_here("backup", str(tmp_path), *home(ring), "--json"))
+        new_seat(ring)
+        # With many servers the counter is now below the ceiling, and has to be raised all the same.
+        raise_above(2010)
+        for command in (
+            ["restore", str(tmp_path), "--replace"],
+            ["servers", "all" if mode == "one" else "one"],
+        ):
+            answer(ouro_here(*command, *home(ring), "--json"))
+            ring.wait_for_postgres()
+            ask()
+    assert ids == sorted(set(ids))

@@ -172,7 +172,7 @@ static const struct {
     /* commits.c: the store decides a commit. */
     BUILTIN(F_PG_XACT_STATUS, pg_xact_status),
     BUILTIN(F_TXID_STATUS, pg_xact_status),
-    /* xid_functions.c: ids rise over all servers. */
+    /* xid_functions.c: ids rise over all servers. xid_epochs.c: a move raises those of one server. */
     BUILTIN(F_PG_CURRENT_XACT_ID, pg_current_xact_id),
     BUILTIN(F_TXID_CURRENT, pg_current_xact_id),
     BUILTIN(F_PG_CURRENT_XACT_ID_IF_ASSIGNED, pg_current_xact_id_if_assigned),

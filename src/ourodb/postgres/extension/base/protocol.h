@@ -130,6 +130,7 @@ enum {
 #define GLIBC_KEY ((Bytes){"\0\0\0\0\0\0\0\1locale", 14})
 #define OID_CEILING_KEY ((Bytes){"\0\0\0\0\0\0\0\3", 8})
 #define XID_CEILING_KEY ((Bytes){"\0\0\0\0\0\0\0\1xids", 12})
+#define XID_BASE_KEY ((Bytes){"\0\0\0\0\0\0\0\1xids/base", 17})
 #define XID_COUNTER_KEY ((Bytes){"\0\0\0\0\0\0\0\1xids/sequence", 21})
 #define OPEN_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/open/", 18})
 #define ABORTED_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/aborted/", 21})

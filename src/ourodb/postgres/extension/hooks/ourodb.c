@@ -69,6 +69,7 @@
 #include "../transaction/row_counts.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
+#include "../transaction/xid_epochs.h"
 #include "../transaction/xid_functions.h"
 #include "../transaction/xids.h"
 #include "../transaction/xmins.h"
@@ -164,6 +165,7 @@ void _PG_init(void) {
     lock_broadcasts_init();
     flushes_init();
     oids_init();
+    xid_epochs_init();
     xids_init();
     commits_init();
     rewrites_init();

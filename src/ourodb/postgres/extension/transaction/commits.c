@@ -9,6 +9,7 @@
 #include "../base/builtins.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
+#include "xid_epochs.h"
 #include "xids.h"
 
 #include "access/xact.h"
@@ -113,8 +114,14 @@ List *commits_hidden_by(Snapshot snapshot, Moment moment) {
 
 /* Clients ask after a lost connection, which is just when PostgreSQL may have aborted what the store has committed. */
 static Datum status_of(PG_FUNCTION_ARGS) {
-    Datum status = pg_xact_status(fcinfo);
-    if (fcinfo->isnull || strcmp(TextDatumGetCString(status), "aborted") != 0) return status;
+    uint64 local;
+    if (!xid_to_local(DatumGetUInt64(PG_GETARG_DATUM(0)), &local)) PG_RETURN_NULL();
+    LOCAL_FCINFO(call, 1);
+    InitFunctionCallInfoData(*call, NULL, 1, InvalidOid, NULL, NULL);
+    call->args[0] = (NullableDatum){UInt64GetDatum(local), false};
+    Datum status = pg_xact_status(call);
+    if (call->isnull) PG_RETURN_NULL();
+    if (strcmp(TextDatumGetCString(status), "aborted") != 0) return status;
     TransactionId xid = XidFromFullTransactionId(PG_GETARG_FULLTRANSACTIONID(0));
     XactLockTableWait(xid, NULL, NULL, XLTW_None);
     Commit commit;

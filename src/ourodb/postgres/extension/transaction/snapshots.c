@@ -18,6 +18,7 @@
 #include "as_of.h"
 #include "commits.h"
 #include "transaction.h"
+#include "xid_epochs.h"
 #include "xid_functions.h"
 
 #include "access/htup_details.h"
@@ -208,7 +209,7 @@ static Datum snapshot_of_moment(FunctionCallInfo call, Moment moment) {
     PushCopiedSnapshot(&copy);
     Datum result = pg_current_snapshot(call);
     PopActiveSnapshot();
-    return result;
+    return xid_snapshot_shown(result);
 }
 
 /* A query may ask for each row, so the last answer is kept. */

@@ -8,6 +8,7 @@
 #include "../base/gateway.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
+#include "xid_epochs.h"
 
 #include "access/transam.h"
 #include "port/atomics.h"
@@ -29,7 +30,9 @@ void xids_reserve(void) {
     /* Under this lock the ceiling only rises. */
     gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);
     uint64 raised = TYPEALIGN64(BLOCK_XIDS, ReadNextFullTransactionId().value);
-    uint64 stored = pg_hton64(raised);
+    /* A move stores its higher epoch before this server shows it (xid_epochs.c), and that must not be undone. */
+    uint64 shown = xid_shown(raised), earlier = pair.value.data ? bytes_word(pair.value, 0) : 0;
+    uint64 stored = pg_hton64(Max(shown >> 32, earlier >> 32) << 32 | (uint32)shown);
     pair.value = (Bytes){(char *)&stored, sizeof stored};
     gateway_commit(CONNECTION_SIDE, NULL, 0, &pair, 1);
     pg_atomic_monotonic_advance_u64(ceiling, raised);
