@@ -158,7 +158,8 @@ def login_rules(config: Config) -> str:
         ConfigurationProblem: logins need passwords, and the superuser has none.
     """
     if config.postgres_password:
-        sources, method = ["all"], "scram-sha-256"
+        # This method speaks SCRAM, except with a role whose password is stored as MD5, as one that has moved in may be.
+        sources, method = ["all"], "md5"
     elif ipaddress.ip_address(config.listen).is_loopback and config.auth != "password":
         sources, method = ["127.0.0.0/8", "::1/128"], "trust"
     else:

@@ -28,15 +28,15 @@ def test_only_loopback_is_trusted() -> None:
 @pytest.mark.parametrize(
     ("options", "rules"),
     [
-        ({}, ["hostnossl all all all scram-sha-256"]),
-        ({"tls_cert": "c"}, ["hostssl all all all scram-sha-256"]),
+        ({}, ["hostnossl all all all md5"]),
+        ({"tls_cert": "c"}, ["hostssl all all all md5"]),
         (
             {"tls_cert": "c", "tls_clients": "certificate"},
-            ["hostssl all all all scram-sha-256 clientcert=verify-ca"],
+            ["hostssl all all all md5 clientcert=verify-ca"],
         ),
         (
             {"tls_cert": "c", "tls": "optional"},
-            ["hostssl all all all scram-sha-256", "hostnossl all all all scram-sha-256"],
+            ["hostssl all all all md5", "hostnossl all all all md5"],
         ),
     ],
 )
