@@ -74,6 +74,9 @@ IMPORT_GUARD_S: Final = 1.0
 IMPORT_GUARD_LOCK_MS: Final = 2_000
 """A change of the publication waits so long for a lock. By default, autovacuum gives way after one second."""
 
+IMPORT_GUARD_DEADLOCK_MS_MAX: Final = 60_000
+"""If the source's deadlock_timeout is longer, up to this, the change waits that out, so that autovacuum gives way."""
+
 IMPORT_SCHEMA_CHECK_SHARE: Final = 0.02
 """A follower reads PostgreSQL's catalog more often than it has to, if that takes at most this share of its time."""
 

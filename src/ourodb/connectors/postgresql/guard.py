@@ -68,18 +68,34 @@ class Publication:
         return table
 
     def _begin_with(self, statements: str, wait_s: float) -> None:
-        end_s = time.monotonic() + wait_s
+        end_s, timeouts = time.monotonic() + wait_s, self._timeouts()
         while True:
             # While this waits for one table it holds others, and writers would queue behind a migration of those.
             try:
-                self._session.wait_for(
-                    f"BEGIN; SET LOCAL lock_timeout = {limits.IMPORT_GUARD_LOCK_MS}; {statements}"
-                )
+                self._session.wait_for(f"BEGIN; {timeouts}; {statements}")
                 break
             except Locked:
                 if time.monotonic() > end_s:
                     raise
             time.sleep(limits.IMPORT_GUARD_S)
+
+    def _timeouts(self) -> str:
+        """The settings with which a wait for a table is short, but long enough for autovacuum to give way.
+
+        That happens only once the waiter's ``deadlock_timeout`` has passed, which only a superuser may shorten.
+
+        Source: ProcSleep in PostgreSQL's src/backend/storage/lmgr/proc.c.
+        """
+        [(deadlock_ms, is_superuser)] = self._session.rows(
+            """SELECT setting::int, current_setting('is_superuser')::bool
+            FROM pg_settings WHERE name = 'deadlock_timeout'"""
+        )
+        lock_ms, margin_ms = limits.IMPORT_GUARD_LOCK_MS, limits.IMPORT_GUARD_LOCK_MS // 2
+        if is_superuser:
+            return f"SET LOCAL deadlock_timeout = {min(deadlock_ms, margin_ms)}; SET LOCAL lock_timeout = {lock_ms}"
+        if deadlock_ms <= limits.IMPORT_GUARD_DEADLOCK_MS_MAX:
+            lock_ms = max(lock_ms, deadlock_ms + margin_ms)
+        return f"SET LOCAL lock_timeout = {lock_ms}"
 
     def _create_trigger(self) -> None:
         """The trigger goes with the publication, and its errors don't fail the statement that fired it."""
