@@ -84,7 +84,8 @@ def _estimate_lines(estimate: Estimate) -> list[str]:
 def _lines(found: Rehearsal) -> list[str]:
     lines = [f"Tables: {found.tables:,}, with about {found.rows:,} rows."]
     for head, items in (
-        ("The cluster would refuse:", found.refusals),
+        ("The move would stop, even with --accept-loss:", found.obstacles),
+        ("The cluster would refuse:", [one for one in found.refusals if one not in found.obstacles]),
         ("Warnings:", found.warnings),
         ("Before --follow, run this in the source as a superuser:", found.needs),
     ):
@@ -93,6 +94,8 @@ def _lines(found: Rehearsal) -> list[str]:
     if not found.refusals:
         lines.append("The cluster refuses nothing.")
     lines += _estimate_lines(found.estimate)
+    if found.can_catch_up is None and found.obstacles:
+        return lines
     if found.can_catch_up is None:
         return [*lines, "The replay wasn't timed, for lack of suitable rows."]
     verdict = "can catch up" if found.can_catch_up else "CAN'T catch up until the source writes less"

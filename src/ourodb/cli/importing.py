@@ -110,7 +110,8 @@ def import_(
     way_back: Annotated[
         bool,
         typer.Option(
-            "--way-back", help="With --into URL --switch: replicate changes back to the old database."
+            "--way-back",
+            help="With --into URL --switch: replicate changes back to the old database. With --report: try that.",
         ),
     ] = False,
     go_back: Annotated[
@@ -272,7 +273,10 @@ def _refuse(why: str, **options: object) -> None:
 
 
 def _verb(mode: Mode | None, *, report: bool, way_back: bool, go_back: bool, abandon: bool) -> "Verb":
-    _refuse("it goes with --switch", way_back=way_back and mode != "switch")
+    _refuse(
+        "it goes with --switch or --report",
+        way_back=way_back and mode != "switch" and (mode is not None or not report),
+    )
     _refuse(
         "a move mends its tables by itself; this goes with --go-back",
         overwrite=mode == "mend" and not go_back,

@@ -3,7 +3,9 @@
 import itertools
 
 import pytest
+from tests.postgres.moving.hosted import Hosted
 from tests.postgres.moving.moves import Moving
+from tests.postgres.rings import postgres_ring
 from tests.postgres.servers.sessions import serving_ring
 
 from ourodb.base import limits
@@ -17,21 +19,34 @@ def destination(postgres_programs):
         yield ring
 
 
+@pytest.fixture(scope="session")
+def guarded(postgres_programs):
+    """A cluster with one server, which asks for passwords."""
+    with postgres_ring(login=True) as ring:
+        yield ring
+
+
+@pytest.fixture(scope="session")
+def hosted(postgres_programs):
+    with Hosted(programs=postgres_programs) as server:
+        yield server
+
+
 @pytest.fixture
 def moving(destination, plain_postgres, tmp_path):
     made = {}
 
-    def make(statements, server=plain_postgres, user="postgres", encoding="UTF8"):
+    def make(statements, server=plain_postgres, user="postgres", encoding="UTF8", cluster=destination):
         name = server.new_database(statements, name=f"Moved{next(NUMBERS)}", encoding=encoding)
-        target = destination.postgres_url(name) + "&load_balance_hosts=random"
-        made[name] = Moving(server.url(name, user), target, tmp_path)
-        return made[name]
+        target = cluster.postgres_url(name) + "&load_balance_hosts=random" * (len(cluster.nodes) > 1)
+        made[name] = Moving(server.url(name, user), target, tmp_path), cluster
+        return made[name][0]
 
     yield make
-    for name, move in made.items():
+    for name, (move, cluster) in made.items():
         move.kill()
         move.run("--abandon")
-        destination.psql(f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)')
+        cluster.psql(f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)')
 
 
 @pytest.fixture

@@ -3,6 +3,9 @@
 A seed places events between the steps of a move. An undisturbed seed has only those that a move takes by itself, and
 none during the switch. The others also have migrations, which a careless operator repeats in the cluster or not, and
 changes of the copy. The judge is ``pg_dump`` with rows, whose text no code of the move reads.
+
+Other seeds build a hosted source with policies, passwords and an outbox, and put obstacles in the move's way. There the
+judges are the roles themselves, which log in and read on both sides.
 """
 
 import os
@@ -13,6 +16,7 @@ from contextlib import suppress
 import psycopg2
 import pytest
 from tests.harness import conda
+from tests.postgres.moving.hosted import PROVIDER, Application, delivers, logs_in, new_names, seen_by
 from tests.postgres.moving.moves import before, sql
 
 from ourodb.connectors.moving import schema, source_log, switch
@@ -134,3 +138,69 @@ def test_switched_means_equal_dumps(moving, seed):
     assert is_switched or story.is_disturbed
     if is_switched:
         assert dump(move.source) == dump(move.target)
+
+
+def obstacles(application):
+    """The side, the statement that makes the obstacle, the words that must name it, and its remedy."""
+    mover, owner, tenant = application.mover, application.owner, application.tenants[1]
+    namesake, group = f"CREATE ROLE {application.group}", application.group
+    found = [
+        ("cluster", f"{namesake} BYPASSRLS", f"{group}: BYPASSRLS", f"ALTER ROLE {group} NOBYPASSRLS"),
+        ("cluster", f"{namesake} IN ROLE pg_read_all_data", f"{group}: a member", f"DROP ROLE {group}"),
+        ("cluster", f"CREATE USER {tenant} CREATEROLE", f"{tenant}: CREATEROLE", f"DROP ROLE {tenant}"),
+    ]
+    if mover != PROVIDER:
+        found += [
+            (
+                "source",
+                f"ALTER ROLE {mover} NOBYPASSRLS",
+                "invoices: a policy",
+                f"ALTER ROLE {mover} BYPASSRLS",
+            ),
+            (
+                "source",
+                "CREATE SEQUENCE theirs",
+                "sequence theirs",
+                f"ALTER SEQUENCE theirs OWNER TO {owner}",
+            ),
+            ("source", "SELECT lo_create(9)", "large objects", "SELECT lo_unlink(9)"),
+            (
+                "source",
+                f"REVOKE SELECT ON reader FROM {owner}",
+                "table reader",
+                f"GRANT SELECT ON reader TO {owner}",
+            ),
+        ]
+    return found
+
+
+@pytest.mark.parametrize(
+    "seed", [0, 1, 2, *(pytest.param(FRESH + more, marks=pytest.mark.soak) for more in range(30))]
+)
+def test_switched_means_equal_rights(hosted, guarded, moving, seed):
+    application = Application(seed)
+    move = moving(application.schema, hosted, application.mover, cluster=guarded)
+    old = hosted.url(move.source.rpartition("/")[2])
+    sides = {"source": old, "cluster": guarded.postgres_url()}
+    assert delivers(old)
+    side, statement, words, remedy = application.random.choice(obstacles(application))
+    sql(sides[side], statement)
+    # Nobody can accept that the move may not read the source.
+    refusals = move.run("--follow", *["--accept-loss"] * (side == "source"), code=1)["rehearsal"]["refusals"]
+    assert any(words in one for one in refusals), refusals
+    assert move.leftovers() == []
+    sql(sides[side], remedy)
+
+    outcome = move.run("--switch")
+    warnings = outcome["rehearsal"]["warnings"]
+    names = new_names(warnings)
+    locked_out = {
+        name for one in warnings if "password" in one for name in one.rpartition(": ")[2].split(", ")
+    }
+    for role in application.roles:
+        name = names.get(role, role)
+        assert seen_by(move.target, name) == seen_by(old, role), role
+        if logs_in(old, role) and not logs_in(move.target, name):
+            assert name in locked_out, warnings
+            assert application.mover != PROVIDER or role == "postgres"
+    assert delivers(move.target)

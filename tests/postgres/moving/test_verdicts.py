@@ -249,7 +249,8 @@ def test_privileges_arrive_exactly_and_what_stays_behind_is_named(own_server, mo
         CREATE FUNCTION open() RETURNS int RETURN 1; GRANT EXECUTE ON FUNCTION open TO PUBLIC;
         REVOKE INSERT ON items FROM postgres; REVOKE pg_monitor FROM visitor""",
     )
-    notes = "\n".join(move.run("--switch")["notes"])
+    assert 'REVOKE "pg_monitor" FROM "visitor"' in move.run("--switch", code=2)
+    notes = "\n".join(move.run("--switch", "--accept-loss")["notes"])
     for words in (
         "acl TABLE items",
         "repeatable read",

@@ -76,5 +76,9 @@ MOVE_IN_LOCK_TIMEOUT_MS: Final = 500
 MOVE_IN_LOCK_POLL_S: Final = 0.1
 """The move looks so often whether its pg_dump could become part of a deadlock."""
 
+MOVE_IN_BLOCKER_POLL_S: Final = 1.0
+MOVE_IN_BLOCKER_SIGHTINGS_MIN: Final = 3
+"""A waiting move looks so often who blocks it in the source, and names a session that it has met so many times."""
+
 MOVE_IN_SUBSCRIBER_WAIT_S: Final = 15.0
 """A switch waits so long for proof that the old database follows. By default, its worker may need 5 s to start."""

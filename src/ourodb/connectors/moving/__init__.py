@@ -10,7 +10,10 @@ docs/internals/moving.md says what "Verified" and "Switched" rest on.
 | ``ledger``, ``progress`` | the stored facts, and which run may write; the state of each table |
 | ``tables`` | the source's tables, and what its log tells of each |
 | ``exclusions``, ``drops`` | tables that stay behind; tables that the source drops |
-| ``database``, ``schema``, ``objects`` | roles and settings; the dump; sequences, large objects, materialized views |
+| ``database``, ``schema``, ``objects`` | rights and settings; the dump; sequences, large objects, materialized views |
+| ``roles``, ``renaming``, ``logins`` | copying and comparing roles; another name for one; who can't log in |
+| ``transaction_ids`` | ids that go on rising, for outboxes |
+| ``obstacles``, ``blockers`` | what stops a move; whom it waits for |
 | ``pg_dump``, ``schema_diff`` | dumping without a deadlock; comparing both schemas |
 | ``settings`` | the time zone and formats with which the copy computes |
 | ``batch``, ``rows`` | writing changes; copying, comparing and mending a table |

@@ -29,7 +29,7 @@ _SETTINGS: Final = """
 """
 """With the keepalives a server frees the locks of a run whose machine is gone. As a replica, a session fires neither
 triggers nor foreign keys, which have done their work on the other side, nor an audit of the move's own DDL."""
-_SYSTEM: Final = "SELECT system_identifier FROM pg_control_system()"
+SYSTEM_ID: Final = "SELECT system_identifier FROM pg_control_system()"
 
 
 class ClusterAway(SourceAway):
@@ -47,12 +47,14 @@ class Ends:
     server: a session on another database of the cluster.
     jobs: how many sessions copy, compare or replay at once.
     excluded: the patterns of the tables that stay in the source.
+    renamed: the cluster's names for those of the source's roles that can't keep their own.
     """
 
     def __init__(self, source: Address, target: Address, name: str, jobs: int = 0) -> None:
         self._hosts = target.host.split(",")
         self.jobs = jobs or min(max(limits.MOVE_IN_JOBS_MIN, len(self._hosts)), limits.MOVE_IN_JOBS_MAX)
         self.excluded: list[str] = []
+        self.renamed: dict[str, str] = {}
         self.name, self.run = name, secrets.token_hex(6)
         self.source_address, self.target_address = source, target
         self.source, self.target, self.server = self.new_source(), self.new_target(), _server(target)
@@ -123,7 +125,7 @@ class Ends:
 def connect(source: Address, target: Address, jobs: int = 0) -> Ends:
     """A target without a database gets the source's name."""
     with closing(Session(source)) as session, closing(_server(target)) as server:
-        [(system, database)] = session.rows(f"SELECT ({_SYSTEM}), current_database()")
+        [(system, database)] = session.rows(f"SELECT ({SYSTEM_ID}), current_database()")
         try:
             is_superuser = server.value("SHOW is_superuser") == "on"
         except SourceAway as away:
@@ -132,7 +134,10 @@ def connect(source: Address, target: Address, jobs: int = 0) -> Ends:
             raise ImportProblem("--into needs a superuser, since the move creates roles and their objects")
         target = replace(target, database=target.database or database)
         return Ends(
-            source, target, slot_name(digest(system, database, server.value(_SYSTEM), target.database)), jobs
+            source,
+            target,
+            slot_name(digest(system, database, server.value(SYSTEM_ID), target.database)),
+            jobs,
         )
 
 

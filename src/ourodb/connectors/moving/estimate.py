@@ -9,12 +9,13 @@ from __future__ import annotations
 import io
 import time
 from collections.abc import Callable, Sequence
-from contextlib import closing, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
 from ourodb.base import limits
 from ourodb.connectors.moving import chunks, rows
+from ourodb.connectors.moving.batch import TOO_LARGE
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import transaction
 from ourodb.connectors.moving.tables import Table
@@ -52,8 +53,14 @@ def log_position(source: Session) -> int:
     return int(source.value(f"SELECT {position} - '0/0'"))
 
 
-def time_stages(scratch: Ends, tables: Sequence[Table]) -> Estimate:
-    """The scratch database must have empty tables with only their primary keys, and is left so."""
+def time_stages(
+    scratch: Ends, tables: Sequence[Table], trying: Callable[[Table], AbstractContextManager[None]]
+) -> Estimate:
+    """The scratch database must have empty tables with only their primary keys, and is left so.
+
+    Args:
+        trying: catches and records what fails with a table.
+    """
     found, timed_bytes, at_one_cut_s = Estimate(), 0, 0.0
     sizes = dict(
         scratch.source.rows(
@@ -65,9 +72,9 @@ def time_stages(scratch: Ends, tables: Sequence[Table]) -> Estimate:
         for table in largest[: limits.MOVE_IN_TRIAL_TABLES_MAX]:
             if timed_bytes and sizes[table.oid] < limits.MOVE_IN_BATCH_BYTES_MAX:
                 break
-            # The table may be among the refusals.
-            with suppress(StatementFailed):
-                one = _time_table(scratch, workers, table)
+            with trying(table):
+                if (one := _time_table(scratch, workers, table)) is None:
+                    continue
                 found.copy_s += one.copy_s
                 found.build_s += one.build_s
                 found.verify_s += one.verify_s
@@ -79,7 +86,8 @@ def time_stages(scratch: Ends, tables: Sequence[Table]) -> Estimate:
     return Estimate(copy_s, build_s, verify_s, max(min(copy_s, cut_s) + build_s, min(verify_s, cut_s)))
 
 
-def _time_table(scratch: Ends, workers: Workers, table: Table) -> Estimate:
+def _time_table(scratch: Ends, workers: Workers, table: Table) -> Estimate | None:
+    """None if a chunk is too large for the cluster. That is no refusal, since the move would take smaller ones."""
     source, target = scratch.source, scratch.target
     sample, file = chunks.Sample(source, table), io.BytesIO()
     size = sample.chunk_rows(limits.MOVE_IN_BATCH_ROWS_MAX, limits.MOVE_IN_BATCH_BYTES_MAX)
@@ -108,6 +116,10 @@ def _time_table(scratch: Ends, workers: Workers, table: Table) -> Estimate:
         build_s = max(0, sum(map(_seconds, builds)) - fixed_s)
         readers = pieces if chunks.has_ordered_key(target, table) else pieces[:1]
         verify_s = _seconds(partial(workers.map, compare, readers)) / len(readers)
+    except StatementFailed as failure:
+        if failure.code != TOO_LARGE:
+            raise
+        return None
     finally:
         target.rows(f"TRUNCATE ONLY {table.sql}")
     pause_s = 0 if table.logged == "all" and table.is_keyed_by_primary else copy_s

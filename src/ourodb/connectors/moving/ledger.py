@@ -79,12 +79,19 @@ class Ledger:
 
     def excluded(self) -> list[str]:
         """The patterns of ``--exclude-table`` that the move has stored, also after its end."""
+        return list(self._lasting_fact("excluded") or ())
+
+    def renamed(self) -> dict[str, str]:
+        """The names that the move has given to roles, also after its end."""
+        return dict(self._lasting_fact("renamed") or {})
+
+    def _lasting_fact(self, name: str) -> Any:
         stored = None
         if self.exists():
-            stored = self._target.value("SELECT value FROM ouro_import.facts WHERE name = 'excluded'")
+            stored = self._target.value(f"SELECT value FROM ouro_import.facts WHERE name = '{name}'")
         elif self.ending():
-            stored = self._target.value(f"SELECT to_json(r) ->> 'excluded' FROM {_RECEIPT} r")
-        return list(json.loads(stored or "[]"))
+            stored = self._target.value(f"SELECT to_json(r) ->> '{name}' FROM {_RECEIPT} r")
+        return json.loads(stored or "null")
 
     def create(self, facts: Mapping[str, Any]) -> None:
         with self.commit(facts):
@@ -196,7 +203,8 @@ class Ledger:
             yield
 
     def write_receipt(self, ending: Ending) -> None:
-        more = f", {quote_string(json.dumps(self._ends.excluded))} AS excluded" if self._ends.excluded else ""
+        lasting = {"excluded": self._ends.excluded, "renamed": self._ends.renamed}
+        more = "".join(f", {quote_string(json.dumps(one))} AS {name}" for name, one in lasting.items() if one)
         self._target.rows(
             f"CREATE OR REPLACE VIEW {_RECEIPT} AS SELECT '{self._ends.name}' AS move, '{ending}' AS ending{more}"
         )

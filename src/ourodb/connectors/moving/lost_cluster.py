@@ -9,7 +9,7 @@ from __future__ import annotations
 from contextlib import closing
 
 from ourodb.connectors.addresses import Address
-from ourodb.connectors.moving import source_log, way_back
+from ourodb.connectors.moving import source_log, transaction_ids, way_back
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import USER_SCHEMAS, transaction
 from ourodb.connectors.postgresql.cutover import next_value
@@ -100,7 +100,7 @@ def _promote(ends: Ends) -> list[str]:
         notes.append(
             f"No column shows that the cluster has used these sequences; if it has, use setval: {', '.join(unmoved)}."
         )
-    return notes
+    return notes + transaction_ids.after_return(old, None)
 
 
 def _advance_sequences(old: Session) -> list[str]:

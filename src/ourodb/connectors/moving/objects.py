@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, Final, NamedTuple
 
@@ -11,6 +11,7 @@ from ourodb.base import limits
 from ourodb.connectors.moving.database import grants
 from ourodb.connectors.moving.exclusions import EXCLUDED
 from ourodb.connectors.moving.ledger import USER_SCHEMAS
+from ourodb.connectors.moving.renaming import rename
 from ourodb.connectors.moving.schema import Entry
 from ourodb.connectors.moving.settings import LocalSettings
 from ourodb.connectors.postgresql.session import Locked, Session
@@ -65,13 +66,18 @@ def _read_all(session: Session, queries: Sequence[str]) -> list[tuple[Any, ...]]
         return [row for query in queries for row in session.rows(query)]
 
 
-def copy(source: Session, target: Session, commit: Commit) -> Objects:
-    """Write what differs, and return the source's objects."""
+def copy(source: Session, target: Session, commit: Commit, renamed: Mapping[str, str]) -> Objects:
+    """Write what differs, and return the source's objects.
+
+    Args:
+        renamed: the target's names for roles of the source.
+    """
     wanted, present = read(source), read(target)
     for oid in sorted(present.large.keys() - wanted.large.keys()):
         with commit():
             target.rows(f"SELECT lo_unlink({oid})")
-    for oid, state in wanted.large.items():
+    for oid, (checksum, rights) in wanted.large.items():
+        state = [checksum, rename(rights, renamed)]
         if present.large.get(oid) != state:
             own = f"FROM pg_largeobject_metadata WHERE oid = {oid}"
             data = source.value(f"SELECT encode(lo_get(oid), 'hex') {own}") or ""

@@ -1,21 +1,36 @@
 """Tries a move in a scratch database of the cluster. It only reads the source.
 
-The cluster itself judges the schema, so no second list of its features exists. Then the rehearsal changes some of the
-source's rows as the replay would, and sets that time against the source's counters of writes.
+The cluster itself judges the schema and some rows, so no second list of its features exists. All other checks are
+functions that the move calls too. Then the rehearsal changes some of the source's rows as the replay would, and sets
+that time against the source's counters of writes.
 """
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Final, get_args
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Display
-from ourodb.connectors.moving import database, exclusions, objects, schema, settings, source_log
-from ourodb.connectors.moving.batch import Batch, Row, fetch
+from ourodb.connectors.moving import (
+    blockers,
+    database,
+    exclusions,
+    logins,
+    objects,
+    obstacles,
+    roles,
+    rows,
+    schema,
+    settings,
+    source_log,
+    transaction_ids,
+)
+from ourodb.connectors.moving.batch import TOO_LARGE, Batch, Row, fetch
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.estimate import Estimate, log_position, time_stages
 from ourodb.connectors.moving.ledger import Ledger
@@ -25,15 +40,19 @@ from ourodb.connectors.problems import SourceAway
 
 _UNDEFINED: Final = ("42883", "42P01", "42704")
 """SQLSTATEs: a function, a table, another object."""
+_OF_ANY_ROWS: Final = ("42", "0A")
+"""Classes of SQLSTATEs that don't come from a sample's being small: names, rights, features."""
 
 
 @dataclass
 class Rehearsal(schema.Findings):
     """Attributes:
+    obstacles: those of the refusals that ``--accept-loss`` doesn't pass.
     needs: statements that the source lacks for ``--follow``.
     written_per_s, replayed_per_s: rows. The second is 0 if there were none to try.
     """
 
+    obstacles: list[str] = field(default_factory=list)
     needs: Sequence[str] = ()
     tables: int = 0
     rows: int = 0
@@ -45,19 +64,25 @@ class Rehearsal(schema.Findings):
     def can_catch_up(self) -> bool | None:
         return self.replayed_per_s > self.written_per_s if self.replayed_per_s else None
 
+    def add_obstacles(self, found: Iterable[str]) -> None:
+        for obstacle in found:
+            self.obstacles.append(obstacle)
+            self.refusals.append(obstacle)
+
 
 def _scratch(ends: Ends) -> Ends:
     scratch = Ends(
         ends.source_address, replace(ends.target_address, database=ends.name), ends.name, ends.jobs
     )
     scratch.exclude(ends.excluded)
+    scratch.renamed = ends.renamed
     return scratch
 
 
 def clean_up(ends: Ends) -> None:
     with closing(_scratch(ends)) as scratch:
         database.drop(scratch)
-        database.drop_stand_ins(scratch.server)
+        roles.drop_stand_ins(scratch.server)
 
 
 @contextmanager
@@ -100,58 +125,121 @@ def drop_reprints(ends: Ends) -> None:
         ends.server.rows(f"DROP DATABASE IF EXISTS {name} WITH (FORCE)")
 
 
-def rehearse(ends: Ends, display: Display) -> Rehearsal:
+def rehearse(ends: Ends, display: Display, *, is_prepared: bool) -> Rehearsal:
+    """Args:
+    is_prepared: the operator has created the target, so the scratch database begins as its copy.
+    """
+    warnings = database.check_existing(ends) if is_prepared else []
     display.say("Rehearsing in a scratch database.")
     tables, _ = read_tables(ends.source)
     found = Rehearsal(
         needs=source_log.needs(ends.source), tables=len(tables), rows=sum(one.relation.rows for one in tables)
     )
-    found.refusals += _too_large(ends.source, tables, display)
-    found.warnings += _warnings(ends.source, tables)
+    found.warnings += [*warnings, *_warnings(ends.source, tables), *blockers.forecast(ends.source)]
     if ends.excluded:
         found.warnings.append(exclusions.describe(ends.source))
+    found.add_obstacles(obstacles.unreadable(ends.source, tables))
+    if found.obstacles:
+        found.warnings.append("The schema and the rows are tried only once all of the source can be read")
+        return found
+    found.refusals += _too_large(ends.source, tables, display)
+    found.add_obstacles(obstacles.oversized_objects(ends.source))
     with _cleaned_scratch(ends) as scratch:
-        _try(scratch, tables, found, display)
+        try:
+            database.create(scratch, ends.target if is_prepared else None)
+        except StatementFailed as failure:
+            advice = "install its locale on the cluster's machines, or create the target with another one"
+            found.add_obstacles([f"the database: {failure.reason}; {advice}"])
+            return found
+        roles.create_stand_ins(scratch)
+        entries = schema.dump(scratch.source, ends.renamed)
+        _try_roles(ends, scratch, entries, found)
+        if is_prepared:
+            _prepare_like(ends.target, scratch, entries, found)
+        _try(scratch, tables, entries, found, display)
     return found
 
 
-def _try(scratch: Ends, tables: Sequence[Table], found: Rehearsal, display: Display) -> None:
-    began_s, before, logged = time.monotonic(), _writes(scratch.source), log_position(scratch.source)
+def _try_roles(ends: Ends, scratch: Ends, entries: Sequence[schema.Entry], found: Rehearsal) -> None:
+    """The roles are rolled back, since they could log in. The scratch database keeps the source's settings."""
+    grave, minor = roles.differences(scratch, entries)
+    found.refusals += grave
+    found.warnings += [*roles.describe_new_names(scratch, entries), *minor, *roles.kept_settings(scratch)]
+    found.warnings += logins.warnings(scratch, ends.target_address.database)
     try:
-        database.create(scratch)
+        scratch.target.rows("BEGIN")
+        found.warnings += roles.copy(scratch)
+        scratch.target.rows("ROLLBACK")
+        found.warnings += database.copy_properties(scratch)
     except StatementFailed as failure:
-        found.refusals.append(f"the database: {failure.reason}")
-        return
-    if kept := database.create_stand_ins(scratch):
-        found.warnings.append(
-            f"The cluster keeps its own passwords and powers for the roles {', '.join(kept)}"
-        )
+        found.add_obstacles([f"the roles: {failure.reason}"])
+    # Only a new session has the database's settings.
+    scratch.target.close()
+
+
+def _prepare_like(target: Session, scratch: Ends, entries: Sequence[schema.Entry], found: Rehearsal) -> None:
+    """Give the scratch database what the operator's has. The switch would refuse most of that as a difference."""
+    titles = {one.title for one in entries}
+    for entry in schema.dump(target, gives_way=False):
+        with suppress(StatementFailed):
+            schema.execute(scratch.target, entry)
+        if entry.title not in titles and not schema.PREPARED.match(entry.title):
+            found.refusals.append(f"{entry.title}: only in the cluster's database; remove it there")
+
+
+def _try(
+    scratch: Ends,
+    tables: Sequence[Table],
+    entries: Sequence[schema.Entry],
+    found: Rehearsal,
+    display: Display,
+) -> None:
+    began_s, before, logged = time.monotonic(), _writes(scratch.source), log_position(scratch.source)
     ledger = Ledger(scratch)
     ledger.create({})
-    found.warnings += database.kept_role_settings(scratch, kept)
     found.warnings += settings.left_behind(scratch.source, scratch.target)
     found.warnings += settings.assumed_time_zone(scratch.source)
-    entries = schema.dump(scratch.source)
-    for stage in get_args(schema.Stage):
-        if stage == "indexes":
-            display.show("Timing the copy")
-            found.estimate = time_stages(scratch, tables)
-        if stage == "last":
-            time.sleep(max(0, began_s + limits.MOVE_IN_WATCH_S - time.monotonic()))
-            after, seconds = _writes(scratch.source), time.monotonic() - began_s
-            rates = {one: max(0, after.get(one.oid, 0) - before.get(one.oid, 0)) / seconds for one in tables}
-            log_bytes_per_s = (log_position(scratch.source) - logged) / seconds
-            display.show("Timing the replay")
-            _time_replay(
-                scratch, ledger, {one: rates[one] for one in tables if one.logged != "nothing"}, found
-            )
-            replay_share = found.written_per_s / found.replayed_per_s if found.replayed_per_s else 0
-            found.estimate.add_writes(replay_share, log_bytes_per_s)
-            found.warnings += _log_warnings(scratch.source, found.estimate)
-            display.show("Trying some rows of each table")
-            _try_functions(scratch, ledger, tables, entries, found)
+    found.warnings += transaction_ids.forecast(scratch)
+    local = settings.local_settings(scratch.source, scratch.target)
+
+    def restore(stage: schema.Stage) -> None:
         wanted = schema.pending(ledger, entries, stage)
-        schema.restore(scratch.target, ledger, wanted, display, limits.MOVE_IN_ENTRIES_MAX, found)
+        schema.restore(
+            scratch.target, ledger, wanted, display, limits.MOVE_IN_ENTRIES_MAX, found, local.for_rows
+        )
+
+    restore("tables")
+    lacking = obstacles.lacking(scratch.target, tables)
+    # This is no obstacle, since the operator can create a table only once the move has begun.
+    found.refusals += [
+        f"with --accept-loss the move begins, but stops because {text}"
+        for table, text in lacking.items()
+        if _is_current(scratch.source, table)
+    ]
+    tables = [replace(one, settings=local) for one in tables if one not in lacking]
+    trying = partial(_trying, scratch.source, found)
+    display.show("Timing the copy")
+    found.estimate = time_stages(scratch, tables, trying)
+    restore("indexes")
+    time.sleep(max(0, began_s + limits.MOVE_IN_WATCH_S - time.monotonic()))
+    after, seconds = _writes(scratch.source), time.monotonic() - began_s
+    rates = {
+        one: max(0, after.get(one.oid, 0) - before.get(one.oid, 0)) / seconds
+        for one in tables
+        if one.logged != "nothing"
+    }
+    log_bytes_per_s = (log_position(scratch.source) - logged) / seconds
+    display.show("Timing the replay")
+    _time_replay(scratch, ledger, rates, found)
+    replay_share = found.written_per_s / found.replayed_per_s if found.replayed_per_s else 0
+    found.estimate.add_writes(replay_share, log_bytes_per_s)
+    found.warnings += _log_warnings(scratch.source, found.estimate)
+    display.show("Trying some rows of each table")
+    for table in tables:
+        with trying(table):
+            _try_rows(scratch, ledger, table, found)
+    _try_views(scratch, entries, local, found)
+    restore("last")
 
 
 def _log_warnings(source: Session, estimate: Estimate) -> Iterator[str]:
@@ -162,30 +250,54 @@ def _log_warnings(source: Session, estimate: Estimate) -> Iterator[str]:
         yield f"The source's max_slot_wal_keep_size of {most} is less than the move needs; raise it"
 
 
-def _try_functions(
-    scratch: Ends, ledger: Ledger, tables: Sequence[Table], entries: Sequence[schema.Entry], found: Rehearsal
-) -> None:
+def _is_current(source: Session, table: Table) -> bool:
+    """False if the source has dropped or altered the table during the rehearsal. A move would read its schema anew."""
+    return table in read_tables(source)[0]
+
+
+def _refusal(title: str, failure: StatementFailed) -> str:
     """Only rows make a check, an index or a view call its functions. These don't get the application's search path."""
+    if failure.code in _UNDEFINED:
+        return f"{title}: {failure.reason}; if a function of yours names it, use ALTER FUNCTION ... SET search_path"
+    return f"{title}: {failure.reason}; correct that in the source, or leave it out with --exclude-table"
 
-    @contextmanager
-    def trying(title: str) -> Iterator[None]:
+
+@contextmanager
+def _trying(source: Session, found: Rehearsal, table: Table) -> Iterator[None]:
+    """Record the first failure with a table's rows, on either side."""
+    try:
+        yield
+    except StatementFailed as failure:
+        title = f"table {table.name}"
+        if not any(one.startswith(f"{title}: ") for one in found.refusals) and _is_current(source, table):
+            found.refusals.append(_refusal(title, failure))
+
+
+def _try_rows(scratch: Ends, ledger: Ledger, table: Table, found: Rehearsal) -> None:
+    whole, width = rows.with_generated(table), len(table.columns)
+    sample = _sample(scratch.source, whole, limits.MOVE_IN_SAMPLE_ROWS_MAX)
+    if sample and not scratch.target.rows(f"SELECT FROM ONLY {table.sql} LIMIT 1"):
+        _insert(scratch, ledger, table, [row[:width] for row in sample])
+    if sample and table.has_computed_index:
+        scratch.target.rows(f"{table.settings.for_rows} REINDEX TABLE {table.sql}")
+    if sample and table.generated:
+        computed = {row[:width]: row for row in fetch(scratch.target, f"SELECT * FROM {whole.rows}")}
+        if any(computed.get(row[:width], row) != row for row in sample):
+            found.refusals.append(
+                f"table {table.name}: the cluster computes other values for {', '.join(table.generated)}; if a function"
+                " has changed since, update the source's rows"
+            )
+
+
+def _try_views(
+    scratch: Ends, entries: Sequence[schema.Entry], local: settings.LocalSettings, found: Rehearsal
+) -> None:
+    for view in objects.views(scratch.source, entries, local).values():
         try:
-            yield
-        except StatementFailed as failure:
-            if failure.code in _UNDEFINED and title not in found.refused.values():
-                advice = "if a function of yours names it, use ALTER FUNCTION ... SET search_path"
-                found.refusals.append(f"{title}: {failure.reason}; {advice}")
-
-    for table in tables:
-        with trying(f"table {table.name}"):
-            sample = _sample(scratch.source, table, limits.MOVE_IN_SAMPLE_ROWS_MAX)
-            if sample and not scratch.target.rows(f"SELECT FROM ONLY {table.sql} LIMIT 1"):
-                _write(scratch, ledger, [_insertion(table, sample)])
-            if sample and table.has_computed_index:
-                scratch.target.rows(f"REINDEX TABLE {table.sql}")
-    for view in objects.views(scratch.source, entries, settings.LocalSettings()).values():
-        with trying(view.title):
             scratch.target.rows(view.refresh)
+        except StatementFailed as failure:
+            if failure.code.startswith(_OF_ANY_ROWS) and view.title not in found.refused.values():
+                found.refusals.append(_refusal(view.title, failure))
 
 
 def _writes(source: Session) -> dict[int, int]:
@@ -200,10 +312,9 @@ def _time_replay(scratch: Ends, ledger: Ledger, rates: dict[Table, float], found
     for table in busiest[: limits.MOVE_IN_TRIAL_TABLES_MAX]:
         share = rates[table] / rates[busiest[0]] if found.written_per_s else 1
         count = round(share * limits.MOVE_IN_TRIAL_ROWS_MAX)
-        # The table may be among the refusals.
-        with suppress(StatementFailed):
+        with _trying(scratch.source, found, table):
             if sample := _sample(scratch.source, table, count):
-                _write(scratch, ledger, [_insertion(table, sample)])
+                _insert(scratch, ledger, table, sample)
                 samples[table] = sample
                 folds = found.written_per_s and len(sample) >= table.relation.rows and table.key
                 changes += count if folds else len(sample)
@@ -232,11 +343,18 @@ def _sample(source: Session, table: Table, count: int) -> list[Row]:
     )
 
 
-def _insertion(table: Table, sample: Sequence[Row]) -> Batch:
+def _insert(scratch: Ends, ledger: Ledger, table: Table, sample: Sequence[Row]) -> None:
+    """Like the move, take fewer rows at once if the cluster finds a commit too large."""
     batch = Batch(table)
     for row in sample:
         batch.add(None, row)
-    return batch
+    try:
+        _write(scratch, ledger, [batch])
+    except StatementFailed as failure:
+        if failure.code != TOO_LARGE or len(sample) == 1:
+            raise
+        _insert(scratch, ledger, table, sample[: len(sample) // 2])
+        _insert(scratch, ledger, table, sample[len(sample) // 2 :])
 
 
 def _changes(table: Table, sample: Sequence[Row], share_in_place: float) -> Batch:
@@ -271,14 +389,6 @@ def _too_large(source: Session, tables: Sequence[Table], display: Display) -> It
         )
         if count := source.value(f"SELECT count(*) FROM ONLY {table.sql} WHERE {size} > {most}"):
             yield f"table {table.name}: rows of over {most >> 20} MiB: {count:,}"
-    [(total, largest)] = source.rows(
-        """SELECT coalesce(sum(size + 2048), 0), coalesce(max(size), 0) FROM pg_largeobject_metadata,
-            lo_open(oid, x'40000'::int) AS file, lo_lseek64(file, 0, 2) AS size, lo_close(file + 0 * sign(size)::int)"""
-    )
-    if total > (most := limits.MOVE_IN_LARGE_OBJECTS_BYTES_MAX):
-        yield f"large objects: together they have over {most >> 20} MiB"
-    if largest > (most := limits.MOVE_IN_LARGE_OBJECT_BYTES_MAX):
-        yield f"large objects: one has over {most >> 20} MiB"
 
 
 def _warnings(source: Session, tables: Sequence[Table]) -> Iterator[str]:
@@ -298,8 +408,6 @@ def _warnings(source: Session, tables: Sequence[Table]) -> Iterator[str]:
                 f"The replay reads all of {table.name} for each batch with updates or deletions of it, and may then"
                 " fall behind. To avoid that, give it a primary key"
             )
-    if not database.shows_passwords(source):
-        yield "Roles arrive without their passwords, which only a superuser of the source can read"
     own = "(SELECT oid FROM pg_database WHERE datname = current_database())"
     for test, warning in (
         (

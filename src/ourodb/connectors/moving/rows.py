@@ -96,18 +96,18 @@ def _bucket_mask(table: Table) -> int:
     return min(max(limits.IMPORT_BUCKETS, 1 << wanted.bit_length()), limits.MOVE_IN_BUCKETS_MAX) - 1
 
 
-def _with_generated(table: Table) -> Table:
+def with_generated(table: Table) -> Table:
     return replace(table, columns=table.columns + table.generated)
 
 
 def _hash(table: Table) -> str:
-    return f"hashtextextended({_with_generated(table).row_text}, 0)"
+    return f"hashtextextended({with_generated(table).row_text}, 0)"
 
 
 def sums(session: Session, table: Table) -> Sums:
     found = session.rows(
         f"""{_without_scan(table)} SELECT hash & {_bucket_mask(table)}, count(*), sum(hash)
-        FROM (SELECT {_hash(table)} AS hash FROM {_with_generated(table).rows} OFFSET 0) AS hashes GROUP BY 1"""
+        FROM (SELECT {_hash(table)} AS hash FROM {with_generated(table).rows} OFFSET 0) AS hashes GROUP BY 1"""
     )
     return {bucket: (count, int(hashes)) for bucket, count, hashes in found}
 
@@ -115,7 +115,7 @@ def sums(session: Session, table: Table) -> Sums:
 def total(session: Session, table: Table) -> tuple[int, int]:
     """The number of rows, and the sum of their hashes."""
     [(count, hashes)] = session.rows(
-        f"{_without_scan(table)} SELECT count(*), sum({_hash(table)}) FROM {_with_generated(table).rows}"
+        f"{_without_scan(table)} SELECT count(*), sum({_hash(table)}) FROM {with_generated(table).rows}"
     )
     return count, int(hashes or 0)
 
@@ -148,7 +148,7 @@ def mend(
     steps: Sequence[Step] = ("delete", "insert"),
 ) -> Compared:
     """Make these buckets equal, and compare again. All deletions come first, for the sake of unique indexes."""
-    query = f"""{_without_scan(table)} COPY (SELECT {_hash(table)}, * FROM {_with_generated(table).rows}
+    query = f"""{_without_scan(table)} COPY (SELECT {_hash(table)}, * FROM {with_generated(table).rows}
         WHERE {_hash(table)} & {_bucket_mask(table)} = ANY ('{{{str(buckets)[1:-1]}}}') ORDER BY 1) TO STDOUT"""
     keys: dict[str, None] = {}
     counts, written = dict.fromkeys(steps, 0), _with_enforced_key(target, table)

@@ -19,9 +19,11 @@ from ourodb.connectors.moving import (
     lost_cluster,
     progress,
     rehearsal,
+    roles,
     rows,
     source_log,
     switch,
+    transaction_ids,
     way_back,
 )
 from ourodb.connectors.moving.batch import TOO_LARGE, BatchLimit
@@ -205,6 +207,7 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
     if ledger.was_claimed and not is_begun and verb == "follow":
         raise Replaced
     excluded = ledger.excluded() if has_database else []
+    ends.renamed = ledger.renamed() if has_database else {}
     if has_database and not is_begun and (ending := ledger.ending()):
         ends.exclude(excluded)
         return _after_ending(command, move, ending)
@@ -217,15 +220,24 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
         raise ImportProblem("this move isn't switched, so the source is still current; --abandon gives it up")
     if ledger.was_claimed and not is_begun:
         raise Replaced
-    if command.keeps_way_back:
+    if command.keeps_way_back and verb != "rehearse":
         way_back.check(ends)
     if verb == "rehearse" or not is_begun:
         if verb in ("follow", "switch"):
             source_log.check_needs(ends.source, needs_owners=not command.accepts_loss)
-        warnings = database.check_existing(ends) if has_database and not is_begun else []
-        found = rehearsal.rehearse(ends, move.display)
-        found.warnings += warnings
+        if not is_begun:
+            ends.renamed = roles.new_names(ends)
+        found = rehearsal.rehearse(ends, move.display, is_prepared=has_database and not is_begun)
+        lacks = list(way_back.lacks(ends.source))
+        if command.keeps_way_back:
+            found.add_obstacles(lacks or way_back.try_subscribing(ends))
+        else:
+            found.warnings += lacks
         report(found)
+        if found.obstacles:
+            return Outcome(
+                "refused", ["Nothing was imported. Remove what would stop the move, and try again."]
+            )
         if found.refusals and not command.accepts_loss:
             return Outcome("refused", ["Nothing was imported. Change the source, or add --accept-loss."])
         if verb == "rehearse":
@@ -240,8 +252,8 @@ def _attempt(command: Command, move: Move, report: Callable[[rehearsal.Rehearsal
     if verb == "copy" and not ledger.facts.get("position"):
         source_log.drop(ends)
         move.copy_once()
-        notes = switch.check_schemas(move, "copied")
-        switch.decide(move, "copied")
+        notes = switch.check_schemas(move, "copied") + switch.check_roles(move, "copied")
+        notes += switch.decide(move, "copied")
         return Outcome("copied", [*notes, "Copied. The source's later writes stay there."], move.compared())
     return _with_log(command, move)
 
@@ -258,13 +270,18 @@ def _begin(move: Move, found: rehearsal.Rehearsal, *, creates: bool) -> None:
     ends = move.ends
     if creates:
         database.create(ends)
-    facts = {"creates": creates, "database": database.state(ends), "excluded": ends.excluded, **found.refused}
-    warnings = database.copy_roles(ends)
-    warnings += ends.target.warnings_of("; ".join(map(database.leniently, database.properties(ends))))
+    facts = {
+        "creates": creates,
+        "database": roles.state(ends),
+        "excluded": ends.excluded,
+        "renamed": ends.renamed,
+        **found.refused,
+    }
+    warnings = roles.copy(ends) + database.copy_properties(ends)
     # Only a new session has the database's settings.
     ends.target.close()
     move.ledger.create(facts)
-    for warning in warnings:
+    for warning in (one for one in warnings if one not in found.warnings):
         move.display.say(warning)
 
 
@@ -326,7 +343,8 @@ def _after_ending(command: Command, move: Move, ending: Ending) -> Outcome:
         way_back.start(move)
         tables = way_back.go_back(move, overwrites=command.overwrites)
         way_back.remove(ends)
-        return Outcome("returned", ["Gone back. Start the writers on the old database."], tables)
+        notes = transaction_ids.after_return(ends.source, ends.target)
+        return Outcome("returned", [*notes, "Gone back. Start the writers on the old database."], tables)
     if verb == "copy":
         tables = [rows.compare(ends.source, ends.target, one)[0] for one in read_tables(ends.source)[0]]
         state = ending if all(one.is_equal for one in tables) else None

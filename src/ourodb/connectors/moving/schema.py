@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from itertools import pairwise
@@ -21,7 +21,7 @@ from typing import Final, Literal
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Display
-from ourodb.connectors.moving import pg_dump
+from ourodb.connectors.moving import pg_dump, renaming
 from ourodb.connectors.moving.ends import digest
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.postgresql.session import Session, StatementFailed
@@ -48,6 +48,8 @@ _LAST: Final = re.compile(
     re.DOTALL,
 )
 _PREFIX: Final = "entry "
+PREPARED: Final = re.compile("(comment |acl )?(extension|schema) ", re.IGNORECASE)
+"""The titles of what a database that the operator has created may have before the move."""
 
 
 @dataclass(frozen=True)
@@ -70,8 +72,14 @@ class Findings:
     warnings: list[str] = field(default_factory=list)
 
 
-def dump(session: Session, *, gives_way: bool = True) -> list[Entry]:
-    """Raises SourceAway if other sessions' exclusive locks stay in the way."""
+def dump(
+    session: Session, renamed: Mapping[str, str] | None = None, *, gives_way: bool = True
+) -> list[Entry]:
+    """Raises SourceAway if other sessions' exclusive locks stay in the way.
+
+    Args:
+        renamed: for the source, the names that its roles have in the cluster.
+    """
     end_s = time.monotonic() + limits.IMPORT_COMMIT_WAIT_S
     while (text := pg_dump.run(session, gives_way=gives_way)) is None:
         if time.monotonic() > end_s:
@@ -79,10 +87,10 @@ def dump(session: Session, *, gives_way: bool = True) -> list[Entry]:
                 f"{session.address.text}: an exclusive lock keeps pg_dump from reading the schema (pg_locks shows it)"
             )
         time.sleep(limits.MOVE_IN_LOCK_POLL_S)
-    return list(parse(text))
+    return list(parse(text, renamed or {}))
 
 
-def parse(text: str) -> Iterator[Entry]:
+def parse(text: str, renamed: Mapping[str, str]) -> Iterator[Entry]:
     section: Stage = "tables"
     stage = section
     for head, following in pairwise(one for one in _TOKEN.finditer(text) if one["kind"] or one["end"]):
@@ -90,6 +98,10 @@ def parse(text: str) -> Iterator[Entry]:
         if _OURS.search(name):
             continue
         sql = text[head.end() : following.start()].removeprefix("\n--").removesuffix("--\n").strip()
+        sql = renaming.rename(sql, renamed)
+        if kind == "USER MAPPING":
+            for old, new in renamed.items():
+                name = name.replace(f"USER MAPPING {old} SERVER ", f"USER MAPPING {new} SERVER ")
         title = f"{kind.lower()} {name if head['schema'] in ('-', 'public') else head['schema'] + '.' + name}"
         words = f"{kind} {_QUOTED.sub('', sql)}"
         if _AFTER_ROWS.search(kind):

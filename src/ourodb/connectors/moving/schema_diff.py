@@ -7,10 +7,9 @@ verdict on each pair of texts, and the switch finds those of the follower.
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
-from typing import Final, Literal, NamedTuple
+from typing import Literal, NamedTuple
 
 from ourodb.connectors.importing.job import Display
 from ourodb.connectors.moving import rehearsal, schema
@@ -20,9 +19,6 @@ from ourodb.connectors.moving.schema import Entry
 from ourodb.connectors.problems import ImportProblem
 
 Verdict = Literal["equal", "refused", "differs"]
-
-_PREPARED: Final = re.compile("(comment |acl )?(extension|schema) ", re.IGNORECASE)
-"""What a database that the operator has created may have before the move."""
 
 
 class Difference(NamedTuple):
@@ -109,7 +105,9 @@ class SchemaDiff:
         found = []
         for title, fact in facts.items():
             if (verdict := self._ledger.facts.get(fact)) != "equal":
-                is_prepared = not (self._ledger.facts["creates"] or theirs[title]) and _PREPARED.match(title)
+                is_prepared = not (self._ledger.facts["creates"] or theirs[title]) and schema.PREPARED.match(
+                    title
+                )
                 found.append(
                     Difference(title, theirs[title], ours[title], verdict == "refused" or bool(is_prepared))
                 )

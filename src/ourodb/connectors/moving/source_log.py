@@ -10,7 +10,7 @@ import math
 import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
-from typing import Any
+from typing import Any, Final
 
 from ourodb.connectors.moving import progress, shares
 from ourodb.connectors.moving.ends import Ends, digest
@@ -35,6 +35,12 @@ from ourodb.connectors.postgresql.slots import check_slot, drop_slot
 from ourodb.connectors.postgresql.stream import lsn_number
 from ourodb.connectors.problems import ImportProblem, LogLost
 
+_FUNCTIONS: Final = (
+    "pg_create_logical_replication_slot", "pg_drop_replication_slot", "pg_logical_emit_message", "pg_export_snapshot",
+    "pg_terminate_backend",
+)  # fmt: skip
+"""Anybody may call these, unless a hosting provider has revoked that."""
+
 
 def needs(source: Session, *, needs_owners: bool = True) -> list[str]:
     """The statements that the source lacks for a log, and for a cut beside it."""
@@ -43,6 +49,13 @@ def needs(source: Session, *, needs_owners: bool = True) -> list[str]:
     tables, catalog = read_tables(source)
     others: dict[str, list[str]] = {one.name: [] for one in tables if one.needs_owner and needs_owners}
     found = [*server_needs(source, slots=2), *table_needs(source, catalog, others)]
+    found += [
+        f"GRANT EXECUTE ON FUNCTION {function} TO {user};"
+        for function, user in source.rows(
+            f"""SELECT oid::regprocedure::text, quote_ident(current_user) FROM pg_proc WHERE proname IN {_FUNCTIONS}
+            AND pronamespace = 'pg_catalog'::regnamespace AND NOT has_function_privilege(oid, 'EXECUTE') ORDER BY 1"""
+        )
+    ]
     if others:
         found.append(
             f"-- or leave tables such as {min(others)} out with --exclude-table; with --accept-loss the switch"

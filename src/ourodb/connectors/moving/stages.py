@@ -11,14 +11,25 @@ import re
 import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from typing import Any, Final, Literal, NoReturn
 
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Compared, Display
-from ourodb.connectors.moving import database, drops, objects, pg_dump, progress, replay, schema, source_log
+from ourodb.connectors.moving import (
+    blockers,
+    drops,
+    objects,
+    obstacles,
+    pg_dump,
+    progress,
+    replay,
+    roles,
+    schema,
+    source_log,
+)
 from ourodb.connectors.moving.alignment import Alignment, Cut
 from ourodb.connectors.moving.batch import BatchLimit
 from ourodb.connectors.moving.ends import Ends
@@ -88,13 +99,18 @@ class Move:
 
     # The schema
 
+    def dump_source(self) -> list[schema.Entry]:
+        return schema.dump(self.ends.source, self.ends.renamed)
+
     def create_tables(self) -> None:
         """Read the source's schema anew."""
         self.tables, _ = read_tables(self.ends.source)
-        oids, self.entries = drops.read_oids(self.ends.source), schema.dump(self.ends.source)
+        unverified = [one for one in self.tables if self.progress(one).state != "verified"]
+        obstacles.require_none(obstacles.unreadable(self.ends.source, unverified))
+        oids, self.entries = drops.read_oids(self.ends.source), self.dump_source()
         check_unchanged(self.tables, read_tables(self.ends.source)[0])
         drops.follow(self.ends, self.ledger, self.display, oids)
-        for warning in database.copy_roles(self.ends):
+        for warning in roles.copy(self.ends):
             self.display.say(warning)
         self._schema_diff.reconcile(self.entries, accepts_loss=self.accepts_loss)
         self._refuse_replica_triggers()
@@ -102,14 +118,7 @@ class Move:
         self._restore("tables", limits.MOVE_IN_ENTRIES_MAX)
         self.settings = local_settings(self.ends.source, self.ends.target)
         self.tables = [replace(one, settings=self.settings) for one in self.tables]
-        names = ", ".join(quote_string(one.sql) for one in self.tables)
-        if lacking := self.ends.target.value(
-            f"SELECT name FROM unnest(ARRAY[{names}]::text[]) AS name WHERE to_regclass(name) IS NULL"
-        ):
-            raise ImportProblem(
-                f"the cluster lacks the table {lacking}; create it there, leave it out with --exclude-table, or"
-                " --abandon the move"
-            )
+        obstacles.require_none(obstacles.lacking(self.ends.target, self.tables).values())
         self.ledger.watch_tables()
         self._rebuild_old_indexes()
 
@@ -169,6 +178,8 @@ class Move:
             self.display.say(
                 f"The schemas differ, which --switch refuses without --accept-loss:{listed(found)}"
             )
+        if lines := "".join(f"\n  {one}" for one in roles.differences(self.ends, self.entries).grave):
+            self.display.say(f"The roles differ, which --switch refuses without --accept-loss:{lines}")
 
     def _restore(self, stage: schema.Stage, at_once: int) -> None:
         entries = schema.pending(self.ledger, self.entries, stage)
@@ -232,7 +243,9 @@ class Move:
         self.copy_objects()
 
     def copy_objects(self) -> objects.Objects:
-        return objects.copy(self.ends.source, self.ends.target, partial(self.ledger.commit, {}))
+        ends = self.ends
+        obstacles.require_none(obstacles.oversized_objects(ends.source))
+        return objects.copy(ends.source, ends.target, partial(self.ledger.commit, {}), ends.renamed)
 
     def prepare(self, again: Literal["none", "changed", "all"]) -> None:
         """Do what is missing until all tables are verified.
@@ -246,9 +259,11 @@ class Move:
                 f"Beginning the source's slot {self.ends.name}; that waits for open transactions."
             )
             self.forget_log()
-            source_log.begin(self.ends, self.ledger, self.tables)
+            with blockers.named(self.ends, self.display):
+                source_log.begin(self.ends, self.ledger, self.tables)
         else:
-            source_log.update(self.ends, self.ledger, self.tables)
+            with blockers.named(self.ends, self.display):
+                source_log.update(self.ends, self.ledger, self.tables)
             if not replay.last_commit(self.ledger):
                 self.ledger.store(self._distrust(self.tables))
         self._distrust_touched()
@@ -315,7 +330,9 @@ class Move:
             self.catch_up(running)
             marks = self.marks()
             self.display.show("Waiting for the source's open transactions")
-            with source_log.cut(self.ends) as (snapshot, position):
+            with ExitStack() as held:
+                with blockers.named(self.ends, self.display):
+                    snapshot, position = held.enter_context(source_log.cut(self.ends))
                 self.catch_up(running, position)
                 running.close()
                 yield Cut(snapshot, marks, time.monotonic() + self._cut_s())
@@ -380,7 +397,7 @@ class Move:
                 return
             if (now_s := time.monotonic()) > dump_at_s:
                 text = pg_dump.run(self.ends.source, gives_way=True)
-                if text is not None and list(schema.parse(text)) != self.entries:
+                if text is not None and list(schema.parse(text, self.ends.renamed)) != self.entries:
                     return
                 pause_s = (time.monotonic() - now_s) / limits.IMPORT_SCHEMA_CHECK_SHARE
                 dump_at_s = now_s + max(pause_s, limits.IMPORT_SCHEMA_CHECK_S)

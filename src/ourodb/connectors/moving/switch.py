@@ -2,9 +2,9 @@
 
 1. It applies the rest of the log, and takes a snapshot. If the log is still empty then, that snapshot is a cut.
 2. It mends the *doubtful* tables, whose marks don't rule out changes that the log lacks, and copies what no log tells.
-3. It compares the schemas, and prepares the way back.
+3. It compares the schemas and the roles, and prepares the way back.
 4. The source is at rest: no writer is open, its schema and all of step 2 are as they were, and the log is empty.
-5. One commit in the cluster decides. Until then a switch may fail or be killed, and ``--follow`` goes on.
+5. It raises the cluster's transaction ids, and one commit there decides. Until then a switch may fail or be killed.
 6. It removes the log, and starts the way back. A later run repeats only this step.
 """
 
@@ -13,7 +13,17 @@ from __future__ import annotations
 from contextlib import closing
 
 from ourodb.connectors.importing.switchover import await_writers
-from ourodb.connectors.moving import database, exclusions, objects, rows, schema, settings, way_back
+from ourodb.connectors.moving import (
+    exclusions,
+    logins,
+    objects,
+    roles,
+    rows,
+    schema,
+    settings,
+    transaction_ids,
+    way_back,
+)
 from ourodb.connectors.moving.alignment import Cut
 from ourodb.connectors.moving.ledger import Ending
 from ourodb.connectors.moving.schema_diff import listed
@@ -41,7 +51,9 @@ def switch(move: Move, *, keeps_way_back: bool) -> list[str]:
             _require_rest(not move.align(_doubtful(move), Cut(snapshot, marks)))
         move.refresh_views(marks)
         copied, notes = move.copy_objects(), _notes(move)
-        notes += check_schemas(move, "switched")
+        notes += check_schemas(move, "switched") + check_roles(move, "switched")
+        if keeps_way_back:
+            notes += [f"{one}." for one in transaction_ids.way_back_warnings(ends.source)]
         try:
             if keeps_way_back:
                 way_back.prepare(ends, move.tables)
@@ -49,14 +61,14 @@ def switch(move: Move, *, keeps_way_back: bool) -> list[str]:
             for table in _doubtful(move):
                 _require_rest(_is_unchanged(move, table, marks.at_s))
             _require_rest(objects.read(ends.source) == copied and read_storage(ends.source, "m") == views)
-            if schema.dump(ends.source) != move.entries:
+            if move.dump_source() != move.entries:
                 raise ImportProblem(
                     "not switched, because the source's schema has changed meanwhile. Let its migrations end, and"
                     " switch again"
                 )
             move.catch_up(running)
             _require_rest(running.changes == changes)
-            decide(move, "switched")
+            notes += decide(move, "switched")
         except SourceAway:
             # The decision may have committed.
             raise
@@ -82,7 +94,34 @@ def check_schemas(move: Move, ending: Ending) -> list[str]:
     return [f"Accepted differences of the schemas:{listed(move.differences)}"] if move.differences else []
 
 
-def decide(move: Move, ending: Ending) -> None:
+def check_roles(move: Move, ending: Ending) -> list[str]:
+    """Raises ImportProblem if a role would gain a power or see other rows, unless the operator accepts that.
+
+    Returns notes on the roles that differ, have a new name, or may not be able to log in.
+    """
+    ends = move.ends
+    grave, minor = roles.differences(ends, move.entries)
+    if grave and not move.accepts_loss:
+        head = (
+            f"not {ending}, because roles would have other rights than in the source. Make them equal in the cluster"
+            " and run this command again, or add --accept-loss to keep the cluster's version:"
+        )
+        raise ImportProblem("\n  ".join([head, *grave]))
+    named = [
+        *roles.describe_new_names(ends, move.entries),
+        *logins.warnings(ends, ends.target_address.database),
+    ]
+    notes = [f"{one}." for one in named]
+    if grave or minor:
+        notes.append(
+            "\n  ".join(["These roles differ; change them in the cluster if they shouldn't:", *grave, *minor])
+        )
+    return notes
+
+
+def decide(move: Move, ending: Ending) -> list[str]:
+    """Returns notes."""
+    warnings = transaction_ids.raise_cluster(move.ends)
     try:
         with move.ledger.end(ending):
             for entry in schema.pending(move.ledger, move.entries, "last"):
@@ -92,6 +131,7 @@ def decide(move: Move, ending: Ending) -> None:
             "a transaction in the cluster's database stays open (pg_stat_activity shows it); end it, and run this"
             " command again"
         ) from None
+    return [f"{one}." for one in warnings]
 
 
 def _doubtful(move: Move) -> list[Table]:
@@ -145,14 +185,10 @@ def _notes(move: Move) -> list[str]:
             " has these changes too. If one was meant to stop the writers, undo it in the cluster:"
             + "".join(f"\n  {title}" for title in sorted(restrictions))
         )
-    if database.state(move.ends) != move.ledger.facts["database"]:
+    if roles.state(move.ends) != move.ledger.facts["database"]:
         notes.append(
             "Roles, or the database's own rights or settings, have changed since the move began. The cluster has"
             " new roles, and else the old state."
-        )
-    if differences := database.role_differences(move.ends):
-        notes.append(
-            "\n  ".join(["These roles differ; change them in the cluster if they shouldn't:", *differences])
         )
     if users := move.ends.source.value(
         f"SELECT string_agg(DISTINCT usename::text, ', ') FROM pg_stat_activity WHERE {OTHER_SESSIONS}"

@@ -58,11 +58,31 @@ def _old_database(ends: Ends) -> Iterator[Session]:
         yield session
 
 
+def lacks(source: Session) -> Iterator[str]:
+    """Why the source can't follow the cluster."""
+    if source.value("SHOW is_superuser") != "on":
+        yield (
+            "--way-back needs a superuser of the source, who can create a subscription. Without one, going back means"
+            " restoring the cluster's pg_dump"
+        )
+    if source.value("SHOW max_logical_replication_workers") == "0":
+        yield "--way-back needs max_logical_replication_workers above 0 in the source"
+
+
 def check(ends: Ends) -> None:
-    if ends.source.value("SHOW is_superuser") != "on":
-        raise ImportProblem("--way-back needs a superuser of the source, who can create a subscription")
-    if ends.source.value("SHOW max_logical_replication_workers") == "0":
-        raise ImportProblem("--way-back needs max_logical_replication_workers above 0 in the source")
+    for lack in lacks(ends.source):
+        raise ImportProblem(lack)
+
+
+def try_subscribing(ends: Ends) -> Iterator[str]:
+    """Find out whether the source's server reaches the cluster, by a subscription that is rolled back."""
+    if exists(ends):
+        return
+    with closing(ends.new_source()) as old:
+        try:
+            _subscribe(ends, old, ends.server, "BEGIN;")
+        except ImportProblem as problem:
+            yield f"--way-back: {problem}"
 
 
 def _as_published(table: Table) -> Table:
@@ -76,11 +96,6 @@ def _as_published(table: Table) -> Table:
 
 def prepare(ends: Ends, tables: Sequence[Table]) -> None:
     name, published = _name(ends), list(map(_as_published, tables))
-    parameters = Session(ends.target_address).parameters | {"application_name": name}
-    if password := ends.target.connection.info.password:
-        parameters["password"] = password
-    if ends.source.connection.server_version < _BALANCING_SINCE:
-        parameters.pop("load_balance_hosts", None)
     with closing(ends.new_target()) as target:
         target.rows(
             f"{publication(name, published, 'all')}; {publication(f'{name}_inserts', published, 'inserts')}"
@@ -93,25 +108,39 @@ def prepare(ends: Ends, tables: Sequence[Table]) -> None:
                 f"not switched: {away}. End the cluster's open transactions, and switch again"
             ) from None
     with _old_database(ends) as old:
-        options = "create_slot = false, copy_data = false, enabled = false"
-        if old.connection.server_version >= _APPLIES_AS_TABLES_OWNER_SINCE and old.rows(
-            "SELECT FROM pg_class WHERE relforcerowsecurity"
-        ):
-            options += ", run_as_owner = true"
-        # The next statement has a password.
-        old.rows(
-            "SET log_min_error_statement = panic; SET log_statement = none; SET log_min_duration_statement = -1"
-        )
         try:
-            old.rows(
-                f"CREATE SUBSCRIPTION {name} CONNECTION {quote_string(make_dsn(**parameters))}"
-                f" PUBLICATION {name}, {name}_inserts WITH ({options})"
-            )
+            _subscribe(ends, old, ends.target)
         except ImportProblem as problem:
-            raise ImportProblem(
-                f"not switched, because the source can't subscribe: {problem}. Give --into an address at which the"
-                " source's server reaches the cluster too, and copy any certificate file that it names there"
-            ) from None
+            raise ImportProblem(f"not switched, because {problem}") from None
+
+
+def _subscribe(ends: Ends, old: Session, cluster: Session, begin: str = "") -> None:
+    """Create the disabled subscription to the database of a session, with that session's login."""
+    name = _name(ends)
+    parameters = Session(cluster.address).parameters | {"application_name": name}
+    if password := cluster.connection.info.password:
+        parameters["password"] = password
+    if old.connection.server_version < _BALANCING_SINCE:
+        parameters.pop("load_balance_hosts", None)
+    options = "create_slot = false, copy_data = false, enabled = false"
+    if old.connection.server_version >= _APPLIES_AS_TABLES_OWNER_SINCE and old.rows(
+        "SELECT FROM pg_class WHERE relforcerowsecurity"
+    ):
+        options += ", run_as_owner = true"
+    # The next statement has a password.
+    old.rows(
+        "SET log_min_error_statement = panic; SET log_statement = none; SET log_min_duration_statement = -1"
+    )
+    try:
+        old.rows(
+            f"{begin} CREATE SUBSCRIPTION {name} CONNECTION {quote_string(make_dsn(**parameters))}"
+            f" PUBLICATION {name}, {name}_inserts WITH ({options})"
+        )
+    except ImportProblem as problem:
+        raise ImportProblem(
+            f"the source can't subscribe: {problem}. Give --into an address at which the source's server reaches the"
+            " cluster too, and copy any certificate file that it names there"
+        ) from None
 
 
 def start(move: Move) -> None:
@@ -257,7 +286,8 @@ def go_back(move: Move, *, overwrites: bool) -> list[Compared]:
             meter.add(table.name, found[table].source_rows)
         for view in objects.views(cluster, schema.dump(old), settings).values():
             old.rows(view.refresh)
-        copied = objects.copy(cluster, old, partial(transaction, old))
+        old_names = {new: name for name, new in ends.renamed.items()}
+        copied = objects.copy(cluster, old, partial(transaction, old), old_names)
         if objects.read(cluster) != copied or any(
             rows.checksum(rows.sums(cluster, one)) != found[one].cluster_checksum for one in tables
         ):

@@ -1,0 +1,104 @@
+"""Names the roles that log in to the source, but may not be able to log in to the cluster as they do now.
+
+The rehearsal asks before the roles are copied, and the switch asks again. Neither knows the clients' addresses, so
+each of the cluster's rules counts that could apply from some address.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection, Mapping, Sequence
+from typing import Any, Final
+
+from ourodb.connectors.moving import roles
+from ourodb.connectors.moving.ends import Ends
+
+_WITH_PASSWORD: Final = frozenset({"scram-sha-256", "md5", "password"})
+_SET_PASSWORD: Final = "Use ALTER ROLE ... PASSWORD in the cluster once they have arrived"
+
+_NO_LOGIN: Final = (
+    "These roles can't log in to the cluster until ALTER ROLE ... LOGIN VALID UNTIL 'infinity' there"
+)
+_NO_RULE: Final = "These roles can't log in to the cluster until a rule of its setting ourodb.hba admits them"
+_UNREADABLE: Final = (
+    f"Roles arrive without their passwords, which only a superuser of the source can read. {_SET_PASSWORD}"
+)
+_NO_PASSWORD: Final = (
+    f"These roles have no password that works in the cluster, which asks for one. {_SET_PASSWORD}"
+)
+_MD5: Final = (
+    "These roles' passwords are stored as MD5, but the cluster's rules in ourodb.hba demand SCRAM, so they can't log"
+    f" in. {_SET_PASSWORD}"
+)
+_OWN_PASSWORD: Final = "The cluster keeps its own passwords for these roles, so the source's may not work"
+
+
+def warnings(ends: Ends, database: str) -> list[str]:
+    """One line for each cause, with its remedy and its roles. Clients will connect to ``database``."""
+    theirs, ours = roles.of_source(ends), roles.of_cluster(ends.target)
+    now = ends.target.value("SELECT to_json(now()) #>> '{}'")
+    printed = ends.target.rows(
+        """SELECT to_json(r)::text FROM pg_hba_file_rules r
+        WHERE type <> 'local' AND error IS NULL ORDER BY rule_number"""
+    )
+    rules = [json.loads(rule) for (rule,) in printed]
+    is_readable = roles.shows_passwords(ends.source)
+    found: dict[str, list[str]] = {}
+    for name, role in theirs.attributes.items():
+        if not _may_log_in(role, now):
+            continue
+        arrived = ours.attributes.get(name, role)
+        groups = _groups(name, [*theirs.memberships, *ours.memberships])
+        methods = _methods(rules, database, name, groups)
+        password = arrived["rolpassword"]
+        causes = {
+            _NO_LOGIN: not _may_log_in(arrived, now),
+            _NO_RULE: not methods,
+            _UNREADABLE: password is None and not is_readable,
+            _NO_PASSWORD: password is None and is_readable and not methods.isdisjoint(_WITH_PASSWORD),
+            _MD5: roles.is_md5(password) and "scram-sha-256" in methods,
+            _OWN_PASSWORD: password is not None and password != role["rolpassword"],
+        }
+        for cause in (cause for cause, applies in causes.items() if applies):
+            found.setdefault(cause, []).append(name)
+    return [f"{cause}: {', '.join(names)}" for cause, names in found.items()]
+
+
+def _may_log_in(role: Mapping[str, Any], now: str) -> bool:
+    """Both times are in UTC and in ISO's format, so they sort as text. So do "-infinity" and "infinity"."""
+    return bool(role["rolcanlogin"] and (role["rolvaliduntil"] or "infinity") > now)
+
+
+def _groups(name: str, memberships: Sequence[tuple[str, str]]) -> set[str]:
+    """The role, and all whose member it is, directly or not."""
+    found = {name}
+    while more := {group for group, member in memberships if member in found} - found:
+        found |= more
+    return found
+
+
+def _methods(
+    rules: Sequence[Mapping[str, Any]], database: str, name: str, groups: Collection[str]
+) -> set[str]:
+    """The methods by which the role may be asked to authenticate.
+
+    Source: PostgreSQL's manual, "The pg_hba.conf File".
+    """
+    databases = ["all", database, *["sameuser"] * (database == name), *["samerole"] * (database in groups)]
+    users = ["all", name, *(f"+{group}" for group in groups)]
+    found = set()
+    for rule in rules:
+        if _matches(rule["database"], databases, database) and _matches(rule["user_name"], users, name):
+            found.add(rule["auth_method"])
+            if rule["type"] == "host" and rule["address"] == "all":
+                break
+    return found - {"reject"}
+
+
+def _matches(words: Sequence[str], fitting: Collection[str], name: str) -> bool:
+    try:
+        return any(word in fitting or (word.startswith("/") and re.search(word[1:], name)) for word in words)
+    except re.error:
+        # PostgreSQL's regular expressions have forms that Python's lack.
+        return True

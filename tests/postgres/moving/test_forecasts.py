@@ -1,0 +1,89 @@
+"""If these fail, a rehearsal passes a move that will stop, or a move waits without saying for whom."""
+
+import re
+from contextlib import closing
+
+import psycopg2
+import pytest
+from tests.harness.postgres import Postgres
+from tests.postgres.moving.moves import sql
+
+from ourodb.connectors import addresses
+from ourodb.connectors.moving import obstacles
+from ourodb.connectors.postgresql.guard import Publication
+from ourodb.connectors.postgresql.session import Session
+from ourodb.testing.process import until
+
+pytestmark = pytest.mark.usefixtures("short_waits")
+
+
+def test_the_rehearsal_meets_what_rows_and_an_existing_database_would_bring(moving, destination):
+    move = moving(
+        """CREATE FUNCTION rate() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 1; END';
+        CREATE TABLE checked (n int PRIMARY KEY CHECK (n = rate())); INSERT INTO checked VALUES (1);
+        CREATE TABLE computed (id int PRIMARY KEY, n int GENERATED ALWAYS AS (rate()) STORED);
+        INSERT INTO computed VALUES (1);
+        CREATE OR REPLACE FUNCTION rate() RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 2; END';
+        CREATE MATERIALIZED VIEW shown AS TABLE checked; ALTER MATERIALIZED VIEW shown OWNER TO pg_checkpoint;
+        CREATE TYPE pg_catalog.undumped AS ENUM (); CREATE TABLE refused (kind undumped); CREATE SCHEMA app"""
+    )
+    destination.psql(f'CREATE DATABASE "{move.source.rpartition("/")[2]}"')
+    sql(move.target, "CREATE SCHEMA app; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC")
+    refusals = move.run("--follow", code=1)["rehearsal"]["refusals"]
+    assert {re.split("[:;]", one)[0] for one in refusals} == {
+        "default acl DEFAULT PRIVILEGES FOR TABLES",
+        "schema app",
+        "table refused",
+        'with --accept-loss the move begins, but stops because the cluster lacks the table "public"."refused"',
+        "table checked",
+        "table computed",
+        "materialized view shown",
+    }
+    assert move.leftovers() == []
+
+
+def test_the_rehearsal_counts_large_objects_as_the_cluster_does(url, plain_url):
+    """Each side gets exactly the cluster's limit, in objects that end just within a new page, and then one more."""
+    fill = "SELECT count(lo_from_bytea(0, repeat('x', 2048 * 1022 + 1)::bytea)) FROM generate_series(1, 8)"
+    for _ in range(8):
+        sql(url, fill)
+        sql(plain_url, fill)
+    with closing(Session(addresses.parse(plain_url))) as source:
+        assert list(obstacles.oversized_objects(source)) == []
+        source.rows("SELECT lo_create(0)")
+        assert "65,537 pages" in next(obstacles.oversized_objects(source))
+    with pytest.raises(psycopg2.errors.ProgramLimitExceeded):
+        sql(url, "SELECT lo_create(0)")
+
+
+def test_autovacuum_gives_way_whatever_the_deadlock_timeout(postgres_programs):
+    settings = {"autovacuum": "on", "autovacuum_naptime": "1s", "deadlock_timeout": "2500ms"}
+    with Postgres(programs=postgres_programs, **settings) as server:
+        name = server.new_database("CREATE USER app PASSWORD 'app'")
+        server.run(
+            name,
+            f"""ALTER DATABASE {name} OWNER TO app; SET ROLE app;
+            CREATE TABLE events (id int PRIMARY KEY, body char(500))
+                WITH (autovacuum_vacuum_cost_delay = 100, autovacuum_vacuum_cost_limit = 1, fillfactor = 10);
+            INSERT INTO events SELECT generate_series(1, 3000), ''""",
+        )
+        for user in ("postgres", "app:app"):
+            until(
+                lambda: server.run(
+                    name, "SELECT FROM pg_stat_progress_vacuum WHERE relid = 'events'::regclass"
+                )
+            )
+            with closing(Session(addresses.parse(server.url(name, user)))) as session:
+                publication = Publication(session, "ouro_import_0")
+                publication.create(["events"], wait_s=0)
+                assert publication.is_active()
+                publication.drop()
+
+
+def test_a_move_names_the_session_that_it_waits_for(moving, connect):
+    move = moving("CREATE TABLE items (id int PRIMARY KEY)")
+    writer = connect(move.source)
+    writer.cursor().execute("BEGIN; INSERT INTO items VALUES (1)")
+    move.start("--follow")
+    move.wait_for(f"Waiting for the transaction of process {writer.get_backend_pid()}, of the user postgres")
+    writer.close()
