@@ -321,6 +321,46 @@ def test_a_rewrite_takes_no_number_beyond_its_servers_block(servers):
     assert servers.everywhere(blocks) == [(True,)]
 
 
+NEW_BLOCK = "BEGIN; SELECT count(lo_create(0)) FROM generate_series(1, 4100); ROLLBACK"
+
+
+def fill_temporary_table(servers):
+    report = servers.on(0)
+    run(report, "CREATE TEMP TABLE long (body text STORAGE EXTERNAL)")
+    run(report, "INSERT INTO long SELECT repeat('x', 2100) FROM generate_series(1, 9000)")
+
+
+def make_other_server_store_statistics(servers):
+    """The first server's applier writes them as long values, each with an OID."""
+    columns = ", ".join(f"md5(i::text) AS c{number}" for number in range(150))
+    run(servers.b, f"CREATE TABLE wide AS SELECT {columns} FROM generate_series(1, 80) i")
+    for _ in range(56):
+        run(servers.b, "ANALYZE wide")
+
+
+@pytest.mark.parametrize("use_up", [fill_temporary_table, make_other_server_store_statistics])
+def test_waiting_ddl_gets_its_own_oids_whatever_has_moved_the_counter(servers, use_up):
+    run(servers.a, "CREATE TABLE t (id int PRIMARY KEY, n int)")
+    run(servers.c, "BEGIN; INSERT INTO t VALUES (1, 1)")
+    build = waiting(servers.a, "CREATE INDEX ON t (n)")
+    for number in (1, 2):
+        run(servers.on(number), NEW_BLOCK)
+    use_up(servers)
+    run(servers.c, "COMMIT")
+    assert ended(build) == [-1]
+
+
+def test_servers_do_not_push_each_others_oids_on(servers):
+    """Each has the other's dropped tables right behind its block."""
+    for session in servers.a, servers.b:
+        run(session, NEW_BLOCK)
+    oids = []
+    for session in [servers.a, servers.b] * 8:
+        oids += run(session, "CREATE TABLE t (id int); SELECT 't'::regclass::oid")[0]
+        run(session, "DROP TABLE t")
+    assert max(oids) - min(oids) < 4 * 8192
+
+
 def test_a_setting_and_its_reload_reach_all_servers(servers):
     run(servers.a, "ALTER SYSTEM SET work_mem = '9MB'")
     run(servers.b, "ALTER SYSTEM SET temp_file_limit = '7GB'")

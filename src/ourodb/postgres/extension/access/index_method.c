@@ -18,6 +18,7 @@
 #include "../scan/nearest_search.h"
 #include "../scan/vector_search.h"
 #include "../servers/name_locks.h"
+#include "../transaction/oids.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/entries.h"
@@ -37,6 +38,7 @@
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
 #include "utils/memutils.h"
+#include "utils/snapmgr.h"
 
 typedef struct {
     Oid oid;
@@ -91,6 +93,8 @@ static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) 
 static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid, Relation table, IndexUniqueCheck check,
                    bool is_unchanged, IndexInfo *info) {
     if (!table_is_stored(table)) {
+        /* A relation's new storage number is drawn without a search, and its row then gets new entries. */
+        if (RelationGetRelid(table) == RelationRelationId) oids_note_drawn();
         name_locks_take(table, index, values, ctid);
         return original(index)->aminsert(index, values, nulls, ctid, table, check, is_unchanged, info);
     }
@@ -137,6 +141,8 @@ static IndexScanDesc begin_scan(Relation index, int key_count, int order_count) 
 
 static void rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orders, int order_count) {
     if (!reads_store(scan)) {
+        /* With this snapshot PostgreSQL asks whether a new OID is in use, for an object or for a long value. */
+        if (scan->xs_snapshot == SnapshotAny) oids_note_drawn();
         original(scan->indexRelation)->amrescan(scan, keys, key_count, orders, order_count);
         return;
     }

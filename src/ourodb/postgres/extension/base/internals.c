@@ -58,6 +58,7 @@
  *   foreign_keys.c         the triggers of foreign keys leave fn_extra alone
  *   planner.c              an index path may change its order and conditions while it is priced
  *   index_method.c         an index scan fetches each row into its node's scan slot
+ *   index_method.c         each new OID is looked up in an index with SnapshotAny, or changes a row of pg_class
  *   pipelines.c            a join is done with a streamed row when it asks for the next; any node counts if asked to
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
  *   lock_ahead.c           the scan below an UPDATE computes the new values, in the order of the assigned columns

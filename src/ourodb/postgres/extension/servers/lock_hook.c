@@ -22,7 +22,6 @@
 #include "../catalog/temporary.h"
 #include "../transaction/global_locks.h"
 #include "../transaction/lock_broadcasts.h"
-#include "../transaction/oids.h"
 #include "../transaction/statement.h"
 #include "lock_batches.h"
 #include "row_marks.h"
@@ -233,7 +232,6 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid oid, int 
     HASHCTL layout = {.keysize = sizeof(Object), .entrysize = sizeof(Object), .hcxt = TopTransactionContext};
     if (!new_objects) new_objects = hash_create("new objects", 16, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
     hash_search(new_objects, &(Object){catalog, oid}, HASH_ENTER, NULL);
-    oids_prepare();
 }
 
 static void on_transaction(XactEvent event, void *argument) {

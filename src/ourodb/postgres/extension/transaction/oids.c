@@ -2,6 +2,11 @@
  *
  * PostgreSQL itself skips the numbers of live databases and spaces, since each has a local file. Any other that may
  * have keys has a state in the gateway's space (kv/gateway/spaces.py).
+ *
+ * While all nodes serve, each takes blocks of numbers, and its counter must stay within one. All sessions share that
+ * counter, and even a long value of a temporary table moves it, so DDL can't make room for itself in advance. Nor has
+ * PostgreSQL a hook before it draws a number. So whoever has drawn one waits, if need be, until the counter is in the
+ * first half of a block again. The second half is left for the one number that each process may draw before it waits.
  */
 
 #include "oids.h"
@@ -24,7 +29,8 @@ enum { OIDS_LOOKED_AHEAD = 8192 };
 /* The counter wraps here, so that no sum below overflows. */
 #define LAST_OID (OID_MAX - OIDS_RESERVED - OIDS_LOOKED_AHEAD)
 
-enum { BLOCK_OIDS = 8192, BLOCKS_KEPT = 1024 };
+/* A commit looks for the blocks of its numbers, however many others were used meanwhile: up to half of all OIDs. */
+enum { BLOCK_OIDS = 8192, BLOCKS_KEPT = 1 << 18 };
 
 /* The first number of each of this server's blocks, as a uint64. */
 static Journal *blocks;
@@ -83,11 +89,15 @@ void oids_reserve(void) {
     if (!all_serve && !is_reserved(next_oid(), ceiling)) ceiling = move_ceiling();
 }
 
-static bool has_room_in_block(void) {
+/* The first number of the latest block, if a number is in its first half; or else InvalidOid. */
+static Oid block_with_room(Oid next) {
     int64 count = journal_count(blocks);
     uint64 first;
-    return count > 0 && journal_read(blocks, count - 1, &first) && next_oid() - first < BLOCK_OIDS / 2;
+    bool has_room = count > 0 && journal_read(blocks, count - 1, &first) && next - first < BLOCK_OIDS / 2;
+    return has_room ? first : InvalidOid;
 }
+
+static bool has_room_in_block(void) { return OidIsValid(block_with_room(next_oid())); }
 
 void oids_prepare(void) {
     if (!all_serve || has_room_in_block()) return;
@@ -106,6 +116,11 @@ void oids_prepare(void) {
     *(uint64 *)journal_begin_item(blocks) = first;
     journal_finish_item(blocks);
     move_counter(InvalidOid, OID_MAX, first);
+}
+
+void oids_note_drawn(void) {
+    /* A new block is committed on the side connection, and would end a transaction that is open there. */
+    if (IsUnderPostmaster && !gateway_has_locks(CONNECTION_SIDE)) oids_prepare();
 }
 
 void oids_check_own(Oid number) {
@@ -138,9 +153,27 @@ static Oid last_taken(Oid database, Oid first, int count) {
     return InvalidOid;
 }
 
-void oids_skip_taken(Oid database) {
+/* The numbers behind the block are another server's, so its spaces there don't count, and the counter never goes there.
+ * At the block's half it has no room, and the next round takes a new block.
+ */
+static void skip_taken_in_blocks(Oid database) {
     for (;;) {
         oids_prepare();
+        Oid next = next_oid(), first = block_with_room(next);
+        if (!OidIsValid(first)) continue;
+        Oid taken = last_taken(database, next, first + BLOCK_OIDS - next);
+        if (!OidIsValid(taken)) return;
+        Oid to = Min(taken + 1, first + BLOCK_OIDS / 2);
+        move_counter(next, to - 1, to);
+    }
+}
+
+void oids_skip_taken(Oid database) {
+    if (all_serve) {
+        skip_taken_in_blocks(database);
+        return;
+    }
+    for (;;) {
         Oid next = next_oid();
         Oid taken = last_taken(database, next, OIDS_LOOKED_AHEAD);
         if (!OidIsValid(taken)) return;

@@ -13,6 +13,9 @@ void oids_init(void);
 /* While all nodes serve, each takes *blocks* of numbers. This leaves the counter in the first half of one. */
 void oids_prepare(void);
 
+/* Call this soon after PostgreSQL has drawn a number, before the process can draw another. */
+void oids_note_drawn(void);
+
 /* Raises 40001 for a new number that lies outside this server's blocks. */
 void oids_check_own(Oid number);
 
