@@ -83,6 +83,9 @@ def header() -> str:
         "XID_COUNTER_KEY": protocol.XID_COUNTER_KEY,
         "OPEN_XIDS_PREFIX": protocol.OPEN_XIDS,
         "ABORTED_XIDS_PREFIX": protocol.ABORTED_XIDS,
+        "COMMITTED_XIDS_PREFIX": protocol.COMMITTED_XIDS,
+        "LAST_XIDS_PREFIX": protocol.LAST_XIDS,
+        "LOCAL_XIDS_PREFIX": protocol.LOCAL_XIDS,
         "COUNTERS_KEY": protocol.COUNTERS_KEY,
         "SETTINGS_PREFIX": stored_settings.SETTINGS_PREFIX,
     }

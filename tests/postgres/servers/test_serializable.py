@@ -32,6 +32,17 @@ def crossed(servers, first, second):
     ]
 
 
+def test_a_large_read_set_conflicts_only_with_changes_inside_it(each_way):
+    """It is checked early. Each round's writer reads what the job writes, so PostgreSQL too sees a cycle."""
+    run(each_way.a, f"{TABLE}; CREATE TABLE sums (id int PRIMARY KEY, n int)")
+    job = ("SELECT sum(n) FROM t WHERE id < 12000", "INSERT INTO sums VALUES (1, 1)")
+    change = ("SELECT FROM sums WHERE id = 1", "INSERT INTO t VALUES (11001)")
+    assert crossed(each_way, change, job) == [-1, "40001"]
+    run(each_way.b, f"ROLLBACK; {BEGIN}; {job[0]}")
+    run(each_way.a, "UPDATE t SET n = 2 WHERE id = 18000")
+    assert outcome(each_way.b, f"{job[1]}; COMMIT") == -1
+
+
 def test_the_second_of_two_that_change_what_the_other_has_read_fails(each_way):
     run(each_way.a, TABLE)
     for read, one, other in [

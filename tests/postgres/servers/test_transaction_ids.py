@@ -50,6 +50,15 @@ def test_ids_rise_and_all_servers_know_their_outcomes(anywhere):
     assert value(anywhere.c, f"SELECT txid_status({left})") == "aborted"
 
 
+def test_the_age_of_a_stored_id_is_the_same_on_all_servers(servers):
+    first = value(servers.a, ASK)
+    ages = f"SELECT age('{first}'::xid8::xid)"
+    [(before,)] = servers.everywhere(ages)
+    last = value(servers.b, ASK)
+    assert 0 < before < servers.everywhere(ages)[0][0] == last + 1 - first
+    assert value(servers.c, "SELECT age(pg_current_xact_id()::xid)") == 0
+
+
 def test_a_snapshot_names_exactly_the_rows_that_its_statement_sees(servers):
     run(servers.a, f"{TABLE}; CREATE TABLE outbox (writer bigint PRIMARY KEY DEFAULT txid_current())")
     loop = "DO 'BEGIN FOR n IN 1..20 LOOP {}; IF n % 5 = 0 THEN ROLLBACK; ELSE COMMIT; END IF; END LOOP; END'"

@@ -2,6 +2,8 @@
  *
  * Stored rows never need freezing, so their tables have the invalid id in relfrozenxid and relminmxid; any other would
  * hold PostgreSQL's horizon back. But PostgreSQL gives the invalid id the greatest age.
+ *
+ * While all nodes serve, a global id is far from the local counter, so its age counts the global ids after it.
  */
 
 #include "ages.h"
@@ -24,6 +26,8 @@ static bool needs_no_freezing(PG_FUNCTION_ARGS) {
 
 static Datum age(PG_FUNCTION_ARGS) {
     if (needs_no_freezing(fcinfo)) return Int32GetDatum(0);
+    int32 global_age;
+    if (global_xid_age(PG_GETARG_TRANSACTIONID(0), &global_age)) return Int32GetDatum(global_age);
     return DirectFunctionCall1(xid_age, TransactionIdGetDatum(global_xid_to_local(PG_GETARG_TRANSACTIONID(0))));
 }
 

@@ -178,6 +178,10 @@ static const struct {
     BUILTIN(F_TXID_CURRENT, pg_current_xact_id),
     BUILTIN(F_PG_CURRENT_XACT_ID_IF_ASSIGNED, pg_current_xact_id_if_assigned),
     BUILTIN(F_TXID_CURRENT_IF_ASSIGNED, pg_current_xact_id_if_assigned),
+    /* commit_timestamps.c: the store has the times of the commits. */
+    BUILTIN(F_PG_XACT_COMMIT_TIMESTAMP, pg_xact_commit_timestamp),
+    BUILTIN(F_PG_XACT_COMMIT_TIMESTAMP_ORIGIN, pg_xact_commit_timestamp_origin),
+    BUILTIN(F_PG_LAST_COMMITTED_XACT, pg_last_committed_xact),
     /* ctids.c: ranges of ctid are refused. */
     BUILTIN(F_TIDLT, tidlt),
     BUILTIN(F_TIDLE, tidle),

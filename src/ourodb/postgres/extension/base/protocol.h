@@ -134,5 +134,8 @@ enum {
 #define XID_COUNTER_KEY ((Bytes){"\0\0\0\0\0\0\0\1xids/sequence", 21})
 #define OPEN_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/open/", 18})
 #define ABORTED_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/aborted/", 21})
+#define COMMITTED_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/committed/", 23})
+#define LAST_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/last/", 18})
+#define LOCAL_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/local/", 19})
 #define COUNTERS_KEY ((Bytes){"\0\0\0\0\0\0\0\1counters/", 17})
 #define SETTINGS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1setting/", 16})

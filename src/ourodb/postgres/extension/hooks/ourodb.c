@@ -54,6 +54,7 @@
 #include "../transaction/as_of.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/catalog_version.h"
+#include "../transaction/commit_timestamps.h"
 #include "../transaction/commits.h"
 #include "../transaction/ctids.h"
 #include "../transaction/ddl_barrier.h"
@@ -107,6 +108,7 @@ static void on_transaction(XactEvent event, void *argument) {
         outbox_before_commit();
         transaction_check_reads();
         global_xid_before_commit();
+        commit_timestamps_before_commit();
         notifications_before_commit();
         transaction_commit();
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
@@ -210,6 +212,7 @@ void _PG_init(void) {
     sizes_init();
     row_counts_init();
     ages_init();
+    commit_timestamps_init();
     ctid_ranges_init();
     if (all_serve) share_transaction_ids();
     catalog_hooks_init();

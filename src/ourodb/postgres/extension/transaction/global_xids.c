@@ -106,6 +106,28 @@ TransactionId global_xid_to_local(TransactionId xid) {
     return xid;
 }
 
+/* PostgreSQL too counts from one id for a whole transaction, so the counter is read once. */
+bool global_xid_age(TransactionId xid, int32 *age) {
+    static LocalTransactionId read_in;
+    static uint64 first, next;
+    bool is_local = TransactionIdFollowsOrEquals(xid, TransamVariables->oldestClogXid) &&
+                    TransactionIdPrecedesOrEquals(xid, ReadNextTransactionId());
+    if (!all_serve || !TransactionIdIsNormal(xid) || is_local) return false;
+    if (read_in != MyProc->vxid.lxid) {
+        Pair counter = {.key = XID_COUNTER_KEY};
+        gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &counter, 1);
+        first = counter.value.data ? bytes_word(counter.value, 0) : 0;
+        next = counter.value.data ? bytes_word(counter.value, sizeof first) : 0;
+        read_in = MyProc->vxid.lxid;
+    }
+    /* The transaction may meet ids that were given out after that read. */
+    if (next == 0 || (uint32)(xid - first) >= next - first + BLOCK_XIDS) return false;
+    *age = (TransactionId)(own.id ? own.id : next) - xid;
+    /* Applications know their own rows by the age 0. */
+    if (!own.id && *age <= 0) --*age;
+    return true;
+}
+
 static void require_upgrade(const char *function) {
     if (!is_upgraded())
         refuse(psprintf("%s while all nodes serve, until the upgrade to 0.5.0 is finished", function),

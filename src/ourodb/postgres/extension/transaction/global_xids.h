@@ -34,6 +34,9 @@ void global_xid_avoid(TransactionId xmin);
 TransactionId global_xid_from_local(TransactionId xid);
 TransactionId global_xid_to_local(TransactionId xid);
 
+/* Computes age(xid) by the global counter. False: these are not the last 32 bits of a global id. */
+bool global_xid_age(TransactionId xid, int32 *age);
+
 /* Reads the ids as of a closed moment. Like global_xid_outcome, it raises 0A000 during the upgrade from 0.4.0. */
 GlobalSnapshot global_snapshot_at(Moment moment);
 

@@ -20,6 +20,7 @@
 #include "cached_reads.h"
 #include "catalog_log.h"
 #include "catalog_version.h"
+#include "commit_timestamps.h"
 #include "commits.h"
 #include "ddl_barrier.h"
 #include "flushes.h"
@@ -409,8 +410,9 @@ void transaction_commit(void) {
     uint64 entry = all_serve ? catalog_log_add(fate_count, &writes, &write_count) : 0;
     transaction.changes_catalog |= entry > 0;
     int flushed_count = list_flushed_spaces(fates + fate_count);
-    /* The end of its global id doesn't make a reader a writer. */
-    if (IsolationIsSerializable() && flushed_count + write_count > (global_xid_if_assigned() ? 1 : 0)) {
+    /* Neither the end of its global id nor the record of its commit makes a reader a writer. */
+    int id_key_count = (global_xid_if_assigned() ? 1 : 0) + commit_timestamps_key_count();
+    if (IsolationIsSerializable() && flushed_count + write_count > id_key_count) {
         gateway_fix_moment(&transaction.moment);
         read_set_send(transaction.moment);
     }

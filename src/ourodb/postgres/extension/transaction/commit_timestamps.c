@@ -1,0 +1,219 @@
+/* Records when transactions have committed, and answers PostgreSQL's functions for commit timestamps.
+ *
+ * PostgreSQL keeps these times in local files, which know only this server's local ids and end with it. So a commit
+ * also writes its ids to the store, and that key's timestamp is the answer: the same on all servers, after restarts,
+ * and in the order of the commits. The keys form a ring, in which new ids overwrite old ones, so nothing trims them.
+ *
+ * The functions take only 32 bits. While all nodes serve, the local ids of two servers can have the same, so only
+ * global ids are recorded. A null for a committed local id would be a wrong answer, so such an id is refused.
+ */
+
+#include "commit_timestamps.h"
+
+#include "../base/builtins.h"
+#include "../base/errors.h"
+#include "../base/servers.h"
+#include "../base/shared_memory.h"
+#include "buffer.h"
+#include "funcapi.h"
+#include "global_xids.h"
+
+#include "access/commit_ts.h"
+#include "access/htup_details.h"
+#include "access/xact.h"
+#include "miscadmin.h"
+#include "storage/ipc.h"
+#include "storage/lwlock.h"
+#include "utils/fmgroids.h"
+#include "utils/fmgrprotos.h"
+#include "utils/timestamp.h"
+
+/* The ring has more ids than PostgreSQL keeps by default, which is autovacuum_freeze_max_age. */
+enum { RING_XIDS = 1 << 28 };
+
+/* A transaction may have millions of savepoints. Its ids within one aligned group share the key of the last of them. */
+enum { GROUP_XIDS = 1024 };
+
+static int key_count;
+
+/* One more than the last block of local ids that this server has noted in the store; 0: none. */
+static pg_atomic_uint32 *noted_block;
+
+static Bytes key_of(Bytes prefix, uint32 number) {
+    return bytes_join(prefix, (Bytes){(char *)&(uint32){pg_hton32(number)}, sizeof number});
+}
+
+/* Writing */
+
+static void put_ids(Bytes key, const TransactionId *ids, int count) {
+    uint32 *stored = palloc_array(uint32, count);
+    for (int i = 0; i < count; i++) stored[i] = pg_hton32(ids[i]);
+    buffer_put(key, (Bytes){(char *)stored, count * sizeof *stored}, FirstCommandId);
+    key_count++;
+}
+
+static void record_ids(const TransactionId *ids, int count) {
+    for (int first = 0, end; first < count; first = end) {
+        for (end = first + 1; end < count && ids[end] / GROUP_XIDS == ids[first] / GROUP_XIDS;) end++;
+        put_ids(key_of(COMMITTED_XIDS_PREFIX, ids[end - 1] % RING_XIDS), ids + first, end - first);
+    }
+}
+
+/* Tells the other servers that rows may have ids of this block as their xmin. */
+static void note_local_block(TransactionId xid) {
+    uint32 block = xid / BLOCK_XIDS;
+    if (pg_atomic_read_u32(noted_block) == block + 1) return;
+    Pair pair = {.key = key_of(LOCAL_XIDS_PREFIX, block)};
+    gateway_lock(CONNECTION_SIDE, &pair, 1, LockTupleExclusive, 0);
+    if (pair.value.data) gateway_unlock(CONNECTION_SIDE, InvalidSubTransactionId);
+    else gateway_commit(CONNECTION_SIDE, NULL, 0, &(Pair){pair.key, {"\1", 1}}, 1);
+    pg_atomic_write_u32(noted_block, block + 1);
+}
+
+void commit_timestamps_before_commit(void) {
+    key_count = 0;
+    TransactionId top = GetTopTransactionIdIfAny();
+    if (!track_commit_timestamp || !TransactionIdIsValid(top) || is_follower || !IsUnderPostmaster) return;
+    if (all_serve) {
+        if (buffer_spaces()) note_local_block(top);
+        if (global_xid_if_assigned()) record_ids(&(TransactionId){global_xid_if_assigned()}, 1);
+    } else if (buffer_spaces() || (AmRegularBackendProcess() && !proc_exit_inprogress)) {
+        TransactionId *children;
+        int count = xactGetCommittedChildren(&children);
+        TransactionId *ids = palloc_array(TransactionId, 1 + count);
+        ids[0] = top;
+        for (int i = 0; i < count; i++) ids[1 + i] = children[i];
+        record_ids(ids, 1 + count);
+        /* Each backend has its own key, so that commits don't queue for one. */
+        put_ids(key_of(LAST_XIDS_PREFIX, MyProcNumber), &top, 1);
+    }
+}
+
+int commit_timestamps_key_count(void) { return key_count; }
+
+/* Reading */
+
+/* The values of gateway_scan_timed have their ids, and then the time. */
+static int id_count_in(Bytes value) {
+    bytes_require(value, sizeof(uint32) + sizeof(Moment), "record of a commit");
+    return (value.length - sizeof(Moment)) / sizeof(uint32);
+}
+
+static TransactionId id_in(Bytes value, int place) {
+    uint32 stored;
+    memcpy(&stored, value.data + place * sizeof stored, sizeof stored);
+    return pg_ntoh32(stored);
+}
+
+static Moment moment_in(Bytes value) { return bytes_word(value, id_count_in(value) * sizeof(uint32)); }
+
+static Datum timestamp_of(Moment moment) { return TimestampTzGetDatum(moment + time_t_to_timestamptz(0)); }
+
+/* Returns 0 if no record has the id. A key may still have ids from the ring's last round. */
+static Moment stored_moment(TransactionId xid) {
+    uint32 place = xid % RING_XIDS, last = all_serve ? place : place | (GROUP_XIDS - 1);
+    Span rest = {key_of(COMMITTED_XIDS_PREFIX, place), key_of(COMMITTED_XIDS_PREFIX, last + 1)};
+    /* Most transactions have no savepoint, and so are found under their own key. */
+    for (int count_max = 1; !span_is_empty(rest); count_max = GROUP_XIDS) {
+        Scanned page = gateway_scan_timed(&rest, 1, false, count_max);
+        for (int i = 0; i < page.count; i++) {
+            Bytes value = page.pairs[i].value;
+            for (int at = id_count_in(value) - 1; at >= 0; at--) {
+                if (id_in(value, at) == xid) return moment_in(value);
+            }
+        }
+        rest.first = page.reached;
+    }
+    return 0;
+}
+
+static bool has_committed_here(TransactionId xid) {
+    LWLockAcquire(XactTruncationLock, LW_SHARED);
+    bool has_committed = TransactionIdFollowsOrEquals(xid, TransamVariables->oldestClogXid) &&
+                         TransactionIdPrecedes(xid, ReadNextTransactionId()) && TransactionIdDidCommit(xid);
+    LWLockRelease(XactTruncationLock);
+    return has_committed;
+}
+
+/* Raises an error unless a null is true of an id without a record: it hasn't committed while the setting was on. */
+static void check_unrecorded_among_servers(TransactionId xid, bool is_local) {
+    Pair pairs[] = {{.key = key_of(LOCAL_XIDS_PREFIX, xid / BLOCK_XIDS)}, {.key = XID_COUNTER_KEY}};
+    gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, pairs, lengthof(pairs));
+    Bytes counter = pairs[1].value;
+    uint64 first = counter.data ? bytes_word(counter, 0) : 0;
+    bool is_global = counter.data && (uint32)(xid - first) < bytes_word(counter, sizeof first) - first;
+    if (!is_global && (is_local || pairs[0].value.data))
+        refuse(
+            "the commit timestamp of a server's local transaction id, such as a row's xmin, while all nodes serve",
+            "Store pg_current_xact_id() in the row, and ask for that id. `ouro servers one` goes back to one server.");
+    if (gateway_cluster().level < RELEASE_7)
+        refuse("commit timestamps while all nodes serve, until the upgrade to 0.6.0 is finished",
+               "`ouro upgrade` shows what it waits for.");
+}
+
+/* Returns 0 where PostgreSQL gives null. */
+static Moment commit_moment(TransactionId xid) {
+    /* This comes first: a transaction that commits after the read must not seem to lack its record. */
+    bool is_local = has_committed_here(xid);
+    Moment moment = stored_moment(xid);
+    if (moment != 0) return moment;
+    if (!all_serve && is_local)
+        refuse("the commit timestamp of a transaction with which a server has rebuilt or maintained its catalog",
+               "Record the times of DDL with an event trigger.");
+    if (!all_serve) return 0;
+    /* The client may have heard of the commit from another server, after this one's last moment. */
+    gateway_take_moment();
+    moment = stored_moment(xid);
+    if (moment == 0) check_unrecorded_among_servers(xid, is_local);
+    return moment;
+}
+
+/* PostgreSQL has its own answers while the setting is off, and for its reserved ids. */
+static bool is_tracked(TransactionId xid) { return track_commit_timestamp && TransactionIdIsNormal(xid); }
+
+/* Without a moment, all columns are null. The last is the replication origin, of which OuroDB has none. */
+static Datum result_row(FunctionCallInfo call, Moment moment, Datum *values) {
+    TupleDesc columns;
+    if (get_call_result_type(call, NULL, &columns) != TYPEFUNC_COMPOSITE) elog(ERROR, "return type must be a row type");
+    bool nulls[] = {moment == 0, moment == 0, moment == 0};
+    return HeapTupleGetDatum(heap_form_tuple(columns, values, nulls));
+}
+
+static Datum commit_timestamp(PG_FUNCTION_ARGS) {
+    if (!is_tracked(PG_GETARG_TRANSACTIONID(0))) return pg_xact_commit_timestamp(fcinfo);
+    Moment moment = commit_moment(PG_GETARG_TRANSACTIONID(0));
+    if (moment == 0) PG_RETURN_NULL();
+    return timestamp_of(moment);
+}
+
+static Datum commit_timestamp_and_origin(PG_FUNCTION_ARGS) {
+    if (!is_tracked(PG_GETARG_TRANSACTIONID(0))) return pg_xact_commit_timestamp_origin(fcinfo);
+    Moment moment = commit_moment(PG_GETARG_TRANSACTIONID(0));
+    return result_row(fcinfo, moment, (Datum[]){timestamp_of(moment), ObjectIdGetDatum(InvalidOid)});
+}
+
+static Datum last_commit(PG_FUNCTION_ARGS) {
+    if (!track_commit_timestamp) return pg_last_committed_xact(fcinfo);
+    servers_require_one("pg_last_committed_xact()");
+    Moment moment = 0;
+    TransactionId xid = InvalidTransactionId;
+    for (Span rest = span_under(LAST_XIDS_PREFIX); !span_is_empty(rest);) {
+        Scanned page = gateway_scan_timed(&rest, 1, false, SCAN_KEYS_MAX);
+        for (int i = 0; i < page.count; i++) {
+            if (moment_in(page.pairs[i].value) <= moment) continue;
+            moment = moment_in(page.pairs[i].value);
+            xid = id_in(page.pairs[i].value, 0);
+        }
+        rest.first = page.reached;
+    }
+    Datum values[] = {TransactionIdGetDatum(xid), timestamp_of(moment), ObjectIdGetDatum(InvalidOid)};
+    return result_row(fcinfo, moment, values);
+}
+
+void commit_timestamps_init(void) {
+    noted_block = shared_memory(sizeof *noted_block);
+    pg_atomic_init_u32(noted_block, 0);
+    builtin_replace(F_PG_XACT_COMMIT_TIMESTAMP, commit_timestamp);
+    builtin_replace(F_PG_XACT_COMMIT_TIMESTAMP_ORIGIN, commit_timestamp_and_origin);
+    builtin_replace(F_PG_LAST_COMMITTED_XACT, last_commit);
+}
