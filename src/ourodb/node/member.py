@@ -251,9 +251,7 @@ class Member:
         )
         parallel = ParallelTransactions(participants, notices)
         self.transactions = Gateway(writes, partial(OlderTransaction, participants), parallel.run)
-        seat_reads = SeatReadServer(
-            writes.client, self.replica, self.ports, oracle_host, self.lock_server.resolver
-        )
+        seat_reads = SeatReadServer(writes.client, self.replica, self.ports, oracle_host, self.lock_server)
         self.open_transactions = SeatContext(
             writes.client,
             seat_reads,

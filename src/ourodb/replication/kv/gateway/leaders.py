@@ -201,7 +201,9 @@ class Leaders:
         self._last_at_beat, self._tells_all = self._last, False
         if self._listed or self._nodes_informed < len(nodes):
             self._alarm.arm()
-        heartbeat = SeatHeartbeat(steps.id_of(self.seat, self._last), list(self._listed))
+        heartbeat = SeatHeartbeat(
+            steps.id_of(self.seat, self._last), list(self._listed), self._ranges.piece_ms
+        )
         for turn in range(first, first + count):
             self._notices.send(nodes[turn % len(nodes)], heartbeat)
 

@@ -19,6 +19,7 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.messages.read_messages import (
+    COMMIT_ADVANCES,
     COMMIT_UNDER_WAY,
     DEPOSED,
     DONE,
@@ -86,7 +87,7 @@ class SeatRanges:
         end_seat: ends the seat, with the given reason.
         is_draining: the seat is about to end; no client's commit begins.
         is_closed: the seat has ended; no request goes on or reports.
-        piece_ms: when a commit last went on to a further piece of its intents.
+        piece_ms: when a commit last went on to a further piece of its intents, or a further page of its check.
         trips: the round trips that have led to the running callback since its client's request, for ``EXPLAIN``.
             Whatever defers a callback restores this before it calls back.
     """
@@ -167,7 +168,7 @@ class SeatRanges:
         ``ELSEWHERE`` never comes at once. It says that the time is up, or that the range has other bounds.
 
         Args:
-            is_wanted: while it holds, a read's wait for a commit doesn't count towards its time.
+            is_wanted: once it is false, a read's time runs out although the commit in its way makes progress.
         """
         if not self.is_closed:
             SeatRequest(self, range_, item, within_ms, done, is_wanted).start()
@@ -253,12 +254,9 @@ class SeatRequest:
         self._give_up_try()
 
     def _wait_for_commit(self) -> None:
-        """Give the read its whole time again.
-
-        Each step of a commit has its own timeout, and the intents of a dead gateway expire. So a commit goes on or
-        ends, unless a range has lost its majority, and only then does the read blame the nodes.
-        """
-        if not any(map(self._client.is_away, self._ranges.all())):
+        """Give the read its whole time again, unless a range has lost its majority, and may hold its commit up."""
+        is_wanted = self._is_wanted is None or self._is_wanted()
+        if is_wanted and not any(map(self._client.is_away, self._ranges.all())):
             self._until_ms = self._client.peers.now_ms() + self._within_ms
 
     def _give_up_try(self) -> None:
@@ -313,7 +311,7 @@ class SeatRequest:
         elif answer.outcome == ELSEWHERE:
             self._redirect(
                 NodeId(answer.leader),
-                self._on_commit_met() if answer.reason == COMMIT_UNDER_WAY else RETRY_MS,
+                self._pause_after(answer.reason),
             )
         else:
             self._unable.append(self._asked)
@@ -324,10 +322,12 @@ class SeatRequest:
             else:
                 self._done(answer)
 
-    def _on_commit_met(self) -> int:
+    def _pause_after(self, reason: str) -> int:
         """Return the pause before the next try. Most commits end within a few round trips, so it begins short."""
+        if reason not in (COMMIT_UNDER_WAY, COMMIT_ADVANCES):
+            return RETRY_MS
         self._is_overdue = False
-        if self._is_wanted is not None and self._is_wanted():
+        if reason == COMMIT_ADVANCES:
             self._wait_for_commit()
         return min(self._tries, RETRY_MS)
 

@@ -120,6 +120,8 @@ class Check:
                 self._left.append(asked)
         elif answer.last_key is not None:
             self.has_scanned = True
+            if self._is_wanted is None:
+                ranges.piece_ms = ranges.client.peers.now_ms()
             self._put_back(asked, position_of(answer.last_key + b"\0"))
         if not self._left and not self._awaited:
             self._end(Reply(steps.DONE))

@@ -54,7 +54,7 @@ class Read:
         self.done = done
         self.is_optional = self.is_strict = False
         self.is_wanted: Callable[[], bool] | None = None
-        """Whether its client still waits, so that the read may outwait a long commit."""
+        """Whether its client still waits, and so whether the read may outwait a long commit."""
 
     def may_retry(self, range_: Range, answer: Answer) -> bool:
         """Whether a range gave no rows only because its bounds have changed; if not, the read fails."""

@@ -132,8 +132,8 @@ class Question(msgspec.Struct, array_like=True, gc=False):
         index, term: any replica that has applied this entry may answer; 0: only the leader.
         era: a leader that was confirmed in this era answers a read at once; 0: none does.
         applied: the applied index of the sender's replica. A leader that is no further answers ``LEFT``; 0: never.
-        is_overdue: the read's last try got no answer in time. In place of a wait for an intent, the answer is
-            ``ELSEWHERE`` with the reason ``COMMIT_UNDER_WAY``. 0.5.0 ignores it.
+        is_overdue: the read's last try got no answer in time. In place of a wait for an intent, the answer may be
+            ``ELSEWHERE`` with the reason ``COMMIT_ADVANCES``. 0.5.0 ignores it.
     """
 
     seat: int
@@ -151,7 +151,8 @@ DONE: Final = 0
 ELSEWHERE: Final = 1
 """Another replica may answer, or this one later."""
 COMMIT_UNDER_WAY: Final = "a commit of these keys is under way"
-"""The reason of ``ELSEWHERE`` from a leader that is well, and only waits for a commit's outcome."""
+COMMIT_ADVANCES: Final = "a long commit of these keys makes progress"
+"""The reasons of ``ELSEWHERE`` from a leader that is well, and only waits for a commit's outcome."""
 NOT_KEPT: Final = 2
 """The replica lacks the history of the moment."""
 BROKEN: Final = 3

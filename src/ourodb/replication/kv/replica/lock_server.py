@@ -37,13 +37,13 @@ class Lease:
     """What a node has heard of one seat's transactions.
 
     Attributes:
-        last, listed: as the newest ``SeatHeartbeat`` has them.
+        last, listed, piece_ms: as the newest ``SeatHeartbeat`` has them.
     """
 
     def __init__(self) -> None:
         self.last = b""
         self.listed: frozenset[bytes] = frozenset()
-        self.until_ms = 0
+        self.until_ms = self.piece_ms = 0
 
     def omits(self, transaction: bytes) -> bool:
         return transaction <= self.last and transaction not in self.listed
@@ -66,6 +66,8 @@ class LockServer:
         )
         self._leases: dict[int, Lease] = {}
         self._latest_commit = LatestCommit()
+        self._progress_ms = 0
+        """When a heartbeat last showed that a long commit goes on; 0: never."""
         self._counters = Counters(shared.rows.store, random)
         self.resolver = IntentResolver(shared.writes, shared.rows.store)
         self._losses = LockLosses(self._store)
@@ -82,6 +84,10 @@ class LockServer:
     def keys_max(self) -> int:
         """How many keys of one transaction fit into this node's memory."""
         return self.room.keys_max
+
+    def commits_advance(self) -> bool:
+        """Whether some gateway's long commit has made progress within the time of a read's try."""
+        return self._progress_ms > 0 and self._peers.now_ms() - self._progress_ms <= limits.READ_TIMEOUT_MS
 
     def count_locks(self) -> int:
         """Return how many keys are locked in the memory of this node's leaders."""
@@ -176,6 +182,8 @@ class LockServer:
     def _on_heartbeat(self, sender: NodeId, heartbeat: SeatHeartbeat) -> None:
         lease = self._lease_of(heartbeat.last)
         if heartbeat.last >= lease.last:
+            if heartbeat.piece_ms > lease.piece_ms:
+                lease.piece_ms, self._progress_ms = heartbeat.piece_ms, self._peers.now_ms()
             lease.last, lease.listed = heartbeat.last, frozenset(heartbeat.transactions)
             lease.until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
 

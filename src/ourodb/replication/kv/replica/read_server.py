@@ -22,6 +22,7 @@ from ourodb.errors import OuroError
 from ourodb.replication.kv.messages.read_messages import (
     ASKS_VOTER,
     BROKEN,
+    COMMIT_ADVANCES,
     COMMIT_UNDER_WAY,
     DEPOSED,
     DONE,
@@ -50,8 +51,8 @@ from ourodb.replication.kv.replica.flushed_reads import (
     push_all,
     scan_up_to,
 )
-from ourodb.replication.kv.replica.intent_resolver import IntentResolver
 from ourodb.replication.kv.replica.leader_step import intents_of
+from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION, OracleHost
 from ourodb.replication.kv.replica.versions import EVER_US, Versions
 from ourodb.replication.messages import NotKept, encode_failure
@@ -82,9 +83,10 @@ class SeatReadServer:
         replica: Replica,
         ports: Ports,
         oracle_host: OracleHost,
-        resolver: IntentResolver,
+        lock_server: LockServer,
     ) -> None:
-        self._resolver = resolver
+        self._lock_server = lock_server
+        self._resolver = lock_server.resolver
         self._peers = client.peers
         self._store = client.range_store
         self._rows = client.fetches.writes.rows
@@ -183,8 +185,9 @@ class SeatReadServer:
         done(Answer(ELSEWHERE, leader=self._store.leader_of(question.range)))
 
     def _report_commit(self, question: Question, done: OnAnswer) -> None:
-        """Have the gateway ask again, however long the commit in its read's way takes."""
-        done(Answer(ELSEWHERE, leader=self._store.leader_of(question.range), reason=COMMIT_UNDER_WAY))
+        """Have the gateway ask again, and tell it whether the commit in its read's way is worth waiting for."""
+        reason = COMMIT_ADVANCES if self._lock_server.commits_advance() else COMMIT_UNDER_WAY
+        done(Answer(ELSEWHERE, leader=self._store.leader_of(question.range), reason=reason))
 
     def _serve_in_turn(self, question: Question, done: OnAnswer, confirmed_term: int) -> SlicedWork[None]:
         self.serve(question, done, True, confirmed_term)
@@ -255,7 +258,7 @@ class SeatReadServer:
             self._read_rows(replica, question, item, done)
         elif isinstance(item, Scan) and item.is_optional:
             done(Answer(HIDDEN))
-        elif question.is_overdue and replica.leads:
+        elif question.is_overdue and replica.leads and self._lock_server.commits_advance():
             self._report_commit(question, done)
         elif hidden is not None and replica.leads:
             replica.put_off.hurry()

@@ -45,10 +45,15 @@ class Vote(msgspec.Struct, array_like=True, gc=False, tag=2):
 
 
 class SeatHeartbeat(msgspec.Struct, array_like=True, gc=False, tag=3):
-    """Lists a seat's open transactions. All others up to ``last`` have ended."""
+    """Lists a seat's open transactions. All others up to ``last`` have ended.
+
+    Attributes:
+        piece_ms: changes whenever a long commit of the seat makes progress. 0.5.0 ignores it.
+    """
 
     last: bytes
     transactions: list[bytes]
+    piece_ms: int = 0
 
 
 class SeatMessage(msgspec.Struct, array_like=True, gc=False, tag=4):
