@@ -348,6 +348,10 @@ def test_waiting_ddl_gets_its_own_oids_whatever_has_moved_the_counter(servers, u
     use_up(servers)
     run(servers.c, "COMMIT")
     assert ended(build) == [-1]
+    [(table, index)] = run(
+        servers.a, "SELECT indrelid, indexrelid FROM pg_index WHERE indexrelid = 't_n_idx'::regclass"
+    )
+    assert index - table > 2 * 8192, "the counter has passed the blocks of both other servers"
 
 
 def test_servers_do_not_push_each_others_oids_on(servers):

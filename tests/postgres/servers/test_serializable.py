@@ -32,6 +32,7 @@ def crossed(servers, first, second):
     ]
 
 
+@pytest.mark.parametrize("each_way", ["servers", "url", "plain_url"], indirect=True)
 def test_a_large_read_set_conflicts_only_with_changes_inside_it(each_way):
     """It is checked early. Each round's writer reads what the job writes, so PostgreSQL too sees a cycle."""
     run(each_way.a, f"{TABLE}; CREATE TABLE sums (id int PRIMARY KEY, n int)")
