@@ -14,6 +14,7 @@
 #include "../base/errors.h"
 #include "../base/servers.h"
 #include "../base/shared_memory.h"
+#include "../base/timeline.h"
 #include "buffer.h"
 #include "funcapi.h"
 #include "global_xids.h"
@@ -107,7 +108,15 @@ static TransactionId id_in(Bytes value, int place) {
 
 static Moment moment_in(Bytes value) { return bytes_word(value, id_count_in(value) * sizeof(uint32)); }
 
-static Datum timestamp_of(Moment moment) { return TimestampTzGetDatum(moment + time_t_to_timestamptz(0)); }
+/* After the clocks were set back, moments differ from times. Each statement fetches these steps, so all servers agree. */
+static Datum timestamp_of(Moment moment) {
+    static TimestampTz fetched_in;
+    if (moment != 0 && fetched_in != GetCurrentStatementStartTimestamp()) {
+        gateway_new_moment();
+        fetched_in = GetCurrentStatementStartTimestamp();
+    }
+    return TimestampTzGetDatum(time_of_moment(moment));
+}
 
 /* Returns 0 if no record has the id. A key may still have ids from the ring's last round. */
 static Moment stored_moment(TransactionId xid) {
