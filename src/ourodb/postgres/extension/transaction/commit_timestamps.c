@@ -150,7 +150,8 @@ static void check_unrecorded_among_servers(TransactionId xid, bool is_local) {
     gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, pairs, lengthof(pairs));
     Bytes counter = pairs[1].value;
     uint64 first = counter.data ? bytes_word(counter, 0) : 0;
-    bool is_global = counter.data && (uint32)(xid - first) < bytes_word(counter, sizeof first) - first;
+    /* A move raises only the counter's epoch, so the last 32 bits still count the ids. */
+    bool is_global = counter.data && (uint32)(xid - first) < (uint32)(bytes_word(counter, sizeof first) - first);
     if (!is_global && (is_local || pairs[0].value.data))
         refuse(
             "the commit timestamp of a server's local transaction id, such as a row's xmin, while all nodes serve",

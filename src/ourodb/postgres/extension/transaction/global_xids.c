@@ -120,8 +120,8 @@ bool global_xid_age(TransactionId xid, int32 *age) {
         next = counter.value.data ? bytes_word(counter.value, sizeof first) : 0;
         read_in = MyProc->vxid.lxid;
     }
-    /* The transaction may meet ids that were given out after that read. */
-    if (next == 0 || (uint32)(xid - first) >= next - first + BLOCK_XIDS) return false;
+    /* The transaction may meet ids that were given out after that read. A move raises only the counter's epoch. */
+    if (next == 0 || (uint32)(xid - first) >= (uint32)(next - first) + (uint64)BLOCK_XIDS) return false;
     *age = (TransactionId)(own.id ? own.id : next) - xid;
     /* Applications know their own rows by the age 0. */
     if (!own.id && *age <= 0) --*age;
