@@ -1,12 +1,14 @@
 """The workload ``machines`` passes, and finds planted mistakes.
 
-If these fail, a machine's replacement or removal may never end, or leave two replicas on one machine.
+If these fail, a machine's replacement or removal may never end, or leave two replicas on one machine. Or a step
+of the clocks makes a time name the wrong commits.
 """
 
 from __future__ import annotations
 
 import pytest
 
+from ourodb.base.timeline import Timeline
 from ourodb.cluster.metadata import move_rules
 from ourodb.cluster.topology import range_planner
 from ourodb.sim.__main__ import judged
@@ -17,6 +19,7 @@ pytestmark = pytest.mark.thorough
 MISTAKES = {
     "two replicas on one machine": (range_planner._Planner, "_awaits_host", lambda *_: False, 1),
     "moves were undone": (move_rules, "without_waiting_for", lambda view, down: view, 1),
+    "lacks transaction": (Timeline, "timestamp_of", lambda self, time_us: time_us, 6),
 }
 """By the words of the problem: what to patch with what, and the first seed to try."""
 

@@ -1,7 +1,7 @@
 """Pings other nodes to measure the offsets of their clocks, the round trips, and the backlogs of the links.
 
 A ping carries the node's own clock, not the cluster's common time that the node uses otherwise. The reply of a settled
-node adds that time, and the count of steps that it knows (``cluster.gossip.common_time``).
+node adds that time, the count of steps that it knows, and since when it holds one back (``gossip.common_time``).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from ourodb.replication.peers import Peers
 
 log = structlog.get_logger()
 
-_KEPT: Final = struct.Struct(">qQ")
+_KEPT: Final = struct.Struct(">qQq")
 _KEPT_AT: Final = 24
 
 
@@ -85,7 +85,7 @@ class Pings:
         if not flags & REPLY:
             reply = body[:8] + now_us.to_bytes(8, "big") * 2
             if self._time.may_hold and self._time.is_checked and request != BEACON:
-                reply += _KEPT.pack(self._time.wall_us(), self._time.steps_known)
+                reply += _KEPT.pack(self._time.wall_us(), self._time.steps_known, self._time.held_since_us())
             link.send(URGENT, self._peers.message(Verb.PING, reply, request, REPLY))
         elif request == BEACON:
             if node in self._backlogs:
@@ -101,7 +101,8 @@ class Pings:
                 if last_us == sent_us and abs(now_us - sent_us - took_us) > NEAR_US:
                     return  # This node's clock has stepped meanwhile, so the reply measures nothing.
                 if len(body) >= _KEPT_AT + _KEPT.size:
-                    kept_us, steps_known = _KEPT.unpack_from(body, _KEPT_AT)
+                    kept_us, steps_known, held_since_us = _KEPT.unpack_from(body, _KEPT_AT)
+                    self._time.heard_held(held_since_us, steps_known)
                     self._time.heard_kept(
                         node, kept_us, steps_known, uptime_us if last_us == sent_us else None
                     )

@@ -26,6 +26,7 @@ from ourodb.cluster.metadata.history import keyspace_at
 from ourodb.cluster.metadata.restore_state import Restore
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.model import Keyspace, Table
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError, Overloaded
 from ourodb.node.member import Member
 from ourodb.sim.machine import Machine
@@ -66,11 +67,11 @@ class Backup:
             for run in intersect([run_of(table.incarnation, span.start, span.end)], wanted)
         ]
         bounds = {key for start, end, _ in held for key in (start, end)}.union(*wanted)
-        runs = []
+        runs, has_pieces = [], table.keyspace == POSTGRES_KEYSPACE
         for run in intersect(list(pairwise(sorted(bounds))), wanted):
             nodes = [node for start, end, node in held if start <= run[0] < end]
             assert nodes, f"no copy has the keys from {run[0].hex()}"
-            runs.append([chunks_of(self.stores[node], run, past, at_us) for node in nodes])
+            runs.append([chunks_of(self.stores[node], run, past, at_us, has_pieces) for node in nodes])
         return merged(runs, TableKeys(table))
 
 

@@ -132,6 +132,29 @@ def test_the_oracles_node_starts_under_the_wrong_clocks(by_s: int) -> None:
     assert [cluster.as_of(time_us) for _, time_us in written] == [value for value, _ in written]
 
 
+def test_a_node_that_starts_after_a_correction_refuses_the_times_since() -> None:
+    cluster = Cluster()
+    cluster.restart_all(HOUR_S)
+    cluster.step(-HOUR_S)
+    _, time_us = cluster.write()
+    cluster.run_for(20)
+    cluster.kill(0)
+    cluster.start(0)
+    cluster.run_for(2)
+    assert not isinstance(cluster.node(0).clock_watch.timeline().timestamp_of(time_us), int)
+
+
+def test_a_node_refuses_recent_times_from_its_own_step_until_the_median_has_moved() -> None:
+    cluster = Cluster()
+    cluster.restart_all(HOUR_S)
+    cluster.run_for(15)
+    cluster.step(-HOUR_S, 0)
+    for index in (1, 2):
+        cluster.run_for(3)
+        assert not isinstance(cluster.node(0).clock_watch.timeline().timestamp_of(cluster.true_us()), int)
+        cluster.step(-HOUR_S, index)
+
+
 def test_a_machine_that_was_paused_returns_to_the_others_time() -> None:
     cluster = Cluster(2)
     # To the node, an hour that its monotonic clock has missed looks as if only that clock were set back.

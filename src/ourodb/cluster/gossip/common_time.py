@@ -63,6 +63,9 @@ class CommonTime:
         self._is_settled = self._is_behind = False
         self._settles_us = 0
         """The monotonic time from which a majority's clocks are enough to settle."""
+        self._own_doubted_us = 0
+        """The monotonic time by which the others' steps will have shown, after a step of this machine's clock."""
+        self._told_since_us = 0
         self._stepped_us = 0
         """The monotonic time of the median's last step."""
         self._held: tuple[int, int] | None = None
@@ -97,24 +100,37 @@ class CommonTime:
         """For how long it has been holding back a step of the present size."""
         return 0 if self._held is None else self._uptime_us() - self._stepped_us
 
+    def held_since_us(self) -> int:
+        """While it holds, return the earliest time that either reading has shown since the step; else 0."""
+        if self._held is None or self._since_us is None:
+            return 0
+        own_us = self._held[0] + min(self._held[1], self._since_us)
+        return min(own_us, self._told_since_us or own_us)
+
+    def heard_held(self, since_us: int, steps_known: int) -> None:
+        """Record a peer's ``held_since_us``. A node that has started after the step can't know when that was."""
+        if since_us and steps_known == self.steps_known:
+            self._told_since_us = min(since_us, self._told_since_us or since_us)
+
     def doubted_since_us(self) -> int | None:
-        """Return the earliest time that either reading has shown since the clocks stepped; None: they haven't."""
+        """Return the earliest time that a step of the clocks makes ambiguous; None: they haven't stepped."""
         if not self.may_hold or self._since_us is None:
             return None
         self._wake()
-        own_us = self._offset_us()
         if self._held is not None:
-            return self._held[0] + min(self._held[1], self._since_us)
-        # This machine's clock has just stepped, and the next pings will tell whether the others' have.
-        return (
-            self._uptime_us() + min(own_us, self._since_us) if abs(own_us - self._own_us) > NEAR_US else None
-        )
+            return self.held_since_us()
+        self._read_own()
+        now_us = self._uptime_us()
+        if abs(self._own_us - self._since_us) <= NEAR_US or now_us >= self._own_doubted_us:
+            return None
+        # This machine's clock has just stepped, and only the next pings will tell whether the others' have.
+        return self._own_doubted_us - limits.CLOCK_STEP_SEEN_US_MAX + min(self._own_us, self._since_us)
 
     def heard(self, node: NodeId, ahead_us: int) -> None:
         """Record how far another node's clock is ahead of this node's own."""
         self._wake()
         was_holding = self._held is not None
-        self._own_us = self._offset_us()
+        self._read_own()
         self._others_us[node] = self._own_us + ahead_us
         self._compare()
         if node in self._newcomers:
@@ -151,8 +167,7 @@ class CommonTime:
         """Compare the clocks anew; called every few seconds, since a lone node hears no pings."""
         if self.may_hold:
             self._wake()
-            if len(self._members) == 1:
-                self._own_us = self._offset_us()
+            self._read_own()
             if self._others_us or len(self._members) == 1:
                 self._compare()
 
@@ -183,6 +198,7 @@ class CommonTime:
 
     def _take_median(self) -> None:
         self._since_us, self._held, self.is_moved_by_newcomer = self._median_us, None, False
+        self._told_since_us = 0
 
     def _has_heard_enough(self, now_us: int) -> bool:
         """Whether no member that keeps a time is likely to be heard any more."""
@@ -209,8 +225,11 @@ class CommonTime:
     def _uptime_us(self) -> int:
         return self.monotonic_ns() // 1_000
 
-    def _offset_us(self) -> int:
-        return self._clock.wall_us() - self._uptime_us()
+    def _read_own(self) -> None:
+        now_us = self._uptime_us()
+        former_us, self._own_us = self._own_us, self._clock.wall_us() - now_us
+        if abs(self._own_us - former_us) > NEAR_US:
+            self._own_doubted_us = now_us + limits.CLOCK_STEP_SEEN_US_MAX
 
 
 def _median(offsets_us: list[int]) -> int:

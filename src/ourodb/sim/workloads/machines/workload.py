@@ -1,24 +1,35 @@
 """Runs open transactions in PostgreSQL's keyspace and a growing set on the ring, while the operator changes machines.
 
 Both workloads keep their own checkers. Besides, each operation must end, and no range may ever be given two replicas on
-one machine.
+one machine. Meanwhile the clocks step (``clocks``). In the end a backup replaces both keyspaces, before the workloads'
+last reads, so their checkers judge the restored rows.
 """
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
+from ourodb.backup.load.messages import Begin, Wanted
+from ourodb.backup.load.requests import begin
+from ourodb.cluster.metadata.snapshot import decode_view
+from ourodb.cql.schema.definitions import definition_of
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.errors import OuroError
+from ourodb.sim import backups
 from ourodb.sim.faults.hand import Hand
+from ourodb.sim.workloads.machines.clocks import Clocks
 from ourodb.sim.workloads.machines.hosts import crowded
 from ourodb.sim.workloads.machines.operator import Operator
 from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS
 from ourodb.sim.workloads.open_transactions.workload import OpenWorkload, Setting
 from ourodb.sim.workloads.set import SetWorkload
-from ourodb.sim.workloads.stage import KEYSPACE, Script, Stage, insist
+from ourodb.sim.workloads.stage import KEYSPACE, NeverDone, Script, Stage, insist
 from ourodb.sim.world import World
 
 REPLICATION: Final = "{'class': 'NetworkTopologyStrategy', 'dc1': 3}"
 CREATE_KEYSPACE: Final = f"CREATE KEYSPACE IF NOT EXISTS {KEYSPACE} WITH replication = {REPLICATION}"
+TIMES_ASKED: Final = 10
 RING_CLIENT: Final = 1
 """The other clients run transactions."""
 
@@ -31,6 +42,10 @@ class MachinesWorkload:
     def __init__(self, stage: Stage, world: World) -> None:
         chance = world.chance.child("setting")
         self._stage = stage
+        self._world = world
+        self._clocks = Clocks(world)
+        self._backups = backups.Operator(world)
+        self._ended_us = 0
         self._operator = Operator(world)
         # The application ``spaces`` sets the clocks hours ahead at its end.
         application = chance.choice([name for name in APPLICATIONS if name != "spaces"])
@@ -48,11 +63,49 @@ class MachinesWorkload:
 
     def operate(self, hand: Hand) -> Script[None]:
         """Change the machines. The clients go on until that is over."""
+        steps = self._world.spawn(self._clocks.run())
         yield from self._operator.run(hand)
+        yield steps
 
     def finish(self) -> Script[None]:
+        backup = yield from self._back_up()
+        yield from self._clocks.set_right()
+        for _ in range(TIMES_ASKED):
+            self._clocks.ask("the backup", decode_view(backup.cut.view).timeline)
+        yield from self._restore(backup)
         yield from self._ring.finish()
         yield from self._transactions.finish()
 
+    def _back_up(self) -> Script[backups.Backup]:
+        machine = self._world.ready[0]
+        self._backups.equip()
+        backup = yield from self._backups.take(machine)
+        if isinstance(backup, OuroError):
+            raise NeverDone(f"no backup is taken: {backup}")
+        yield from self._backups.end(machine, backup)
+        self._ended_us = machine.program.member.ports.clock.wall_us()
+        return backup
+
+    def _restore(self, backup: backups.Backup) -> Script[None]:
+        machine, at_us = self._world.ready[-1], backup.cut.moment_us
+        node, seat = machine.program.member, decode_view(backup.cut.view).seat.number
+        wanted = tuple(
+            Wanted(
+                definition, name, str(backup.run), at_us, is_whole=True, seat=seat, ended_us=self._ended_us
+            )
+            for name in (POSTGRES_KEYSPACE, KEYSPACE)
+            for definition in [definition_of(backup.keyspace(name, at_us))]
+        )
+        begun = yield from self._backups.call(
+            machine, partial(begin, node, Begin("memory", wanted, replace=True))
+        )
+        if isinstance(begun, OuroError):
+            raise NeverDone(f"the last backup isn't restored: {begun}")
+        while any(agent.node.view.restores.run for agent in self._backups.equip()):
+            yield self._world.sleep(0.1)
+        if node.view.restores.last.error:
+            raise NeverDone(f"the last backup isn't restored: {node.view.restores.last.error}")
+
     def problems(self) -> list[str]:
-        return crowded(self._operator.view) + self._ring.problems() + self._transactions.problems()
+        found = crowded(self._operator.view) + self._clocks.problems(self._transactions.transcripts)
+        return found + self._ring.problems() + self._transactions.problems()

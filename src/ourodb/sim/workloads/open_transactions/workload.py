@@ -147,6 +147,10 @@ class OpenWorkload:
             machine.holds_upgrade = self._setting.held_ms > 0
             machine.held_level = self._setting.held_level
 
+    @property
+    def transcripts(self) -> list[Transcript]:
+        return self._transcripts
+
     def set_up(self) -> Script[None]:
         setting = self._setting
         self._world.tell("world", str(setting))
