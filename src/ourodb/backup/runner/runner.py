@@ -29,7 +29,7 @@ from ourodb.backup.runner.uploads import CopyLost, Uploads
 from ourodb.backup.targets import ownership, publication
 from ourodb.backup.targets.publication import Displaced, Incomplete
 from ourodb.backup.targets.retention import Pruned, prune
-from ourodb.backup.targets.target import Target, TargetError
+from ourodb.backup.targets.target import NOT_MOUNTED, Target, TargetError
 from ourodb.base.limits.backup import BACKUP_CUTS_MAX, BACKUP_HEARTBEAT_SECONDS
 from ourodb.client.admin import AdminClient, AdminError, NoAnswerError
 from ourodb.cluster.metadata.snapshot import decode_view
@@ -267,8 +267,7 @@ class Runner:
             return
         if self.continues or (is_here(schedule) and not self._is_scheduled):
             raise TargetError(
-                f"{lack}. If it is a share, mount it on all machines. If the backups were deleted on purpose, set the"
-                " schedule again"
+                f"{lack}. {NOT_MOUNTED}. If the backups were deleted on purpose, set the schedule again"
             )
         self.warnings.append(f"{lack}; if it is a share, check that it is mounted")
 

@@ -42,6 +42,9 @@ OWNER: Final = "owner"
 ENCRYPTED: Final = f"{BACKUPS}/000000-00.json"
 """Older releases take this file for a manifest of a newer format, and so write no plain rows beside it."""
 
+NOT_MOUNTED: Final = "If it is a share, mount it on all machines"
+"""In the error for a target that lacks earlier backups. ``ouro status`` finds it there, and changes its advice."""
+
 NAME: Final = re.compile(r"\d{6,}-[0-9a-f]+")
 _S3: Final = ("s3", "s3a")
 _S3_ACTIONS: Final = {

@@ -9,6 +9,7 @@ import shlex
 from typing import Any, Final
 
 from ourodb.backup.targets.encryption import hints_of
+from ourodb.backup.targets.target import NOT_MOUNTED
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.backups import Run, Schedule
@@ -98,7 +99,11 @@ def warnings_of_backups(node: Member) -> tuple[list[str], str]:
     if schedule.failed is not None:
         often = "" if schedule.failures == 1 else f" {schedule.failures} times in a row"
         found.append(f"the scheduled backup has failed{often}: {schedule.failed.error}")
-        return found, f"The cluster keeps trying. To try at once: `{schedule_command(schedule)}`."
+        # Setting the schedule again accepts an empty target, which may be the share's mount point.
+        purpose = (
+            "Only to begin anew in that place" if NOT_MOUNTED in schedule.failed.error else "To try at once"
+        )
+        return found, f"The cluster keeps trying. {purpose}: `{schedule_command(schedule)}`."
     if backups.run is not None:
         return found, "The next one begins when the one under way has ended."
     return found, "The leader of the metadata log has to begin it; `ouro metadata` shows that node."
