@@ -60,6 +60,7 @@ def header() -> str:
         "XIDS_APART": xids.APART,
         "XID_OUTCOMES_KEPT": limits.XID_OUTCOMES_KEPT,
         "HISTOGRAM_STEPS": STEPS,
+        "CLIENT_CERTIFICATE_KEPT_SECONDS": limits.CLIENT_CERTIFICATE_KEPT_SECONDS,
         "SLOW_SLOTS": activity_file.SLOW_SLOTS,
         "STATEMENT_SLOTS": activity_file.STATEMENT_SLOTS,
         "STATEMENT_TEXT_BYTES": activity_file.STATEMENT_TEXT_BYTES,

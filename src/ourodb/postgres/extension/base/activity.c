@@ -46,7 +46,7 @@ static const char *const ERRORS[] = {"40001", "40P01", "55P03", "57014", "23", "
 #define TLS_FAILURE "tls"
 static const char *const REFUSALS[] = {"53300", "28", "57", TLS_FAILURE, ""};
 
-enum { TEXT_BYTES = 2048, TABLE_PROBES = 8, TABLE_IDLE_S = 10, CLIENT_CERTIFICATE_KEPT_SECONDS = 86400 };
+enum { TEXT_BYTES = 2048, TABLE_PROBES = 8, TABLE_IDLE_S = 10 };
 
 typedef pg_atomic_uint64 Counter;
 
