@@ -210,7 +210,7 @@ def test_the_number_of_cores_changes_as_the_manual_says(served: Served) -> None:
     served.start(["--cores=3"])
     settles_with(3)
     last = sorted(one["address"] for one in served.status()["members"])[1:]
-    assert "isn't joining, leaving" in refused(ouro("cancel", "1", "--data=data", cwd=served.place), code=1)
+    assert "isn't joining, leaving" in refused(ouro("cancel", "1", "--data=data", cwd=served.place))
     assert said(ouro("decommission", *last, "--data=data", cwd=served.place)).count("no member any more") == 2
     until(lambda: served.errors.read_text().count("isn't started again") == 2)
     assert served.stop() == 0

@@ -253,6 +253,18 @@ def test_a_replacement_can_be_ended_and_another_can_follow(way: str) -> None:
     cluster.until(lambda: all(len(one.nodes) == 3 for one in cluster.view.ranges.values()))
 
 
+@pytest.mark.parametrize("cores", [1, 2])
+def test_a_successor_follows_at_once_on_one_that_has_lost_its_disk(cores: int) -> None:
+    cluster = Cluster([1, 1, cores], [LED])
+    gone = cluster.switch_off(cluster.hosts[2])
+    first = cluster.start("new", "10.1.0.3", cores, take_back="on")
+    newcomers = cluster.copying(first)
+    cluster.switch_off(first)
+    cluster.start("newer", "10.1.0.3", cores, take_back="on")
+    cluster.ends_without([*gone, *newcomers])
+    assert cluster.hosts_of_members() == ["db1", "db2", *["newer"] * cores]
+
+
 @pytest.mark.parametrize("group", ["log", "range"])
 def test_a_successor_that_dies_with_a_new_vote_stops_nothing(group: str) -> None:
     cluster = Cluster([1, 1, 1], [LED])

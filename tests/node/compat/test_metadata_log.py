@@ -88,6 +88,9 @@ def draw(random: Random, view: ClusterView, older: int) -> commands.Command:
     if move := view.move:
         choices += [commands.NodeCopied(move.id, node) for node in view.copying]
         choices += [commands.AdvanceMove(move.id, int(move.stage)), commands.AbortMove(move.id, "it is down")]
+        choices.append(
+            commands.AbortMove(move.id, "it is down", blamed=random.choice([*move.tokens, member.id]))
+        )
     return random.choice(choices)
 
 

@@ -364,7 +364,7 @@ class Admissions:
         member = msgspec.structs.replace(join.member, replaces=0) if processes else join.member
         try:
             of_machine = next_step_of_machine(view, processes, is_up, wall_ms, is_forced=join.is_forced)
-            step = of_machine or next_step(view, member, is_up, wall_ms)
+            step = of_machine or (AddMember(member) if processes else next_step(view, member, is_up, wall_ms))
         except RequestError as error:
             self._decided(member, error)
             return

@@ -112,11 +112,14 @@ def _went_with_its_machine(view: ClusterView, new: NewMember) -> bool:
 
 
 def is_of_machine(view: ClusterView, join: Join, is_up: IsUp) -> bool:
-    """Whether a request may concern more than one new and one dead member."""
+    """Whether a request may concern other members than the one that it names."""
     new = join.member
     if join.is_one_core or new.knows < RELEASE_7 or view.member_of_host(new.host_id) is not None:
         return False
-    named = view.members.get(NodeId(new.replaces))
+    named, former = view.members.get(NodeId(new.replaces)), former_self(view, new)
+    if named is not None and former is not None and not former.tokens:
+        # An earlier successor has this address. The dead machine behind it is the one to replace.
+        return True
     return bool(join.cores) or (named is not None and len(_dead_machine(view, [named], is_up)) > 1)
 
 

@@ -215,7 +215,7 @@ def _concerning(view: ClusterView, wishes: Sequence[Wish], nodes: Collection[Nod
     def machines(wish: Wish) -> tuple[str, str]:
         return view.members[wish.node].host, view.members[wish.replaces].host
 
-    named = [wish for wish in wishes if wish.node and (wish.node in nodes or wish.replaces in nodes)]
+    named = [wish for wish in wishes if any(node and node in nodes for node in (wish.node, wish.replaces))]
     replacements = {machines(wish) for wish in named if wish.replaces}
     return [wish for wish in wishes if wish in named or (wish.replaces and machines(wish) in replacements)]
 
