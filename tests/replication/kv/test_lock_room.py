@@ -257,6 +257,18 @@ def test_a_large_lock_meets_locks_that_are_flushed_while_it_waits(
     assert client.wait(number).status == OK
 
 
+def test_the_flushes_of_a_gateway_take_turns_in_each_range(ring: Seated) -> None:
+    first, second, elsewhere = holder(ring, A), holder(ring, B), holder(ring, C)
+    once(ring, steps.FLUSH, HOLD)
+    first.send(FLUSH)
+    ring.until(lambda: ring.held)
+    number = second.send(FLUSH)
+    elsewhere.ok(FLUSH)
+    assert waits(ring, second, number)
+    ring.let_in()
+    assert second.wait(number).status == OK
+
+
 def test_a_scan_passes_the_flushed_locks_of_a_commit(ring: Seated) -> None:
     client, reader = holder(ring, A, *rows(LEFT, 10)), ring.connect()
     lock(client, C)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -127,6 +128,8 @@ class Leaders:
         """Which node gets the next heartbeat, and how many have got one since a transaction last ended."""
         self._tells_all = False
         self._listed: dict[bytes, TransactionHandle] = {}
+        self._flushes: dict[int, deque[Callable[[], None]]] = {}
+        """By range, the piece of a flush that is in flight, and those that wait for their turn."""
         self._alarm = Alarm(self._client.scheduler, limits.TRANSACTION_HEARTBEAT_MS, self._send_heartbeats)
 
     @property
@@ -272,6 +275,28 @@ class Leaders:
 
     def send(self, item: RowRequest, done: OnReply) -> None:
         """Send a step, with the others of this loop pass, to the leader of its first key; ``done`` is called later."""
+        if item.step != steps.FLUSH or self._ranges.is_closed:
+            self._send(item, done)
+            return
+        # A leader would put the pieces of thirty workers into one entry. While it works through these, it answers no
+        # other client and sends no heartbeat, and may lose its range. So a gateway's flushes take turns in each range.
+        number = self.range_of(item.keys[0]).id
+        turns = self._flushes.setdefault(number, deque())
+        turns.append(partial(self._send, item, partial(self._on_flush_reply, number, done)))
+        if len(turns) == 1:
+            turns[0]()
+
+    def _on_flush_reply(self, number: int, done: OnReply, reply: Reply) -> None:
+        if reply.is_final:
+            turns = self._flushes[number]
+            turns.popleft()
+            if turns:
+                turns[0]()
+            else:
+                del self._flushes[number]
+        done(reply)
+
+    def _send(self, item: RowRequest, done: OnReply) -> None:
         if self._ranges.is_closed:
             return
         position = position_of(item.keys[0]) if item.keys else item.anchor
