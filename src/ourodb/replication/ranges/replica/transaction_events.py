@@ -6,7 +6,7 @@ docs/operations/troubleshooting.md explains them.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from typing import Final
 
 import structlog
@@ -54,7 +54,6 @@ _OF_FAILURES: Final = (
     *(CHECK_STALLED, STALE_SNAPSHOT, TOO_LARGE, UNKNOWN_OUTCOME, OTHER),
 )
 _OF_APPLICATIONS: Final = (CANCELLED, DEADLOCK, READ_CONFLICT, STALE_SNAPSHOT)
-"""These occur in a healthy cluster, so they are no warnings."""
 
 
 class CountedEvent:
@@ -64,7 +63,12 @@ class CountedEvent:
         counts: how often each cause has occurred. The known ones begin at 0, or Prometheus would miss their first rise.
     """
 
-    def __init__(self, event: str, causes: Iterable[str]) -> None:
+    def __init__(self, event: str, causes: Iterable[str], usual: Container[str] = ()) -> None:
+        """
+        Args:
+            usual: the causes that a healthy cluster has too, which are no warnings.
+        """
+        self._usual = usual
         self.counts = dict.fromkeys(causes, 0)
         self._event = event
         self._logged: dict[str, tuple[int, int]] = {}
@@ -76,7 +80,7 @@ class CountedEvent:
         logged_ms, logged_count = self._logged.get(cause, (now_ms - limits.EVENT_LOG_MS, 0))
         if now_ms - logged_ms >= limits.EVENT_LOG_MS:
             self._logged[cause] = now_ms, count
-            write = log.info if cause in _OF_APPLICATIONS else log.warning
+            write = log.info if cause in self._usual else log.warning
             write(self._event, cause=cause, count=count - logged_count, **fields)
 
 
@@ -84,9 +88,10 @@ class TransactionEvents:
     """The events of one node. They outlast its gateways and leaderships."""
 
     def __init__(self) -> None:
-        self.failures = CountedEvent("a transaction has failed", _OF_FAILURES)
+        self.failures = CountedEvent("a transaction has failed", _OF_FAILURES, _OF_APPLICATIONS)
         self.expiries = CountedEvent("a leader frees the row locks of a silent server", [NO_HEARTBEAT])
-        self.recoveries = CountedEvent("a commit has to ask for its outcome", [NO_ANSWER, REFUSED])
+        # A planned change of leader refuses the commits that it meets.
+        self.recoveries = CountedEvent("a commit has to ask for its outcome", [NO_ANSWER, REFUSED], [REFUSED])
         self.abandoned_proxies = CountedEvent("a server bypasses its timestamp proxy", [NO_ANSWER, REFUSED])
         self.cancelled_transfers = CountedEvent(
             "a leader has failed to hand over with its row locks",
