@@ -26,6 +26,7 @@
 #include "bitmap_scan.h"
 #include "look_ahead.h"
 #include "methods.h"
+#include "pgvector_limits.h"
 #include "scan_plan.h"
 #include "upserts.h"
 
@@ -87,7 +88,9 @@ static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) 
     if (!table_is_stored(table)) return original(index)->ambuild(table, index, info);
     if (index->rd_amhandler >= FirstNormalObjectId) check_method_of_extension(index);
     if (build_fills(index)) collations_prepare_index(info);
-    return build_index(table, index, info);
+    IndexBuildResult *counts = build_index(table, index, info);
+    pgvector_limits_warn(index, build_fills(index) ? counts->index_tuples : table->rd_rel->reltuples);
+    return counts;
 }
 
 static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid, Relation table, IndexUniqueCheck check,

@@ -16,6 +16,15 @@
 /* A value of either type begins with an int16 of dimensions, and an unused one. */
 enum { VALUE_HEAD_BYTES = 4, DISTANCE_STRATEGY = 1 };
 
+/* pgvector's default for `lists`. */
+enum { USUAL_LISTS = 100 };
+
+/* The options of an ivfflat index, as pgvector parses them. */
+typedef struct {
+    int32 length;
+    int lists;
+} IvfflatOptions;
+
 static const struct {
     const char *function;
     Metric metric;
@@ -34,13 +43,24 @@ static const char *source_of(Oid function) {
     return row ? TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, row, Anum_pg_proc_prosrc)) : "";
 }
 
+VectorMethod vector_method_of(Relation index) {
+    if (index->rd_amhandler < FirstNormalObjectId) return METHOD_OTHER;
+    const char *handler = source_of(index->rd_amhandler);
+    if (strcmp(handler, "hnswhandler") == 0) return METHOD_HNSW;
+    return strcmp(handler, "ivfflathandler") == 0 ? METHOD_IVFFLAT : METHOD_OTHER;
+}
+
+int ivfflat_lists_of(Relation index) {
+    return index->rd_options ? ((IvfflatOptions *)index->rd_options)->lists : USUAL_LISTS;
+}
+
 VectorClass vector_class_of(Relation index) {
     VectorClass class = {.metric = METRIC_NONE};
-    if (index->rd_amhandler < FirstNormalObjectId) return class;
-    const char *handler = source_of(index->rd_amhandler);
-    class.is_ivfflat = strcmp(handler, "ivfflathandler") == 0;
+    VectorMethod method = vector_method_of(index);
+    if (method == METHOD_OTHER) return class;
+    class.is_ivfflat = method == METHOD_IVFFLAT;
     class.dimensions = TupleDescAttr(RelationGetDescr(index), 0)->atttypmod;
-    if ((!class.is_ivfflat && strcmp(handler, "hnswhandler") != 0) || class.dimensions < 1) return class;
+    if (class.dimensions < 1) return class;
     class.width = TYPEALIGN(VECTOR_LANES, class.dimensions);
     Oid type = index->rd_opcintype[0];
     const char *distance =

@@ -19,6 +19,13 @@ typedef struct {
     int width; /* The dimensions with their padding. */
 } VectorClass;
 
+typedef enum { METHOD_OTHER, METHOD_HNSW, METHOD_IVFFLAT } VectorMethod;
+
+VectorMethod vector_method_of(Relation index);
+
+/* Returns the option `lists` of an ivfflat index. */
+int ivfflat_lists_of(Relation index);
+
 /* Describes an hnsw or ivfflat index. Any other index has METRIC_NONE, and so has one that we can't search. */
 VectorClass vector_class_of(Relation index);
 
