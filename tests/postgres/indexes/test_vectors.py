@@ -76,14 +76,6 @@ def test_filters_get_their_rows(session):
     assert "by_owner" in plan_of(session, rare)
 
 
-def test_a_filter_that_the_planner_misjudges_ends_the_search_unless_it_is_iterative(session):
-    query = f"SELECT id FROM t WHERE v <=> seeded(100001, 12) > 1.2 {NEAR} LIMIT 10"
-    assert nearest(session, query) == []
-    for order in ("strict_order", "relaxed_order"):
-        run(session, f"SET hnsw.iterative_scan = {order}")
-        assert len(nearest(session, query)) == 10
-
-
 def test_no_limit_loses_rows(session):
     run(session, "SET enable_seqscan = off; SET plan_cache_mode = force_generic_plan")
     assert "Order By" not in plan_of(session, f"SELECT id FROM t {NEAR}")

@@ -287,8 +287,8 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
 static void estimate_vectors(PlannerInfo *root, IndexPath *path, double loops, Cost *startup, Cost *total,
                              Selectivity *selectivity, double *correlation, double *pages) {
     RelOptInfo *table = path->indexinfo->rel;
-    VectorCost cost = vector_cost_of(root, path, layout_of_path(path));
     Selectivity share = clauselist_selectivity(root, path->indexinfo->indpred, table->relid, JOIN_INNER, NULL);
+    VectorCost cost = vector_cost_of(root, path, layout_of_path(path), share * table->tuples);
     Cost of_row = (SCANNED_ROW_COST + FETCHED_ROW_COST) * seq_page_cost + cpu_tuple_cost;
     *startup = REQUEST_COST * seq_page_cost + cost.first_rows * of_row;
     *total = *startup + share * table->tuples * (cost.rows_per_row * of_row + table->baserestrictcost.per_tuple);

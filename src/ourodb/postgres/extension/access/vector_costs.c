@@ -10,6 +10,7 @@
 #include "../scan/vector_effort.h"
 
 #include "access/genam.h"
+#include "optimizer/optimizer.h"
 
 /* More nodes than a user's settings can disable in a rival plan. */
 enum { NEVER = 1000 };
@@ -21,16 +22,31 @@ static bool has_limit(const PlannerInfo *root) {
     return root && root->tuple_fraction > 0 && (root->parse->limitCount || has_limit(root->parent_root));
 }
 
-VectorCost vector_cost_of(PlannerInfo *root, IndexPath *path, IndexLayout *layout) {
+/* A search fetches about so many rows for each that it returns. */
+enum { FETCHED_PER_RETURNED = 2 };
+
+/* PostgreSQL assumes that the rows which pass a filter are spread evenly along the search. But a tenant's texts have
+ * their own subjects, so all rejected rows may come first. How many rows a join rejects isn't known yet.
+ */
+static double rows_at_worst(const PlannerInfo *root, const Effort *effort, double rejected) {
+    if (bms_membership(root->all_baserels) == BMS_MULTIPLE) return effort->rows_filtered;
+    return fmin(effort->rows_min + FETCHED_PER_RETURNED * rejected, effort->rows_filtered);
+}
+
+VectorCost vector_cost_of(PlannerInfo *root, IndexPath *path, IndexLayout *layout, double indexed) {
     const Centres *centres = list_length(path->indexorderbys) == 1 && has_limit(root) ? centres_of(layout) : NULL;
     if (!centres || centres->head.count == 0) {
         path->path.disabled_nodes = NEVER;
         path->path.pathkeys = NIL;
         return (VectorCost){path->indexinfo->rel->tuples, 1};
     }
+    double passing = clamp_row_est(fmin(path->indexinfo->rel->rows, indexed));
+    double limit = fmax(root->limit_tuples, 1), share = passing / fmax(indexed, passing);
     Relation index = index_open(layout->index, NoLock);
-    Effort effort = effort_of(index, centres, 1, 1);
+    Effort least = effort_of(index, centres, 1, 1), effort = effort_of(index, centres, limit, share);
     index_close(index, NoLock);
-    double all = effort.vector_count, rows = fmin(effort.rows_min, all);
-    return (VectorCost){rows + fmin(effort_entries(&effort, rows), all) / ENTRIES_PER_ROW, 2};
+    double all = effort.vector_count, rows = fmin(rows_at_worst(root, &effort, fmax(indexed - passing, 0)), all);
+    /* For the LIMIT, PostgreSQL itself adds the rows of an even spread. */
+    double first_rows = fmax(rows - FETCHED_PER_RETURNED * limit / share, fmin(least.rows_min, all));
+    return (VectorCost){first_rows + fmin(effort_entries(&effort, rows), all) / ENTRIES_PER_ROW, FETCHED_PER_RETURNED};
 }

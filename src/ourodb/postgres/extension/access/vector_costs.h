@@ -12,5 +12,5 @@ typedef struct {
     double rows_per_row;
 } VectorCost;
 
-/* Estimates a path over an index with lists, or disables it if the index can't serve the query. */
-VectorCost vector_cost_of(PlannerInfo *root, IndexPath *path, IndexLayout *layout);
+/* Estimates a path over an index with lists and so many rows, or disables it if the index can't serve the query. */
+VectorCost vector_cost_of(PlannerInfo *root, IndexPath *path, IndexLayout *layout, double indexed);

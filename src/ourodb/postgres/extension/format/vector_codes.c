@@ -7,6 +7,10 @@
  * query q, so one table of Rq serves all lists.
  *
  * The error falls with the root of the number of bits, so short vectors are padded before the rotation.
+ *
+ * That error is about normal. Its standard deviation is f √(1 - a²) times the length of the part of q - c that is
+ * perpendicular to r, where a is the cosine between s and Rr. After a rotation, a² is near 2/π for every vector, so the
+ * code need not store it.
  */
 
 #include "vector_codes.h"
@@ -17,6 +21,12 @@
 #include "port/pg_bitutils.h"
 
 enum { SIGNS_MIN = 256, ROTATION_ROUNDS = 3 };
+
+/* The paper's ε₀: so many standard deviations lie between an estimate and its lower bound. */
+static const double DEVIATIONS = 1.9;
+
+/* An estimate is a difference of floats as large as the centre's score, and so is uncertain by this share of it. */
+static const double ROUNDING_SHARE = 1e-5;
 
 typedef struct {
     float offset;
@@ -81,7 +91,7 @@ static inline CodeHead head_of(const char *code) {
 float code_spread(const char *code) { return head_of(code).factor; }
 
 CodeQuery code_query_of(const VectorClass *class, const float *query) {
-    CodeQuery prepared = {.sign_bytes = count_signs(class) / BITS_PER_BYTE};
+    CodeQuery prepared = {class->metric, .sign_bytes = count_signs(class) / BITS_PER_BYTE};
     prepared.sums = palloc(prepared.sign_bytes * sizeof *prepared.sums);
     const float *eight = rotate(class, query);
     for (int byte = 0; byte < prepared.sign_bytes; byte++, eight += BITS_PER_BYTE) {
@@ -95,7 +105,8 @@ CodeQuery code_query_of(const VectorClass *class, const float *query) {
     return prepared;
 }
 
-float code_estimate(const CodeQuery *query, const char *code) {
+/* Estimates by how much a vector's score exceeds its centre's. */
+static float estimate_excess(const CodeQuery *query, const char *code) {
     const uint8 *signs = (const uint8 *)code + sizeof(CodeHead);
     float sum = 0, (*sums)[256] = query->sums;
     /* Each addition to the sum waits for the one before, so it takes four bytes at once. */
@@ -103,4 +114,17 @@ float code_estimate(const CodeQuery *query, const char *code) {
         sum += (sums[0][signs[0]] + sums[1][signs[1]]) + (sums[2][signs[2]] + sums[3][signs[3]]);
     CodeHead head = head_of(code);
     return head.offset - 2 * head.factor * sum;
+}
+
+/* The perpendicular part of q - c is also that of q - x, so it is no longer than either. Among similar vectors far from
+ * their centre, the second gives the much closer bound: the least d² for which d² + slope d reaches the estimate. Inner
+ * products have no such bound, since their scores don't tell |q - x|.
+ */
+double code_lower_bound(const CodeQuery *query, const char *code, CentreScore centre) {
+    double estimate = centre.score - ROUNDING_SHARE * fabsf(centre.score) + estimate_excess(query, code);
+    double slope = 2 * DEVIATIONS * sqrt(1 - 2 / M_PI) * head_of(code).factor;
+    double bound = estimate - slope * centre.distance;
+    if (query->metric == METRIC_INNER_PRODUCT || estimate <= 0) return bound;
+    double distance = (sqrt(slope * slope + 4 * estimate) - slope) / 2;
+    return Max(bound, distance * distance);
 }

@@ -14,11 +14,18 @@ float code_spread(const char *code);
 
 /* A query, prepared for comparisons with many codes. */
 typedef struct {
+    Metric metric;
     int sign_bytes;
     float (*sums)[256]; /* For each byte of signs and each of its values, the signed sum of eight coordinates. */
 } CodeQuery;
 
 CodeQuery code_query_of(const VectorClass *class, const float *query);
 
-/* Estimates by how much a vector's score exceeds its centre's. A score is |x - q|², or -2<x, q> for the inner product. */
-float code_estimate(const CodeQuery *query, const char *code);
+/* How far a centre is from the query. A *score* is |x - q|², or -2<x, q> for the inner product. */
+typedef struct {
+    float score;
+    float distance; /* |c - q|, under any metric. */
+} CentreScore;
+
+/* Returns a number that the score of a code's vector exceeds, with a probability of about 97 %. */
+double code_lower_bound(const CodeQuery *query, const char *code, CentreScore centre);

@@ -38,6 +38,7 @@
 #include "../format/weights.h"
 #include "../scan/centres.h"
 #include "../scan/cursor.h"
+#include "../scan/vector_effort.h"
 #include "../servers/advisory_locks.h"
 #include "../servers/cancels.h"
 #include "../servers/counters_worker.h"
@@ -179,6 +180,7 @@ void _PG_init(void) {
     weights_init();
     layouts_init(descriptor_of, claims_settle);
     vector_lists_init(centres_of);
+    vector_effort_init();
     executor_hooks_init();
     explain_init();
     planner_init();

@@ -1,10 +1,12 @@
 /* Searches the lists of a vector index, in three stages:
  *
- * 1. It reads the lists with the nearest centres, and estimates each entry's distance from its code.
- * 2. It fetches the rows with the best estimates, and has the query's own operator measure them.
- * 3. It returns the nearest of these, and holds the others back, since rows that it hasn't fetched may be nearer.
+ * 1. It reads the lists with the nearest centres, and gets a lower bound of each entry's distance from its code.
+ * 2. It fetches the rows with the least bounds, and has the query's own operator measure them. It goes on while an entry
+ *    is *doubtful*: its bound is below the distance of the last row that the search is about to return.
+ * 3. It returns the nearest rows, and holds the others back, since lists that it hasn't read may have nearer ones.
  *
- * If the plan asks for more, the search doubles its rows. One that then comes too late for the order is left out.
+ * If the plan asks for more, the search doubles its rows. One that then comes too late for the order is left out. The
+ * plan takes the search's end for the end of the table, so a search that gives up before that warns the client.
  */
 
 #include "vector_search.h"
@@ -15,6 +17,7 @@
 #include "../format/vector_codes.h"
 #include "../transaction/cached_reads.h"
 #include "centres.h"
+#include "distance_limits.h"
 #include "vector_effort.h"
 
 #include "access/relscan.h"
@@ -22,24 +25,39 @@
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/float.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 
 /* The nearest list may be full of equal vectors, which must not use up the whole effort. */
 enum { LISTS_MIN = 16 };
 
+/* A search always reads so many lists in which the query itself might be stored. */
+enum { OWN_LISTS = 4 };
+
+/* A round for doubtful entries multiplies the fetched rows by at most this, since its rows may clear the others. */
+enum { DOUBTFUL_GROWTH = 4 };
+
 typedef struct {
     int list;
-    float score; /* The centre's score (vector_codes.h). */
+    CentreScore centre;
     float rank;
 } Probe;
 
 typedef struct {
     pairingheap_node node;
-    double distance; /* An estimated score at first, and then the operator's result. */
+    double distance; /* A lower bound of the score at first, and then the operator's result. */
+    double bound;    /* What the code gave. Equal vectors have the same. */
     int key_bytes;
     int row_at; /* Where the row's key begins in the entry's. */
     char key[FLEXIBLE_ARRAY_MEMBER];
 } Neighbour;
+
+/* The query in the grid's coordinates, and what turns the operator's results into scores. */
+typedef struct {
+    float *vector;
+    double scale; /* 0 if the results tell no scores, as for a null. */
+    double shift;
+} GridQuery;
 
 typedef struct {
     EntrySource source;
@@ -48,6 +66,7 @@ typedef struct {
     const Centres *centres;
     ScanKeyData order;
     Effort effort;
+    GridQuery grid;
     CodeQuery query;
     MemoryContext memory; /* Holds the neighbours. */
     Probe *probes;        /* The lists that it has read, and then the others, the nearest first. */
@@ -56,9 +75,11 @@ typedef struct {
     double entries;
     pairingheap *estimated;
     pairingheap *measured;
-    double fetched; /* The rows that the search has fetched, or would have if the index had so many. */
+    double goal; /* The rows that the last step was to reach. Infinite once the search has all. */
+    double fetched;
     double returned;
     double last_distance;
+    double distance_limit; /* The scan's conditions reject all rows beyond this. */
 } VectorSearch;
 
 static int compare_neighbours(const pairingheap_node *left, const pairingheap_node *right, void *argument) {
@@ -79,7 +100,8 @@ static Pair entry_of(const Neighbour *neighbour) {
 
 static void add_entry(VectorSearch *search, Pair entry, Probe probe) {
     Neighbour *neighbour = MemoryContextAlloc(search->memory, sizeof(Neighbour) + entry.key.length);
-    neighbour->distance = (double)probe.score + code_estimate(&search->query, code_of_entry(search->layout, entry));
+    neighbour->bound = code_lower_bound(&search->query, code_of_entry(search->layout, entry), probe.centre);
+    neighbour->distance = neighbour->bound;
     neighbour->key_bytes = entry.key.length;
     neighbour->row_at = entry.key.length - (entry.value.length - search->layout->payload_bytes);
     memcpy(neighbour->key, entry.key.data, entry.key.length);
@@ -137,72 +159,135 @@ static void measure(VectorSearch *search, Neighbour *neighbour, Row row) {
         pairingheap_add(search->measured, &neighbour->node);
 }
 
-static void fetch_batch(VectorSearch *search, int count_max) {
+static void fetch_batch(VectorSearch *search, Neighbour **batch, int count) {
     Cursor *cursor = search->cursor;
-    Neighbour **best = palloc_array(Neighbour *, count_max);
-    Row *rows = palloc_array(Row, count_max);
-    int count = 0;
-    for (; count < count_max && !pairingheap_is_empty(search->estimated); count++) {
-        best[count] = (Neighbour *)pairingheap_remove_first(search->estimated);
-        rows[count] = row_of_entry(cursor->row_space, entry_of(best[count]));
-    }
+    Row *rows = palloc_array(Row, count);
+    for (int i = 0; i < count; i++) rows[i] = row_of_entry(cursor->row_space, entry_of(batch[i]));
     transaction_get(cursor->view, rows, count);
     activity_count_rows(cursor->table, ROWS_READ, count);
     cursor_expect(cursor, (Rows){rows, count});
     for (int i = 0; i < count; i++) {
         scratch_begin();
-        measure(search, best[i], rows[i]);
+        measure(search, batch[i], rows[i]);
         scratch_end();
     }
+    search->fetched += count;
+}
+
+/* Returns the score of a measured row. No entry is doubtful against a row that has none. */
+static double score_of(const VectorSearch *search, const Neighbour *row) {
+    if (search->grid.scale == 0 || !isfinite(row->distance)) return -INFINITY;
+    double base = search->centres->class.metric == METRIC_L2 ? row->distance * row->distance : row->distance;
+    return base * search->grid.scale + search->grid.shift;
+}
+
+/* Takes the entry with the least bound, or returns NULL. With a measured row, it takes only one that may be nearer.
+ *
+ * Many rows may have that row's very vector, such as a placeholder. Their bounds are below its score, but fetching them
+ * would gain nothing, so they get that score as their bound.
+ */
+static Neighbour *take_entry(VectorSearch *search, const Neighbour *rival) {
+    while (!pairingheap_is_empty(search->estimated)) {
+        Neighbour *best = (Neighbour *)pairingheap_first(search->estimated);
+        if (rival && float8_ge(best->distance, score_of(search, rival))) break;
+        pairingheap_remove_first(search->estimated);
+        if (!rival || best->bound != rival->bound) return best;
+        best->distance = score_of(search, rival);
+        pairingheap_add(search->estimated, &best->node);
+    }
+    return NULL;
+}
+
+/* Fetches rows until the search has so many, or until take_entry gives no more. Returns whether it has fetched any. */
+static bool fetch_up_to(VectorSearch *search, double rows, const Neighbour *rival) {
+    double before = search->fetched;
+    for (int count = BATCH_KEYS_MAX; count == BATCH_KEYS_MAX;) {
+        CHECK_FOR_INTERRUPTS();
+        scratch_begin();
+        Neighbour **batch = palloc_array(Neighbour *, BATCH_KEYS_MAX);
+        int count_max = fmin(rows - search->fetched, BATCH_KEYS_MAX);
+        for (count = 0; count < count_max && (batch[count] = take_entry(search, rival));) count++;
+        if (count > 0) fetch_batch(search, batch, count);
+        scratch_end();
+    }
+    return search->fetched > before;
 }
 
 static void fetch_more(VectorSearch *search) {
-    double goal = ceil(fmin(fmax(search->effort.rows_min, 2 * search->fetched), search->effort.rows_max));
-    probe_lists(search, goal);
-    for (; search->fetched < goal && !pairingheap_is_empty(search->estimated); search->fetched += BATCH_KEYS_MAX) {
-        CHECK_FOR_INTERRUPTS();
-        scratch_begin();
-        fetch_batch(search, fmin(goal - search->fetched, BATCH_KEYS_MAX));
-        scratch_end();
-    }
-    bool has_all = search->probed == search->centres->head.count && pairingheap_is_empty(search->estimated);
-    search->fetched = has_all ? INFINITY : goal;
+    search->goal = effort_next_rows(&search->effort, search->goal);
+    probe_lists(search, search->goal);
+    fetch_up_to(search, search->goal, NULL);
+    if (search->probed == search->centres->head.count && pairingheap_is_empty(search->estimated))
+        search->goal = INFINITY;
 }
 
-static bool has_next(const VectorSearch *search) {
+static bool fetch_doubtful(VectorSearch *search, const Neighbour *last) {
+    double rows = fmin(DOUBTFUL_GROWTH * search->fetched, effort_doubtful_rows(&search->effort, search->goal));
+    return fetch_up_to(search, rows, last);
+}
+
+/* Whether the search may return a further row, after so many that it has taken for the present page. */
+static bool has_next(const VectorSearch *search, int taken) {
     return !pairingheap_is_empty(search->measured) &&
-           search->fetched >= effort_rows(&search->effort, search->returned + 1);
+           search->goal >= effort_rows(&search->effort, search->returned + taken + 1);
+}
+
+/* Takes the next rows that the search may return, once no entry is doubtful against the last of them. */
+static int take_nearest(VectorSearch *search, Neighbour **nearest, int wanted) {
+    for (;;) {
+        int count = 0;
+        while (count < wanted && has_next(search, count))
+            nearest[count++] = (Neighbour *)pairingheap_remove_first(search->measured);
+        if (count == 0 || !fetch_doubtful(search, nearest[count - 1])) return count;
+        for (int i = 0; i < count; i++) pairingheap_add(search->measured, &nearest[i]->node);
+    }
+}
+
+static void warn_of_giving_up(const VectorSearch *search) {
+    ereport(WARNING, errcode(ERRCODE_WARNING),
+            errmsg("the search of index \"%s\" gave up after %.0f rows, so the result may lack rows",
+                   get_rel_name(search->layout->index), search->fetched),
+            errhint("Give the filter's column a B-tree index and run ANALYZE, or raise ourodb.vector_search_rows."));
 }
 
 /* The cursor reads the chosen rows again, from the cache. So a long search holds only their keys. */
 static int read_nearest(EntrySource *source, int wanted, Pair **entries, Row **rows) {
     VectorSearch *search = (VectorSearch *)source;
-    while (!has_next(search) && search->fetched < search->effort.rows_max) fetch_more(search);
-    *entries = palloc_array(Pair, wanted);
-    int count = 0;
-    for (; count < wanted && has_next(search); search->returned++) {
-        const Neighbour *nearest = (Neighbour *)pairingheap_remove_first(search->measured);
-        search->last_distance = nearest->distance;
-        (*entries)[count++] = entry_of(nearest);
-    }
+    if (search->last_distance > search->distance_limit) return 0;
+    while (!has_next(search, 0) && search->goal < search->effort.rows_max) fetch_more(search);
+    Neighbour **nearest = palloc_array(Neighbour *, wanted);
+    int count = take_nearest(search, nearest, wanted);
+    *entries = palloc_array(Pair, count);
+    for (int i = 0; i < count; i++) (*entries)[i] = entry_of(nearest[i]);
+    search->returned += count;
+    if (count > 0) search->last_distance = nearest[count - 1]->distance;
+    else if (isfinite(search->goal)) warn_of_giving_up(search);
     return count;
 }
 
-/* Returns the query in the grid's coordinates. The order of inner products depends neither on the query's length nor on
- * the vectors' origin, and their estimates are best for a query as long as the vectors.
+/* The order of inner products depends neither on the query's length nor on the vectors' origin, and their estimates are
+ * best for a query as long as the vectors.
  */
-static float *query_on_grid(const Centres *centres, ScanKey order) {
+static GridQuery query_of_products(const Centres *centres, float *vector) {
     int width = centres->class.width;
-    float *query = order->sk_flags & SK_ISNULL ? NULL : vector_read(&centres->class, order->sk_argument);
-    if (!query) return palloc0_array(float, width);
-    if (centres->class.metric == METRIC_INNER_PRODUCT) {
-        double square = 0, length = fmax(1, centres->head.usual_length / centres->head.step);
-        for (int i = 0; i < width; i++) square += (double)query[i] * query[i];
-        for (int i = 0; i < width && square > 0; i++) query[i] *= length / sqrt(square);
-    } else {
-        grid_convert(centres, query);
+    double square = 0, step = centres->head.step, length = fmax(1, centres->head.usual_length / step);
+    for (int i = 0; i < width; i++) square += (double)vector[i] * vector[i];
+    double stretch = square > 0 ? length / sqrt(square) : 0, along_origin = 0;
+    for (int i = 0; i < width; i++) {
+        vector[i] *= stretch;
+        along_origin += (double)vector[i] * centres->origin[i];
     }
-    return query;
+    return (GridQuery){vector, 2 * stretch / step, 2 * along_origin / step};
+}
+
+static GridQuery query_on_grid(const Centres *centres, ScanKey order) {
+    float *vector = order->sk_flags & SK_ISNULL ? NULL : vector_read(&centres->class, order->sk_argument);
+    if (!vector) return (GridQuery){.vector = palloc0_array(float, centres->class.width)};
+    if (centres->class.metric == METRIC_INNER_PRODUCT) return query_of_products(centres, vector);
+    grid_convert(centres, vector);
+    /* Between unit vectors, the squared distance is twice the cosine distance. */
+    double step = centres->head.step;
+    return (GridQuery){vector, .scale = (centres->class.metric == METRIC_COSINE ? 2 : 1) / (step * step)};
 }
 
 /* The mean of scattered unit vectors is short, and so fairly near to every query. Its direction tells more. Returns the
@@ -213,19 +298,41 @@ static float score_of_direction(const Centres *centres, int list, float score) {
     return (score - shortfall * shortfall) / length;
 }
 
-static Probe *rank_lists(const Centres *centres, const float *query) {
+static CentreScore score_centre(const Centres *centres, int list, const float *query, float *room) {
     int width = centres->class.width;
-    Metric metric = centres->class.metric;
-    Probe *probes = palloc_array(Probe, centres->head.count);
-    float *centre = palloc_array(float, width);
-    for (int list = 0; list < centres->head.count; list++) {
-        centres_get(centres, list, centre);
-        if (metric != METRIC_INNER_PRODUCT) vector_subtract(centre, query, width);
-        float score =
-            metric == METRIC_INNER_PRODUCT ? -2 * vector_dot(centre, query, width) : vector_dot(centre, centre, width);
-        probes[list] = (Probe){list, score, metric == METRIC_COSINE ? score_of_direction(centres, list, score) : score};
+    bool is_product = centres->class.metric == METRIC_INNER_PRODUCT;
+    centres_get(centres, list, room);
+    float product = is_product ? vector_dot(room, query, width) : 0;
+    vector_subtract(room, query, width);
+    float square = vector_dot(room, room, width);
+    return (CentreScore){is_product ? -2 * product : square, sqrtf(square)};
+}
+
+/* Returns the square of the Euclidean distance between a centre and the query, less a constant. */
+static float rank_of_storage(const Centres *centres, int list, float score) {
+    double length = centres->lengths[list] / centres->head.step;
+    return centres->class.metric == METRIC_INNER_PRODUCT ? score + length * length : score;
+}
+
+/* A vector is stored with the nearest centre by Euclidean distance. If it resembles none that the index was trained on,
+ * that centre may rank low by direction or inner product. So the lists that would store the query come first.
+ */
+static Probe *rank_lists(const Centres *centres, const float *query) {
+    int count = centres->head.count;
+    Probe *probes = palloc_array(Probe, count);
+    float *room = palloc_array(float, centres->class.width);
+    for (int list = 0; list < count; list++) {
+        CentreScore centre = score_centre(centres, list, query, room);
+        probes[list] = (Probe){list, centre, rank_of_storage(centres, list, centre.score)};
     }
-    qsort(probes, centres->head.count, sizeof(Probe), compare_ranks);
+    qsort(probes, count, sizeof(Probe), compare_ranks);
+    Metric metric = centres->class.metric;
+    if (metric == METRIC_L2 || count <= OWN_LISTS) return probes;
+    for (Probe *probe = probes + OWN_LISTS; probe < probes + count; probe++) {
+        float score = probe->centre.score;
+        probe->rank = metric == METRIC_COSINE ? score_of_direction(centres, probe->list, score) : score;
+    }
+    qsort(probes + OWN_LISTS, count - OWN_LISTS, sizeof(Probe), compare_ranks);
     return probes;
 }
 
@@ -263,9 +370,10 @@ void vector_search_start(Cursor *cursor, ReadView view, IndexScanDesc scan) {
     *search =
         (VectorSearch){{.read = read_nearest}, cursor, layout, centres, *scan->orderByData, .last_distance = -INFINITY};
     search->effort = effort_of_plan(&cursor->plan, scan->indexRelation, centres);
-    const float *query = query_on_grid(centres, &search->order);
-    search->query = code_query_of(&centres->class, query);
-    search->probes = rank_lists(centres, query);
+    search->distance_limit = distance_limit_of(cursor->plan.node, &search->order);
+    search->grid = query_on_grid(centres, &search->order);
+    search->query = code_query_of(&centres->class, search->grid.vector);
+    search->probes = rank_lists(centres, search->grid.vector);
     search->memory = BumpContextCreate(CurrentMemoryContext, "OuroDB neighbours", ALLOCSET_DEFAULT_SIZES);
     search->estimated = pairingheap_allocate(compare_neighbours, NULL);
     search->measured = pairingheap_allocate(compare_neighbours, NULL);
