@@ -69,6 +69,7 @@
  *   notifications.c        a transaction's notifications get the MyDatabaseId and MyProcPid of its commit
  *   walsender.c            the main loop flushes ReadyForQuery last before it reads, and recovers from errors there
  *   cancels.c              a new process first receives into the buffer that later gets its decrypted bytes
+ *   listeners.c            the postmaster has its signal handlers before its libraries, and its sockets after them
  *   session_views.c        the functions about sessions read a private copy, whose entries can be exchanged
  *   outside_calls.c        every wait for a latch or a socket calls epoll_wait
  *   library_imports.c      needs_fmgr_hook runs before a function in C is first called
@@ -299,11 +300,11 @@ static const struct {
     BUILTIN(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, pg_create_physical_replication_slot),
 };
 
-/* The functions of the C library that are replaced by cancels.c, outside_calls.c and locales.c. */
+/* The functions of the C library that are replaced by cancels.c, listeners.c, outside_calls.c and locales.c. */
 static const char *const IMPORTS[] = {
-    "recv",      "epoll_wait", "pclose",
+    "recv",      "listen",    "epoll_wait",           "pclose",
 #ifdef __GLIBC__
-    "setlocale", "newlocale",  "gnu_get_libc_version",
+    "setlocale", "newlocale", "gnu_get_libc_version",
 #endif
     NULL,
 };

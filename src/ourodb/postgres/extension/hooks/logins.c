@@ -12,6 +12,7 @@
 #include "../base/servers.h"
 #include "../catalog/settings_file.h"
 #include "../feed/walsender.h"
+#include "listeners.h"
 
 #include "libpq/auth.h"
 #include "libpq/hba.h"
@@ -170,4 +171,5 @@ void logins_init(void) {
     }
     next_authentication = ClientAuthentication_hook;
     ClientAuthentication_hook = on_authentication;
+    listeners_init();
 }
