@@ -165,7 +165,9 @@ def test_a_core_that_dies_is_told_and_started_again(served: Served) -> None:
 def test_a_core_that_has_left_is_not_started_again(served: Served) -> None:
     served.start()
     (second,) = [one for one in served.status()["members"] if not one["address"].endswith(served.peer)]
-    said(ouro("decommission", second["id"], "--data", "data", cwd=served.place))
+    # It has no rows, so it is gone before it could answer.
+    itself = f"--admin=127.0.0.1:{served.admin_port + 1}"
+    assert "no member any more" in said(ouro("decommission", itself, "--data", "data", cwd=served.place))
     until(lambda: "core2 isn't started again" in served.errors.read_text())
     assert served.pid(2) is None
     assert served.stop() == 0

@@ -17,6 +17,8 @@ from ourodb.client.admin import POLL_SECONDS, AdminClient, AdminError, NoAnswerE
 
 IDLE_SECONDS_MAX = 15.0
 """Without a move for this long, the removal counts as rolled back; an uncommitted change fails sooner."""
+IN_DOUBT = " is in doubt: "
+"""In the answer of a node that can't tell whether the metadata log has taken its request."""
 LINGER_SECONDS_MAX = 120.0
 """How long a command waits for a cancelled newcomer to give its ranges up."""
 
@@ -118,14 +120,21 @@ def leave(
     if nodes:
         # One that runs an earlier version knows no others.
         asked |= {"node": nodes[0]} if len(nodes) == 1 else {"nodes": nodes}
-    answer = client.change(path, asked)
+    own = [] if is_dead else _asked_leaver(client, nodes)
+    try:
+        answer = client.change(path, asked)
+    except AdminError as error:
+        # A node without rows leaves at once. The members then refuse it, so it never hears that its request succeeded.
+        if not (own and wait and (isinstance(error, NoAnswerError) or IN_DOUBT in str(error))):
+            raise
+        answer = {"node": own[0]}
     _warn(answer.get("awaits", ()), nodes)
     for loss in answer.get("losses", ()):
         sys.stderr.write(textwrap.fill(f"ouro: {loss}", 80, subsequent_indent="  ") + "\n")
     numbers = nodes or [answer["node"]]
     if cancelled := answer.get("cancelled", ()):
         sys.stderr.write(f"ouro: the replacement is cancelled, and {nodes_are(cancelled)} leaving again\n")
-    stayed = watch(client, numbers, is_asked=not nodes, cancelled=cancelled) if wait else []
+    stayed = watch(client, numbers, is_asked=bool(own), cancelled=cancelled) if wait else []
     for going in numbers:
         if not wait:
             text = f"node {going} is leaving; ouro status shows how far it is"
@@ -135,6 +144,14 @@ def leave(
             text = f"node {going} is no member any more"
         say_result({"node": going, "is_gone": wait and going not in stayed}, text, as_json=as_json)
     return 1 if stayed else 0
+
+
+def _asked_leaver(client: AdminClient, nodes: Sequence[int]) -> list[int]:
+    """Return the node that answers, if the client has only nodes to ask that are to leave; else nothing."""
+    if len(client.addresses) > max(len(nodes), 1):
+        return []
+    members = client.ask("/status")["members"]
+    return [one["id"] for one in members if one["is_this_node"] and (not nodes or one["id"] in nodes)]
 
 
 def _warn(awaited: Sequence[int], nodes: Sequence[int]) -> None:

@@ -299,6 +299,16 @@ def test_three_machines_wait_for_a_replacement_unless_the_operator_insists() -> 
     cluster.until(lambda: cluster.hosts_of_members() == ["db1", "db1", "db2", "db2"])
 
 
+@pytest.mark.parametrize("keyspaces", [(), (RING, LED)])
+def test_a_machine_decommissions_itself(keyspaces: Sequence[str]) -> None:
+    cluster = Cluster([1, 1, 1, 3], keyspaces)
+    leaving = cluster.hosts[3]
+    gone = leaving.ids()
+    leaving.processes[0].program.member.send_away(*gone, is_dead=False)
+    cluster.ends_without(gone)
+    assert len(cluster.view.operations) == bool(keyspaces)
+
+
 def test_a_machine_that_is_cut_off_advises_no_removal() -> None:
     cluster = Cluster([2, 2, 2])
     for host in cluster.hosts[1:]:

@@ -36,6 +36,7 @@ from ourodb.cluster.gossip.features import RELEASE_3
 from ourodb.cluster.metadata.commands import Command, Heal, Suspect
 from ourodb.cluster.metadata.consensus import Consensus
 from ourodb.cluster.metadata.evolution import carry_out
+from ourodb.cluster.metadata.member_rules import NO_ROWS
 from ourodb.cluster.metadata.move_rules import without_waiting_for
 from ourodb.cluster.metadata.ranges import TOO_FEW_DECIDE, too_few_machines, undecided_ranges
 from ourodb.cluster.metadata.submissions import Applied, Submissions
@@ -95,9 +96,9 @@ def plan(
     whole = {} if is_asked else whole_domains(view, down)
     for node in sorted(down):
         obstacle = _obstacle(view, node, whole, is_asked)
-        if not obstacle and not is_asked:
-            host = view.members[node].host
-            obstacle = too_few_machines(view, [other for other in down if view.members[other].host == host])
+        if not is_asked and obstacle in ("", NO_ROWS):
+            machine = [other for other in down if view.members[other].host == view.members[node].host]
+            obstacle = too_few_machines(view, machine) or obstacle
         if obstacle:
             obstacles[node] = obstacle
     able = [node for node in sorted(due) if node in down and node not in obstacles]
@@ -140,7 +141,7 @@ def whole_domains(view: ClusterView, down: Collection[NodeId]) -> dict[NodeId, s
 def _obstacle(view: ClusterView, node: NodeId, whole: Mapping[NodeId, str], is_asked: bool) -> str:
     """Why this node can't be evicted, regardless of which others are down; empty if it can."""
     if not view.has_user_tables and not view.ranges:
-        return "there are no rows that would need other replicas"
+        return NO_ROWS
     if view.is_healing_paused and not is_asked:
         return PAUSED
     if node in whole:

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from types import MappingProxyType
+from typing import Final
 from uuid import UUID
 
 from ourodb.base import limits
@@ -55,6 +56,8 @@ from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE, copies
 from ourodb.cql.schema.model import Replication
 from ourodb.cql.schema.names import is_system_keyspace
 from ourodb.errors import InvalidRequest
+
+NO_ROWS: Final = "there are no rows that would need other replicas"
 
 
 def founded(view: ClusterView, command: FoundCluster) -> ClusterView:
@@ -189,7 +192,7 @@ def healed(view: ClusterView, command: Heal) -> ClusterView:
         if node in view.members:
             check_holds_nothing(view, view.members[node])
     if not view.has_user_tables and not any(holds_ranges(view, NodeId(node)) for node in command.nodes):
-        raise InvalidRequest("there are no rows that would need other replicas")
+        raise InvalidRequest(NO_ROWS)
     after = view
     for node in map(NodeId, command.nodes):
         member = view.members.get(node)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Sequence
 
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip.features import RELEASE_3
+from ourodb.cluster.metadata.commands import Leave
 from ourodb.cluster.metadata.departure import (
     awaited_by,
     cancellations,
@@ -93,9 +94,19 @@ def _send_away(
 
         if not commands:
             done(losses)
-        each = together(len(commands), on_outcome)
+        # This node may leave at once, and could then no longer repeat the requests for the others of its machine.
+        own = [one for one in commands if len(commands) > 1 and one == Leave(view.members[peers.me].host_id)]
+
+        def on_others(outcome: Applied | OuroError) -> None:
+            if own and not isinstance(outcome, OuroError):
+                metadata.submit_member(own[0], on_outcome)
+            else:
+                on_outcome(outcome)
+
+        each = together(len(commands) - len(own), on_others)
         for command in commands:
-            metadata.submit_member(command, each)
+            if command not in own:
+                metadata.submit_member(command, each, spreads=not own)
 
     def force(states: States) -> None:
         try:

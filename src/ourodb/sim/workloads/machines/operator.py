@@ -252,7 +252,7 @@ class Operator:
         )
 
     def is_whole(self) -> bool:
-        """Whether the members are the running processes, all see each other, and each range rests on three of them."""
+        """Whether the members are the running processes, all see each other, and any machine could be lost."""
         view, machines = self.view, self._world.machines
         ids = sorted(id for host in self.hosts for id in host.ids())
         return (
@@ -260,6 +260,7 @@ class Operator:
             and len(ids) == len(machines)
             and all(all(one.program.node.peers.up.values()) for one in machines)
             and not self._is_moving()
+            and all(keeps_majorities(view, host.ids()) for host in self.hosts)
             and all(len(one.nodes) == HOSTS_MIN and not one.target_replicas for one in view.ranges.values())
         )
 
