@@ -219,6 +219,14 @@ def test_rows_that_only_a_sibling_had_are_given_up_only_by_force(refusals: list[
     assert any(one.forced for one in cluster.view.ranges.values())
 
 
+def test_a_machine_with_nothing_to_take_back_simply_joins() -> None:
+    cluster = Cluster([1, 1, 1])
+    added = cluster.start("db4", "10.1.0.4", 3, take_back="on")
+    cluster.until(lambda: len(added.ids()) == 3)
+    cluster.ends_without([])
+    assert cluster.hosts_of_members() == ["db1", "db2", "db3", "db4", "db4", "db4"]
+
+
 def test_processes_that_are_started_by_hand_each_name_their_own_member() -> None:
     cluster = Cluster([1, 1, 2])
     gone = cluster.switch_off(cluster.hosts[2])

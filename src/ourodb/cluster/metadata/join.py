@@ -8,8 +8,8 @@ With ``--bootstrap on`` the first seed founds the cluster instead, once every ot
 member either. Silence never counts: a seed that is down may hold the cluster, and this node may have lost its disk.
 
 ``Admissions`` runs on a member. It submits ``AddMember``, and responds with the view that the newcomer starts from. If
-a dead member has the newcomer's address, it first submits what ``readmission`` says. For a machine of
-several processes, ``machine_replacement`` says what comes before that.
+a dead member has the newcomer's address, it first submits what ``readmission`` says. For a machine of several
+processes, ``machine_replacement`` says what comes before that.
 """
 
 from __future__ import annotations
