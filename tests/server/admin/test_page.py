@@ -105,7 +105,7 @@ def test_it_shows_the_ring_as_it_is(runner: asyncio.Runner, browser: Browser, ri
         number = next(one["id"] for one in call(admin, "/status")["members"] if one["address"] == dead.peer)
         await asyncio.to_thread(dead.kill)
         await browser.until(f"{VERDICT}.startsWith('2 of 3 nodes are up')")
-        await browser.until(f"document.querySelector('#items').textContent.includes('ouro remove {number}')")
+        await browser.until(f"document.querySelector('#items').textContent.includes('--replace {number}')")
         await browser.until("document.querySelectorAll('#ring path.down').length === 3")
         await asyncio.to_thread(dead.start)
         await browser.until(f"{VERDICT} === 'All 3 nodes are up; nothing needs attention'")
