@@ -170,8 +170,11 @@ def next_step_of_machine(
         gone = [one for one in gone if not pending_for(view, [one.id]) and view.feature_level < RELEASE_7]
     if not gone:
         return None
-    if others := [wish for wish in pending_for(view, [one.id for one in gone]) if wish not in begun]:
-        return _busy(gone[0], [wish.node for wish in others if wish.replaces and is_up(wish.node)])
+    if any(wish not in begun for wish in pending_for(view, [one.id for one in gone])):
+        # No refusal: this member may lag, while another has seen the move cancelled, and admits the machine.
+        return Obstacle(
+            f"node {gone[0].id} is being removed or replaced already (ouro cancel {gone[0].id} ends that)"
+        )
     if not is_forced and (refusal := loss_of(view, gone)):
         raise InvalidRequest(refusal)
     steps: list[Command] = [release_of(one) for one in dict.fromkeys(formers) if one.peer[1]]
@@ -182,17 +185,6 @@ def next_step_of_machine(
     for step in steps:
         after, _ = carry_out(after, step)
     return steps[0] if after is not view else None
-
-
-def _busy(dead: Member, live_successors: Sequence[NodeId]) -> Obstacle:
-    if live_successors:
-        raise InvalidRequest(
-            f"node {dead.id} is being replaced by node {live_successors[0]} already; to let this machine do it instead:"
-            f" ouro cancel {dead.id}"
-        )
-    return Obstacle(
-        f"node {dead.id} is being removed or replaced at the moment (ouro cancel {dead.id} ends that)"
-    )
 
 
 def _restarts_of_ranges(view: ClusterView, gone: Sequence[Member], is_up: IsUp) -> list[Command]:

@@ -12,8 +12,9 @@ from itertools import count
 from typing import Any, Final
 
 from ourodb.base.ports import NodeId
+from ourodb.cluster.metadata.submissions import InDoubt
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.errors import InvalidRequest
+from ourodb.errors import InvalidRequest, Unavailable
 from ourodb.node.member import Member
 from ourodb.replication.ranges import removal
 from ourodb.sim.faults.hand import Hand
@@ -25,6 +26,7 @@ from ourodb.sim.world import World
 CORES: Final = (1, 2, 2, 2, 3)
 HOSTS_MIN: Final = 3
 LOOK_S: Final = 0.2
+DOUBT_SECONDS: Final = 8
 OPERATION_SECONDS_MAX: Final = 90
 
 
@@ -162,18 +164,17 @@ class Operator:
             self._tell(f"{host.name} is removed after all")
 
     def _send_away(self, nodes: Sequence[NodeId], *, is_dead: bool) -> Script[bool]:
-        """Ask once, and return whether the members are gone. They may stay only if the operator has cancelled it."""
+        """Ask once, and return whether the members are gone. They may stay only after a cancellation, or a doubt."""
         self._tell(f"{'remove' if is_dead else 'decommission'} {nodes}")
         outcomes: list[object] = []
         self._node.send_away(*nodes, is_dead=is_dead, done=outcomes.append)
-        yield from self._until("the command is answered", lambda: bool(outcomes))
-        is_cancelled = False
+        may_stay = yield from self._is_in_doubt(outcomes)
         if self._chance.one_in(3):
             yield self._world.sleep(self._chance.below(3_000) / 1000)
-            is_cancelled = yield from self._cancel(nodes)
+            may_stay |= yield from self._cancel(nodes)
         yield from self._until(f"nodes {nodes} go", lambda: not self._is_moving())
         left = [node for node in nodes if node in self.view.members]
-        if left and not is_cancelled:
+        if left and not may_stay:
             raise NeverDone(f"nodes {left} stay: {outcomes[0] or self._undone()}")
         return not left
 
@@ -187,8 +188,16 @@ class Operator:
             if self._is_copying():
                 raise NeverDone(f"the move can't be cancelled: {error}") from error
             return False
-        yield from self._until("the cancellation is answered", lambda: bool(outcomes))
+        yield from self._is_in_doubt(outcomes)
         return not isinstance(outcomes[0], InvalidRequest)
+
+    def _is_in_doubt(self, outcomes: Sequence[object]) -> Script[bool]:
+        """Wait for a command's answer. If a slow network has left it open, let the command take effect or be lost."""
+        yield from self._until("the command is answered", lambda: bool(outcomes))
+        if isinstance(outcomes[0], InDoubt | Unavailable):
+            yield self._world.sleep(DOUBT_SECONDS)
+            return True
+        return False
 
     def _lose(self, host: Host) -> Script[list[NodeId]]:
         """Destroy a machine, and return its members once all others take them for down."""
