@@ -24,11 +24,14 @@ def test_a_stopped_subscription_is_reported_and_the_return_needs_no_cluster(movi
             FOR EACH ROW EXECUTE FUNCTION suppress_redundant_updates_trigger();
         ALTER TABLE orders ENABLE ALWAYS TRIGGER always;
         CREATE TABLE migrations (id int PRIMARY KEY); CREATE SEQUENCE invoices;
-        CREATE TABLE recovered (id int PRIMARY KEY)"""
+        CREATE TABLE recovered (id int PRIMARY KEY);
+        CREATE TABLE outbox (id bigint PRIMARY KEY DEFAULT txid_current())"""
     )
     monkeypatch.setattr(limits, "MOVE_IN_SUBSCRIBER_WAIT_S", 120)
     assert move.run("--switch", "--way-back")["old_database"] == "following"
-    sql(move.target, "INSERT INTO orders SELECT FROM generate_series(1, 5)")
+    sql(
+        move.target, "INSERT INTO orders SELECT FROM generate_series(1, 5); INSERT INTO outbox DEFAULT VALUES"
+    )
     until(lambda: sql(move.source, "TABLE orders"))
     move.both("CREATE TABLE newer (id int PRIMARY KEY); INSERT INTO migrations VALUES (1)")
     monkeypatch.setattr(limits, "MOVE_IN_SUBSCRIBER_WAIT_S", 1)
@@ -41,6 +44,8 @@ def test_a_stopped_subscription_is_reported_and_the_return_needs_no_cluster(movi
     assert "add --accept-loss" in alone.run("--go-back", code=2)
     notes = " ".join(alone.run("--go-back", "--accept-loss")["notes"])
     assert ("switch: newer." in notes, "setval: invoices." in notes) == (True, True), notes
+    [(epoch,)] = sql(move.source, "SELECT id >> 32 FROM outbox")
+    assert ("outbox.id" in notes, f"pg_resetwal -e {epoch + 1} " in notes) == (True, True), notes
     assert sql(move.source, "INSERT INTO orders DEFAULT VALUES RETURNING *") == [(6, -11)]
     assert sql(move.source, "SELECT tgenabled FROM pg_trigger") == [("A",)]
     assert move.leftovers() == []

@@ -80,9 +80,8 @@ def forecast(ends: Ends) -> Iterator[str]:
 def way_back_warnings(source: Session) -> Iterator[str]:
     if found := holders(source):
         yield (
-            f"These hold or use transaction ids, as an outbox does: {', '.join(found)}. The cluster's ids go on above"
-            " the source's. But going back takes a restart of the source's server with pg_resetwal -e, which"
-            " --go-back prints"
+            f"These hold or use transaction ids, as an outbox does: {', '.join(found)}. Going back will take a restart"
+            " of the source's server with pg_resetwal -e, which --go-back prints"
         )
 
 
