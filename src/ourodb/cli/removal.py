@@ -125,7 +125,7 @@ def leave(
         answer = client.change(path, asked)
     except AdminError as error:
         # A node without rows leaves at once. The members then refuse it, so it never hears that its request succeeded.
-        if not (own and wait and (isinstance(error, NoAnswerError) or IN_DOUBT in str(error))):
+        if not (own and wait and (not error.status or IN_DOUBT in str(error))):
             raise
         answer = {"node": own[0]}
     _warn(answer.get("awaits", ()), nodes)
