@@ -85,3 +85,15 @@ def test_a_machine_that_has_slept_has_had_no_step() -> None:
     clock.now_us += 60 * S
     time.tick()
     assert (time.wall_us(), time.step_us) == (clock.now_us - 60 * S, 60 * S)
+
+
+def test_a_member_that_joins_during_a_step_doesnt_make_it_right() -> None:
+    clock = Clock()
+    time = CommonTime(clock)
+    time.may_hold = True
+    time.keep({1, 2})
+    time.heard(2, 0)
+    time.keep({1, 2, 3})
+    clock.now_us += 3_600 * S
+    time.heard(3, 0)
+    assert (time.step_us, time.is_moved_by_newcomer) == (3_600 * S, False)

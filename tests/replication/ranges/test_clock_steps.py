@@ -16,6 +16,8 @@ from tests.harness.virtual_ring import Ring
 from ourodb.backup.load.requests import begin
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
+from ourodb.cluster.gossip.features import NEWEST
+from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.server.admin.clock import clock_report, warnings_of_lead, warnings_of_step
 from ourodb.sim.clock import EPOCH_US
@@ -219,6 +221,24 @@ def test_timestamps_that_are_a_year_ahead_name_times_and_expire(is_restarted: bo
     cluster.run_for(90)
     assert cluster.node(0).range_store._pasts["ks"].forgotten_us >= last_us - MICROS
     assert cluster.node(0).view.timeline.count == 1
+
+
+def test_a_lead_of_unknown_age_refuses_all_earlier_times_and_excuses_no_other_step() -> None:
+    cluster = Cluster(holds_upgrade=True)
+    cluster.step(HOUR_S)
+    cluster.run_for(7)
+    _, during_us = cluster.write()
+    cluster.run_for(20)
+    cluster.step(-HOUR_S)
+    cluster.run_for(7)
+    cluster.submit(AllKnow(NEWEST))
+    cluster.until(lambda: cluster.node(0).view.timeline.count)
+    cluster.run_for(3)
+    value, after_us = cluster.write()
+    assert [cluster.as_of(during_us), cluster.as_of(after_us)] == [None, value]
+    cluster.step(600)
+    cluster.run_for(12)
+    assert cluster.errors_s() == [0, 0, 0]
 
 
 def test_a_start_with_a_dead_battery_is_corrected_at_once() -> None:

@@ -404,6 +404,9 @@ CLOCK_STEP_SEEN_US_MAX: Final = 10_000_000
 CLOCK_LEAD_US_MAX: Final = 2_000_000
 """How far timestamps may be ahead of a node's time without a step: two nodes' skews, and the oracle's ceiling."""
 
+CLOCK_WATCH_MS_MIN: Final = 60_000
+"""If a node finds timestamps ahead sooner after its start, it assumes that they have always been."""
+
 CLOCK_STEPS_MAX: Final = 64
 """Steps of the clocks that the metadata log remembers. The times before them are refused."""
 

@@ -60,7 +60,7 @@ class CommonTime:
         """The cluster's time."""
         self._own_us = self._median_us = 0
         """This node's wall clock and the median of all, when they were last compared."""
-        self._is_settled = self._is_behind = False
+        self._is_settled = self._is_behind = self._has_seen_step = False
         self._settles_us = 0
         """The monotonic time from which a majority's clocks are enough to settle."""
         self._own_doubted_us = 0
@@ -131,11 +131,13 @@ class CommonTime:
         self._wake()
         was_holding = self._held is not None
         self._read_own()
-        self._others_us[node] = self._own_us + ahead_us
+        its_us = self._own_us + ahead_us
+        self._has_seen_step |= abs(its_us - self._others_us.get(node, its_us)) > NEAR_US
+        self._others_us[node] = its_us
         self._compare()
         if node in self._newcomers:
             self._newcomers -= {node}
-            self.is_moved_by_newcomer |= self._held is not None and not was_holding
+            self.is_moved_by_newcomer |= self._held is not None and not (was_holding or self._has_seen_step)
 
     def heard_kept(self, node: NodeId, time_us: int, steps_known: int, sent_us: int | None) -> None:
         """Record the time that a settled peer has told, in answer to a ping of this monotonic time (None: long ago)."""
@@ -229,6 +231,7 @@ class CommonTime:
         now_us = self._uptime_us()
         former_us, self._own_us = self._own_us, self._clock.wall_us() - now_us
         if abs(self._own_us - former_us) > NEAR_US:
+            self._has_seen_step |= former_us != 0
             self._own_doubted_us = now_us + limits.CLOCK_STEP_SEEN_US_MAX
 
 

@@ -48,10 +48,9 @@ class ClockWatch:
         self._latest_us = 0
         """The latest timestamp that the last tick has found."""
         self._level_us = 0
-        """When the timestamps were last seen in their place; 0: not since this node started."""
-        self._offset_us: int | None = None
-        """The cluster's time less the monotonic clock, at the last tick."""
-        self._has_leapt = self._was_ahead = self._was_holding = self._is_submitting = False
+        """When the timestamps were last seen in their place; 0: this node doesn't know."""
+        self._watching_ns = self._time.monotonic_ns()
+        self._was_ahead = self._was_holding = self._is_submitting = False
         self.view_changed(metadata.view)
 
     def view_changed(self, view: ClusterView) -> None:
@@ -60,7 +59,7 @@ class ClockWatch:
         if self._is_on and not self._time.may_hold and view.feature_level >= RELEASE_7:
             self._time.may_hold = True
             self._time.tick()
-        if timeline.count != self._time.steps_known:
+        if timeline.count > self._time.steps_known:
             self._time.follow(timeline.count, timeline.steps[-1].by_us)
             self._was_ahead, self._level_us = False, min(self._level_us, self._time.wall_us())
 
@@ -75,12 +74,23 @@ class ClockWatch:
     def wait_us(self) -> int | None:
         """For how long the held step must have lasted to be followed; None: only an operator's word will do."""
         step_us = self._time.step_us
-        # A clock that is set forward to the timestamps was wrong before, as after a start with a dead battery.
-        if self._time.is_moved_by_newcomer or 0 < step_us <= 2 * self.lead_us:
+        if self._time.is_moved_by_newcomer or self._returns_to_timestamps(step_us):
             return 0
         if abs(step_us) > limits.CLOCK_STEP_UNATTENDED_S_MAX * MICROS:
             return None
         return min(max(abs(step_us), limits.CLOCK_HOLD_S_MIN * MICROS), limits.CLOCK_HOLD_S_MAX * MICROS)
+
+    def _returns_to_timestamps(self, step_us: int) -> bool:
+        """Whether a step undoes a lead that has just appeared by itself, as after a start with a dead battery."""
+        steps, recent_us = self._view.timeline.steps, self._time.wall_us() - limits.CLOCK_HOLD_S_MAX * MICROS
+        is_new = self.has_unrecorded_lead or (
+            bool(steps) and not steps[-1].by_us and steps[-1].at_us > recent_us
+        )
+        return is_new and self.lead_us // 2 <= step_us <= 2 * self.lead_us
+
+    @property
+    def has_unrecorded_lead(self) -> bool:
+        return self._is_ahead(self._latest_us)
 
     def timeline(self, heard_us: int = 0) -> Timeline:
         """Return the timeline by which to take a time that somebody names, with what the log doesn't have yet.
@@ -127,14 +137,17 @@ class ClockWatch:
                 self._submit(self.following())
 
     def _note_level(self) -> None:
-        """Move ``_level_us`` along, but not past a step that nothing has recorded: its way back leaves a lead."""
-        now_us = self._time.wall_us()
-        former_us, self._offset_us = self._offset_us, now_us - self._time.monotonic_ns() // 1_000
-        if self._time.may_hold:
-            self._has_leapt = False
-        elif former_us is not None and abs(self._offset_us - former_us) > limits.CLOCK_LEAD_US_MAX:
-            self._has_leapt = True
-        self._level_us = min(self._level_us, now_us) if self._was_ahead or self._has_leapt else now_us
+        """Move ``_level_us`` along, as far as this node can vouch for it.
+
+        It can't while the cluster follows steps without a record, nor while its replicas may still replay their logs.
+        """
+        now_us, uptime_ns = self._time.wall_us(), self._time.monotonic_ns()
+        if not self._time.may_hold:
+            self._watching_ns = uptime_ns
+        elif self._was_ahead:
+            self._level_us = min(self._level_us, now_us)
+        elif uptime_ns - self._watching_ns >= limits.CLOCK_WATCH_MS_MIN * 1_000_000:
+            self._level_us = now_us
 
     def following(self) -> StepClock:
         """Return the command that makes the cluster follow the step which this node holds back."""

@@ -52,7 +52,7 @@ def warnings_of_lead(node: Member) -> list[str]:
     if not lead_us:
         return []
     text = f"the commit timestamps are {_length(lead_us)} ahead of the clocks"
-    if all(step.is_resolved for step in node.clock_watch.timeline().steps):
+    if not node.clock_watch.has_unrecorded_lead:
         return [f"{text}, and run at half speed for {_length(2 * lead_us)}"]
     return [f"{text}, so recovery to a time is refused"]
 
