@@ -309,10 +309,7 @@ class SeatRequest:
         elif answer.outcome == DEPOSED:
             self._ranges.end_seat("another node has taken over")
         elif answer.outcome == ELSEWHERE:
-            self._redirect(
-                NodeId(answer.leader),
-                self._pause_after(answer.reason),
-            )
+            self._redirect(NodeId(answer.leader), self._pause_after(answer.reason))
         else:
             self._unable.append(self._asked)
             if answer.index and not self._position[0]:
