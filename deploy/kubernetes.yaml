@@ -46,7 +46,8 @@ spec:
   podManagementPolicy: Parallel
   # Under that policy, a rolling update may delete a pod while another is down, and the cluster would lose its majority.
   # So a change reaches a pod only when you delete it: see "Restart and upgrade" in docs/operations/deploying.md.
-  updateStrategy: {type: OnDelete}
+  # The null is for an existing StatefulSet, which keeps the defaults of a rolling update, and would refuse this type.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels: {app: ouro}
   template:

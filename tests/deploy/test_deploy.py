@@ -239,7 +239,7 @@ def test_the_manifest_serves_postgres_as_the_compose_file_does() -> None:
 def test_kubernetes_neither_replaces_nor_evicts_a_pod_by_itself() -> None:
     """Under the policy Parallel, a rolling update ignores pods that are down. A full root disk gets a pod evicted."""
     spec = manifest_specs()["StatefulSet", "ouro"]
-    assert spec["updateStrategy"] == {"type": "OnDelete"}
+    assert spec["updateStrategy"] == {"type": "OnDelete", "rollingUpdate": None}
     (node,) = spec["template"]["spec"]["containers"]
     variables = {one["name"]: one.get("value") for one in node["env"]}
     mounts = {one["name"]: one["mountPath"] for one in node["volumeMounts"]}
