@@ -33,6 +33,20 @@ def test_only_a_role_is_renamed(statement):
     assert renamed == statement.format("postgres_0a1b2c")
 
 
+@pytest.mark.parametrize(
+    "code",
+    [
+        "CURRENT_USER = ANY ('{{{},api}}'::name[])",
+        "CURRENT_USER <> ALL ('{{api, {}}}')",
+        "BEGIN SET LOCAL role = {}; END",
+        "EXECUTE 'SET ROLE {}'",
+    ],
+)
+def test_code_that_spells_out_a_role_is_found(code):
+    assert renaming.mentions(code.format("postgres"), "postgres")
+    assert not renaming.mentions(code.format("postgres_fdw"), "postgres")
+
+
 def test_an_outbox_and_its_owner_go_back(hosted, guarded, moving):
     application = Application(1000)
     move = moving(application.schema, hosted, PROVIDER, cluster=guarded)

@@ -57,6 +57,6 @@ def quoted(name: str) -> str:
 def mentions(sql: str, role: str) -> bool:
     """Whether code has the role's name where ``rename`` can't tell that it means the role: in a string or a body."""
     name = re.escape(role)
-    return bool(
-        re.search(rf"""'{name}'|(?i:\b(?:ROLE|AUTHORIZATION|GRANT|TO)\s+"?{name}\b"?(?![.\w]))""", sql)
-    )
+    in_array = rf"""'\{{(?:[^'{{}}]*,)?\s*"?{name}"?\s*[,}}]"""
+    in_statement = rf"""(?i:\b(?:(?:ROLE|AUTHORIZATION|GRANT|TO)\s+|ROLE\s*=\s*)"?{name}\b"?(?![.\w]))"""
+    return bool(re.search(f"'{name}'|{in_array}|{in_statement}", sql))
