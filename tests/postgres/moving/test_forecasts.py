@@ -42,6 +42,29 @@ def test_the_rehearsal_meets_what_rows_and_an_existing_database_would_bring(movi
     assert move.leftovers() == []
 
 
+def test_the_rehearsal_names_libraries_that_would_fail_logins(moving):
+    move = moving(
+        """CREATE USER guarded_api; ALTER ROLE guarded_api SET session_preload_libraries = auto_explain, safeupdate;
+        CREATE USER explained; ALTER ROLE explained SET session_preload_libraries = auto_explain;
+        CREATE TABLE items (id int PRIMARY KEY)"""
+    )
+    thing = f'DATABASE "{move.source.rpartition("/")[2]}"'
+    # The source lacks the library too, so the move's user must do without it there.
+    sql(
+        move.source,
+        f"""ALTER ROLE postgres IN {thing} SET session_preload_libraries = auto_explain;
+        ALTER {thing} SET session_preload_libraries = anon""",
+    )
+    try:
+        found = move.run(code=1)["rehearsal"]
+    finally:
+        sql(move.source, "DROP ROLE guarded_api, explained")
+    assert ["the library anon," in one for one in found["obstacles"]] == [True]
+    [warning] = [one for one in found["warnings"] if "preload" in one]
+    assert "the library safeupdate," in warning
+    assert warning.endswith(": guarded_api")
+
+
 def test_the_rehearsal_counts_large_objects_as_the_cluster_does(url, plain_url):
     """Each side gets exactly the cluster's limit, in objects that end just within a new page, and then one more."""
     fill = "SELECT count(lo_from_bytea(0, repeat('x', 2048 * 1022 + 1)::bytea)) FROM generate_series(1, 8)"

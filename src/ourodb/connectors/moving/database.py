@@ -9,12 +9,13 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Mapping
+from contextlib import closing
 from typing import Final
 
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import USER_SCHEMAS
 from ourodb.connectors.moving.renaming import rename
-from ourodb.connectors.postgresql.session import Session, identifier
+from ourodb.connectors.postgresql.session import Session, StatementFailed, identifier
 from ourodb.connectors.problems import ImportProblem
 from ourodb.cql.types.base import quote_string
 
@@ -138,12 +139,43 @@ def stored_settings(
         name, _, value = setting.partition("=")
         if name in ("role", "session_authorization"):
             value = renamed.get(value, value)
-        items = re.findall(r'"((?:[^"]|"")*)"|([^\s,]+)', value) if name in _QUOTED_LISTS else []
-        values = [bare or quoted.replace('""', '"') for quoted, bare in items] or [value]
+        values = (_items(value) if name in _QUOTED_LISTS else []) or [value]
         found.append(
             (renamed.get(role, role), f"SET {identifier(name)} TO {', '.join(map(quote_string, values))}")
         )
     return found
+
+
+def _items(value: str) -> list[str]:
+    found = re.findall(r'"((?:[^"]|"")*)"|([^\s,]+)', value)
+    return [bare or quoted.replace('""', '"') for quoted, bare in found]
+
+
+def preloaded(session: Session) -> dict[str | None, set[str]]:
+    """By role, the libraries that its settings preload in the session's database. None has the database's own."""
+    settings = session.rows(
+        f"""SELECT rolname, setting FROM pg_db_role_setting LEFT JOIN pg_roles ON oid = setrole,
+            unnest(setconfig) AS setting
+        WHERE setdatabase IN (0, (SELECT oid FROM {_OWN})) AND (setrole, setdatabase) <> (0, 0)
+            AND setting ~ '^(session|local)_preload_libraries=' ORDER BY setdatabase"""
+    )
+    values = {(role, one.partition("_")[0]): one.partition("=")[2] for role, one in settings}
+    found: dict[str | None, set[str]] = {}
+    for (role, kind), value in values.items():
+        for name in _items(value):
+            is_plugin = kind == "local" and "/" not in name
+            found.setdefault(role, set()).add(f"$libdir/plugins/{name}" if is_plugin else name)
+    return found
+
+
+def lacks_library(ends: Ends, name: str) -> bool:
+    """A library stays loaded, so the attempt gets a session of its own."""
+    with closing(ends.new_target()) as target:
+        try:
+            target.rows(f"LOAD {quote_string(name)}")
+        except StatementFailed:
+            return True
+    return False
 
 
 def leniently(statement: str) -> str:

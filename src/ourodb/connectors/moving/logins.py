@@ -12,6 +12,7 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from ourodb.connectors.moving import roles
+from ourodb.connectors.moving.database import lacks_library, preloaded
 from ourodb.connectors.moving.ends import Ends
 
 _WITH_PASSWORD: Final = frozenset({"scram-sha-256", "md5", "password"})
@@ -32,6 +33,10 @@ _MD5: Final = (
     f" in. {_SET_PASSWORD}"
 )
 _OWN_PASSWORD: Final = "The cluster keeps its own passwords for these roles, so the source's may not work"
+_NO_LIBRARY: Final = (
+    "These roles' settings preload the library {}, which the cluster lacks, so they can't log in. Install it on every"
+    " machine, or use ALTER ROLE ... RESET in the cluster once they have arrived"
+)
 
 
 def warnings(ends: Ends, database: str) -> list[str]:
@@ -44,6 +49,8 @@ def warnings(ends: Ends, database: str) -> list[str]:
     )
     rules = [json.loads(rule) for (rule,) in printed]
     is_readable = roles.shows_passwords(ends.source)
+    libraries = _libraries(ends, ours.attributes)
+    lacking = {one for one in set().union(*libraries.values()) if lacks_library(ends, one)}
     found: dict[str, list[str]] = {}
     for name, role in theirs.attributes.items():
         if not _may_log_in(role, now):
@@ -59,10 +66,18 @@ def warnings(ends: Ends, database: str) -> list[str]:
             _NO_PASSWORD: password is None and is_readable and not methods.isdisjoint(_WITH_PASSWORD),
             _MD5: roles.is_md5(password) and "scram-sha-256" in methods,
             _OWN_PASSWORD: password is not None and password != role["rolpassword"],
+            **{_NO_LIBRARY.format(one): one in libraries.get(name, ()) for one in sorted(lacking)},
         }
         for cause in (cause for cause, applies in causes.items() if applies):
             found.setdefault(cause, []).append(name)
     return [f"{cause}: {', '.join(names)}" for cause, names in found.items()]
+
+
+def _libraries(ends: Ends, arrived: Collection[str]) -> dict[str, set[str]]:
+    """What each role will preload. Once it has arrived, the cluster's settings count."""
+    theirs = {ends.renamed.get(name, name): each for name, each in preloaded(ends.source).items() if name}
+    ours = {name: each for name, each in preloaded(ends.target).items() if name and name in arrived}
+    return {name: each for name, each in theirs.items() if name not in arrived} | ours
 
 
 def _may_log_in(role: Mapping[str, Any], now: str) -> bool:

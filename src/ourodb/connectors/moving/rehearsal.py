@@ -165,16 +165,25 @@ def _try_roles(ends: Ends, scratch: Ends, entries: Sequence[schema.Entry], found
     grave, minor = roles.differences(scratch, entries)
     found.refusals += grave
     found.warnings += [*roles.describe_new_names(scratch, entries), *minor, *roles.kept_settings(scratch)]
-    found.warnings += logins.warnings(scratch, ends.target_address.database)
+    # With such a setting, nobody could log in to the scratch database either.
+    lacking = [
+        f"the database: its settings preload the library {name}, which the cluster lacks; install it on every machine,"
+        " or use ALTER DATABASE ... RESET in the source"
+        for name in sorted(database.preloaded(scratch.source).get(None, ()))
+        if database.lacks_library(scratch, name)
+    ]
+    found.add_obstacles(lacking)
     try:
         scratch.target.rows("BEGIN")
         found.warnings += roles.copy(scratch)
         scratch.target.rows("ROLLBACK")
-        found.warnings += database.copy_properties(scratch)
+        if not lacking:
+            found.warnings += database.copy_properties(scratch)
     except StatementFailed as failure:
         found.add_obstacles([f"the roles: {failure.reason}"])
     # Only a new session has the database's settings.
     scratch.target.close()
+    found.warnings += logins.warnings(scratch, ends.target_address.database)
 
 
 def _prepare_like(target: Session, scratch: Ends, entries: Sequence[schema.Entry], found: Rehearsal) -> None:
