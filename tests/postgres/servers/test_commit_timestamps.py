@@ -12,7 +12,7 @@ from tests.postgres.tables.sessions import outcome, run
 
 TABLE = "CREATE TABLE t (id int PRIMARY KEY, writer xid8 DEFAULT pg_current_xact_id())"
 ASK = "SELECT pg_current_xact_id()::xid"
-BY_WRITER = "SELECT id, pg_xact_commit_timestamp(writer::xid) FROM t ORDER BY 2"
+BY_WRITER = "SELECT id, pg_xact_commit_timestamp(writer::xid) FROM t ORDER BY 2, 1"
 BY_XMIN = "SELECT id, pg_xact_commit_timestamp(xmin) FROM t ORDER BY 2, 1"
 LAST = "SELECT xid, timestamp, roident FROM pg_last_committed_xact()"
 
@@ -121,9 +121,9 @@ def test_times_outlast_restarts_restores_and_changes_of_mode(ring, connect, tmp_
     run(session, f"{TABLE}; INSERT INTO t VALUES (1)")
     let_serve(ring, "one")
     session = connect(ring.postgres_url())
-    run(session, "INSERT INTO t VALUES (2)")
+    run(session, "BEGIN; INSERT INTO t VALUES (2); SAVEPOINT s; INSERT INTO t VALUES (3); COMMIT")
     times, last = run(session, BY_WRITER), run(session, LAST)
-    assert [number for number, time in times if time] == [1, 2]
+    assert [number for number, time in times if time] == [1, 2, 3]
     answer(ouro_here("backup", str(tmp_path), *home(ring), "--json"))
     answer(ouro_here("restore", str(tmp_path), "--replace", *home(ring), "--json"))
     ring.wait_for_postgres()
@@ -132,6 +132,8 @@ def test_times_outlast_restarts_restores_and_changes_of_mode(ring, connect, tmp_
     assert (
         outcome(session, "SELECT pg_xact_commit_timestamp(xmin) FROM pg_class WHERE relname = 't'") == "0A000"
     )
+    let_serve(ring, "all")
+    assert run(connect(ring.postgres_url()), BY_WRITER) == times
 
 
 def test_the_functions_need_the_setting(either_url, connect):

@@ -118,9 +118,11 @@ static Datum timestamp_of(Moment moment) {
     return TimestampTzGetDatum(time_of_moment(moment));
 }
 
-/* Returns 0 if no record has the id. A key may still have ids from the ring's last round. */
+/* Returns 0 if no record has the id. A key may still have ids from the ring's last round. Many servers group no ids, but
+ * they are also asked for those of an earlier single server.
+ */
 static Moment stored_moment(TransactionId xid) {
-    uint32 place = xid % RING_XIDS, last = all_serve ? place : place | (GROUP_XIDS - 1);
+    uint32 place = xid % RING_XIDS, last = place | (GROUP_XIDS - 1);
     Span rest = {key_of(COMMITTED_XIDS_PREFIX, place), key_of(COMMITTED_XIDS_PREFIX, last + 1)};
     /* Most transactions have no savepoint, and so are found under their own key. */
     for (int count_max = 1; !span_is_empty(rest); count_max = GROUP_XIDS) {
