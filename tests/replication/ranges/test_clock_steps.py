@@ -15,7 +15,7 @@ from tests.harness.virtual_ring import Ring
 
 from ourodb.backup.load.requests import begin
 from ourodb.base import limits
-from ourodb.base.ports import MICROS
+from ourodb.base.ports import MICROS, NodeId
 from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
@@ -300,3 +300,54 @@ def test_a_founder_with_a_wrong_clock_yields_to_those_who_join() -> None:
         abs(ring.node(index).ports.clock.wall_us() - joining[0].clock.wall_us()) < MICROS
         for index in range(3)
     )
+
+
+@pytest.mark.parametrize(("count", "by_s"), [(1, -30 * DAY_S), (2, 30 * DAY_S)])
+def test_a_cluster_with_rows_doesnt_yield_to_those_who_join(count: int, by_s: int) -> None:
+    cluster = Cluster(1)
+    value, time_us = cluster.write()
+    joining = cluster.world.add_machines(count, cluster.machines[0].build)
+    for machine in joining:
+        machine.holds_clock_steps = True
+        machine.jump(by_s * MICROS)
+        machine.start()
+    cluster.run_for(20)
+    assert cluster.errors_s() == [0] * (1 + count)
+    for machine in joining:
+        machine.jump(-by_s * MICROS)
+    cluster.run_for(12)
+    assert cluster.as_of(time_us) == value
+    assert cluster.done(0, "SELECT n FROM ks.t").rows
+
+
+def restarted_beside_a_wrong_clock(index: int) -> Cluster:
+    """Node 1's clock is behind, node 2 is down, and one of the others has started since."""
+    cluster = Cluster()
+    cluster.step(-30, 1)
+    cluster.run_for(12)
+    cluster.kill(2)
+    cluster.machines[index].kill()
+    cluster.machines[index].start()
+    cluster.run_for(12)
+    return cluster
+
+
+@pytest.mark.parametrize("index", [0, 1])
+def test_one_wrong_clock_is_no_step_to_a_node_that_starts_while_another_is_down(index: int) -> None:
+    cluster = restarted_beside_a_wrong_clock(index)
+    for node in map(cluster.node, (0, 1)):
+        assert not warnings_of_step(node)
+        assert abs(node.ports.clock.wall_us() - cluster.true_us()) < MICROS
+
+
+def test_nodes_that_keep_different_times_dont_drive_the_timestamps_ahead() -> None:
+    cluster = restarted_beside_a_wrong_clock(1)
+    # Node 1 has last heard the dead node while that one's clock was wrong, too.
+    time = cluster.node(1).foundation.time
+    time.heard(NodeId(3), 0)
+    cluster.submit(cluster.node(1).clock_watch.following())
+    for _ in range(20):
+        cluster.run(0, "UPDATE ks.t SET n = 1 WHERE id = 1")
+        cluster.run_for(4)
+    assert cluster.node(0).ports.clock.wall_us() - time.wall_us() > 20 * MICROS
+    assert not warnings_of_lead(cluster.node(0))

@@ -66,6 +66,8 @@ class CommonTime:
         self._own_doubted_us = 0
         """The monotonic time by which the others' steps will have shown, after a step of this machine's clock."""
         self._told_since_us = 0
+        self._peer_holds = False
+        """Whether the settled peer that has answered last holds a step back."""
         self._stepped_us = 0
         """The monotonic time of the median's last step."""
         self._held: tuple[int, int] | None = None
@@ -91,6 +93,14 @@ class CommonTime:
         return self.may_hold and not self._is_settled
 
     @property
+    def trails_a_peer(self) -> bool:
+        """Whether a peer keeps a later time than this node, so that its timestamps only seem to be ahead."""
+        since_us = self._since_us
+        return since_us is not None and any(
+            each - since_us > limits.CLOCK_LEAD_US_MAX for each in self._recently_kept()
+        )
+
+    @property
     def step_us(self) -> int:
         """How far the clocks are ahead of the cluster's time while it holds, else 0."""
         return 0 if self._held is None or self._since_us is None else self._median_us - self._since_us
@@ -109,6 +119,7 @@ class CommonTime:
 
     def heard_held(self, since_us: int, steps_known: int) -> None:
         """Record a peer's ``held_since_us``. A node that has started after the step can't know when that was."""
+        self._peer_holds = since_us != 0
         if since_us and steps_known == self.steps_known:
             self._told_since_us = min(since_us, self._told_since_us or since_us)
 
@@ -175,20 +186,25 @@ class CommonTime:
 
     def follow(self, steps_known: int, by_us: int) -> None:
         """Note that the log has recorded a step, and follow it if it is the one that this node holds back."""
+        if by_us or steps_known != self.steps_known + 1:
+            self._kept_us.clear()
         self.steps_known, self._is_behind = steps_known, False
-        self._kept_us.clear()
         if by_us and 2 * abs(by_us - self.step_us) < abs(by_us):
             self._take_median()
 
     def _compare(self) -> None:
         now_us = self._uptime_us()
-        former_us, self._median_us = self._median_us, _median([self._own_us, *self._others_us.values()])
-        if self._held is None or abs(self._median_us - former_us) > NEAR_US:
-            self._stepped_us = now_us
-        oldest_us = now_us - limits.CLOCK_SAMPLE_MS_MAX * 1_000
-        kept = [offset_us for offset_us, heard_us in self._kept_us.values() if heard_us >= oldest_us]
+        kept = self._recently_kept()
         if self._is_settled and self._since_us is not None:
             kept.append(self._since_us)
+        clocks = [self._own_us, *self._others_us.values()]
+        if self.may_hold and kept and not self._peer_holds:
+            # The others remember the clock of a member that is down. A node that has started since doesn't, and would
+            # take one wrong clock among the rest for a step. So it counts that member as having the cluster's time.
+            clocks += [_median(kept)] * (len(self._members) - len(self._newcomers) - len(clocks))
+        former_us, self._median_us = self._median_us, _median(clocks)
+        if self._held is None or abs(self._median_us - former_us) > NEAR_US:
+            self._stepped_us = now_us
         self._is_settled = self._is_settled or bool(kept) or self._has_heard_enough(now_us)
         # One member that has arrived at the median's time without a step proves that the others were paused.
         if not self.may_hold or not kept or any(abs(each - self._median_us) <= NEAR_US for each in kept):
@@ -197,6 +213,10 @@ class CommonTime:
         self._since_us = _median(kept)
         began_us, least_us = self._held or (now_us, self._median_us)
         self._held = began_us, min(least_us, self._median_us)
+
+    def _recently_kept(self) -> list[int]:
+        oldest_us = self._uptime_us() - limits.CLOCK_SAMPLE_MS_MAX * 1_000
+        return [offset_us for offset_us, heard_us in self._kept_us.values() if heard_us >= oldest_us]
 
     def _take_median(self) -> None:
         self._since_us, self._held, self.is_moved_by_newcomer = self._median_us, None, False

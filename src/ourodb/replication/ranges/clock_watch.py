@@ -73,8 +73,12 @@ class ClockWatch:
     @property
     def wait_us(self) -> int | None:
         """For how long the held step must have lasted to be followed; None: only an operator's word will do."""
-        step_us = self._time.step_us
-        if self._time.is_moved_by_newcomer or self._returns_to_timestamps(step_us):
+        step_us, view = self._time.step_us, self._view
+        # Those who join may outvote the founder's clock. But a new machine may have yet to set its own, so rows
+        # must not expire by it.
+        if self._time.is_moved_by_newcomer and not view.has_user_tables and not view.ranges:
+            return 0
+        if self._returns_to_timestamps(step_us):
             return 0
         if abs(step_us) > limits.CLOCK_STEP_UNATTENDED_S_MAX * MICROS:
             return None
@@ -128,7 +132,8 @@ class ClockWatch:
         self._note_level()
         if not time.may_hold or self._is_submitting:
             return
-        if was_ahead and self._was_ahead:
+        # A record would put the later peer's timestamps further ahead, and this node would record that, without end.
+        if was_ahead and self._was_ahead and not time.trails_a_peer:
             step = ClockStep(_with_margin(self._level_us), time.wall_us(), latest_us)
             self._submit(StepClock(view.timeline.count, step))
         elif time.step_us and self._metadata.leads:
