@@ -5,14 +5,25 @@ If this fails, ``ouro restore --at`` reads a moment that a backup doesn't have, 
 
 from __future__ import annotations
 
+from dataclasses import replace
+from uuid import UUID
+
 import msgspec
 import pytest
 from tests.cluster.metadata.changes import CLUSTER, keyspace, table, with_leaders
 from tests.cluster.metadata.test_history import begun, changed
 
-from ourodb.backup.contents.moments import choose, last_with, moment_named, moment_text, moments_of
+from ourodb.backup.contents.moments import (
+    check_named_alike,
+    choose,
+    last_with,
+    moment_named,
+    moment_text,
+    moments_of,
+)
 from ourodb.backup.manifest import Backup, Copy, Cut, Span
 from ourodb.base.ports import MICROS
+from ourodb.base.timeline import NO_STEPS, ClockStep
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.changes import DropKeyspace, DropTable, TruncateTable
@@ -101,3 +112,27 @@ def test_no_time_is_taken_for_a_moment_of_a_backup_that_an_older_release_has_sta
     assert moment_named([sound], 90 * MICROS) == 90 * MICROS
     with pytest.raises(InvalidRequest, match="step of the clocks"):
         moment_named([sound, ahead], 150 * MICROS)
+
+
+def test_a_cluster_that_has_taken_a_target_over_doesnt_name_the_moments_of_its_original() -> None:
+    # The original's clocks were set back from 200 to 100, so its moment 150 was long before the time 150.
+    step = ClockStep(90 * MICROS, 100 * MICROS, 200 * MICROS, -100 * MICROS)
+    original = backup(replace(begun(), timeline=NO_STEPS.with_step(step)), 240)
+    later = backup(begun(), 400, since_s=390)
+    later = msgspec.structs.replace(
+        later, ended_us=401 * MICROS, cut=msgspec.structs.replace(later.cut, cluster_id=UUID(int=99))
+    )
+
+    def read_s(time_s: int, *backups: Backup) -> int:
+        moment_us = moment_named(backups, time_s * MICROS)
+        saved = choose(backups, ["app"], moment_us)["app"]
+        check_named_alike(saved, backups[-1], time_s * MICROS, moment_us)
+        return saved.at_us // MICROS
+
+    assert [read_s(50, original, later), read_s(150, original), read_s(395, original, later)] == [
+        50,
+        225,
+        395,
+    ]
+    with pytest.raises(InvalidRequest, match="add --backup"):
+        read_s(150, original, later)

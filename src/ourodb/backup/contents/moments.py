@@ -189,6 +189,21 @@ def moment_named(backups: Sequence[Backup], time_us: int) -> int:
     )
 
 
+def check_named_alike(saved: SavedKeyspace, newest: Backup, time_us: int, moment_us: int) -> None:
+    """Raises InvalidRequest if the cluster that took a backup gave a time another moment than the newest backup does.
+
+    A restored cluster may take its original's target over, and knows nothing of the steps of that one's clocks.
+    """
+    backup = saved.backup
+    if backup.cut.cluster_id == newest.cut.cluster_id or saved.at_us != moment_us:
+        return
+    if timeline_of(backup).timestamp_of(time_us) != moment_us:
+        raise InvalidRequest(
+            f"backup {backup.name} is of an earlier cluster, and a step of the clocks lies between the two; add"
+            " --backup with the first backup after that time"
+        )
+
+
 def _in_order(backups: Iterable[Backup]) -> list[_Opened]:
     """Oldest first. The numbers tell that, whatever the clocks said."""
     opened = [_Opened(backup) for backup in sorted(backups, key=lambda one: (len(one.name), one.name))]

@@ -109,8 +109,10 @@ def find(
         if at_us is None:
             found = [_last(choice, backups, unread) for choice in _choices(options, unread, what)]
         else:
-            at_us = moments.moment_named([*unread], at_us)
+            time_us, at_us = at_us, moments.moment_named([*unread], at_us)
             found = _as_of(options, backups, at_us, what)
+            for one in found:
+                moments.check_named_alike(one.saved, backups[0], time_us, at_us)
     except (RestoreError, InvalidRequest) as error:
         causes = [*lost.values(), *damaged.values(), *unopened]
         if causes := [cause for cause in causes if cause not in str(error)]:
