@@ -6,6 +6,7 @@ processes that nobody watches.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -22,7 +23,10 @@ from tests.cli import COMMAND, environment, free_ports, ouro, refused, said
 from tests.harness import fork
 from tests.harness.nodes import probe
 
-from ourodb.client.local.process import started_at
+from ourodb.cli.cores import Core, Cores, planned
+from ourodb.client.local import layout
+from ourodb.client.local.process import WAS_REMOVED, started_at
+from ourodb.config import Config
 from ourodb.testing.process import until
 
 pytestmark = pytest.mark.slow
@@ -177,6 +181,20 @@ def test_a_core_that_has_left_is_not_started_again(served: Served) -> None:
     assert served.pid(2) is None
 
 
+def test_a_core_that_leaves_while_the_machine_stops_is_not_missed(tmp_path: Path) -> None:
+    class Stopping(Cores):
+        async def _run(self, core: Core) -> int:
+            await asyncio.sleep(0)
+            self._stopping.set()
+            return WAS_REMOVED if core.plan.name == "core2" else 0
+
+    config = Config(data=str(tmp_path), cores=2)
+    plan = planned(config)
+    layout.save(tmp_path, plan)
+    assert asyncio.run(Stopping(config, plan, []).serve()) == 0
+    assert [one.name for one in planned(Config(data=str(tmp_path), cores=1)).members] == ["core1"]
+
+
 @pytest.mark.thorough
 def test_the_number_of_cores_changes_as_the_manual_says(served: Served) -> None:
     """The steps of "Change the number of cores" in nodes.md: from 1 to 3, and back to 1."""
@@ -209,7 +227,8 @@ def test_the_number_of_cores_changes_as_the_manual_says(served: Served) -> None:
     (data / "core1").mkdir()
     for path in files:
         path.rename(data / "core1" / path.name)
-    served.start(["--cores=3"])
+    # The options of a machine that has once replaced another of its name.
+    served.start(["--cores=3", "--replace=machine", f"--join=127.0.0.1{served.peer}"])
     settles_with(3)
     last = sorted(one["address"] for one in served.status()["members"])[1:]
     assert "isn't joining, leaving" in refused(ouro("cancel", "1", "--data=data", cwd=served.place))

@@ -31,7 +31,7 @@ from typing import Final
 from ourodb import NOT_COMPILED, __version__
 from ourodb.base.addresses import POSTGRES_URL_LINE, format_address
 from ourodb.base.children import child_command
-from ourodb.base.contact import is_running
+from ourodb.base.contact import is_running, read_contact
 from ourodb.base.trust import Trust
 from ourodb.cli.output import say
 from ourodb.cli.rejoin import program
@@ -131,7 +131,8 @@ def planned(config: Config) -> RingPlan:
         if surplus := [node.peer for node in saved.nodes[config.cores :] if not node.has_left]:
             raise LayoutError(
                 f"{folder} holds the data of {len(present.nodes)} cores; it can't be run with fewer until the last have"
-                f" left. Start it as before, and run: ouro decommission {' '.join(surplus)}"
+                f" left and ended. Start it as before, and if they are still members, run: ouro decommission"
+                f" {' '.join(surplus)}"
             )
     shared = resolved(config.advertise or config.listen, "--advertise" if config.advertise else "--listen")
     host_id = config.host_id or socket.gethostname()
@@ -149,7 +150,11 @@ def planned(config: Config) -> RingPlan:
         for number in range(config.cores)
     )
     if present is None:
-        return RingPlan(nodes)
+        first = read_contact(folder / nodes[0].name)
+        if first is None or not first.number:
+            return RingPlan(nodes)
+        # A member's data has been moved here. Its machine isn't new, and has nothing to replace.
+        present = RingPlan(nodes[:1], is_formed=True)
     left = [node for node in present.nodes if node.has_left]
     plan = RingPlan(nodes, is_formed=present.is_formed).without(left).after(present)
     if not plan.members:
@@ -217,13 +222,14 @@ class Cores:
         while not self._stopping.is_set():
             started_s = loop.time()
             code = await self._run(core)
+            # Also during a stop, since the next start may have fewer cores.
+            if code == WAS_REMOVED:
+                self._leave(core)
+                return
             if self._stopping.is_set():
                 return
             lasted = loop.time() - started_s > LASTS_S
             core.ends = 0 if lasted else core.ends + 1
-            if code == WAS_REMOVED:
-                self._leave(core)
-                return
             if code == CANT_START and not core.ready.is_set():
                 self._exit_code = CANT_START
                 self._stopping.set()
@@ -242,7 +248,7 @@ class Cores:
         _say(f"{self.ring.called(core.plan)} isn't started again; it said last: {core.last_line}")
         self.ring.left([core.plan])
         core.ready.set()
-        if not self.ring.nodes:
+        if not self.ring.nodes and not self._stopping.is_set():
             self._exit_code = WAS_REMOVED
             self._stopping.set()
 
