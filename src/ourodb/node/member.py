@@ -473,7 +473,7 @@ class Member:
         tell_of_members(self.processor.listeners, before, view.members, peers)
         self.coordinator.view_changed(view)
         self.foundation.skews.keep(view.members)
-        self.foundation.time.keep(view.members)
+        self.foundation.time.keep({node: member.host for node, member in view.members.items()}, peers.me)
         self.gossip.update(epoch=view.epoch)
         self.gossiped(self.gossip.set_members(peers.now_ms(), list(view.members)))
         if before and not self.foundation.address_change.is_told:

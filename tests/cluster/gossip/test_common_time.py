@@ -70,7 +70,7 @@ def test_small_differences_are_left_alone_and_former_members_forgotten() -> None
     time.heard(2, 60 * S)
     time.heard(3, 60 * S)
     assert time.wall_us() == clock.now_us + 60 * S
-    time.keep({1})
+    time.keep({1: "a"}, 1)
     assert time.wall_us() == clock.now_us
 
 
@@ -78,7 +78,7 @@ def test_a_machine_that_has_slept_has_had_no_step() -> None:
     clock, asleep_us = Clock(), [0]
     time = CommonTime(clock, lambda: asleep_us[0])
     time.may_hold = True
-    time.keep({1})
+    time.keep({1: "a"}, 1)
     clock.now_us += 3_600 * S
     asleep_us[0] += 3_600 * S
     assert (time.wall_us(), time.doubted_since_us()) == (clock.now_us, None)
@@ -91,9 +91,9 @@ def test_a_member_that_joins_during_a_step_doesnt_make_it_right() -> None:
     clock = Clock()
     time = CommonTime(clock)
     time.may_hold = True
-    time.keep({1, 2})
+    time.keep({1: "a", 2: "b"}, 1)
     time.heard(2, 0)
-    time.keep({1, 2, 3})
+    time.keep({1: "a", 2: "b", 3: "c"}, 1)
     clock.now_us += 3_600 * S
     time.heard(3, 0)
     assert (time.step_us, time.is_moved_by_newcomer) == (3_600 * S, False)

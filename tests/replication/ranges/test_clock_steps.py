@@ -19,6 +19,7 @@ from ourodb.base.ports import MICROS, NodeId
 from ourodb.cluster.gossip.features import NEWEST
 from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.cql.wire.codes import Consistency
 from ourodb.server.admin.clock import clock_report, warnings_of_lead, warnings_of_step
 from ourodb.sim.clock import EPOCH_US
 
@@ -165,6 +166,61 @@ def test_a_machine_that_was_paused_returns_to_the_others_time() -> None:
     cluster.run_for(12)
     assert cluster.errors_s() == [0, 0]
     assert cluster.node(0).view.timeline.count == 0
+
+
+def test_a_machine_that_was_paused_doesnt_take_the_others_timestamps_for_a_lead() -> None:
+    cluster = Cluster()
+    cluster.run_for(10)
+    paused = cluster.machines[2]
+    uptime_ns = paused.clock.monotonic_ns()
+    paused.pause()
+    written = [cluster.write() for _ in range(5)]
+    # A hypervisor stops both clocks.
+    missed_ns = paused.clock.monotonic_ns() - uptime_ns
+    paused.clock.reboot(uptime_ns)
+    paused.jump(-missed_ns // 1000)
+    paused.resume()
+    cluster.run_for(limits.CLOCK_PING_MS / 1000 + 1)
+    written += [cluster.write() for _ in range(4)]
+    assert cluster.errors_s() == [0, 0, 0]
+    assert [cluster.as_of(time_us) for _, time_us in written] == [value for value, _ in written]
+    assert cluster.node(0).view.timeline.count == 0
+
+
+@pytest.mark.parametrize(("hosts", "is_step"), [("aaaabc", False), ("aaaaaa", True)])
+def test_each_machine_has_one_vote(hosts: str, is_step: bool) -> None:
+    ring = Ring(1, holds_clock_steps=True)
+    [founder] = ring.machines
+    for machine, host in zip(ring.world.add_machines(5, founder.build), hosts[1:], strict=True):
+        machine.holds_clock_steps, machine.tokens = True, founder.tokens
+        machine.host = founder.host if host == hosts[0] else host
+        machine.start()
+    assert ring.world.run_until(lambda: all(each.is_ready for each in ring.machines) and ring.is_whole(), 60)
+    ring.run_for(3)
+    for machine in ring.machines[:4]:
+        machine.jump(HOUR_S * MICROS)
+    ring.run_for(12)
+    assert [bool(warnings_of_step(ring.node(index))) for index in range(6)] == [is_step] * 6
+    assert all(
+        abs(ring.node(index).ports.clock.wall_us() - ring.machines[5].clock.wall_us()) < MICROS
+        for index in range(6)
+    )
+
+
+def test_a_join_names_a_time_that_has_come_and_has_the_last_commit_before_a_step_back() -> None:
+    cluster = Cluster(1)
+    cluster.restart_all(YEAR_S)
+    value, _ = cluster.write()
+    cluster.step(-YEAR_S)
+    cluster.accept()
+    cluster.run_for(1)
+    node, times_us = cluster.node(0), []
+    moments = node.processor.sql._moments
+    cluster.soon(0, lambda: moments.of_keyspaces(["ks"], Consistency.QUORUM, times_us.append))
+    cluster.until(lambda: times_us)
+    assert times_us[0] <= node.ports.clock.wall_us()
+    moment = node.view.timeline.timestamp_at(times_us[0])
+    assert cluster.connect().get(key(1), moment=moment) == [bytes([value])]
 
 
 @pytest.mark.parametrize("wrong_by_s", [30, -30])

@@ -5,7 +5,8 @@ them wrong, partly for good. Two rules guard against that.
 
 **One clock is wrong.** A node whose clock is more than CLOCK_SKEW_WARNING_MS from the members' median uses the median.
 It keeps that as an offset from its monotonic clock, so the fallback works from the moment its wall clock is stepped.
-Two nodes that differ both use the earlier time, so nothing expires too soon.
+Two nodes that differ both use the earlier time, so nothing expires too soon. The processes of a machine share its
+clock, so from RELEASE_7 on they share one vote, which is their own median.
 
 **Most clocks step**, as after a bad answer of their time server. The median then steps too. So the nodes also tell each
 other the time that they keep. If the median has left all of these, the node *holds*: it goes on by its monotonic clock,
@@ -18,7 +19,7 @@ that didn't, so nodes hold only from RELEASE_7 on.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from ourodb.base import limits
@@ -52,6 +53,9 @@ class CommonTime:
         self._slept_us = asleep_us()
         self._members: frozenset[NodeId] = frozenset()
         self._newcomers: frozenset[NodeId] = frozenset()
+        self._hosts: dict[NodeId, str] = {}
+        """The peers' machines."""
+        self._own_host = ""
         self._others_us: dict[NodeId, int] = {}
         """The peers' wall clocks."""
         self._kept_us: dict[NodeId, tuple[int, int]] = {}
@@ -164,9 +168,11 @@ class CommonTime:
             # The cluster has a time, which this node can take once it has caught up with the metadata log.
             self._is_behind = True
 
-    def keep(self, nodes: Collection[NodeId]) -> None:
-        """These are the members, this node among them; forget all others."""
-        members = frozenset(nodes)
+    def keep(self, hosts: Mapping[NodeId, str], me: NodeId) -> None:
+        """These are the members and their machines, this node among them; forget all others."""
+        members = frozenset(hosts)
+        self._hosts = {node: host for node, host in hosts.items() if node != me}
+        self._own_host = hosts.get(me, "")
         if self._members:
             self._newcomers = (self._newcomers | (members - self._members)) & members
         self._members = members
@@ -197,12 +203,15 @@ class CommonTime:
         kept = self._recently_kept()
         if self._is_settled and self._since_us is not None:
             kept.append(self._since_us)
-        clocks = [self._own_us, *self._others_us.values()]
+        clocks = dict(self._others_us)
         if self.may_hold and kept and not self._peer_holds:
             # The others remember the clock of a member that is down. A node that has started since doesn't, and would
             # take one wrong clock among the rest for a step. So it counts that member as having the cluster's time.
-            clocks += [_median(kept)] * (len(self._members) - len(self._newcomers) - len(clocks))
-        former_us, self._median_us = self._median_us, _median(clocks)
+            kept_us = _median(kept)
+            for node in self._hosts:
+                if node not in self._newcomers:
+                    clocks.setdefault(node, kept_us)
+        former_us, self._median_us = self._median_us, self._median_with_own(clocks)
         if self._held is None or abs(self._median_us - former_us) > NEAR_US:
             self._stepped_us = now_us
         self._is_settled = self._is_settled or bool(kept) or self._has_heard_enough(now_us)
@@ -213,6 +222,14 @@ class CommonTime:
         self._since_us = _median(kept)
         began_us, least_us = self._held or (now_us, self._median_us)
         self._held = began_us, min(least_us, self._median_us)
+
+    def _median_with_own(self, clocks: dict[NodeId, int]) -> int:
+        if not self.may_hold:
+            return _median([self._own_us, *clocks.values()])
+        by_host: dict[str, list[int]] = {self._own_host: [self._own_us]}
+        for node, offset_us in clocks.items():
+            by_host.setdefault(self._hosts.get(node, ""), []).append(offset_us)
+        return _median([_median(offsets_us) for offsets_us in by_host.values()])
 
     def _recently_kept(self) -> list[int]:
         oldest_us = self._uptime_us() - limits.CLOCK_SAMPLE_MS_MAX * 1_000

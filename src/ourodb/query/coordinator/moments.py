@@ -157,7 +157,9 @@ class ReadMoments:
         def told(moment: int | RequestError) -> None:
             if isinstance(moment, int):
                 timeline = self._coordinator.cluster.timeline
-                moment = timeline.time_of(self._lasting(moment, kept_s))
+                # The time of a change before a step back may not come again for long. The step's own moment follows it.
+                step_us = timeline.steps[-1].timestamp_us if timeline.steps else 0
+                moment = timeline.time_of(max(self._lasting(moment, kept_s), step_us))
             chosen(moment)
 
         choose_moment(self._coordinator.range_client, routes, level, told)

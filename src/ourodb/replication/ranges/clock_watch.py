@@ -50,6 +50,8 @@ class ClockWatch:
         self._level_us = 0
         """When the timestamps were last seen in their place; 0: this node doesn't know."""
         self._watching_ns = self._time.monotonic_ns()
+        self._ahead_ns = 0
+        """The monotonic time of the first of the ticks in a row that have found the timestamps ahead."""
         self._was_ahead = self._was_holding = self._is_submitting = False
         self.view_changed(metadata.view)
 
@@ -129,11 +131,18 @@ class ClockWatch:
         latest_us = max(self._latest_us, restored_us)
         # A node that lags in the log may see timestamps of a step that it has yet to follow. So look twice.
         was_ahead, self._was_ahead = self._was_ahead, self._is_ahead(latest_us)
+        uptime_ns = self._time.monotonic_ns()
+        if not was_ahead:
+            self._ahead_ns = uptime_ns
         self._note_level()
         if not time.may_hold or self._is_submitting:
             return
+        # A machine whose hypervisor has paused it is behind until its next pings. A record of that as a lead would make
+        # every node convert the times wrongly, so it waits for them.
+        has_pinged = uptime_ns - self._ahead_ns >= limits.CLOCK_STEP_SEEN_US_MAX * 1_000
+        is_sure = was_ahead and self._was_ahead and (has_pinged or len(view.members) == 1)
         # A record would put the later peer's timestamps further ahead, and this node would record that, without end.
-        if was_ahead and self._was_ahead and not time.trails_a_peer:
+        if is_sure and not time.trails_a_peer:
             step = ClockStep(_with_margin(self._level_us), time.wall_us(), latest_us)
             self._submit(StepClock(view.timeline.count, step))
         elif time.step_us and self._metadata.leads:
