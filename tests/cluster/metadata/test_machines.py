@@ -16,7 +16,7 @@ from ourodb.cluster.metadata.commands import PlaceRanges
 from ourodb.cluster.metadata.healing import plan
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.view import ClusterView
-from ourodb.cluster.topology.moves import MovedRange
+from ourodb.cluster.topology.moves import MovedRange, Stage
 from ourodb.cql.wire.codes import Consistency
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
@@ -271,6 +271,18 @@ def test_a_successor_follows_at_once_on_one_that_has_lost_its_disk(cores: int) -
     cluster.start("newer", "10.1.0.3", cores, take_back="on")
     cluster.ends_without([*gone, *newcomers])
     assert cluster.hosts_of_members() == ["db1", "db2", *["newer"] * cores]
+
+
+@pytest.mark.parametrize("name", ["new", 4])
+def test_a_successor_waits_for_the_end_of_the_move_in_which_its_machine_has_died(name: str | int) -> None:
+    cluster = Cluster([1, 1, 1], [LED])
+    gone = cluster.switch_off(cluster.hosts[2])
+    first = cluster.start("new", "10.1.0.9", 1, replace="db3")
+    cluster.until(lambda: cluster.view.move is not None and cluster.view.move.stage is not Stage.COPYING)
+    cluster.world.remove(first.processes[0])
+    cluster.start("newer", "10.1.0.10", 1, replace=name)
+    cluster.ends_without([*gone, 4])
+    assert cluster.hosts_of_members() == ["db1", "db2", "newer"]
 
 
 @pytest.mark.parametrize("group", ["log", "range"])

@@ -307,8 +307,11 @@ class Admissions:
         rejection = self._rejection_of_stranger(join)
         if rejection is None:
             try:
-                join = with_number(view, join, is_up)
-                rejection = self._rejection(link, join)
+                numbered = with_number(view, join, is_up)
+                if isinstance(numbered, Obstacle):
+                    rejection = Joined(later=numbered.text)
+                else:
+                    join, rejection = numbered, self._rejection(link, numbered)
             except RequestError as error:
                 rejection = Joined(refusal=str(error))
         processes: list[NewMember] | None = []

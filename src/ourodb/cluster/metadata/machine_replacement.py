@@ -60,7 +60,7 @@ class Arrivals:
         return [asked[peer] for peer in sorted(asked)]
 
 
-def with_number(view: ClusterView, join: Join, is_up: IsUp) -> Join:
+def with_number(view: ClusterView, join: Join, is_up: IsUp) -> Join | Obstacle:
     """The request with the id of a member to replace, or with none if this node's machine has replaced it already.
 
     Raises:
@@ -69,10 +69,15 @@ def with_number(view: ClusterView, join: Join, is_up: IsUp) -> Join:
     new, name = join.member, join.replaces_name
     if view.member_of_host(new.host_id) is not None:
         return join
-    named = [one for one in view.members.values() if one.tokens and _is_named(one, name or str(new.replaces))]
+    fitting = [one for one in view.members.values() if _is_named(one, name or str(new.replaces))]
+    named = [one for one in fitting if one.tokens]
     has_siblings = any(one.peer in join.cores and is_up(one.id) for one in view.members.values())
     if (not named and has_siblings) or (not join.cores and _went_with_its_machine(view, new)):
         return structs.replace(join, member=structs.replace(new, replaces=0))
+    if not named and pending_for(view, [one.id for one in fitting]) and (name or not former_self(view, new)):
+        # A newcomer that has died late in its move still becomes a member. Others may have seen that happen already,
+        # and admit this machine, so a refusal from here would stop half of its processes.
+        return Obstacle(f"node {fitting[0].id}, which this one is to replace, is still joining")
     if not name:
         return join
     if not named:

@@ -54,7 +54,7 @@ from ourodb.cluster.topology.placement import NOBODY, Ring
 from ourodb.cluster.topology.rebalancing import evened
 from ourodb.cql.schema.keyspaces import NETWORK_TOPOLOGY, SIMPLE, copies
 from ourodb.cql.schema.model import Replication
-from ourodb.cql.schema.names import is_system_keyspace
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, is_system_keyspace
 from ourodb.errors import InvalidRequest
 
 NO_ROWS: Final = "there are no rows that would need other replicas"
@@ -308,6 +308,7 @@ def _wish_to_go(view: ClusterView, member: Member, kind: str) -> ClusterView:
             raise InvalidRequest(
                 f"without node {member.id} there would be too few nodes for keyspace {keyspace.name}: {short}; let"
                 " another node join first, or lower the replication factor"
+                + (" (ouro storage --copies)" if keyspace.name == POSTGRES_KEYSPACE else "")
             )
     return replace(view, wishes=(*view.wishes, Wish(member.id, kind)))
 
