@@ -186,7 +186,9 @@ def test_what_all_commands_show_of_a_ring_fits(typed: Typed, ring: list[str], tm
     until(lambda: down() == 2, pause_s=0.2)
     news = [line for line in typed(f"status {KEYSPACE}").splitlines() if line.startswith("! ")]
     assert news[0].startswith("! keyspace ouro_bench: no replica")
-    assert "ouro remove 2 3" in typed("status")
+    advice = " ".join(typed("status").split())
+    assert "may be the one that is cut off" in advice
+    assert "ouro remove" not in advice
     for line in (f"ring {KEYSPACE}", f"ring {KEYSPACE} orders 7"):
         assert "! nodes 2, 3 are down" in typed(line).partition("\n\n")[0]
     for line in ("ranges", "heal", "gossip", "metadata"):

@@ -73,7 +73,7 @@ def test_nodes_of_older_releases_are_judged_too(
     old = {"PYTHONPATH": str(released.sources(tmp_path, commit))}
     ring = make_ring(environment=lambda number: {} if number == 2 else old).start()
     first, second, third = ring.nodes
-    assert "cores" not in first.admin("status")
+    assert ("cores" in first.admin("status")) == (commit == released.RELEASE_6)
     session = connect(ring.nodes)
     new_keyspace(session)
     session.execute(
