@@ -207,6 +207,16 @@ def test_rules_by_network_and_certificate(secured, tmp_path):
     until(lambda: login(secured, "bob") == "scram-sha-256:bob")
 
 
+def test_system_user_names_the_exchange_unless_the_operator_chose_md5(secured):
+    secured.psql("SET password_encryption = md5", "CREATE USER hashed PASSWORD 'hush'")
+    assert login(secured, "hashed", password="hush") == "md5:hashed"
+    assert login(secured, "bob") == "scram-sha-256:bob"
+    alter(secured, "SET ourodb.hba = 'host all all all md5'")
+    until(lambda: login(secured, "bob") == "md5:bob")
+    alter(secured, "RESET ourodb.hba")
+    until(lambda: login(secured, "bob") == "scram-sha-256:bob")
+
+
 def test_a_server_leaves_out_what_fails_on_its_machine(secured):
     stored = {
         "max_connections": "3",

@@ -14,12 +14,15 @@
 #include "../feed/walsender.h"
 #include "listeners.h"
 
+#include "common/string.h"
 #include "libpq/auth.h"
+#include "libpq/crypt.h"
 #include "libpq/hba.h"
 #include "miscadmin.h"
 #include "replication/walsender.h"
 #include "storage/fd.h"
 #include "utils/guc.h"
+#include "utils/guc_tables.h"
 
 #define RULES_FILE "pg_hba.conf"
 #define MAPS_FILE "pg_ident.conf"
@@ -140,9 +143,28 @@ static void admit_session(void) {
     gateway_fix_moment(&(Moment){MOMENT_NEW});
 }
 
+static bool has_default_rules(void) {
+    const struct config_generic *setting = find_option(RULES_SETTING, false, false, FATAL);
+    return setting->source == PGC_S_FILE && setting->sourcefile &&
+           !pg_str_endswith(setting->sourcefile, PG_AUTOCONF_FILENAME);
+}
+
+/* The default rules say md5, to admit roles with such a hash; with all others that method speaks SCRAM. system_user
+ * would name the rule's method, which the operator never chose, so it gets the exchange that took place. */
+static void name_the_exchange(const Port *port) {
+    if (port->hba->auth_method != uaMD5 || !has_default_rules()) return;
+    const char *why_none;
+    const char *secret = get_role_password(port->user_name, &why_none);
+    if (secret && get_password_type(secret) == PASSWORD_TYPE_SCRAM_SHA_256)
+        MyClientConnectionInfo.auth_method = uaSCRAM;
+}
+
 static void on_authentication(Port *port, int status) {
     if (next_authentication) next_authentication(port, status);
-    if (status == STATUS_OK) admit_session();
+    if (status == STATUS_OK) {
+        name_the_exchange(port);
+        admit_session();
+    }
     const char *demand = unmet_demand(port);
     if (demand) ereport(FATAL, errcode(ERRCODE_INVALID_AUTHORIZATION_SPECIFICATION), errmsg("%s", demand));
     drop_parameters_of_libpq(port);
