@@ -147,6 +147,18 @@ def test_a_node_that_starts_after_a_correction_refuses_the_times_since() -> None
     assert not isinstance(cluster.node(0).clock_watch.timeline().timestamp_of(time_us), int)
 
 
+def test_a_node_names_no_time_until_it_has_heard_the_clusters() -> None:
+    cluster = Cluster()
+    cluster.restart_all(HOUR_S)
+    cluster.step(-HOUR_S)
+    _, time_us = cluster.write()
+    for index in range(3):
+        cluster.kill(index)
+    cluster.machines[0].start()
+    cluster.run_for(2)
+    assert not isinstance(cluster.node(0).clock_watch.timeline().timestamp_of(time_us - MICROS), int)
+
+
 def test_a_node_refuses_recent_times_from_its_own_step_until_the_median_has_moved() -> None:
     cluster = Cluster()
     cluster.restart_all(HOUR_S)

@@ -104,7 +104,8 @@ class ClockWatch:
         Args:
             heard_us: a timestamp that the caller has heard of, since this node may have no replica.
         """
-        doubts = [self._time.doubted_since_us()]
+        # A node that has just started has yet to hear whether the others hold a step back, and since when.
+        doubts = [0 if self._time.is_unsettled else self._time.doubted_since_us()]
         if self._is_ahead(max(heard_us, self._latest_us)):
             doubts.append(min(self._level_us, self._time.wall_us()))
         since = [each for each in doubts if each is not None]

@@ -105,19 +105,21 @@ class Clocks:
         for _ in range(looks):
             yield self._world.sleep(LOOK_S)
             for node in self._nodes():
-                self.ask(f"node {node.peers.me}", node.clock_watch.timeline())
+                self.ask(f"node {node.peers.me}", node.clock_watch.timeline(), node.ports.clock.wall_us())
 
-    def ask(self, who: str, timeline: Timeline) -> None:
-        """Have a timeline name the moment of some past time."""
+    def ask(self, who: str, timeline: Timeline, present_us: int) -> None:
+        """Have a timeline name the moment of some past time. Times after its owner's present are refused anyway."""
         since_us = self._right_since_us or EPOCH_US
         time_us = self._chance.between(since_us, self._true_us())
         moment = timeline.timestamp_of(time_us)
-        if isinstance(moment, int):
+        if isinstance(moment, int) and time_us <= present_us:
             self._named.append((who, time_us, moment))
 
     def set_right(self) -> Script[None]:
         """End the step, and wait until every node names the present."""
         self._set_all(0)
+        # In a long run the cluster has followed a small step by itself, so the correction is another one.
+        yield from self._accept()
         for _ in range(LOOKS_MAX):
             yield from self._watch(1)
             present_us = self._true_us() + limits.CLOCK_LEAD_US_MAX

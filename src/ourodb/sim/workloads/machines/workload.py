@@ -69,9 +69,10 @@ class MachinesWorkload:
 
     def finish(self) -> Script[None]:
         backup = yield from self._back_up()
+        taken_us = self._world.ready[0].program.member.ports.clock.wall_us()
         yield from self._clocks.set_right()
         for _ in range(TIMES_ASKED):
-            self._clocks.ask("the backup", decode_view(backup.cut.view).timeline)
+            self._clocks.ask("the backup", decode_view(backup.cut.view).timeline, taken_us)
         yield from self._restore(backup)
         yield from self._ring.finish()
         yield from self._transactions.finish()
