@@ -147,6 +147,20 @@ def test_a_node_that_starts_after_a_correction_refuses_the_times_since() -> None
     assert not isinstance(cluster.node(0).clock_watch.timeline().timestamp_of(time_us), int)
 
 
+def test_a_correction_that_reaches_the_log_late_names_the_commits_meanwhile() -> None:
+    cluster = Cluster()
+    cluster.restart_all(HOUR_S)
+    cluster.step(-HOUR_S)
+    cluster.run_for(12)
+    node = cluster.node(0)
+    command = node.clock_watch.following()
+    cluster.run_for(2)
+    value, time_us = cluster.write()
+    cluster.soon(0, lambda: node.metadata.submit_member(command, lambda outcome: None))
+    cluster.run_for(1)
+    assert cluster.as_of(time_us) == value
+
+
 def test_a_node_names_no_time_until_it_has_heard_the_clusters() -> None:
     cluster = Cluster()
     cluster.restart_all(HOUR_S)
@@ -281,7 +295,7 @@ def test_timestamps_that_are_a_year_ahead_name_times_and_expire(is_restarted: bo
     cluster.until(lambda: cluster.node(0).view.timeline.count)
     cluster.run_for(3)
     assert cluster.errors_s() == [0, 0, 0]
-    assert "364d ahead of the clocks, and run at half speed" in warnings_of_lead(cluster.node(0))[0]
+    assert re.search("36[45]d ahead of the clocks, and run at half", warnings_of_lead(cluster.node(0))[0])
     written = [cluster.write() for _ in range(3)]
     cluster.done(0, "TRUNCATE ks.t")
     assert [cluster.as_of(time_us) for _, time_us in written] == [value for value, _ in written]

@@ -170,7 +170,9 @@ class ClockWatch:
         now_us, since_us = time.wall_us(), time.doubted_since_us()
         assert since_us is not None
         at_us = now_us + time.step_us
-        timestamp_us = max(at_us, timeline.timestamp_at(now_us))
+        # Until the log has the command, timestamps go on at full speed. Those must stay below the ones that later
+        # times name, so these begin further on.
+        timestamp_us = max(at_us, timeline.timestamp_at(now_us) + limits.CLOCK_LEAD_US_MAX)
         return StepClock(timeline.count, ClockStep(_with_margin(since_us), at_us, timestamp_us, time.step_us))
 
     def _is_ahead(self, timestamp_us: int) -> bool:
