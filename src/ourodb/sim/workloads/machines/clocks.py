@@ -26,7 +26,9 @@ from ourodb.sim.program import Program
 from ourodb.sim.workloads.stage import NeverDone, Script
 from ourodb.sim.world import World
 
-STEPS_S: Final = (4, 90, 86_400, 365 * 86_400)
+FOLLOWED_S_MAX: Final = 90
+"""The largest step that a run can last long enough for the cluster to follow by itself."""
+STEPS_S: Final = (4, FOLLOWED_S_MAX, 86_400, 365 * 86_400)
 TOLERANCE_US: Final = MICROS
 """The oracle's successor starts at the ceiling, which is so far ahead at half speed."""
 LOOK_S: Final = 0.5

@@ -12,13 +12,15 @@ from typing import Final
 
 from ourodb.backup.load.messages import Begin, Wanted
 from ourodb.backup.load.requests import begin
+from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.definitions import definition_of
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import OuroError
+from ourodb.node.member import Member
 from ourodb.sim import backups
 from ourodb.sim.faults.hand import Hand
-from ourodb.sim.workloads.machines.clocks import Clocks
+from ourodb.sim.workloads.machines.clocks import FOLLOWED_S_MAX, Clocks
 from ourodb.sim.workloads.machines.hosts import crowded
 from ourodb.sim.workloads.machines.operator import Operator
 from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS
@@ -69,13 +71,21 @@ class MachinesWorkload:
 
     def finish(self) -> Script[None]:
         backup = yield from self._back_up()
-        taken_us = self._world.ready[0].program.member.ports.clock.wall_us()
+        taken_us = self._present_us()
         yield from self._clocks.set_right()
         for _ in range(TIMES_ASKED):
             self._clocks.ask("the backup", decode_view(backup.cut.view).timeline, taken_us)
+        # In a long run the cluster follows a small step by itself. The ring's rows from such a future are refused,
+        # with the advice to wait.
+        if 0 < (ahead_s := (taken_us - self._present_us()) / MICROS) <= FOLLOWED_S_MAX:
+            yield self._world.sleep(ahead_s)
         yield from self._restore(backup)
         yield from self._ring.finish()
         yield from self._transactions.finish()
+
+    def _present_us(self) -> int:
+        node: Member = self._world.ready[0].program.member
+        return node.ports.clock.wall_us()
 
     def _back_up(self) -> Script[backups.Backup]:
         machine = self._world.ready[0]
