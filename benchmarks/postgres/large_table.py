@@ -4,7 +4,8 @@
 
 The table has a primary key and two more indexes, and each node has 1 GiB. After the switch, pgbench reads and updates
 rows through every server. Meanwhile the table takes a COPY and a DELETE of two million rows (or a tenth of
-its rows, if that is less), ANALYZE, a concurrent index, a dump and a rolling restart.
+its rows, if that is less), ANALYZE, a concurrent index, a dump and a rolling restart. The steps of the COPY and the DELETE
+last until the nodes have resolved the commit's intents, so that this work isn't counted for the next step.
 
 The run fails if a statement fails, except on a node that is stopping, if the move has had to mend a row, if a count is
 wrong, or if a node's process has ever had more than its memory. The source and the nodes keep their data in TMPDIR.
@@ -16,6 +17,7 @@ from __future__ import annotations
 import argparse
 import json
 import math
+import re
 import shutil
 import subprocess
 import sys
@@ -31,15 +33,19 @@ from typing import Final
 import psycopg
 from tests.harness.postgres import Postgres
 
-from benchmarks.harness.meter import processor_s, resident_mib, with_descendants
+from benchmarks.harness.meter import Meter, processor_s, resident_mib, with_descendants
 from benchmarks.harness.nodes import production_ring
 from benchmarks.postgres.restarts import Transaction, kept_logs, ouro, run_pgbench, start
+from ourodb.client.admin import stream
 from ourodb.postgres.programs import find_programs
 from ourodb.testing.ring import Ring, RingError
 
 DATABASE: Final = "shop"
 NODE_MIB: Final = 1024
 CHANGED_ROWS_MAX: Final = 2_000_000
+COPIES: Final = 3
+KEYS_OF_ROW: Final = 3
+RESOLUTION_S_MAX: Final = 1800
 ROUND_S: Final = 5
 PROGRESS_S: Final = 30
 ROWS: Final = """SELECT n, hashint8(n) % 1000000, timestamptz '2026-01-01Z' + n * interval '1 s', 0, md5(n::text)
@@ -94,8 +100,8 @@ class Trial:
         self._move()
         steps: dict[str, Callable[[], object]] = {
             "no other work": partial(time.sleep, 2 * ROUND_S),
-            f"COPY of {self._changed:,} rows": self._copy,
-            f"DELETE of {self._changed:,} rows": self._delete,
+            f"COPY of {self._changed:,} rows": partial(self._until_resolved, self._copy),
+            f"DELETE of {self._changed:,} rows": partial(self._until_resolved, self._delete),
             "ANALYZE": partial(self._execute, "ANALYZE orders"),
             "CREATE INDEX CONCURRENTLY": partial(
                 self._execute, "CREATE INDEX CONCURRENTLY ON orders (cents)"
@@ -161,6 +167,24 @@ class Trial:
         self._expect(
             "deleted rows", self._execute(f"DELETE FROM orders WHERE id <= {self._changed}"), self._changed
         )
+
+    def _until_resolved(self, change: Callable[[], None]) -> None:
+        """Run a large change, and wait until every replica has written its keys."""
+        began_s, wanted = time.monotonic(), self._keys_written() + COPIES * KEYS_OF_ROW * self._changed
+        change()
+        self._report(f"  the next step's statement has committed after {time.monotonic() - began_s:,.1f} s")
+        while self._keys_written() < wanted:
+            if time.monotonic() > began_s + RESOLUTION_S_MAX:
+                raise RingError("the nodes haven't resolved the commit")
+            time.sleep(1)
+
+    def _keys_written(self) -> float:
+        total = 0.0
+        for node in self._ring.nodes:
+            with stream(node.admin, "/metrics", who=self._ring.operator) as response:
+                found = re.findall(r"(?m)^ouro_postgres_keys_written_total (\S+)$", response.read().decode())
+            total += sum(map(float, found))
+        return total
 
     def _execute(self, statement: str) -> int:
         with psycopg.connect(self._urls[1], autocommit=True) as target:
@@ -236,7 +260,7 @@ class Trial:
 
         ended, began_s, most = Event(), time.monotonic(), [0.0] * (len(self._ring.nodes) + 1)
         pids = self._pids()
-        before_s = processor_s(pids)
+        before_s, before_all_s = processor_s(pids), Meter(pids).read().used_s
         with ThreadPoolExecutor(1) as thread:
             watcher = thread.submit(watch)
             try:
@@ -247,7 +271,8 @@ class Trial:
         self._report(state())
         if pids == self._pids():
             self._report(
-                f"  CPU time of the nodes, without their servers: {processor_s(pids) - before_s:,.0f} s"
+                f"  CPU time of the nodes: {processor_s(pids) - before_s:,.0f} s, and with their servers"
+                f" {Meter(pids).read().used_s - before_all_s:,.0f} s"
             )
 
     def _pids(self) -> list[int]:
