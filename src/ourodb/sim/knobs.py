@@ -47,6 +47,7 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
 OF_SERVERS: Final[dict[str, tuple[int, ...]]] = {
     "INVALIDATION_BYTES_MAX": (16, 64),
     "INVALIDATION_SPANS_MAX": (1, 2),
+    "INVALIDATION_BOUND_BYTES": (9, 12),
     "INVALIDATION_BYTES_PER_SECOND_MAX": (200, 4_000),
     "INVALIDATION_LOG_BYTES_MAX": (300, 8_000),
     "CATALOG_ENTRY_SECONDS": (2, 5),

@@ -17,9 +17,20 @@ from typing import Any
 
 from tests.postgres.differential.mistakes import SETTING
 
+from ourodb.replication.kv.gateway.written_spans import WrittenSpans
 from ourodb.replication.kv.messages import protocol
-from ourodb.replication.kv.messages.invalidations import invalidation_of, values_of
-from ourodb.replication.kv.messages.protocol import COMMIT, GET, NEW, NEWEST, OK, PROPOSED, REQUEST, SCAN
+from ourodb.replication.kv.messages.invalidations import encode_spans, invalidation_of, values_of
+from ourodb.replication.kv.messages.protocol import (
+    COMMIT,
+    FLUSH,
+    GET,
+    NEW,
+    NEWEST,
+    OK,
+    PROPOSED,
+    REQUEST,
+    SCAN,
+)
 
 PAUSED, DONE, SHARES_TIMESTAMP = 100, 101, 102
 AT_LOCK, ASKED, ANSWERED = "before the cache's lock", "the request travels", "the answer travels"
@@ -184,16 +195,32 @@ class Backend:
         return pages
 
     def commit(
-        self, writes: Rows, fates: Mapping[bytes, Rows] = {}, *, is_refused: bool = False
+        self,
+        writes: Rows,
+        fates: Mapping[bytes, Rows] = {},
+        *,
+        is_refused: bool = False,
+        flushed: Mapping[bytes, bytes | None] = {},
     ) -> Operation:
-        """``fates`` has the loaded rows of each made space, and none for a dropped prefix. Returns the time."""
-        store = self.store
+        """``fates`` has the loaded rows of each made space, and none for a dropped prefix. The writes ``flushed``
+        go ahead of the commit. Returns the time.
+        """
+        store, written = self.store, WrittenSpans()
+        if flushed:
+            self._order(FLUSH, sorted(flushed.items()), NEW, 0)
+            number, *_ = yield from self._receive()
+            self._line.sendall(protocol.encode_answer(number, OK))
+            yield from self._receive()
+            written.add(sorted(flushed))
         named = [(prefix, protocol.MADE if rows else protocol.DROPPED) for prefix, rows in fates.items()]
         self._order(COMMIT, [*named, *sorted(writes.items())], NEW, len(named))
-        number, *_ = yield from self._receive()
+        number, verb, *_ = yield from self._receive()
+        if verb == FLUSH:
+            self._line.sendall(protocol.encode_answer(number, OK, 1, encode_spans(written.spans())))
+            number, *_ = yield from self._receive()
         yield ASKED
         loaded = {key: value for rows in fates.values() for key, value in rows.items()}
-        at_us = 0 if is_refused else store.commit({**loaded, **writes}, tuple(fates))
+        at_us = 0 if is_refused else store.commit({**loaded, **flushed, **writes}, tuple(fates))
         yield ANSWERED
         status = protocol.ABORTED if is_refused else OK
         self._line.sendall(protocol.encode_answer(number, status, at_us, protocol.encode_cells([None])))

@@ -130,9 +130,13 @@ static void obey(Answer order) {
   else if (verb == VERB_SCAN)
     result = cached_scan_spans(&moment, (Span *)pairs, count, order.flags,
                                order.number);
-  else
+  else if (verb == VERB_FLUSH)
+    gateway_flush(pairs, count);
+  else {
     moment = gateway_commit(CONNECTION_MAIN, pairs, order.number,
                             pairs + order.number, count - order.number);
+    gateway_unlock(CONNECTION_MAIN, InvalidSubTransactionId);
+  }
   Assert(!holds_lock);
   check_pages();
   tell(VERB_DONE, moment, result);

@@ -135,7 +135,7 @@ MISTAKES = (
         "fate_makes_no_hole",
         schedules.space_is_made_anew,
         CACHE,
-        "map_forget_span(map, span_under(",
+        "map_forget_span(map, own.whole",
         "if (!PLANTED || time > 0) @",
     ),
     Mistake(
@@ -146,7 +146,18 @@ MISTAKES = (
         SKIPPED,
     ),
     Mistake(
-        "pending_writes_lack_fate", schedules.space_is_made_anew, CACHE, "PG_UINT8_MAX", "PLANTED ? 0 : @"
+        "pending_writes_lack_fate",
+        schedules.space_is_made_anew,
+        CACHE,
+        "own.whole[i].end",
+        "PLANTED ? own.whole[i].first : @",
+    ),
+    Mistake(
+        "flushed_writes_stay_cached",
+        schedules.flushed_writes,
+        "base/gateway_writes.c",
+        "has_flushed_writes |= count > 0;",
+        SKIPPED,
     ),
     Mistake(
         "eviction_joins_gaps",

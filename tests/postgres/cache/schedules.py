@@ -205,6 +205,22 @@ def space_is_made_anew(writer: Backend, reader: Backend, _: Backend) -> None:
     finish(reader.get(A))
 
 
+def flushed_writes(writer: Backend, reader: Backend, _: Backend) -> None:
+    """Their commit changes both ends of a cached table, and the row between them stays cached."""
+    keys = [key(0), A, C, key(4) + TOO_LONG]
+    reader.store.states[0][B] = OLD
+    finish(reader.scan(TABLE))
+    commit = hold(writer.commit({}, flushed=dict.fromkeys(keys, NEW)), ASKED)
+    finish(reader.get(*keys))
+    hold(commit, ANSWERED)
+    finish(reader.get(*keys))
+    finish(reader.get(*keys, moment=finish(commit) - 1))
+    finish(reader.get(*keys))
+    reader.asked.clear()
+    finish(reader.get(B, moment=reader.store.moments[-1]))
+    expect(not reader.asked, "the commit has removed a row that it didn't write")
+
+
 def eviction_from_a_known_span(writer: Backend, reader: Backend, _: Backend) -> None:
     finish(writer.commit(dict.fromkeys(map(key, range(30)), NEW)))
     finish(reader.scan(TABLE))

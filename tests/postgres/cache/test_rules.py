@@ -72,7 +72,10 @@ class Load:
         fates = {prefix: self.writes(prefix) for prefix in SPACES if chance.random() < 0.02}
         if chance.random() < 0.01:
             fates[space(0)[:4]] = {}
-        return backend.commit(self.writes(*SPACES), fates, is_refused=chance.random() < 0.15)
+        writes = self.writes(*SPACES)
+        ahead = self.writes(*SPACES) if chance.random() < 0.15 else {}
+        flushed = {each: value for each, value in ahead.items() if each not in writes}
+        return backend.commit(writes, fates, is_refused=chance.random() < 0.15, flushed=flushed)
 
     def commit_elsewhere(self, store: Store) -> None:
         chance, writes = self.chance, self.writes(*SPACES)

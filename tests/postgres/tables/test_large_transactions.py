@@ -142,6 +142,20 @@ def test_only_writers_of_the_same_rows_wait(busy):
     assert outcome(old, "UPDATE t SET n = 9 WHERE id = 1") == "40001"
 
 
+def test_a_commit_leaves_the_rows_between_its_writes_in_the_caches(busy):
+    def hits(session):
+        return run(session, f"EXPLAIN (ANALYZE, FORMAT JSON) {middle}")[0][0][0]["Cache Hits"]
+
+    middle = "SELECT sum(n) FROM t WHERE id BETWEEN 120 AND 180"
+    for session in (busy.a, busy.b):
+        run(session, f"SET enable_seqscan = off; {SUM} WHERE id > 0")
+    before = [hits(busy.a), hits(busy.b)]
+    run(busy.a, "UPDATE t SET n = 1 WHERE id <= 100 OR id > 200")
+    assert [hits(busy.a), hits(busy.b)] == before
+    assert min(before) > 0
+    assert busy.everywhere(f"{SUM} WHERE id > 0") == [(200,)]
+
+
 def test_a_rollback_to_a_savepoint_frees_its_rows_only(busy):
     run(busy.a, f"BEGIN; UPDATE t SET n = 5 WHERE id = 1; SAVEPOINT s; {LARGE}")
     kept, freed = [

@@ -14,6 +14,8 @@ from tests.sim.planted.hunt import Mistake, hunt
 from tests.sim.planted.open_cases import BANK, PLAN, SHARED, STALE, always, around, fail_schedule, prepared
 
 from ourodb.backup.taking import copies
+from ourodb.base import limits
+from ourodb.replication.kv.gateway import written_spans
 from ourodb.replication.kv.gateway.flushes import Flushes
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.replica import read_server, step_entries
@@ -35,6 +37,18 @@ CASES: dict[str, Mistake] = {
 @pytest.mark.parametrize("name", CASES)
 def test_seeds_find_mistakes(name: str) -> None:
     hunt(CASES[name], (*STALE, *SHARED), "open", circumstances=FLUSHING, seconds=0.5, **PLAN)
+
+
+def test_seeds_find_a_span_that_leaves_its_last_key_cached() -> None:
+    mistake = around(
+        written_spans, "_span_from", lambda right, first, last: (first, max(last, first + b"\0"))
+    )
+    cached = prepared(replace(BANK, flushes_one_in=1, cache_parts_max=32), with_one_span)
+    hunt(mistake, STALE, "open", circumstances=cached, side_effects=SHARED, seconds=0.5, **PLAN)
+
+
+def with_one_span(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(limits, "INVALIDATION_SPANS_MAX", 1)
 
 
 def shared_with_later_askers(right: Any, self: IntentResolver, askers: Any, outcome: Any) -> None:

@@ -8,7 +8,11 @@ from ourodb.base.limits.requests import KIB, MIB
 
 INVALIDATION_BYTES_MAX: int = 64 * KIB
 INVALIDATION_SPANS_MAX: int = 128
-"""A commit whose keys take more bytes names so many spans around them, and one more for each space."""
+"""A commit whose keys take more bytes names so many spans around them, and one more for each space. So does a commit
+of flushed writes."""
+
+INVALIDATION_BOUND_BYTES: int = 64
+"""The bounds of the spans around flushed writes keep so much of a key. It must exceed a space's prefix."""
 
 INVALIDATION_VALUES_BYTES_MAX: Final = 16 * KIB
 """A larger commit sends the other servers no values."""

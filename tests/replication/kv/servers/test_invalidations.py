@@ -17,6 +17,7 @@ from tests.replication.kv.locking import (
     C,
     ask_commit,
     ask_lock,
+    flushed,
     held_commit,
     holder,
     is_timestamp_request,
@@ -70,6 +71,14 @@ def test_only_the_other_seats_hear_what_a_commit_writes_and_drops(many: Serving)
     assert [heard.time_of(each) for each in (A, B, C, key(1, 2))] == [written_us, 0, 0, dropped_us]
     assert told(reader, written_us).time_of(A) == 0
     assert told(reader, heard.moment).invalidations == told(writer, own_us).invalidations == []
+
+
+def test_a_commit_of_flushed_writes_spares_the_rows_between_them(many: Serving) -> None:
+    reader, since_us = reader_at(many)
+    at_us = flushed(flushed(many.connect(), {A: NEW}), {C: None}).commit({})
+    heard = told(reader, since_us)
+    assert [heard.time_of(each) for each in (A, B, C)] == [at_us, 0, at_us]
+    assert reader.get(A, C) == [NEW, None]
 
 
 def test_a_lost_answer_loses_no_invalidation(many: Serving) -> None:
@@ -216,6 +225,17 @@ def test_beyond_its_allowance_a_gateway_names_only_its_busy_spaces_whole() -> No
     named = [names(mixed, each) for each in (key(2), key(1, 2), key(2, 2), key(2, 3))]
     assert named == [True, True, False, True]
     assert not allowance.take_values(1)
+
+
+def test_beyond_its_allowance_a_gateway_names_the_spaces_of_flushed_writes_whole() -> None:
+    allowance = invalidations.Allowance(seats=48, servers=48)
+    sent = [allowance.take_invalidation([], [], [(key(1), key(3))]) for _ in range(20_000)]
+    assert all(names(invalidation, key(2)) for invalidation in sent)
+    assert [names(sent[0], key(3)), names(sent[-1], key(3)), names(sent[-1], key(3, 2))] == [
+        False,
+        True,
+        False,
+    ]
 
 
 @pytest.mark.parametrize("seats", [3, 48])

@@ -36,8 +36,8 @@ static struct Shared {
 } *shared;
 
 static struct {
-    const Pair *fates;
-    int fate_count;
+    const Span *whole;
+    int whole_count;
     const Pair *writes;
     int write_count;
     PendingWrites *pending; /* NULL if the cache has none of these keys. */
@@ -176,7 +176,7 @@ void cache_forget(uint64 time, const Pair *invalidation, int count) {
     end_fill();
 }
 
-/* Ascending spans around the commit's spaces and keys. Many keys of one space share a span. Returns their count. */
+/* Ascending spans around all that the commit changes. Many keys of one space share a span. Returns their count. */
 static int list_spans(Stems *spans) {
     int count = 0;
     int keys_each = 1 + 2 * own.write_count / PENDING_SPANS_MAX;
@@ -187,8 +187,8 @@ static int list_spans(Stems *spans) {
         if (is_apart && count < PENDING_SPANS_MAX) spans[count++].low = stem;
         spans[count - 1].high = stem;
     }
-    for (int i = 0; i < own.fate_count; i++)
-        spans[count++] = (Stems){stem_of(own.fates[i].key, 0), stem_of(own.fates[i].key, PG_UINT8_MAX)};
+    for (int i = 0; i < own.whole_count; i++)
+        spans[count++] = (Stems){stem_of(own.whole[i].first, 0), stem_of(own.whole[i].end, 0)};
     qsort(spans, count, sizeof(Stems), compare_stems);
     return count;
 }
@@ -211,7 +211,7 @@ static void list_pending_writes(const Stems *spans, int count) {
 
 /* Writes a commit into the cache, or with the time 0 only makes its holes. A large one yields the lock in between. */
 static void apply_commit(uint64 time) {
-    for (int i = 0; i < own.fate_count; i++) map_forget_span(map, span_under(own.fates[i].key), time);
+    for (int i = 0; i < own.whole_count; i++) map_forget_span(map, own.whole[i], time);
     for (int i = 0; i < own.write_count; i++) {
         if (cache_covers(own.writes[i].key) && map_forget_key(map, own.writes[i].key, time)) {
             fill_key(time, own.writes[i]);
@@ -225,13 +225,13 @@ static void apply_commit(uint64 time) {
     }
 }
 
-void cache_begin_commit(const Pair *fates, int fate_count, const Pair *writes, int write_count) {
+void cache_begin_commit(const Span *whole, int whole_count, const Pair *writes, int write_count) {
     Assert(!own.pending && InterruptHoldoffCount > 0);
-    own.fates = fates;
-    own.fate_count = fate_count;
+    own.whole = whole;
+    own.whole_count = whole_count;
     own.writes = writes;
     own.write_count = write_count;
-    Stems *spans = palloc_array(Stems, Min(write_count, PENDING_SPANS_MAX) + fate_count);
+    Stems *spans = palloc_array(Stems, Min(write_count, PENDING_SPANS_MAX) + whole_count);
     int count = list_spans(spans);
     if (count > 0) {
         LWLockAcquire(lock, LW_EXCLUSIVE);

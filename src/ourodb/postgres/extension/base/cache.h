@@ -26,7 +26,9 @@ int cache_close_holes(uint64 moment, Span span, const Pair *ascending, int count
 /* Makes holes of what another server's commit writes at a time (kv/messages/invalidations.py). */
 void cache_forget(uint64 time, const Pair *invalidation, int count);
 
-/* Called before a commit is sent. Its keys and spaces stay holes until it ends. */
-void cache_begin_commit(const Pair *fates, int fate_count, const Pair *writes, int write_count);
+/* Called before a commit is sent. Its keys stay holes until it ends, and so do the spans that it changes as a `whole`:
+ * the spaces that it makes or drops, and those around its flushed writes.
+ */
+void cache_begin_commit(const Span *whole, int whole_count, const Pair *writes, int write_count);
 /* Called with the commit's time, or with 0 if it has written nothing. */
 void cache_end_commit(uint64 time);

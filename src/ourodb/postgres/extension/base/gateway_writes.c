@@ -18,6 +18,7 @@ StaticAssertDecl((int)LockTupleKeyShare == MODE_KEY_SHARE && (int)LockTupleShare
 
 enum { LOCK_TIMEOUT_POLL_MS = 10 };
 static uint64 wait_count;
+static bool has_flushed_writes; /* In the transaction of the main connection. */
 
 /* XactLockTableWait goes from a released savepoint straight to the whole transaction. It would sleep through a rollback
  * between the two, which hands this backend the row.
@@ -86,6 +87,7 @@ void gateway_unlock(Connection connection, SubTransactionId first) {
     Line *line = &gateway_lines[connection];
     if (line->is_committing) moment_methods->abandon_commit(line);
     if (connection == CONNECTION_MAIN) connection_forget_load(first);
+    if (connection == CONNECTION_MAIN && first == InvalidSubTransactionId) has_flushed_writes = false;
     if (!gateway_has_locks(connection) || line->savepoint < first) return;
     line_add_head(line, (Request){.verb = VERB_UNLOCK, .savepoint = first});
     line_flush(line);
@@ -112,17 +114,19 @@ void gateway_flush(const Pair *writes, int count) {
     check_ascending(writes, count);
     Line *line = connection_line(CONNECTION_MAIN);
     line->savepoint = Max(line->savepoint, TopSubTransactionId);
+    has_flushed_writes |= count > 0;
     line_add_head(line, (Request){.verb = VERB_FLUSH, .cell_bytes = size_of_pairs(writes, count)});
     line_add_pairs(line, writes, count);
     answer_accepted(line_await(line));
 }
 
-bool gateway_has_flushed(void) {
-    if (!gateway_has_locks(CONNECTION_MAIN)) return false;
+static Answer ask_about_flushes(void) {
     Line *line = connection_line(CONNECTION_MAIN);
     line_add_head(line, (Request){.verb = VERB_FLUSH, .flags = FLAG_NO_WAIT});
-    return answer_accepted(line_await(line)).moment != 0;
+    return answer_accepted(line_await(line));
 }
+
+bool gateway_has_flushed(void) { return gateway_has_locks(CONNECTION_MAIN) && ask_about_flushes().moment != 0; }
 
 void gateway_send_reads(Moment moment, const Span *spans, int count, int flags) {
     Line *line = connection_line(CONNECTION_MAIN);
@@ -142,12 +146,27 @@ void gateway_check_commit_bytes(Size bytes) {
                         "finished."));
 }
 
+/* Returns the spans that a commit removes from this server's cache as a whole: the spaces that it makes or drops, and
+ * the spans around its flushed writes. The gateway keeps the latter, since it sends them to the other servers too.
+ */
+static Span *list_whole_spans(Connection connection, const Pair *fates, int fate_count, int *count) {
+    enum { SPAN_BYTES_MIN = 2 * (sizeof(int32) + 1) };
+    Answer flushed = connection == CONNECTION_MAIN && has_flushed_writes ? ask_about_flushes() : (Answer){0};
+    Span *spans = palloc_array(Span, fate_count + flushed.cells.len / SPAN_BYTES_MIN);
+    for (*count = 0; *count < fate_count; ++*count) spans[*count] = span_under(fates[*count].key);
+    while (has_cells(&flushed)) {
+        Bytes first = take_cell(&flushed);
+        spans[(*count)++] = span_copy(CurrentMemoryContext, (Span){first, take_cell(&flushed)});
+    }
+    return spans;
+}
+
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count) {
     check_ascending(writes, write_count);
+    int whole_count;
+    Span *whole = list_whole_spans(connection, fates, fate_count, &whole_count);
     Line *line = connection_line(connection);
-    int sent_count = fate_count;
-    while (sent_count > 0 && !fates[sent_count - 1].value.data) sent_count--;
-    Size size = size_of_pairs(fates, sent_count) + size_of_pairs(writes, write_count);
+    Size size = size_of_pairs(fates, fate_count) + size_of_pairs(writes, write_count);
     gateway_check_commit_bytes(size);
     /* A client that has heard of its termination must find nothing committed. */
     CHECK_FOR_INTERRUPTS();
@@ -155,19 +174,20 @@ Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, 
     bool exits_on_error = ExitOnAnyError;
     ExitOnAnyError = true;
     HOLD_INTERRUPTS();
-    cache_begin_commit(fates, fate_count, writes, write_count);
+    cache_begin_commit(whole, whole_count, writes, write_count);
     TimestampTz sent = GetCurrentTimestamp();
     line->is_committing = true;
     line->savepoint = InvalidSubTransactionId;
-    line_add_head(line, (Request){.verb = VERB_COMMIT, .fate_count = sent_count, .cell_bytes = size});
-    line_add_pairs(line, fates, sent_count);
+    line_add_head(line, (Request){.verb = VERB_COMMIT, .fate_count = fate_count, .cell_bytes = size});
+    line_add_pairs(line, fates, fate_count);
     line_add_pairs(line, writes, write_count);
     Answer answer = line_await(line);
     line->is_committing = false;
     observation_count++;
-    if (answer.status == ANSWER_OK && fate_count + write_count > 0) moment_methods->note_commit(answer.moment);
+    if (answer.status == ANSWER_OK && whole_count + write_count > 0) moment_methods->note_commit(answer.moment);
     cache_end_commit(answer.status == ANSWER_OK ? moments_note_present(answer.moment, sent) : 0);
     RESUME_INTERRUPTS();
     ExitOnAnyError = exits_on_error;
+    pfree(whole);
     return answer_accepted(answer).moment;
 }

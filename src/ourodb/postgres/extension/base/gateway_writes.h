@@ -41,6 +41,6 @@ void gateway_send_reads(Moment moment, const Span *spans, int count, int flags);
 void gateway_check_commit_bytes(Size bytes);
 
 /* Commits spaces' `fates` and ascending `writes`, and returns the time. No interrupt ends the wait for the outcome.
- * The last fates may lack a value: their spaces have flushed writes, so the cache forgets them.
+ * A commit of the main connection includes the writes of gateway_flush.
  */
 Moment gateway_commit(Connection connection, const Pair *fates, int fate_count, const Pair *writes, int write_count);

@@ -385,12 +385,11 @@ static int list_writes(Pair *writes) {
     return count;
 }
 
-static int list_flushed_spaces(Pair *fates) {
-    int count = 0;
+static bool has_flushed_space(void) {
     foreach_ptr(Space, space, buffer_spaces()) {
-        if (space->is_flushed) fates[count++] = (Pair){space_prefix(space), NO_BYTES};
+        if (space->is_flushed) return true;
     }
-    return count;
+    return false;
 }
 
 void transaction_flush(void) {
@@ -437,16 +436,15 @@ void transaction_commit(void) {
     int write_count = list_writes(writes);
     uint64 entry = server_methods->add_entry(fate_count, &writes, &write_count);
     transaction.changes_catalog |= entry > 0;
-    int flushed_count = list_flushed_spaces(fates + fate_count);
     /* At SERIALIZABLE only a transaction that writes has its reads validated. The keys that end its global xid and
      * record its commit timestamp are bookkeeping, so they don't count as writes here.
      */
     int id_key_count = (global_xid_if_assigned() ? 1 : 0) + commit_timestamps_key_count();
-    if (IsolationIsSerializable() && flushed_count + write_count > id_key_count) {
+    if (IsolationIsSerializable() && (has_flushed_space() || write_count > id_key_count)) {
         moment_resolve(&transaction.moment);
         read_set_send(transaction.moment);
     }
-    Moment time = commit_in_store(fates, fate_count + flushed_count, writes, write_count);
+    Moment time = commit_in_store(fates, fate_count, writes, write_count);
     lock_broadcasts_await_entry(entry);
     foreach_ptr(Space, space, buffer_spaces()) {
         if (space_is_private(space))

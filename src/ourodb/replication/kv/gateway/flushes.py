@@ -20,6 +20,7 @@ from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork, drive, waiting
 from ourodb.replication.kv.gateway.leaders import Leaders, OnReply, TransactionHandle
 from ourodb.replication.kv.gateway.step_sender import StepSender
+from ourodb.replication.kv.gateway.written_spans import WrittenSpans
 from ourodb.replication.kv.messages import step_requests, steps
 from ourodb.replication.kv.messages.invalidations import end_of
 from ourodb.replication.kv.messages.protocol import SPACE_BYTES
@@ -33,7 +34,7 @@ class Flushes:
 
     Attributes:
         status_key: the key that the transaction locks before its first flush, and writes with its commit.
-        written_spaces: the spaces in which it has flushed values.
+        written: the spans in which it has flushed values.
         is_flushing: a flush is under way.
     """
 
@@ -41,7 +42,7 @@ class Flushes:
         # A backup of another cluster may bring the status key of a transaction with the same id. Appending the wall
         # clock keeps this key distinct from such a restored one.
         self.status_key: bytes = steps.STATUS_KEYS + handle.id + leaders.clock.wall_us().to_bytes(8, "big")
-        self.written_spaces: dict[bytes, None] = {}
+        self.written = WrittenSpans()
         self.is_flushing = False
         self._deferred: list[Callable[[], None]] = []
         self._leaders = leaders
@@ -66,11 +67,10 @@ class Flushes:
 
     def send(self, keys: list[bytes], values: list[bytes | None], done: OnReply) -> None:
         """Move the locks of ascending keys from the leaders' memory to the replicas' disks, with any values given."""
-        for first, last in _spans_of(keys):
-            if values:
-                self.written_spaces[first[:SPACE_BYTES]] = None
-            else:
-                self._spans.append((self._handle.request_number, first, last))
+        if values:
+            self.written.add(keys)
+        else:
+            self._spans += [(self._handle.request_number, first, last) for first, last in _spans_of(keys)]
         self._handle.writes = dict(zip(keys, values, strict=False))
         self._count += 1
         self.is_flushing = True

@@ -21,7 +21,7 @@ from ourodb.replication.kv.gateway.read_requests import SeatRanges
 from ourodb.replication.kv.gateway.serving_mode import NO_MOMENT_YET
 from ourodb.replication.kv.gateway.timestamp_proxies import invalidations_for
 from ourodb.replication.kv.messages import steps
-from ourodb.replication.kv.messages.invalidations import Allowance, InvalidationLog
+from ourodb.replication.kv.messages.invalidations import Allowance, InvalidationLog, Span
 from ourodb.replication.kv.messages.protocol import HEAD_AND_ERA
 from ourodb.replication.kv.messages.read_messages import OnReadReply, ReadReply
 from ourodb.storage.records.record import greatest_timestamp
@@ -148,8 +148,8 @@ class ManyServers:
 
     # Commits
 
-    def take_invalidation(self, keys: list[bytes], spaces: Collection[bytes]) -> bytes:
-        return self._present_allowance().take_invalidation(keys, spaces)
+    def take_invalidation(self, keys: list[bytes], spaces: Collection[bytes], flushed: list[Span]) -> bytes:
+        return self._present_allowance().take_invalidation(keys, spaces, flushed)
 
     def take_values(self, size: int) -> bool:
         return self._present_allowance().take_values(size)

@@ -13,6 +13,7 @@ from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck
+from ourodb.replication.kv.messages.invalidations import Span
 from ourodb.replication.kv.messages.read_messages import OnReadReply, ReadReply
 
 
@@ -74,7 +75,7 @@ class OneServer:
 
     # Commits
 
-    def take_invalidation(self, keys: list[bytes], spaces: Collection[bytes]) -> bytes:
+    def take_invalidation(self, keys: list[bytes], spaces: Collection[bytes], flushed: list[Span]) -> bytes:
         return b""
 
     def take_values(self, size: int) -> bool:

@@ -15,6 +15,7 @@ from typing import Final, Protocol
 from ourodb.base.time_slices import SlicedWork
 from ourodb.cluster.topology.ranges import Range
 from ourodb.replication.kv.gateway.quorum_checks import QuorumCheck
+from ourodb.replication.kv.messages.invalidations import Span
 from ourodb.replication.kv.messages.read_messages import OnReadReply, ReadReply
 
 NO_MOMENT_YET: Final = 1
@@ -101,11 +102,11 @@ class ServingMode(Protocol):
 
     # Commits
 
-    def take_invalidation(self, keys: list[bytes], spaces: Collection[bytes]) -> bytes:
+    def take_invalidation(self, keys: list[bytes], spaces: Collection[bytes], flushed: list[Span]) -> bytes:
         """Return the message that makes other servers' caches drop what a commit changes; empty with a single server.
 
-        The commit writes ``keys``, and changes the tables and indexes ``spaces`` as a whole. The message is charged to
-        the gateway's allowance of such bytes.
+        The commit writes ``keys``, and changes the tables and indexes ``spaces`` as a whole. Its flushed writes lie in
+        the spans ``flushed``. The message is charged to the gateway's allowance of such bytes.
         """
 
     def take_values(self, size: int) -> bool:

@@ -222,7 +222,9 @@ class SessionWrites:
 
     def flush(self, request: Request) -> None:
         if request.flags & NO_WAIT:
-            self._connection.reply(OK, int(self._open().has_flushed), ())
+            transaction = self._open()
+            bounds = [bound for span in transaction.flushed_spans for bound in span]
+            self._connection.reply(OK, int(transaction.has_flushed), bounds)
             return
         try:
             keys, values = writes_of(request.cells())

@@ -29,6 +29,7 @@ from ourodb.replication.kv.gateway.sequences import Sequences
 from ourodb.replication.kv.gateway.serving_mode import ServingMode
 from ourodb.replication.kv.gateway.step_sender import ReplyToClient, StepSender, ignore
 from ourodb.replication.kv.messages import protocol, steps
+from ourodb.replication.kv.messages.invalidations import Span
 from ourodb.replication.kv.messages.protocol import LockMode
 from ourodb.replication.kv.messages.server_messages import ENDING, HOLDING, HolderAnswer
 from ourodb.replication.kv.messages.steps import Reply
@@ -577,7 +578,12 @@ class Transaction:
     @property
     def flushed_spaces(self) -> list[bytes]:
         """The key prefixes of the tables and indexes in which the transaction has flushed values to the replicas."""
-        return [] if self._flushes is None else list(self._flushes.written_spaces)
+        return [] if self._flushes is None else self._flushes.written.spaces
+
+    @property
+    def flushed_spans(self) -> list[Span]:
+        """A bounded number of ascending key spans around the values that the transaction has flushed."""
+        return [] if self._flushes is None else self._flushes.written.spans()
 
     def flush(self, keys: list[bytes], values: list[bytes | None], answer: ReplyToClient) -> None:
         """Carry out ``protocol.FLUSH``: store these writes on the replicas' disks as intents, ahead of the commit.
@@ -646,14 +652,16 @@ class Transaction:
         elif self._is_occupied():
             self._next = partial(self.commit, keys, values, answer, spaces)
         elif keys or self._modes or self._flushes is not None:
-            anchor = self._anchor()
+            anchor, flushed = self._anchor(), self.flushed_spans
             if self._flushes is not None:
-                anchor, spaces = self._flushes.status_key, [*spaces, *self.flushed_spaces]
-                if keys or spaces:
+                anchor = self._flushes.status_key
+                if keys or spaces or flushed:
                     at = bisect_left(keys, anchor)
                     keys, values = [*keys[:at], anchor, *keys[at:]], [*values[:at], b"\1", *values[at:]]
-            self._ensure_handle().invalidation = self._leaders.serving.take_invalidation(keys, spaces)
-            self.attempts.tells_values = not spaces
+            self._ensure_handle().invalidation = self._leaders.serving.take_invalidation(
+                keys, spaces, flushed
+            )
+            self.attempts.tells_values = not spaces and not flushed
             commit = self._commits.commit_class()
             commit(self._commits, self._ensure_handle(), anchor, keys, values, answer, self.attempts).begin()
         else:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from bisect import bisect_left
 from collections import deque
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from itertools import islice
 from typing import Final
 
@@ -22,6 +22,9 @@ from ourodb.storage.records.pieces import encode_cells, encode_piece
 ALL_KEYS: Final = encode_cells([b"\0", b"\xff" * (SPACE_BYTES + 1)])
 _ENTRY_BYTES: Final = 128
 _PAIR_BYTES: Final = 8
+
+Span = tuple[bytes, bytes]
+"""The first key, and the end, which is left out."""
 
 
 def end_of(space: bytes) -> bytes:
@@ -47,6 +50,10 @@ def invalidation_of(keys: list[bytes], spaces: Iterable[bytes]) -> bytes:
         bounds += [keys[at], keys[end - 1] + b"\0"]
         at = end
     return encode_cells(bounds)
+
+
+def encode_spans(spans: Sequence[Span]) -> bytes:
+    return encode_cells([bound for span in spans for bound in span]) if spans else b""
 
 
 def values_of(at_us: int, keys: list[bytes], values: list[bytes | None]) -> bytes:
@@ -75,18 +82,21 @@ class Allowance:
         self._for_keys = self._size - min(self._size // 2, limits.INVALIDATION_LOG_BYTES_MAX // (4 * seats))
         self._rationed: dict[bytes, int] = {}
 
-    def take_invalidation(self, keys: list[bytes], spaces: Collection[bytes]) -> bytes:
+    def take_invalidation(
+        self, keys: list[bytes], spaces: Collection[bytes], flushed: Sequence[Span] = ()
+    ) -> bytes:
         """Return what other servers must remove from their caches after a commit, and charge it to this second's bytes.
 
         Once these are used up, each space (table or index) may list only a small ration of further keys. Beyond that
-        the whole space is invalidated, which takes few bytes but costs the other servers more misses.
+        the whole space is invalidated, which takes few bytes but costs the other servers more misses. The spans
+        around ``flushed`` writes then give way to their whole spaces too.
         """
-        invalidation = invalidation_of(keys, spaces)
+        invalidation = invalidation_of(keys, spaces) + encode_spans(flushed)
         self._left -= len(invalidation)
         if self._left >= 0:
             return invalidation
         exact: list[bytes] = []
-        at, whole = 0, list(spaces)
+        at, whole = 0, [*spaces, *dict.fromkeys([first[:SPACE_BYTES] for first, _ in flushed])]
         while at < len(keys):
             space = keys[at][:SPACE_BYTES]
             end = bisect_left(keys, end_of(space), at + 1)

@@ -106,7 +106,7 @@ FLUSH: Final = ClientVerb(12)
 these writes of the coming ``COMMIT`` instead: pairs of a key outside the catalog and its value. No key is written
 twice, and no rollback to a savepoint follows. After a failure the transaction can't commit. It needs the ability
 ``FLUSHED_INTENTS``. The gateway may also flush locks unasked. With ``NO_WAIT`` this only answers in ``moment`` whether
-any were flushed.
+any were flushed, and in the cells the first key and the end of each of a few spans that cover the flushed writes.
 """
 SHARDS: Final = ClientVerb(13)
 """Shows, splits or places the ranges of a table: ``mode`` is a ``ShardTask``. The answer's ``moment`` says whether the

@@ -361,8 +361,10 @@ class Backend:
 
     def _flush_writes(self) -> Script[Rows]:
         """Flush some writes, two at a time, and return the others."""
-        writes = dict(self.transcript.writes)
+        writes = self.transcript.writes
         keys = [key for key in sorted(writes) if not protocol.is_catalog_key(key) and self._flushes()]
+        if keys:
+            writes = dict(writes)
         for at in range(0, len(keys), 2):
             yield from self._ask(
                 protocol.FLUSH, [cell for key in keys[at : at + 2] for cell in (key, writes.pop(key))]
@@ -370,14 +372,22 @@ class Backend:
             yield self.think()
         return writes
 
+    def _flushed_spans(self) -> Script[list[Span]]:
+        answer = yield from self._ask(protocol.FLUSH, flags=protocol.NO_WAIT)
+        bounds = [cell or b"" for cell in answer.cells]
+        return list(zip(bounds[::2], bounds[1::2], strict=True))
+
     def commit(self, *fates: tuple[bytes, bytes]) -> Script[None]:
         transcript, server = self.transcript, self.server
-        writes = yield from self._flush_writes()
+        writes = unflushed = yield from self._flush_writes()
+        whole = [(space, space + AFTER_ALL) for space, _ in fates]
+        if len(unflushed) < len(transcript.writes):
+            whole += yield from self._flushed_spans()
         if server is not None and (fates or (transcript.writes and self.adds_entry)):
             writes = writes | (yield from self._begin_entry(server))
         cells = list(chain[bytes | None](*fates, *sorted(writes.items())))
         timeout_ms = 1 if self.leaves else 0
-        pending = self.cache.begin_commit(transcript.writes, [space for space, _ in fates])
+        pending = self.cache.begin_commit(unflushed, whole)
         yield from self._lag()
         transcript.committing_ns = self._loop.now_ns
         try:

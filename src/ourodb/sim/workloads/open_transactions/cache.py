@@ -41,10 +41,10 @@ class Part:
 
 @dataclass(slots=True, eq=False)
 class PendingWrites:
-    """A commit's writes, the spaces that it makes or drops, and the spans around both."""
+    """A commit's writes, the spans that it changes as a whole, and the spans around both."""
 
     writes: Rows
-    spaces: list[Span]
+    whole: list[Span]
     spans: list[Span]
 
 
@@ -92,10 +92,12 @@ class Cache:
 
     # Commits
 
-    def begin_commit(self, writes: Rows, spaces: Sequence[bytes]) -> PendingWrites:
-        """Before the commit leaves. If its backend never hears the outcome, its writes stay pending."""
-        spans = [(space, space + AFTER_ALL) for space in spaces]
-        pending = PendingWrites(writes, spans, spans + self._spans_around(sorted(writes)))
+    def begin_commit(self, writes: Rows, whole: list[Span]) -> PendingWrites:
+        """Before the commit leaves. If its backend never hears the outcome, its writes stay pending.
+
+        ``whole`` has the spaces that the commit makes or drops, and the spans around its flushed writes.
+        """
+        pending = PendingWrites(writes, whole, whole + self._spans_around(sorted(writes)))
         self._in_flight.append(pending)
         self._apply(pending, 0)
         return pending
@@ -113,8 +115,8 @@ class Cache:
 
     def _apply(self, pending: PendingWrites, at_us: int) -> None:
         """With the time 0 it only makes the holes."""
-        for space in pending.spaces:
-            for part in self._cut(space):
+        for span in pending.whole:
+            for part in self._cut(span):
                 self._forget(part, at_us)
         for key, value in pending.writes.items():
             (part,) = self._cut(span_of(key))
