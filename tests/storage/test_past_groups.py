@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from random import Random
 
 import pytest
@@ -18,9 +19,10 @@ from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.records.key_values import MOVED, value_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.pieces import encode_piece, key_of, position_of
+from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.write.apply import TableUse
+from ourodb.storage.write.old_records import OldRecords
 from ourodb.storage.write.past import GROUPS, Past
-from ourodb.storage.write.past_groups import EarlierRecords
 from ourodb.storage.write.pieces import write_piece
 
 TABLE, KEYSPACE = b"\0\0\0\7", 1
@@ -48,10 +50,15 @@ class Table:
     def count_groups(self):
         return sum(name[16:20] == GROUPS for name, _ in self.entries())
 
-    def read(self, keys, at_us):
-        earlier, past = EarlierRecords(self.store, self.past, at_us), self.past.at(at_us)
-        found = {key: earlier.take_back(stored(key), past.get(DATA, stored(key))) for key in keys}
-        return {key: value_of(record) for key, record in found.items() if record}, earlier.work
+    def read(self, keys, at_us, is_backward=False):
+        old, found = OldRecords(self.store, self.past, at_us, is_backward), {}
+        for key in keys:
+            record = self.store.get(DATA, stored(key))
+            if record and greatest_timestamp(record) > at_us:
+                record = old.find(stored(key), record)
+            if record:
+                found[key] = value_of(record)
+        return found, old.work
 
 
 def restored(store, run, at_us):
@@ -80,6 +87,7 @@ def some_history(random):
 def test_reads_in_any_order_and_restores_from_some_files_give_every_past(seed, monkeypatch):
     monkeypatch.setattr(limits, "GROUP_KEYS", 1 + seed % 3)
     monkeypatch.setattr(limits, "READ_GROUPS_MAX", 1 + seed % 2 * 99)
+    monkeypatch.setattr(limits, "PAST_STEPS_MAX", [1, 3, 16, 1_000][seed // 3])
     random = Random(seed)
     table, states = some_history(random)
     entries, size = table.entries(), random.choice([1, 3, 10])
@@ -89,8 +97,9 @@ def test_reads_in_any_order_and_restores_from_some_files_give_every_past(seed, m
         File(name, 1, family=NAMES[PAST], first=one[0][0], last=one[-1][0]) for name, one in parts.items()
     ]
     for at_us, state in states.items():
-        for keys in (KEYS, KEYS[::-1], random.sample(KEYS, len(KEYS))):
-            assert table.read(keys, at_us)[0] == state
+        for keys in (KEYS, KEYS[::-1], random.sample(KEYS, len(KEYS)), sorted(2 * KEYS)):
+            for is_backward in (False, True):
+                assert table.read(keys, at_us, is_backward)[0] == state
         first, end = sorted(random.sample(KEYS, 2))
         run, copy = (TABLE + position_of(first), TABLE + position_of(end)), MemoryStore()
         copy.apply([(DATA, *pair) for pair in table.store.scan(DATA, *run)])
@@ -133,6 +142,43 @@ def test_the_way_back_stays_short_after_many_updates():
         assert found == rows(1, b"%d" % at_us)
         works.append(work)
     assert 0 < max(works) < 50 * limits.GROUP_KEYS
+
+
+def count_history_reads(monkeypatch):
+    counts, scan = Counter(), MemoryStore.scan
+
+    def counted(store, family, *more, **options):
+        counts["seeks"] += 1
+        for pair in scan(store, family, *more, **options):
+            counts["steps"] += 1
+            yield pair
+
+    monkeypatch.setattr(MemoryStore, "scan", counted)
+    return counts
+
+
+@pytest.mark.parametrize("is_backward", [False, True])
+def test_a_read_seeks_over_the_changes_of_other_keys(is_backward, monkeypatch):
+    monkeypatch.setattr(limits, "GROUP_KEYS", 10_000)
+    table, keys = Table(), sorted(rows(5_000, None), reverse=is_backward)[::50]
+    table.write(rows(5_000, b"first"), 1)
+    table.write(rows(5_000, b"second"), 2)
+    table.write(dict.fromkeys(keys, b"third"), 3)
+    counts = count_history_reads(monkeypatch)
+    assert table.read(keys, 2, is_backward)[0] == dict.fromkeys(keys, b"second")
+    assert counts["seeks"] < 1.1 * len(keys)
+    assert counts["steps"] < 3 * len(keys)
+
+
+@pytest.mark.parametrize("is_backward", [False, True])
+def test_rows_that_are_new_since_the_moment_take_few_seeks(is_backward, monkeypatch):
+    table, before = Table(), rows(limits.GROUP_KEYS, b"old")
+    table.write(before, 1)
+    table.write(rows(1_000, None), 2)
+    assert table.count_groups() == 1
+    counts = count_history_reads(monkeypatch)
+    assert table.read(sorted(rows(1_000, None), reverse=is_backward), 1, is_backward)[0] == before
+    assert counts["seeks"] <= 6
 
 
 def test_a_damaged_history_stops_no_write(monkeypatch):

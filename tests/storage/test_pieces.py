@@ -20,7 +20,7 @@ from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.records.key_values import MOVED, mutation_of, record_head, record_of, value_of
 from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.merge import merge
-from ourodb.storage.records.pieces import encode_piece, key_of, position_of
+from ourodb.storage.records.pieces import CREDIT_STEPS_MAX, encode_piece, key_of, position_of
 from ourodb.storage.records.record import TOMBSTONE, Row, encode_row
 from ourodb.storage.write.apply import TableUse, apply_all
 from ourodb.storage.write.past import Past
@@ -81,8 +81,9 @@ def test_both_twins_give_the_same() -> None:
         assert copied[0] == copied[1]
         pairs = sorted(dict(zip(stored, records, strict=True)).items())
         wanted = sorted(key + random.choice([b"", b"", b"\0"]) for key in (2 * stored)[: random.randrange(9)])
-        found, are_alone = native.find_records(iter(pairs), wanted)
-        assert (found, are_alone) == python.find_records(iter(pairs), wanted)
+        parts = random.choice([[pairs], [pairs], [pairs[:6], pairs[6:]]])
+        found, are_alone = native.find_records(map(iter, parts), wanted)
+        assert (found, are_alone) == python.find_records(map(iter, parts), wanted)
         assert not are_alone or (len(found) == len(wanted) and dict(pairs).keys() <= set(wanted))
         assert found == [dict(pairs).get(key) for key in wanted[: len(found)]]
         taken = native.take_tombstones(iter(pairs), 4)
@@ -94,6 +95,18 @@ def test_both_twins_give_the_same() -> None:
         assert native.replace_records(*given) == python.replace_records(*given)
         given = stored, records, b"period", b"time"
         assert native.single_entries(*given) == python.single_entries(*given)
+
+
+def test_a_scan_for_keys_gives_up_in_a_long_gap_whatever_it_has_saved() -> None:
+    pairs = [(b"%05d" % at, b"record") for at in range(3_000)]
+    keys = [key for key, _ in pairs[:1_000] + pairs[-1:]]
+    for twin in twins("ourodb.storage.records.pieces"):
+        scan = iter(pairs)
+        assert twin.find_records(iter([scan]), keys) == ([b"record"] * 1_000, False)
+        assert len(list(scan)) == 2_000 - CREDIT_STEPS_MAX - 1
+        parts = map(iter, [pairs[:500], [], pairs[500:1_000]])
+        assert twin.find_records(parts, keys) == ([b"record"] * 1_000 + [None], True)
+        assert twin.find_records(map(iter, [[]] * 9), keys) == ([], False)
 
 
 def test_tombstones_are_records_of_cql() -> None:

@@ -28,6 +28,8 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "GATEWAY_GET_KEYS_MAX": FEW,
     "GATEWAY_SCAN_KEYS_MAX": (3, 20),
     "GATEWAY_ANSWER_BYTES_MAX": (32, 256),
+    "GATEWAY_SINGLE_GETS": (1,),
+    "PAST_STEPS_MAX": (1, 2),
     "CLEARED_SPACES_MAX": FEW,
     "CLEARED_SINGLY_KEYS_MAX": FEW,
     "OPEN_PIECE_KEYS_MAX": (1, 2),

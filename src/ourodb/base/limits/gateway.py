@@ -42,7 +42,12 @@ LONG_SCAN_PARTS: Final = 4
 """A scan for one of so many parts of ``GATEWAY_SCAN_KEYS_MAX`` is long: its bytes cost more than its request."""
 
 GATEWAY_OLD_VALUE_KEYS: Final = 8
-"""An old value counts as so many further keys of a scan, since it costs a seek."""
+"""An old value that costs a seek counts as so many further keys of a scan."""
+PAST_STEPS_MAX: int = 16
+"""A read steps over so many entries of the history to reach a key's, before it seeks."""
+
+GATEWAY_SINGLE_GETS: int = 16
+"""A replica reads so many keys of a GET singly, and sorts the others. A scan for so many shows if those are dense."""
 
 GATEWAY_ANSWER_BYTES_MAX: int = 512 * KIB
 """An answer ends with the row that reaches this size. It also bounds the keys that one GET asks of the ranges."""

@@ -4,7 +4,7 @@
 
 /* storage/records/record.py and storage/records/key_values.py */
 enum { UNIFORM = 1, DELETION = 8, TIMESTAMP_AT = 10, VALUE_AT = 26, TOMBSTONE_BYTES = 47, MOVED_BYTES = 36, BOTH_BYTES = 63 };
-enum { STEP_BYTES = 512, GET_STEPS = 4 };
+enum { STEP_BYTES = 512, GET_STEPS = 4, SEEK_STEPS = 32, CREDIT_STEPS_MAX = 128 };
 
 /* Some bytes; the size -1 is null. */
 typedef struct {
@@ -302,30 +302,49 @@ static int has_cells(PyObject *list, Py_ssize_t size_min, int allows_none) {
     return 1;
 }
 
-static PyObject *find_records(PyObject *module, PyObject *arguments) {
-    PyObject *pairs, *keys, *pair = NULL;
-    if (!PyArg_ParseTuple(arguments, "OO!", &pairs, &PyList_Type, &keys) || !has_cells(keys, 0, 0)) return NULL;
-    if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
-    Py_ssize_t count = PyList_GET_SIZE(keys), at = 0, steps = 0, others = 0;
-    PyObject *found = PyList_New(count);
-    if (!found) return NULL;
-    for (Py_ssize_t each = 0; each < count; each++) PyList_SET_ITEM(found, each, Py_NewRef(Py_None));
-    while ((pair = PyIter_Next(pairs)) && is_pair(pair)) {
-        PyObject *record = PyTuple_GET_ITEM(pair, 1);
+/* What `find_records` has found of its keys, and what it may still spend. */
+typedef struct {
+    PyObject *keys, *found;
+    Py_ssize_t at, credit, others;
+} Search;
+
+/* Goes through one part of a scan, until it ends or the credit is spent. It may leave an exception. */
+static void search_part(Search *search, PyObject *pairs) {
+    Source source = source_of(pairs);
+    while (search->credit >= 0 && take_pair(&source)) {
         int is_other = 1;
-        for (int order = 0; order <= 0 && at < count; at += order <= 0) {
-            order = compare(cell_of(PyList_GET_ITEM(keys, at)), cell_of(PyTuple_GET_ITEM(pair, 0)));
-            if (!order) PyList_SetItem(found, at, Py_NewRef(record)), is_other = 0;
+        for (; search->at < PyList_GET_SIZE(search->keys); search->at++, search->credit += GET_STEPS) {
+            int order = compare(cell_of(PyList_GET_ITEM(search->keys, search->at)), source.key);
+            if (order > 0) break;
+            if (order < 0) continue;
+            PyObject *record = source.record_object ? Py_NewRef(source.record_object) : object_of(source.record);
+            if (!record || PyList_SetItem(search->found, search->at, record) < 0) goto end;
+            is_other = 0;
         }
-        others += is_other;
-        steps += 1 + PyBytes_GET_SIZE(record) / STEP_BYTES;
-        if (steps > GET_STEPS * (at + 1)) break;
-        Py_DECREF(pair);
+        search->others += is_other;
+        search->credit = Py_MIN(search->credit - 1 - source.record.size / STEP_BYTES, CREDIT_STEPS_MAX);
     }
-    if (PyErr_Occurred() || (pair && PyList_SetSlice(found, at, count, NULL) < 0)) Py_CLEAR(found);
-    PyObject *are_alone = pair || others ? Py_False : Py_True;
-    Py_XDECREF(pair);
-    return found ? Py_BuildValue("NO", found, are_alone) : NULL;
+end:
+    Py_XDECREF(source.key_object), Py_XDECREF(source.record_object);
+}
+
+static PyObject *find_records(PyObject *module, PyObject *arguments) {
+    PyObject *scans, *keys, *pairs;
+    if (!PyArg_ParseTuple(arguments, "OO!", &scans, &PyList_Type, &keys) || !has_cells(keys, 0, 0)) return NULL;
+    if (!PyIter_Check(scans)) return PyErr_Format(PyExc_TypeError, "the scans are an iterator");
+    Py_ssize_t count = PyList_GET_SIZE(keys);
+    Search search = {keys, PyList_New(count), .credit = GET_STEPS + SEEK_STEPS};
+    if (!search.found) return NULL;
+    for (Py_ssize_t each = 0; each < count; each++) PyList_SET_ITEM(search.found, each, Py_NewRef(Py_None));
+    while (search.credit >= 0 && !PyErr_Occurred() && (pairs = PyIter_Next(scans))) {
+        search.credit -= SEEK_STEPS;
+        if (PyIter_Check(pairs)) search_part(&search, pairs);
+        else PyErr_SetString(PyExc_TypeError, "the pairs are an iterator");
+        Py_DECREF(pairs);
+    }
+    int has_given_up = search.credit < 0;
+    if (PyErr_Occurred() || (has_given_up && PyList_SetSlice(search.found, search.at, count, NULL) < 0)) return Py_DECREF(search.found), NULL;
+    return Py_BuildValue("NO", search.found, has_given_up || search.others ? Py_False : Py_True);
 }
 
 /* Takes the item's reference. Returns 0 with an exception set if it fails, or if the item is NULL. */

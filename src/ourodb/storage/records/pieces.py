@@ -7,7 +7,7 @@ where the length -1 is null. ``key_values`` says how they are stored.
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, pairwise
 from typing import Final
 
@@ -24,7 +24,10 @@ _TOMBSTONES: Final = ((0, TOMBSTONE_BYTES), (DELETION, 36), (DELETION, 63))
 STEP_BYTES: Final = 512
 """A scan's step costs as much as reading so many more bytes."""
 GET_STEPS: Final = 4
-"""A get costs as much as so many steps."""
+SEEK_STEPS: Final = 32
+"""A get, and the seek for a further part of a scan, cost as much as so many steps."""
+CREDIT_STEPS_MAX: Final = 128
+"""However much a scan has saved among dense keys, it spends at most so many steps on the gap after them."""
 
 _LENGTH: Final = struct.Struct(">i")
 _NULL: Final = _LENGTH.pack(-1)
@@ -143,20 +146,26 @@ def take_tombstones(pairs: Pairs, most: int, /) -> tuple[list[bytes], list[int],
     return keys, times, True
 
 
-def find_records(pairs: Pairs, keys: list[bytes], /) -> tuple[list[bytes | None], bool]:
-    """Take the records of the first of some ascending keys from a scan, as long as that is cheaper than gets.
+def find_records(scans: Iterator[Pairs], keys: list[bytes], /) -> tuple[list[bytes | None], bool]:
+    """Take the records of the first of some ascending keys from the parts of a scan, while that is cheaper than gets.
 
     Also returns whether the scan has ended without any other key.
     """
     found: list[bytes | None] = []
-    steps = others = 0
-    for stored_key, record in pairs:
-        while len(found) < len(keys) and keys[len(found)] <= stored_key:
-            found.append(record if keys[len(found)] == stored_key else None)
-        others += not found or keys[len(found) - 1] != stored_key
-        steps += 1 + len(record) // STEP_BYTES
-        if steps > GET_STEPS * (len(found) + 1):
+    others = 0
+    credit = GET_STEPS + SEEK_STEPS
+    for pairs in scans:
+        credit -= SEEK_STEPS
+        if credit < 0:
             return found, False
+        for stored_key, record in pairs:
+            while len(found) < len(keys) and keys[len(found)] <= stored_key:
+                found.append(record if keys[len(found)] == stored_key else None)
+                credit += GET_STEPS
+            others += not found or keys[len(found) - 1] != stored_key
+            credit = min(credit - 1 - len(record) // STEP_BYTES, CREDIT_STEPS_MAX)
+            if credit < 0:
+                return found, False
     return found + [None] * (len(keys) - len(found)), not others
 
 

@@ -334,11 +334,6 @@ class PastStore:
         found = self._before(key)
         return self._store.get(family, key) if found is _MISSING else found  # type: ignore[return-value]
 
-    def value_before(self, key: bytes, present: bytes) -> bytes | None:
-        """``get`` for a caller that has the present value."""
-        found = self._before(key)
-        return found if found is None or isinstance(found, bytes) else present
-
     def fetch(self, family: int, key: bytes, done: Callable[[bytes | None | Exception], None]) -> None:
         """See ``Store``."""
 

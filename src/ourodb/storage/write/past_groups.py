@@ -20,7 +20,7 @@ from ourodb.base.checksum import crc32
 from ourodb.base.ports import Store
 from ourodb.errors import StoreError
 from ourodb.storage.engine.families import PAST
-from ourodb.storage.records.key_values import SPACE_BYTES
+from ourodb.storage.records.key_values import AFTER_PREFIX, SPACE_BYTES, space_prefix
 from ourodb.storage.records.pieces import decode_cells, encode_piece, key_of, position_of, single_entries
 from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.write.past import GROUPS, Past
@@ -77,6 +77,13 @@ def _group_from(store: Store, prefix: bytes, key: bytes) -> dict[bytes, bytes]:
     return {}
 
 
+def _after_group_before(store: Store, prefix: bytes, key: bytes) -> bytes:
+    """The bound just after the last group that ends before a key; empty if there is none."""
+    for name, _ in store.scan(PAST, prefix, prefix + key, reverse=True):
+        return name[len(prefix) : -8] + b"\x00"
+    return b""
+
+
 def decode_group(value: bytes) -> dict[bytes, bytes]:
     """The old records of a group, by their ascending stored keys."""
     cells = cast("list[bytes]", decode_cells(lz4.block.decompress(value)))
@@ -95,26 +102,45 @@ class EarlierRecords:
         self._store = store
         self._past = past
         self._at_us = at_us
-        self._known: dict[bytes, tuple[bytes, bytes, dict[bytes, bytes]]] = {}
-        """By the prefix of some groups: the first and the last key of a span, and all its old records."""
+        self._known: dict[int, tuple[bytes, bytes, dict[bytes, bytes]]] = {}
+        """By the time of a change: the first and the last key of a span in one space, and its grouped old records."""
 
     def take_back(self, key: bytes, record: bytes | None) -> bytes | None:
-        """Go on from what ``PastStore`` gives. None: the key had no record, since its first one has no old one."""
+        """Go on from a key's first single entry after the moment, or else from its present record.
+
+        None: the key had no record, since its first one has no old one.
+        """
         while record is not None and (changed_us := greatest_timestamp(record)) > self._at_us:
-            record = None
-            for period in self._past.around(changed_us):
-                record = record or self._group_at(
-                    _prefix(period, key, changed_us.to_bytes(8, "big")), key
-                ).get(key)
+            self.work += 1
+            known = self._known.get(changed_us)
+            if known is None or key < known[0] or key > known[1]:
+                if len(self._known) >= limits.READ_GROUPS_MAX:
+                    self._known.clear()
+                descends = known is not None and key < known[0]
+                known = self._known[changed_us] = self._read_around(key, changed_us, descends)
+            record = known[2].get(key)
         return record
 
-    def _group_at(self, prefix: bytes, key: bytes) -> dict[bytes, bytes]:
-        self.work += 1
-        known = self._known.get(prefix)
-        if known is None or not known[0] <= key <= known[1]:
-            if len(self._known) >= limits.READ_GROUPS_MAX:
-                self._known.clear()
+    def _read_around(
+        self, key: bytes, changed_us: int, descends: bool
+    ) -> tuple[bytes, bytes, dict[bytes, bytes]]:
+        """Return an entry of ``_known`` for a key.
+
+        Args:
+            descends: lower keys will probably follow. If this key lies before its group, the span then reaches down to
+                the previous group, or else each of those keys would need a seek to learn that it has no old record.
+        """
+        first = space_prefix(key)
+        last = first + AFTER_PREFIX
+        records: dict[bytes, bytes] = {}
+        for period in self._past.around(changed_us):
+            prefix = _prefix(period, key, changed_us.to_bytes(8, "big"))
             group = _group_from(self._store, prefix, key)
             self.work += limits.GATEWAY_OLD_VALUE_KEYS + len(group) // 2
-            known = self._known[prefix] = min([key, *group]), max(group, default=_AFTER_KEYS), group
-        return known[2]
+            low = min(key, next(iter(group), key))
+            if descends and low == key and key not in group:
+                low = _after_group_before(self._store, prefix, key)
+                self.work += limits.GATEWAY_OLD_VALUE_KEYS
+            first, last = max(first, low), min(last, max(group, default=last))
+            records.update(group)
+        return first, last, records

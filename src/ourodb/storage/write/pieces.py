@@ -113,7 +113,7 @@ def dense_records(store: Store, keys: list[bytes]) -> list[bytes | None]:
 def _scanned(store: Store, keys: list[bytes]) -> tuple[list[bytes | None], bool]:
     if len(keys) < limits.UNREAD_PIECE_KEYS_MIN:
         return [], False
-    return find_records(store.scan(DATA, keys[0], keys[-1] + b"\x00"), keys)
+    return find_records(iter([store.scan(DATA, keys[0], keys[-1] + b"\x00")]), keys)
 
 
 def _get_rest(store: Store, keys: list[bytes], records: list[bytes | None]) -> Wait | None:

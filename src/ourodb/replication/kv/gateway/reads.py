@@ -100,19 +100,10 @@ class KeysRead:
 
     def start(self) -> None:
         read, keys = self._read, self._keys
-        parts: dict[int, tuple[Range, list[int], list[bytes]]] = {}
-        for place, key in enumerate(keys):
-            position = position_of(key)
-            range_ = read.ranges.at(position)
-            part = parts.get(range_.id)
-            if part is None:
-                parts[range_.id] = range_, [place], [position]
-            else:
-                part[1].append(place)
-                part[2].append(position)
+        parts = _divide(read.ranges, [position_of(key) for key in keys])
         self._values = [None] * len(keys)
         self._known, self._awaited, self._refusal = len(keys), len(parts), None
-        for range_, places, positions in parts.values():
+        for range_, places, positions in parts:
             share = limits.GATEWAY_ANSWER_BYTES_MAX * len(places) // len(keys)
             item = Get(positions, read.at_us, read.is_newest, share, read.is_strict)
             read.ranges.ask(
@@ -145,6 +136,23 @@ class KeysRead:
             room -= len(self._values[count] or b"")
             count += 1
         self._read.done(OK, [encode_cells(self._values[:count])], MORE if count < self._wanted else 0)
+
+
+def _divide(ranges: SeatRanges, positions: list[bytes]) -> list[tuple[Range, list[int], list[bytes]]]:
+    """Return each range that has some of the positions, with their places in the list and the positions themselves."""
+    lowest = ranges.at(min(positions))
+    if lowest.end is None or max(positions) < lowest.end:
+        return [(lowest, list(range(len(positions))), positions)]
+    parts: dict[int, tuple[Range, list[int], list[bytes]]] = {}
+    for place, position in enumerate(positions):
+        range_ = ranges.at(position)
+        part = parts.get(range_.id)
+        if part is None:
+            parts[range_.id] = range_, [place], [position]
+        else:
+            part[1].append(place)
+            part[2].append(position)
+    return list(parts.values())
 
 
 class SpanRead:

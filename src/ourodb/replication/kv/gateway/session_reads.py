@@ -221,11 +221,17 @@ class ClientRead:
             raise Refused("the snapshot is older than the cluster, or than its last restore", HISTORY_GONE)
         spaces, room = self._context.spaces, limits.GATEWAY_ANSWER_BYTES_MAX
         is_loaded = self._is_loaded(keys[0])
+        checked_space = b""
         for place, key in enumerate(keys):
             room -= len(key)
-            if place and (room < 0 or self._is_loaded(key) != is_loaded):
+            if place and room < 0:
+                return keys[:place]
+            if len(checked_space) == SPACE_BYTES and key.startswith(checked_space):
+                continue
+            if self._is_loaded(key) != is_loaded:
                 return keys[:place]
             spaces.check_moment(key, self._at_us, is_past)
+            checked_space = key[:SPACE_BYTES]
         return keys
 
     def _is_loaded(self, key: bytes) -> bool:

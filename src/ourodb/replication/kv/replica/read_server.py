@@ -315,10 +315,11 @@ class SeatReadServer:
         try:
             versions = Versions(replica, self._table(), item.at_us, item.is_newest)
             versions.check_tombstones(self._ports.clock.wall_us(), item.is_strict)
-            if isinstance(item, Scan):
+            if isinstance(item, Scan) or len(item.positions) > limits.GATEWAY_SINGLE_GETS:
                 # The store adds up the time of slow seeks in each pass of the event loop, and further scans are put off
                 # above a limit. Schedule the end of this pass, which resets that sum.
                 self._ports.arm()
+            if isinstance(item, Scan):
                 if not item.checker:
                     versions.scan(item, answer)
                 elif _has_later_intents(replica, item) or versions.has_changed(

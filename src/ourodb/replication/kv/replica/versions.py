@@ -1,9 +1,12 @@
 """Reads one replica's keys as of a moment (a snapshot timestamp).
 
 A key's record has the time of its last change, and a deleted key keeps a tombstone as long as history lasts. So a read
-goes through the present records, and looks up an old value (``storage.write.past``) only for a record that is newer
-than the moment. A replica that has fetched its rows after the moment can thus still give all that haven't changed.
-A scan jumps over runs of earlier tombstones (``storage.purge.dead_spans``).
+goes through the present records, and looks up an old value (``storage.write.old_records``) only for a record that is
+newer than the moment. A replica that has fetched its rows after the moment can thus still give all that haven't
+changed. A scan jumps over runs of earlier tombstones (``storage.purge.dead_spans``).
+
+A get of many keys may scan too (``sorted_reads``). It shows only its own keys, so the intents and the history of the
+keys in between don't matter to it.
 """
 
 from __future__ import annotations
@@ -12,8 +15,9 @@ from collections.abc import Iterator
 from typing import Final
 
 from ourodb.base import limits
-from ourodb.base.ports import Later, Pairs
+from ourodb.base.ports import LATER, Later
 from ourodb.replication.kv.messages.read_messages import Get, ReadReply, Scan
+from ourodb.replication.kv.replica.sorted_reads import Records, read_sorted, scans_of
 from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.families import DATA
@@ -21,12 +25,12 @@ from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.keys import ROW_BYTE
-from ourodb.storage.records.pieces import copy_rows, encode_cells, key_of, position_of
+from ourodb.storage.records.pieces import VALUE_AT, copy_rows, encode_cells, key_of, position_of
 from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.rows import TableRows
 from ourodb.storage.write.apply import wait_for
 from ourodb.storage.write.checked_spans import CheckedSpans
-from ourodb.storage.write.past_groups import EarlierRecords
+from ourodb.storage.write.old_records import OldRecords
 
 EVER_US: Final = 1 << 61
 
@@ -41,14 +45,14 @@ class Versions:
     Its reads raise ``NotKept`` if the replica lacks the old versions, or the store's errors.
     """
 
-    __slots__ = ("_at_us", "_checked_keys", "_earlier", "_may_be_newer", "_replica", "_rows")
+    __slots__ = ("_at_us", "_checked_keys", "_may_be_newer", "_old", "_replica", "_rows")
 
     def __init__(self, replica: RangeReplica, rows: TableRows, at_us: int, is_newest: bool) -> None:
         self._replica = replica
         self._rows = rows
         self._at_us = at_us
         self._checked_keys = 0
-        self._earlier: EarlierRecords | None = None
+        self._old: OldRecords | None = None
         self._may_be_newer = not is_newest and at_us < replica.last_us
 
     def check_tombstones(self, wall_us: int, is_strict: bool) -> None:
@@ -73,27 +77,79 @@ class Versions:
     def get(self, item: Get, answer: ReadReply) -> Wait | None:
         """Fill in the values of the requested keys as of the snapshot; of only the first keys if the answer gets full.
 
+        The first few keys are read singly, which shows what a key costs in bytes and in work on the history. The others
+        follow in sorted batches, each of as many keys as the answer should have room for.
+
         If some keys aren't in memory, return what to wait for. The caller then discards the answer, and reads again.
         """
-        store, prefix, room = self._rows.store, self._rows.use.incarnation, item.bytes_max
-        values = answer.values
+        positions, values = item.positions, answer.values
         cold: dict[bytes, None] = {}
-        for position in item.positions:
+        room = self._get_singly(positions[: limits.GATEWAY_SINGLE_GETS], item.bytes_max, values, cold)
+        while len(values) < len(positions) and not cold and not self._is_full(room):
+            done, work = len(values), self._group_work()
+            by_bytes = done * room // (item.bytes_max - room + 1)
+            by_work = done * (limits.GATEWAY_SCAN_KEYS_MAX - work) // (work + 1)
+            batch = positions[done : done + min(by_bytes, by_work) + 1]
+            room = self._get_sorted(batch, room, values, cold)
+            if len(values) < done + len(batch):
+                break
+        return wait_for(self._rows.store, cold) if cold else None
+
+    def _is_full(self, room: int) -> bool:
+        return room <= 0 or self._group_work() >= limits.GATEWAY_SCAN_KEYS_MAX
+
+    def _get_singly(
+        self, positions: list[bytes], room: int, values: list[bytes | None], cold: dict[bytes, None]
+    ) -> int:
+        """Add the values of the first positions, and the stored keys that aren't in memory. Return the room left."""
+        store, prefix = self._rows.store, self._rows.use.incarnation
+        for position in positions:
             stored_key = prefix + position + ROW_BYTE
             record = store.get(DATA, stored_key)
             if isinstance(record, Later):
                 cold[stored_key] = None
-                if len(cold) == limits.FETCHES_AT_ONCE_MAX:
-                    break
                 continue
             if record is not None and self._is_newer(record) and not cold:
                 record = self._old_record(stored_key, record)
             value = None if record is None else value_of(record)
             values.append(value or None)
             room -= len(value or b"")
-            if room <= 0 or self._group_work() >= limits.GATEWAY_SCAN_KEYS_MAX:
+            if self._is_full(room):
                 break
-        return wait_for(store, cold) if cold else None
+        return room
+
+    def _get_sorted(
+        self, positions: list[bytes], room: int, values: list[bytes | None], cold: dict[bytes, None]
+    ) -> int:
+        """As ``_get_singly``, but read the keys in ascending order.
+
+        The batch may cost far more than the first keys have suggested. The read then stops at twice the answer's
+        limits, which leaves gaps in the caller's order. An answer has only leading keys, so it ends at the first gap.
+        """
+        prefix, dead_spans = self._rows.use.incarnation, self._rows.use.dead_spans
+        assert dead_spans is not None
+        places = sorted(range(len(positions)), key=positions.__getitem__)
+        keys = [prefix + positions[place] + ROW_BYTE for place in places]
+        at_us = self._at_us if self._may_be_newer else EVER_US
+        # A record is a little longer than its value, which alone counts in an answer.
+        records = read_sorted(self._rows.store, dead_spans, at_us, keys, 2 * room + VALUE_AT * len(keys))
+        found: Records = [LATER] * len(positions)
+        for at, record in enumerate(records):
+            if isinstance(record, Later):
+                if len(cold) < limits.FETCHES_AT_ONCE_MAX:
+                    cold[keys[at]] = None
+                continue
+            if record is not None and self._is_newer(record) and not cold:
+                if self._group_work() >= 2 * limits.GATEWAY_SCAN_KEYS_MAX:
+                    break
+                record = self._old_record(keys[at], record)
+            found[places[at]] = value_of(record) or None
+        for value in found:
+            if isinstance(value, Later) or room <= 0:
+                break
+            values.append(value)
+            room -= 0 if value is None else len(value)
+        return room
 
     def scan(self, item: Scan, answer: ReadReply) -> None:
         """Fill in the answer's rows as of the snapshot.
@@ -107,7 +163,9 @@ class Versions:
         at_us = self._at_us if self._may_be_newer else EVER_US
         dead_spans = self._rows.use.dead_spans
         assert dead_spans is not None
-        scans = self._scans(item, dead_spans, at_us)
+        scans = scans_of(
+            self._rows.store, self._parts(item, dead_spans, at_us), is_long(item), item.is_backward
+        )
         pairs = next(scans, None)
         copied_up_to_us = 0 if has_times else at_us
         while pairs is not None:
@@ -121,9 +179,9 @@ class Versions:
             if not passed or (rows < rows_max and room > 0 and keys_left > 0):
                 keys_left -= 1
                 if self._is_newer(record):
-                    work = self._group_work()
-                    record = self._old_record(stored_key, record) or b""
-                    keys_left -= limits.GATEWAY_OLD_VALUE_KEYS + self._group_work() - work
+                    work = self._history_work()
+                    record = self._old_record(stored_key, record, item.is_backward) or b""
+                    keys_left -= self._history_work() - work
                 if value := value_of(record):
                     key = key_of(stored_key)
                     if has_times:
@@ -173,17 +231,6 @@ class Versions:
                     return False
         return False
 
-    def _scans(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[Pairs]:
-        store, is_backward = self._rows.store, item.is_backward
-        parts = self._parts(item, dead_spans, at_us)
-        # PostgreSQL's own cache keeps the rows of a long scan.
-        scan_once = getattr(store, "scan_once", None) if is_long(item) and not is_backward else None
-        if scan_once is not None:
-            yield from scan_once(parts)
-        else:
-            for start, end in parts:
-                yield store.scan(DATA, start, end, reverse=is_backward)
-
     def _parts(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[tuple[bytes, bytes]]:
         prefix = self._rows.use.incarnation
         for first, last in item.spans or [(item.start, item.end)]:
@@ -192,14 +239,16 @@ class Versions:
     def _is_newer(self, record: bytes) -> bool:
         return self._may_be_newer and greatest_timestamp(record) > self._at_us
 
-    def _old_record(self, stored_key: bytes, present: bytes) -> bytes | None:
-        past = self._rows.use.past
-        if past is None or self._at_us < self._replica.past_since_us:
-            raise NotKept
-        record = past.at(self._at_us).value_before(stored_key, present)
-        if self._earlier is None:
-            self._earlier = EarlierRecords(self._rows.store, past, self._at_us)
-        return self._earlier.take_back(stored_key, record)
+    def _old_record(self, stored_key: bytes, present: bytes, is_backward: bool = False) -> bytes | None:
+        if self._old is None:
+            past = self._rows.use.past
+            if past is None or self._at_us < self._replica.past_since_us:
+                raise NotKept
+            self._old = OldRecords(self._rows.store, past, self._at_us, is_backward)
+        return self._old.find(stored_key, present)
+
+    def _history_work(self) -> int:
+        return 0 if self._old is None else self._old.work
 
     def _group_work(self) -> int:
-        return 0 if self._earlier is None else self._earlier.work
+        return 0 if self._old is None else self._old.group_work
