@@ -1,0 +1,96 @@
+"""A statement's round trips grow by the thousand rows, whatever its plan and its constraints.
+
+Each shape runs on few rows and on many, here and on a plain PostgreSQL. One server makes the tables, so that the
+second, which runs the statement, has none of their rows in its cache. The third reads the outcome.
+"""
+
+from __future__ import annotations
+
+import io
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import ExitStack, closing
+from typing import Any
+
+import psycopg2
+import pytest
+from tests.postgres.servers.shapes import SHAPES, TABLES, Shape
+from tests.postgres.tables.sessions import run
+from tests.postgres.test_reports import metrics
+
+from ourodb.testing.ring import RingNode
+
+FEW, MANY = 200, 2000
+FURTHER_TRIPS_MAX = 10
+TIMESTAMP_LASTS_S = 0.1
+"""After so long, the next query of a foreign key's trigger asks for a new timestamp."""
+EXTENSIONS = "CREATE EXTENSION citext; CREATE EXTENSION btree_gist"
+
+
+@pytest.fixture(scope="module")
+def sessions(all_serving, plain_postgres) -> Iterator[list[Any]]:
+    """One session on each server, and then one on a plain PostgreSQL."""
+    with all_serving.postgres_database() as url, ExitStack() as stack:
+        name = url.partition("?")[0].rpartition("/")[2]
+        urls = [all_serving.postgres_url(name, node=node) for node in range(3)]
+        urls.append(plain_postgres.url(plain_postgres.new_database()))
+        opened = [stack.enter_context(closing(psycopg2.connect(each))) for each in urls]
+        for session in opened:
+            session.autocommit = True
+        for session in (opened[0], opened[-1]):
+            run(session, EXTENSIONS)
+        yield opened
+
+
+def creation(shape: Shape, schema: str, count: int) -> str:
+    names = shape.tables.split()
+    tables = "; ".join(TABLES[name].format(n=count) for name in names)
+    return f"CREATE SCHEMA {schema}; SET search_path = {schema}, public; {tables}; ANALYZE {', '.join(names)}"
+
+
+def execute(session: Any, shape: Shape, count: int) -> Any:
+    """Run and commit the statement. Returns its sorted rows, or else how many it has changed."""
+    rows = [shape.row.format(old=i, new=2 * count + i, mixed=3 * count // 2 + i) for i in range(1, count + 1)]
+    if shape.statement.startswith("COPY"):
+        with session.cursor() as cursor:
+            cursor.copy_expert(shape.statement, io.StringIO("\n".join(rows)))
+            return cursor.rowcount
+    ids = ", ".join(str(i) for i in range(2, 2 * count + 1, 2))
+    result = run(session, shape.statement.format(n=count, rows=", ".join(rows), ids=ids))
+    return sorted(result) if isinstance(result, list) else result
+
+
+def contents(session: Any, shape: Shape, schema: str) -> dict[str, list[Any]]:
+    """The rows of the shape's tables, without their random tokens."""
+    query = "SET timezone = UTC; SELECT (to_jsonb(t) - 'token')::text FROM {}.{} t"
+    return {name: sorted(run(session, query.format(schema, name))) for name in shape.tables.split()}
+
+
+def count_waits(node: RingNode) -> int:
+    """How often the sessions of a server have waited for an answer. Unlike EXPLAIN, this includes commits."""
+    return int(sum(count for name, count in metrics(node).items() if name.startswith("waits_total")))
+
+
+@pytest.mark.parametrize("name", SHAPES)
+def test_ten_times_the_rows_take_at_most_ten_more_round_trips(all_serving, sessions, name):
+    shape, (maker, writer, reader, plain) = SHAPES[name], sessions
+    schemas = {count: f"shape_{uuid.uuid4().hex}" for count in (FEW, MANY)}
+    for session in (maker, plain):
+        run(session, "; ".join(creation(shape, schema, count) for count, schema in schemas.items()))
+    trips, took_s = {}, {}
+    for count, schema in schemas.items():
+        for session in (writer, plain):
+            run(session, f"SET search_path = {schema}, public")
+        before, began = count_waits(all_serving.nodes[1]), time.monotonic()
+        result = execute(writer, shape, count)
+        took_s[count] = time.monotonic() - began
+        trips[count] = count_waits(all_serving.nodes[1]) - before
+        assert result
+        assert result == execute(plain, shape, count)
+        assert contents(reader, shape, schema) == contents(plain, shape, schema)
+    has_triggers = any("REFERENCES" in TABLES[table] for table in shape.tables.split())
+    renewals = int(took_s[MANY] / TIMESTAMP_LASTS_S) if has_triggers else 0
+    print(f"{name}: {trips}, of which up to {renewals} renew a timestamp")
+    assert trips[FEW] > 0
+    assert trips[MANY] - renewals <= trips[FEW] + FURTHER_TRIPS_MAX
