@@ -43,6 +43,8 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "DEAD_SPAN_KEYS": (1, 2),
     "AFFINITY_STEPS": (4, 16),
     "LOCK_COPY_PART_BYTES": (128, 512),
+    "MERGED_BLOCKS_MAX": (0, 1),
+    "REWRITTEN_BLOCK_BYTES_MAX": (1, 256),
 }
 """The knobs that only open transactions meet."""
 

@@ -254,7 +254,7 @@ def test_a_scan_of_many_spans_resolves_them_together_and_nothing_between(far: Se
     """With a log entry for each span, ANALYZE after a large deletion would take minutes."""
     rows = [key(number, 2) for number in range(40)]
     far.node(2).lock_server.shared.recovery.check_flushed = lambda replica: None
-    flushed(far.connect(), dict.fromkeys(rows, NEW)).commit({})
+    flushed(flushed(far.connect(), dict.fromkeys(rows[:20], NEW)), dict.fromkeys(rows[20:], NEW)).commit({})
     answer = far.connect().ok(SCAN, rows[::2])
     wanted = [row for at, row in enumerate(rows) if at % 4 < 2]
     assert answer.cells[: 2 * len(wanted) : 2] == far.stored(2, space(2)) == wanted

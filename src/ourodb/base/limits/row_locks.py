@@ -102,6 +102,11 @@ ANY_BYTES: Final = 1 << 60
 OPEN_PIECES_AT_ONCE_MAX: Final = 4
 """Pieces in flight of a commit or a load with more keys than one piece takes."""
 
+MERGED_BLOCKS_MAX: int = 8
+"""Flushed locks are merged into at most so many earlier blocks. To rewrite more would cost more than single intents."""
+REWRITTEN_BLOCK_BYTES_MAX: int = 4 * MIB
+"""One entry resolves scattered keys out of blocks of up to this size in all, which each replica then rewrites."""
+
 RESOLUTIONS_AT_ONCE_MAX: Final = 2
 """Pieces of flushed intents that one node resolves at a time while no request waits for them."""
 RESOLUTION_REST_FACTOR: Final = 2

@@ -166,6 +166,8 @@ ZONE_PLACEMENT: Final = RELEASE_6
 
 FLUSH_REQUESTS: Final = RELEASE_7
 """A leader whose lock table is full asks gateways to flush."""
+INTENT_BLOCKS: Final = RELEASE_7
+"""Flushed locks and values are logged and stored in blocks."""
 EARLY_READ_CHECKS: Final = RELEASE_7
 """Leaders remember the checks of a large read set that precede its commit."""
 CLOCK_STEPS: Final = RELEASE_7

@@ -17,7 +17,7 @@ from ourodb.replication.kv.gateway.step_sender import ReplyToClient, is_stuck
 from ourodb.replication.kv.messages import protocol, step_requests, steps
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.ranges.client.requests import RETRY_MS
-from ourodb.replication.ranges.replica.pieces import packed
+from ourodb.replication.ranges.replica.packing import packed
 from ourodb.storage.records.pieces import cut_piece, decode_cells, position_of
 
 

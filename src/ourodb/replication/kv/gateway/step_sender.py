@@ -6,6 +6,7 @@ by the ranges as they are then, and sent again.
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable
 from functools import partial
 from typing import Final
@@ -17,8 +18,10 @@ from ourodb.replication.kv.messages.protocol import ClientStatus
 from ourodb.replication.kv.messages.steps import Reply, StepKind
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.ranges.client.requests import RETRY_MS
+from ourodb.replication.ranges.replica.intent_blocks import block_of
 from ourodb.replication.ranges.write_messages import RowRequest
 from ourodb.storage.records.key_values import value_of
+from ourodb.storage.records.pieces import cut_piece, encode_piece
 
 ReplyToClient = Callable[[ClientStatus, int, list[bytes | None]], None]
 """Takes the status, the moment and the cells of an answer to the client."""
@@ -47,6 +50,7 @@ class StepSender:
 
     Attributes:
         mode, flags, holder_xid, undo_from, flush_number, at_us: the arguments of its kind of step (``step_requests``).
+        values: for a ``FLUSH`` that sends blocks, the value of each key; else empty.
         on_piece: called with the keys and the reply of each piece that is done, waits, or finds no room.
         has_repeated: a piece has been sent again.
         is_paused: it sends nothing until ``unpause``.
@@ -62,6 +66,7 @@ class StepSender:
         self.keys = keys
         self.mode = protocol.KEY_SHARE
         self.flags = self.holder_xid = self.undo_from = self.flush_number = self.at_us = 0
+        self.values: list[bytes | None] = []
         self.on_piece: Callable[[list[bytes], Reply], None] | None = None
         self.has_repeated = self.is_paused = False
         self._on_paused: Callable[[], None] | None = None
@@ -97,8 +102,11 @@ class StepSender:
             if end < last:
                 self._spans.append((end, last))
             self._in_flight += 1
-            piece_end = self._handle.piece_end(self.keys, start, end, self._step == steps.INTEND)
-            self._send(self.keys[start:piece_end], start, end)
+            if self.values:
+                self._send_block(start, end)
+            else:
+                piece_end = self._handle.piece_end(self.keys, start, end, self._step == steps.INTEND)
+                self._send(self.keys[start:piece_end], start, end)
 
     @property
     def _locks_first_free(self) -> bool:
@@ -126,6 +134,18 @@ class StepSender:
         assert len(piece) == 1 or piece == sorted(piece), "the keys of a step ascend"
         request = self._request_for(piece, start + len(piece) < end)
         self._leaders.send(request, partial(self._on_reply, piece, start, end))
+
+    def _send_block(self, start: int, end: int) -> None:
+        """Send as many of the values from index ``start`` to ``end`` as fit into one block."""
+        handle, until = self._handle, min(end, start + limits.OPEN_PIECE_KEYS_MAX)
+        piece = encode_piece(self.keys[start:until], self.values[start:until])
+        size, last, _ = cut_piece(piece, until - start, limits.OPEN_PIECE_BYTES_MAX, None)
+        keys = self.keys[start : bisect_right(self.keys, last, start, until)]
+        block = block_of(piece[:size], len(keys)).data
+        request = step_requests.block_flush(
+            handle.id, handle.next_number(), keys[0], last, block, handle.anchor
+        )
+        self._leaders.send(request, partial(self._on_reply, keys, start, end))
 
     def _request_for(self, keys: list[bytes], has_next_piece: bool) -> RowRequest:
         step, handle = self._step, self._handle

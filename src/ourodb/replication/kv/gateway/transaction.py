@@ -30,7 +30,7 @@ from ourodb.replication.kv.gateway.serving_mode import ServingMode
 from ourodb.replication.kv.gateway.step_sender import ReplyToClient, StepSender, ignore
 from ourodb.replication.kv.messages import protocol, steps
 from ourodb.replication.kv.messages.invalidations import Span
-from ourodb.replication.kv.messages.protocol import LockMode
+from ourodb.replication.kv.messages.protocol import ClientStatus, LockMode
 from ourodb.replication.kv.messages.server_messages import ENDING, HOLDING, HolderAnswer
 from ourodb.replication.kv.messages.steps import Reply
 from ourodb.replication.kv.replica.lock_room import largest_holders
@@ -592,17 +592,38 @@ class Transaction:
         keys.
         """
         handle = self._ensure_handle()
+        as_blocks = bool(values) and self._leaders.supports(features.INTENT_BLOCKS)
         if self._failure is not None:
             answer_failure(answer, self._failure)
         elif self._is_occupied():
             self._next = partial(self.flush, keys, values, answer)
+        elif as_blocks and not all(map(protocol.is_catalog_key, self._modes)):
+            # A block names no grants, so its leader can't tell whether the transaction has lost the lock on one of its
+            # keys. A flush of the remaining locks does notice that, and afterwards no lock can be lost.
+            self.flush([], [], partial(self._on_last_locks_flushed, keys, values, answer))
         elif keys := keys or sorted([key for key in self._modes if not protocol.is_catalog_key(key)]):
             flushes = self._flushes = self._flushes or Flushes(self._leaders, handle)
             if not values:
                 self._hand_over_savepoints(flushes, set())
-            flushes.send(keys, values, partial(self._on_flush_reply, keys, answer))
+            flushes.send(
+                keys, values, partial(self._on_flush_reply, [] if as_blocks else keys, answer), as_blocks
+            )
         else:
             answer(protocol.OK, 0, [])
+
+    def _on_last_locks_flushed(
+        self,
+        keys: list[bytes],
+        values: list[bytes | None],
+        answer: ReplyToClient,
+        status: ClientStatus,
+        at_us: int,
+        cells: list[bytes | None],
+    ) -> None:
+        if status == protocol.OK:
+            self.flush(keys, values, answer)
+        else:
+            answer(status, at_us, cells)
 
     def _hand_over_savepoints(self, flushes: Flushes, kept: set[bytes]) -> None:
         """Before a flush of locks, move their savepoint bookkeeping from ``_taken`` to ``flushes``.
@@ -611,21 +632,22 @@ class Transaction:
         savepoints of the kept locks too: it accepts savepoints only in ascending order, so it couldn't add them when a
         later flush takes those locks.
         """
-        before, self._taken = self._taken, []
+        before, self._taken, noted = self._taken, [], -1
         for taken in before:
             is_of_catalog = protocol.is_catalog_key(taken[2])
             if is_of_catalog or taken[2] in kept:
                 self._taken.append(taken)
-            if not is_of_catalog:
-                flushes.note_lock(taken[0], taken[1])
+            if not is_of_catalog and taken[0] != noted:
+                noted = taken[0]
+                flushes.note_lock(noted, taken[1])
 
-    def _on_flush_reply(self, keys: list[bytes], answer: ReplyToClient, reply: Reply) -> None:
+    def _on_flush_reply(self, unlocked: list[bytes], answer: ReplyToClient, reply: Reply) -> None:
         self._ensure_handle().writes = {}
         if reply.status != steps.DONE:
             self._failure = reply
             answer_failure(answer, reply)
             return
-        for key in keys:
+        for key in unlocked:
             if key in self._modes:
                 self._forget(key)
         answer(protocol.OK, 0, [])

@@ -151,6 +151,23 @@ def flush(
     )
 
 
+def block_flush(
+    transaction: bytes, number: int, first: bytes, last: bytes, block: bytes, status_key: bytes
+) -> RowRequest:
+    """Build a ``FLUSH`` whose values are already encoded as a block, from the key ``first`` to ``last``.
+
+    It names no grants, so the transaction must have flushed its locks on these keys before.
+    """
+    return RowRequest(
+        steps.FLUSH, transaction, number, [first, last], (), [block], status_key, mode=steps.PACKED
+    )
+
+
+def flushed_block_of(request: RowRequest) -> bytes | None:
+    """Return the block of a ``block_flush``; None for any other request."""
+    return _only_value(request) if request.step == steps.FLUSH and request.mode == steps.PACKED else None
+
+
 def status_key_of(request: RowRequest) -> bytes:
     """Return the status key of the large transaction that sends a ``FLUSH``.
 

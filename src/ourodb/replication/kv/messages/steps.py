@@ -48,7 +48,7 @@ LOAD: Final = StepKind(8)
 RELEASE: Final = StepKind(9)
 """End a wait, and remove the locks and intents of a transaction that writes nothing after all."""
 FLUSH: Final = StepKind(17)
-"""As ``PREPARE``, but make flushed intents. From ``RELEASE_6`` on."""
+"""As ``PREPARE``, but make flushed intents. From ``RELEASE_6`` on. See also ``PACKED``."""
 ROLL_BACK: Final = StepKind(18)
 """Undo the flushed locks of the requests from ``undo_from`` on, at the first positions of a span. The
 reply has the position at which to go on. From ``RELEASE_6`` on.
@@ -82,7 +82,9 @@ LOCKED: Final = 0
 """In place of a value: the key is only locked."""
 
 PACKED: Final = 1
-"""From ``RELEASE_5`` on, the mode of a ``LOAD`` that has its first and last key, and a packed piece as its value."""
+"""From ``RELEASE_5`` on, the mode of a ``LOAD`` that has its first and last key, and a packed piece as its value.
+From ``RELEASE_7`` on, also that of a ``FLUSH`` with these two keys, and a block of values.
+"""
 
 # Statuses
 

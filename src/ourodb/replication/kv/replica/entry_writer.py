@@ -55,7 +55,7 @@ class EntryWriter:
 
     def _propose_values(self, change: Change) -> None:
         step = self._step
-        change.space = step_entries.room_for_values(step.request)
+        change.space = step_entries.room_for_values(step)
         step.store.lead(step.replica, change, step.positions[0])
 
     def _make_if_valid(self, make: MakeEntry) -> Sequence[Mutation]:

@@ -20,12 +20,12 @@ from ourodb.replication.kv.messages.steps import TransactionStatus
 from ourodb.replication.kv.replica.flushing import key_at
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver
 from ourodb.replication.kv.replica.leader_step import intents_of
-from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, Found, has_write
+from ourodb.replication.ranges.replica.flushed_intents import Batch, FlushedIntents, IntentReader, has_write
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.pieces import position_of
 
-Encounter = tuple[FlushedIntents, Callable[[], Found], bytes]
+Encounter = tuple[FlushedIntents, Callable[[], Batch], bytes]
 """A transaction that a read has met, a function that returns the intents to resolve first, and the key at which a scan
 stops once these are resolved; empty if it needn't stop.
 """
@@ -45,15 +45,33 @@ def intents_met(store: Store, replica: RangeReplica, item: Get | Scan, answer: R
         is_later = item.at_us <= flushed.after_us and not item.is_newest and not checker
         if is_later or not flushed.has_values or flushed.transaction == checker:
             continue
+        reader = IntentReader(store, flushed)
         if isinstance(item, Scan):
             spans = _spans_up_to(item, answer.last_key)
             for at, (start, end) in enumerate(spans):
-                if flushed.first_in(store, start, end):
+                if reader.has_unresolved_in(start, end):
                     met.append(_nearest_piece(store, flushed, spans[at:], item.is_backward))
                     break
-        elif written := _written(store, flushed, sorted(set(item.positions[: len(answer.values)]))):
-            met.append((flushed, partial(flushed.piece_at, store, written), b""))
+        elif _meets_write(reader, item, answer):
+            positions = sorted(set(item.positions[: len(answer.values)]))
+            met.append((flushed, partial(flushed.batch_at, store, positions), b""))
     return met
+
+
+def _meets_write(reader: IntentReader, item: Get, answer: ReadReply) -> bool:
+    """Whether a transaction has flushed a write to a key in the answer to a get.
+
+    Scattered keys may each lie in a block of their own, so that their resolution takes many log entries, and the
+    request would expire meanwhile. So if the transaction is known to have committed, this cuts the answer off before
+    the first key that is still unresolved, unless no key would be left. The gateway then asks for the rest.
+    """
+    for at in range(len(answer.values)):
+        if reader.has_write_at(item.positions[at]):
+            if not at or not reader.flushed.commit_us:
+                return True
+            del answer.values[at:]
+            break
+    return False
 
 
 def _nearest_piece(
@@ -67,11 +85,11 @@ def _nearest_piece(
     """
     last_key = b""
     if flushed.commit_us:
-        piece = flushed.piece_among(store, spans, is_backward)
-        low, high = piece[0][0], piece[-1][0] + b"\0"
+        batch = flushed.batch_among(store, spans, is_backward)
+        low, high = batch.first, batch.last + b"\0"
         spans = [(max(start, low), min(end, high)) for start, end in spans if start < high and low < end]
-        last_key = key_at(piece[0 if is_backward else -1][0])
-    return flushed, partial(flushed.piece_among, store, spans, is_backward), last_key
+        last_key = key_at(batch.first if is_backward else batch.last)
+    return flushed, partial(flushed.batch_among, store, spans, is_backward), last_key
 
 
 def scan_up_to(item: Scan, last_key: bytes) -> Scan:
@@ -90,22 +108,23 @@ def has_run_of_new_rows(store: Store, replica: RangeReplica, start: bytes, end: 
     try:
         for flushed in intents_of(replica).flushed.values():
             for is_backward in (False, True):
-                if _is_mostly_new(store, flushed.table, flushed.piece_in(store, start, end, is_backward)):
+                if _is_mostly_new(
+                    store, flushed.table, flushed.batch_among(store, [(start, end)], is_backward)
+                ):
                     return True
     except OuroError:
         return True
     return False
 
 
-def _is_mostly_new(store: Store, table: int, piece: Found) -> bool:
-    half, prefix = sum([has_write(intent) for _, intent in piece]) // 2, table.to_bytes(4, "big")
+def _is_mostly_new(store: Store, table: int, batch: Batch) -> bool:
+    writes = sum([has_write(intent) for _, intent in batch.singles]) + sum(
+        [part.count for part in batch.parts]
+    )
+    half, prefix = writes // 2, table.to_bytes(4, "big")
     if not half:
         return False
-    return len(list(islice(store.scan(DATA, prefix + piece[0][0], prefix + piece[-1][0]), half))) < half
-
-
-def _written(store: Store, flushed: FlushedIntents, positions: list[bytes]) -> list[bytes]:
-    return [each for each in positions if (intent := flushed.get(store, each)) and has_write(intent)]
+    return len(list(islice(store.scan(DATA, prefix + batch.first, prefix + batch.last), half))) < half
 
 
 def _spans_up_to(item: Scan, last_key: bytes | None) -> list[tuple[bytes, bytes]]:

@@ -13,7 +13,7 @@ from ourodb.cql.schema.names import POSTGRES_TABLE
 from ourodb.errors import OuroError
 from ourodb.replication.kv.messages import step_requests, steps
 from ourodb.replication.kv.replica.leader_step import LeaderStep, intents_of
-from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, flush_number_of
+from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, IntentReader, flush_number_of
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.storage.records.keys import ROW_BYTE
 
@@ -70,12 +70,13 @@ class GrantedStep:
         the log, and has lasted although the lock table lacks it.
         """
         step, grant = self.step, self.grant
+        own = self.own_reader() if step.kind == steps.FLUSH else None
         for at, name in enumerate(step.request.grants):
             if not name:
                 continue
             position = step.positions[at]
             is_held = position in grant.modes and (name == grant.name or grant.had_name(name, position))
-            if not is_held and not self.has_intent(position) and not self._has_flushed(position):
+            if not is_held and not self.has_intent(position) and not self._has_flushed(own, position):
                 self.lost_name = name
                 return True
         return False
@@ -90,18 +91,23 @@ class GrantedStep:
                 return flushed
         return None
 
-    def _has_flushed(self, position: bytes) -> bool:
+    def own_reader(self) -> IntentReader | None:
+        """Return a reader of the transaction's flushed intents; None if it has none here."""
+        own = self.own_flushed() if self.intents.flushed else None
+        return None if own is None else IntentReader(self.store, own)
+
+    def _has_flushed(self, own: IntentReader | None, position: bytes) -> bool:
         """Whether the step is a repeated ``FLUSH`` whose first copy has already moved this key's lock to the disk.
 
         The lock is then missing from memory, but not lost. The intent of an earlier flush doesn't count: the
         transaction may have upgraded the lock in memory since, and lost that upgrade.
         """
-        own = self.own_flushed() if self.step.kind == steps.FLUSH else None
         try:
-            intent = b"" if own is None else own.get(self.store, position)
+            intents = [] if own is None else own.intents_at(position)
         except OuroError:
             return False
-        return bool(intent) and flush_number_of(intent) >= step_requests.number_of_flush(self.step.request)
+        number = step_requests.number_of_flush(self.step.request)
+        return any(flush_number_of(intent) >= number for intent in intents)
 
     def release(self, undo_from: int) -> None:
         """Release the locks on the step's keys that the transaction's requests from number ``undo_from`` on took.

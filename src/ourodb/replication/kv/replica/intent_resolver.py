@@ -26,7 +26,8 @@ from ourodb.replication.kv.replica.leader_step import LeaderStep, intents_of
 from ourodb.replication.messages import NotLeading
 from ourodb.replication.peers import Peers, RequestClass
 from ourodb.replication.ranges.client.writes import RangeWrites, Request
-from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, Found
+from ourodb.replication.ranges.replica.flushed_intents import Batch, FlushedIntents
+from ourodb.replication.ranges.replica.intent_blocks import LAST
 from ourodb.replication.ranges.replica.locks import Holder, Purpose
 from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
@@ -85,7 +86,7 @@ class IntentResolver:
         """The intents that are being resolved in the background."""
 
     def push(
-        self, replica: RangeReplica, flushed: FlushedIntents, find: Callable[[], Found], done: OnStatus
+        self, replica: RangeReplica, flushed: FlushedIntents, find: Callable[[], Batch], done: OnStatus
     ) -> None:
         """Deal with a large transaction's flushed (on-disk) intents that a read or a lock request has met.
 
@@ -100,7 +101,10 @@ class IntentResolver:
         if not flushed.commit_us:
             self._ask(replica, flushed, done)
         elif replica.leads:
-            make, holder = partial(_resolution, replica, flushed, find), Holder(b"", Purpose.SETTLE)
+            make, holder = (
+                partial(_resolution, self._store, replica, flushed, find),
+                Holder(b"", Purpose.SETTLE),
+            )
             replica.lead(Change((), partial(_on_resolved, done), True, holder, flushed.commit_us, make), 0)
         else:
             done(TransactionStatus.UNKNOWN)
@@ -160,8 +164,9 @@ class IntentResolver:
     ) -> None:
         """Take the next step in resolving a committed transaction's flushed intents in the background.
 
-        If none is left in this range, the replica forgets the transaction. Otherwise the leader resolves one more
-        batch. ``status`` is the result of the batch before; after a failure, the work stops until the next ``check``.
+        If no value is left in this range, the replica deletes the locks and forgets the transaction. Otherwise the
+        leader resolves one more batch. ``status`` is the result of the batch before; after a failure, the work stops
+        until the next ``check``.
         """
         now_ms, range_ = self._peers.now_ms(), replica.range
         flushed.resolving_until_ms = 0
@@ -170,13 +175,13 @@ class IntentResolver:
             return
         # A failed read or write of the store may be ignored here, since the periodic ``check`` starts this work again.
         with suppress(OuroError):
-            flushed.first = flushed.first_in(self._store, range_.start, range_.end)
-            if not flushed.first:
+            flushed.skip_resolved(self._store, range_.start, range_.end)
+            if not flushed.has_values:
                 self._forget(replica, flushed)
             elif replica.leads and len(self._resolving) < limits.RESOLUTIONS_AT_ONCE_MAX:
                 flushed.resolving_until_ms = now_ms + limits.OPEN_LEASE_MS
                 self._resolving.append(flushed)
-                find = partial(flushed.piece_in, self._store, range_.start, range_.end)
+                find = partial(flushed.batch_among, self._store, [(range_.start, range_.end or LAST)], False)
                 self.push(replica, flushed, find, partial(self._rest, replica, flushed, now_ms))
 
     def _rest(
@@ -197,16 +202,25 @@ def _is_listed(replica: RangeReplica, flushed: FlushedIntents) -> bool:
     return replica.can_give and intents_of(replica).flushed.get(flushed.name) is flushed
 
 
-def _resolution(replica: RangeReplica, flushed: FlushedIntents, find: Callable[[], Found]) -> list[Mutation]:
+def _resolution(
+    store: Store, replica: RangeReplica, flushed: FlushedIntents, find: Callable[[], Batch]
+) -> list[Mutation]:
     """Return the mutations that turn a batch of a committed transaction's flushed intents into rows.
 
     The leader calls this only as it makes the log entry. If ``find`` ran earlier, a new leader might not yet have
     applied the entries with the intents' values. Raises ``NotLeading`` if the batch is no longer within the range.
     """
-    found = find()
-    if found and not (replica.range.has(found[0][0]) and replica.range.has(found[-1][0])):
+    batch, range_ = find(), replica.range
+    if batch.first and not (range_.has(batch.first) and range_.has(batch.last)):
         raise NotLeading(0)
-    return make_resolution(flushed, found)
+    if len(batch.parts) == 1:
+        # To resolve a few keys of a block, each replica rewrites the rest of it. Clients that go from row to row would
+        # cause that a thousand times. So a request that needs only one block resolves all that the range has of it.
+        block = flushed.values.block_from(store, batch.first)
+        whole = None if block is None else block.within(range_.start, range_.end)
+        assert whole is not None, "a part comes from a stored block"
+        batch = Batch([], [whole])
+    return make_resolution(flushed, batch)
 
 
 def _on_resolved(done: OnStatus, error: Exception | None) -> None:

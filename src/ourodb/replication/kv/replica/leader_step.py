@@ -9,6 +9,7 @@ from ourodb.errors import StoreReadOnly
 from ourodb.replication.kv.messages import step_requests, steps
 from ourodb.replication.kv.messages.steps import Reply, StepKind
 from ourodb.replication.messages import NotLeading
+from ourodb.replication.ranges.replica.intent_blocks import Block
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_intents import RowIntents
 from ourodb.replication.ranges.store import RangeStore
@@ -48,11 +49,17 @@ class LatestCommit:
         return self._at_us if lock.next_entry == self._next_entry and lock.era == self._era else 0
 
 
+def _positions_of(request: RowRequest) -> list[bytes]:
+    keys = (request.keys[0], request.keys[-1]) if request.step == steps.LOAD else request.keys
+    return [position_of(key) for key in keys] or [step_requests.start_of(request)]
+
+
 class LeaderStep:
     """One step (a gateway's request) at the replica that should lead its range, until the final reply.
 
     Attributes:
         positions: the positions of its keys, or else the start of its span. A load has only the first and the last.
+        block: the values of a ``FLUSH`` that has them as a block.
     """
 
     def __init__(
@@ -68,8 +75,9 @@ class LeaderStep:
         self.request = request
         self.kind: StepKind = request.step
         self.transaction: bytes = request.transaction
-        keys = (request.keys[0], request.keys[-1]) if self.kind == steps.LOAD else request.keys
-        self.positions: list[bytes] = [position_of(key) for key in keys] or [step_requests.start_of(request)]
+        block = step_requests.flushed_block_of(request)
+        self.block: Block | None = None if block is None else Block(block)
+        self.positions: list[bytes] = _positions_of(request) if self.block is None else self.block.positions()
         self.store = store
         self._seat = steps.seat_of(self.transaction)
         self._term = replica.term

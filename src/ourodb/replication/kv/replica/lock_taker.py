@@ -19,9 +19,9 @@ from ourodb.replication.kv.messages.protocol import (
     NO_KEY_UPDATE,
     UPDATE,
 )
+from ourodb.replication.kv.replica.flushed_locks import mode_of_write
 from ourodb.replication.kv.replica.granted_step import GrantedStep
 from ourodb.replication.kv.replica.lock_wait import LockWait
-from ourodb.replication.ranges.replica.flushed_intents import strongest_mode
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.key_values import value_of
 from ourodb.storage.write.pieces import dense_records
@@ -36,7 +36,7 @@ def keeps_lock(flags: int, value: bytes | None) -> bool:
 
 
 class LockTaker:
-    """The progress of one step through its keys. ``lock_and_read`` and ``lock_for_writes`` raise the store's errors.
+    """The progress of one step through its keys. The methods that lock raise the store's errors.
 
     Attributes:
         records, holders: for the ``Reply`` to a ``LOCK``, one element for each key that is done.
@@ -78,6 +78,7 @@ class LockTaker:
         conflicts_without_lock = 1 << UPDATE if flags & IF_ABSENT else 0
         read: Sequence[bytes | None | Later] = ()
         first = end = self._at
+        are_free = wait.are_all_free(self._at)
         while self._at < len(positions) and self._record_bytes < limits.OPEN_PIECE_BYTES_MAX:
             if self._at == end:
                 read = self._read_ahead()
@@ -89,7 +90,9 @@ class LockTaker:
             is_kept = keeps_lock(flags, value_of(record))
             if flags & FIRST_FREE and is_kept and self._passes(wait, CONFLICTS[mode]):
                 continue
-            if wait.must_wait(self._at, CONFLICTS[mode] if is_kept else conflicts_without_lock):
+            if not are_free and wait.must_wait(
+                self._at, CONFLICTS[mode] if is_kept else conflicts_without_lock
+            ):
                 return False
             if is_kept:
                 granted.table.take(granted.grant, positions[self._at], mode, number, holder_xid)
@@ -144,18 +147,40 @@ class LockTaker:
         """
         granted = self._granted
         positions, request = granted.step.positions, granted.step.request
-        values, own = list(request.values), granted.own_flushed() if granted.intents.flushed else None
+        values, own = list(request.values), granted.own_reader()
         number: int = request.request_number
         while self._at < len(positions):
             position = positions[self._at]
             held = granted.grant.modes.get(position, -1)
             is_written = not values or not isinstance(values[self._at], int)
             if held < NO_KEY_UPDATE and is_written and not granted.has_intent(position):
-                if own is not None and (intent := own.get(granted.store, position)):
-                    held = max(held, strongest_mode(intent))
-                mode = UPDATE if held < 0 else max(held, NO_KEY_UPDATE)
+                mode = mode_of_write(held if own is None else max(held, own.mode_at(position)))
                 if wait.must_wait(self._at, CONFLICTS[mode]):
                     return False
                 granted.table.take(granted.grant, position, mode, number, 0)
+            self._at += 1
+        return True
+
+    def lock_for_block(self, wait: LockWait) -> bool:
+        """As ``lock_for_writes``, for a block of values. The transaction has flushed all its locks before.
+
+        A key with a flushed write lock needs no other. The remaining keys, such as index entries, are locked in memory
+        until the block's entry is applied. Otherwise an index build could lock one after this test, and miss its value.
+        """
+        granted, own = self._granted, self._granted.own_reader()
+        positions = granted.step.positions
+        number: int = granted.step.request.request_number
+        if own is not None and not own.has_any_in(positions[self._at], positions[-1] + b"\0"):
+            own = None
+        if own is None and wait.are_all_free(self._at):
+            granted.table.take_all(granted.grant, positions[self._at :], UPDATE, number, 0)
+            return True
+        while self._at < len(positions):
+            position = positions[self._at]
+            held = -1 if own is None else own.mode_at(position)
+            if held < NO_KEY_UPDATE:
+                if wait.must_wait(self._at, CONFLICTS[mode_of_write(held)]):
+                    return False
+                granted.table.take(granted.grant, position, mode_of_write(held), number, 0)
             self._at += 1
         return True

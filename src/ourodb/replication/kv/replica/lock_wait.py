@@ -93,14 +93,27 @@ class LockWait:
     def _find_blocker(self, position: bytes, conflicts: int) -> Blocker | None:
         blocker = self._table.blocker(self._grant, position, conflicts)
         if blocker is None and self._granted.intents.flushed:
-            if self._flushed_locks is None:
-                self._flushed_locks = FlushedLocks(self._step, self._granted.store, self._resolver)
-            blocker = self._flushed_locks.blocker(position, conflicts)
+            blocker = self._flushed().blocker(position, conflicts)
             if blocker is not None:
                 # A large transaction's locks are on the disk, and stay there after it has ended. So ask whether the
                 # holder is still open, and have its locks removed if it isn't.
-                self._flushed_locks.push(self._at, self._on_pushed)
+                self._flushed().push(self._at, self._on_pushed)
         return blocker
+
+    def _flushed(self) -> FlushedLocks:
+        if self._flushed_locks is None:
+            self._flushed_locks = FlushedLocks(self._step, self._granted.store, self._resolver)
+        return self._flushed_locks
+
+    def are_all_free(self, at: int) -> bool:
+        """Whether a test of the step's keys from this index on, all at once, shows that none of them has a blocker.
+
+        After False the caller must test each key: some are locked, perhaps in modes that fit, or they are too few.
+        """
+        positions = self._step.positions
+        if len(positions) - at < limits.UNREAD_PIECE_KEYS_MIN or not self._table.are_free(positions[at:]):
+            return False
+        return not self._granted.intents.flushed or self._flushed().are_elsewhere()
 
     def _on_pushed(self) -> None:
         if self._grant.awaited and self._is_waiting():

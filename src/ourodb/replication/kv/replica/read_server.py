@@ -61,6 +61,7 @@ from ourodb.replication.kv.replica.versions import EVER_US, Versions
 from ourodb.replication.messages import NotKept, encode_failure
 from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.replica.clearing import clearing
+from ourodb.replication.ranges.replica.flushed_intents import IntentReader
 from ourodb.replication.ranges.replica.queue import Change
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.replication.ranges.replica.row_locks import RowLocks
@@ -481,7 +482,9 @@ def _clears_intents(store: Store, replica: RangeReplica, item: Advance) -> bool:
     try:
         return any(
             intents.hides(start, end, 0)
-            or any(each.first_in(store, start, end) for each in intents.flushed.values())
+            or any(
+                IntentReader(store, each).has_unresolved_in(start, end) for each in intents.flushed.values()
+            )
             for start, end, _ in item.cleared
         )
     except OuroError:

@@ -13,12 +13,12 @@ from ourodb.replication.kv.messages import step_requests, steps
 from ourodb.replication.kv.messages.protocol import is_catalog_key
 from ourodb.replication.kv.replica.flushing import make_flush, make_rollback
 from ourodb.replication.kv.replica.granted_step import GrantedStep
+from ourodb.replication.kv.replica.leader_step import LeaderStep
 from ourodb.replication.messages import NotLeading
 from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents
 from ourodb.replication.ranges.replica.intents import intent_table_change, intent_table_row
 from ourodb.replication.ranges.replica.pieces import expanded, intent_piece, loaded_piece, rows_piece
 from ourodb.replication.ranges.replica.transaction_records import WRITES, Record, RowIntent
-from ourodb.replication.ranges.write_messages import RowRequest
 from ourodb.storage.records.mutation import Mutation
 
 
@@ -123,7 +123,8 @@ def _for_all_members(granted: GrantedStep, made: list[Mutation]) -> list[Mutatio
 def flush_entry(granted: GrantedStep) -> list[Mutation]:
     status_key = step_requests.status_key_of(granted.step.request)
     name = status_key[len(steps.STATUS_KEYS) :] + granted.incarnation.to_bytes(4, "big")
-    return make_flush(granted.step, granted.table, granted.store, FlushedIntents(name))
+    own = granted.intents.flushed.get(name) or FlushedIntents(name)
+    return make_flush(granted.step, granted.table, granted.store, own)
 
 
 def rollback_entry(granted: GrantedStep) -> tuple[list[Mutation], bytes]:
@@ -135,20 +136,28 @@ def rollback_entry(granted: GrantedStep) -> tuple[list[Mutation], bytes]:
     request, own = granted.step.request, granted.own_flushed()
     start, end = step_requests.span_of(request)
     end = min(end, granted.step.replica.range.end or end)
-    found = [] if own is None else own.piece_in(granted.store, start, end)
-    if own is None or not found:
+    if own is None:
         return [], end
-    made = make_rollback(own, found, step_requests.undo_from_of(request), request.request_number)
-    return made, found[-1][0] + b"\0"
+    # The locks lie in two layers, and the gateway may go on only at a position that both batches have reached.
+    singles = own.singles_among(granted.store, [(start, end)], False)
+    if singles:
+        end = singles[-1][0] + b"\0"
+    parts = own.locks.parts_among(granted.store, [(start, end)], False)
+    if parts:
+        end = parts[-1].last + b"\0"
+    undo_from = step_requests.undo_from_of(request)
+    return make_rollback(own, singles, parts, undo_from, request.request_number), end
 
 
-def room_for_values(request: RowRequest) -> DiskRoom:
-    """Return how much free disk space a node must have to accept a request's writes.
+def room_for_values(step: LeaderStep) -> DiskRoom:
+    """Return how much free disk space a node must have to accept a step's writes.
 
     On a nearly full disk, a user must still be able to free space by DDL and by deletions. So small catalog writes need
     the least room, deletions and large catalog values more, and new values in tables the most.
     """
-    needed = DiskRoom.CRITICAL
+    if step.block is not None:
+        return DiskRoom.AMPLE if step.block.has_value else DiskRoom.LOW
+    request, needed = step.request, DiskRoom.CRITICAL
     for at, value in enumerate(request.values):
         if not is_catalog_key(request.keys[at]):
             if value:

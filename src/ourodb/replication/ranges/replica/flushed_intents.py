@@ -1,8 +1,16 @@
 """The locks and writes that large transactions have *flushed*: a replica has them on disk, and not in memory.
 
-A flushed intent has all locks of one transaction on one key, and perhaps its new value. It lies in the LOG family under
-``flushed/ | the transaction's name | position``. So the ranges of a node share these keys as they share a table's, and
-neither a split nor a merge moves any. Log entries put and delete whole intents, so they may be applied again in order.
+They lie in the LOG family under ``flushed/ | the transaction's name``, in three layers. Each goes by positions, so the
+ranges of a node share these keys as they share a table's, and neither a split nor a merge moves any.
+
+| after the name    | has                                                                                   |
+| ----------------- | ------------------------------------------------------------------------------------- |
+| position          | a *single* intent: locks on one key, and before ``RELEASE_7`` perhaps its new value   |
+| 0xFF 1 position   | a block of locks (``intent_blocks``), whose cells are intents without values          |
+| 0xFF 2 position   | a block of values, whose cells are as in a piece of rows                              |
+
+The transaction has the locks of both layers on a key. Log entries put and delete a key's whole intent or value in one
+layer, so they may be applied again in order.
 
 name:   ``transaction (16) | u64 the time of its first flush | u32 the incarnation of the keys' table``
 intent: ``u8 kind | u8 count | u32 the number of its last flush | count locks, the weakest first | value``
@@ -20,15 +28,19 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.base.ports import Store
+from ourodb.errors import OuroError
+from ourodb.replication.ranges.replica.intent_blocks import LAST, Block, Cursor, Layer, Span
 from ourodb.storage.engine.families import LOG
 from ourodb.storage.engine.reserve import apply_with_reserve
-from ourodb.storage.write.range_deletion import RangeDeletion, is_empty
+from ourodb.storage.write.range_deletion import RangeDeletion
 
 NAME_BYTES: Final = 28
 _PREFIX: Final = b"flushed/"
 _POSITION_AT: Final[int] = len(_PREFIX) + NAME_BYTES
-_LAST: Final = b"\xff"
-"""Follows every name and every position."""
+
+LOCKS: Final = 1
+VALUES: Final = 2
+"""The layers of blocks."""
 
 _ONLY_LOCKED: Final = 0
 _DELETED: Final = 1
@@ -42,7 +54,7 @@ FlushedLock = tuple[int, int, int]
 """A lock's mode, the number of the request that took it, and the holder's xid."""
 
 Found = list[tuple[bytes, bytes]]
-"""Ascending positions, each with its intent."""
+"""Ascending positions, each with its single intent."""
 
 
 def encode_intent(flush_number: int, locks: list[FlushedLock], value: bytes | int | None) -> bytes:
@@ -74,12 +86,31 @@ def written_value(intent: bytes) -> bytes | None:
     return None if intent[0] == _DELETED else intent[_HEAD_BYTES + intent[1] * _LOCK_BYTES :]
 
 
+def layer_of(name: bytes, layer: int) -> Layer:
+    return Layer(_PREFIX + name + LAST + bytes([layer]))
+
+
+class Batch:
+    """Flushed intents that one log entry resolves: either single ones, or parts of blocks of values. Both ascend.
+
+    Attributes:
+        first, last: their first and last position; empty if there are none.
+    """
+
+    def __init__(self, singles: Found, parts: list[Block]) -> None:
+        self.singles = singles
+        self.parts = parts
+        self.first = parts[0].first if parts else singles[0][0] if singles else b""
+        self.last = parts[-1].last if parts else singles[-1][0] if singles else b""
+
+
 class FlushedIntents:
     """What a replica keeps in memory of one transaction's flushed intents. Its reads raise the store's errors.
 
     Attributes:
-        first: the replica has no intent before this position. It spares scans the tombstones of resolved intents.
-        has_values: False if this replica has seen all the intents come, and they were only locks.
+        locks, values: the layers of blocks.
+        has_singles: False if the replica has no single intents.
+        has_single_values: False if all its single intents are only locks.
         after_us: the transaction commits later than this, if at all.
         commit_us: the time of its commit; 0 until this replica has heard of one.
         resolving_until_ms: until then the leader counts on the resolution that it has under way in the background.
@@ -89,35 +120,50 @@ class FlushedIntents:
         self.name = name
         self.transaction = name[:16]
         self.table = int.from_bytes(name[-4:], "big")
-        self.first = b""
-        self.has_values = False
+        self.locks = layer_of(name, LOCKS)
+        self.values = layer_of(name, VALUES)
+        self.has_singles = self.has_single_values = False
         self.after_us = self.commit_us = self.resolving_until_ms = 0
         self._prefix = _PREFIX + name
+        self._first_single = LAST
+        """The replica has no single intent before this position. It spares scans the tombstones of resolved ones."""
 
-    def get(self, store: Store, position: bytes) -> bytes:
-        """Return the intent at a position; empty if there is none."""
-        intent = store.get(LOG, self._prefix + position)
+    @property
+    def has_values(self) -> bool:
+        """False if the replica knows that it has only locks."""
+        return self.has_single_values or self.values.first != LAST
+
+    def note_singles(self, first: bytes, has_values: bool) -> None:
+        """Note that the store may have single intents from a position on."""
+        self._first_single = min(self._first_single, first)
+        self.has_singles, self.has_single_values = True, self.has_single_values or has_values
+
+    def note_stored(self, start: bytes, end: bytes | None) -> None:
+        """Note that the store may have intents of any kind in [start, end), which the replica hasn't seen come."""
+        self.note_singles(start, True)
+        self.locks.widen(start, end or LAST)
+        self.values.widen(start, end or LAST)
+
+    # Single intents
+
+    def single_at(self, store: Store, position: bytes) -> bytes:
+        """Return the single intent at a position; empty if there is none."""
+        intent = store.get(LOG, self._prefix + position) if self.has_singles else None
         assert intent is None or isinstance(intent, bytes), "only rows are read later"
         return intent or b""
 
     def _span(self, start: bytes, end: bytes | None) -> tuple[bytes, bytes]:
-        last = _LAST if end is None else end
-        return self._prefix + min(max(start, self.first), last), self._prefix + last
+        last = LAST if end is None else end
+        return self._prefix + min(max(start, self._first_single), last), self._prefix + last
 
-    def first_in(self, store: Store, start: bytes, end: bytes | None) -> bytes:
-        """Return the first position in [start, end) that has an intent; empty if none has."""
+    def first_single_in(self, store: Store, start: bytes, end: bytes | None) -> bytes:
+        """Return the first position in [start, end) that has a single intent; empty if none has."""
         low, high = self._span(start, end)
         pair = next(store.scan(LOG, low, high), None) if low < high else None
         return b"" if pair is None else pair[0][_POSITION_AT:]
 
-    def piece_in(self, store: Store, start: bytes, end: bytes | None, is_backward: bool = False) -> Found:
-        """Return the first or the last intents in [start, end), as many as one log entry takes."""
-        return self.piece_among(store, [(start, end)], is_backward)
-
-    def piece_among(
-        self, store: Store, spans: Sequence[tuple[bytes, bytes | None]], is_backward: bool
-    ) -> Found:
-        """Like ``piece_in``, for several spans in the order of a scan."""
+    def singles_among(self, store: Store, spans: Sequence[Span], is_backward: bool) -> Found:
+        """Return the first or the last single intents in a scan's spans, as many as one log entry takes."""
         bounds = [self._span(start, end) for start, end in spans]
         scans = (store.scan(LOG, low, high, reverse=is_backward) for low, high in bounds if low < high)
         found: Found = []
@@ -129,21 +175,95 @@ class FlushedIntents:
             found.append((key[_POSITION_AT:], intent))
         return found[::-1] if is_backward else found
 
-    def piece_at(self, store: Store, positions: Sequence[bytes]) -> Found:
-        """Return the intents at the first of some ascending positions, as many as one log entry takes."""
+    def _singles_at(self, store: Store, positions: Sequence[bytes]) -> Found:
         found: Found = []
         size = 0
         for position in positions:
-            if intent := self.get(store, position):
+            if intent := self.single_at(store, position):
                 size += len(position) + len(intent)
                 if _is_full(found, size):
                     break
                 found.append((position, intent))
         return found
 
+    # Resolution. Locks need none, and stay until ``delete``. But single intents are resolved in the order of their
+    # positions, whatever their kind, if any of them may have a value.
+
+    def batch_among(self, store: Store, spans: Sequence[Span], is_backward: bool) -> Batch:
+        """Return the first or the last unresolved intents in a scan's spans, as many as one log entry takes."""
+        parts = self.values.parts_among(store, spans, is_backward)
+        if parts or not self.has_single_values:
+            return Batch([], parts)
+        return Batch(self.singles_among(store, spans, is_backward), [])
+
+    def batch_at(self, store: Store, positions: Sequence[bytes]) -> Batch:
+        """Return the unresolved intents at the first of some ascending positions."""
+        parts = self.values.parts_among(store, [(each, each + b"\0") for each in positions], False)
+        if parts or not self.has_single_values:
+            return Batch([], parts)
+        return Batch(self._singles_at(store, positions), [])
+
+    def skip_resolved(self, store: Store, start: bytes, end: bytes | None) -> None:
+        """Find the first unresolved intents of the replica's range [start, end), so that later reads begin there.
+
+        If there are none, ``has_values`` is then False.
+        """
+        first = Cursor(store, self.values).first_from(start)
+        self.values.first = first if first < (end or LAST) else LAST
+        if self.has_single_values:
+            self._first_single = self.first_single_in(store, start, end) or LAST
+            self.has_single_values = self._first_single != LAST
+
     def delete(self, store: Store, start: bytes, end: bytes | None) -> None:
         """Delete all intents in [start, end) at once, and have the store reclaim their space."""
-        store.delete_range(LOG, self._prefix + start, self._prefix + (end or _LAST))
+        spans = [layer.isolate(store, start, end) for layer in (self.locks, self.values) if layer.last]
+        if self.has_singles:
+            spans.append((self._prefix + start, self._prefix + (end or LAST)))
+        for low, high in spans:
+            store.delete_range(LOG, low, high)
+
+
+class IntentReader:
+    """Looks up keys in all layers of one transaction's flushed intents, best in ascending order.
+
+    It is valid until the replica applies another entry. Its methods raise the store's errors.
+    """
+
+    def __init__(self, store: Store, flushed: FlushedIntents) -> None:
+        self.flushed = flushed
+        self._store = store
+        self._locks = Cursor(store, flushed.locks)
+        self._values = Cursor(store, flushed.values)
+
+    def intents_at(self, position: bytes) -> list[bytes]:
+        """Return the intents that have the transaction's locks on a key: none, one, or one of each layer."""
+        intents = self._locks.cell_at(position), self.flushed.single_at(self._store, position)
+        return [intent for intent in intents if intent]
+
+    def mode_at(self, position: bytes) -> int:
+        """Return the mode of the strongest lock on a key; -1 if there is none."""
+        mode = -1
+        for intent in self.intents_at(position):
+            mode = max(mode, strongest_mode(intent))
+        return mode
+
+    def has_write_at(self, position: bytes) -> bool:
+        if self._values.first_from(position) == position:
+            return True
+        intent = self.flushed.single_at(self._store, position) if self.flushed.has_single_values else b""
+        return bool(intent) and has_write(intent)
+
+    def has_unresolved_in(self, start: bytes, end: bytes | None) -> bool:
+        """Whether ``batch_among`` would find anything in [start, end)."""
+        if self._values.first_from(start) < (end or LAST):
+            return True
+        return self.flushed.has_single_values and bool(self.flushed.first_single_in(self._store, start, end))
+
+    def has_any_in(self, start: bytes, end: bytes | None) -> bool:
+        """Whether some key in [start, end) has a lock or a value."""
+        if min(self._locks.first_from(start), self._values.first_from(start)) < (end or LAST):
+            return True
+        return bool(self.flushed.first_single_in(self._store, start, end))
 
 
 def _is_full(found: Found, size: int) -> bool:
@@ -151,41 +271,69 @@ def _is_full(found: Found, size: int) -> bool:
 
 
 def write_intents(store: Store, suffixes: Sequence[bytes], intents: Sequence[bytes | None]) -> None:
-    """Put or delete intents, each under its name and position, also on a full disk."""
+    """Put or delete single intents, each under its name and position, also on a full disk."""
     apply_with_reserve(store, [(LOG, _PREFIX + suffix, intents[at]) for at, suffix in enumerate(suffixes)])
 
 
-def _names(store: Store) -> Iterator[bytes]:
-    """Yield the names in a store, descending, since a transaction's first keys may be a long run of tombstones."""
-    end = _PREFIX + _LAST
+def _in_store(store: Store) -> Iterator[FlushedIntents]:
+    """Yield the transactions in a store, descending, since a transaction's first keys may be many tombstones."""
+    end = _PREFIX + LAST
     while (pair := next(store.scan(LOG, _PREFIX, end, reverse=True), None)) is not None:
         end = pair[0][:_POSITION_AT]
-        yield end[len(_PREFIX) :]
+        flushed = FlushedIntents(end[len(_PREFIX) :])
+        flushed.note_stored(b"", None)
+        yield flushed
 
 
 def names_in(store: Store, start: bytes, end: bytes | None) -> list[bytes]:
-    """Return the names of the transactions with intents at the positions [start, end), ascending."""
-    return [
-        name
-        for name in sorted(_names(store))
-        if not is_empty(store, LOG, _PREFIX + name + start, _PREFIX + name + (end or _LAST))
-    ]
+    """Return the names of the transactions that may have intents at the positions [start, end), ascending."""
+    return sorted([flushed.name for flushed in _in_store(store) if may_have_any(store, flushed, start, end)])
+
+
+def may_have_any(store: Store, flushed: FlushedIntents, start: bytes, end: bytes | None) -> bool:
+    """Whether a transaction has a lock or a value in [start, end). What can't be read counts as one."""
+    try:
+        return IntentReader(store, flushed).has_any_in(start, end)
+    except OuroError:
+        return True
 
 
 def clear_flushed(store: Store, deletion: RangeDeletion, start: bytes, end: bytes | None) -> None:
     """Add the intents of all transactions at the positions [start, end) to a deletion."""
-    for name in _names(store):
-        deletion.add(LOG, _PREFIX + name + start, _PREFIX + name + (end or _LAST))
+    for flushed in _in_store(store):
+        deletion.add(LOG, _PREFIX + flushed.name + start, _PREFIX + flushed.name + (end or LAST))
+        for layer in (flushed.locks, flushed.values):
+            low, high = layer.isolate(store, start, end)
+            deletion.add(LOG, low, high)
 
 
 def read_flushed(store: Store, start: bytes, end: bytes | None, cursor: bytes) -> list[tuple[bytes, bytes]]:
     """Return the next intents at the positions [start, end) for a replica that fetches them; none at the end.
 
-    Each comes with its name and position, which are at least ``cursor``.
+    Each single intent or block comes with its key in the store, without ``flushed/``. The keys are at least ``cursor``.
     """
-    for name in sorted(_names(store)):
-        if name >= cursor[:NAME_BYTES]:
-            first = max(name + start, cursor)[NAME_BYTES:]
-            if found := FlushedIntents(name).piece_in(store, first, end):
+    for flushed in list(_in_store(store))[::-1]:
+        name = flushed.name
+        first = max(name + start, cursor)
+        if first.startswith(name):
+            if found := flushed.singles_among(store, [(first[NAME_BYTES:], end or LAST)], False):
                 return [(name + position, intent) for position, intent in found]
+        for layer in (flushed.locks, flushed.values):
+            prefix = layer.prefix[len(_PREFIX) :]
+            first = max(prefix + start, cursor)
+            if first.startswith(prefix):
+                if parts := layer.parts_among(store, [(first[len(prefix) :], end or LAST)], False):
+                    return [(prefix + part.last, part.data) for part in parts]
     return []
+
+
+def write_fetched(
+    store: Store, fetched: Sequence[tuple[bytes, bytes]], start: bytes, end: bytes | None
+) -> None:
+    """Write what ``read_flushed`` has returned, as far as it lies in [start, end): the range may have split since."""
+    singles = [pair for pair in fetched if start <= pair[0][NAME_BYTES:] < (end or LAST)]
+    if singles:
+        write_intents(store, [key for key, _ in singles], [intent for _, intent in singles])
+    for key, data in fetched:
+        if key[NAME_BYTES:] >= LAST and (block := Block(data).within(start, end)) is not None:
+            layer_of(key[:NAME_BYTES], key[NAME_BYTES + 1]).put(store, block)

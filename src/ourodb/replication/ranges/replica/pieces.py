@@ -9,11 +9,15 @@ Its incarnation says what it is:
 - ``ROWS``: the suffix is ``u32 table | piece``. The record has the time, and is a tombstone if no key gets a value.
 - ``INTENTS``: the suffix is ``u32 table | u32 intent table | transaction (16) | piece``. The record is the intent of
   each key without its changes, or the deletion of these intents.
-- ``FLUSHED``: the suffix is ``the transaction's name | piece``, whose values are ``flushed_intents``, or null to delete
-  one. The record is a tombstone if a full disk may take it. It has no expansion, and exists from ``RELEASE_6`` on.
+- ``FLUSHED``: the suffix is ``the transaction's name | piece``, whose values are single ``flushed_intents``, or null to
+  delete one. The record is a tombstone if a full disk may take it. It has no expansion, and exists from ``RELEASE_6``
+  on.
+- ``BLOCK``: the suffix is ``the transaction's name | u8 layer | block`` (``intent_blocks``), and puts the block's keys
+  into that layer. With the layer ``UNLOCKED`` it removes them from the locks. The record is as for ``FLUSHED``.
+- ``RESOLVED``: the suffix is ``the transaction's name | block``. It writes the block's piece as ``ROWS`` does, and
+  removes these keys from the layer of values. Like ``BLOCK``, it has no expansion, and exists from ``RELEASE_7`` on.
 
-The piece begins with a byte that says whether its cells are compressed: 1 for their size (u32, little-endian) and a
-block of LZ4.
+Each piece is packed (``packing``).
 """
 
 from __future__ import annotations
@@ -22,11 +26,18 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import Final
 
-import lz4.block
-
 from ourodb.base import limits
-from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, has_write, write_intents
+from ourodb.replication.ranges.replica.flushed_intents import (
+    LOCKS,
+    NAME_BYTES,
+    VALUES,
+    has_write,
+    layer_of,
+    write_intents,
+)
+from ourodb.replication.ranges.replica.intent_blocks import Block, block_of
 from ourodb.replication.ranges.replica.intents import Noted, intent_table_change, intent_table_row
+from ourodb.replication.ranges.replica.packing import packed, unpacked
 from ourodb.replication.ranges.replica.transaction_records import WRITES, RowIntent
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.key_values import MOVED, mutation_of, record_of
@@ -39,21 +50,11 @@ from ourodb.storage.write.pieces import write_piece
 ROWS: Final = 0xFFFF_FFFD
 INTENTS: Final = 0xFFFF_FFFC
 FLUSHED: Final = 0xFFFF_FFFA
+BLOCK: Final = 0xFFFF_FFF9
+RESOLVED: Final = 0xFFFF_FFF8
+UNLOCKED: Final = 3
 _HEAD: Final = struct.Struct(">II16s")
 _HEAD_BYTES: Final[int] = _HEAD.size
-
-
-def packed(piece: bytes) -> bytes:
-    """Compress a piece once, for all links and logs that will carry it."""
-    if len(piece) < limits.COMPRESSED_PIECE_BYTES_MIN:
-        return b"\0" + piece
-    block: bytes = lz4.block.compress(piece, mode="fast", acceleration=limits.PIECE_ACCELERATION)
-    return b"\1" + block
-
-
-def _unpacked(suffix: bytes, at: int) -> bytes:
-    piece: bytes = lz4.block.decompress(memoryview(suffix)[at + 1 :]) if suffix[at] else suffix[at + 1 :]
-    return piece
 
 
 def rows_piece(table: int, keys: Sequence[bytes], values: Sequence[bytes | None], at_us: int = 1) -> Mutation:
@@ -88,16 +89,48 @@ def flushed_piece(name: bytes, keys: list[bytes], intents: list[bytes | None], h
 
 def has_flushed_values(mutation: Mutation) -> bool:
     """Whether a ``flushed_piece`` gives some key a value or a deletion."""
-    intents = decode_cells(_unpacked(mutation.writes[0][0], NAME_BYTES))[1::2]
+    intents = decode_cells(unpacked(mutation.writes[0][0], NAME_BYTES))[1::2]
     return any(map(has_write, filter(None, intents)))
 
 
 def _flushed_within(mutation: Mutation, has: Callable[[bytes], bool]) -> list[Mutation]:
     suffix = mutation.writes[0][0]
-    cells = decode_cells(_unpacked(suffix, NAME_BYTES))
+    cells = decode_cells(unpacked(suffix, NAME_BYTES))
     places = [at for at in range(0, len(cells), 2) if has(position_of(cells[at] or b""))]
     keys, intents = [cells[at] or b"" for at in places], [cells[at + 1] for at in places]
     return [flushed_piece(suffix[:NAME_BYTES], keys, intents, False)] if keys else []
+
+
+def block_piece(name: bytes, layer: int, block: Block) -> Mutation:
+    """Return the change that puts a block's keys into a layer, or with ``UNLOCKED`` removes their locks."""
+    record = record_of(b"." if layer == VALUES and block.has_value else MOVED, 1)
+    return Mutation(BLOCK, block.first, [(name + bytes([layer]) + block.data, record)])
+
+
+def decode_block_piece(mutation: Mutation) -> tuple[bytes, int, Block]:
+    """The inverse of ``block_piece``."""
+    suffix = mutation.writes[0][0]
+    return suffix[:NAME_BYTES], suffix[NAME_BYTES], Block(suffix[NAME_BYTES + 1 :])
+
+
+def resolved_piece(name: bytes, block: Block, at_us: int) -> Mutation:
+    """Return the change that turns the flushed values in a block into rows."""
+    record = record_of(b"." if block.has_value else MOVED, at_us)
+    return Mutation(RESOLVED, block.first, [(name + block.data, record)])
+
+
+def _block_within(mutation: Mutation, has: Callable[[bytes], bool]) -> list[Mutation]:
+    suffix, record = mutation.writes[0]
+    head_bytes = NAME_BYTES + (mutation.incarnation == BLOCK)
+    block = Block(suffix[head_bytes:])
+    places = [2 * at for at, position in enumerate(block.positions()) if has(position)]
+    if len(places) == block.count:
+        return [mutation]
+    if not places:
+        return []
+    cells = decode_cells(block.piece())
+    part = block_of(encode_cells([cells[at + side] for at in places for side in (0, 1)]), len(places))
+    return [Mutation(mutation.incarnation, part.first, [(suffix[:head_bytes] + part.data, record)])]
 
 
 class IntentPiece(Noted):
@@ -112,7 +145,7 @@ class IntentPiece(Noted):
         self.transaction: bytes = transaction
         self.is_deletion = bool(row[1] & DELETION)
         self._suffix = suffix
-        self.positions = positions_in(_unpacked(suffix, _HEAD_BYTES), b"", b"")
+        self.positions = positions_in(unpacked(suffix, _HEAD_BYTES), b"", b"")
         self._cells: list[bytes | None] = []
         self._places: dict[bytes, int] = {}
 
@@ -121,7 +154,7 @@ class IntentPiece(Noted):
         suffix = self._suffix
         if not self.row[-1] & WRITES:
             return [Mutation(INTENTS, self.position, [(suffix, deletion)])]
-        cells = decode_cells(_unpacked(suffix, _HEAD_BYTES))
+        cells = decode_cells(unpacked(suffix, _HEAD_BYTES))
         has_values = any(cells[1::2])
         rows = suffix[:4] + suffix[_HEAD_BYTES:], record_of(b"." if has_values else MOVED, at_us)
         if has_values:
@@ -133,7 +166,7 @@ class IntentPiece(Noted):
     def pair_at(self, position: bytes) -> tuple[bytes, bytes | None]:
         """Return the key and the value at a position, which a follower seldom needs."""
         if not self._cells:
-            self._cells = decode_cells(_unpacked(self._suffix, _HEAD_BYTES))
+            self._cells = decode_cells(unpacked(self._suffix, _HEAD_BYTES))
             self._places = {each: 2 * at for at, each in enumerate(self.positions)}
         at = self._places[position]
         return self._cells[at] or b"", self._cells[at + 1]
@@ -152,7 +185,7 @@ def expanded(mutations: list[Mutation]) -> list[Mutation]:
         if mutation.incarnation == ROWS:
             suffix, record = mutation.writes[0]
             table, at_us = int.from_bytes(suffix[:4], "big"), greatest_timestamp(record)
-            cells = _unpacked(suffix, 4)
+            cells = unpacked(suffix, 4)
             values = decode_cells(cells)[1::2]
             for at, position in enumerate(positions_in(cells, b"", b"")):
                 plain.append(mutation_of(table, position, values[at], at_us))
@@ -171,9 +204,11 @@ def within(mutations: list[Mutation], has: Callable[[bytes], bool]) -> list[Muta
     """Return the expansion at some positions. A load's large piece stays a piece, since it would hold up the loop."""
     kept: list[Mutation] = []
     for mutation in mutations:
-        cells = decode_cells(_unpacked(mutation.writes[0][0], 4)) if mutation.incarnation == ROWS else []
+        cells = decode_cells(unpacked(mutation.writes[0][0], 4)) if mutation.incarnation == ROWS else []
         if mutation.incarnation == FLUSHED:
             kept += _flushed_within(mutation, has)
+        elif mutation.incarnation in (BLOCK, RESOLVED):
+            kept += _block_within(mutation, has)
         elif len(cells) <= 2 * limits.OPEN_PIECE_KEYS_MAX or not all(cells):
             kept += [each for each in expanded([mutation]) if has(each.position)]
         elif places := [at for at in range(0, len(cells), 2) if has(position_of(cells[at] or b""))]:
@@ -190,17 +225,31 @@ def write_pieces(rows: Rows, mutations: list[Mutation], now_s: int) -> Wait | No
     for mutation in mutations:
         if mutation.incarnation == ROWS:
             suffix, record = mutation.writes[0]
-            table = rows.present_or_kept(int.from_bytes(suffix[:4], "big"))
-            if table is not None:
-                wait = write_piece(
-                    rows.store, table.use, _unpacked(suffix, 4), greatest_timestamp(record), now_s
-                )
-                if wait is not None:
-                    return wait
+            if (wait := _write_rows(rows, suffix[:4], unpacked(suffix, 4), record, now_s)) is not None:
+                return wait
+        elif mutation.incarnation == RESOLVED:
+            suffix, record = mutation.writes[0]
+            name, block = suffix[:NAME_BYTES], Block(suffix[NAME_BYTES:])
+            if (wait := _write_rows(rows, name[-4:], block.piece(), record, now_s)) is not None:
+                return wait
+            layer_of(name, VALUES).remove(rows.store, block)
+        elif mutation.incarnation == BLOCK:
+            name, layer, block = decode_block_piece(mutation)
+            if layer == UNLOCKED:
+                layer_of(name, LOCKS).remove(rows.store, block)
+            else:
+                layer_of(name, layer).put(rows.store, block)
         elif mutation.incarnation == FLUSHED:
             suffix = mutation.writes[0][0]
-            piece = _unpacked(suffix, NAME_BYTES)
+            piece = unpacked(suffix, NAME_BYTES)
             write_intents(
                 rows.store, positions_in(piece, suffix[:NAME_BYTES], b""), decode_cells(piece)[1::2]
             )
     return None
+
+
+def _write_rows(rows: Rows, incarnation: bytes, piece: bytes, record: bytes, now_s: int) -> Wait | None:
+    table = rows.present_or_kept(int.from_bytes(incarnation, "big"))
+    if table is None:
+        return None
+    return write_piece(rows.store, table.use, piece, greatest_timestamp(record), now_s)

@@ -17,9 +17,16 @@ from ourodb.base import limits
 from ourodb.base.ports import Store, Write
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import Table
-from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, FlushedIntents, names_in
+from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, VALUES, FlushedIntents, names_in
 from ourodb.replication.ranges.replica.intents import Intents, Noted
-from ourodb.replication.ranges.replica.pieces import FLUSHED, INTENTS, IntentPiece, has_flushed_values
+from ourodb.replication.ranges.replica.pieces import (
+    BLOCK,
+    FLUSHED,
+    INTENTS,
+    IntentPiece,
+    decode_block_piece,
+    has_flushed_values,
+)
 from ourodb.replication.ranges.replica.transaction_records import LARGE, WRITES
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.records.mutation import Mutation
@@ -121,12 +128,10 @@ class RowIntents(Intents):
     def adopt(self, store: Store, start: bytes, end: bytes | None) -> None:
         super().adopt(store, start, end)
         for name in names_in(store, start, end):
-            self._note_flushed(name, start).has_values = True
+            self._listed(name).note_stored(start, end)
 
-    def _note_flushed(self, name: bytes, position: bytes) -> FlushedIntents:
-        flushed = self.flushed.setdefault(name, FlushedIntents(name))
-        flushed.first = min(flushed.first, position)
-        return flushed
+    def _listed(self, name: bytes) -> FlushedIntents:
+        return self.flushed.get(name) or self.flushed.setdefault(name, FlushedIntents(name))
 
     def save(self, store: Store, is_ours: Callable[[bytes], bool]) -> None:
         for piece in self._unsaved:
@@ -163,7 +168,9 @@ class RowIntents(Intents):
         return None if intent is None else intent.row_at(position)
 
     def others(self, mutations: list[Mutation]) -> list[Mutation]:
-        return [each for each in mutations if each.incarnation not in (self.incarnation, INTENTS, FLUSHED)]
+        return [
+            each for each in mutations if each.incarnation not in (self.incarnation, INTENTS, FLUSHED, BLOCK)
+        ]
 
     def mark_commits(self, mutations: list[Mutation], changes: list[Mutation], now_ms: int) -> None:
         """Do nothing, since only reads of CQL need the mark."""
@@ -181,8 +188,14 @@ class RowIntents(Intents):
                 else:
                     self._add_piece(piece)
             elif mutation.incarnation == FLUSHED:
-                flushed = self._note_flushed(mutation.writes[0][0][:NAME_BYTES], mutation.position)
-                flushed.has_values = flushed.has_values or has_flushed_values(mutation)
+                flushed = self._listed(mutation.writes[0][0][:NAME_BYTES])
+                flushed.note_singles(
+                    mutation.position, flushed.has_single_values or has_flushed_values(mutation)
+                )
+            elif mutation.incarnation == BLOCK:
+                name, layer, block = decode_block_piece(mutation)
+                flushed = self._listed(name)
+                (flushed.values if layer == VALUES else flushed.locks).widen(block.first, block.last)
         return is_gone
 
     def _add_piece(self, piece: IntentPiece) -> None:

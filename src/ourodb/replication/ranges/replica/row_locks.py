@@ -206,6 +206,24 @@ class RowLocks:
             if self.changed is not None:
                 self.changed[position] = None
 
+    def are_free(self, positions: list[bytes]) -> bool:
+        """Whether no transaction has a lock in memory or a logged intent at any of these positions."""
+        intents = self._intents.by_position
+        if intents and not intents.keys().isdisjoint(positions):
+            return False
+        return not self._locks or self._locks.keys().isdisjoint(positions)
+
+    def take_all(
+        self, grant: RowGrant, positions: list[bytes], mode: int, request_number: int, holder_xid: int
+    ) -> None:
+        """Lock distinct positions that ``are_free``."""
+        locks = [RowLock(grant, mode, request_number, holder_xid)]
+        grant.modes.update(dict.fromkeys(positions, mode))
+        self._locks.update(dict.fromkeys(positions, locks))
+        self.size += limits.ROW_LOCK_BYTES * len(positions) + sum(map(len, positions))
+        if self.changed is not None:
+            self.changed.update(dict.fromkeys(positions))
+
     def release(self, grant: RowGrant, position: bytes, undo_from: int = 0) -> None:
         """Undo what the grant's requests from this number on have taken at a position, and let its waiters go on."""
         if grant.modes.pop(position, -1) < 0:

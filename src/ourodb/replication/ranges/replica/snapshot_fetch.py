@@ -48,7 +48,7 @@ from ourodb.replication.ranges.replica.census import NOT_WHOLE
 from ourodb.replication.ranges.replica.clearing import clear, clearings_of
 from ourodb.replication.ranges.replica.context import ReplicaContext
 from ourodb.replication.ranges.replica.entries import BACKDATED, State, changes_of, head_of
-from ourodb.replication.ranges.replica.flushed_intents import NAME_BYTES, clear_flushed, write_intents
+from ourodb.replication.ranges.replica.flushed_intents import clear_flushed, write_fetched
 from ourodb.replication.ranges.replica.history_fetch import NEVER_US, HistoryFetch
 from ourodb.replication.ranges.replica.pieces import FLUSHED, within, write_pieces
 from ourodb.replication.ranges.replica.snapshot_messages import (
@@ -440,8 +440,7 @@ class SnapshotFetch:
                     return wait
                 left.popleft()
             clear(rows, clearings)
-            if flushed := [each for each in given.flushed if self._range.has(each[0][NAME_BYTES:])]:
-                write_intents(rows.store, [key for key, _ in flushed], [intent for _, intent in flushed])
+            write_fetched(rows.store, given.flushed, self._range.start, self._range.end)
             if backdated_us:
                 self._past.spoil(backdated_us)
             write_past(rows, self._past, given.past)
