@@ -97,16 +97,18 @@ def test_keys_in_no_order_are_read_in_order(request, plain_url, connect, server,
     assert scatter(ours, shared_bytes) == scatter(connect(plain_url), shared_bytes)
 
 
-def test_keys_in_no_order_leave_the_file_to_the_kernel(url, connect):
+def test_keys_in_no_order_take_neither_private_memory_nor_a_fault_each(url, connect):
     one = connect(url)
     run(one, "BEGIN; CREATE TABLE w (id uuid PRIMARY KEY, filler text STORAGE PLAIN)")
     insert = "INSERT INTO w SELECT md5(i::text)::uuid, repeat('x', 1800) FROM generate_series"
-    peak = r"SELECT substring(pg_read_file('/proc/self/status'), 'VmHWM:\s*(\d+)')::int >> 10"
-    [(before_mib,)] = run(one, f"{insert}(1, 30000) i; {peak}")
-    run(one, f"{insert}(30001, 120000) i")
+    usage = r"""SELECT substring(pg_read_file('/proc/self/status'), 'RssAnon:\s*(\d+)')::int >> 10,
+        split_part(split_part(pg_read_file('/proc/self/stat'), ') ', -1), ' ', 8)::int"""
+    [(before_mib, _)] = run(one, f"{insert}(1, 30000) i; {usage}")
+    [(_, faults_before)] = run(one, f"{insert}(30001, 120000) i; {usage}")
     assert run(one, "SELECT sum(octet_length(filler)) FROM w") == [(120_000 * 1800,)]
-    [(after_mib,)] = run(one, f"ROLLBACK; {peak}")
-    assert after_mib - before_mib < 80
+    [(after_mib, faults_after)] = run(one, usage)
+    assert after_mib - before_mib < 20
+    assert faults_after - faults_before < 120_000 / 10
 
 
 @pytest.fixture(params=["one server", "three servers"])

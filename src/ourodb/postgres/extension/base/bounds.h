@@ -103,10 +103,6 @@ enum {
     BLOCK_BYTES_MAX = BOUND(1 << 20, 8 << 10),
     SPILL_FROM_BYTES = BOUND(48 << 20, 96 << 10), /* The memory from which a transaction spills. */
     SPILL_SEGMENT_BYTES = BOUND(32 << 20, 1),
-    SPILL_RESIDENT_BYTES = BOUND(32 << 20, 64 << 10), /* A backend that has grown by so much drops the file's pages. */
-    SPILL_LOOK_BYTES = 16 << 20,                      /* It looks at its size when it may have grown by so much. */
-    SPILL_FAULT_BYTES = 64 << 10,                     /* What Linux maps around a page that is read. */
-    SPILL_SCAN_BYTES = BOUND(8 << 20, 300),           /* Spilled bytes in one page of a scan. */
     TREE_NODE_BYTES = BOUND(4096, 160),
     TREE_KEY_BYTES_MAX = BOUND(502, 14), /* So much of a key has a copy in its node. */
     READ_SPANS_MAX = BOUND(4096, 4),     /* A serializable transaction that has read more joins neighbouring ones. */

@@ -1,5 +1,5 @@
-/* Few pages of the mapped file are resident, and any other costs a fault. So a node is one page, and has copies of its
- * keys' first bytes: a search for a random key faults on one leaf, and on none of the keys that it passes.
+/* The mapped file may outgrow the page cache, and a page that was evicted costs a read. So a node is one page, and has
+ * copies of its keys' first bytes: a search for a random key needs one leaf, and none of the keys that it passes.
  *
  * An inner node has the first key of each child. That of the leftmost child may be outdated, and no search reads it.
  */
@@ -8,8 +8,6 @@
 
 #include "bounds.h"
 #include "spill.h"
-
-#include "port/atomics.h"
 
 typedef struct {
     void *target; /* A child, or in a leaf the whole key. */
@@ -21,7 +19,6 @@ typedef struct {
 typedef struct TreeNode {
     struct TreeNode *previous, *next;
     bool is_leaf;
-    volatile bool is_visited;
     uint16 count;
     uint16 lowest_offset;
     uint16 offsets[FLEXIBLE_ARRAY_MEMBER]; /* In the order of the keys. */
@@ -44,7 +41,6 @@ static Bytes start_of(Bytes key) { return (Bytes){key.data, Min(key.length, TREE
 
 static Bytes *key_at(const TreeNode *node, int position) {
     for (; !node->is_leaf; position = 0) node = slot_at(node, position)->target;
-    spill_touch(0);
     return slot_at(node, position)->target;
 }
 
@@ -55,9 +51,9 @@ static inline int compare_at(const TreeNode *node, int position, Bytes key) {
 
 /* The last position up to a key. In the first leaf it may be -1. */
 static int search(TreeNode *node, Bytes key) {
-    /* The fault of a write maps one page. That of a read maps its neighbours too, and a write would need a second. */
-    node->is_visited = true;
-    pg_compiler_barrier();
+    /* A large tree's leaves lie outside the processor's caches, and each step of the search would wait for memory. */
+    for (int offset = 0; is_spilling && node->is_leaf && offset < TREE_NODE_BYTES; offset += 64)
+        __builtin_prefetch((char *)node + offset);
     int low = node->is_leaf ? 0 : 1;
     for (int high = node->count; low < high;) {
         int middle = (low + high) / 2;
@@ -80,7 +76,6 @@ static bool seek(KeyTree *tree, Bytes key) {
     } else if (order < 0 && !node->next) {
         return false;
     }
-    spill_touch(0);
     for (node = tree->root; position = search(node, key), !node->is_leaf;) node = slot_at(node, position)->target;
     tree->finger = (TreePlace){node, position};
     return position >= 0 && compare_at(node, position, key) == 0;

@@ -1,9 +1,8 @@
-/* Maps segments of a temporary file, and keeps few of their pages resident. */
+/* Maps segments of a temporary file. */
 
 #include "spill.h"
 
 #include <sys/mman.h>
-#include <unistd.h>
 
 #include "files.h"
 
@@ -26,8 +25,6 @@ static struct {
     uint64 file_bytes;
     List *segments;
     Segment room;
-    Size touched_bytes;   /* Bytes touched since the last check. */
-    int64 resident_bytes; /* The backend's size after the last release. */
 } spill;
 
 /* The file gets its blocks first, since a fault on a full disk would be a crash. */
@@ -41,7 +38,7 @@ static void add_segment(Size bytes) {
                       ? mmap(NULL, bytes, PROT_READ | PROT_WRITE, MAP_SHARED, spill.file.descriptor, spill.file_bytes)
                       : MAP_FAILED;
     if (start == MAP_FAILED) file_fail("the temporary file of a large transaction");
-    /* Reading ahead makes large folios, and one fault would then map megabytes. */
+    /* Once the file has outgrown the page cache, a key in random order must read back one page, and not its neighbours too. */
     madvise(start, bytes, MADV_RANDOM);
     spill.file_bytes += bytes;
     spill.room = (Segment){start, bytes};
@@ -52,7 +49,6 @@ static void add_segment(Size bytes) {
 
 static void take_room(Size bytes) {
     if (bytes > spill.room.bytes) add_segment(TYPEALIGN(PAGE_BYTES_MAX, Max(bytes, SPILL_SEGMENT_BYTES)));
-    spill_note_growth(bytes);
     spill.room.bytes -= bytes;
 }
 
@@ -66,24 +62,6 @@ void *spill_allocate(Size bytes) {
 void *spill_allocate_page(Size bytes) {
     take_room(bytes);
     return spill.room.start + spill.room.bytes;
-}
-
-/* Returns the backend's resident size. It raises nothing, since a rollback comes here too. */
-static int64 resident_bytes(void) {
-    FILE *numbers = fopen("/proc/self/statm", "re");
-    if (!numbers) return 0;
-    long pages;
-    if (fscanf(numbers, "%*d %ld", &pages) != 1) pages = 0;
-    fclose(numbers);
-    return pages * sysconf(_SC_PAGESIZE);
-}
-
-void spill_note_growth(Size bytes) {
-    if (!spill.segments || (spill.touched_bytes += bytes) < SPILL_LOOK_BYTES) return;
-    spill.touched_bytes = 0;
-    if (resident_bytes() < spill.resident_bytes + SPILL_RESIDENT_BYTES) return;
-    foreach_ptr(Segment, segment, spill.segments) madvise(segment->start, segment->bytes, MADV_DONTNEED);
-    spill.resident_bytes = resident_bytes();
 }
 
 void spill_end(void) {

@@ -1,4 +1,9 @@
-/* Memory in a mapped temporary file, for a transaction that has outgrown the backend's own. Pointers stay valid. */
+/* Memory in a mapped temporary file, for a transaction that has outgrown the backend's own. Pointers stay valid.
+ *
+ * The file's pages belong to the kernel's page cache, which writes them out and evicts them when memory is short. They
+ * stay mapped until then, so `top` counts them for the backend. Unmapping them would free no memory, and index keys in
+ * random order would then each cost a page fault when they are added, and another when the commit reads them.
+ */
 
 #pragma once
 
@@ -14,14 +19,5 @@ void *spill_allocate(Size bytes);
 
 /* Allocates from the other end of the room, so that whole pages stay aligned. */
 void *spill_allocate_page(Size bytes);
-
-void spill_note_growth(Size bytes);
-
-/* Notes work on so many bytes at one place, which may be anywhere in the file. Every loop over its contents calls this,
- * since only then does the backend look at its size and leave the pages to the kernel.
- */
-static inline void spill_touch(Size bytes) {
-    if (is_spilling) spill_note_growth(bytes + SPILL_FAULT_BYTES);
-}
 
 void spill_end(void);

@@ -197,14 +197,6 @@ Write *item_write_seen(const BufferItem *item, CommandId command) {
     return write;
 }
 
-Pair item_pair(const BufferItem *item, const Write *write) {
-    Bytes value = write->value;
-    if (!is_spilling) return (Pair){item->key, value};
-    spill_touch(value.length);
-    if (0 < value.length && value.length < SPILL_FAULT_BYTES) value = bytes_copy(CurrentMemoryContext, value);
-    return (Pair){bytes_copy(CurrentMemoryContext, item->key), value};
-}
-
 void buffer_clear(Space *space) {
     Assert(written_bytes >= space->written_bytes);
     written_bytes -= space->written_bytes;
@@ -278,7 +270,6 @@ void buffer_relieve(Bytes key) {
 
 static void undo_last(Space *space) {
     Undo *undo = space->undo;
-    spill_touch(0);
     set_write(space, undo->item, undo->write);
     undo->item->grant = undo->grant;
     space->undo = undo->older;

@@ -81,8 +81,7 @@ static inline BufferItem *buffer_step(TreePlace *gap, bool is_backward) {
     return (BufferItem *)tree_step(gap, is_backward);
 }
 
-/* Returns a write as a pair. Spilled writes may lie far apart, so short ones are copied to the current context. */
-Pair item_pair(const BufferItem *item, const Write *write);
+static inline Pair item_pair(const BufferItem *item, const Write *write) { return (Pair){item->key, write->value}; }
 
 /* The space of a key, or NULL if the transaction has nothing there. */
 Space *buffer_space(Bytes key);

@@ -40,20 +40,11 @@ typedef struct {
     char status;
 } Identity;
 
-/* The hash function of the table from row versions to ctids. In a large transaction that table may lie in the
- * memory-mapped spill file, and spill_touch must hear of each access in order to limit the resident pages. This is the
- * place for that, since each lookup calls it, and so does each entry's move when the table grows.
- */
-static inline uint32 hash_version(uint64 version) {
-    spill_touch(0);
-    return murmurhash64(version);
-}
-
 #define SH_PREFIX identities
 #define SH_ELEMENT_TYPE Identity
 #define SH_KEY_TYPE uint64
 #define SH_KEY version
-#define SH_HASH_KEY(table, key) hash_version(key)
+#define SH_HASH_KEY(table, key) murmurhash64(key)
 #define SH_EQUAL(table, left, right) ((left) == (right))
 #define SH_SCOPE static inline
 #define SH_USE_NONDEFAULT_ALLOCATOR
@@ -79,6 +70,7 @@ static struct {
     Size memory_bytes;
     BufFile *file;
     uint64 file_bytes;
+    StringInfoData newest; /* A copy of the record that was last written to the file. */
     uint64 row_count;
     int provisional_count;
 } kept;
@@ -170,6 +162,7 @@ static void seek_file(uint64 offset) {
 
 static ItemPointerData keep_in_file(Record record, Bytes key, Bytes value) {
     if (!kept.file) {
+        initStringInfo(&kept.newest);
         ResourceOwner owner = CurrentResourceOwner;
         CurrentResourceOwner = TopTransactionResourceOwner;
         kept.file = BufFileCreateTemp(false);
@@ -178,11 +171,13 @@ static ItemPointerData keep_in_file(Record record, Bytes key, Bytes value) {
     }
     uint64 offset = kept.file_bytes;
     record.seal = kept.secret ^ offset;
+    resetStringInfo(&kept.newest);
+    appendBinaryStringInfo(&kept.newest, &record, sizeof record);
+    appendBinaryStringInfo(&kept.newest, key.data, key.length);
+    appendBinaryStringInfo(&kept.newest, value.data, value.length);
     seek_file(offset);
-    BufFileWrite(kept.file, &record, sizeof record);
-    BufFileWrite(kept.file, key.data, key.length);
-    BufFileWrite(kept.file, value.data, value.length);
-    kept.file_bytes += sizeof record + key.length + value.length;
+    BufFileWrite(kept.file, kept.newest.data, kept.newest.len);
+    kept.file_bytes += kept.newest.len;
     return ctid_of(IN_FILE | (row_is_own(value) ? OWN : 0), kept.start + offset);
 }
 
@@ -306,6 +301,11 @@ pg_noreturn static void refuse_unknown(void) {
 static Record *read_record(uint64 offset) {
     Record head;
     if (!kept.file || offset + sizeof head > kept.file_bytes) refuse_unknown();
+    /* An UPDATE or a DELETE mostly asks for the row that its scan has just kept. To read that row, the BufFile would write
+     * its buffer out and read it back, which costs two system calls for each row.
+     */
+    if (((Record *)kept.newest.data)->seal == (kept.secret ^ offset))
+        return memcpy(palloc(kept.newest.len), kept.newest.data, kept.newest.len);
     seek_file(offset);
     BufFileReadExact(kept.file, &head, sizeof head);
     if (head.seal != (kept.secret ^ offset)) refuse_unknown();

@@ -161,18 +161,16 @@ static bool is_within(const BufferItem *item, Span span) {
 }
 
 /* Merges the transaction's buffered writes with `stored`, which has all stored pairs of the span, into `merged`. Stops
- * at `*room` pairs, and returns their count. If it has taken more than SPILL_SCAN_BYTES from a spilled buffer, it stops
- * early and lowers `*room` to the count, so that the caller sees a full page and goes on from there.
+ * at `room` pairs, and returns their count.
  */
 static int merge(ReadView view, Span span, bool is_backward, const Pair *stored, int stored_count, Pair *merged,
-                 int *room) {
-    Assert(stored_count < *room);
+                 int room) {
+    Assert(stored_count < room);
     Space *space = buffer_space(span.first);
     TreePlace gap = tree_before(&space->items, is_backward ? span.end : span.first);
     BufferItem *item = buffer_step(&gap, is_backward);
-    Size spilled_bytes = 0;
     int count = 0;
-    for (int at = 0; count < *room;) {
+    for (int at = 0; count < room;) {
         if (!is_within(item, span)) item = NULL;
         if (!item && at == stored_count) break;
         int order = item ? -1 : 1;
@@ -183,11 +181,7 @@ static int merge(ReadView view, Span span, bool is_backward, const Pair *stored,
         }
         Write *write = item_write_seen(item, view.command);
         if (write && order == 0) at++;
-        if (write && write->value.length > 0) {
-            merged[count++] = item_pair(item, write);
-            if (is_spilling && (spilled_bytes += item->key.length + write->value.length) > SPILL_SCAN_BYTES)
-                *room = count;
-        }
+        if (write && write->value.length > 0) merged[count++] = item_pair(item, write);
         item = buffer_step(&gap, is_backward);
     }
     return count;
@@ -205,7 +199,7 @@ static Scanned finish_scan(ReadView view, Span covered, bool is_backward, int co
     if (!space || space->written_bytes == 0) return stored;
     int room = stored.count + Min(count_max, BATCH_KEYS_MAX);
     Scanned page = {palloc_array(Pair, room), .reached = stored.reached};
-    page.count = merge(view, covered, is_backward, stored.pairs, stored.count, page.pairs, &room);
+    page.count = merge(view, covered, is_backward, stored.pairs, stored.count, page.pairs, room);
     if (page.count < room) return page;
     Bytes last = page.pairs[page.count - 1].key;
     page.reached = is_backward ? last : bytes_join(last, (Bytes){"", 1});

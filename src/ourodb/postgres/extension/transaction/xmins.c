@@ -146,7 +146,6 @@ static void stamp_buffered_rows(Space *space) {
     TreePlace gap = buffer_start(space);
     for (BufferItem *item; (item = buffer_step(&gap, false));) {
         if (!item->write) continue;
-        spill_touch(0);
         Row row = {item->key, item->write->value};
         TransactionId xmin = final_xmin(row, item->grant ? item->grant->stored : NO_BYTES);
         if (!TransactionIdIsValid(xmin)) continue;

@@ -158,7 +158,6 @@ void long_values_move(Relation table, Bytes former_space) {
     }
     cursor_close(cursor);
     foreach_ptr(GivenUp, value, given_up) {
-        spill_touch(0);
         if (memcmp(value->space, former_space.data, SPACE_BYTES) == 0) give_up(space, value->id);
     }
 }
@@ -166,7 +165,6 @@ void long_values_move(Relation table, Bytes former_space) {
 void long_values_before_commit(void) {
     foreach_ptr(GivenUp, value, given_up) {
         scratch_begin();
-        spill_touch(0);
         Bytes key = key_of_long_value((Bytes){value->space, SPACE_BYTES}, value->id);
         BufferItem *item = buffer_find(key);
         /* A value is written once, so the store doesn't have one that is in the buffer. */
@@ -179,7 +177,6 @@ void long_values_before_commit(void) {
 
 void long_values_roll_back(SubTransactionId first) {
     while (given_up && ((GivenUp *)llast(given_up))->subtransaction >= first) {
-        spill_touch(0);
         if (!is_spilling) pfree(llast(given_up));
         given_up = list_delete_last(given_up);
     }
