@@ -63,7 +63,8 @@ def record_of(value: bytes | None, at_us: int, now_s: int = 0) -> bytes:
     return tombstone
 
 
-_VALUE_AT: Final[int] = len(record_head(1)) + 4
+VALUE_AT: Final[int] = len(record_head(1)) + 4
+"""Where the record of a value has that value."""
 _DELETED: Final[bytes] = record_of(None, 1)
 
 
@@ -72,7 +73,7 @@ def value_of(record: bytes | None) -> bytes | None:
     if not record:
         return None
     if record[1] == UNIFORM:
-        return record[_VALUE_AT:]
+        return record[VALUE_AT:]
     if len(record) == len(_DELETED) and record[1] == _DELETED[1]:
         return None
     cell = decode_row(record).cells.get(_VALUE_ID)

@@ -23,9 +23,9 @@ from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.purge.dead_spans import DeadSpans
 from ourodb.storage.read.row import Wait
-from ourodb.storage.records.key_values import value_of
+from ourodb.storage.records.key_values import VALUE_AT, value_of
 from ourodb.storage.records.keys import ROW_BYTE
-from ourodb.storage.records.pieces import VALUE_AT, copy_rows, encode_cells, key_of, position_of
+from ourodb.storage.records.pieces import copy_rows, encode_cells, key_of, position_of
 from ourodb.storage.records.record import greatest_timestamp
 from ourodb.storage.rows import TableRows
 from ourodb.storage.write.apply import wait_for
