@@ -8,6 +8,7 @@ import pytest
 from tests.harness.variants import sampled
 
 from ourodb.base import limits
+from ourodb.cluster.gossip.features import RELEASE_6
 from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.sim.__main__ import format_verdict, judged, main
 from ourodb.sim.checkers.servers import Numbers, ServerLog, check_catalog_log, check_numbers
@@ -128,12 +129,14 @@ def test_seeds_with_full_lock_tables(seed: int, name: str, monkeypatch: pytest.M
 
 @pytest.mark.thorough
 @pytest.mark.parametrize("name", SEATED)
-@pytest.mark.parametrize("seed", [5, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(6, 40))])
+@pytest.mark.parametrize(
+    "seed", [5, 6, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(7, 40))]
+)
 def test_seeds_with_flushes(seed: int, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In every third run, the cluster writes single intents until the upgrade is finished."""
     draw = workload.draw_setting
-    monkeypatch.setattr(
-        workload, "draw_setting", lambda chance: replace(draw(chance), held_ms=0, flushes_one_in=1 + seed % 2)
-    )
+    changes = {"held_ms": 0 if seed % 3 else 2_000, "held_level": RELEASE_6, "flushes_one_in": 1 + seed % 2}
+    monkeypatch.setattr(workload, "draw_setting", lambda chance: replace(draw(chance), **changes))
     test_seeds(seed, name)
 
 

@@ -35,7 +35,7 @@ from tests.replication.kv.servers.serving import reader_of
 
 from ourodb.backup.taking.copies import counts
 from ourodb.base import limits
-from ourodb.cluster.gossip.features import RELEASE_5
+from ourodb.cluster.gossip.features import RELEASE_5, RELEASE_6
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import (
@@ -59,10 +59,10 @@ from ourodb.storage.records.pieces import position_of
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture
-def far() -> Seated:
+@pytest.fixture(params=["blocks", "single intents"])
+def far(request: pytest.FixtureRequest) -> Seated:
     """Machine 3 leads the status keys."""
-    return far_ranges()
+    return far_ranges(holds_upgrade=request.param != "blocks", held_level=RELEASE_6)
 
 
 def test_others_read_and_write_beside_flushed_writes(far: Seated) -> None:

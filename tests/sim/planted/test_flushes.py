@@ -9,6 +9,7 @@ from typing import Any
 
 import pytest
 from tests.replication.kv import test_flushes as schedules
+from tests.replication.kv import test_intent_blocks as blocks
 from tests.replication.kv import test_lock_room as room
 from tests.sim.planted.hunt import Mistake, hunt
 from tests.sim.planted.open_cases import BANK, PLAN, SHARED, STALE, always, around, fail_schedule, prepared
@@ -18,12 +19,18 @@ from ourodb.base import limits
 from ourodb.replication.kv.gateway import written_spans
 from ourodb.replication.kv.gateway.flushes import Flushes
 from ourodb.replication.kv.gateway.transaction import Transaction
-from ourodb.replication.kv.replica import read_server, step_entries
+from ourodb.replication.kv.messages.protocol import NO_KEY_UPDATE
+from ourodb.replication.kv.replica import flushed_locks, flushing, read_server, step_entries
 from ourodb.replication.kv.replica.flushed_locks import FlushedLocks
 from ourodb.replication.kv.replica.granted_step import GrantedStep
 from ourodb.replication.kv.replica.intent_resolver import IntentResolver
 from ourodb.replication.kv.replica.lock_room import LockRoom
-from ourodb.replication.ranges.replica import row_intents, snapshot_source
+from ourodb.replication.kv.replica.lock_taker import LockTaker
+from ourodb.replication.kv.replica.lock_wait import LockWait
+from ourodb.replication.ranges.replica import flushed_intents, pieces, row_intents, snapshot_source
+from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents, IntentReader
+from ourodb.replication.ranges.replica.intent_blocks import LAST, Block, Layer
+from ourodb.storage.engine.families import LOG
 
 pytestmark = pytest.mark.thorough
 
@@ -88,6 +95,91 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
 @pytest.mark.parametrize("name", TOO_RARE_FOR_SEEDS)
 def test_schedules_find_mistakes(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     fail_schedule(*TOO_RARE_FOR_SEEDS[name], monkeypatch)
+
+
+def with_the_first_intent(right: Any, *given: Any) -> tuple[list[bytes], list[bytes | None]]:
+    keys, intents = right(*given)
+    return keys, intents[:1] * len(keys)
+
+
+def without_the_last_locks(right: Any, self: Transaction, keys: list[bytes], *given: Any) -> None:
+    if keys:
+        self._modes.clear()
+    right(self, keys, *given)
+
+
+def by_the_stored_keys(
+    right: Any, store: Any, flushed: FlushedIntents, start: bytes, end: bytes | None
+) -> bool:
+    prefix = flushed.values.prefix
+    return any(store.scan(LOG, prefix + start, prefix + (end or LAST)))
+
+
+IN_BLOCKS: dict[str, tuple[Mistake, Callable[..., None]]] = {
+    "a deletion takes a shared block along": (
+        around(
+            Layer,
+            "isolate",
+            lambda _, self, store, start, end: (self.prefix + start, self.prefix + (end or LAST)),
+        ),
+        partial(blocks.test_one_half_of_a_split_block_moves_away, leaving=blocks.RIGHT),
+    ),
+    "a range resolves all of a shared block": (
+        around(Block, "within", lambda right, self, start, end: self),
+        blocks.test_one_half_of_a_split_block_is_resolved,
+    ),
+    "a range knows only the blocks that end in it": (
+        around(flushed_intents, "may_have_any", by_the_stored_keys),
+        blocks.test_a_range_within_a_block_finds_its_keys_after_a_restart,
+    ),
+    "an entry from before a split changes both halves": (
+        around(pieces, "_block_within", lambda right, mutation, has: [mutation]),
+        blocks.test_an_entry_from_before_a_split_is_applied_only_to_its_own_half,
+    ),
+    "a retry is stored beside its first copy": (
+        around(Layer, "put", lambda right, self, store, block: self._replace(store, [], [block])),
+        blocks.test_a_retry_that_is_cut_differently_replaces_its_first_copy,
+    ),
+    "a commit passes a committed block": (
+        always(FlushedLocks, "_candidates", []),
+        partial(blocks.test_a_write_resolves_a_committed_block_first, is_flushed=False),
+    ),
+    "a block passes a committed block": (
+        always(LockWait, "are_all_free", True),
+        partial(blocks.test_a_write_resolves_a_committed_block_first, is_flushed=True),
+    ),
+    "a block's keys are free until it is applied": (
+        always(LockTaker, "lock_for_block", True),
+        partial(blocks.test_the_keys_of_a_block_are_held_until_it_is_applied, tested_together=1),
+    ),
+    "a block of locks has one savepoint": (
+        around(flushing, "_with_locks", with_the_first_intent),
+        blocks.test_each_lock_in_a_block_keeps_its_savepoint_and_its_mode,
+    ),
+    "no last flush of locks precedes the values": (
+        around(Transaction, "flush", without_the_last_locks),
+        blocks.test_a_block_does_not_overwrite_a_row_whose_lock_was_lost,
+    ),
+    "single values go with the locks": (
+        around(
+            FlushedIntents, "note_singles", lambda right, self, first, has_values: right(self, first, False)
+        ),
+        partial(blocks.test_a_transaction_spans_the_arrival_of_blocks, upheaval="split"),
+    ),
+    "a lookup stops at the first layer": (
+        around(IntentReader, "intents_at", lambda right, *given: right(*given)[:1]),
+        blocks.test_a_key_has_the_locks_of_both_layers,
+    ),
+    "a value without a lock lets foreign keys pass": (
+        always(flushed_locks, "mode_of_write", NO_KEY_UPDATE),
+        blocks.test_a_block_holds_only_its_own_keys,
+    ),
+}
+
+
+@pytest.mark.parametrize("name", IN_BLOCKS)
+def test_schedules_find_mistakes_in_blocks(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    fail_schedule(*IN_BLOCKS[name], monkeypatch)
 
 
 def noted_only_if_flushed(right: Any, self: Transaction, flushes: Flushes, kept: set[bytes]) -> None:

@@ -360,14 +360,15 @@ class Backend:
         )
 
     def _flush_writes(self) -> Script[Rows]:
-        """Flush some writes, two at a time, and return the others."""
+        """Flush some writes, up to four at a time, and return the others."""
         writes = self.transcript.writes
         keys = [key for key in sorted(writes) if not protocol.is_catalog_key(key) and self._flushes()]
         if keys:
             writes = dict(writes)
-        for at in range(0, len(keys), 2):
+        count = 1 + self.transcript.number // 4 % 4
+        for at in range(0, len(keys), count):
             yield from self._ask(
-                protocol.FLUSH, [cell for key in keys[at : at + 2] for cell in (key, writes.pop(key))]
+                protocol.FLUSH, [cell for key in keys[at : at + count] for cell in (key, writes.pop(key))]
             )
             yield self.think()
         return writes

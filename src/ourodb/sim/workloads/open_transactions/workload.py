@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from ourodb.base.ports import MICROS
-from ourodb.cluster.gossip.features import PREVIOUS, RELEASE_4, RELEASE_5
+from ourodb.cluster.gossip.features import FLUSHED_INTENTS, PREVIOUS, RELEASE_4, RELEASE_5, RELEASE_6
 from ourodb.replication.kv.messages.protocol import SPACE_BYTES, UPDATE
 from ourodb.replication.ranges.replica.flushed_intents import names_in
 from ourodb.sim.chance import Chance
@@ -56,7 +56,7 @@ class Setting:
         all_serve: each node has a seat.
         entries_one_in, counts: then so rarely a commit also changes the catalog, and the clients use sequences.
         extras_one_in: see ``Servers``.
-        flushes_one_in: see ``Backend``. It holds for half of the transactions, unless the upgrade is held.
+        flushes_one_in: see ``Backend``. It holds for half of the transactions, unless the held level has no flushes.
         keeps_locks: the run has no faults and only planned acts, so no transaction may lose a lock. No seed draws it.
     """
 
@@ -98,7 +98,9 @@ def draw_setting(chance: Chance) -> Setting:
         nests_one_in=chance.choice((0, 3)),
         neighbours_one_in=chance.choice((0, 3)),
         held_ms=chance.choice((300, 2_000, 3_600_000)) if chance.one_in(4) else 0,
-        held_level=chance.child("level").choice((RELEASE_4, RELEASE_5)),
+        held_level=RELEASE_6
+        if chance.child("blocks").one_in(3)
+        else chance.child("level").choice((RELEASE_4, RELEASE_5)),
         flushes_one_in=chance.child("flushes").choice((0, 0, 1, 2)),
     )
 
@@ -108,7 +110,7 @@ def draw_setting_for_all(chance: Chance) -> Setting:
     return replace(
         setting,
         acts=setting.acts + ("switch",) * chance.one_in(6),
-        held_level=RELEASE_5,
+        held_level=max(setting.held_level, RELEASE_5),
         all_serve=True,
         entries_one_in=chance.choice((0, 3, 10)),
         counts=chance.one_in(2),
@@ -249,7 +251,8 @@ class OpenWorkload:
         backend.leaves = not stage.is_over and stage.random.one_in(self._setting.leaves_one_in)
         backend.stalls = not stage.is_over and stage.random.one_in(self._setting.stalls_one_in)
         backend.reads_neighbours = stage.random.one_in(self._setting.neighbours_one_in)
-        if not self._setting.held_ms and backend.transcript.number // 2 % 2:
+        can_flush = not self._setting.held_ms or self._setting.held_level >= FLUSHED_INTENTS
+        if can_flush and backend.transcript.number // 2 % 2:
             backend.flushes_one_in = self._setting.flushes_one_in
         if connection.gateway.servers is not None:
             backend.transcript.all_serve = True
