@@ -450,7 +450,11 @@ def _meets_unlogged(table: RowLocks, item: Get | Scan) -> bool:
             table.hides(start, end, item.at_us, item.checker)
             for start, end in item.spans or [(item.start, item.end)]
         )
-    return any(table.hides(position, position + b"\0", item.at_us) for position in item.positions)
+    positions = item.positions
+    # On a busy range some commit is nearly always under way. One test of all keys' span usually spares a test of each.
+    if len(positions) > 1 and not table.hides(min(positions), max(positions) + b"\0", item.at_us):
+        return False
+    return any(table.hides(position, position + b"\0", item.at_us) for position in positions)
 
 
 def _has_later_intents(replica: RangeReplica, item: Scan) -> bool:
