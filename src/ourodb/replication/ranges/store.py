@@ -174,7 +174,7 @@ class RangeStore:
         self.seats = view.standing_seats()
         self.applied_epoch = epoch
         self.loads = Loads(ports.clock, self.replicas)
-        self._sizes = RangeSizes(ports.store, replica.slicer, stored_keys)
+        self._sizes = RangeSizes(self.replicas, ports.store, replica.slicer, stored_keys)
         self._leftovers = Leftovers(ports.store, rows, ports.scheduler, lambda: self._held.values())
         self._split_replicas = SplitReplicas(
             self.replicas, lambda: ports.scheduler.soon(self._deliver_early_messages)

@@ -27,6 +27,7 @@ from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 from ourodb.replication.consistency import quorum
 from ourodb.replication.kv.messages.protocol import SPACE_BYTES
+from ourodb.replication.ranges.placement.flushed_sizes import flushed_in
 from ourodb.replication.ranges.placement.range_merge import Progress
 from ourodb.replication.ranges.placement.split_point import key_type, middle
 from ourodb.replication.ranges.replica.census import CopyState, States, take_census
@@ -296,7 +297,8 @@ def split(node: Member, asked: bodies.Split, done: OnAnswer) -> None:
         carry_out(node, SplitRange(number, bound), done, tell)
 
     def cut_in_the_middle() -> SlicedWork[None]:
-        bound, _ = yield from middle(node.ports.store, keyspace, found)
+        flushed = flushed_in(node.range_store.replicas.get(number))
+        bound, _ = yield from middle(node.ports.store, keyspace, found, flushed)
         if bound is None:
             done(InvalidRequest(f"range {number} has too few partitions; --at says where to split it anyway"))
         else:

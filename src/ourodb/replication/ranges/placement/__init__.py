@@ -14,9 +14,9 @@ the best of them, and each replica has a *rank* by its own. Better ranks campaig
 So the fallback needs no metadata log, which may have lost its majority with the data centre.
 A node that is much slower than the others hands its ranges over until it is well (``slow_nodes``).
 
-**Size.** A leader estimates the size of its active ranges (``sizes``), and splits one that is too large
-(``auto_split``) in the middle (``split_point``). Small, cold neighbours merge again (``auto_merge``); ``range_merge``
-has the protocol.
+**Size.** A leader estimates the size of its active ranges (``sizes``), with what large transactions have flushed there
+(``flushed_sizes``). It splits one that is too large (``auto_split``) in the middle (``split_point``). Small, cold
+neighbours merge again (``auto_merge``); ``range_merge`` has the protocol.
 
 **Load.** Each node counts the requests of the ranges that it leads (``load``). One busy node collects these counts
 (``load_balancer``), and plans transfers and splits for all (``load_plan``). A range is split where its requests divide

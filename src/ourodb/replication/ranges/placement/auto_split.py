@@ -19,6 +19,7 @@ from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.cluster.metadata.commands import SplitRange
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
+from ourodb.replication.ranges.placement.flushed_sizes import flushed_in
 from ourodb.replication.ranges.placement.replica_changes import Submit
 from ourodb.replication.ranges.placement.sizes import RangeSizes
 from ourodb.replication.ranges.placement.split_point import middle
@@ -102,6 +103,10 @@ class AutoSplit:
         return self._replicas[number].locks.are_many and size < self.split_bytes + limits.RANGE_BYTES_MAX
 
     def _on_sizes(self, sizes: Mapping[int, tuple[int, int]]) -> None:
+        for number, (_, size) in sizes.items():
+            # A range that has shrunk, as after the abort of a large transaction, is split at the usual size again.
+            if size < self.split_bytes // 2:
+                self._again.pop(number, None)
         large = [
             number
             for number, (_, size) in sizes.items()
@@ -121,7 +126,8 @@ class AutoSplit:
     def _find_and_submit_split(self, number: int, seemed: int) -> SlicedWork[None]:
         view = self._view()
         range_ = view.ranges[number]
-        at, size = yield from middle(self._store, view.schema.keyspaces[range_.keyspace], range_)
+        flushed = flushed_in(self._replicas.get(number))
+        at, size = yield from middle(self._store, view.schema.keyspaces[range_.keyspace], range_, flushed)
         if at is None or size <= self.split_bytes or not self._can_split(number):
             # A single partition can't be split. A range that is small enough is scanned again once it has used half
             # of its remaining room.

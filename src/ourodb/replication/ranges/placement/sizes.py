@@ -1,4 +1,4 @@
-"""Estimates the size of a node's replicas from a sample of their keys."""
+"""Estimates the size of a node's replicas from a sample of their keys, and from their flushed intents."""
 
 from __future__ import annotations
 
@@ -13,6 +13,8 @@ from ourodb.base.ports import Store
 from ourodb.base.time_slices import SlicedWork, Slicer
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.model import KEY
+from ourodb.replication.ranges.placement.flushed_sizes import flushed_in, flushed_size
+from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.read.sizes import stored_size
 from ourodb.storage.records.keys import TableKeys
 
@@ -49,6 +51,7 @@ class RangeSizes:
 
     def __init__(
         self,
+        replicas: Mapping[int, RangeReplica],
         store: Store,
         slicer: Slicer,
         stored_keys: Callable[..., int],
@@ -57,6 +60,7 @@ class RangeSizes:
         Args:
             stored_keys: estimates how many keys the store has between two keys, as ``RocksStore.count_stored``.
         """
+        self._replicas = replicas
         self._store = store
         self._slicer = slicer
         self._stored_keys = stored_keys
@@ -95,6 +99,9 @@ class RangeSizes:
                     partial(self._stored_keys, bounds=bounds),
                     by_hash=by_hash,
                 )
+                keys, size = keys + part[0], size + part[1]
+            for flushed in flushed_in(self._replicas.get(one.id)):
+                part = yield from flushed_size(self._store, flushed, one)
                 keys, size = keys + part[0], size + part[1]
             found[one.id] = keys, size
         done(found)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import Any, Final
 
@@ -20,6 +20,8 @@ from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.model import KEY, Keyspace
 from ourodb.cql.types.base import CqlType
 from ourodb.cql.types.names import native_type
+from ourodb.replication.ranges.placement.flushed_sizes import BLOCK_UNITS, block_weights
+from ourodb.replication.ranges.replica.flushed_intents import FlushedIntents
 from ourodb.storage.engine.block_samples import sample_blocks
 from ourodb.storage.engine.families import DATA
 from ourodb.storage.engine.rocks_setup import BLOCK_BYTES
@@ -44,8 +46,10 @@ KEYS_PER_UNIT: Final = 8
 _TOKEN: Final = struct.Struct(">Q")
 
 
-def middle(store: Store, keyspace: Keyspace, range_: Range) -> SlicedWork[tuple[bytes | None, int]]:
-    """Return where a range's second half begins, and its size in bytes.
+def middle(
+    store: Store, keyspace: Keyspace, range_: Range, flushed: Sequence[FlushedIntents] = ()
+) -> SlicedWork[tuple[bytes | None, int]]:
+    """Return where a range's second half begins, and its size in bytes, with the values of ``flushed`` transactions.
 
     The position is None if the range can't be split: all rows are of one partition, or, in a keyspace that is sharded
     by key, of partitions whose keys begin with the same value.
@@ -61,6 +65,12 @@ def middle(store: Store, keyspace: Keyspace, range_: Range) -> SlicedWork[tuple[
                 weights = _scan(store, keys.prefix(range_.start), last)
             marks = yield from _marks(keyspace, keys.incarnation, weights)
             for bound, size in marks:
+                sizes[bound] += size
+    for each in flushed:
+        blocks = ((last, size) for last, _, size in block_weights(store, each, range_))
+        marks = yield from _marks(keyspace, each.table.to_bytes(4, "big"), blocks, are_blocks=True)
+        for bound, size in marks:
+            if size:
                 sizes[bound] += size
     # Both halves have to have rows.
     return halving(sizes, after=min(sizes, default=b"")), sizes.total()
@@ -113,9 +123,13 @@ def _token(position: bytes) -> int:
 
 
 def _marks(
-    keyspace: Keyspace, incarnation: bytes, weights: Iterator[tuple[bytes, int]]
+    keyspace: Keyspace, incarnation: bytes, weights: Iterator[tuple[bytes, int]], *, are_blocks: bool = False
 ) -> SlicedWork[list[tuple[bytes, int]]]:
-    """Cut a table's keys into a few hundred pieces; return the range bound at each one's first key, and its bytes."""
+    """Cut a table's keys into a few hundred pieces; return the range bound at each one's first key, and its bytes.
+
+    Args:
+        are_blocks: each key stands for a block of flushed intents, which takes far longer to read than a row.
+    """
     marks: list[tuple[bytes, int]] = []
     step = size = 0
     first = b""
@@ -130,7 +144,9 @@ def _marks(
                     (one[0], one[1] + next_[1]) for one, next_ in zip(marks[::2], marks[1::2], strict=True)
                 ]
                 step = max(2 * step, marks[0][1])
-        if count % limits.STEP_UNITS == 0:
+        if are_blocks:
+            yield BLOCK_UNITS
+        elif count % limits.STEP_UNITS == 0:
             yield max(limits.STEP_UNITS // KEYS_PER_UNIT, 1)
     if first:
         marks.append((bound_at(keyspace, first[len(incarnation) :]), size))

@@ -114,6 +114,7 @@ class FlushedIntents:
         after_us: the transaction commits later than this, if at all.
         commit_us: the time of its commit; 0 until this replica has heard of one.
         resolving_until_ms: until then the leader counts on the resolution that it has under way in the background.
+        weighed: the state in which its values were last weighed, their count and their bytes (``flushed_sizes``).
     """
 
     def __init__(self, name: bytes) -> None:
@@ -124,6 +125,7 @@ class FlushedIntents:
         self.values = layer_of(name, VALUES)
         self.has_singles = self.has_single_values = False
         self.after_us = self.commit_us = self.resolving_until_ms = 0
+        self.weighed: tuple[object, int, int] | None = None
         self._prefix = _PREFIX + name
         self._first_single = LAST
         """The replica has no single intent before this position. It spares scans the tombstones of resolved ones."""

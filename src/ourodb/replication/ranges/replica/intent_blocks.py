@@ -164,15 +164,18 @@ class Layer:
     Attributes:
         first, last: the hull: the replica has no key in this layer before or after these positions. This spares most
             requests a seek, and the others the tombstones of resolved blocks.
+        widenings: how often the replica has heard of further blocks.
     """
 
     def __init__(self, prefix: bytes) -> None:
         self.prefix = prefix
         self.first = LAST
         self.last = b""
+        self.widenings = 0
 
     def widen(self, first: bytes, last: bytes) -> None:
         self.first, self.last = min(self.first, first), max(self.last, last)
+        self.widenings += 1
 
     # Reading
 
@@ -189,6 +192,13 @@ class Layer:
         """Return the first block that ends at or after a position."""
         position = max(position, self.first)
         return None if position > self.last else self._stored_from(store, position)
+
+    def ending_in(self, store: Store, start: bytes, end: bytes | None) -> Iterator[Block]:
+        """Yield the blocks whose last keys lie in [start, end)."""
+        low, high = max(start, self.first), end or LAST
+        if low < high:
+            for _, data in store.scan(LOG, self.prefix + low, self.prefix + high):
+                yield Block(data)
 
     def _block_before(self, store: Store, end: bytes) -> Block | None:
         """Return the last block that begins before a position."""
