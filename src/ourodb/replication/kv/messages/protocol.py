@@ -102,11 +102,12 @@ Its commit gets ``UNSERIALIZABLE`` if another transaction has changed a key in t
 request has no answer, unless it is ``EARLY``.
 """
 FLUSH: Final = ClientVerb(12)
-"""Moves the transaction's locks from the nodes' memory to their disks, except the catalog's. With cells, it moves
-these writes of the coming ``COMMIT`` instead: pairs of a key outside the catalog and its value. No key is written
-twice, and no rollback to a savepoint follows. After a failure the transaction can't commit. It needs the ability
-``FLUSHED_INTENTS``. The gateway may also flush locks unasked. With ``NO_WAIT`` this only answers in ``moment`` whether
-any were flushed, and in the cells the first key and the end of each of a few spans that cover the flushed writes.
+"""Moves the transaction's locks from the nodes' memory to their disks, except the catalog's. With cells, it moves these
+writes of the coming ``COMMIT`` instead: pairs of a key outside the catalog and its value. No key is written twice, and
+no rollback to a savepoint follows. The writes of a space should ascend from request to request, or the replicas have to
+merge their blocks. After a failure the transaction can't commit. It needs the ability ``FLUSHED_INTENTS``. The gateway
+may also flush locks unasked. With ``NO_WAIT`` this only answers in ``moment`` whether any were flushed, and in the
+cells the first key and the end of each of a few spans that cover the flushed writes.
 """
 SHARDS: Final = ClientVerb(13)
 """Shows, splits or places the ranges of a table: ``mode`` is a ``ShardTask``. The answer's ``moment`` says whether the

@@ -60,7 +60,7 @@ class SnapshotChunk(msgspec.Struct, array_like=True):
         past, past_cursor: for ``HISTORY``, some old values, and where the next begin if there are more.
         has_flushed: with a snapshot, the range has flushed intents. The requester then asks for ``pieces.FLUSHED`` in
             place of a table, with the fields of a request for ``HISTORY``.
-        flushed: the next of these intents (``read_flushed``).
+        flushed: the next of these intents, single or in blocks (``read_flushed``).
     """
 
     epoch: int
