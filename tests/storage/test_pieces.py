@@ -86,9 +86,11 @@ def test_both_twins_give_the_same() -> None:
         assert (found, are_alone) == python.find_records(map(iter, parts), wanted)
         assert not are_alone or (len(found) == len(wanted) and dict(pairs).keys() <= set(wanted))
         assert found == [dict(pairs).get(key) for key in wanted[: len(found)]]
-        taken = native.take_tombstones(iter(pairs), 4)
-        assert taken == python.take_tombstones(iter(pairs), 4)
-        assert taken[0] == [key for key, _ in takewhile(lambda pair: not value_of(pair[1]), pairs[:4])]
+        skipped = native.skip_tombstones(iter(pairs), 4)
+        assert skipped == python.skip_tombstones(iter(pairs), 4)
+        dead = [key for key, _ in takewhile(lambda pair: not value_of(pair[1]), pairs[:4])]
+        around = [None, *dict(pairs), None]
+        assert (skipped[0], *skipped[2:]) == (len(dead), *around[len(dead) : len(dead) + 2])
         olds = random.choices([None, *records], k=len(keys))
         tombstones = record_of(None, 7), record_of(MOVED, 7)
         given = stored, python.records_in(piece, record_head(7)), olds, 7, *tombstones

@@ -339,6 +339,7 @@ class Member:
             ports.scheduler,
             self.foundation.time,
             self.paxos_sweep.running,
+            ports.clock,
         )
         self.upkeep.start()
 

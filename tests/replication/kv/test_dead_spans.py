@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from itertools import pairwise
 from random import Random
 
 import pytest
-from tests.harness.seated import Seated, key, space
+from tests.harness.seated import NEW, Seated, key, space
 
 from ourodb.base import limits
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import Overloaded
 from ourodb.replication.kv.messages import protocol
+from ourodb.replication.kv.messages.read_messages import DONE, ReadReply, Scan
+from ourodb.replication.kv.replica.versions import Versions
 from ourodb.sim.disk import Conditions
+from ourodb.sim.knobs import OF_SEAT
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.records.key_values import MOVED, value_of
-from ourodb.storage.records.pieces import encode_piece, key_of
-from ourodb.storage.write.apply import TableUse
+from ourodb.storage.records.key_values import MOVED, mutation_of, value_of
+from ourodb.storage.records.pieces import encode_piece, key_of, position_of
+from ourodb.storage.write.apply import TableUse, apply_all
+from ourodb.storage.write.checked_spans import CheckedSpans
 from ourodb.storage.write.pieces import write_piece
 
 pytestmark = pytest.mark.slow
@@ -30,11 +35,55 @@ def use_of(ring: Seated, index: int) -> TableUse:
     return node.rows.of(node.view.schema.table(POSTGRES_KEYSPACE, POSTGRES_TABLE)).use
 
 
-def met(ring: Seated, index: int) -> dict[bytes, bytes | None]:
-    """The records that a machine's scan of the present reads."""
+def met(ring: Seated, index: int, moment: int = 1 << 61) -> dict[bytes, bytes | None]:
+    """The records that a machine's scan reads, by default one of the present."""
     rows, table = ring.node(index).rows, use_of(ring, index).incarnation
-    parts = rows.dead_spans.around(table, table + b"\xff", 1 << 61, False)
-    return {key_of(name): value_of(record) for part in parts for name, record in rows.store.scan(DATA, *part)}
+    return {
+        key_of(name): value_of(record)
+        for part in rows.dead_spans.around(table, table + b"\xff", moment, False)
+        for name, record in (
+            rows.dead_spans.pairs_of(part) if isinstance(part, list) else rows.store.scan(DATA, *part)
+        )
+    }
+
+
+def write(ring: Seated, writes: Mapping[bytes, bytes | None], at_us: int) -> None:
+    """Write to the first machine's store past its ranges, and let its probes finish."""
+    rows, keys = ring.node(0).rows, sorted(writes)
+    piece = encode_piece(keys, [writes[each] for each in keys])
+    assert write_piece(rows.store, use_of(ring, 0), piece, at_us, 1) is None
+    while rows.dead_spans.has_work:
+        rows.dead_spans.work()
+
+
+def random_keys(random: Random, count: int, in_space: int = 1) -> list[bytes]:
+    return [space(in_space) + random.randbytes(8) for _ in range(count)]
+
+
+def churned(rows: int, sweeps: int) -> tuple[Seated, list[bytes], list[int]]:
+    """A ring whose table has had 1,000 random keys inserted and its oldest deleted, so many times.
+
+    Also returns the keys of the rows that are left, and the moments before each deletion.
+    """
+    ring, random, moments = Seated(1), Random(1), []
+    client, live = ring.connect(), random_keys(random, rows)
+    client.commit(dict.fromkeys(sorted(live), JOB))
+    for _ in range(sweeps):
+        live += random_keys(random, 1_000)
+        moments.append(client.commit(dict.fromkeys(sorted(live[rows:]), JOB)))
+        client.commit(dict.fromkeys(sorted(live[:-rows])))
+        live = live[-rows:]
+        ring.run_for(0.2)
+    return ring, sorted(live), moments
+
+
+def pages(ring: Seated, moment: int = NEW) -> int:
+    """The requests that a scan of the first space takes."""
+    client, start, flags, count = ring.connect(), space(1), protocol.MORE, 0
+    while flags & protocol.MORE:
+        _, flags, moment, cells = client.ok(protocol.SCAN, [start, space(2)], count=4_000, moment=moment)
+        start, count = cells[-1] if cells else None, count + 1
+    return count
 
 
 def emptied(nodes: int = 3) -> tuple[Seated, int]:
@@ -102,17 +151,17 @@ def test_spans_are_bounded_and_a_scan_finds_them_again(monkeypatch: pytest.Monke
     with monkeypatch.context() as patch:
         patch.setattr(limits, "DEAD_SPANS_BYTES_MAX", 0)
         ring, _ = emptied()
+        assert not ring.node(0).rows.dead_spans.has_work
     ring.lead(KEYS[0], 0)
     assert len(met(ring, 0)) >= len(KEYS)
     ring.connect().scan(space(1), space(2))
-    ring.run_for(1)
     assert len(met(ring, 0)) < len(KEYS) // 2
     ring.let_pass(2 * limits.DEAD_SPANS_KEPT_S)
     ring.run_for(61)
     assert not ring.node(0).rows.dead_spans.spans
 
 
-def test_a_fetched_row_ends_its_span() -> None:
+def test_a_span_lists_a_fetched_row() -> None:
     ring, _ = emptied(4)
     ring.move(KEYS[0], 0, 1, 3)
     ring.connect().commit({KEYS[500]: JOB})
@@ -133,20 +182,163 @@ def test_a_lost_batch_ends_the_spans_of_its_tombstones() -> None:
     assert met(ring, 0).get(keys[100]) == JOB
 
 
-@pytest.mark.parametrize("span_keys", [1, 4])
-def test_scans_give_the_rows_of_every_moment(span_keys: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(limits, "DEAD_SPAN_KEYS", span_keys)
-    monkeypatch.setattr(limits, "DEAD_PROBE_KEYS_MAX", 9)
-    ring, random = Seated(1, splits=[KEYS[30]]), Random(span_keys)
-    client, rows, states = ring.connect(), {}, []
-    for _ in range(300):
+def test_a_scan_of_random_keys_reads_only_the_rows() -> None:
+    ring, live, moments = churned(200, 20)
+    assert len(ring.stored(0, space(1))) > 4 * limits.GATEWAY_SCAN_KEYS_MAX
+    assert len(met(ring, 0)) < len(live) + 4 * limits.DEAD_SPAN_KEYS
+    assert pages(ring) == 1
+    # A snapshot from before the last sweep also reads what that has deleted.
+    assert len(live) + 1_000 <= len(met(ring, 0, moments[-1])) < len(live) + 1_000 + 4 * limits.DEAD_SPAN_KEYS
+    assert len(ring.connect().scan(space(1), space(2), moment=moments[-1])) == len(live) + 1_000
+    ring.kill(0)
+    ring.start(0)
+    ring.run_for(2)
+    ring.take_seat(0)
+    assert pages(ring) == 1
+    assert ring.connect().scan(space(1), space(2)) == [(each, JOB) for each in live]
+
+
+@pytest.mark.parametrize("first_reader", ["scan", "check"])
+def test_only_the_first_reader_pays_for_unknown_tombstones(first_reader: str) -> None:
+    ring, live, _ = churned(200, 20)
+    client, spans = ring.connect(), ring.node(0).rows.dead_spans
+    moment = client.moment()
+    client.commit({key(1, 2): JOB})
+    spans.forget_up_to(1 << 61)
+    if first_reader == "scan":
+        assert pages(ring) > 1
+    else:
+        assert not has_changed(ring, moment)
+    ring.run_for(0.1)
+    assert len(met(ring, 0)) < len(live) + 4 * limits.DEAD_SPAN_KEYS
+
+
+def has_changed(ring: Seated, moment: int) -> bool:
+    """What the check of a serializable transaction finds that has read the first space."""
+    rows = ring.node(0).rows.of(ring.node(0).view.schema.table(POSTGRES_KEYSPACE, POSTGRES_TABLE))
+    checked, found = CheckedSpans(moment), False
+    for each in ring.node(0).view.ranges.values():
+        if each.keyspace == POSTGRES_KEYSPACE:
+            start, end = (
+                max(each.start, position_of(space(1))),
+                min(each.end or b"\xff", position_of(space(2))),
+            )
+            item = Scan(start, end, moment, False, 0, 0, False, False)
+            replica = ring.node(0).range_store.replicas[each.id]
+            while start < end and not found:
+                answer = ReadReply(DONE)
+                found = Versions(replica, rows, moment, False).has_changed(item, answer, checked)
+                if answer.last_key is None:
+                    break
+    return found
+
+
+@pytest.mark.parametrize("change", ["insert", "update", "delete", "insert and delete"])
+def test_a_check_finds_a_change_among_tombstones(change: str) -> None:
+    ring, live, _ = churned(50, 3)
+    client, new = ring.connect(), live[25] + b"1"
+    moment = client.moment()
+    client.commit({key(1, 2): JOB})
+    assert not has_changed(ring, moment)
+    for each in change.split(" and "):
+        client.commit({new if "insert" in change else live[25]: None if each == "delete" else JOB})
+    ring.run_for(0.1)
+    assert len(met(ring, 0, moment)) < 1_000
+    assert has_changed(ring, moment)
+
+
+def test_a_late_deletion_hides_no_row() -> None:
+    ring, keys = Seated(1), KEYS[:1_000]
+    use, row = use_of(ring, 0), keys[500]
+    write(ring, dict.fromkeys(keys), 100)
+    write(ring, {row: JOB}, 110)
+    write(ring, dict.fromkeys([*keys[400:600], KEYS[2_000]]), 105)
+    assert met(ring, 0).get(row) == JOB
+    copy = mutation_of(int.from_bytes(use.incarnation, "big"), position_of(row), None, 106)
+    apply_all(ring.node(0).rows.store, [(use, copy)], 1)
+    assert met(ring, 0).get(row) == JOB
+    assert len(met(ring, 0)) < 5
+
+
+def test_a_full_memory_keeps_the_head_of_a_queue(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "DEAD_SPANS_BYTES_MAX", 20_000)
+    ring, random = Seated(1), Random(1)
+    spans = ring.node(0).rows.dead_spans
+    for number in range(100):
+        write(ring, dict.fromkeys([key(200 * number + job) for job in range(200)]), 2 * number + 1)
+        # These tombstones are later than the queue's, and their rows would fill the memory several times.
+        sessions = {each: None if at % 20 else JOB for at, each in enumerate(random_keys(random, 300, 2))}
+        write(ring, sessions, 2 * number + 2)
+        assert spans.size_bytes <= limits.DEAD_SPANS_BYTES_MAX
+    read = met(ring, 0)
+    assert sum(each < space(2) for each in read) < 3 * limits.DEAD_SPAN_KEYS
+    assert sum(value == JOB for value in read.values()) == 1_500
+
+
+def test_a_backlog_leaves_the_finished_jobs_in_their_span() -> None:
+    ring = Seated(1)
+    # The span reaches from the finished jobs over the queue's tail to other tombstones of the same index.
+    write(ring, dict.fromkeys([*KEYS[:2_000], *[key(1_000_000 + number) for number in range(500)]]), 1)
+    spans = ring.node(0).rows.dead_spans
+    spans.tidy()
+    spans.tidy()
+    piece = encode_piece(KEYS[2_000:4_000], [JOB] * 2_000)
+    write_piece(ring.node(0).rows.store, use_of(ring, 0), piece, 2, 1)
+    assert sum(len(span.listed) for span in spans.spans) < limits.DEAD_SPAN_KEYS
+    read = met(ring, 0)
+    assert [each for each in read if KEYS[0] < each < KEYS[4_000]] == KEYS[2_000:4_000]
+
+
+def test_spans_are_joined_once_their_times_have_settled() -> None:
+    ring, moments = Seated(1), []
+    for number in range(20):
+        moments.append(ring.connect().commit(dict.fromkeys(KEYS[200 * number : 200 * number + 200])))
+        ring.run_for(0.1)
+    spans = ring.node(0).rows.dead_spans
+    assert len(met(ring, 0, moments[14])) < 1_000 + 2 * limits.DEAD_SPAN_KEYS
+    ring.run_for(2 * limits.DEAD_SPANS_TIDY_MS / 1000 + 1)
+    assert len(spans.spans) == 1
+    assert len(met(ring, 0)) < limits.DEAD_SPAN_KEYS
+
+
+def test_listed_rows_are_read_from_a_cold_store() -> None:
+    ring, live, _ = churned(50, 3)
+    ring.machines[0].disk.conditions = Conditions(later_one_in=1)
+    assert ring.connect().scan(space(1), space(2), count=1, backward=True) == [
+        (each, JOB) for each in live[::-1]
+    ]
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_scans_and_checks_agree_with_a_model(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    random = Random(seed)
+    for name, values in OF_SEAT.items():
+        if name.startswith("DEAD_") or name == "GATEWAY_SCAN_KEYS_MAX":
+            monkeypatch.setattr(limits, name, values[seed % 2] if seed < 2 else random.choice(values))
+    ring = Seated(1, splits=[KEYS[30]])
+    client, rows, states, listed = ring.connect(), {}, [], 0
+    for step in range(200):
         keys = random.sample(KEYS[:60], random.choice([1, 9]))
-        writes = {each: random.choice([JOB, MOVED, *[None] * 6]) for each in sorted(keys)}
+        choices = [JOB, MOVED, *[None] * (0 if step % 50 > 45 else 6)]
+        writes = {each: random.choice(choices) for each in sorted(keys)}
         rows = rows | writes
         states.append((client.commit(writes), rows))
         ring.run_for(0.01)
-        for moment, then in states[-1], random.choice(states[-9:]):
+        if step == 70:
+            ring.split(KEYS[45])
+        if step == 140:
+            ring.kill(0)
+            ring.start(0)
+            ring.run_for(2)
+            ring.take_seat(0)
+            client = ring.connect()
+        for moment, then in states[-1], random.choice(states[-3:]), random.choice(states):
             (first, end), backward = sorted(random.sample(KEYS[:61], 2)), random.random() < 0.5
             live = [(each, value) for each, value in then.items() if value and first <= each < end]
-            assert client.scan(first, end, moment=moment, backward=backward) == sorted(live, reverse=backward)
-    assert ring.node(0).rows.dead_spans.spans
+            found = client.scan(first, end, moment=moment, backward=backward, count=random.choice([1, 99]))
+            assert found == sorted(live, reverse=backward)
+            assert has_changed(ring, moment) == (moment < states[-1][0])
+        spans = ring.node(0).rows.dead_spans
+        listed += sum(len(span.listed) for span in spans.spans)
+        assert spans.size_bytes == sum(span.size_bytes for span in spans.spans) <= limits.DEAD_SPANS_BYTES_MAX
+    assert listed > 100

@@ -224,10 +224,15 @@ def with_lost_messages(patch: pytest.MonkeyPatch) -> None:
 
 def with_dead_spans(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(limits, "DEAD_SPAN_KEYS", 1)
+    patch.setattr(limits, "DEAD_KEYS_PER_ROW", 0)
 
 
 def probed_past_values(right: Any, pairs: Any, most: int) -> Any:
     return right((pair for pair in pairs if right(iter([pair]), 1)[0]), most)
+
+
+def forget_deletions_at_once(right: Any, span: Any, key: bytes, at_us: int) -> None:
+    right(span, key, 0)
 
 
 def late(setting: Setting, one_in: int = 4) -> Setting:
@@ -390,8 +395,11 @@ CASES = {
     **{
         name: Case(mistake, (INDEX, *STALE), NAMES, with_dead_spans, 1)
         for name, mistake in {
-            "a probe passes values": around(dead_spans, "take_tombstones", probed_past_values),
+            "a probe passes values": around(dead_spans, "skip_tombstones", probed_past_values),
             "a dead span outlasts a write": always(dead_spans.DeadSpans, "note_written"),
+            "a span hides a deletion from earlier snapshots": around(
+                dead_spans.DeadSpan, "note_tombstone", forget_deletions_at_once
+            ),
             "a span is dead at any moment": always(dead_spans.DeadSpan, "is_dead_at", True),
         }.items()
     },
@@ -495,7 +503,15 @@ TOO_RARE_FOR_SEEDS: dict[str, tuple[Mistake, Callable[..., None]]] = {
     ),
     "a dead span outlasts a fetch": (
         always(TableUse, "note_written"),
-        test_dead_spans.test_a_fetched_row_ends_its_span,
+        test_dead_spans.test_a_span_lists_a_fetched_row,
+    ),
+    "a late deletion takes a row off its span's list": (
+        around(
+            dead_spans.DeadSpans,
+            "note_merged_tombstone",
+            lambda right, spans, key: spans.note_deleted([key], 1),
+        ),
+        test_dead_spans.test_a_late_deletion_hides_no_row,
     ),
     "a dead span outlasts a lost batch": (
         always(dead_spans.DeadSpans, "note_lost_batch"),

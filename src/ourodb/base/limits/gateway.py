@@ -25,16 +25,26 @@ GATEWAY_GET_KEYS_MAX: int = 1_024
 GATEWAY_SCAN_KEYS_MAX: int = 4_096
 """Keys that one GET answers, and stored keys that one SCAN looks at, deleted ones included."""
 
-DEAD_SPAN_KEYS: int = 256
-"""The tombstones of a dead span (``storage.purge.dead_spans``)."""
+DEAD_SPAN_KEYS: int = 128
+"""The least tombstones that a new dead span spares a scan (``storage.purge.dead_spans``)."""
+DEAD_SPAN_KEYS_MAX: int = 131_072
+"""The most that a span counts, and up to which spans are joined. This also bounds the rows that a span lists."""
+DEAD_KEYS_PER_ROW: int = 8
+"""A new span has so many more tombstones for each row in it, since a get costs several steps of a scan."""
+DEAD_LISTED_KEYS: Final = 4
+"""As how many keys of a scan's page a listed key counts."""
+DEAD_DELETIONS_MAX: int = 8_192
+"""The latest deletions that a span keeps for the snapshots from before them."""
+DEAD_SPANS_TIDY_MS: int = 30_000
+"""A span keeps a deletion, and stays apart from earlier spans, for one to two such periods."""
 DEAD_LEADS_MAX: Final = 8_192
-DEAD_PROBE_KEYS_MAX: Final = 2_048
-"""On each side of a lead: both together are a page of a scan."""
+DEAD_PROBE_KEYS_MAX: int = 4_096
+"""On each side of a lead: a page of a scan."""
 DEAD_SLICE_KEYS: Final = 2_048
 DEAD_SEEK_KEYS: Final = 32
 """The keys that probes read between two pauses, and as how many a seek counts."""
-DEAD_SPANS_BYTES_MAX: Final = 16 * MIB
-"""Enough for about ten million tombstones. Beyond it the oldest spans go."""
+DEAD_SPANS_BYTES_MAX: int = 16 * MIB
+"""Enough for about 100,000 rows between tombstones. Beyond it the spans go that spare the fewest for each byte."""
 DEAD_SPANS_KEPT_S: Final = 6 * 3_600
 """So long a span outlasts the history: a purged key slows the engine's scans until it is compacted."""
 

@@ -54,6 +54,11 @@ def hour_key(now_s: int) -> bytes:
     return _HOUR.pack(min(now_s // HOUR_S + 1, _HOUR_MAX))
 
 
+def due_since_s(index_entry: bytes) -> int:
+    """The second from which an entry is due."""
+    return int.from_bytes(index_entry[: _HOUR.size], "big") * HOUR_S
+
+
 def first_due(record: bytes, purged_after_s: int, now_s: int) -> int:
     """Return when the purge should first visit an arriving record; FAR if never.
 

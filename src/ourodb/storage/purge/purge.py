@@ -45,7 +45,7 @@ from ourodb.cql.schema.tombstone_gc import DISABLED, REPAIR
 from ourodb.errors import StoreError
 from ourodb.storage.engine.families import DATA, EXPIRY
 from ourodb.storage.engine.reserve import apply_with_reserve
-from ourodb.storage.purge.expiry import FAR, HOUR_S, entry, hour_key
+from ourodb.storage.purge.expiry import FAR, HOUR_S, due_since_s, entry, hour_key
 from ourodb.storage.read.resolve import EVER
 from ourodb.storage.read.row import PAUSE, Pause
 from ourodb.storage.records.key_values import AFTER_PREFIX
@@ -107,6 +107,7 @@ def purge(
     keys_per_slice: int = limits.PURGE_SLICE_KEYS,
     due_by_s: int = 0,
     may_go_ahead: Callable[[], bool] = lambda: True,
+    note_due: Callable[[int], None] = lambda due_s: None,
 ) -> Iterator[Pause]:
     """Visit all partitions that are due; yield PAUSE after each slice of work.
 
@@ -118,6 +119,8 @@ def purge(
             rewritten atomically, but may be read with pauses.
         due_by_s: also visit the partitions that will be due by then.
         may_go_ahead: asked before each of those; False ends the run.
+        note_due: gets the second since which an entry is due, before the work on it. It then gets FAR if the
+            history still holds that piece, since haste would free nothing.
     Raises:
         Overloaded: while iterating; the store takes no writes now.
         StoreError: the index can't be read.
@@ -130,9 +133,13 @@ def purge(
         is_early = due >= hour_key(now_s)
         if is_early and not may_go_ahead():
             break
+        note_due(due_since_s(due))
         try:
             if listed:
-                left -= _purge_piece(rows, due, listed, now_s)
+                purged = _purge_piece(rows, due, listed, now_s)
+                left -= purged
+                if not purged:
+                    note_due(FAR)
             elif due[4:] in visited:
                 # An early entry may be the one that the visit has left.
                 if not is_early:
@@ -158,7 +165,7 @@ def purge(
 
 
 def _purge_piece(rows: Rows, due: bytes, listed: bytes, now_s: int) -> int:
-    """Remove the tombstones of a piece (``storage.write.pieces``) once its history is gone; return how many it had."""
+    """Remove the tombstones of a piece (``storage.write.pieces``); return how many it had, or 0 if they stay."""
     store, use = rows.store, rows.known(_INCARNATION.unpack_from(due, 4)[0]).use
     at_us = int.from_bytes(due[8:16], "big")
     if use.past is None or use.past.purged_up_to(now_s) < at_us // MICROS:
@@ -170,12 +177,14 @@ def _purge_piece(rows: Rows, due: bytes, listed: bytes, now_s: int) -> int:
     records: list[bytes | None | Later] = [*dense_records(store, keys)]
     records += store.get_all(DATA, keys[len(records) :], limits.ANY_BYTES)
     writes: list[Write] = [(EXPIRY, due, None)]
+    purged_bytes = 0
     for key, found in zip(keys, records, strict=True):
         record = value_of(store, DATA, key) if isinstance(found, Later) else found
         if record is not None and greatest_timestamp(record) == at_us:
             writes.append((DATA, key, None))
-            use.dead_bytes += len(key) + len(record)
-    use.note_garbage_at(keys)
+            purged_bytes += len(key) + len(record)
+    use.dead_bytes += purged_bytes
+    use.note_garbage_at(keys, purged_bytes)
     store.apply(writes)
     return len(keys)
 
@@ -188,9 +197,10 @@ def report_garbage(rows: Rows) -> None:
                 start, end = _INCARNATION.pack(number), _INCARNATION.pack(number + 1)
                 rows.store.note_garbage(DATA, start, end, use.dead_bytes)
             use.dead_bytes = 0
-        # The bytes count for the whole table. The spaces are for the eraser, to which that may be too large.
-        for prefix in use.garbage_spaces:
-            rows.store.note_garbage(DATA, prefix, prefix + AFTER_PREFIX, 0)
+        # PostgreSQL's whole table may be too large for the eraser, or for a queue's garbage to earn a compaction. But
+        # the engine steps over each purged key until then, and no probe can see those. So each space is weighed too.
+        for prefix, purged_bytes in use.garbage_spaces.items():
+            rows.store.note_garbage(DATA, prefix, prefix + AFTER_PREFIX, purged_bytes)
         use.garbage_spaces.clear()
 
 

@@ -3,6 +3,11 @@
 All run in small slices on the node's loop. The purge checks its index once a minute. While it finds work, it does one
 slice every few milliseconds, so that requests hardly notice.
 
+A whole hour's entries fall due at once, and at that pace the purge would never finish the deletions of a busy hour. So
+the longer an entry has been due, the more slices the purge does in one *turn*. At most a turn lasts as long as the loop
+has done other things since the last one. Clients thus keep half of the loop, and the other half is enough: purging a
+key costs less than inserting and deleting it did.
+
 The index knows only the hour in which data dies. So that space comes back sooner, the purge also visits the partitions
 of the current hour *early*, within a budget, since it may find nothing yet. On a full disk it visits them all, and runs
 every few seconds.
@@ -17,10 +22,10 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.alarm import Alarm
-from ourodb.base.ports import MICROS, DiskRoom, Scheduler, Store, Timer
-from ourodb.errors import OuroError
+from ourodb.base.ports import MICROS, MS_NS, Clock, DiskRoom, Scheduler, Store, Timer
+from ourodb.errors import OuroError, Overloaded
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.purge.expiry import HOUR_S
+from ourodb.storage.purge.expiry import FAR, HOUR_S
 from ourodb.storage.purge.purge import purge, report_garbage
 from ourodb.storage.read.row import Pause
 from ourodb.storage.rows import Rows
@@ -29,6 +34,12 @@ log = structlog.get_logger()
 
 PURGE_EVERY_MS: Final = 60_000
 PURGE_SLICE_GAP_MS: Final = 5
+PURGE_TURN_MS_MAX: Final = 20
+PURGE_TURN_SLICES_MAX: Final = 128
+PURGE_HURRY_HOURS: Final = 0.5
+"""Turns have their full length once an entry has been due for so long."""
+PURGE_RETRY_MS: Final = 1_000
+"""After so long the purge begins anew, if it was behind when a busy store refused its writes."""
 PURGE_HELD_MS: Final = 100
 PURGE_FULL_EVERY_MS: Final = 6_000
 DISK_EVERY_MS: Final = 2_000
@@ -59,12 +70,14 @@ class Upkeep:
         scheduler: Scheduler,
         clock: CheckedClock,
         sweep: Callable[[], Iterator[Pause]],
+        stopwatch: Clock,
     ) -> None:
         """
         Args:
             store_bytes: returns the size of the stored rows.
             check_disk: looks at the free space and tells the store.
             sweep: purges Paxos states in slices, after each purge of rows.
+            stopwatch: times the purge's turns.
         """
         self.purge_slices = 0
         self.is_purge_held = False
@@ -77,7 +90,11 @@ class Upkeep:
         self._scheduler = scheduler
         self._clock = clock
         self._sweep = sweep
+        self._stopwatch = stopwatch
         self._running: Iterator[Pause] | None = None
+        self._due_s = FAR
+        """Since when the entry is due that the purge is working on."""
+        self._turn_ended_ns = 0
         self._timers: dict[str, Timer] = {}
         self._probes = Alarm(scheduler, PURGE_SLICE_GAP_MS, self._probe)
 
@@ -86,6 +103,7 @@ class Upkeep:
         if self._rows.dead_spans.has_work:
             self._probes.arm()
         self._watch_disk()
+        self._tidy_dead_spans()
         self._timers["purge"] = self._scheduler.after(PURGE_EVERY_MS, self._begin_purge)
 
     def stop(self) -> None:
@@ -102,6 +120,10 @@ class Upkeep:
             log.warning("tombstones not probed", reason=str(error))
         if self._rows.dead_spans.has_work:
             self._probes.arm()
+
+    def _tidy_dead_spans(self) -> None:
+        self._rows.dead_spans.tidy()
+        self._timers["spans"] = self._scheduler.after(limits.DEAD_SPANS_TIDY_MS, self._tidy_dead_spans)
 
     def _forget_dead_spans(self) -> None:
         for _, use in self._rows.registered():
@@ -140,31 +162,61 @@ class Upkeep:
         self._purge_on()
 
     def _purging(self, now_s: int, due_by_s: int) -> Iterator[Pause]:
-        for pause in purge(self._rows, now_s, due_by_s=due_by_s, may_go_ahead=self._may_go_ahead):
+        slices = purge(
+            self._rows, now_s, due_by_s=due_by_s, may_go_ahead=self._may_go_ahead, note_due=self._note_due
+        )
+        for pause in slices:
             self.purge_slices += 1
             yield pause
+        self._due_s = FAR
         report_garbage(self._rows)
         yield from self._sweep()
+
+    def _note_due(self, due_s: int) -> None:
+        self._due_s = due_s
+
+    def _hurry(self) -> float:
+        """How far the purge is behind: from 0, not at all, to 1."""
+        late_s = self._clock.wall_us() // MICROS - self._due_s
+        return min(max(late_s / (PURGE_HURRY_HOURS * HOUR_S), 0.0), 1.0)
+
+    def _take_turn(self, running: Iterator[Pause]) -> bool:
+        """Do one slice, or more if the purge is behind; return whether any are left."""
+        began_ns = self._stopwatch.monotonic_ns()
+        turn_ns_max = min(began_ns - self._turn_ended_ns, PURGE_TURN_MS_MAX * MS_NS)
+        slices = 0
+        while next(running, None) is not None:
+            slices += 1
+            hurry, self._turn_ended_ns = self._hurry(), self._stopwatch.monotonic_ns()
+            if (
+                slices >= hurry * PURGE_TURN_SLICES_MAX
+                or self._turn_ended_ns - began_ns >= hurry * turn_ns_max
+            ):
+                return True
+        return False
 
     def _purge_on(self) -> None:
         assert self._running is not None
         if self.is_purge_held:
             self._timers["purge"] = self._scheduler.after(PURGE_HELD_MS, self._purge_on)
             return
+        rest_ms = PURGE_EVERY_MS
         try:
-            more = next(self._running, None) is not None
+            more = self._take_turn(self._running)
         except (OuroError, ValueError, IndexError) as error:
             # The latter come of keys that can't be read, and may be readable the next time.
             log.error("purge stopped", reason=str(error))
             more = False
+            if isinstance(error, Overloaded) and self._hurry() > 0:
+                rest_ms = min(rest_ms, PURGE_RETRY_MS)
         if more:
             self._timers["purge"] = self._scheduler.after(PURGE_SLICE_GAP_MS, self._purge_on)
         else:
-            self._running = None
+            self._running, self._due_s = None, FAR
             report_garbage(self._rows)
             if self._rows.dead_spans.spans:
                 self._forget_dead_spans()
-            self._timers["purge"] = self._scheduler.after(PURGE_EVERY_MS, self._begin_purge)
+            self._timers["purge"] = self._scheduler.after(rest_ms, self._begin_purge)
 
 
 def drop_leftovers(store: Store, rows: Rows, known: Set[int], next_incarnation: int) -> None:

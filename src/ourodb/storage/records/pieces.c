@@ -412,22 +412,24 @@ static int is_tombstone(Cell record) {
     return (record.size == MOVED_BYTES || record.size == BOTH_BYTES) && record.data[1] == DELETION;
 }
 
-static PyObject *take_tombstones(PyObject *module, PyObject *arguments) {
-    PyObject *pairs, *pair = NULL;
-    Py_ssize_t most;
+static PyObject *skip_tombstones(PyObject *module, PyObject *arguments) {
+    PyObject *pairs, *pair, *last = Py_None;
+    Py_ssize_t most, count = 0;
+    long long at_us = 0;
     if (!PyArg_ParseTuple(arguments, "On", &pairs, &most)) return NULL;
     if (!PyIter_Check(pairs)) return PyErr_Format(PyExc_TypeError, "the pairs are an iterator");
-    PyObject *keys = PyList_New(0), *times = PyList_New(0);
-    while (keys && times && (pair = PyIter_Next(pairs)) && is_pair(pair)) {
+    Py_INCREF(last);
+    while ((pair = PyIter_Next(pairs)) && is_pair(pair)) {
         Cell record = cell_of(PyTuple_GET_ITEM(pair, 1));
-        if (PyList_GET_SIZE(keys) == most || !is_tombstone(record) || PyList_Append(keys, PyTuple_GET_ITEM(pair, 0)) < 0) break;
-        if (!append_new(times, PyLong_FromLongLong((int64_t)get64(record.data + TIMESTAMP_AT)))) break;
+        if (count == most || !is_tombstone(record)) break;
+        count++;
+        at_us = Py_MAX(at_us, (int64_t)get64(record.data + TIMESTAMP_AT));
+        Py_SETREF(last, Py_NewRef(PyTuple_GET_ITEM(pair, 0)));
         Py_DECREF(pair);
     }
-    PyObject *has_ended = pair ? Py_False : Py_True;
-    Py_XDECREF(pair);
-    if (PyErr_Occurred()) return Py_XDECREF(keys), Py_XDECREF(times), NULL;
-    return Py_BuildValue("NNO", keys, times, has_ended);
+    PyObject *result = PyErr_Occurred() ? NULL : Py_BuildValue("nLOO", count, at_us, last, pair ? PyTuple_GET_ITEM(pair, 0) : Py_None);
+    Py_XDECREF(pair), Py_DECREF(last);
+    return result;
 }
 
 static PyMethodDef functions[] = {
@@ -444,7 +446,7 @@ static PyMethodDef functions[] = {
     {"find_records", find_records, METH_VARARGS},
     {"replace_records", replace_records, METH_VARARGS},
     {"single_entries", single_entries, METH_VARARGS},
-    {"take_tombstones", take_tombstones, METH_VARARGS},
+    {"skip_tombstones", skip_tombstones, METH_VARARGS},
     {NULL},
 };
 static PyModuleDef definition = {PyModuleDef_HEAD_INIT, "ourodb.storage.records.pieces", NULL, -1, functions};

@@ -134,16 +134,17 @@ def copy_rows(
     return encode_cells(cells), len(cells) // 2, passed, None
 
 
-def take_tombstones(pairs: Pairs, most: int, /) -> tuple[list[bytes], list[int], bool]:
-    """The keys and times of the tombstones with which a scan begins, and whether it ends with them."""
-    keys: list[bytes] = []
-    times: list[int] = []
+def skip_tombstones(pairs: Pairs, most: int, /) -> tuple[int, int, bytes | None, bytes | None]:
+    """Pass at most so many of the tombstones with which a scan goes on, and take the next pair too.
+
+    Returns their number, their latest time (0 without any), the last one's key, and the next key; None at the end.
+    """
+    count, at_us, last = 0, 0, None
     for key, record in pairs:
-        if len(keys) == most or (record[1], len(record)) not in _TOMBSTONES:
-            return keys, times, False
-        keys.append(key)
-        times.append(greatest_timestamp(record))
-    return keys, times, True
+        if count == most or (record[1], len(record)) not in _TOMBSTONES:
+            return count, at_us, last, key
+        count, at_us, last = count + 1, max(at_us, greatest_timestamp(record)), key
+    return count, at_us, last, None
 
 
 def find_records(scans: Iterator[Pairs], keys: list[bytes], /) -> tuple[list[bytes | None], bool]:

@@ -92,7 +92,8 @@ class TableUse:
         changes: makes the entries of its index of changes; None if it has none.
         is_written: the table has changed since repair last reset this, at ``unchanged_since_s``.
         dead_bytes: what deletions and the purge have removed since the store was last told.
-        garbage_spaces: in PostgreSQL's table, the prefixes of the spaces that have lost values since then.
+        garbage_spaces: in PostgreSQL's table, the prefixes of the spaces that have lost values since then, each with
+            the bytes of its purged tombstones.
         dead_spans, checks: the node's, if this is PostgreSQL's table.
         piece_keys: how many of PostgreSQL's keys were written since the start.
         cleared: will list the ranges that are deleted from now on.
@@ -103,7 +104,7 @@ class TableUse:
         self.is_written = True
         self.unchanged_since_s = 0
         self.dead_bytes = 0
-        self.garbage_spaces: dict[bytes, None] = {}
+        self.garbage_spaces: dict[bytes, int] = {}
         self.dead_spans: DeadSpans | None = None
         self.checks = Checks()
         self.piece_keys = 0
@@ -123,15 +124,20 @@ class TableUse:
         self.marked_us = self.earlier_us = 0
         self.recent = _NO_SLOTS
 
-    def note_garbage_at(self, keys: list[bytes]) -> None:
-        """Note the spaces of ascending keys whose values were replaced or deleted, if this is PostgreSQL's table."""
+    def note_garbage_at(self, keys: list[bytes], purged_bytes: int = 0) -> None:
+        """Note the spaces of ascending keys whose values were replaced or deleted, if this is PostgreSQL's table.
+
+        Args:
+            purged_bytes: what the purge has removed with these keys. Each key is taken to have an equal share.
+        """
         at = 0
         while at < len(keys) and self.dead_spans is not None:
-            prefix = space_prefix(keys[at])
-            self.garbage_spaces[prefix] = None
+            first, prefix = at, space_prefix(keys[at])
             at += 1
             if at < len(keys) and keys[at].startswith(prefix):
                 at = bisect_left(keys, prefix + AFTER_PREFIX, at)
+            share = purged_bytes * (at - first) // len(keys)
+            self.garbage_spaces[prefix] = self.garbage_spaces.get(prefix, 0) + share
 
     @classmethod
     def stored(cls, store: Store, incarnation: bytes, gc_grace_s: int, recent: array[int]) -> TableUse:
@@ -205,12 +211,16 @@ class TableUse:
                 keys = [self.incarnation + mutation.position + suffix]
                 self.note_keys(keys, greatest_timestamp(record))
                 if not is_plain(record):
-                    self.dead_spans.note_deleted(keys)
+                    self.dead_spans.note_merged_tombstone(keys[0])
 
-    def note_keys(self, keys: list[bytes], at_us: int) -> None:
-        """Tell those who spare scans of PostgreSQL's table that ascending stored keys get records of a time."""
+    def note_keys(self, keys: list[bytes], at_us: int, replaced: Sequence[bytes] = ()) -> None:
+        """Tell those who spare scans of PostgreSQL's table that ascending stored keys get records of a time.
+
+        Args:
+            replaced: those of the keys that are known to have records now.
+        """
         assert self.dead_spans is not None
-        self.dead_spans.note_written(keys)
+        self.dead_spans.note_written(keys, replaced)
         self.checks.note_written(keys, at_us)
 
     def touch(self, position: bytes, suffixes: Iterable[bytes]) -> None:

@@ -46,7 +46,6 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     if len(piece) >= limits.FILE_PIECE_BYTES_MIN and _load(store, use, piece, at_us):
         return None
     keys, records = positions_in(piece, use.incarnation, ROW_BYTE), records_in(piece, head)
-    use.note_keys(keys, at_us)
     stored, are_alone = _scanned(store, keys)
     wait = _get_rest(store, keys, stored)
     if wait is not None:
@@ -58,6 +57,7 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     new_keys, new_records, old_keys, old_records, dead_bytes = replace_records(
         keys, records, stored, at_us, null, moved
     )
+    use.note_keys(new_keys, at_us, old_keys)
     use.dead_bytes += dead_bytes
     use.note_garbage_at(old_keys)
     names, old_values = entries_for(store, past, old_keys, old_records, at_us, len(deleted) == len(keys))
@@ -75,7 +75,10 @@ def write_piece(store: Store, use: TableUse, piece: bytes, at_us: int, now_s: in
     if are_alone and len(deleted) == len(new_keys) == len(keys):
         dead_spans.note_run(keys, at_us)
     elif deleted:
-        dead_spans.note_deleted(deleted)
+        if len(new_keys) < len(keys):
+            # The piece has come late or twice. A key that it has left alone may have a later value.
+            deleted = list(filter(set(new_keys).__contains__, deleted))
+        dead_spans.note_deleted(deleted, at_us)
     return None
 
 

@@ -9,12 +9,14 @@ So a batch may mix dense runs with scattered keys, and one without any run waste
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import groupby
+from operator import itemgetter
 from typing import Final, cast
 
 from ourodb.base import limits
 from ourodb.base.ports import Later, Pairs, Store
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.purge.dead_spans import DeadSpans
+from ourodb.storage.purge.dead_spans import DeadSpans, Part
 from ourodb.storage.records.pieces import find_records
 
 Records = list[bytes | None | Later]
@@ -24,16 +26,21 @@ _RUN_PROBES: Final = 4
 
 
 def scans_of(
-    store: Store, parts: Iterator[tuple[bytes, bytes]], is_long: bool, is_backward: bool = False
-) -> Iterator[Pairs]:
-    """Yield the scans of some parts of DATA, which come in the order of the read."""
+    store: Store, dead_spans: DeadSpans, parts: Iterator[Part], is_long: bool, is_backward: bool = False
+) -> Iterator[tuple[Pairs, int]]:
+    """Yield the scans of some parts of DATA, which come in the order of the read; each with a key's cost in steps."""
     # PostgreSQL's own cache keeps the rows of a long scan.
     scan_once = getattr(store, "scan_once", None) if is_long and not is_backward else None
-    if scan_once is not None:
-        yield from scan_once(parts)
-    else:
-        for start, end in parts:
-            yield store.scan(DATA, start, end, reverse=is_backward)
+    for kind, alike in groupby(parts, type):
+        if kind is list:
+            for keys in cast("Iterator[list[bytes]]", alike):
+                yield dead_spans.pairs_of(keys), limits.DEAD_LISTED_KEYS
+        elif scan_once is not None:
+            for pairs in scan_once(alike):
+                yield pairs, 1
+        else:
+            for start, end in cast("Iterator[tuple[bytes, bytes]]", alike):
+                yield store.scan(DATA, start, end, reverse=is_backward), 1
 
 
 def read_sorted(store: Store, dead_spans: DeadSpans, at_us: int, keys: list[bytes], room: int) -> Records:
@@ -77,4 +84,5 @@ def _read_run(store: Store, dead_spans: DeadSpans, at_us: int, keys: list[bytes]
 
 def _scan_for(store: Store, dead_spans: DeadSpans, at_us: int, keys: list[bytes], is_long: bool) -> Records:
     parts = dead_spans.around(keys[0], keys[-1] + b"\x00", at_us, False)
-    return cast(Records, find_records(scans_of(store, parts, is_long), keys)[0])
+    scans = map(itemgetter(0), scans_of(store, dead_spans, parts, is_long))
+    return cast(Records, find_records(scans, keys)[0])

@@ -3,7 +3,7 @@
 A key's record has the time of its last change, and a deleted key keeps a tombstone as long as history lasts. So a read
 goes through the present records, and looks up an old value (``storage.write.old_records``) only for a record that is
 newer than the moment. A replica that has fetched its rows after the moment can thus still give all that haven't
-changed. A scan jumps over runs of earlier tombstones (``storage.purge.dead_spans``).
+changed. Where earlier tombstones outnumber the rows, a scan gets only the rows (``storage.purge.dead_spans``).
 
 A get of many keys may scan too (``sorted_reads``). It shows only its own keys, so the intents and the history of the
 keys in between don't matter to it.
@@ -21,7 +21,7 @@ from ourodb.replication.kv.replica.sorted_reads import Records, read_sorted, sca
 from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.engine.families import DATA
-from ourodb.storage.purge.dead_spans import DeadSpans
+from ourodb.storage.purge.dead_spans import DeadSpans, Part
 from ourodb.storage.read.row import Wait
 from ourodb.storage.records.key_values import VALUE_AT, value_of
 from ourodb.storage.records.keys import ROW_BYTE
@@ -33,6 +33,7 @@ from ourodb.storage.write.checked_spans import CheckedSpans
 from ourodb.storage.write.old_records import OldRecords
 
 EVER_US: Final = 1 << 61
+_NO_SCAN: Final = (None, 1)
 
 
 def is_long(item: Scan) -> bool:
@@ -163,21 +164,22 @@ class Versions:
         at_us = self._at_us if self._may_be_newer else EVER_US
         dead_spans = self._rows.use.dead_spans
         assert dead_spans is not None
-        scans = scans_of(
-            self._rows.store, self._parts(item, dead_spans, at_us), is_long(item), item.is_backward
-        )
-        pairs = next(scans, None)
+        parts = self._parts(item, dead_spans, at_us)
+        scans = scans_of(self._rows.store, dead_spans, parts, is_long(item), item.is_backward)
+        pairs, key_cost = next(scans, _NO_SCAN)
         copied_up_to_us = 0 if has_times else at_us
         while pairs is not None:
-            piece, copied, passed, pair = copy_rows(pairs, copied_up_to_us, rows_max - rows, keys_left, room)
+            keys_max = (keys_left + key_cost - 1) // key_cost
+            piece, copied, passed, pair = copy_rows(pairs, copied_up_to_us, rows_max - rows, keys_max, room)
             cells.append(piece)
-            rows, keys_left, room = rows + copied, keys_left - passed, room - len(piece) + 8 * copied
+            rows, room = rows + copied, room - len(piece) + 8 * copied
+            keys_left -= passed * key_cost
             if pair is None:
-                pairs = next(scans, None)
+                pairs, key_cost = next(scans, _NO_SCAN)
                 continue
             stored_key, record = pair
             if not passed or (rows < rows_max and room > 0 and keys_left > 0):
-                keys_left -= 1
+                keys_left -= key_cost
                 if self._is_newer(record):
                     work = self._history_work()
                     record = self._old_record(stored_key, record, item.is_backward) or b""
@@ -191,8 +193,8 @@ class Versions:
                     rows += 1
             if rows == rows_max or room <= 0 or keys_left <= 0:
                 answer.last_key = key_of(stored_key)
-                if keys_left <= 0 and not value_of(record):
-                    dead_spans.add_lead(stored_key)
+                if keys_left <= 0 and rows * limits.DEAD_KEYS_PER_ROW < limits.GATEWAY_SCAN_KEYS_MAX:
+                    dead_spans.note_full_page(stored_key)
                 break
         answer.cells, answer.rows = b"".join(cells), rows
 
@@ -221,17 +223,19 @@ class Versions:
     def _has_later_record(self, start: bytes, end: bytes, answer: ReadReply) -> bool:
         dead_spans = self._rows.use.dead_spans
         assert dead_spans is not None
-        for low, high in dead_spans.around(start, end, self._at_us, False):
-            for stored_key, record in self._rows.store.scan(DATA, low, high):
+        parts = dead_spans.around(start, end, self._at_us, False)
+        for pairs, key_cost in scans_of(self._rows.store, dead_spans, parts, False):
+            for stored_key, record in pairs:
                 if self._is_newer(record):
                     return True
-                self._checked_keys += 1
-                if self._checked_keys == limits.GATEWAY_SCAN_KEYS_MAX:
+                self._checked_keys += key_cost
+                if self._checked_keys >= limits.GATEWAY_SCAN_KEYS_MAX:
                     answer.last_key = key_of(stored_key)
+                    dead_spans.note_full_page(stored_key)
                     return False
         return False
 
-    def _parts(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[tuple[bytes, bytes]]:
+    def _parts(self, item: Scan, dead_spans: DeadSpans, at_us: int) -> Iterator[Part]:
         prefix = self._rows.use.incarnation
         for first, last in item.spans or [(item.start, item.end)]:
             yield from dead_spans.around(prefix + first, prefix + last, at_us, item.is_backward)
