@@ -32,11 +32,15 @@ from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
+    FAILED,
     FLUSH,
     KEY_SHARE,
     NO_KEY_UPDATE,
     OK,
+    SHARE,
+    TOO_LARGE,
     UNLOCK,
+    UPDATE,
 )
 from ourodb.replication.ranges.replica.flushed_intents import LOCKS, NAME_BYTES, VALUES
 from ourodb.replication.ranges.replica.intent_blocks import Block
@@ -129,6 +133,23 @@ def test_locks_in_no_order_are_merged_into_a_few_blocks_or_stay_single(
     client.commit({})
     far.until(lambda: not has_flushed(far))
     assert far.replica(2, C).applied == applied
+
+
+@pytest.mark.parametrize(
+    ("cells", "status"),
+    [
+        ([key(1, 0), NEW, key(2, 0), NEW], FAILED),
+        ([key(1, 0), NEW, A, NEW], FAILED),
+        ([A, NEW, A, NEW], FAILED),
+        ([A, NEW, C], FAILED),
+        ([None, NEW, C, NEW], FAILED),
+        ([A, NEW, C + bytes(limits.GATEWAY_KEY_BYTES_MAX), NEW], TOO_LARGE),
+    ],
+    ids=["the catalog", "two spaces", "a key twice", "no value", "no key", "a long key"],
+)
+def test_bad_writes_enter_no_block(far: Seated, cells: list[bytes | None], status: int) -> None:
+    assert far.connect().ask(FLUSH, cells).status == status
+    assert not has_flushed(far)
 
 
 # Splits within a block
@@ -288,6 +309,16 @@ def test_a_block_waits_for_the_holder_of_one_of_its_keys(
     assert client.wait(number).status == OK
     client.commit({})
     assert client.get(*ROWS) == [NEW] * 8
+
+
+@pytest.mark.parametrize("locked", [ROWS, ROWS[1:]], ids=["too weakly", "in part"])
+def test_a_block_waits_for_a_holder_that_its_own_locks_have_let_in(far: Seated, locked: list[bytes]) -> None:
+    client = flushed(holder(far, *locked, mode=SHARE if locked == ROWS else UPDATE))
+    other = holder(far, ROWS[0], mode=SHARE)
+    number = client.send(FLUSH, cells_of(dict.fromkeys(ROWS, NEW)))
+    assert waits(far, client, number)
+    other.commit({})
+    assert client.wait(number).status == OK
 
 
 def test_a_get_of_scattered_keys_resolves_a_bounded_part_with_each_request(

@@ -152,6 +152,10 @@ IN_BLOCKS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         always(LockTaker, "lock_for_block", True),
         partial(blocks.test_the_keys_of_a_block_are_held_until_it_is_applied, tested_together=1),
     ),
+    "any own lock spares a block its test": (
+        always(IntentReader, "holds_all", True),
+        partial(blocks.test_a_block_waits_for_a_holder_that_its_own_locks_have_let_in, locked=blocks.ROWS),
+    ),
     "a block of locks has one savepoint": (
         around(flushing, "_with_locks", with_the_first_intent),
         blocks.test_each_lock_in_a_block_keeps_its_savepoint_and_its_mode,

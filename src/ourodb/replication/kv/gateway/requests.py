@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from operator import lt
-from typing import Final
+from typing import Final, cast
 
 from ourodb.base import limits
 from ourodb.replication.kv.messages.protocol import (
@@ -20,6 +20,7 @@ from ourodb.replication.kv.messages.protocol import (
     ClientStatus,
     ClientVerb,
     decode_cells,
+    is_catalog_key,
 )
 from ourodb.storage.records.pieces import cut_piece, encode_piece, is_ordered
 
@@ -204,6 +205,26 @@ def writes_of(cells: list[bytes | None]) -> tuple[list[bytes], list[bytes | None
         by_key = dict(zip(keys, values, strict=True))
         keys.sort()
         values = [by_key[key] for key in keys]
+    return keys, values
+
+
+def flushed_writes_of(request: Request) -> tuple[list[bytes], list[bytes | None]]:
+    """Check and return the writes of a ``FLUSH``, as ``writes_of`` does. None of them may belong to the catalog.
+
+    Usually the keys ascend within one space. Then a quick check of all sizes passes, and the first key stands for all.
+    """
+    cells, piece = request.cells(), request.data[HEADER_BYTES:]
+    if (
+        len(cells) > 2
+        and is_ordered(piece, limits.GATEWAY_KEY_BYTES_MAX, limits.GATEWAY_VALUE_BYTES_MAX)
+        and first_key(piece)[:SPACE_BYTES] == (cells[-2] or b"")[:SPACE_BYTES]
+    ):
+        keys, values, checked = cast("list[bytes]", cells[::2]), cells[1::2], locked_of(cells[:1])
+    else:
+        keys, values = writes_of(cells)
+        checked = keys
+    if any(map(is_catalog_key, checked)):
+        raise Refused("the catalog's keys can't be flushed")
     return keys, values
 
 

@@ -25,6 +25,7 @@ from ourodb.replication.kv.gateway.requests import (
     Request,
     bounds_of,
     fates_of,
+    flushed_writes_of,
     keys_of,
     loaded_space_of,
     locked_of,
@@ -53,7 +54,6 @@ from ourodb.replication.kv.messages.protocol import (
     WAITING,
     ClientStatus,
     LockMode,
-    is_catalog_key,
 )
 from ourodb.replication.kv.messages.steps import Reply, failure
 from ourodb.replication.ranges.replica.transaction_events import STALE_SNAPSHOT
@@ -227,11 +227,9 @@ class SessionWrites:
             self._connection.reply(OK, int(transaction.has_flushed), bounds)
             return
         try:
-            keys, values = writes_of(request.cells())
+            keys, values = flushed_writes_of(request)
             if not self._ranges.supports(features.FLUSHED_INTENTS):
                 raise Refused("a flush needs a finished upgrade to 0.5.0")
-            if any(map(is_catalog_key, keys)):
-                raise Refused("the catalog's keys can't be flushed")
         except Refused as refusal:
             # The client won't send these writes again, even if it catches the error. A later commit would lack them, so
             # doom the transaction.

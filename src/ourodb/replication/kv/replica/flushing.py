@@ -61,7 +61,10 @@ def make_flush(step: LeaderStep, table: RowLocks, store: Store, own: FlushedInte
     while start < len(keys):
         end = bisect_left(keys, end_of(keys[start][:SPACE_BYTES]), start + 1)
         first, last = step.positions[start], step.positions[end - 1]
-        if own.locks.overlaps_more_than(store, first, last, limits.MERGED_BLOCKS_MAX):
+        if (
+            len(own.locks.blocks_between(store, first, last, limits.MERGED_BLOCKS_MAX + 1))
+            > limits.MERGED_BLOCKS_MAX
+        ):
             changes = _with_locks(step, table, start, end, partial(own.single_at, store))
             made += _single_pieces(own, changes, False)
         else:

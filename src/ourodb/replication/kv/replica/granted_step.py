@@ -114,8 +114,7 @@ class GrantedStep:
 
         0 releases them all. Unlogged intents end with their locks, so the reads that wait for such intents try again.
         """
-        for position in self.step.positions:
-            self.table.release(self.grant, position, undo_from)
+        self.table.release_all(self.grant, self.step.positions, undo_from)
         if self.grant.intended:
             self.table.wake_readers()
 

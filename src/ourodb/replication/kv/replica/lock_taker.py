@@ -172,6 +172,8 @@ class LockTaker:
         number: int = granted.step.request.request_number
         if own is not None and not own.has_any_in(positions[self._at], positions[-1] + b"\0"):
             own = None
+        if own is not None and own.holds_all(positions, NO_KEY_UPDATE):
+            return True
         if own is None and wait.are_all_free(self._at):
             granted.table.take_all(granted.grant, positions[self._at :], UPDATE, number, 0)
             return True

@@ -32,6 +32,7 @@ from ourodb.errors import OuroError
 from ourodb.replication.ranges.replica.intent_blocks import LAST, Block, Cursor, Layer, Span
 from ourodb.storage.engine.families import LOG
 from ourodb.storage.engine.reserve import apply_with_reserve
+from ourodb.storage.records.pieces import decode_cells
 from ourodb.storage.write.range_deletion import RangeDeletion
 
 NAME_BYTES: Final = 28
@@ -41,6 +42,9 @@ _POSITION_AT: Final[int] = len(_PREFIX) + NAME_BYTES
 LOCKS: Final = 1
 VALUES: Final = 2
 """The layers of blocks."""
+
+_BLOCKS_AROUND: Final = 3
+"""The keys of a block of values usually lie in so many blocks of locks, which end at other keys."""
 
 _ONLY_LOCKED: Final = 0
 _DELETED: Final = 1
@@ -248,6 +252,21 @@ class IntentReader:
         for intent in self.intents_at(position):
             mode = max(mode, strongest_mode(intent))
         return mode
+
+    def holds_all(self, positions: list[bytes], mode: int) -> bool:
+        """Whether a few blocks show that the transaction holds all these ascending keys in at least this mode.
+
+        After False it may still do so, and the caller must ask ``mode_at`` for each key.
+        """
+        held: set[bytes] = set()
+        for block in self.flushed.locks.blocks_between(
+            self._store, positions[0], positions[-1], _BLOCKS_AROUND
+        ):
+            if all(
+                intent and strongest_mode(intent) >= mode for intent in set(decode_cells(block.piece())[1::2])
+            ):
+                held.update(block.positions())
+        return held.issuperset(positions)
 
     def has_write_at(self, position: bytes) -> bool:
         if self._values.first_from(position) == position:

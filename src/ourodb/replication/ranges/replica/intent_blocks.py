@@ -255,10 +255,9 @@ class Layer:
                 break
         return parts[::-1] if is_backward else parts
 
-    def overlaps_more_than(self, store: Store, first: bytes, last: bytes, most: int) -> bool:
-        """Whether more than so many blocks overlap the positions from ``first`` to ``last``."""
-        overlapping = self._blocks_among(store, [(first, last + b"\0")], False)
-        return len(list(islice(overlapping, most + 1))) > most
+    def blocks_between(self, store: Store, first: bytes, last: bytes, most: int) -> list[Block]:
+        """Return the first blocks that overlap the positions from ``first`` to ``last``, and at most so many."""
+        return [block for block, _ in islice(self._blocks_among(store, [(first, last + b"\0")], False), most)]
 
     # Writing
 

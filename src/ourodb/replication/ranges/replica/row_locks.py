@@ -245,6 +245,21 @@ class RowLocks:
             self.changed[position] = None
         self.wake(position)
 
+    def release_all(self, grant: RowGrant, positions: list[bytes], undo_from: int) -> None:
+        """``release`` each of the positions. Most have a single lock and no waiter, and take a shorter way."""
+        if not grant.modes:
+            return
+        is_plain = not undo_from and not self._queues and self.changed is None
+        for position in positions:
+            locks = self._locks.get(position) if is_plain else None
+            if locks is not None and len(locks) == 1 and locks[0].grant is grant:
+                del self._locks[position], grant.modes[position]
+                self.size -= limits.ROW_LOCK_BYTES + len(position)
+            else:
+                self.release(grant, position, undo_from)
+        if not grant.modes:
+            self.intending.pop(grant, None)
+
     def clear(self, positions: list[bytes]) -> None:
         """Free all locks of these positions."""
         for position in positions:
