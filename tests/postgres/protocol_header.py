@@ -47,6 +47,7 @@ def header() -> str:
         "SPACE_BYTES": protocol.SPACE_BYTES,
         "SHARD_CELLS": protocol.SHARD_CELLS,
         "FRACTION_BITS": protocol.FRACTION_BITS,
+        "XID_BITS": protocol.XID_BITS,
         "LOCAL_PID_BITS": protocol.LOCAL_PID_BITS,
         "KEY_BYTES_MAX": limits.GATEWAY_KEY_BYTES_MAX,
         "VALUE_BYTES_MAX": limits.GATEWAY_VALUE_BYTES_MAX,

@@ -168,6 +168,8 @@ FLUSH_REQUESTS: Final = RELEASE_7
 """A leader whose lock table is full asks gateways to flush."""
 INTENT_BLOCKS: Final = RELEASE_7
 """Flushed locks and values are logged and stored in blocks."""
+FIRST_FREE_BATCHES: Final = RELEASE_7
+"""A leader locks the first n free ones of several keys, for SKIP LOCKED with a LIMIT."""
 EARLY_READ_CHECKS: Final = RELEASE_7
 """Leaders remember the checks of a large read set that precede its commit."""
 CLOCK_STEPS: Final = RELEASE_7

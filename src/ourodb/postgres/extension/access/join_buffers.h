@@ -2,17 +2,10 @@
 
 #pragma once
 
-#include "postgres.h"
+#include "row_buffers.h"
 
-#include "nodes/execnodes.h"
-
-typedef struct JoinBuffer JoinBuffer;
-
-/* Has a running join buffer its outer rows from the next on. False: it does so already, or that could be noticed. */
-bool join_buffer_start(PlanState *root, NestLoopState *join);
-
-/* Returns the buffer that holds a node's rows, or NULL. */
-JoinBuffer *join_buffer_of(const PlanState *outer);
-
-/* Gives the current row and the later ones, and returns their count. */
-int join_buffer_rows(const JoinBuffer *buffer, MinimalTuple **rows);
+/* Has a running join buffer its outer rows from the next on. False: it does so already, or that could be noticed.
+ *
+ * The plan must be going to read all rows of the join. `fetched_count` is as for run_ahead_rows.
+ */
+bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count);

@@ -1,17 +1,20 @@
-/* Finds out which rows of a batch a statement will change, and in which mode it will lock each.
+/* Finds out which rows of a scan's page a statement will change, and in which mode it will lock each.
  *
  * The mode has to be the executor's. A stronger lock would hold up the checks of foreign keys, and a wait with a weaker
  * one could deadlock. So an UPDATE of a unique column computes the new values early, to see whether they differ.
  *
  * If one row is held, a batch locks none: PostgreSQL waits for a row only after the checks of that row and of all
- * before it.
+ * before it. The plan's lock buffer then takes over (lock_buffers.c). Unlike that buffer, a scan doesn't run ahead of the
+ * plan, so it can also lock for a statement with triggers or with volatile new values.
  */
 
 #include "lock_ahead.h"
 
 #include "../base/release.h"
+#include "../base/servers.h"
 #include "../transaction/buffer.h"
 #include "../write/unique_checks.h"
+#include "lock_buffers.h"
 
 #include "access/xact.h"
 #include "catalog/pg_proc.h"
@@ -134,6 +137,7 @@ void lock_rows_ahead(Cursor *cursor, Row *rows, int count) {
     const ScanPlan *plan = &cursor->plan;
     ScanState *node = plan->locker;
     if (!node || plan->expected_rows == 0 || count < LOCK_AHEAD_ROWS_MIN) return;
+    if (lock_buffer_is_filling(plan->lock_buffer)) return;
     if (plan->keeping != KEEP_ROW && plan->keeping != KEEP_FOR_TRIGGERS) return;
     ExprState *recheck = recheck_of(cursor, node);
     if (!may_run_twice((Node *)node->ps.plan->qual) || (recheck && !may_run_twice((Node *)recheck->expr))) return;
@@ -187,26 +191,53 @@ static int choose_candidates(Cursor *cursor, Row *rows, int count, int wanted, i
     return chosen;
 }
 
-/* A worker asks for about twice as many rows as it last had to pass, so that a lone one pays for no batch. */
-int lock_first_free(Cursor *cursor, Row *rows, int count) {
-    static int wanted = 1;
-    if (IsolationUsesXactSnapshot() || cursor->source || space_is_private(buffer_space(rows->key)) ||
-        !release_allows(CAN_LOCK_FIRST_FREE))
-        return count;
-    int positions[FIRST_FREE_ROWS_MAX];
-    Row asked[FIRST_FREE_ROWS_MAX];
-    int chosen = choose_candidates(cursor, rows, count, wanted, positions);
+/* Locks the first `wanted` free ones of the chosen rows. Returns how many of them it has judged, and 0 after a refusal. */
+static int lock_candidates(Cursor *cursor, Row *rows, const int *positions, int chosen, int wanted, int *locked_count) {
+    Row *asked = palloc_array(Row, chosen);
     for (int i = 0; i < chosen; i++) asked[i] = rows[positions[i]];
-    if (chosen > 0) claims_settle();
-    int flags = FLAG_FIRST_FREE | FLAG_NO_WAIT | FLAG_IF_PRESENT;
-    if (chosen == 0 || !transaction_lock_stored(asked, chosen, cursor->plan.mode, flags)) return 1;
-    int passed = 0;
-    for (; passed < chosen && asked[passed].value.length == 0; passed++) {
-        /* The executor has an error for a row that has moved. */
-        if (!asked[passed].value.data) rows[positions[passed]].value = NO_BYTES;
+    claims_settle();
+    if (!transaction_lock_first_free(asked, chosen, cursor->plan.mode, wanted)) return 0;
+    Rows strangers = {0};
+    int judged = 0;
+    for (; judged < chosen && *locked_count < wanted; judged++) {
+        Row *row = &rows[positions[judged]];
+        Bytes stored = asked[judged].value;
+        *locked_count += stored.length > 0;
+        if (stored.length > 0 && !row_lives_in(*row, stored)) rows_add(&strangers, asked[judged]);
+        /* A row that has moved has an empty value. It stays, since the executor has an error for it. */
+        if (!stored.data) row->value = NO_BYTES;
     }
-    wanted = Min(passed == chosen ? Max(wanted, 4 * chosen) : 2 * passed + 1, FIRST_FREE_ROWS_MAX);
-    if (passed == chosen) return positions[chosen - 1] + 1;
-    if (!row_lives_in(rows[positions[passed]], asked[passed].value)) transaction_give_back(&asked[passed], 1);
-    return positions[passed] + 1;
+    transaction_give_back(strangers.rows, strangers.count);
+    return judged;
+}
+
+/* A worker asks for about twice as many rows as it last had to pass, so that a lone one pays for no batch. */
+static int lock_one_free(Cursor *cursor, Row *rows, int count) {
+    static int offered = 1;
+    if (!all_serve || !release_allows(CAN_LOCK_FIRST_FREE)) return count;
+    int positions[FIRST_FREE_ROWS_MAX];
+    int chosen = choose_candidates(cursor, rows, count, offered, positions);
+    int locked_count = 0;
+    int judged = chosen > 0 ? lock_candidates(cursor, rows, positions, chosen, 1, &locked_count) : 0;
+    if (judged == 0) return 1;
+    offered = Min(locked_count == 0 ? Max(offered, 4 * chosen) : 2 * judged - 1, FIRST_FREE_ROWS_MAX);
+    return positions[judged - 1] + 1;
+}
+
+/* The lock buffer can try only as many rows as the plan still wants, which takes many rounds behind other workers' rows.
+ * The scan's page may have more candidates than that. If it hasn't, the buffer does as well, and gets the whole page.
+ */
+static int lock_many_free(Cursor *cursor, Row *rows, int count, int wanted) {
+    if (count <= wanted || !release_allows(CAN_LOCK_FIRST_FREE_BATCHES)) return count;
+    int *positions = palloc_array(int, count);
+    int chosen = choose_candidates(cursor, rows, count, count, positions);
+    int judged = chosen > wanted ? lock_candidates(cursor, rows, positions, chosen, wanted, &(int){0}) : 0;
+    return judged == 0 ? count : positions[judged - 1] + 1;
+}
+
+int lock_first_free(Cursor *cursor, Row *rows, int count) {
+    if (IsolationUsesXactSnapshot() || cursor->source || space_is_private(buffer_space(rows->key))) return count;
+    int wanted = lock_buffer_wanted_rows(cursor->plan.lock_buffer);
+    bool is_single = wanted == 1 && !lock_buffer_is_filling(cursor->plan.lock_buffer);
+    return is_single ? lock_one_free(cursor, rows, count) : lock_many_free(cursor, rows, count, wanted);
 }

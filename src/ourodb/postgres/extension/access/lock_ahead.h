@@ -1,4 +1,4 @@
-/* Locks the rows of an UPDATE or a DELETE in batches, and the first free one for SKIP LOCKED, before the executor asks for each. */
+/* Locks the rows of an UPDATE or a DELETE in batches, and the first free ones for SKIP LOCKED, before the executor asks for each. */
 
 #pragma once
 
@@ -8,8 +8,8 @@
  */
 void lock_rows_ahead(Cursor *cursor, Row *rows, int count);
 
-/* Locks the first of a scan's next rows that its plan accepts and nobody holds, and takes the values from the rejected,
- * held and deleted ones before it. Returns how many rows it has judged, at least 1. It leaves any other case to the
- * executor.
+/* Locks the first of a scan's next rows that its plan accepts and nobody holds, as many as the plan is sure to want. It
+ * takes the values from the rejected, held and deleted ones before them. Returns how many rows it has judged, at least
+ * 1. It leaves any other case to the lock buffer and the executor.
  */
 int lock_first_free(Cursor *cursor, Row *rows, int count);

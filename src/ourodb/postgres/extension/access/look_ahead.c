@@ -11,8 +11,10 @@
 #include "../base/relations.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
+#include "join_buffers.h"
 #include "methods.h"
 #include "origins.h"
+#include "run_ahead.h"
 
 #include "access/relation.h"
 #include "common/string.h"
@@ -136,10 +138,10 @@ static void look_at_groups(Look *look, AggState *node) {
     ExecDropSingleTupleTableSlot(slot);
 }
 
-static void look_at_buffer(Look *look, PlanState *node, const JoinBuffer *buffer) {
+static void look_at_buffer(Look *look, PlanState *node, const RowBuffer *buffer) {
     TupleTableSlot *slot = MakeSingleTupleTableSlot(ExecGetResultType(node), &TTSOpsMinimalTuple);
-    MinimalTuple *rows;
-    int count = join_buffer_rows(buffer, &rows);
+    MinimalTuple *rows = buffer->rows + buffer->position - 1;
+    int count = buffer->count - buffer->position + 1;
     for (int i = 0; i < Min(count, look->count_max); i++) take_slot(look, ExecStoreMinimalTuple(rows[i], slot, false));
     ExecDropSingleTupleTableSlot(slot);
 }
@@ -221,6 +223,7 @@ static void look_at_table(Look *look, ScanState *node) {
         is_index_node(node) ? (*index_node_of(node).scan)->opaque : ((TableScan *)node->ss_currentScanDesc)->cursor;
     if (!cursor->view.moment || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return;
     if (!cursor->current) look->count_max = BATCH_KEYS_MAX;
+    look->coming.is_in_order = cursor->current != NULL;
     take_rows(look, cursor, cursor_rows_ahead(cursor));
     if (!is_index_node(node) || look->coming.count == look->count_max) return;
     /* These come in the order of their keys, so the first are no better than the rest. */
@@ -232,7 +235,7 @@ static void look_at_table(Look *look, ScanState *node) {
 static Coming look_at(Origin origin, int count_max) {
     int width = list_length(origin.columns);
     ScanState *source = origin.buffer ? NULL : (ScanState *)origin.node;
-    Look look = {{source, 0, palloc_array(NullableDatum *, width), origin.join},
+    Look look = {{source, 0, palloc_array(NullableDatum *, width), origin.join, true},
                  palloc_array(AttrNumber, width),
                  width,
                  count_max};
@@ -251,8 +254,10 @@ static Coming look_at(Origin origin, int count_max) {
     return look.coming;
 }
 
-/* False on an error, which the plan raises if it gets there. These functions hold nothing that an abort frees. */
-static bool try_to_compute(ExprState *expression, ExprContext *context, NullableDatum *result) {
+/* False on an error, which the plan raises if it gets there. Without `has_calls` (origins.h), the expression's functions
+ * hold nothing that an abort frees.
+ */
+static bool try_to_compute(ExprState *expression, ExprContext *context, bool has_calls, NullableDatum *result) {
     MemoryContext caller = CurrentMemoryContext;
     volatile bool has_failed = false;
     PG_TRY();
@@ -262,6 +267,7 @@ static bool try_to_compute(ExprState *expression, ExprContext *context, Nullable
     PG_CATCH();
     {
         if (ERRCODE_TO_CATEGORY(geterrcode()) == ERRCODE_OPERATOR_INTERVENTION) PG_RE_THROW();
+        if (has_calls) error_catch_early(caller);
         MemoryContextSwitchTo(caller);
         FlushErrorState();
         has_failed = true;
@@ -280,8 +286,9 @@ static bool fetch_long_inputs(Node *node, ParamExecData *inputs) {
 }
 
 /* Ends the coming rows before the first that fails. */
-static NullableDatum *compute(Expr *traced, Coming *inputs, int width) {
-    if (IsA(traced, RelabelType)) return compute(((RelabelType *)traced)->arg, inputs, width);
+static NullableDatum *compute(Expr *traced, Coming *inputs, const Origin *origin) {
+    int width = list_length(origin->columns);
+    if (IsA(traced, RelabelType)) return compute(((RelabelType *)traced)->arg, inputs, origin);
     if (IsA(traced, Param)) return inputs->columns[((Param *)traced)->paramid];
     NullableDatum *results = palloc_array(NullableDatum, inputs->count);
     ExprState *expression = ExecInitExpr(traced, NULL);
@@ -291,7 +298,7 @@ static NullableDatum *compute(Expr *traced, Coming *inputs, int width) {
         for (int i = 0; i < width; i++)
             values[i] = (ParamExecData){NULL, inputs->columns[i][row].value, inputs->columns[i][row].isnull};
         fetch_long_inputs((Node *)traced, values);
-        if (!has_room() || !try_to_compute(expression, context, &results[row])) inputs->count = row;
+        if (!has_room() || !try_to_compute(expression, context, origin->has_calls, &results[row])) inputs->count = row;
     }
     return results;
 }
@@ -324,9 +331,21 @@ Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count
     Coming inputs = look_at(origin, count_max);
     NullableDatum **columns = palloc0_array(NullableDatum *, list_length(traced));
     for (int i = 0; i < list_length(traced); i++) {
-        if (list_nth(traced, i)) columns[i] = compute(list_nth(traced, i), &inputs, list_length(origin.columns));
+        if (list_nth(traced, i)) columns[i] = compute(list_nth(traced, i), &inputs, &origin);
     }
-    return (Coming){inputs.source, inputs.count, columns, origin.join};
+    return (Coming){inputs.source, inputs.count, columns, origin.join, inputs.is_in_order};
+}
+
+/* A query buffers a join's outer rows if a sort, a hash table or an aggregate reads the whole join. A statement that
+ * locks rows would have to keep a copy of each buffered row for its ctid, also if the join rejects it. So such a
+ * statement buffers only where it can't guess.
+ */
+static bool starts_join_buffer(const ScanPlan *plan, Coming coming, int width) {
+    if (plan->prefers_buffers) return join_buffer_start(plan->root, coming.join, 1);
+    bool has_guess = coming.count > 0 && coming.is_in_order;
+    for (int i = 0; i < width && has_guess; i++) has_guess = coming.columns[i] != NULL;
+    return !has_guess && locks_or_writes(plan->root->state->es_plannedstmt) &&
+           join_buffer_start(plan->root, coming.join, run_ahead_fetched_count(plan->root));
 }
 
 /* A condition whose coming values are unknown keeps its present one. Only the scan that is about to search is sure to
@@ -342,8 +361,7 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
     if (!expressions || count == 0 || !layout_has_plain_entries(layout_of_index(node.index))) return (Rows){0};
     Coming coming = look_ahead(cursor->plan.root, &cursor->plan.node->ps, expressions, count);
     /* One more miss costs less than a wrong guess. */
-    if (pace && coming.join && cursor->plan.may_buffer && join_buffer_start(cursor->plan.root, coming.join))
-        return (Rows){0};
+    if (pace && coming.join && starts_join_buffer(&cursor->plan, coming, list_length(expressions))) return (Rows){0};
     ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
     Batch batch = cursor_batch(cursor);
     for (int row = 0; row < coming.count && batch.count < BATCH_KEYS_MAX; row++) {

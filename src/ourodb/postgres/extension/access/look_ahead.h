@@ -6,11 +6,16 @@
 
 /* The values of some expressions for the coming rows of one node, from its current row on. */
 typedef struct {
-    ScanState *source; /* NULL for the rows of a join buffer. */
+    ScanState *source; /* NULL for the rows of a row buffer. */
     int count;
     NullableDatum **columns; /* For each expression; NULL if its values are unknown. */
     NestLoopState *join;     /* The join that gives the expressions their values, or NULL. */
+    bool is_in_order;        /* The rows will come in this order, and not after a sort. */
 } Coming;
+
+static inline bool locks_or_writes(const PlannedStmt *statement) {
+    return statement->commandType != CMD_SELECT || statement->hasModifyingCTE || statement->rowMarks;
+}
 
 /* Defines ourodb.lock_joined_rows. */
 void look_ahead_init(void);

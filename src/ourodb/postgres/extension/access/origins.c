@@ -69,8 +69,8 @@ static Expr *trace_in_child(Origin *origin, PlanState *child, const Var *column)
     if (!child || column->varattno > list_length(child->plan->targetlist)) return NULL;
     Expr *output = list_nth_node(TargetEntry, child->plan->targetlist, column->varattno - 1)->expr;
     if (exprType((Node *)output) != column->vartype) return NULL;
-    JoinBuffer *buffer = join_buffer_of(child);
-    if (!buffer) return trace_in(origin, child, output);
+    RowBuffer *buffer = row_buffer_of(child);
+    if (!buffer || buffer->position == 0) return trace_in(origin, child, output);
     origin->buffer = buffer;
     return take_column(origin, child, column);
 }
@@ -89,7 +89,9 @@ static Expr *trace_column(Origin *origin, PlanState *node, const Var *column) {
         return trace_in_child(origin, innerPlanState(node), column);
     if (IsA(node, CteScanState) && !((CteScanState *)node)->leader->eof_cte)
         return trace_in_child(origin, ((CteScanState *)node)->cteplanstate, column);
-    if (column->varno == OUTER_VAR) return trace_in_child(origin, outerPlanState(node), column);
+    /* The actions of a MERGE call their input the inner side. */
+    if (column->varno == OUTER_VAR || (column->varno == INNER_VAR && IsA(node, ModifyTableState)))
+        return trace_in_child(origin, outerPlanState(node), column);
     if (column->varno == INNER_VAR) return trace_in_child(origin, innerPlanState(node), column);
     switch (nodeTag(node)) {
     case T_SubqueryScanState: return trace_in_child(origin, ((SubqueryScanState *)node)->subplan, column);
@@ -154,8 +156,9 @@ static bool is_cheap(const FuncExpr *call) {
     }
 }
 
-static bool may_run_early(Node *node) {
-    if (IsA(node, FuncExpr) && !is_cheap((FuncExpr *)node)) return false;
+static bool is_volatile(Oid function, void *context) { return func_volatile(function) == PROVOLATILE_VOLATILE; }
+
+static bool may_run_early(Node *node, Origin *origin) {
     /* An empty query sends a notice. */
     if (IsA(node, CoerceViaIO) && exprType(node) == TSQUERYOID) return false;
     switch (nodeTag(node)) {
@@ -172,9 +175,13 @@ static bool may_run_early(Node *node) {
     case T_NullIfExpr:
     case T_NullTest:
     case T_OpExpr:
-    case T_RelabelType: return !check_functions_in_node(node, is_impure, NULL);
+    case T_RelabelType: break;
     default: return false;
     }
+    if ((!IsA(node, FuncExpr) || is_cheap((FuncExpr *)node)) && !check_functions_in_node(node, is_impure, NULL))
+        return true;
+    origin->has_calls = true;
+    return !check_functions_in_node(node, is_volatile, NULL);
 }
 
 static Node *trace_part(Node *part, Trace *trace) {
@@ -182,7 +189,7 @@ static Node *trace_part(Node *part, Trace *trace) {
     Node *copy = NULL;
     if (IsA(part, Var)) copy = (Node *)trace_column(trace->origin, trace->node, (Var *)part);
     else if (IsA(part, Param)) copy = (Node *)trace_parameter(trace->origin, trace->node, (Param *)part);
-    else if (may_run_early(part)) copy = expression_tree_mutator(part, trace_part, trace);
+    else if (may_run_early(part, trace->origin)) copy = expression_tree_mutator(part, trace_part, trace);
     trace->has_failed |= !copy;
     return copy;
 }
@@ -194,10 +201,20 @@ static Expr *trace_in(Origin *origin, PlanState *node, Expr *expression) {
     return trace.has_failed ? NULL : (Expr *)copy;
 }
 
+/* Whether the plan is sure to run this node for each row of the origin: the rows are in the buffer of a nested loop, and
+ * the node is its inner side.
+ */
+static bool runs_for_each_row(const Origin *origin, PlanState *node) {
+    if (!origin->buffer || !origin->join || origin->node != outerPlanState(origin->join)) return false;
+    PlanState *inner = innerPlanState(origin->join);
+    return node == (IsA(inner, MemoizeState) ? outerPlanState(inner) : inner);
+}
+
 Expr *origin_trace(Origin *origin, PlanState *node, Expr *expression) {
     Origin extended = *origin;
     extended.columns = list_copy(origin->columns);
     Expr *traced = trace_in(&extended, node, expression);
+    if (extended.has_calls && !runs_for_each_row(&extended, node)) traced = NULL;
     if (traced) *origin = extended;
     origin->join = extended.join;
     return traced;

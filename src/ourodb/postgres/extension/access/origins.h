@@ -2,15 +2,17 @@
 
 #pragma once
 
-#include "join_buffers.h"
+#include "row_buffers.h"
 
 /* The node whose rows give some expressions their values. */
 typedef struct {
     PlanState *root;
-    PlanState *node; /* A scan, a hashed aggregate or a node with a join buffer; or NULL. */
+    PlanState *node; /* A scan, a hashed aggregate or a node with a row buffer; or NULL. */
     List *columns;   /* The columns of the scanned rows, of the aggregate's input, or of the buffer. */
-    JoinBuffer *buffer;
+    RowBuffer *buffer;
     NestLoopState *join; /* The nearest join that sets a parameter of the expressions, even of untraceable ones. */
+    bool
+        has_calls; /* An expression calls a function that may run early only because the plan is sure to call it too. */
 } Origin;
 
 /* A copy of a node's expression whose only variables are parameters: positions in the origin's columns, which it

@@ -7,11 +7,12 @@
 #include "scan_plan.h"
 
 #include "../base/relations.h"
-#include "../base/servers.h"
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
 #include "appends.h"
 #include "lock_ahead.h"
+#include "lock_buffers.h"
+#include "look_ahead.h"
 #include "methods.h"
 
 #include "access/tableam.h"
@@ -157,7 +158,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     }
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) plan.locker = node;
     if (descent.locks && descent.reads_all && IsA(node, BitmapHeapScanState)) plan.locker = node;
-    if (descent.skips_locked && all_serve && may_test_before_lock(node)) {
+    if (descent.skips_locked && may_test_before_lock(node)) {
         plan.skipper = node;
         plan.skip_locked = lock_first_free;
     }
@@ -167,7 +168,9 @@ static void visit_scan(ScanState *node, Descent descent) {
     if (IsA(node, SeqScanState) && node->ps.qual) plan.prefilter = prefilter_create(node);
     if (plan.keeping != KEEP_NONE && !may_read_by_lock(&plan)) plan.pipeline = descent.pipeline;
     pipeline_count_results(&plan.pipeline);
-    plan.may_buffer = descent.plan.keeping == KEEP_NONE && !calls_users_functions(node->ps.state->es_plannedstmt);
+    const PlannedStmt *statement = node->ps.state->es_plannedstmt;
+    plan.prefers_buffers =
+        descent.plan.keeping == KEEP_NONE && !locks_or_writes(statement) && !calls_users_functions(statement);
     plan.is_merged = descent.parent && IsA(descent.parent, MergeAppendState);
     plan.lock_ahead = lock_rows_ahead;
     plan.root = descent.root;
@@ -271,6 +274,7 @@ static void visit(PlanState *node, Descent descent) {
         return;
     }
     Walk walk = {node->state->es_subplanstates, descend(node, descent)};
+    if (!IsA(node, AppendState)) walk.descent.plan.lock_buffer = lock_buffer_create(descent.root, node);
     if (IsA(node, NestLoopState)) {
         /* A join by a foreign key gives one row for each outer one. */
         Descent outer = walk.descent;

@@ -133,11 +133,20 @@ static bool next_of_bitmap(TableScanDesc scan, TupleTableSlot *slot, bool *needs
 
 static Size refuse_parallel_scan(Relation table) { refuse("parallel scans", "Read the table with SQL."); }
 
+/* `WHERE ctid = ANY (SELECT ctid ...)` asks for rows that the same snapshot has just read. The cache may not have kept
+ * them, and another read would cost a request for each.
+ */
+static bool was_just_read(Row row, ItemPointer ctid, Snapshot snapshot) {
+    if (!row.value.data || !IsMVCCSnapshot(snapshot) || space_is_private(buffer_space(row.key))) return false;
+    BufferItem *item = buffer_find(row.key);
+    return !(item && item->write) && !row_is_own(row.value) && ctid_was_read_at(ctid, *view_of(snapshot).moment);
+}
+
 /* Fetches a row's version by its ctid. Without a slot it only tells whether the snapshot sees the version. */
 static bool fetch_version(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot) {
     scratch_begin();
     Row row = ctid_row(table, ctid);
-    bool is_visible = row_is_visible(row, snapshot);
+    bool is_visible = was_just_read(row, ctid, snapshot) || row_is_visible(row, snapshot);
     if (is_visible && slot) row_show(RelationGetRelid(table), row.value, ctid, slot);
     scratch_end();
     return is_visible;

@@ -33,7 +33,7 @@ enum {
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),
     BATCH_PARENTS_MAX = BOUND(128, 3), /* Parents in a delete's batch. Their children should fit one page. */
     PREFETCH_BYTES_MAX = BOUND(8 << 20, 64 << 10),
-    JOIN_BUFFER_BYTES = PREFETCH_BYTES_MAX / 8,
+    ROW_BUFFER_BYTES = PREFETCH_BYTES_MAX / 8,
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
     PROVISIONAL_ROWS_MAX = BOUND(32, 4),   /* The last kept rows that can still be discarded. */
 };

@@ -51,7 +51,7 @@ static void wait_for_holder(Line *line, TransactionId holder, TimestampTz since)
         gateway_check_lock_timeout(since);
 }
 
-bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
+static bool lock_keys(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags, int free_count) {
     Assert(count > 0);
     Line *line = connection_line(connection);
     TransactionId holder_xid = connection == CONNECTION_MAIN ? GetCurrentTransactionId() : InvalidTransactionId;
@@ -60,6 +60,7 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     line->savepoint = Max(Max(line->savepoint, TopSubTransactionId), GetCurrentSubTransactionId());
     Request request = {
         .verb = VERB_LOCK, .mode = mode, .flags = flags, .savepoint = line->savepoint, .xid = holder_xid};
+    request.xid |= (uint64)free_count << XID_BITS;
     line_add_request(line, request, pairs, count);
     Answer answer;
     while ((answer = answer_accepted(line_await(line))).status == ANSWER_WAITING)
@@ -69,6 +70,14 @@ bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode m
     for (int i = 0; i < count; i++) pairs[i].value = take_cell(&answer);
     moment_methods->note_lock(&answer, since);
     return true;
+}
+
+bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags) {
+    return lock_keys(connection, pairs, count, mode, flags, 0);
+}
+
+bool gateway_lock_some(Pair *pairs, int count, LockTupleMode mode, int flags, int free_count) {
+    return lock_keys(CONNECTION_MAIN, pairs, count, mode, flags, free_count);
 }
 
 uint64 gateway_wait_count(void) { return wait_count; }

@@ -12,6 +12,9 @@ void gateway_check_lock_timeout(TimestampTz since);
 /* Locks distinct keys for the current subtransaction, and fills in their newest values. False: FLAG_NO_WAIT failed. */
 bool gateway_lock(Connection connection, Pair *pairs, int count, LockTupleMode mode, int flags);
 
+/* Like gateway_lock on the main connection. With FLAG_FIRST_FREE, a `free_count` other than 0 asks for so many keys. */
+bool gateway_lock_some(Pair *pairs, int count, LockTupleMode mode, int flags, int free_count);
+
 /* Releases the locks of the subtransactions from one on. InvalidSubTransactionId ends the store's transaction. */
 void gateway_unlock(Connection connection, SubTransactionId first);
 

@@ -22,7 +22,7 @@
  *   snapshots.c     changes which transactions a snapshot hides                  check_hidden_transactions
  *   oids.c          moves the counter of OIDs                                    check_oid_counter
  *   scan_plan.c     opens scans in the executor's nodes                          check_scan_nodes
- *   join_buffers.c  replaces the function that gives a node's next row           only the tests
+ *   row_buffers.c   replaces the function that gives a node's next row           only the tests
  *   look_ahead.c    reads the results in the node of a function                  check_function_nodes
  *   activity.c      wraps the function that sends messages to the client         check_messages
  *   process_ids.c   wraps that function too                                      check_messages
@@ -62,6 +62,9 @@
  *   pipelines.c            a join is done with a streamed row when it asks for the next; any node counts if asked to
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
  *   lock_ahead.c           the scan below an UPDATE computes the new values, in the order of the assigned columns
+ *   lock_modes.c           ModifyTable and LockRows choose rows, actions and modes as this file predicts them
+ *   row_buffers.c          a plan can go on after an error of its own expressions
+ *   run_ahead.c            each kind of node reads at least as many of its child's rows as this file expects
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   launcher.c             a process that is taken from a lock's queue reports a deadlock
  *   launcher.c             a conflict with recovery ends a transaction with 40001

@@ -126,6 +126,7 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     Statement statement = statement_of(query);
     statement.defers_claims = true;
     statement.plan = query->planstate;
+    statement.fetched_count = count;
     /* Between two fetches, another statement may have planned a function's query with an index that is too new. */
     bool is_fetch = ActivePortal && ActivePortal->queryDesc == query && ActivePortal->name[0] != '\0';
     if (is_fetch && !IsolationUsesXactSnapshot() && query->plannedstmt->invalItems &&

@@ -348,7 +348,12 @@ void cursor_ctid(Cursor *cursor, ItemPointer ctid) {
         return;
     }
     PipelineTurn turn = pipeline_turn(&cursor->plan.pipeline);
-    *ctid = ctid_keep_provisionally(cursor->table, *cursor->current, cursor->plan.keeping, turn, &cursor->ctid_mark);
+    /* Only a plan's scans are sure to show the store as of their moment. A row that was read by its lock has none. */
+    Moment moment = *cursor->view.moment;
+    bool has_moment =
+        cursor->plan.node && !cursor->plan.is_only_read && !moment_is_open(moment) && moment != MOMENT_NEWEST;
+    *ctid = ctid_keep_provisionally(cursor->table, *cursor->current, has_moment ? moment : MOMENT_NEW,
+                                    cursor->plan.keeping, turn, &cursor->ctid_mark);
     cursor->is_provisional = turn.pipeline != NULL;
 }
 

@@ -25,13 +25,14 @@ typedef struct {
     int append_position;
     Prefilter *prefilter; /* NULL if no condition is simple enough. */
     double expected_rows;
-    LimitState *limit;     /* The LIMIT that will end the scan, or NULL. */
-    ScanState *locker;     /* The scan's node, if the plan locks each row that the node returns. */
-    LockTupleMode mode;    /* The mode of those locks. */
-    bool is_only_read;     /* Nothing else reads by the statement's moment. */
-    bool may_buffer;       /* The statement needs no ctids, and calls no user's function (join_buffers.h). */
-    bool is_merged;        /* A MergeAppend may take the LIMIT's rows from other scans. */
-    bool is_only_counted;  /* The plan reads no column of the rows. */
+    LimitState *limit;                 /* The LIMIT that will end the scan, or NULL. */
+    ScanState *locker;                 /* The scan's node, if the plan locks each row that the node returns. */
+    struct LockingBuffer *lock_buffer; /* The buffer that gets each row that the scan returns, or NULL. */
+    LockTupleMode mode;                /* The mode of those locks. */
+    bool is_only_read;                 /* Nothing else reads by the statement's moment. */
+    bool prefers_buffers;              /* The query only reads, needs no ctids, and calls no user's function. */
+    bool is_merged;                    /* A MergeAppend may take the LIMIT's rows from other scans. */
+    bool is_only_counted;              /* The plan reads no column of the rows. */
     uint64 unread_columns; /* A bit for each of the first 64 that nothing reads. Their long values need no handles. */
     /* The UPDATE, if it may set a unique column. Then only a row's new values tell the mode of its lock. */
     ModifyTableState *key_update;

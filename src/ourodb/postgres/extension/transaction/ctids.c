@@ -31,6 +31,7 @@ typedef struct {
     Oid table;
     int key_length;
     int value_length;
+    uint32 moment_number; /* Stands for the moment at which a scan has read the row; 0: unknown. */
 } Record;
 
 typedef struct {
@@ -73,6 +74,8 @@ static struct {
     StringInfoData newest; /* A copy of the record that was last written to the file. */
     uint64 row_count;
     int provisional_count;
+    Moment last_moment; /* The last moment at which a scan has read a kept row, and its number. */
+    uint32 moment_number;
 } kept;
 
 /* The last of the kept rows, in their order. */
@@ -231,11 +234,22 @@ void ctids_discard(PipelineTurn turn, uint64 mark) {
     }
 }
 
-ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
-    return ctid_keep_provisionally(table, row, keeping, (PipelineTurn){0}, &(uint64){0});
+void ctids_confirm(void) { kept.provisional_count = 0; }
+
+/* A record has no room for a moment. So moments get numbers, and only the last is remembered. */
+static uint32 number_of_moment(Moment moment) {
+    if (moment == MOMENT_NEW) return 0;
+    if (moment != kept.last_moment) kept.moment_number++;
+    kept.last_moment = moment;
+    return kept.moment_number;
 }
 
-ItemPointerData ctid_keep_provisionally(Relation table, Row row, Keeping keeping, PipelineTurn turn, uint64 *mark) {
+ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
+    return ctid_keep_provisionally(table, row, MOMENT_NEW, keeping, (PipelineTurn){0}, &(uint64){0});
+}
+
+ItemPointerData ctid_keep_provisionally(Relation table, Row row, Moment read_at, Keeping keeping, PipelineTurn turn,
+                                        uint64 *mark) {
     *mark = kept.row_count;
     Assert(keeping != KEEP_NONE);
     if (!kept.identities) {
@@ -253,7 +267,7 @@ ItemPointerData ctid_keep_provisionally(Relation table, Row row, Keeping keeping
                 errmsg("the transaction needs the ctids of more than OuroDB's limit of %d rows", IDENTITIES_MAX),
                 errhint("Use several transactions, or the primary key."));
     Bytes key = bytes_from(row.key, SPACE_BYTES);
-    Record record = {0, RelationGetRelid(table), key.length, row.value.length};
+    Record record = {0, RelationGetRelid(table), key.length, row.value.length, number_of_moment(read_at)};
     bool has_room = kept.memory_bytes < KEPT_BYTES_MAX;
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     ItemPointerData ctid = has_room ? keep_in_memory(record, key, row.value) : keep_in_file(record, key, row.value);
@@ -350,6 +364,14 @@ Row ctid_row(Relation table, ItemPointer ctid) {
     if (place == BORROWED) return borrowed_row(table, bits);
     if (!is_kept(ctid)) refuse_unknown();
     return row_of_record(table, place == IN_FILE ? read_record(number) : list_nth(kept.records, number));
+}
+
+bool ctid_was_read_at(ItemPointer ctid, Moment moment) {
+    if (moment == MOMENT_NEW || moment != kept.last_moment || !is_kept(ctid)) return false;
+    uint64 number = (bits_of(ctid) - kept.start) & NUMBER_MASK;
+    bool is_in_file = (bits_of(ctid) >> NUMBER_BITS & ~OWN) == IN_FILE;
+    const Record *record = is_in_file ? read_record(number) : list_nth(kept.records, number);
+    return record->moment_number == kept.moment_number;
 }
 
 bool ctid_advance(ItemPointer ctid) {

@@ -4,6 +4,7 @@
 
 #pragma once
 
+#include "../base/moments.h"
 #include "../format/rows.h"
 #include "statement.h"
 
@@ -47,14 +48,23 @@ typedef struct {
     uint64 result_count;
 } PipelineTurn;
 
-/* Like ctid_keep, for a row that its pipeline may yet reject. `mark` gets the argument for ctids_discard. */
-ItemPointerData ctid_keep_provisionally(Relation table, Row row, Keeping keeping, PipelineTurn turn, uint64 *mark);
+/* Like ctid_keep, for a row that its pipeline may yet reject. `mark` gets the argument for ctids_discard.
+ * `read_at` is the moment as of which a scan has read the row, or MOMENT_NEW if that is unknown.
+ */
+ItemPointerData ctid_keep_provisionally(Relation table, Row row, Moment read_at, Keeping keeping, PipelineTurn turn,
+                                        uint64 *mark);
 
 /* Discards the copies of rows that a pipeline has kept, for their ctids, in one turn (between two of its results).
  * `mark` comes from ctid_keep_provisionally, and names the first to go. The newest go first, and this stops at a row
  * that other code has got or kept.
  */
 void ctids_discard(PipelineTurn turn, uint64 mark);
+
+/* Makes all provisionally kept rows permanent. */
+void ctids_confirm(void);
+
+/* Whether a scan has read this ctid's row as of this moment. False may also mean that this is forgotten. */
+bool ctid_was_read_at(ItemPointer ctid, Moment moment);
 
 /* Note and tell whether a plan has locked a row version. That works only for versions whose ctid is remembered. */
 void ctid_note_lock(Row row);

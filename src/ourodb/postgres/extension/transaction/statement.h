@@ -18,6 +18,7 @@ typedef struct Statement {
     struct Statement *outer;
     Node *utility;          /* NULL for a plan. */
     struct PlanState *plan; /* The running plan, or NULL. */
+    uint64 fetched_count;   /* The rows that the caller fetches from it in this run; 0: all. */
     NodeTag kind;           /* The kind of the utility statement. */
     MemoryContext memory;   /* Lasts at least as long as the statement. */
     Keeping keeping;        /* For scans without a ScanPlan. */

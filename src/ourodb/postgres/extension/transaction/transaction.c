@@ -13,6 +13,7 @@
 
 #include "../base/cache.h"
 #include "../base/errors.h"
+#include "../base/servers.h"
 #include "../format/keys.h"
 #include "as_of.h"
 #include "buffer.h"
@@ -247,7 +248,7 @@ Scanned *transaction_scan_each(ReadView view, const Span *spans, int count, bool
     return pages;
 }
 
-bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags) {
+static bool lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags, int free_count) {
     Pair *asked = palloc_array(Pair, count);
     int *positions = palloc_array(int, count);
     int asked_count = 0;
@@ -271,7 +272,7 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
      * return an older value than the lock did.
      */
     if (asked_count > 0 && cache_covers(asked->key)) flags |= moment_methods->row_lock_flags;
-    if (asked_count > 0 && !gateway_lock(CONNECTION_MAIN, asked, asked_count, mode, flags)) return false;
+    if (asked_count > 0 && !gateway_lock_some(asked, asked_count, mode, flags, free_count)) return false;
     if (asked_count > 0) catalog_version_expire();
     transaction.lock_calls++;
     transaction.last_read = moment_methods->last_seen();
@@ -285,6 +286,16 @@ bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int fla
         pairs[positions[i]].value = value;
     }
     return true;
+}
+
+bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags) {
+    return lock_stored(pairs, count, mode, flags, 0);
+}
+
+bool transaction_lock_first_free(Pair *pairs, int count, LockTupleMode mode, int free_count) {
+    /* Nodes of 0.5.0 know only the request without a count, which means one key, and needs many servers. */
+    if (free_count == 1 && all_serve) free_count = 0;
+    return lock_stored(pairs, count, mode, FLAG_FIRST_FREE | FLAG_NO_WAIT | FLAG_IF_PRESENT, free_count);
 }
 
 void transaction_give_back(Pair *pairs, int count) {

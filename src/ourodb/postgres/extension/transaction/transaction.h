@@ -44,6 +44,11 @@ Bytes transaction_lock(Bytes key, LockTupleMode mode, int flags);
 /* Like gateway_lock, but asks only for what the transaction lacks. The values are the store's, without own writes. */
 bool transaction_lock_stored(Pair *pairs, int count, LockTupleMode mode, int flags);
 
+/* Locks the first `free_count` of these ascending keys that have a value and no other holder. The transaction must lack
+ * all these locks. The held keys get no value, nor do those after the last locked one. False: it has locked none.
+ */
+bool transaction_lock_first_free(Pair *pairs, int count, LockTupleMode mode, int free_count);
+
 /* Locks rows that the transaction has read. It keeps no lock on a key that now has another row, or none. */
 bool transaction_lock_rows(Pair *rows, int count, LockTupleMode mode, int flags);
 

@@ -316,6 +316,17 @@ static bool may_be_locked_ahead(void) {
             !plan->state->es_subplanstates);
 }
 
+/* Whether the statement's claims must be settled before a row is locked: the lock may wait, or the executor may go on
+ * to test a newer version, which reads.
+ */
+static bool needs_settled_claims(Row row, LockTupleMode mode, uint8 flags) {
+    BufferItem *item = buffer_find(row.key);
+    if (!item_is_held(item, mode)) return true;
+    /* Only LockRows passes this flag. */
+    bool is_of_query = flags & TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS;
+    return !may_be_locked_ahead() && !(is_of_query && row_is_version(row, item->grant->stored));
+}
+
 /* A heap looks at the holders of the version that it was given, and not at those of a newer one. */
 static bool is_outdated(Row row, LockTupleMode mode) {
     if (item_write_seen(buffer_find(row.key), InvalidCommandId)) return false;
@@ -329,7 +340,7 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
     scratch_begin();
     if (current_statement->spared_version) undo_lock_of_delete(ctid_row(table, ctid), mode);
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
-    if (!may_be_locked_ahead() || !item_is_held(buffer_find(attempt.row.key), mode)) claims_settle();
+    if (needs_settled_claims(attempt.row, mode, flags)) claims_settle();
     Row asked = attempt.row;
     TM_Result result = policy == LockWaitSkip ? taken_rows_add(table, asked, mode) : TM_Ok;
     if (result == TM_Ok) result = take(&attempt, ctid, failure);

@@ -67,11 +67,14 @@ static TM_Result judge(Note other, Note own) {
 }
 
 TM_Result taken_rows_add(Relation table, Row row, LockTupleMode mode) {
-    if (mode < LockTupleNoKeyExclusive || buffer_find(row.key) || space_is_private(buffer_space(row.key))) return TM_Ok;
+    if (mode < LockTupleNoKeyExclusive || space_is_private(buffer_space(row.key))) return TM_Ok;
+    /* A batch may have locked the row already. It then gets a note too, whatever an earlier note says. */
+    BufferItem *item = buffer_find(row.key);
+    if (item && !item_is_held(item, mode)) return TM_Ok;
     Note own = own_note(table, row, mode);
     last_taker = own.taker;
     Note other = exchange(own, 0);
-    TM_Result result = other.taker == 0 ? TM_Ok : judge(other, own);
+    TM_Result result = other.taker == 0 || item ? TM_Ok : judge(other, own);
     if (other.taker != 0 && result == TM_Ok) exchange(own, other.taker);
     return result;
 }

@@ -229,7 +229,7 @@ bool lock_after_claims(Locker lock, Pair *pair, LockTupleMode mode, int flags) {
     return lock(pair, 1, mode, flags);
 }
 
-static bool is_about_a_row(int code) {
+bool error_is_about_a_row(int code) {
     switch (ERRCODE_TO_CATEGORY(code)) {
     case ERRCODE_CARDINALITY_VIOLATION:
     case ERRCODE_DATA_EXCEPTION:
@@ -242,7 +242,7 @@ static bool is_about_a_row(int code) {
 }
 
 void claims_rethrow(void) {
-    if (current_statement->claim_count == 0 || !is_about_a_row(geterrcode())) PG_RE_THROW();
+    if (current_statement->claim_count == 0 || !error_is_about_a_row(geterrcode())) PG_RE_THROW();
     MemoryContextSwitchTo(current_statement->memory);
     ErrorData *error = CopyErrorData();
     FlushErrorState();

@@ -27,6 +27,8 @@ void claims_end(void);
 typedef bool (*Locker)(Pair *pairs, int count, LockTupleMode mode, int flags);
 /* Locks one key. If that has to wait, it first settles the claims of the statement's earlier rows. */
 bool lock_after_claims(Locker lock, Pair *pair, LockTupleMode mode, int flags);
+/* Whether an SQLSTATE blames a row's values. After such an error, a statement can still check its earlier rows. */
+bool error_is_about_a_row(int code);
 /* In PG_CATCH: raises the error again, or else that of an earlier row's duplicate, which PostgreSQL had met first. */
 pg_noreturn void claims_rethrow(void);
 

@@ -52,6 +52,7 @@ from ourodb.replication.kv.messages.protocol import (
     OK,
     STOPPING,
     WAITING,
+    XID_BITS,
     ClientStatus,
     LockMode,
 )
@@ -70,8 +71,10 @@ def _lock(
     xid: int,
     keys: list[bytes],
     done: ReplyToClient,
+    free_count: int,
+    continues_last: bool,
 ) -> None:
-    transaction.lock(keys, mode, flags, savepoint, xid, done)
+    transaction.lock(keys, mode, flags, savepoint, xid, done, free_count, continues_last)
 
 
 class SessionWrites:
@@ -118,20 +121,27 @@ class SessionWrites:
     # Locks
 
     def lock(self, request: Request) -> None:
-        mode, savepoint, xid = LockMode(request.mode), request.count, request.moment
+        mode, savepoint = LockMode(request.mode), request.count
+        free_count, xid = divmod(request.moment, 1 << XID_BITS)
         if mode not in LOCK_MODES:
             raise unknown_request(request)
         keys, transaction = locked_of(request.cells()), self._open()
         if not request.flags & FIRST_FREE:
             transaction.lock(keys, mode, request.flags, savepoint, xid, self._on_lock_answer)
             return
-        if not (keys and keys == sorted(keys) and self._context.serving.can_lock_first_free()):
+        leaders, is_awaited = self._context.transactions.leaders, partial(self._connection.awaits, request)
+        if free_count:
+            is_supported = leaders.supports(features.FIRST_FREE_BATCHES)
+        else:
+            is_supported = self._context.serving.can_lock_first_free()
+        if not (keys and keys == sorted(keys) and is_supported):
             raise Refused(
-                "a lock of the first free key needs ascending keys, many servers, and a finished upgrade"
+                "a lock of the first free keys needs ascending keys, a finished upgrade, and many servers or a count"
             )
         lock = partial(_lock, transaction, mode, request.flags | NO_WAIT | IF_PRESENT, savepoint, xid)
-        leaders, is_awaited = self._context.transactions.leaders, partial(self._connection.awaits, request)
-        FirstFreeLock(leaders, transaction, keys, lock, self._on_lock_answer, is_awaited).begin()
+        FirstFreeLock(
+            leaders, transaction, keys, free_count or 1, lock, self._on_lock_answer, is_awaited
+        ).begin()
 
     def _on_lock_answer(self, status: ClientStatus, moment: int, cells: Sequence[bytes | None]) -> None:
         if status == WAITING:

@@ -1,8 +1,8 @@
-"""Locks the first free of several rows, for ``SKIP LOCKED`` (``protocol.FIRST_FREE``).
+"""Locks the first n free ones of several rows, for ``SKIP LOCKED`` (``protocol.FIRST_FREE``).
 
 A leader passes the rows that others hold, and names their holders. It may not know yet that one of these has ended, so
-their gateways confirm them, all at once (``holders``). The rows of unconfirmed holders are tried again. If one of them
-is free by then, it takes the place of the later row, whose lock goes back.
+their gateways confirm them, all at once (``holders``). The rows of unconfirmed holders are tried again. A row that is
+free by then takes the place of the last locked row, whose lock goes back.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from ourodb.replication.kv.gateway.transaction import Transaction
 from ourodb.replication.kv.messages.protocol import OK, WAITING, ClientStatus
 from ourodb.replication.kv.messages.server_messages import HOLDING, HolderAnswer
 
-Lock = Callable[[list[bytes], ReplyToClient], None]
+Lock = Callable[[list[bytes], ReplyToClient, int, bool], None]
 
 
 class FirstFreeLock:
@@ -28,6 +28,7 @@ class FirstFreeLock:
         leaders: Leaders,
         transaction: Transaction,
         keys: list[bytes],
+        free_count: int,
         lock: Lock,
         answer: ReplyToClient,
         is_awaited: Callable[[], bool],
@@ -35,18 +36,20 @@ class FirstFreeLock:
         """
         Args:
             keys: ascending.
-            lock: sends a ``LOCK`` of the transaction for the given keys, with the client's mode and flags.
+            free_count: how many of them to lock.
+            lock: ``Transaction.lock``, with the client's mode, flags, savepoint and xid.
         """
         self._leaders = leaders
         self._transaction = transaction
         self._keys = keys
+        self._free_count = free_count
         self._lock = lock
         self._answer = answer
         self._is_awaited = is_awaited
         self._values: dict[bytes, bytes | None] = {}
-        self._locked: bytes | None = None
-        self._locked_from = self._moment = 0
-        self._head: list[bytes | None] = []
+        self._locked: list[bytes] = []
+        self._moment = 0
+        self._head: bytes | None = None
         self._unconfirmed: dict[bytes, bytes] = {}
         """The holder of each passed row that may be free by now."""
         self._unanswered: set[bytes] = set()
@@ -59,28 +62,38 @@ class FirstFreeLock:
 
     def _try(self, keys: list[bytes]) -> None:
         if self._is_awaited():
-            self._lock(keys, partial(self._on_answer, keys, self._transaction.next_request))
+            self._lock(keys, partial(self._on_answer, keys), self._free_count, self._round > 0)
 
     def _on_answer(
-        self,
-        keys: list[bytes],
-        first_request: int,
-        status: ClientStatus,
-        moment: int,
-        cells: list[bytes | None],
+        self, keys: list[bytes], status: ClientStatus, moment: int, cells: list[bytes | None]
     ) -> None:
-        locked = next((key for at, key in enumerate(keys) if status == OK and cells[at]), None)
-        if self._locked is not None and status != WAITING and (status != OK or locked is not None):
-            self._transaction.undo_since(self._locked_from, self._locked)
-            del self._values[self._locked]
         if status != OK:
+            if status != WAITING and self._locked:
+                self._transaction.undo_last_lock(self._locked)
             self._answer(status, moment, cells)
             return
-        if locked is not None or self._locked is None:
-            self._locked, self._locked_from = locked, first_request
-            self._moment, self._head = moment, cells[len(keys) :]
+        locked = [key for at, key in enumerate(keys) if cells[at]]
+        if locked or not self._locked:
+            self._note_times(moment, cells[len(keys)] if len(cells) > len(keys) else None)
         self._values.update(zip(keys, cells, strict=False))
+        locked = sorted(self._locked + locked)
+        self._locked, displaced = locked[: self._free_count], locked[self._free_count :]
+        if displaced:
+            self._transaction.undo_last_lock(displaced)
+        for key in displaced:
+            del self._values[key]
         self._confirm(self._transaction.passed)
+
+    def _note_times(self, moment: int, head: bytes | None) -> None:
+        """Take in a try's moment and its catalog version (``WITH_HEAD``).
+
+        The client's answer must cover the rows of all tries. So it gets the latest of each, and no version if one of
+        the tries has named none.
+        """
+        if self._locked:
+            moment = max(moment, self._moment)
+            head = None if head is None or self._head is None else max(head, self._head)
+        self._moment, self._head = moment, head
 
     def _confirm(self, passed: dict[bytes, bytes]) -> None:
         """Check that the holders of the skipped rows are still open, since a leader may list a lock that has ended.
@@ -134,4 +147,5 @@ class FirstFreeLock:
         if self._unconfirmed:
             self._leaders.after(POLL_AGAIN_MS * (number > 1), partial(self._try, list(self._unconfirmed)))
         else:
-            self._answer(OK, self._moment, [*map(self._values.get, self._keys), *self._head])
+            cells = [self._values.get(key) for key in self._keys]
+            self._answer(OK, self._moment, cells if self._head is None else [*cells, self._head])

@@ -51,6 +51,7 @@ class StepSender:
     Attributes:
         mode, flags, holder_xid, undo_from, flush_number, at_us: the arguments of its kind of step (``step_requests``).
         values: for a ``FLUSH`` that sends blocks, the value of each key; else empty.
+        free_count: how many more keys a LOCK with ``FIRST_FREE`` is to lock.
         on_piece: called with the keys and the reply of each piece that is done, waits, or finds no room.
         has_repeated: a piece has been sent again.
         is_paused: it sends nothing until ``unpause``.
@@ -67,6 +68,7 @@ class StepSender:
         self.mode = protocol.KEY_SHARE
         self.flags = self.holder_xid = self.undo_from = self.flush_number = self.at_us = 0
         self.values: list[bytes | None] = []
+        self.free_count = 1
         self.on_piece: Callable[[list[bytes], Reply], None] | None = None
         self.has_repeated = self.is_paused = False
         self._on_paused: Callable[[], None] | None = None
@@ -78,20 +80,23 @@ class StepSender:
         self._done: OnReply | None = done
         self._spans = [(0, len(keys))]
         """The keys that are still to be sent, the next ones last."""
+        self._keys_left = len(keys)
+        """For ``FIRST_FREE``, how many keys no leader has answered yet."""
         self._in_flight = 0
         self._progress_ms = leaders.peers.now_ms()
 
     def send_more(self) -> None:
         """Send further batches of keys, each to one range, up to the limit of requests in flight.
 
-        A LOCK that may wait, or that wants only the first free key, sends one batch at a time, so that the keys are
+        A LOCK that may wait, or that wants only the first free keys, sends one batch at a time, so that the keys are
         locked in ascending order.
         """
         if self.is_paused:
             self._report_pause()
             return
         is_ordered = self._step == steps.LOCK and (
-            not self.flags & protocol.NO_WAIT or self._locks_first_free
+            not self.flags & protocol.NO_WAIT
+            or (self._locks_first_free and self.free_count < self._keys_left)
         )
         most = (
             len(self.keys) if len(self.keys) <= limits.OPEN_PIECE_KEYS_MAX else limits.OPEN_PIECES_AT_ONCE_MAX
@@ -152,7 +157,9 @@ class StepSender:
         id, number = handle.id, handle.next_number()
         if step == steps.LOCK:
             grants = handle.grants_of(keys)
-            return step_requests.lock(id, number, keys, grants, self.mode, self.flags, self.holder_xid)
+            return step_requests.lock(
+                id, number, keys, grants, self.mode, self.flags, self.holder_xid, self.free_count
+            )
         if step == steps.INTEND:
             return step_requests.intend(id, number, keys, handle.grants_of(keys), self.at_us)
         if step == steps.PREPARE:
@@ -189,7 +196,10 @@ class StepSender:
         may_wait = status == steps.WAITING and (self._step == steps.LOCK or self._leaders.is_ending(reply))
         if status == steps.DONE or may_wait:
             self._progress_ms = now_ms
-        if status == steps.DONE and self._locks_first_free and value_of(reply.records[-1]):
+        if status == steps.DONE and self._locks_first_free:
+            self.free_count -= sum([bool(value_of(record)) for record in reply.records])
+            self._keys_left -= len(reply.records)
+        if status == steps.DONE and self.free_count == 0:
             self._end(reply)
         elif status == steps.DONE:
             if start + len(piece) < end and self._step in _OF_INTENTS:

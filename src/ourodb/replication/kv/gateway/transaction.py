@@ -146,6 +146,8 @@ class Transaction:
         Keys with flushed values stay.
         """
         self._locking: tuple[PendingLock, StepSender] | None = None
+        self._last_lock_from = 0
+        """The number of the first request of the client's last LOCK."""
         self._next: Callable[[], None] | None = None
         """The request that waits until the leaders have answered an unlock or a flush."""
         self._failure: Reply | None = None
@@ -195,13 +197,23 @@ class Transaction:
         savepoint: int,
         holder_xid: int,
         answer: ReplyToClient,
+        free_count: int = 1,
+        continues_last: bool = False,
     ) -> None:
-        """Lock keys (``protocol.LOCK``). After ``ABORTED`` the transaction can't commit."""
+        """Lock keys (``protocol.LOCK``). After ``ABORTED`` the transaction can't commit.
+
+        Args:
+            free_count: how many keys to lock under ``FIRST_FREE``.
+            continues_last: this call and the last one serve one request of the client. Their locks count as those of
+                one LOCK, so a failure or ``give_back`` undoes the locks of both.
+        """
         assert self._locking is None, "a transaction takes one lock at a time"
         if self._failure is not None:
             answer_failure(answer, self._failure)
         elif self._is_occupied():
-            self._next = partial(self.lock, keys, mode, flags, savepoint, holder_xid, answer)
+            self._next = partial(
+                self.lock, keys, mode, flags, savepoint, holder_xid, answer, free_count, continues_last
+            )
         elif not keys:
             answer(protocol.OK, 0, [])
         else:
@@ -210,12 +222,15 @@ class Transaction:
                 self._leaders, handle, steps.LOCK, sorted(keys), partial(self._on_lock_reply, pending)
             )
             sender.mode, sender.flags, sender.holder_xid = mode, flags, holder_xid
+            sender.free_count = free_count
             self._kept_locks = min(self._kept_locks, len(self._modes))
             if self._can_make_room():
                 sender.flags |= steps.CAN_FLUSH
             sender.on_piece = partial(self._on_piece_reply, pending)
             self.passed = {}
-            pending.first_request, self._locking = handle.request_number + 1, (pending, sender)
+            if not continues_last:
+                self._last_lock_from = handle.request_number + 1
+            pending.first_request, self._locking = self._last_lock_from, (pending, sender)
             sender.send_more()
 
     def _on_piece_reply(self, pending: PendingLock, keys: list[bytes], reply: Reply) -> None:
@@ -348,10 +363,10 @@ class Transaction:
         answer_failure(pending.answer, reply)
 
     def _unlock_passed(self, pending: PendingLock) -> None:
-        """After a ``SKIP LOCKED`` request that was sent more than once, unlock all keys but the one that it returned.
+        """After a ``SKIP LOCKED`` request that was sent more than once, unlock all keys but those that it returned.
 
-        The leader locks the first free key. A try whose reply was lost may have locked another key than the retry did,
-        and the transaction would hold that lock without knowing.
+        The leader locks the first free keys. A try whose reply was lost may have locked other keys than the retry did,
+        and the transaction would hold those locks without knowing.
         """
         passed = [key for key in pending.keys if not pending.values.get(key)]
         if passed and self._locking is not None and self._locking[1].has_repeated:
@@ -398,9 +413,9 @@ class Transaction:
         if self._taken and not self._has_ended:
             self._undo(self._taken[-1][1], set(keys))
 
-    def undo_since(self, request_number: int, key: bytes) -> None:
-        """Put one key's lock back to what it was before the request with this number: a weaker mode, or none."""
-        self._undo(request_number, {key})
+    def undo_last_lock(self, keys: list[bytes]) -> None:
+        """Like ``give_back``, but for the very last LOCK, also if that has failed or has locked nothing."""
+        self._undo(self._last_lock_from, set(keys))
 
     def _undo_flushed(self) -> None:
         """Begin a pending savepoint rollback of the locks on disk, unless an unlock is in flight; its reply retries."""

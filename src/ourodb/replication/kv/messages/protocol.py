@@ -286,8 +286,11 @@ WITH_HEAD: Final = 1024
 server must have applied to decode the values. The cell is missing if only the timestamp oracle can tell.
 """
 FIRST_FREE: Final = 2048
-"""On a ``LOCK`` of ascending keys with ``NO_WAIT`` and ``IF_PRESENT``, while all nodes serve: lock only the first that
-has a value and no holder. The cells of held keys, and of those after it, are null. It needs ``FIRST_FREE_LOCKS``.
+"""On a ``LOCK`` of ascending keys with ``NO_WAIT`` and ``IF_PRESENT``: lock only the first key that has a value and no
+holder. The cells of held keys, and of those after it, are null. It needs ``FIRST_FREE_LOCKS``, and many servers.
+
+A number above the ``XID_BITS`` of ``moment`` asks for the first so many free keys. That needs ``FIRST_FREE_BATCHES``,
+and works with one server too.
 """
 EACH: Final = 8192
 """On a ``SCAN``: read up to ``count`` rows of each span, which may be of any space and in any order. The answer has a
@@ -364,6 +367,9 @@ COUNTERS_KEY: Final = OWN_SPACE[:-1] + b"\x01counters/"
 
 FRACTION_BITS: Final = 52
 """The binary places of the probability in a ``SAMPLE``."""
+
+XID_BITS: Final = 32
+"""The low bits of a ``LOCK``'s ``moment``, which hold the xid."""
 
 SHARD_CELLS: Final = 7
 """The number of cells for each range in the answer to ``SHOW``."""

@@ -31,10 +31,22 @@ def lock(
     mode: LockMode,
     flags: int,
     holder_xid: int,
+    free_count: int = 1,
 ) -> RowRequest:
-    return RowRequest(
+    """Build a ``LOCK``. With ``FIRST_FREE`` it locks ``free_count`` keys; more than one need ``FIRST_FREE_BATCHES``."""
+    request = RowRequest(
         steps.LOCK, transaction, number, keys, grants, mode=mode, flags=flags, xid_or_number=holder_xid
     )
+    if free_count > 1:
+        request.values = [free_count]
+    return request
+
+
+def free_count_of(request: RowRequest) -> int:
+    """Return how many keys a ``LOCK`` with ``FIRST_FREE`` is to lock."""
+    count = request.values[0] if request.values else 1
+    assert isinstance(count, int)
+    return count
 
 
 def lock_mode_of(request: RowRequest) -> LockMode:

@@ -21,6 +21,7 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import FIRST_FREE, NO_WAIT
+from ourodb.replication.kv.messages.step_requests import free_count_of
 from ourodb.replication.ranges.replica.row_locks import RowLocks
 from ourodb.replication.ranges.store import RangeStore
 from ourodb.replication.ranges.transactions.notices import FlushRequest, Notices
@@ -82,7 +83,8 @@ class LockRoom:
         if size < most - most // 8:
             return False
         flags: int = lock.flags
-        is_batch = len(lock.keys) > 1 and flags & (NO_WAIT | FIRST_FREE) == NO_WAIT
+        locks_one = len(lock.keys) == 1 or (bool(flags & FIRST_FREE) and free_count_of(lock) == 1)
+        is_batch = bool(flags & NO_WAIT) and not locks_one
         # Until all nodes are upgraded, a gateway of 0.5.0 can't be asked to move locks to disk. Nothing else would
         # bound its locks, so refuse every request at twice the budget.
         is_overrun = size >= 2 * most and not self._store.view.supports(features.FLUSH_REQUESTS)

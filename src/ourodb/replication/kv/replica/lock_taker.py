@@ -50,17 +50,19 @@ class LockTaker:
         """How many of the keys are done."""
         self._record_bytes = 0
         self._keeps_all = True
-        self._has_first_free = False
+        self._free_count = 0
+        """How many keys ``FIRST_FREE`` has locked."""
 
     def needs_confirmation(self) -> bool:
         """Whether a majority must confirm this leader before the reply leaves, since a key was read but not locked.
 
         A deposed leader may return stale values. For a locked key the commit notices that, since the next leader lacks
-        the lock. Nothing would notice it for a key without a lock. ``FIRST_FREE`` (lock only the first free row) is
+        the lock. Nothing would notice it for a key without a lock. ``FIRST_FREE`` (lock only the first free rows) is
         exempt once it has locked a row: for the deleted rows that it has skipped, the leader's earlier check of its
-        leadership suffices, which holds until the timestamp oracle begins a new period (era).
+        leadership suffices, which holds until the timestamp oracle begins a new period (era). A single server has no
+        eras, and so no exemption.
         """
-        return not self._keeps_all and not self._has_first_free
+        return not self._keeps_all and not (self._free_count > 0 and self._granted.step.request.era != 0)
 
     def lock_and_read(self, wait: LockWait) -> bool:
         """Lock and read the remaining keys of a ``LOCK``, until all are done or the reply is full.
@@ -103,8 +105,8 @@ class LockTaker:
             self._at += 1
             if flags & FIRST_FREE:
                 self.holders.append(steps.NO_HOLDER)
-                if is_kept:
-                    self._has_first_free = True
+                self._free_count += is_kept
+                if self._free_count == step_requests.free_count_of(request):
                     break
         return True
 

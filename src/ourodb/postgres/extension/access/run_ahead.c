@@ -1,0 +1,265 @@
+/* Says how far a plan's node may run ahead of its parent.
+ *
+ * A node runs ahead only through rows that the plan is sure to ask for. A further row might raise an error that
+ * PostgreSQL never meets, or take a scan of the whole table. And since the parent uses up every buffered row, a buffer
+ * is empty whenever the plan restarts the node, or a cursor pauses.
+ *
+ * Running ahead still changes the order of the plan's work. So that work must have no effects that depend on the order.
+ */
+
+#include "run_ahead.h"
+
+#include "../transaction/statement.h"
+
+#include "catalog/pg_proc.h"
+#include "executor/executor.h"
+#include "miscadmin.h"
+#include "nodes/nodeFuncs.h"
+#include "utils/fmgroids.h"
+#include "utils/lsyscache.h"
+
+/* A walk down a plan, in search of the nodes that ask `sought` for rows. */
+typedef struct {
+    PlanState *root;
+    int64 fetched_count;
+    PlanState *sought;
+    PlanState *parent;
+    int64 rows; /* The least that any of them is sure to ask for; 0 until the first is found. */
+} Readers;
+
+static int64 rows_of_limit(const LimitState *limit, int64 rows) {
+    int64 skipped = Max(0, limit->offset - limit->position);
+    if (!limit->noCount) rows = Min(rows, limit->count - Max(0, limit->position - limit->offset));
+    return rows > ALL_ROWS - skipped ? ALL_ROWS : Max(1, rows + skipped);
+}
+
+static bool reads_all_before_its_first_row(PlanState *node) {
+    AggStrategy strategy = IsA(node, AggState) ? ((AggState *)node)->aggstrategy : AGG_SORTED;
+    return IsA(node, HashState) || IsA(node, SortState) || strategy == AGG_PLAIN || strategy == AGG_HASHED;
+}
+
+/* Whether a node that gives all its rows reads all rows of a child. */
+static bool reads_to_the_end(PlanState *node, PlanState *child) {
+    switch (nodeTag(node)) {
+    case T_AggState:
+    case T_GroupState:
+    case T_IncrementalSortState:
+    case T_MergeAppendState:
+    case T_ProjectSetState:
+    case T_UniqueState: return true;
+    /* A hash join may take its first outer row, and then find that it has no inner ones. */
+    case T_HashJoinState: return ((HashJoinState *)node)->hj_HashTable != NULL;
+    case T_NestLoopState:
+        return child == outerPlanState(node) ||
+               (!((JoinState *)node)->single_match && ((JoinState *)node)->jointype != JOIN_ANTI);
+    case T_WindowAggState: return !((WindowAggState *)node)->runcondition;
+    default: return false;
+    }
+}
+
+static int64 rows_of_child(const Readers *readers, PlanState *node, PlanState *child) {
+    if (reads_all_before_its_first_row(node)) return ALL_ROWS;
+    /* A change runs to its end even if nobody reads its rows. Only SPI can stop it, by a count of returned rows. */
+    if (IsA(node, ModifyTableState))
+        return node == readers->root && ((ModifyTable *)node->plan)->returningLists ? readers->fetched_count : ALL_ROWS;
+    int64 rows = run_ahead_rows(readers->root, node, readers->fetched_count);
+    switch (nodeTag(node)) {
+    case T_LimitState: return rows_of_limit((LimitState *)node, rows);
+    /* Each row of these nodes takes at least one row of the child. */
+    case T_AppendState:
+    case T_CteScanState:
+    case T_LockRowsState:
+    case T_MaterialState:
+    case T_ResultState:
+    case T_SubqueryScanState: return rows;
+    default: return rows == ALL_ROWS && reads_to_the_end(node, child) ? ALL_ROWS : 1;
+    }
+}
+
+/* Returns the subquery through which a node runs this plan, or NULL if the plan is its child. */
+static SubPlan *subquery_of(PlanState *node, PlanState *plan) {
+    foreach_node(SubPlanState, subquery, node->initPlan) {
+        if (subquery->planstate == plan) return subquery->subplan;
+    }
+    foreach_node(SubPlanState, subquery, node->subPlan) {
+        if (subquery->planstate == plan) return subquery->subplan;
+    }
+    return NULL;
+}
+
+static void note_reader(Readers *readers, int64 rows) {
+    readers->rows = readers->rows == 0 ? rows : Min(readers->rows, rows);
+}
+
+/* A WITH query hangs on some node as a subquery, but its readers are its scans. Any of them may be the one that asks. */
+static bool find_readers(PlanState *node, Readers *readers) {
+    PlanState *parent = readers->parent;
+    if (node == readers->sought) {
+        SubPlan *subquery = subquery_of(parent, node);
+        if (subquery && subquery->subLinkType == CTE_SUBLINK) return false;
+        if (!subquery) note_reader(readers, rows_of_child(readers, parent, node));
+        else note_reader(readers, subquery->subLinkType == ARRAY_SUBLINK || subquery->useHashTable ? ALL_ROWS : 1);
+        return true;
+    }
+    if (IsA(node, CteScanState) && ((CteScanState *)node)->cteplanstate == readers->sought)
+        note_reader(readers, rows_of_child(readers, node, readers->sought));
+    readers->parent = node;
+    bool has_found_all = planstate_tree_walker(node, find_readers, readers);
+    readers->parent = parent;
+    return has_found_all;
+}
+
+int64 run_ahead_rows(PlanState *root, PlanState *node, int64 fetched_count) {
+    if (node == root) return fetched_count;
+    check_stack_depth();
+    Readers readers = {root, fetched_count, node};
+    find_readers(root, &readers);
+    return Max(1, readers.rows);
+}
+
+int64 run_ahead_fetched_count(PlanState *root) {
+    if (current_statement->plan != root) return 1;
+    uint64 count = current_statement->fetched_count;
+    if (count == 0) return ALL_ROWS;
+    return count > root->state->es_processed ? (int64)(count - root->state->es_processed) : 1;
+}
+
+/* A search for effects in the node that would run ahead, and in the rest of the plan. */
+typedef struct {
+    PlanState *root;
+    PlanState *ahead;
+    PlanState *parent;
+    bool is_inside;   /* The search is in the node that would run ahead. */
+    bool is_streamed; /* And the rows that it sees there come one by one, between the rest of the plan's work. */
+} Search;
+
+/* Clocks and random numbers are volatile, but no value of theirs could prove when it was computed. The numbers of a
+ * sequence keep their order as long as all calls stay behind.
+ */
+static bool has_effects(Oid function, void *search) {
+    switch (function) {
+    case F_CLOCK_TIMESTAMP:
+    case F_GEN_RANDOM_UUID:
+    case F_RANDOM_:
+    case F_UUIDV4:
+    case F_UUIDV7_: return false;
+    case F_NEXTVAL: return ((Search *)search)->is_inside;
+    default: return func_volatile(function) == PROVOLATILE_VOLATILE;
+    }
+}
+
+static bool expression_has_effects(Node *node, Search *search) {
+    if (!node) return false;
+    if (IsA(node, NextValueExpr)) return has_effects(F_NEXTVAL, search);
+    return check_functions_in_node(node, has_effects, search) ||
+           expression_tree_walker(node, expression_has_effects, search);
+}
+
+/* The keys of indexes, hashes and merges are never volatile. */
+static List *expressions_of(Plan *plan) {
+    List *expressions = list_make2(plan->targetlist, plan->qual);
+    switch (nodeTag(plan)) {
+    case T_FunctionScan: return lappend(expressions, ((FunctionScan *)plan)->functions);
+    case T_TableFuncScan: return lappend(expressions, ((TableFuncScan *)plan)->tablefunc);
+    case T_ValuesScan: return lappend(expressions, ((ValuesScan *)plan)->values_lists);
+    case T_Result: return lappend(expressions, ((Result *)plan)->resconstantqual);
+    case T_HashJoin:
+    case T_MergeJoin:
+    case T_NestLoop: return lappend(expressions, ((Join *)plan)->joinqual);
+    case T_ModifyTable: {
+        ModifyTable *change = (ModifyTable *)plan;
+        expressions = list_concat(expressions, list_make2(change->onConflictSet, change->onConflictWhere));
+        return list_concat(expressions, list_make4(change->returningLists, change->withCheckOptionLists,
+                                                   change->mergeActionLists, change->mergeJoinConditions));
+    }
+    default: return expressions;
+    }
+}
+
+/* AFTER triggers fire once the plan has ended, so they don't count. */
+static bool runs_users_code_for_rows(const ResultRelInfo *target, CmdType operation) {
+    const TriggerDesc *triggers = target->ri_TrigDesc;
+    if (target->ri_FdwRoutine) return true;
+    if (!triggers) return false;
+    /* An update may move a row between partitions, by a delete and an insert. */
+    bool may_do_any =
+        operation == CMD_MERGE || (operation == CMD_UPDATE && target->ri_RelationDesc->rd_rel->relispartition);
+    bool on_insert = triggers->trig_insert_before_row || triggers->trig_insert_instead_row;
+    bool on_update = triggers->trig_update_before_row || triggers->trig_update_instead_row;
+    bool on_delete = triggers->trig_delete_before_row || triggers->trig_delete_instead_row;
+    if (may_do_any) return on_insert || on_update || on_delete;
+    /* An upsert may update. */
+    if (operation == CMD_INSERT) return on_insert || on_update;
+    return operation == CMD_UPDATE ? on_update : on_delete;
+}
+
+static List *tables_locked_by(PlanState *node) {
+    List *tables = NIL;
+    if (IsA(node, LockRowsState)) {
+        foreach_ptr(ExecAuxRowMark, mark, ((LockRowsState *)node)->lr_arowMarks)
+            tables = lappend_oid(tables, mark->rowmark->relid);
+    }
+    if (IsA(node, ModifyTableState)) {
+        ModifyTableState *change = (ModifyTableState *)node;
+        tables = list_make1_oid(RelationGetRelid(change->rootResultRelInfo->ri_RelationDesc));
+        for (int i = 0; i < change->mt_nrels; i++)
+            tables = lappend_oid(tables, RelationGetRelid(change->resultRelInfo[i].ri_RelationDesc));
+    }
+    return tables;
+}
+
+/* A node that locks or changes rows skips those that its own statement has changed already. So if another node changes
+ * the same table, the order of the two decides the result.
+ */
+static bool meets_other_change(PlanState *root, PlanState *node) {
+    List *tables = tables_locked_by(node);
+    if (!tables) return false;
+    foreach_ptr(PlanState, other, lappend(list_copy(root->state->es_auxmodifytables), root)) {
+        if (other == node || !IsA(other, ModifyTableState)) continue;
+        foreach_oid(table, tables_locked_by(other)) {
+            if (list_member_oid(tables, table)) return true;
+        }
+    }
+    return false;
+}
+
+static bool node_has_effects(PlanState *node, Search *search) {
+    if (IsA(node, CustomScanState) || expression_has_effects((Node *)expressions_of(node->plan), search)) return true;
+    if (search->is_streamed && meets_other_change(search->root, node)) return true;
+    if (!IsA(node, ModifyTableState)) return false;
+    ModifyTableState *change = (ModifyTableState *)node;
+    for (int i = 0; i < change->mt_nrels; i++) {
+        if (runs_users_code_for_rows(&change->resultRelInfo[i], change->operation)) return true;
+    }
+    return runs_users_code_for_rows(change->rootResultRelInfo, change->operation);
+}
+
+static bool plan_has_effects(PlanState *node, Search *above);
+
+static bool child_has_effects(PlanState *child, Search *above) {
+    Search search = *above;
+    SubPlan *subquery = subquery_of(above->parent, child);
+    /* Such a subquery runs once, and the plan waits for its end. */
+    if (subquery && (subquery->setParam || subquery->useHashTable) && !subquery->parParam) search.is_streamed = false;
+    return plan_has_effects(child, &search);
+}
+
+static bool plan_has_effects(PlanState *node, Search *above) {
+    check_stack_depth();
+    Search search = *above;
+    search.parent = node;
+    if (node == search.ahead) search.is_inside = search.is_streamed = true;
+    if (node_has_effects(node, &search)) return true;
+    if (reads_all_before_its_first_row(node)) search.is_streamed = false;
+    /* The query of a WITH may hang on a node outside, but it runs when its scan does. */
+    if (search.is_inside && IsA(node, CteScanState) && plan_has_effects(((CteScanState *)node)->cteplanstate, &search))
+        return true;
+    return planstate_tree_walker(node, child_has_effects, &search);
+}
+
+bool run_ahead_is_harmless(PlanState *root, PlanState *node) {
+    scratch_begin();
+    bool is_harmless = !plan_has_effects(root, &(Search){root, node});
+    scratch_end();
+    return is_harmless;
+}

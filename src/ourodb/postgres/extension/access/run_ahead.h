@@ -1,0 +1,20 @@
+/* Says how far a plan's node may run ahead of its parent, into a row buffer, without anybody noticing. */
+
+#pragma once
+
+#include "postgres.h"
+
+#include "nodes/execnodes.h"
+
+#define ALL_ROWS PG_INT64_MAX
+
+/* While a node is being asked for a row: how many rows it is sure to be asked for, this one included, unless the
+ * statement fails. At least 1, and perhaps ALL_ROWS. The plan's caller is going to fetch `fetched_count` more rows.
+ */
+int64 run_ahead_rows(PlanState *root, PlanState *node, int64 fetched_count);
+
+/* How many more rows the caller of a running plan is going to fetch, the present one included. */
+int64 run_ahead_fetched_count(PlanState *root);
+
+/* Whether the rest of the plan can neither notice that the node has given its rows early, nor change these rows. */
+bool run_ahead_is_harmless(PlanState *root, PlanState *node);

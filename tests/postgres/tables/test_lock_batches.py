@@ -1,0 +1,225 @@
+"""Every plan locks its rows in batches, and holds, waits and fails as PostgreSQL does.
+
+If this fails, a statement holds a row that PostgreSQL leaves free, changes the wrong row, or sends a request for each.
+"""
+
+from __future__ import annotations
+
+import pytest
+from tests.postgres.differential.comparison import assert_same
+from tests.postgres.tables.sessions import TIMEOUT_S, blocked, requests_of, run
+
+LOOPS = "SET enable_hashjoin = off; SET enable_mergejoin = off; SET enable_seqscan = off"
+
+
+def tables(count: int) -> str:
+    series = f"FROM generate_series(1, {count}) i"
+    return f"""CREATE TABLE t (id int PRIMARY KEY, code int UNIQUE, rank int, n int CHECK (n < 99));
+        CREATE INDEX ON t (rank); CREATE TABLE u (id int PRIMARY KEY, n int); CREATE TABLE s (k int, v int);
+        CREATE TABLE p (id int, part int, n int) PARTITION BY LIST (part);
+        CREATE TABLE p0 PARTITION OF p FOR VALUES IN (0); CREATE TABLE p1 (n int, part int, id int);
+        ALTER TABLE p ATTACH PARTITION p1 DEFAULT;
+        INSERT INTO t SELECT i, i, -i, 0 {series}; INSERT INTO u SELECT i, 0 {series};
+        INSERT INTO s SELECT i, i % 3 {series}; INSERT INTO p SELECT i, i % 2, 0 {series}; ANALYZE t, u, s, p"""
+
+
+def free(*names: str) -> str:
+    """A step of a third session, whose one row shows the mode in which each row of these tables is held."""
+    columns = [
+        f"(SELECT array_agg(id ORDER BY id) FROM (SELECT id FROM {name} FOR {mode} SKIP LOCKED) free)"
+        for name in names or ["t"]
+        for mode in ("KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE")
+    ]
+    return f"C> SELECT {', '.join(columns)}"
+
+
+def each_alone(*statements: str, shown: tuple[str, ...] = ("t",)) -> str:
+    """Steps that run each statement, show its locks and its changes, and roll it back."""
+    contents = " UNION ALL ".join(f"SELECT {name}::text FROM {name}" for name in shown)
+    return "\n    ".join(
+        f"BEGIN; {statement}\n    {free(*shown)}\n    {contents}\n    ROLLBACK" for statement in statements
+    )
+
+
+ROWS = "generate_series(1, 20) k"
+"""Drives a nested loop, so that both servers come to the rows in one order."""
+MERGE = f"MERGE INTO t USING {ROWS} ON id = k"
+MODES = each_alone(
+    f"UPDATE t SET n = 1 FROM {ROWS} WHERE id = k AND k % 4 > 0",
+    f"UPDATE t SET code = code + 100 * (k % 2) FROM {ROWS} WHERE id = k",
+    "UPDATE t SET code = code + v FROM unnest('{1,2,1,2,3}'::int[], '{0,50,60,0,0}'::int[]) s (k, v) WHERE id = k",
+    "UPDATE t SET code = (SELECT CASE WHEN k > 9 THEN -k ELSE k END FROM s WHERE k = id) WHERE id < 15",
+    "DELETE FROM t WHERE id IN (SELECT id FROM t ORDER BY rank LIMIT 9)",
+    "DELETE FROM t WHERE ctid = ANY (ARRAY(SELECT ctid FROM t ORDER BY id LIMIT 9))",
+    "DELETE FROM t WHERE ctid IN (SELECT ctid FROM t WHERE id % 2 = 0)",
+    f"""{MERGE} WHEN MATCHED AND k % 5 = 0 THEN DELETE WHEN MATCHED AND id % 5 = 1 THEN DO NOTHING
+        WHEN MATCHED AND k % 5 = 2 THEN UPDATE SET code = -k WHEN MATCHED AND k % 5 = 3 THEN UPDATE SET code = k""",
+    """MERGE INTO t USING generate_series(15, 30) k ON id = k WHEN NOT MATCHED THEN INSERT VALUES (k)
+        WHEN NOT MATCHED BY SOURCE AND id < 9 THEN DELETE WHEN MATCHED THEN UPDATE SET n = 1""",
+    "SELECT FROM t WHERE id < 15 FOR SHARE; DELETE FROM t USING s WHERE id = k AND v = 0",
+    "SELECT id FROM t WHERE id > 5 ORDER BY code % 7, id LIMIT 6 OFFSET 3 FOR SHARE",
+    "SELECT id FROM t ORDER BY id FETCH FIRST 6 ROWS WITH TIES FOR KEY SHARE",
+)
+SEVERAL_TABLES = each_alone(
+    "SELECT * FROM t JOIN u ON u.id = t.id / 2 WHERE t.id < 15 FOR UPDATE OF t FOR KEY SHARE OF u",
+    "SELECT * FROM t JOIN u USING (id) JOIN p USING (id) WHERE id < 9 FOR UPDATE OF t FOR SHARE OF u FOR KEY SHARE OF p",
+    f"UPDATE p SET part = CASE WHEN k % 3 = 0 THEN 1 - part ELSE part END FROM {ROWS} WHERE id = k AND k > 4",
+    f"MERGE INTO p USING {ROWS} ON id = 2 * k WHEN MATCHED THEN UPDATE SET part = k % 2",
+    "WITH d AS (DELETE FROM u USING s WHERE id = k AND v > 0 RETURNING id) UPDATE t SET n = 1 FROM d WHERE t.id = d.id",
+    "WITH d AS (DELETE FROM u USING s WHERE id = k AND v > 0) SELECT 1",
+    shown=("t", "u", "p"),
+)
+ALL_LOCKED = "SELECT id FROM t ORDER BY id FOR UPDATE"
+EARLY_ENDS = each_alone(
+    f"DO $$DECLARE x int; BEGIN {ALL_LOCKED} INTO x; END$$",
+    f"DO $$DECLARE x int; BEGIN FOR x IN {ALL_LOCKED} LOOP EXIT; END LOOP; END$$",
+    f"DECLARE c CURSOR FOR {ALL_LOCKED}; FETCH 5 c; FETCH 2 c; DELETE FROM t WHERE CURRENT OF c",
+    f"WITH c AS ({ALL_LOCKED}) SELECT * FROM c LIMIT 5",
+    f"WITH c AS ({ALL_LOCKED}) (TABLE c LIMIT 3) UNION ALL (TABLE c LIMIT 7)",
+    f"SELECT EXISTS ({ALL_LOCKED})",
+    f"SELECT * FROM ({ALL_LOCKED}) l WHERE id % 3 = 0 LIMIT 4",
+    f"SELECT 4 IN ({ALL_LOCKED} LIMIT k) FROM generate_series(8, 9) k",
+    "SELECT * FROM generate_series(0, 30, 6) k, LATERAL (SELECT id FROM t WHERE id > k ORDER BY id LIMIT 4 FOR UPDATE) l",
+    "SELECT id, 1 / (id - 9) FROM t ORDER BY id LIMIT 8 FOR UPDATE",
+)
+OWN_CHANGES = f"""UPDATE t SET n = 1 FROM ({ALL_LOCKED}) l WHERE t.id = (l.id + 1)::text::int RETURNING t.id
+    WITH d AS (DELETE FROM u WHERE id > 0 RETURNING id) UPDATE u SET n = 1 FROM d WHERE u.id = (d.id + 1)::text::int
+    TABLE u"""
+WAITS = "\n    ".join(
+    f"""B> BEGIN; UPDATE t SET n = 5 WHERE id = 8; SELECT FROM u WHERE id = 14 FOR UPDATE
+    D> BEGIN; SELECT FROM t WHERE id = 17 FOR SHARE
+    BEGIN; {statement}
+    {free("t", "u")}
+    B> UPDATE t SET n = 6 WHERE id = 9; DELETE FROM t WHERE id IN (11, 12); COMMIT
+    {free("t", "u")}
+    D> COMMIT
+    {free("t", "u")}
+    TABLE t
+    ROLLBACK; INSERT INTO t VALUES (11, 11, -11, 0), (12, 12, -12, 0); UPDATE t SET n = 0"""
+    for statement in (
+        f"UPDATE t SET n = n + 1 FROM {ROWS} WHERE id = k AND n < 6",
+        "DELETE FROM t WHERE id > 2",
+        f"""{MERGE} WHEN MATCHED AND n = 0 THEN DELETE WHEN MATCHED THEN UPDATE SET n = 1
+        WHEN NOT MATCHED THEN INSERT VALUES (-k)""",
+        "SELECT * FROM t JOIN u USING (id) WHERE t.n < 6 ORDER BY id LIMIT 16 FOR UPDATE",
+    )
+)
+ERRORS = f"""UPDATE t SET n = 99 * (k / 3) + 0 / (k - 18) FROM {ROWS} WHERE id = k
+    UPDATE t SET code = least(k, 2) + 0 / (k - 18) FROM {ROWS} WHERE id = k
+    UPDATE t SET n = 0 / (k - 18) FROM {ROWS} WHERE id = k
+    {MERGE} WHEN MATCHED AND 0 / (k - 18) = 0 THEN UPDATE SET n = 99 * (k / 3)
+    CREATE FUNCTION fail(k int) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN 0 / (k - 18); END'
+    UPDATE t SET n = 1 FROM {ROWS} WHERE id = k + fail(k)
+    DO $$BEGIN PERFORM fail(id) FROM t ORDER BY id FOR UPDATE; END$$
+    DO $$BEGIN PERFORM 0 / (id - 18) FROM t ORDER BY id FOR UPDATE; EXCEPTION WHEN division_by_zero THEN END$$
+    B> BEGIN; SELECT FROM t WHERE id = 5 FOR UPDATE
+    SELECT 0 / (id - 18) FROM t ORDER BY id FOR UPDATE NOWAIT
+    UPDATE t SET n = 0 / (k - 18) FROM {ROWS} WHERE id = k
+    B> COMMIT
+    BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE u
+    B> DELETE FROM t WHERE id = 7
+    DELETE FROM t USING {ROWS} WHERE id = k
+    ROLLBACK
+    CREATE SEQUENCE q
+    UPDATE t SET n = 33 * nextval('q') FROM {ROWS} WHERE id = k
+    SELECT nextval('q')"""
+HOLD_SOME = "B> BEGIN; SELECT FROM t WHERE id IN (1, 2, 3, 5, 18, 20) FOR UPDATE; SELECT FROM u WHERE id = 6 FOR UPDATE"
+SKIPPING = each_alone(
+    "SELECT id FROM t ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED",
+    "SELECT id FROM t WHERE id % 4 > 0 ORDER BY id LIMIT 5 OFFSET 1 FOR SHARE SKIP LOCKED",
+    "SELECT id FROM t ORDER BY rank LIMIT 5 FOR UPDATE SKIP LOCKED",
+    "SELECT id FROM t ORDER BY id * 7 % 20 LIMIT 9 FOR NO KEY UPDATE SKIP LOCKED",
+    "SELECT * FROM t JOIN u USING (id) ORDER BY id LIMIT 5 FOR UPDATE SKIP LOCKED",
+    "SELECT t.id FROM t JOIN s ON t.id = k / 2 ORDER BY 1 LIMIT 5 FOR UPDATE OF t SKIP LOCKED",
+    "WITH c AS (SELECT id FROM t ORDER BY id LIMIT 6 FOR UPDATE SKIP LOCKED) DELETE FROM t USING c WHERE t.id = c.id",
+    "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT id FROM t ORDER BY id LIMIT 5 FOR UPDATE SKIP LOCKED",
+    shown=("t", "u"),
+)
+OUTDATED = """BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE u
+    B> COMMIT; UPDATE t SET n = 1 WHERE id = 4
+    B> BEGIN; SELECT FROM t WHERE id = 4 FOR UPDATE
+    SELECT id FROM t ORDER BY id LIMIT 6 FOR UPDATE SKIP LOCKED"""
+SCRIPTS = {
+    "modes": MODES,
+    "several tables": SEVERAL_TABLES,
+    "early ends": EARLY_ENDS,
+    "own changes": OWN_CHANGES,
+    "waits": WAITS,
+    "errors": ERRORS,
+    "skipping": f"{HOLD_SOME}\n    {SKIPPING}\n    {OUTDATED}",
+}
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+@pytest.mark.parametrize("bounds", ["url", "tiny_url"])
+def test_batches_hold_wait_and_fail_as_postgresql_does(request, plain_url, bounds, name):
+    script = f"\n    {tables(20)}; {LOOPS}\n    {SCRIPTS[name]}"
+    assert_same(request.getfixturevalue(bounds), plain_url, script)
+
+
+COUNT = 600
+SERIES = f"generate_series(1, {COUNT}) k"
+STATEMENTS = {
+    "join": f"UPDATE t SET n = 1 FROM {SERIES} WHERE id = k",
+    "sorted source": "UPDATE t SET n = 1 FROM (SELECT DISTINCT k FROM s ORDER BY k) s WHERE id = k",
+    "stable function": "UPDATE t SET n = same(1) FROM s WHERE id = same(k)",
+    "random token": "UPDATE t SET n = length(gen_random_uuid()::text) FROM s WHERE id = k",
+    "new keys": "UPDATE t SET code = (SELECT -k * v + k * (v = 0)::int - 9000 * v FROM s WHERE k = id)",
+    "own rows": "UPDATE t SET n = 1; DELETE FROM t",
+    "list": f"DELETE FROM t WHERE rank = ANY (ARRAY{list(range(-COUNT, 0))})",
+    "ctid list": "SET ourodb.use_cache = off; DELETE FROM t WHERE ctid = ANY (ARRAY(SELECT ctid FROM t))",
+    "ctid join": "SET ourodb.use_cache = off; DELETE FROM t WHERE ctid IN (SELECT ctid FROM t LIMIT 500)",
+    "moves": "UPDATE p SET part = 1 - part",
+    "merge": """MERGE INTO t USING s ON id = k WHEN MATCHED AND v = 0 THEN DELETE
+        WHEN MATCHED AND (SELECT n FROM u WHERE id = k) = 0 THEN UPDATE SET n = 1""",
+    "chained changes": "WITH d AS (DELETE FROM u RETURNING id) UPDATE t SET n = 1 FROM d WHERE t.id = d.id",
+    "two marks": "SELECT FROM t JOIN u USING (id) FOR UPDATE OF t FOR SHARE OF u NOWAIT",
+    "partitions": "SELECT FROM p ORDER BY id FOR KEY SHARE",
+    "copy of locked rows": "INSERT INTO u SELECT -id FROM t FOR SHARE",
+    "in a function": "SELECT lock_all()",
+    "queue": """WITH c AS (SELECT id FROM t ORDER BY rank LIMIT 500 FOR UPDATE SKIP LOCKED)
+        UPDATE t SET code = -code FROM c WHERE t.id = c.id""",
+    "serializable": "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SELECT FROM t JOIN u USING (id) FOR UPDATE SKIP LOCKED",
+}
+FUNCTIONS = """CREATE FUNCTION same(k int) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN k; END';
+    CREATE FUNCTION lock_all() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM FROM t FOR UPDATE; END'"""
+
+
+def test_no_plan_sends_a_request_for_each_row(url, connect):
+    one = connect(url)
+    run(one, f"{tables(COUNT)}; CREATE INDEX ON s (k); {FUNCTIONS}; {LOOPS}")
+    requests = {}
+    for name, statements in STATEMENTS.items():
+        before, _, statement = statements.rpartition(";")
+        # New storage has no rows in the cache.
+        run(one, "VACUUM FULL t, u")
+        run(one, f"BEGIN; {before}")
+        requests[name] = requests_of(one, statement)
+        run(one, "ROLLBACK")
+    assert {name: count for name, count in requests.items() if count > 30} == {}
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        "UPDATE t SET n = 1 WHERE id > 0",
+        f"UPDATE t SET n = 1 FROM {SERIES} WHERE id = k",
+        "SELECT FROM t ORDER BY rank FOR UPDATE",
+    ],
+)
+def test_a_few_held_and_many_deleted_rows_leave_the_others_in_batches(url, connect, statement):
+    one, holder = connect(url), connect(url)
+    run(one, f"{tables(COUNT)}; {LOOPS}")
+    run(holder, "BEGIN; SELECT FROM t WHERE id IN (100, 300, 500) FOR UPDATE")
+    future = blocked(one, f"EXPLAIN (ANALYZE, FORMAT JSON) {statement}", holder)
+    run(holder, "DELETE FROM t WHERE id BETWEEN 150 AND 450; COMMIT")
+    [([report],)] = future.result(TIMEOUT_S)
+    assert report["Store Requests"] < 40
+
+
+@pytest.mark.parametrize("order", ["id", "rank"])
+def test_held_jobs_cost_no_request_each(url, connect, order):
+    one, holder = connect(url), connect(url)
+    run(one, f"{tables(COUNT)}; {LOOPS}")
+    run(holder, "BEGIN; SELECT FROM t WHERE id % 3 = 0 OR id NOT BETWEEN 200 AND 400 FOR UPDATE")
+    assert requests_of(one, f"SELECT FROM t ORDER BY {order} LIMIT 100 FOR UPDATE SKIP LOCKED") < 20
