@@ -184,10 +184,13 @@ soak-suites: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --sanitizers
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression --tiny
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites isolation serializable searches django --all-serve
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.suites regression isolation --all-serve --parallel
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 2000
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 1000 --tiny
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 500 --all-serve
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 500 --all-serve --migrations
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 300 --all-serve --parallel
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 200 --tiny --access-paths --parallel
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.differential --fresh 160 --all-serve --gist
 
 SOAK_SECONDS ?= 7200

@@ -65,6 +65,7 @@ OPTIONS_OF_OTHERS = {
     "--tiny",
     "--replay",
     "--plant",
+    "--parallel",
 }
 """Of Docker, of pg_dump, of the plugin for pytest, of ``ourodb.sim.scale`` and the tools in tests/postgres."""
 ONLY_SHOWN = ("toml", "yaml", "ini", "haproxy", "json", "java", "javascript", "c", "diff")

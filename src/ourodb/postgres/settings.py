@@ -27,6 +27,9 @@ DEFAULTS: Final = {
     "io_method": "sync",
     # Otherwise each new backend maps a file for the statistics.
     "min_dynamic_shared_memory": "4MB",
+    # Ten times PostgreSQL's. The planner prices each row as if it came from a node, but a small table is in the cache.
+    # There a plan that is cheaper than this ends before its workers have repaid their start.
+    "parallel_setup_cost": "10000",
     # A client that has vanished would hold its row locks for hours.
     "tcp_keepalives_idle": "60",
     "tcp_keepalives_interval": "10",

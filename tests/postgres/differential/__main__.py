@@ -26,6 +26,7 @@ from tests.postgres.differential.migrations import migration_of
 from tests.postgres.differential.mistakes import MISTAKES, plant
 from tests.postgres.differential.scripts import Step, as_text, parse
 from tests.postgres.differential.verdicts import Judge, Verdict
+from tests.postgres.parallel import FORCED
 from tests.postgres.tiny import tiny_cluster
 
 from ourodb.postgres.programs import fetch_programs
@@ -65,6 +66,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--tiny", action="store_true", help="make the node's inner bounds tiny")
     parser.add_argument("--all-serve", action="store_true", help="three nodes, and each session on another")
     parser.add_argument("--spread", action="store_true", help="spread every table and index that can be")
+    parser.add_argument("--parallel", action="store_true", help="force parallel plans on OuroDB")
     kind = parser.add_mutually_exclusive_group()
     kind.add_argument(
         "--gist", action="store_true", help="scripts of searches by GiST indexes; needs PostGIS"
@@ -119,6 +121,8 @@ def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
             ring.psql(f"CREATE DATABASE {name}")
             if given.spread:
                 ring.psql(f"ALTER DATABASE {name} SET ourodb.spread_new = on")
+            for setting, value in FORCED.items() if given.parallel else ():
+                ring.psql(f"ALTER DATABASE {name} SET {setting} = {value}")
             url = ring.postgres_url(name)
             if given.all_serve:
                 urls = [ring.postgres_url(name, node=node.number) for node in ring.nodes]
@@ -133,7 +137,7 @@ def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
 
 def save(path: Path, steps: list[Step], finding: object, given: argparse.Namespace) -> str:
     options = f" --plant {given.plant}" if given.plant else " --tiny" * given.tiny
-    options += " --all-serve" * given.all_serve + " --spread" * given.spread
+    options += " --all-serve" * given.all_serve + " --spread" * given.spread + " --parallel" * given.parallel
     head = textwrap.indent(f"{COMMAND}{options} --replay {path}\n{finding}\n", "-- ")
     path.write_text(head + as_text(steps))
     return head
@@ -147,6 +151,7 @@ def examine(source: int | Path, idle: queue.SimpleQueue[Judge], given: argparse.
         chosen = [each for option, each in KINDS.items() if getattr(given, option)]
         kind, generate = chosen[0] if chosen else ("", script_of)
         kind += "-tiny" * given.tiny + "-all" * given.all_serve + "-spread" * given.spread
+        kind += "-parallel" * given.parallel
         steps = generate(source)
         path = REPORTS / f"seed-{source}{kind}.txt"
     judge = idle.get()

@@ -1,5 +1,7 @@
 """Fixed seeds give PostgreSQL's outcomes, and find each planted mistake."""
 
+from functools import partial
+
 import pytest
 from tests.harness.balancer import balanced_url
 from tests.harness.variants import sampled
@@ -12,8 +14,12 @@ from tests.postgres.differential.player import Outcome, play
 from tests.postgres.differential.rules import RULES, rule_for
 from tests.postgres.differential.scripts import as_text, parse
 from tests.postgres.differential.verdicts import Judge
+from tests.postgres.parallel import forced_url
 from tests.postgres.tables import test_snapshots
+from tests.postgres.tables.sessions import run
 from tests.postgres.tiny import ROOT, tiny_cluster
+
+from ourodb.testing.process import until
 
 SEEDS = [("url", range(100, 108)), ("url", range(108, 116)), ("tiny_url", range(116, 124))]
 """The seeds of the mistakes run with tiny bounds too."""
@@ -55,6 +61,22 @@ def test_sessions_on_different_servers_give_postgresqls_outcomes(servers, plain_
         verdicts = {seed: Judge(url, plain_url).verdict(generate(seed)) for seed in seeds}
     assert not {seed: str(verdict.difference) for seed, verdict in verdicts.items() if verdict.difference}
     assert any(verdict.counts["waits"] for verdict in verdicts.values())
+
+
+@pytest.mark.parametrize(
+    ("server", "generate", "seeds"), [("tiny_url", access_paths_of, [4, 5]), ("url", script_of, [124, 125])]
+)
+def test_forced_parallel_plans_give_postgresqls_outcomes(
+    request, plain_url, connect, server, generate, seeds
+):
+    url = request.getfixturevalue(server)
+    for seed in seeds:
+        difference = Judge(forced_url(url), plain_url).verdict(generate(seed)).difference
+        assert not difference, f"seed {seed}: {difference}"
+    workers = (
+        "SELECT 1 FROM pg_stat_database WHERE datname = current_database() AND parallel_workers_launched > 0"
+    )
+    until(partial(run, connect(url), workers), lambda: "no plan has had a worker")
 
 
 def test_behind_a_balancer_each_session_has_another_server(servers):

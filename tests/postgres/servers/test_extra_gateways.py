@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 import psycopg2
 import pytest
 from tests.backup.commands import answer, home, ouro_here
+from tests.postgres.parallel import force
 from tests.postgres.rings import unstarted_ring
 from tests.postgres.servers.sessions import ended, extra_connections, ring_with_extra_gateways, waiting
 from tests.postgres.tables.sessions import begun, blocked, outcome, run
@@ -72,6 +73,15 @@ def test_explain_counts_a_timestamp_request_whichever_gateway_the_backend_has(on
         return [run(each, "EXPLAIN (ANALYZE, FORMAT JSON) TABLE t")[0][0][0]["Store Requests"] for each in on]
 
     until(lambda: requests() == [1, 1, 1], lambda: str(requests()))
+
+
+def test_parallel_workers_spread_over_the_gateways(ring, on):
+    run(on.far, "ALTER TABLE t SET (parallel_workers = 4)")
+    force(on.first, max_parallel_workers_per_gather=4)
+    before = extra_connections(ring, EXTRA)
+    report = begun(on.first, "SELECT count(pg_sleep(0.7)) FROM t")
+    until(lambda: extra_connections(ring, EXTRA) > before)
+    assert ended(report) == [[(3,)]]
 
 
 def test_ddl_and_loads_go_through_any_gateway(on):
@@ -153,6 +163,21 @@ def test_the_end_of_an_extra_gateway_restarts_only_its_server(ring, on, fault):
         assert acknowledged == stored, code
     ring.make_whole()
     until(lambda: extra_connections(ring, EXTRA) == 0)
+
+
+def test_parallel_workers_avoid_a_gateway_that_is_younger_than_their_snapshot(ring, on, connect):
+    pid = ring.nodes[0].postgres_pid
+    run(on.far, "ALTER TABLE t SET (parallel_workers = 4)")
+    ring.nodes[EXTRA].stop()
+    until(lambda: ring.nodes[0].postgres_pid not in (None, pid))
+    ring.wait_for_postgres()
+    session = force(connect(on.first.dsn), max_parallel_workers_per_gather=4)
+    run(session, "SET ourodb.use_cache = off")
+    run(session, "BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t")
+    ring.make_whole()
+    until(lambda: extra_connections(ring, EXTRA) == 0)
+    run(on.far, "UPDATE t SET n = 1")
+    assert [run(session, "SELECT count(*), sum(n) FROM t") for _ in range(5)] == [[(3, 0)]] * 5
 
 
 def test_a_server_goes_on_without_an_extra_gateway_that_has_left_the_cluster(ring, on, connect):

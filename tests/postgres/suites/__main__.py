@@ -46,9 +46,10 @@ def arguments() -> argparse.Namespace:
         "--tiny", action="store_true", help="tiny inner bounds, and short tables for regression"
     )
     parser.add_argument("--all-serve", action="store_true", help="each connection goes to any node's server")
+    parser.add_argument("--parallel", action="store_true", help="force parallel plans on OuroDB")
     given = parser.parse_args()
-    if given.tiny and given.url:
-        parser.error("--tiny needs nodes of its own, so it can't go with --url")
+    if (given.tiny or given.parallel) and given.url:
+        parser.error("--tiny and --parallel need nodes of their own, so they can't go with --url")
     if not set(given.suites) <= set(SUITES):
         parser.error(f"the suites are {', '.join(SUITES)}")
     if given.only and len(given.suites) != 1:
@@ -58,13 +59,14 @@ def arguments() -> argparse.Namespace:
 
 def holds(name: str, given: argparse.Namespace) -> bool:
     suite = short_regression if given.tiny and name == "regression" else SUITES[name]
-    folder = REPORTS / (
-        name + "-sanitizers" * given.sanitizers + "-tiny" * given.tiny + "-all" * given.all_serve
-    )
+    marks = "-sanitizers" * given.sanitizers + "-tiny" * given.tiny + "-all" * given.all_serve
+    folder = REPORTS / (name + marks + "-parallel" * given.parallel)
     folder.mkdir(parents=True, exist_ok=True)
     plain = suite.baseline(given.only)
     print(f"{name} on OuroDB", flush=True)
-    nodes = own_nodes(given.range_mb, folder, is_tiny=given.tiny, all_serve=given.all_serve)
+    nodes = own_nodes(
+        given.range_mb, folder, is_tiny=given.tiny, all_serve=given.all_serve, is_parallel=given.parallel
+    )
     with nullcontext(Server(given.url)) if given.url else nodes as server:
         ours = suite.run(server, given.only)
         (folder / "outcomes.json").write_text(json.dumps(ours, indent=0))

@@ -19,7 +19,7 @@ STEP_S = 10
 DATABASE = "isolation_regression"
 SERIALIZABLE = re.compile(r"^(?!#).*serializable", re.MULTILINE | re.IGNORECASE)
 DIFFERING = {
-    "deadlock-parallel": "needs parallel plans",
+    "deadlock-parallel": "takes advisory locks in parallel workers, which are refused while all nodes serve",
     "drop-index-concurrently-1": "prints a plan",
     "eval-plan-qual": "changes a locked row's primary key, and prints ctids",
     "eval-plan-qual-trigger": "changes a locked row's primary key, and shows the order of a scan",

@@ -22,6 +22,7 @@ from psycopg2.extensions import make_dsn
 from tests.harness import conda
 from tests.harness.postgres import Postgres
 from tests.postgres.packages import cached, call, digest
+from tests.postgres.parallel import FORCED
 from tests.postgres.servers.sessions import schema_of
 from tests.postgres.suites.verdicts import Outcomes
 from tests.postgres.tiny import tiny_cluster
@@ -191,13 +192,15 @@ def on_plain(
 
 @contextmanager
 def own_nodes(
-    range_mb: int | None, logs: Path, *, is_tiny: bool, all_serve: bool = False
+    range_mb: int | None, logs: Path, *, is_tiny: bool, all_serve: bool = False, is_parallel: bool = False
 ) -> Iterator[Server]:
     """At the end the nodes' logs are copied to a folder, and searched for crashes. Tiny bounds get one node.
 
     While all serve, each connection goes to any of them, and all must dump the same schemas in the end.
     """
     options = [f"--range-mb={range_mb}"] if range_mb else []
+    if is_parallel:
+        options.append("--postgres-settings=" + " ".join(f"{name}={value}" for name, value in FORCED.items()))
     with tiny_cluster(1, options) if is_tiny else cluster(nodes=3, postgres=True, options=options) as ring:
         try:
             if all_serve:

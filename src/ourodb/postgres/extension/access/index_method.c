@@ -26,6 +26,7 @@
 #include "bitmap_scan.h"
 #include "look_ahead.h"
 #include "methods.h"
+#include "parallel_scans.h"
 #include "pgvector_limits.h"
 #include "scan_plan.h"
 #include "upserts.h"
@@ -197,6 +198,16 @@ static void start_search_of_cells(IndexScanDesc scan, IndexLayout *layout) {
     scan_plan_read_by_lock(scan->opaque);
 }
 
+static SharedScan *shared_scan_of(IndexScanDesc scan) {
+    return (SharedScan *)((char *)scan->parallel_scan + scan->parallel_scan->ps_offset_am);
+}
+
+static Size size_of_parallel_scan(Relation index, int key_count, int order_count) { return shared_scan_bytes(); }
+
+static void prepare_parallel_scan(void *shared) { shared_scan_init(shared); }
+
+static void restart_parallel_scan(IndexScanDesc scan) { shared_scan_init(shared_scan_of(scan)); }
+
 static void start_search(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     IndexLayout *layout = layout_of_index(scan->indexRelation);
@@ -210,10 +221,11 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
         vector_search_start(cursor, view_of(scan->xs_snapshot), scan);
         scan_plan_read_by_lock(cursor);
     } else {
-        ReadView view = view_of(scan->xs_snapshot);
+        ReadView view = view_of(parallel_scan_prepare(cursor, scan, scan->xs_snapshot));
         if (layout->may_lapse) lapse_check(scan->indexRelation, view);
         Search search = search_for(layout, scan->keyData, scan->numberOfKeys);
         cursor_start(cursor, view, search, layout->has_entries);
+        if (scan->parallel_scan) cursor_share(cursor, shared_scan_of(scan), true);
         cursor->skips_rows = scan->xs_want_itup && !may_be_current(cursor);
         look_ahead_for_search(cursor);
         append_scans_fetch(cursor);
@@ -310,6 +322,13 @@ static Datum index_handler(PG_FUNCTION_ARGS) {
     routine->ambeginscan = begin_scan;
     routine->amrescan = rescan;
     routine->amendscan = end_scan;
+    /* The callback that prepares a parallel scan isn't told its index, so only one kind of index can have such scans.
+     * The planner makes none by itself, and planner.c adds those of stored indexes.
+     */
+    routine->amcanparallel = false;
+    routine->amestimateparallelscan = size_of_parallel_scan;
+    routine->aminitparallelscan = prepare_parallel_scan;
+    routine->amparallelrescan = restart_parallel_scan;
     if (routine->aminsertcleanup) routine->aminsertcleanup = end_inserts;
     if (routine->amgetbitmap) routine->amgetbitmap = fill_bitmap;
     if (routine->amgettuple) routine->amgettuple = next_entry;

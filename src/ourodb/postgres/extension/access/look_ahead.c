@@ -219,6 +219,8 @@ static void take_rows(Look *look, Cursor *cursor, Rows rows) {
 /* Peeks at a table's scan. A scan below a Sort has ended, and any of its last rows may come next. */
 static void look_at_table(Look *look, ScanState *node) {
     if (!table_is_stored(node->ss_currentRelation)) return;
+    /* A parallel-aware node may not have opened its scan yet. */
+    if (is_index_node(node) ? !*index_node_of(node).scan : !node->ss_currentScanDesc) return;
     Cursor *cursor =
         is_index_node(node) ? (*index_node_of(node).scan)->opaque : ((TableScan *)node->ss_currentScanDesc)->cursor;
     if (!cursor->view.moment || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return;

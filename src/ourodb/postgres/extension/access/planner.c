@@ -1,7 +1,7 @@
 /* Gives the planner the costs and abilities of stored tables and indexes.
  *
  * A scan pays for its requests and for the rows that cross the socket. The unit is seq_page_cost, and a table's pages
- * are the cost of reading all of it. There are no parallel scans.
+ * are the cost of reading all of it.
  */
 
 #include "planner.h"
@@ -22,6 +22,7 @@
 #include "../transaction/transaction.h"
 #include "../write/builds.h"
 #include "cell_paths.h"
+#include "parallel_paths.h"
 #include "vector_costs.h"
 
 #include "access/genam.h"
@@ -325,7 +326,6 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
         if (index_is_gist(index) && gist_format_of(index) == FORMAT_BORROWED_TERMS)
             info->amhasgettuple = info->amcanorderbyop = info->amsearchnulls = false;
         index_close(index, NoLock);
-        info->amcanparallel = false;
         info->amcanmarkpos = false;
         /* Of extensions' methods, only pgvector's are usable. */
         info->amcostestimate = info->relam >= FirstNormalObjectId ? estimate_vectors : estimate_index;
@@ -335,7 +335,10 @@ static void adapt_indexes(PlannerInfo *root, Relation table, RelOptInfo *relatio
 static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptInfo *relation) {
     if (next_relation_info) next_relation_info(root, oid, is_parent, relation);
     Relation table = table_open(oid, NoLock);
-    if (table_is_stored(table)) adapt_indexes(root, table, relation);
+    if (table_is_stored(table)) {
+        adapt_indexes(root, table, relation);
+        parallel_paths_suppress(relation);
+    }
     table_close(table, NoLock);
 }
 
@@ -375,12 +378,30 @@ static void adapt_path(Path *path) {
     if (!stands_alone(layout_of_path((IndexPath *)path))) path->pathtype = T_IndexScan;
 }
 
+/* Processes can divide one span of keys that the store has in their final order (shared_scans.h). */
+static void add_parallel_twin(PlannerInfo *root, Relation table, Path *path) {
+    double rows = path->parent->tuples;
+    if (IsA(path, IndexPath)) {
+        IndexPath *search = (IndexPath *)path;
+        IndexLayout *layout = layout_of_path(search);
+        if (!layout->is_btree || layout->has_weights) return;
+        Reach reach = reach_of(root, search, layout);
+        if (reach.is_of_points || reach.spans > 1) return;
+        rows *= selectivity_of(root, search, add_predicate_to_index_quals(search->indexinfo, reach.conditions));
+        rows = estimate_skip_scan(root, search, layout, reach, &(double){rows});
+    }
+    parallel_path_add(table, path, rows);
+}
+
 static void on_paths(PlannerInfo *root, RelOptInfo *relation, Index number, RangeTblEntry *entry) {
     if (next_paths) next_paths(root, relation, number, entry);
     if (entry->rtekind != RTE_RELATION || entry->inh || IS_DUMMY_REL(relation)) return;
     Relation table = table_open(entry->relid, NoLock);
     if (table_is_stored(table)) {
-        foreach_ptr(Path, path, relation->pathlist) adapt_path(path);
+        foreach_ptr(Path, path, relation->pathlist) {
+            adapt_path(path);
+            if (parallel_path_is_possible(path)) add_parallel_twin(root, table, path);
+        }
     }
     table_close(table, NoLock);
 }
@@ -399,10 +420,9 @@ static bool widen_listed_integers(Node *node, void *context) {
     return false;
 }
 
-/* A parallel worker would see neither the buffer nor the moment. */
 static PlannedStmt *on_plan(Query *query, const char *text, int options, ParamListInfo parameters) {
     widen_listed_integers((Node *)query->jointree, NULL);
-    return next_planner(query, text, options & ~CURSOR_OPT_PARALLEL_OK, parameters);
+    return next_planner(query, text, options, parameters);
 }
 
 void planner_init(void) {

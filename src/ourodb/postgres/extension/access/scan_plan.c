@@ -14,6 +14,7 @@
 #include "lock_buffers.h"
 #include "look_ahead.h"
 #include "methods.h"
+#include "parallel_scans.h"
 
 #include "access/tableam.h"
 #include "executor/executor.h"
@@ -55,6 +56,8 @@ static bool calls_users_functions(const PlannedStmt *statement) {
     }
     return false;
 }
+
+bool scan_plan_calls_users_functions(const PlannedStmt *statement) { return calls_users_functions(statement); }
 
 static bool reads_ctid(const Scan *scan) {
     Bitmapset *columns = NULL;
@@ -177,6 +180,10 @@ static void visit_scan(ScanState *node, Descent descent) {
     plan.node = node;
     plan.catalog = *descent.catalog;
     *descent.needs_moment |= !IsA(node, IndexScanState) || !may_read_by_lock(&plan);
+    if (node->ps.plan->parallel_aware) {
+        parallel_scan_expect(&plan);
+        return;
+    }
     Cursor *cursor = open_scan(node);
     cursor->plan = plan;
     if (descent.append) append_scans_add(descent.append, descent.child, cursor);
@@ -262,7 +269,8 @@ static bool visit_child(PlanState *child, Walk *walk) {
 }
 
 static void visit_appended(PlanState *node, PlanState **children, int count, Descent descent) {
-    descent.append = append_scans_create(node);
+    /* The coming children of a Parallel Append may go to other processes. */
+    descent.append = node->plan->parallel_aware ? NULL : append_scans_create(node);
     for (descent.child = 0; descent.child < count; descent.child++) visit(children[descent.child], descent);
 }
 

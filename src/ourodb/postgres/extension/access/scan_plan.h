@@ -13,5 +13,8 @@
  */
 bool scan_plan_apply(QueryDesc *query, const CatalogVersion *catalog, bool owns_moment);
 
+/* Whether a plan calls a function that isn't built in. */
+bool scan_plan_calls_users_functions(const PlannedStmt *statement);
+
 /* Answers a started search of one row with the lock that the plan would ask for next, where that is allowed. */
 void scan_plan_read_by_lock(Cursor *cursor);

@@ -20,6 +20,7 @@
 #include "appends.h"
 #include "bitmap_scan.h"
 #include "methods.h"
+#include "parallel_scans.h"
 #include "planner.h"
 #include "sizes.h"
 
@@ -52,6 +53,7 @@ static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count
     *scan =
         (TableScan){.base = {.rs_rd = table, .rs_snapshot = snapshot, .rs_flags = flags}, .cursor = cursor_open(table)};
     scan->cursor->plan.keeping = current_statement->keeping;
+    scan->base.rs_parallel = parallel;
     if (flags & SO_TYPE_SAMPLESCAN) scan->sample = palloc0_object(Sample);
     return &scan->base;
 }
@@ -77,10 +79,33 @@ static void show_current(Cursor *cursor, TupleTableSlot *slot) {
     row_show(RelationGetRelid(cursor->table), cursor->current->value, &ctid, slot);
 }
 
+static SharedScan *shared_scan_in(ParallelTableScanDesc parallel) {
+    return (SharedScan *)((char *)parallel + MAXALIGN(sizeof *parallel));
+}
+
+static Size size_of_parallel_scan(Relation table) {
+    return MAXALIGN(sizeof(ParallelTableScanDescData)) + MAXALIGN(shared_scan_bytes());
+}
+
+static void restart_parallel_scan(Relation table, ParallelTableScanDesc parallel) {
+    shared_scan_init(shared_scan_in(parallel));
+}
+
+static Size prepare_parallel_scan(Relation table, ParallelTableScanDesc parallel) {
+    parallel->phs_locator = table->rd_locator;
+    parallel->phs_syncscan = false;
+    restart_parallel_scan(table, parallel);
+    return size_of_parallel_scan(table);
+}
+
 static void start_scan(TableScanDesc scan) {
     Cursor *cursor = ((TableScan *)scan)->cursor;
     MemoryContext caller = MemoryContextSwitchTo(cursor->search_memory);
-    cursor_start(cursor, view_of(scan->rs_snapshot), search_under(relation_space(scan->rs_rd)), false);
+    Snapshot snapshot = parallel_scan_prepare(cursor, scan, scan->rs_snapshot);
+    /* Only the workers of a plan have their leader's moment. */
+    if (scan->rs_parallel && !cursor->plan.node) refuse("parallel scans outside a query", "Read the table with SQL.");
+    cursor_start(cursor, view_of(snapshot), search_under(relation_space(scan->rs_rd)), false);
+    if (scan->rs_parallel) cursor_share(cursor, shared_scan_in(scan->rs_parallel), false);
     append_scans_fetch(cursor);
     MemoryContextSwitchTo(caller);
     if (scan->rs_flags & SO_TYPE_SEQSCAN) pgstat_count_heap_scan(scan->rs_rd);
@@ -130,8 +155,6 @@ static bool next_of_bitmap(TableScanDesc scan, TupleTableSlot *slot, bool *needs
     pgstat_count_heap_fetch(scan->rs_rd);
     return true;
 }
-
-static Size refuse_parallel_scan(Relation table) { refuse("parallel scans", "Read the table with SQL."); }
 
 /* `WHERE ctid = ANY (SELECT ctid ...)` asks for rows that the same snapshot has just read. The cache may not have kept
  * them, and another read would cost a request for each.
@@ -252,7 +275,9 @@ static const TableAmRoutine routine = {
     .scan_bitmap_next_tuple = next_of_bitmap,
     .scan_sample_next_block = start_tablesample,
     .scan_sample_next_tuple = next_of_tablesample,
-    .parallelscan_estimate = refuse_parallel_scan,
+    .parallelscan_estimate = size_of_parallel_scan,
+    .parallelscan_initialize = prepare_parallel_scan,
+    .parallelscan_reinitialize = restart_parallel_scan,
     .index_fetch_begin = begin_fetch,
     .index_fetch_reset = reset_fetch,
     .index_fetch_end = end_fetch,

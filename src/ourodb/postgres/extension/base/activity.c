@@ -24,6 +24,7 @@
 #include "session_monitor.h"
 #include "statement_stats.h"
 
+#include "access/parallel.h"
 #include "access/xact.h"
 #include "common/hashfn.h"
 #include "libpq/libpq.h"
@@ -154,7 +155,7 @@ void activity_end_wait(void) {
 
 /* While other tables keep all its slots busy, a table isn't counted. The node sums one that has several. */
 void activity_count_rows(Relation table, RowUse use, int count) {
-    if (!has_client) return;
+    if (!has_client && !(shared && IsParallelWorker())) return;
     uint64 space = (uint64)table->rd_locator.dbOid << 32 | table->rd_locator.relNumber;
     int64 now_s = GetCurrentStatementStartTimestamp() / USECS_PER_SEC;
     uint64 first = murmurhash64(space);

@@ -38,6 +38,16 @@ enum {
     PROVISIONAL_ROWS_MAX = BOUND(32, 4),   /* The last kept rows that can still be discarded. */
 };
 
+/* The parts of a parallel scan. */
+enum {
+    PART_BLOCKS = BOUND(256, 1),       /* A sample makes one in so many blocks a bound between parts. */
+    PART_BOUNDS_MAX = BOUND(32, 3),    /* A scan keeps so many bounds of one sample. */
+    PART_BOUND_BYTES = BOUND(128, 20), /* A bound has only so much of its key. */
+    PART_KEY_BYTES = BOUND(1024, 24),  /* A process that reaches a longer key keeps the rest of its part to itself. */
+    OPEN_PARTS_MAX = BOUND(16, 2),     /* So many requests of one scan can be on their way. */
+};
+_Static_assert((int)PART_BOUND_BYTES <= PART_KEY_BYTES, "a part's first next key is a bound");
+
 /* A batch for the children of an Append. */
 enum {
     APPEND_FIRST_SPANS = BOUND(16, 2),

@@ -2,19 +2,23 @@
 
 #include "connections.h"
 
+#include <unistd.h>
+
 #include "activity.h"
 #include "servers.h"
 #include "sockets.h"
 
 #include "access/xact.h"
 #include "miscadmin.h"
+#include "storage/fd.h"
 #include "utils/guc.h"
 #include "utils/memutils.h"
 
 static char *socket_path;
 static char *seat;
+static bool has_left_extra;
 Line gateway_lines[CONNECTION_SERVERS + 1];
-uint32 side_request_count;
+uint32 other_request_count;
 
 /* The last LOAD, until it is known to have succeeded or a rollback has dropped its space. */
 static struct {
@@ -52,7 +56,8 @@ Line *connection_open(Connection connection) {
     initStringInfoExt(&line->outbox, 3 * CHUNK_BYTES);
     initStringInfo(&line->inbox);
     MemoryContextSwitchTo(caller);
-    line->socket = connection == CONNECTION_MAIN ? sockets_connect_extra(socket_path) : PGINVALID_SOCKET;
+    bool may_be_extra = connection == CONNECTION_MAIN && !has_left_extra;
+    line->socket = may_be_extra ? sockets_connect_extra(socket_path) : PGINVALID_SOCKET;
     line->is_extra = line->socket != PGINVALID_SOCKET;
     if (!line->is_extra) line->socket = sockets_connect(socket_path);
     line->is_open = true;
@@ -61,6 +66,17 @@ Line *connection_open(Connection connection) {
     Request hello = {.verb = VERB_HELLO, .flags = FLAG_NO_WAIT, .process = MyProcPid, .seat = gateway_seat()};
     line_add_head(line, hello);
     return line;
+}
+
+void connection_leave_extra(void) {
+    Line *line = &gateway_lines[CONNECTION_MAIN];
+    Assert(line->is_extra && line->savepoint == InvalidSubTransactionId);
+    closesocket(line->socket);
+    ReleaseExternalFD();
+    pfree(line->outbox.data);
+    pfree(line->inbox.data);
+    memset(line, 0, sizeof *line);
+    has_left_extra = true;
 }
 
 /* The server's last moment and DDL may have come through another gateway, so this one is told whenever they have moved.
@@ -88,7 +104,7 @@ Line *connection_line(Connection connection) {
 uint64 gateway_seat(void) { return strtou64(seat, NULL, 10); }
 
 uint32 gateway_request_count(void) {
-    return gateway_lines[CONNECTION_MAIN].number - gateway_lines[CONNECTION_MAIN].named_count + side_request_count;
+    return gateway_lines[CONNECTION_MAIN].number - gateway_lines[CONNECTION_MAIN].named_count + other_request_count;
 }
 
 void connection_note_load(void) {

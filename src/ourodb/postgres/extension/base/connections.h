@@ -27,9 +27,11 @@ void gateway_await_load(void);
 /* What follows is for the gateway's client alone. */
 void connections_init(void);
 extern Line gateway_lines[CONNECTION_SERVERS + 1];
-/* How many requests for PostgreSQL's transaction took the side connection. */
-extern uint32 side_request_count;
+/* How many requests for PostgreSQL's transaction took the side connection, or were sent by parallel workers. */
+extern uint32 other_request_count;
 Line *connection_open(Connection connection);
+/* Closes the main connection to an extra gateway, which has no transaction. The next one leads to the first gateway. */
+void connection_leave_extra(void);
 /* Returns an open line that is ready for a request: loads have ended, and its gateway hears the server's moment. */
 Line *connection_line(Connection connection);
 /* Notes that the last request was a load, or that a rollback to a savepoint may have dropped its space. */

@@ -92,7 +92,7 @@ void gateway_end_server(void) {
 uint64 gateway_begin_xid(int flags) {
     Line *line = connection_line(CONNECTION_SIDE);
     line_add_head(line, (Request){.verb = VERB_BEGIN_XID, .flags = flags});
-    side_request_count++;
+    other_request_count++;
     Answer answer = answer_accepted(line_await(line));
     servers_note_commit(answer.moment);
     return word_in(take_cell(&answer), 0);

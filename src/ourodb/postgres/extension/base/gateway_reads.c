@@ -105,6 +105,12 @@ Scanned gateway_try_scan(Moment moment, Span span, int count_max) {
     return answer.status != ANSWER_OK ? (Scanned){0} : take_scanned(answer, false, count_max, span.end);
 }
 
+/* An extra gateway refuses the moments from before its start, and only an answer tells when that was. */
+void gateway_choose_for(Moment moment, Span span) {
+    if (connection_open(CONNECTION_MAIN)->is_extra && !gateway_try_scan(moment, span, 1).reached.data)
+        connection_leave_extra();
+}
+
 int gateway_scan(Connection connection, Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {
     return scanned_take(gateway_scan_spans(connection, moment, span, 1, is_backward, count_max), span, is_backward,
                         pairs);

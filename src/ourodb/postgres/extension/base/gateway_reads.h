@@ -36,3 +36,6 @@ Scanned gateway_scan_timed(const Span *spans, int count, bool is_backward, int c
 
 /* Scans rows that no statement needs. In place of a long wait or a refusal, the result has no bound. */
 Scanned gateway_try_scan(Moment moment, Span span, int count_max);
+
+/* Before a process's first read: connects it to a gateway that serves another process's moment. `span` is for a trial. */
+void gateway_choose_for(Moment moment, Span span);

@@ -23,6 +23,7 @@
  *   oids.c          moves the counter of OIDs                                    check_oid_counter
  *   scan_plan.c     opens scans in the executor's nodes                          check_scan_nodes
  *   row_buffers.c   replaces the function that gives a node's next row           only the tests
+ *   parallel_values.c  does so too                                               only the tests
  *   look_ahead.c    reads the results in the node of a function                  check_function_nodes
  *   activity.c      wraps the function that sends messages to the client         check_messages
  *   process_ids.c   wraps that function too                                      check_messages
@@ -59,6 +60,8 @@
  *   planner.c              an index path may change its order and conditions while it is priced
  *   index_method.c         an index scan fetches each row into its node's scan slot
  *   index_method.c         each new OID is looked up in an index with SnapshotAny, or changes a row of pg_class
+ *   parallel_workers.c     a plan that is marked as already executed launches no workers
+ *   parallel_values.c      processes pass values only in queues of rows, parallel hash joins and parameters
  *   pipelines.c            a join is done with a streamed row when it asks for the next; any node counts if asked to
  *   long_reads.c           a TOAST pointer may name any table, and doesn't outlast its transaction
  *   lock_ahead.c           the scan below an UPDATE computes the new values, in the order of the assigned columns

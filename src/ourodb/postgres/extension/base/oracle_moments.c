@@ -45,7 +45,7 @@ static void apply_piece(Moment time, Bytes piece, void (*apply)(uint64, const Pa
  * the server's last moment, so the first to finish needn't wait for the others.
  */
 static void ask_for_invalidations_on(Line *line, Moment *least) {
-    side_request_count += line != &gateway_lines[CONNECTION_MAIN];
+    other_request_count += line != &gateway_lines[CONNECTION_MAIN];
     uint64 last = pg_hton64(gateway_last_heard());
     Pair cell = {.key = {(char *)&last, sizeof last}};
     line_add_request(line, (Request){.verb = VERB_MOMENT, .moment = *least}, &cell, 1);

@@ -1,4 +1,6 @@
-/* The extra gateways listen in a folder beside the first one's socket. Clients' backends spread evenly over all. */
+/* The extra gateways listen in a folder beside the first one's socket. Clients' backends and their parallel
+ * workers spread evenly over all.
+ */
 
 #include "sockets.h"
 
@@ -9,6 +11,7 @@
 
 #include "servers.h"
 
+#include "access/parallel.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
 #include "storage/procnumber.h"
@@ -38,7 +41,7 @@ pgsocket sockets_connect(const char *path) {
 static int is_socket(const struct dirent *entry) { return entry->d_name[0] != '.'; }
 
 pgsocket sockets_connect_extra(const char *first_path) {
-    if (!all_serve || MyBackendType != B_BACKEND) return PGINVALID_SOCKET;
+    if (!all_serve || (MyBackendType != B_BACKEND && !IsParallelWorker())) return PGINVALID_SOCKET;
     char folder[MAXPGPATH], path[2 * MAXPGPATH] = "";
     snprintf(folder, sizeof folder, "%s.d", first_path);
     struct dirent **entries;

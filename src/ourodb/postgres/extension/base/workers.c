@@ -8,6 +8,16 @@
 #include "utils/guc.h"
 #include "utils/varlena.h"
 
+enum { OWN_WORKERS = 8 };
+
+int workers_of_users;
+
+void workers_reserve(int lock_proxy_count) {
+    workers_of_users = max_worker_processes;
+    SetConfigOption("max_worker_processes", psprintf("%d", workers_of_users + OWN_WORKERS + lock_proxy_count),
+                    PGC_POSTMASTER, PGC_S_OVERRIDE);
+}
+
 BackgroundWorker worker_named(const char *name, const char *function) {
     BackgroundWorker worker = {
         .bgw_flags = BGWORKER_SHMEM_ACCESS | BGWORKER_BACKEND_DATABASE_CONNECTION,

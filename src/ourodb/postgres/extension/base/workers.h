@@ -6,6 +6,12 @@
 
 #include "postmaster/bgworker.h"
 
+/* The value that the operator has given to max_worker_processes. */
+extern int workers_of_users;
+
+/* Raises max_worker_processes at the server's start, so that parallel plans leave room for the extension's workers. */
+void workers_reserve(int lock_proxy_count);
+
 /* Describes a worker that runs an exported function once. It has shared memory, and may connect to a database. */
 BackgroundWorker worker_named(const char *name, const char *function);
 

@@ -25,6 +25,7 @@
 #include "../write/copying.h"
 #include "../write/unique_checks.h"
 #include "kept_results.h"
+#include "parallel_workers.h"
 
 #include "access/table.h"
 #include "access/xact.h"
@@ -44,6 +45,10 @@ static bool is_opening_cursor(void) {
 
 /* The moment follows ExecutorStart, which takes the plan's last locks. */
 static void on_start(QueryDesc *query, int flags) {
+    if (parallel_worker_has_plan(query)) {
+        parallel_worker_start(next_start, query, flags);
+        return;
+    }
     /* A claim may wait for a commit, which this plan then has to see. */
     claims_settle();
     CatalogVersion catalog = catalog_version_of(query->plannedstmt);
@@ -65,6 +70,7 @@ static void on_start(QueryDesc *query, int flags) {
 
 static void on_end(QueryDesc *query) {
     next_end(query);
+    if (parallel_worker_has_plan(query)) parallel_worker_end();
     catalog_version_expire();
 }
 
@@ -137,7 +143,8 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     query->dest = kept_results_receiver(receiver, &(FetchingReceiver){0});
     PG_TRY();
     {
-        next_run(query, direction, count);
+        if (query->plannedstmt->parallelModeNeeded) parallel_workers_run(next_run, query, direction, count);
+        else next_run(query, direction, count);
         claims_settle();
         gateway_await_load();
     }

@@ -1,4 +1,6 @@
-/* Adds a statement's requests, round trips and hits to the summary of EXPLAIN ANALYZE. They include those of its triggers. */
+/* Adds a statement's requests, round trips and hits to the summary of EXPLAIN ANALYZE. They include those of its triggers
+ * and of its parallel workers.
+ */
 
 #include "postgres.h"
 

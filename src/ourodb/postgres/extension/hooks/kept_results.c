@@ -1,6 +1,7 @@
 /* Fetches the long values of the rows that outlast their plan: in variables, and in the results of functions.
  *
- * By the time of their use, a rollback may have undone such a value, or the history may have lost it.
+ * By the time of their use, a rollback may have undone such a value, or the history may have lost it. The rows that a
+ * parallel worker sends to its leader even outlast their process.
  */
 
 #include "kept_results.h"
@@ -9,7 +10,7 @@
 
 #include "access/detoast.h"
 
-static bool is_pointer(TupleTableSlot *slot, int column) {
+bool slot_has_pointer(TupleTableSlot *slot, int column) {
     return !slot->tts_isnull[column] && TupleDescCompactAttr(slot->tts_tupleDescriptor, column)->attlen == -1 &&
            row_pointer_number((struct varlena *)DatumGetPointer(slot->tts_values[column]), &(uint32){0});
 }
@@ -17,7 +18,7 @@ static bool is_pointer(TupleTableSlot *slot, int column) {
 static bool has_pointers(TupleTableSlot *slot) {
     slot_getallattrs(slot);
     for (int i = 0; i < slot->tts_nvalid; i++) {
-        if (is_pointer(slot, i)) return true;
+        if (slot_has_pointer(slot, i)) return true;
     }
     return false;
 }
@@ -29,7 +30,7 @@ static bool receive(TupleTableSlot *slot, DestReceiver *self) {
     TupleTableSlot *whole = MakeSingleTupleTableSlot(slot->tts_tupleDescriptor, &TTSOpsVirtual);
     for (int i = 0; i < slot->tts_nvalid; i++) {
         Datum value = slot->tts_values[i];
-        if (is_pointer(slot, i))
+        if (slot_has_pointer(slot, i))
             value = PointerGetDatum(detoast_external_attr((struct varlena *)DatumGetPointer(value)));
         whole->tts_values[i] = value;
         whole->tts_isnull[i] = slot->tts_isnull[i];
@@ -51,7 +52,8 @@ static void end(DestReceiver *self) {
 }
 
 DestReceiver *kept_results_receiver(DestReceiver *next, FetchingReceiver *room) {
-    if (next->mydest != DestSPI && next->mydest != DestSQLFunction && next->mydest != DestTuplestore) return next;
-    *room = (FetchingReceiver){{receive, start, end, NULL, next->mydest}, next};
+    CommandDest kind = next->mydest;
+    if (kind != DestSPI && kind != DestSQLFunction && kind != DestTuplestore && kind != DestTupleQueue) return next;
+    *room = (FetchingReceiver){{receive, start, end, NULL, kind}, next};
     return &room->base;
 }

@@ -25,6 +25,7 @@
 #include "../base/oldest_moments.h"
 #include "../base/process_ids.h"
 #include "../base/servers.h"
+#include "../base/workers.h"
 #include "../catalog/catalog.h"
 #include "../catalog/databases.h"
 #include "../catalog/large_objects.h"
@@ -90,6 +91,7 @@
 #include "many_servers.h"
 #include "one_server.h"
 #include "outside_calls.h"
+#include "parallel_workers.h"
 #include "refusals.h"
 #include "utility.h"
 #include "xmin_order.h"
@@ -116,6 +118,9 @@ static void on_transaction(XactEvent event, void *argument) {
         commit_timestamps_before_commit();
         notifications_before_commit();
         transaction_commit();
+    } else if (event == XACT_EVENT_PARALLEL_PRE_COMMIT) {
+        /* A parallel worker commits nothing, and its exit frees the rest. */
+        ctids_close_file();
     } else if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT) {
         transaction_end(event == XACT_EVENT_COMMIT);
         outbox_end();
@@ -175,6 +180,7 @@ void _PG_init(void) {
     servers_init();
     if (all_serve) many_servers_init();
     else one_server_init();
+    workers_reserve(all_serve ? LOCK_PROXIES_MAX : 0);
     process_ids_init();
     if (all_serve) process_ids_translate();
     oldest_moments_init();
@@ -199,6 +205,7 @@ void _PG_init(void) {
     vector_lists_init(centres_of);
     vector_effort_init();
     executor_hooks_init();
+    parallel_workers_init();
     explain_init();
     planner_init();
     as_of_init();

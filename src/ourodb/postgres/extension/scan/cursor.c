@@ -71,6 +71,7 @@ void cursor_reset(Cursor *cursor) {
     MemoryContextReset(cursor->search_memory);
     cursor->view.moment = NULL;
     cursor->source = NULL;
+    cursor->share = NULL;
     cursor->direction = NoMovementScanDirection;
 }
 
@@ -80,6 +81,11 @@ void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entri
     cursor->search = search;
     cursor->found_count = 0;
     cursor->row_space = finds_entries ? relation_space(cursor->table) : NO_BYTES;
+}
+
+void cursor_share(Cursor *cursor, SharedScan *shared, bool is_ordered) {
+    Assert(CurrentMemoryContext == cursor->search_memory);
+    cursor->share = shared_scan_join(shared, &cursor->search, is_ordered);
 }
 
 /* The search has one empty span, in which the cursor stays until the source ends. */
@@ -204,6 +210,13 @@ static void scan_rest(Cursor *cursor) {
     if (span_is_empty(cursor->rest)) enter_span(cursor, cursor->span + cursor->direction);
 }
 
+static void scan_share(Cursor *cursor) {
+    Assert(ScanDirectionIsForward(cursor->direction));
+    drop_page(cursor);
+    if (!shared_scan_read(cursor->share, cursor->view, cursor->page_rows, &cursor->page, &cursor->count))
+        enter_span(cursor, cursor->search.count);
+}
+
 /* A long run takes some steps before its first entry, and the page should not grow with these. */
 static void scan_runs(Cursor *cursor) {
     if (!cursor->runs) open_runs(cursor, NO_BYTES);
@@ -252,6 +265,7 @@ static void read_page(Cursor *cursor) {
     uint64 misses = cache_counts.misses;
     if (cursor->search.is_of_points) take_points(cursor);
     else if (cursor->search.sorting) scan_runs(cursor);
+    else if (cursor->share) scan_share(cursor);
     else scan_rest(cursor);
     if (!cursor->search.is_of_points) name_buckets(cursor);
     cursor->pace.has_missed |= cache_counts.misses != misses;

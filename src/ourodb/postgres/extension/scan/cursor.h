@@ -9,6 +9,7 @@
 #include "prefetch.h"
 #include "prefilter.h"
 #include "runs.h"
+#include "shared_scans.h"
 
 #include "access/genam.h"
 #include "access/sdir.h"
@@ -68,6 +69,7 @@ struct Cursor {
     ReadView view;
     Search search;
     EntrySource *source; /* Finds the entries in place of the search; or NULL. */
+    ScanShare *share;    /* Gives the search's pages, if other processes read some of them; or NULL. */
     Bytes row_space;     /* The table's space, if the search finds entries, and not rows. */
     bool skips_rows;     /* An index-only scan: in place of its value, each row has its entry's key. */
     bool has_own_rows;   /* The buffer may have rows that the page's entries name. If not, skipped rows get no keys. */
@@ -100,6 +102,9 @@ Cursor *cursor_open(Relation table);
 void cursor_reset(Cursor *cursor);
 
 void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entries);
+
+/* Lets a started cursor find only this process's share of its search. It then moves only forward. */
+void cursor_share(Cursor *cursor, SharedScan *shared, bool is_ordered);
 
 /* Starts a cursor that moves only forward, over the rows of a source's entries. */
 void cursor_start_source(Cursor *cursor, ReadView view, EntrySource *source);

@@ -3,9 +3,11 @@
 #include "advisory_locks.h"
 
 #include "../base/builtins.h"
+#include "../base/errors.h"
 #include "../transaction/global_locks.h"
 #include "../transaction/lock_broadcasts.h"
 
+#include "access/parallel.h"
 #include "miscadmin.h"
 #include "utils/fmgroids.h"
 #include "utils/fmgrprotos.h"
@@ -25,8 +27,15 @@ static void release_now(const LOCALLOCKTAG *lock) {
     global_locks_release(lock);
 }
 
+/* The cluster's lock manager would take a parallel worker for another session, which could wait for its own leader. */
+static bool take_in_cluster(LOCALLOCKTAG lock, bool may_wait) {
+    if (IsParallelWorker())
+        refuse("advisory locks in parallel workers while all nodes serve", "Mark the function PARALLEL RESTRICTED.");
+    return global_locks_take(lock, may_wait);
+}
+
 static Datum take(FunctionCallInfo call, PGFunction original, LOCALLOCKTAG lock) {
-    global_locks_take(lock, true);
+    take_in_cluster(lock, true);
     return original(call);
 }
 
@@ -34,7 +43,7 @@ static Datum take(FunctionCallInfo call, PGFunction original, LOCALLOCKTAG lock)
  * servers of 0.4.0 take advisory locks without telling the manager. The manager's lock is then given back.
  */
 static Datum try_to_take(FunctionCallInfo call, PGFunction original, LOCALLOCKTAG lock) {
-    bool is_taken = global_locks_take(lock, false) && DatumGetBool(original(call));
+    bool is_taken = take_in_cluster(lock, false) && DatumGetBool(original(call));
     if (!is_taken) release_now(&lock);
     return BoolGetDatum(is_taken);
 }

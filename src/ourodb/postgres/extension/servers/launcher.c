@@ -271,9 +271,6 @@ static void on_log(ErrorData *error) {
 }
 
 void launcher_init(void) {
-    enum { OWN_WORKERS = LOCK_PROXIES_MAX + 8 };
-    SetConfigOption("max_worker_processes", psprintf("%d", max_worker_processes + OWN_WORKERS), PGC_POSTMASTER,
-                    PGC_S_OVERRIDE);
     BackgroundWorker worker = worker_named("OuroDB launcher", "ourodb_launcher");
     RegisterBackgroundWorker(&worker);
     next_log_hook = emit_log_hook;

@@ -10,6 +10,7 @@
 #include "../format/column_forms.h"
 #include "../format/rows.h"
 
+#include "access/parallel.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_database.h"
@@ -17,6 +18,7 @@
 #include "commands/dbcommands.h"
 #include "miscadmin.h"
 #include "nodes/miscnodes.h"
+#include "optimizer/cost.h"
 #include "optimizer/plancat.h"
 #include "rewrite/rowsecurity.h"
 #include "utils/builtins.h"
@@ -68,6 +70,8 @@ static bool check_setting(char **text, void **extra, GucSource source) {
         is_valid = !INTERVAL_NOT_FINITE(&value.distance) &&
                    DatumGetBool(DirectFunctionCall2(interval_lt, parsed, IntervalPGetDatum(&(Interval){0})));
     }
+    /* A parallel worker gets its leader's moment. It may read this text before the DateStyle under which that was set. */
+    is_valid |= InitializingParallelWorker;
     GUC_check_errhint("Give a time, such as '2030-01-31 14:05+01', or a distance, such as '-10 min'.");
     if (!is_valid || !(*extra = guc_malloc(LOG, sizeof value))) return false;
     memcpy(*extra, &value, sizeof value);
@@ -128,6 +132,20 @@ void as_of_begin_statement(void) {
 }
 
 void as_of_suspend(void) { own.is_decided = own.is_suspended = true; }
+
+void as_of_follow(Moment moment) {
+    Assert(wanted && IsParallelWorker());
+    own.is_decided = is_as_of = true;
+    own.is_suspended = false;
+    own.moment = gateway_past_moment = moment;
+    own.wanted = *wanted;
+}
+
+/* PostgreSQL refuses to set anything while a parallel plan runs, even to its present value. */
+void as_of_disable_exclusion(void) {
+    if (constraint_exclusion == CONSTRAINT_EXCLUSION_OFF) return;
+    set_config_option("constraint_exclusion", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false);
+}
 
 static bool was_valid(Oid index, bool as_primary) {
     HeapTuple row = catalog_stored_row(MyDatabaseId, IndexRelationId, index, own.moment);
@@ -301,7 +319,7 @@ static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptI
         relation->partition_qual = NIL;
         check_inheritance(oid, is_parent, relation);
         if (get_rel_relkind(oid) == RELKIND_PARTITIONED_TABLE) relation->indexlist = NIL;
-        set_config_option("constraint_exclusion", "off", PGC_USERSET, PGC_S_SESSION, GUC_ACTION_LOCAL, true, 0, false);
+        as_of_disable_exclusion();
     }
     if (next_relation_info) next_relation_info(root, oid, is_parent, relation);
 }

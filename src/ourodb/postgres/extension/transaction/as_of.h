@@ -26,6 +26,14 @@ Moment as_of_named(void);
 /* Lets the transaction work on the present, whatever the setting says. */
 void as_of_suspend(void);
 
+/* Lets a parallel worker read at its leader's past timestamp. A distance such as '-10 min' would name a later one now. */
+void as_of_follow(Moment moment);
+
+/* Keeps the transaction's plans from relying on today's CHECK constraints. A leader calls this before it launches
+ * workers, since a function may plan its queries while they run.
+ */
+void as_of_disable_exclusion(void);
+
 /* Returns the key prefix that the key's relation had at the past timestamp as of which the transaction reads. NULL: the
  * relation didn't exist then, or today's catalog can't decode what it stored.
  */

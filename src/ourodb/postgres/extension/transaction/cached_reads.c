@@ -12,6 +12,7 @@
 #include "neighbours.h"
 
 #include "access/xact.h"
+#include "optimizer/cost.h"
 #include "utils/guc.h"
 
 enum { SHARES = 4, WARM_HITS = BOUND(8, 1) };
@@ -40,7 +41,9 @@ void cached_reads_renew_share(void) { filled_bytes = 0; }
 static bool may_fill(const Pair *pairs, int count) {
     if (filling_statement != GetCurrentStatementStartTimestamp()) filled_bytes = 0;
     filling_statement = GetCurrentStatementStartTimestamp();
-    if (filled_bytes >= cache_bytes() / SHARES || (is_spilling && filled_bytes >= PREFETCH_BYTES_MAX)) return false;
+    /* The processes of a parallel plan divide their statement's share. */
+    Size share = cache_bytes() / SHARES / (IsInParallelMode() ? 1 + max_parallel_workers_per_gather : 1);
+    if (filled_bytes >= share || (is_spilling && filled_bytes >= PREFETCH_BYTES_MAX)) return false;
     for (int i = 0; i < count; i++) filled_bytes += sizeof(Pair) + pairs[i].key.length + pairs[i].value.length;
     return true;
 }

@@ -10,6 +10,7 @@
 
 #include "access/xact.h"
 #include "common/hashfn.h"
+#include "common/pg_prng.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
 
@@ -146,6 +147,11 @@ Handle handle_at(uint32 number) {
 void handles_init(void) {
     memory = AllocSetContextCreate(TopMemoryContext, "OuroDB handles", ALLOCSET_DEFAULT_SIZES);
     rows_init(number_of);
+}
+
+void handles_begin_at_random(void) {
+    Assert(kept.count == 0);
+    first_number = pg_prng_uint32(&pg_global_prng_state);
 }
 
 void handles_end(void) {

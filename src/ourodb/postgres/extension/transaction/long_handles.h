@@ -20,6 +20,9 @@ typedef struct {
 
 void handles_init(void);
 
+/* Gives a parallel worker other numbers than its leader has, so that a pointer which strays between them is refused. */
+void handles_begin_at_random(void);
+
 /* Numbers the long values of a row that was just read, so that the use of one tells which may come next. */
 void handles_expect(Relation table, Row row, Moment moment);
 

@@ -179,6 +179,10 @@ void snapshot_report_change(const char *catalog) {
             errhint("Try again with a new snapshot, or connect all its sessions to one server."));
 }
 
+bool snapshot_is_imported(void) {
+    return last_to_import == MyProc->vxid.lxid || foreign.transaction == MyProc->vxid.lxid;
+}
+
 bool snapshot_is_imported_before(Relation index) {
     return last_to_import == MyProc->vxid.lxid &&
            XidInMVCCSnapshot(HeapTupleHeaderGetXmin(index->rd_indextuple->t_data), GetTransactionSnapshot());

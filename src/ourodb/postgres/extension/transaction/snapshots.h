@@ -31,6 +31,9 @@ Moment snapshot_foreign_import_time(void);
 /* Raises 40001 for a catalog that has changed between a snapshot's export and its import. */
 pg_noreturn void snapshot_report_change(const char *catalog);
 
+/* Whether the transaction has run SET TRANSACTION SNAPSHOT. */
+bool snapshot_is_imported(void);
+
 /* Whether the transaction has imported a snapshot from before an index. CONCURRENTLY may not have waited for it. */
 bool snapshot_is_imported_before(Relation index);
 

@@ -92,6 +92,13 @@ bool transaction_begin_moment(void) {
     return is_new && !is_as_of;
 }
 
+void transaction_follow(Snapshot snapshot, Moment moment) {
+    Assert(snapshot->copied && !moment_is_open(moment));
+    /* A snapshot from shared memory has any value in this field. */
+    snapshot->speculativeToken = 0;
+    *view_of(snapshot).moment = moment;
+}
+
 static Moment *moment_for(ReadView view, const Space *space) { return space_is_private(space) ? &newest : view.moment; }
 
 static void check_reader(ReadView view, const Space *space) {

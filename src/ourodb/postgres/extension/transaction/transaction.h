@@ -27,6 +27,9 @@ bool view_begin(ReadView view);
  */
 bool transaction_begin_moment(void);
 
+/* Gives a parallel worker's snapshot the moment of its leader. At REPEATABLE READ its later snapshots have that too. */
+void transaction_follow(Snapshot snapshot, Moment moment);
+
 /* Like the gateway's reads, with this transaction's writes. */
 int transaction_get_some(ReadView view, Pair *pairs, int count);
 Bytes transaction_get_one(ReadView view, Bytes key);
