@@ -16,6 +16,7 @@
 #include "origins.h"
 #include "run_ahead.h"
 
+#include "access/parallel.h"
 #include "access/relation.h"
 #include "common/string.h"
 #include "executor/executor.h"
@@ -262,9 +263,16 @@ static Coming look_at(Origin origin, int count_max) {
 static bool try_to_compute(ExprState *expression, ExprContext *context, bool has_calls, NullableDatum *result) {
     MemoryContext caller = CurrentMemoryContext;
     volatile bool has_failed = false;
+    /* The leader of a parallel plan gets its workers' errors as interrupts, and must not drop one here. So it holds
+     * interrupts, which an error releases. A user's function could run too long for that.
+     */
+    bool has_workers = ParallelContextActive();
+    if (has_workers && has_calls) return false;
     PG_TRY();
     {
+        if (has_workers) HOLD_INTERRUPTS();
         result->value = ExecEvalExpr(expression, context, &result->isnull);
+        if (has_workers) RESUME_INTERRUPTS();
     }
     PG_CATCH();
     {

@@ -11,6 +11,7 @@
 #include "../write/unique_checks.h"
 
 #include "access/htup_details.h"
+#include "access/xact.h"
 #include "executor/executor.h"
 #include "storage/lwlock.h"
 #include "utils/memutils.h"
@@ -116,7 +117,8 @@ void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, Ro
     }
     PG_CATCH();
     {
-        if (buffer->count == 0) PG_RE_THROW();
+        /* The errors of a parallel plan come in no order, and the other processes may be waiting for this one. */
+        if (buffer->count == 0 || IsInParallelMode()) PG_RE_THROW();
         buffer->error = error_catch_early(buffer->node->state->es_query_cxt);
         MemoryContextSwitchTo(caller);
     }
