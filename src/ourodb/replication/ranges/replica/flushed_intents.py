@@ -23,7 +23,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterator, Sequence
-from itertools import chain
 from typing import Final
 
 from ourodb.base import limits
@@ -170,16 +169,20 @@ class FlushedIntents:
 
     def singles_among(self, store: Store, spans: Sequence[Span], is_backward: bool) -> Found:
         """Return the first or the last single intents in a scan's spans, as many as one log entry takes."""
-        bounds = [self._span(start, end) for start, end in spans]
-        scans = (store.scan(LOG, low, high, reverse=is_backward) for low, high in bounds if low < high)
         found: Found = []
         size = 0
-        for key, intent in chain.from_iterable(scans):
+        for key, intent in self._scan(store, spans, is_backward):
             size += len(key) + len(intent)
             if _is_full(found, size):
                 break
             found.append((key[_POSITION_AT:], intent))
         return found[::-1] if is_backward else found
+
+    def _scan(self, store: Store, spans: Sequence[Span], is_backward: bool) -> Iterator[tuple[bytes, bytes]]:
+        for start, end in spans:
+            low, high = self._span(start, end)
+            if low < high:
+                yield from store.scan(LOG, low, high, reverse=is_backward)
 
     def _singles_at(self, store: Store, positions: Sequence[bytes]) -> Found:
         found: Found = []
