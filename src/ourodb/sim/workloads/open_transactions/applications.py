@@ -25,7 +25,7 @@ from ourodb.sim.history import History, Operation
 from ourodb.sim.tasks import Script
 from ourodb.sim.workloads.open_transactions.backend import LOADED, Backend, Columns, Failed, key_of
 
-ACCOUNTS, LISTS, USERS, NAMES, ENTRIES, PARENTS, CHILDREN, CATALOG, SEQUENCES = range(1, 10)
+ACCOUNTS, LISTS, USERS, NAMES, ENTRIES, PARENTS, CHILDREN, CATALOG, SEQUENCES, JOBS = range(1, 11)
 """The spaces."""
 ROWS: Final = range(4)
 SOME_PARENTS: Final = ((0,), (1,), (0, 1))
@@ -326,6 +326,59 @@ class Sequences:
 
     def problems(self, history: History) -> list[str]:
         return [problem for counts in self._counts.values() for problem in check_numbers(counts)]
+
+
+class Queue:
+    """Workers take the first free jobs, as ``SKIP LOCKED`` with a ``LIMIT`` does. That needs a finished upgrade.
+
+    Each set of jobs goes to one worker, whose second connection is its only rival. So the right answer is known.
+    """
+
+    def __init__(self) -> None:
+        self.borders = _keys(JOBS)
+        self.transactions: list[Transaction] = [self.add_jobs, self.take_jobs, self.take_jobs, self.read_jobs]
+        self._sets: list[list[bytes]] = []
+        self._problems: list[str] = []
+
+    def add_jobs(self, backend: Backend, operation: Operation) -> Script[None]:
+        keys = [key_of(JOBS, row, backend.transcript.number) for row in ROWS]
+        yield from backend.lock(UPDATE, *keys)
+        for key in keys:
+            backend.write(key)
+        yield from backend.commit()
+        self._sets.append(keys)
+
+    def take_jobs(self, backend: Backend, operation: Operation) -> Script[None]:
+        if not self._sets:
+            return
+        random, number, keys = backend.random, backend.transcript.number, self._sets.pop()
+        held, count = random.choice(keys), random.between(1, len(keys))
+        rival = Backend(backend.connection.another(), backend.cache, number, random)
+        try:
+            yield from rival.lock(UPDATE, held)
+            if random.one_in(2):
+                rival.roll_back()
+            taken = yield from backend.lock_first_free(UPDATE, keys, count)
+            # The rival may have lost its lock, or its rollback may not have arrived yet.
+            if taken not in (keys[:count], [key for key in keys if key != held][:count]):
+                self._problems.append(f"transaction {number} has taken other jobs than the first free ones")
+            # This waits for ever if the worker holds a job that it hasn't got.
+            for key in keys:
+                if key not in taken:
+                    yield from rival.lock(UPDATE, key)
+        except Failed:
+            rival.connection.close()
+            raise
+        rival.connection.close()
+        for key in taken:
+            backend.delete(key)
+        yield from backend.commit()
+
+    def read_jobs(self, backend: Backend, operation: Operation) -> Script[None]:
+        yield from backend.scan(JOBS)
+
+    def problems(self, history: History) -> list[str]:
+        return self._problems
 
 
 APPLICATIONS: Final[dict[str, Callable[[], Application]]] = {

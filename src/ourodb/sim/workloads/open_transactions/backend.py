@@ -302,10 +302,22 @@ class Backend:
         self, mode: int, *keys: bytes, flags: int = 0, may_deadlock: bool = False
     ) -> Script[list[Columns | None]]:
         """Wait for ever, so that a lock which stays stops the run; but cancel a wait that may be in a circle."""
-        transcript, asked_ns = self.transcript, self._loop.now_ns
+        asked_ns = self._loop.now_ns
         timeout_ms = self.random.choice((1, 20, 200, 700)) if may_deadlock else 0
         answer = yield from self._lock(mode, keys, flags, timeout_ms)
-        rows = dict(zip(keys, answer.cells, strict=True))
+        yield from self._note_locks(dict(zip(keys, answer.cells, strict=True)), mode, flags, asked_ns)
+        return list(map(columns_of, answer.cells))
+
+    def lock_first_free(self, mode: int, keys: Sequence[bytes], count: int) -> Script[list[bytes]]:
+        """Lock the first ``count`` of these ascending keys that have a value and no holder, and return them."""
+        asked_ns, flags = self._loop.now_ns, protocol.FIRST_FREE | protocol.NO_WAIT | protocol.IF_PRESENT
+        answer = yield from self._lock(mode, keys, flags, free_count=count)
+        rows: Rows = {key: value for key, value in zip(keys, answer.cells, strict=True) if value}
+        yield from self._note_locks(rows, mode, flags, asked_ns)
+        return list(rows)
+
+    def _note_locks(self, rows: Rows, mode: int, flags: int, asked_ns: int) -> Script[None]:
+        transcript = self.transcript
         for key, value in rows.items():
             look = Look({key: value}, asked_ns, self._loop.now_ns, is_lock=True)
             look.adopted = None if self.server is None else self.server.adopted
@@ -315,15 +327,17 @@ class Backend:
                 transcript.holds.append(look.hold)
         if self._flushes():
             yield from self._ask(protocol.FLUSH)
-        return list(map(columns_of, answer.cells))
 
     def _flushes(self) -> bool:
         return self.flushes_one_in > 0 and self.random.one_in(self.flushes_one_in)
 
-    def _lock(self, mode: int, keys: Sequence[bytes], flags: int = 0, timeout_ms: int = 0) -> Script[Answer]:
+    def _lock(
+        self, mode: int, keys: Sequence[bytes], flags: int = 0, timeout_ms: int = 0, free_count: int = 0
+    ) -> Script[Answer]:
         if self.server is not None and not protocol.is_catalog_key(keys[0]):
             flags |= protocol.WITH_HEAD
-        fields = {"mode": mode, "flags": flags, "count": self._savepoint, "moment": self.transcript.number}
+        moment = free_count << protocol.XID_BITS | self.transcript.number
+        fields = {"mode": mode, "flags": flags, "count": self._savepoint, "moment": moment}
         answer = yield from self._ask(protocol.LOCK, keys, timeout_ms=timeout_ms, **fields)
         if self.server is not None:
             # An earlier holder may have committed elsewhere, without a write here.

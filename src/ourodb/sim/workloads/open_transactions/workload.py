@@ -18,7 +18,13 @@ from ourodb.sim.checkers.servers import ServerLog, check_catalog_log
 from ourodb.sim.checkers.transcripts import Transcript, check_transcripts
 from ourodb.sim.history import Operation, Outcome
 from ourodb.sim.tasks import Task, gather
-from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS, CATALOG, Sequences, Transaction
+from ourodb.sim.workloads.open_transactions.applications import (
+    APPLICATIONS,
+    CATALOG,
+    Queue,
+    Sequences,
+    Transaction,
+)
 from ourodb.sim.workloads.open_transactions.backend import LOADED, Backend, Failed, key_of
 from ourodb.sim.workloads.open_transactions.cache import Cache
 from ourodb.sim.workloads.open_transactions.operator import ACTS, Operator
@@ -57,6 +63,7 @@ class Setting:
         entries_one_in, counts: then so rarely a commit also changes the catalog, and the clients use sequences.
         extras_one_in: see ``Servers``.
         flushes_one_in: see ``Backend``. It holds for half of the transactions, unless the held level has no flushes.
+        has_queue: the clients also take jobs from a queue, unless the upgrade is held.
         keeps_locks: the run has no faults and only planned acts, so no transaction may lose a lock. No seed draws it.
     """
 
@@ -81,6 +88,7 @@ class Setting:
     extras_one_in: int = 0
     flushes_one_in: int = 0
     keeps_locks: bool = False
+    has_queue: bool = False
 
 
 def draw_setting(chance: Chance) -> Setting:
@@ -102,6 +110,7 @@ def draw_setting(chance: Chance) -> Setting:
         if chance.child("blocks").one_in(3)
         else chance.child("level").choice((RELEASE_4, RELEASE_5)),
         flushes_one_in=chance.child("flushes").choice((0, 0, 1, 2)),
+        has_queue=chance.child("queue").one_in(4),
     )
 
 
@@ -143,6 +152,8 @@ class OpenWorkload:
         self._sequences = Sequences()
         if self._setting.counts:
             self._applications.append(self._sequences)
+        if self._setting.has_queue and not self._setting.held_ms:
+            self._applications.append(Queue())
         self._borders = [key for each in self._applications for key in each.borders]
         self._servers = Servers(world, self._setting.extras_one_in)
         self._operator = Operator(world, self._servers, self._borders)
