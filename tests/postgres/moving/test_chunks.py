@@ -219,7 +219,7 @@ def test_each_change_is_applied_once_though_shares_fail(moving, monkeypatch, see
     move.assert_equal_dumps()
 
 
-def test_a_join_locks_its_rows_in_batches_only_if_asked_to(destination):
+def test_a_volatile_join_locks_its_rows_in_batches_only_if_asked_to(destination):
     def requests(setting, statement):
         plan = "SET enable_seqscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off"
         explain = (
@@ -229,12 +229,13 @@ def test_a_join_locks_its_rows_in_batches_only_if_asked_to(destination):
             "Store Requests"
         ]
 
+    update = "UPDATE t SET n = n + sign(length(timeofday())) FROM"
     keys = ", ".join(f"(1, {b})" for b in range(10, 2001, 10))
     with destination.postgres_database() as url:
         sql(url, "CREATE TABLE t (a int, b int, n int, PRIMARY KEY (a, b))")
         sql(url, "INSERT INTO t SELECT 1, generate_series(1, 1500), 0; ANALYZE t")
-        assert requests("off", "UPDATE t SET n = n + 1 FROM") >= 150
-        assert requests("on", "UPDATE t SET n = n + 1 FROM") < 30
+        assert requests("off", update) >= 150
+        assert requests("on", update) < 30
         assert sql(url, "SELECT sum(n) FROM t") == [(300,)]
         assert requests("on", "DELETE FROM t USING") < 30
         assert sql(url, "SELECT count(*), sum(n) FROM t") == [(1350, 0)]

@@ -67,11 +67,12 @@ def test_a_condition_on_the_ctid_neither_skips_a_free_row_nor_locks_another(queu
     assert ids(queue.b, take()) == [1]
 
 
-def test_each_job_is_done_once(queue):
+@pytest.mark.parametrize(("count", "order"), [(1, "id"), (7, "id"), (7, "rank")])
+def test_each_job_is_done_once(queue, count, order):
     def work(session) -> list[int]:
         done = []
-        while found := ids(session, f"BEGIN; {take()}"):
-            run(session, f"DELETE FROM jobs WHERE id = {found[0]}; COMMIT")
+        while found := ids(session, f"BEGIN; {take(count, order)}"):
+            run(session, f"DELETE FROM jobs WHERE id = ANY (ARRAY{found}); COMMIT")
             done += found
         run(session, "COMMIT")
         return done

@@ -62,7 +62,8 @@ MODES = each_alone(
 )
 SEVERAL_TABLES = each_alone(
     "SELECT * FROM t JOIN u ON u.id = t.id / 2 WHERE t.id < 15 FOR UPDATE OF t FOR KEY SHARE OF u",
-    "SELECT * FROM t JOIN u USING (id) JOIN p USING (id) WHERE id < 9 FOR UPDATE OF t FOR SHARE OF u FOR KEY SHARE OF p",
+    "SELECT * FROM t JOIN u USING (id) JOIN p USING (id) WHERE id < 9"
+    " FOR UPDATE OF t FOR SHARE OF u FOR KEY SHARE OF p",
     f"UPDATE p SET part = CASE WHEN k % 3 = 0 THEN 1 - part ELSE part END FROM {ROWS} WHERE id = k AND k > 4",
     f"MERGE INTO p USING {ROWS} ON id = 2 * k WHEN MATCHED THEN UPDATE SET part = k % 2",
     "WITH d AS (DELETE FROM u USING s WHERE id = k AND v > 0 RETURNING id) UPDATE t SET n = 1 FROM d WHERE t.id = d.id",
@@ -79,7 +80,8 @@ EARLY_ENDS = each_alone(
     f"SELECT EXISTS ({ALL_LOCKED})",
     f"SELECT * FROM ({ALL_LOCKED}) l WHERE id % 3 = 0 LIMIT 4",
     f"SELECT 4 IN ({ALL_LOCKED} LIMIT k) FROM generate_series(8, 9) k",
-    "SELECT * FROM generate_series(0, 30, 6) k, LATERAL (SELECT id FROM t WHERE id > k ORDER BY id LIMIT 4 FOR UPDATE) l",
+    "SELECT * FROM generate_series(0, 30, 6) k,"
+    " LATERAL (SELECT id FROM t WHERE id > k ORDER BY id LIMIT 4 FOR UPDATE) l",
     "SELECT id, 1 / (id - 9) FROM t ORDER BY id LIMIT 8 FOR UPDATE",
 )
 OWN_CHANGES = f"""UPDATE t SET n = 1 FROM ({ALL_LOCKED}) l WHERE t.id = (l.id + 1)::text::int RETURNING t.id
@@ -123,6 +125,19 @@ ERRORS = f"""UPDATE t SET n = 99 * (k / 3) + 0 / (k - 18) FROM {ROWS} WHERE id =
     CREATE SEQUENCE q
     UPDATE t SET n = 33 * nextval('q') FROM {ROWS} WHERE id = k
     SELECT nextval('q')"""
+NOTICED = f"""CREATE FUNCTION look() RETURNS int LANGUAGE sql AS 'SELECT count(*) FROM t WHERE n > 0'
+    UPDATE t SET n = 1 + look() FROM {ROWS} WHERE id = k RETURNING id, n
+    CREATE FUNCTION count_up() RETURNS trigger LANGUAGE plpgsql
+        AS $$BEGIN PERFORM set_config('my.last', NEW.id::text, false); RETURN NEW; END$$
+    CREATE TRIGGER count_up BEFORE UPDATE ON u FOR EACH ROW EXECUTE FUNCTION count_up(); SET my.last = 0
+    UPDATE u SET n = current_setting('my.last')::int FROM {ROWS} WHERE id = k RETURNING id, n"""
+OLD_CTIDS = """BEGIN ISOLATION LEVEL REPEATABLE READ; CREATE TEMP TABLE seen AS SELECT ctid AS place FROM u
+    DELETE FROM u WHERE id < 5; UPDATE u SET n = 1 WHERE id > 15
+    DELETE FROM u WHERE ctid = ANY (ARRAY(TABLE seen)) RETURNING id
+    ROLLBACK
+    BEGIN; CREATE TEMP TABLE seen AS SELECT ctid AS place FROM u
+    B> DELETE FROM u WHERE id < 5
+    SELECT id FROM u WHERE ctid = ANY (ARRAY(TABLE seen))"""
 HOLD_SOME = "B> BEGIN; SELECT FROM t WHERE id IN (1, 2, 3, 5, 18, 20) FOR UPDATE; SELECT FROM u WHERE id = 6 FOR UPDATE"
 SKIPPING = each_alone(
     "SELECT id FROM t ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED",
@@ -146,6 +161,8 @@ SCRIPTS = {
     "own changes": OWN_CHANGES,
     "waits": WAITS,
     "errors": ERRORS,
+    "old ctids": OLD_CTIDS,
+    "functions and triggers": NOTICED,
     "skipping": f"{HOLD_SOME}\n    {SKIPPING}\n    {OUTDATED}",
 }
 
@@ -176,12 +193,20 @@ STATEMENTS = {
     "two marks": "SELECT FROM t JOIN u USING (id) FOR UPDATE OF t FOR SHARE OF u NOWAIT",
     "partitions": "SELECT FROM p ORDER BY id FOR KEY SHARE",
     "copy of locked rows": "INSERT INTO u SELECT -id FROM t FOR SHARE",
+    "unread change": "WITH c AS (UPDATE t SET n = 1 FROM s WHERE id = k) SELECT",
+    "triggers": """CREATE TRIGGER later AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note();
+        CREATE TRIGGER off BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION note(); ALTER TABLE t DISABLE TRIGGER off;
+        UPDATE t SET n = 1 FROM s WHERE id = k""",
+    "policy": """ALTER TABLE s ENABLE ROW LEVEL SECURITY; CREATE POLICY some_rows ON s USING (v > 0);
+        GRANT ALL ON s, t TO pg_monitor; SET ROLE pg_monitor; UPDATE t SET n = 1 FROM s WHERE id = k""",
     "in a function": "SELECT lock_all()",
     "queue": """WITH c AS (SELECT id FROM t ORDER BY rank LIMIT 500 FOR UPDATE SKIP LOCKED)
         UPDATE t SET code = -code FROM c WHERE t.id = c.id""",
-    "serializable": "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SELECT FROM t JOIN u USING (id) FOR UPDATE SKIP LOCKED",
+    "serializable": """SET TRANSACTION ISOLATION LEVEL SERIALIZABLE;
+        SELECT FROM t JOIN u USING (id) FOR UPDATE SKIP LOCKED""",
 }
 FUNCTIONS = """CREATE FUNCTION same(k int) RETURNS int STABLE LANGUAGE plpgsql AS 'BEGIN RETURN k; END';
+    CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NEW; END';
     CREATE FUNCTION lock_all() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM FROM t FOR UPDATE; END'"""
 
 

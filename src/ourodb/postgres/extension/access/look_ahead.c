@@ -391,10 +391,11 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
 static bool locks_joined_rows;
 
 void look_ahead_init(void) {
-    DefineCustomBoolVariable("ourodb.lock_joined_rows",
-                             "Lets an UPDATE or DELETE that joins by a unique key lock its coming rows in batches.",
-                             "It may then also lock rows that a further condition rejects.", &locks_joined_rows, false,
-                             PGC_SUSET, 0, NULL, NULL, NULL);
+    DefineCustomBoolVariable(
+        "ourodb.lock_joined_rows",
+        "Lets an UPDATE or DELETE that joins by a unique key lock its coming rows in batches, despite triggers and volatile functions.",
+        "It may then also lock rows that a further condition rejects.", &locks_joined_rows, false, PGC_SUSET, 0, NULL,
+        NULL, NULL);
 }
 
 /* Whether the scan searches for a row to change, and no batch is known to have locked it. Unlike a read, a lock on a
@@ -410,7 +411,11 @@ static bool wants_locks(const Cursor *cursor) {
 void look_ahead_for_search(Cursor *cursor) {
     bool locks = wants_locks(cursor);
     cursor->pace.has_missed |= locks;
-    int count = cursor->plan.node ? pace_next(&cursor->pace) : 0;
+    if (!cursor->plan.node) return;
+    /* A statement that holds row locks keeps others waiting. So after its first batch it goes straight to full ones. */
+    if (cursor->pace.searches > 0 && locks_or_writes(cursor->plan.root->state->es_plannedstmt))
+        cursor->pace.searches = BATCH_KEYS_MAX;
+    int count = pace_next(&cursor->pace);
     if (count == 0) return;
     scratch_begin();
     Rows rows = fetch_coming(cursor, locks ? BATCH_KEYS_MAX : count, &cursor->pace);

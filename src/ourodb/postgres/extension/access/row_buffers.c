@@ -13,6 +13,7 @@
 #include "access/htup_details.h"
 #include "access/xact.h"
 #include "executor/executor.h"
+#include "miscadmin.h"
 #include "storage/lwlock.h"
 #include "utils/memutils.h"
 
@@ -91,11 +92,19 @@ static void add_rows(RowBuffer *buffer, TupleTableSlot *row, int count_max, RowO
     buffer->has_ended = true;
 }
 
+/* An error may leave the backend with the rights of a table's or a function's owner, until the abort. */
+static bool has_other_rights(void) {
+    Oid user;
+    int security_context;
+    GetUserIdAndSecContext(&user, &security_context);
+    return user != current_statement->user || security_context != current_statement->security_context;
+}
+
 /* A function in SQL or a procedural language leaves its settings and its level of SPI behind, which only an abort
  * removes. Such a function adds a line to the error's context, and that tells its errors from those of the plan.
  */
 ErrorData *error_catch_early(MemoryContext memory) {
-    if (!error_is_about_a_row(geterrcode())) PG_RE_THROW();
+    if (!error_is_about_a_row(geterrcode()) || has_other_rights()) PG_RE_THROW();
     MemoryContextSwitchTo(memory);
     ErrorData *error = CopyErrorData();
     FlushErrorState();
@@ -107,6 +116,8 @@ ErrorData *error_catch_early(MemoryContext memory) {
 
 void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, RowObserver observe) {
     Assert(buffer->count == 0 && 0 < count_max && count_max <= BATCH_KEYS_MAX);
+    /* The node might settle the claims of earlier rows, and their duplicate would then be kept like a later error. */
+    claims_settle();
     if (!buffer->rows) make_room(buffer);
     ExecClearTuple(buffer->slot);
     MemoryContextReset(buffer->memory);

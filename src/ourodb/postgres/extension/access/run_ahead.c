@@ -12,6 +12,8 @@
 #include "../transaction/statement.h"
 
 #include "catalog/pg_proc.h"
+#include "catalog/pg_trigger.h"
+#include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
@@ -176,21 +178,33 @@ static List *expressions_of(Plan *plan) {
     }
 }
 
+static bool trigger_is_enabled(const Trigger *trigger) {
+    bool is_replica = SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA;
+    return trigger->tgenabled == TRIGGER_FIRES_ALWAYS ||
+           trigger->tgenabled == (is_replica ? TRIGGER_FIRES_ON_REPLICA : TRIGGER_FIRES_ON_ORIGIN);
+}
+
+/* An upsert may update, and an update may move a row between partitions by a delete and an insert. */
+static int events_of(const ModifyTable *change) {
+    int all = TRIGGER_TYPE_INSERT | TRIGGER_TYPE_UPDATE | TRIGGER_TYPE_DELETE;
+    switch (change->operation) {
+    case CMD_INSERT:
+        return TRIGGER_TYPE_INSERT | (change->onConflictAction == ONCONFLICT_UPDATE ? TRIGGER_TYPE_UPDATE : 0);
+    case CMD_UPDATE: return change->partColsUpdated ? all : TRIGGER_TYPE_UPDATE;
+    case CMD_DELETE: return TRIGGER_TYPE_DELETE;
+    default: return all;
+    }
+}
+
 /* AFTER triggers fire once the plan has ended, so they don't count. */
-static bool runs_users_code_for_rows(const ResultRelInfo *target, CmdType operation) {
-    const TriggerDesc *triggers = target->ri_TrigDesc;
-    if (target->ri_FdwRoutine) return true;
-    if (!triggers) return false;
-    /* An update may move a row between partitions, by a delete and an insert. */
-    bool may_do_any =
-        operation == CMD_MERGE || (operation == CMD_UPDATE && target->ri_RelationDesc->rd_rel->relispartition);
-    bool on_insert = triggers->trig_insert_before_row || triggers->trig_insert_instead_row;
-    bool on_update = triggers->trig_update_before_row || triggers->trig_update_instead_row;
-    bool on_delete = triggers->trig_delete_before_row || triggers->trig_delete_instead_row;
-    if (may_do_any) return on_insert || on_update || on_delete;
-    /* An upsert may update. */
-    if (operation == CMD_INSERT) return on_insert || on_update;
-    return operation == CMD_UPDATE ? on_update : on_delete;
+static bool runs_users_code_for_rows(const ResultRelInfo *target, int events) {
+    for (int i = 0; target->ri_TrigDesc && i < target->ri_TrigDesc->numtriggers; i++) {
+        const Trigger *trigger = &target->ri_TrigDesc->triggers[i];
+        int type = trigger->tgtype;
+        if (TRIGGER_FOR_ROW(type) && !TRIGGER_FOR_AFTER(type) && type & events && trigger_is_enabled(trigger))
+            return true;
+    }
+    return target->ri_FdwRoutine != NULL;
 }
 
 static List *tables_locked_by(PlanState *node) {
@@ -228,10 +242,11 @@ static bool node_has_effects(PlanState *node, Search *search) {
     if (search->is_streamed && meets_other_change(search->root, node)) return true;
     if (!IsA(node, ModifyTableState)) return false;
     ModifyTableState *change = (ModifyTableState *)node;
+    int events = events_of((ModifyTable *)node->plan);
     for (int i = 0; i < change->mt_nrels; i++) {
-        if (runs_users_code_for_rows(&change->resultRelInfo[i], change->operation)) return true;
+        if (runs_users_code_for_rows(&change->resultRelInfo[i], events)) return true;
     }
-    return runs_users_code_for_rows(change->rootResultRelInfo, change->operation);
+    return runs_users_code_for_rows(change->rootResultRelInfo, events);
 }
 
 static bool plan_has_effects(PlanState *node, Search *above);

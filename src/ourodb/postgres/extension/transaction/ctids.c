@@ -10,6 +10,7 @@
 #include "../base/errors.h"
 #include "buffer.h"
 
+#include "access/xact.h"
 #include "catalog/pg_trigger.h"
 #include "common/hashfn.h"
 #include "common/pg_prng.h"
@@ -76,6 +77,7 @@ static struct {
     int provisional_count;
     Moment last_moment; /* The last moment at which a scan has read a kept row, and its number. */
     uint32 moment_number;
+    SubTransactionId moment_subtransaction;
 } kept;
 
 /* The last of the kept rows, in their order. */
@@ -236,10 +238,18 @@ void ctids_discard(PipelineTurn turn, uint64 mark) {
 
 void ctids_confirm(void) { kept.provisional_count = 0; }
 
+/* A rollback to a savepoint removes own rows, and lets others rewrite the table. So a read counts only within its
+ * subtransaction.
+ */
+static bool is_last_moment(Moment moment) {
+    return moment == kept.last_moment && GetCurrentSubTransactionId() == kept.moment_subtransaction;
+}
+
 /* A record has no room for a moment. So moments get numbers, and only the last is remembered. */
 static uint32 number_of_moment(Moment moment) {
     if (moment == MOMENT_NEW) return 0;
-    if (moment != kept.last_moment) kept.moment_number++;
+    if (!is_last_moment(moment)) kept.moment_number++;
+    kept.moment_subtransaction = GetCurrentSubTransactionId();
     kept.last_moment = moment;
     return kept.moment_number;
 }
@@ -367,7 +377,7 @@ Row ctid_row(Relation table, ItemPointer ctid) {
 }
 
 bool ctid_was_read_at(ItemPointer ctid, Moment moment) {
-    if (moment == MOMENT_NEW || moment != kept.last_moment || !is_kept(ctid)) return false;
+    if (moment == MOMENT_NEW || !is_last_moment(moment) || !is_kept(ctid)) return false;
     uint64 number = (bits_of(ctid) - kept.start) & NUMBER_MASK;
     bool is_in_file = (bits_of(ctid) >> NUMBER_BITS & ~OWN) == IN_FILE;
     const Record *record = is_in_file ? read_record(number) : list_nth(kept.records, number);
