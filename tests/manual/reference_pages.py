@@ -12,7 +12,6 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from tests.manual.pages import ROOT
 
-from ourodb.base import limits
 from ourodb.cli.serve import shown_default
 from ourodb.config import OPTIONS
 from ourodb.testing import cluster
@@ -59,7 +58,7 @@ SET_BY = {
     "PGC_SUSET": "`SET`, by a superuser",
     "PGC_SIGHUP": "`ALTER SYSTEM` and a reload",
 }
-DEFAULTS = {"true": "on", "false": "off", "SECS_PER_DAY": "1d", "TRANSACTION_KEYS_MAX": limits.OPEN_KEYS_MAX}
+DEFAULTS = {"true": "on", "false": "off", "SECS_PER_DAY": "1d"}
 
 Row = Sequence[str]
 

@@ -9,7 +9,7 @@
 #include "miscadmin.h"
 #include "utils/guc.h"
 
-/* A transaction flushes at this part of --postgres-keys, which leaves the nodes' memory room for several. */
+/* A transaction flushes at this part of --postgres-keys at the latest, which leaves the nodes' memory room for several. */
 enum { KEYS_PARTS = 4 };
 
 static int flush_keys;
@@ -21,11 +21,12 @@ static struct {
     bool follow_flush;
 } locks;
 
+/* From about the default's size on, a flushed key costs less than a key of an ordinary commit. */
 void flushes_init(void) {
     DefineCustomIntVariable("ourodb.escalation_keys",
                             "Sets the number of keys above which a transaction's locks and writes go to disk.",
-                            "With 0, only --postgres-keys decides that.", &flush_keys, TRANSACTION_KEYS_MAX, 0,
-                            TRANSACTION_KEYS_MAX, PGC_SUSET, 0, NULL, NULL, NULL);
+                            "With 0, only --postgres-keys decides that.", &flush_keys, 16384, 0, TRANSACTION_KEYS_MAX,
+                            PGC_SUSET, 0, NULL, NULL, NULL);
 }
 
 static bool is_large(int64 count, Size bytes) {
