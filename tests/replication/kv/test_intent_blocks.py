@@ -105,6 +105,18 @@ def test_keys_that_are_appended_to_two_tables_share_blocks(
     assert far.stored(2, space(2)) == ROWS
 
 
+def test_an_entry_flushes_or_resolves_several_blocks(far: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The first entry of a resolution has only one, since its leader can't know yet how long a block takes."""
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    rows, leader = [key(number, 2) for number in range(26)], far.replica(2, C)
+    before = leader.applied
+    client = flushed(far.connect(), dict.fromkeys(rows, NEW))
+    assert (len(stored_blocks(far, 2, VALUES)), leader.applied - before) == (13, 4)
+    client.commit({})
+    far.until(lambda: not has_flushed(far))
+    assert (far.stored(2, space(2)), leader.applied - before) == (rows, 8)
+
+
 def test_a_block_ends_at_its_size(far: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_BYTES_MAX", 1_000)
     writes = dict.fromkeys(ROWS, b"x" * 300) | {ROWS[3]: b"y" * 2_000}
@@ -224,6 +236,7 @@ def test_a_retry_that_is_cut_differently_replaces_its_first_copy(
 ) -> None:
     client = flushed(far.connect(), {A: NEW})
     monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 3)
+    monkeypatch.setattr(limits, "ENTRY_BLOCKS_MAX", 1)
     far.fate = lambda each: (
         LOSE if (each.verb, each.sender, each.receiver) == (Verb.RANGE_WRITE, 2, 0) else PASS
     )

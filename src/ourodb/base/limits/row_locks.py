@@ -102,6 +102,8 @@ ANY_BYTES: Final = 1 << 60
 OPEN_PIECES_AT_ONCE_MAX: Final = 4
 """Pieces in flight of a commit or a load with more keys than one piece takes."""
 
+ENTRY_BLOCKS_MAX: int = 4
+"""One log entry flushes or resolves so many blocks of values, within ``OPEN_PIECE_BYTES_MAX``."""
 MERGED_BLOCKS_MAX: int = 8
 """Flushed locks are merged into at most so many earlier blocks. To rewrite more would cost more than single intents."""
 REWRITTEN_BLOCK_BYTES_MAX: int = 4 * MIB
@@ -109,6 +111,8 @@ REWRITTEN_BLOCK_BYTES_MAX: int = 4 * MIB
 
 RESOLUTIONS_AT_ONCE_MAX: Final = 2
 """Pieces of flushed intents that one node resolves at a time while no request waits for them."""
+RESOLUTION_ENTRY_MS: Final = 20
+"""Such a piece has only as many blocks as take about so long, judging by the piece before."""
 RESOLUTION_REST_FACTOR: Final = 2
 """After each such piece it waits so many times as long as that has taken."""
 

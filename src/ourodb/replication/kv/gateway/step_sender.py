@@ -108,7 +108,7 @@ class StepSender:
                 self._spans.append((end, last))
             self._in_flight += 1
             if self.values:
-                self._send_block(start, end)
+                self._send_blocks(start, end)
             else:
                 piece_end = self._handle.piece_end(self.keys, start, end, self._step == steps.INTEND)
                 self._send(self.keys[start:piece_end], start, end)
@@ -140,15 +140,23 @@ class StepSender:
         request = self._request_for(piece, start + len(piece) < end)
         self._leaders.send(request, partial(self._on_reply, piece, start, end))
 
-    def _send_block(self, start: int, end: int) -> None:
-        """Send as many of the values from index ``start`` to ``end`` as fit into one block."""
-        handle, until = self._handle, min(end, start + limits.OPEN_PIECE_KEYS_MAX)
-        piece = encode_piece(self.keys[start:until], self.values[start:until])
-        size, last, _ = cut_piece(piece, until - start, limits.OPEN_PIECE_BYTES_MAX, None)
-        keys = self.keys[start : bisect_right(self.keys, last, start, until)]
-        block = block_of(piece[:size], len(keys)).data
+    def _send_blocks(self, start: int, end: int) -> None:
+        """Send as many of the values from index ``start`` to ``end`` as fit into the blocks of one log entry."""
+        handle, at, size = self._handle, start, 0
+        blocks: list[bytes] = []
+        while at < end and len(blocks) < limits.ENTRY_BLOCKS_MAX:
+            until = min(end, at + limits.OPEN_PIECE_KEYS_MAX)
+            piece = encode_piece(self.keys[at:until], self.values[at:until])
+            piece_end, last, _ = cut_piece(piece, until - at, limits.OPEN_PIECE_BYTES_MAX, None)
+            size += piece_end
+            if blocks and size > limits.OPEN_PIECE_BYTES_MAX:
+                break
+            count = bisect_right(self.keys, last, at, until) - at
+            blocks.append(block_of(piece[:piece_end], count).data)
+            at += count
+        keys = self.keys[start:at]
         request = step_requests.block_flush(
-            handle.id, handle.next_number(), keys[0], last, block, handle.anchor
+            handle.id, handle.next_number(), keys[0], keys[-1], blocks, handle.anchor
         )
         self._leaders.send(request, partial(self._on_reply, keys, start, end))
 

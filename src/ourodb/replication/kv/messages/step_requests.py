@@ -164,20 +164,22 @@ def flush(
 
 
 def block_flush(
-    transaction: bytes, number: int, first: bytes, last: bytes, block: bytes, status_key: bytes
+    transaction: bytes, number: int, first: bytes, last: bytes, blocks: list[bytes], status_key: bytes
 ) -> RowRequest:
-    """Build a ``FLUSH`` whose values are already encoded as a block, from the key ``first`` to ``last``.
+    """Build a ``FLUSH`` whose values are already encoded as blocks, from the key ``first`` to ``last``.
 
     It names no grants, so the transaction must have flushed its locks on these keys before.
     """
     return RowRequest(
-        steps.FLUSH, transaction, number, [first, last], (), [block], status_key, mode=steps.PACKED
+        steps.FLUSH, transaction, number, [first, last], (), blocks, status_key, mode=steps.PACKED
     )
 
 
-def flushed_block_of(request: RowRequest) -> bytes | None:
-    """Return the block of a ``block_flush``; None for any other request."""
-    return _only_value(request) if request.step == steps.FLUSH and request.mode == steps.PACKED else None
+def flushed_blocks_of(request: RowRequest) -> list[bytes]:
+    """Return the blocks of a ``block_flush``; none for any other request."""
+    if request.step != steps.FLUSH or request.mode != steps.PACKED:
+        return []
+    return [block for block in request.values if isinstance(block, bytes)]
 
 
 def status_key_of(request: RowRequest) -> bytes:

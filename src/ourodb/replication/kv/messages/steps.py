@@ -83,7 +83,7 @@ LOCKED: Final = 0
 
 PACKED: Final = 1
 """From ``RELEASE_5`` on, the mode of a ``LOAD`` that has its first and last key, and a packed piece as its value.
-From ``RELEASE_7`` on, also that of a ``FLUSH`` with these two keys, and a block of values.
+From ``RELEASE_7`` on, also that of a ``FLUSH`` with these two keys, and blocks of values.
 """
 
 # Statuses

@@ -48,8 +48,8 @@ def key_at(position: bytes) -> bytes:
 
 def make_flush(step: LeaderStep, table: RowLocks, store: Store, own: FlushedIntents) -> list[Mutation]:
     """Return the mutations that store a ``FLUSH`` step's locks and values as flushed (on-disk) intents."""
-    if step.block is not None:
-        return [block_piece(own.name, VALUES, step.block)]
+    if step.blocks:
+        return [block_piece(own.name, VALUES, block) for block in step.blocks]
     keys, values = list(step.request.keys), list(step.request.values)
     if values.count(steps.LOCKED) < len(values) or not step.store.view.supports(features.INTENT_BLOCKS):
         changes = _with_locks(step, table, 0, len(keys), partial(own.single_at, store))

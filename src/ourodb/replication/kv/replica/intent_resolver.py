@@ -119,7 +119,7 @@ class IntentResolver:
             if not flushed.commit_us:
                 self._ask(replica, flushed, _ignore_status)
             elif flushed.resolving_until_ms <= self._peers.now_ms():
-                self._resolve_next(replica, flushed, TransactionStatus.COMMITTED)
+                self._resolve_next(replica, flushed, 1, TransactionStatus.COMMITTED)
 
     def _ask(self, replica: RangeReplica, flushed: FlushedIntents, done: OnStatus) -> None:
         if flushed.name in self._next_askers:
@@ -160,13 +160,13 @@ class IntentResolver:
         del intents_of(replica).flushed[flushed.name]
 
     def _resolve_next(
-        self, replica: RangeReplica, flushed: FlushedIntents, status: TransactionStatus
+        self, replica: RangeReplica, flushed: FlushedIntents, blocks: int, status: TransactionStatus
     ) -> None:
         """Take the next step in resolving a committed transaction's flushed intents in the background.
 
         If no value is left in this range, the replica deletes the locks and forgets the transaction. Otherwise the
-        leader resolves one more batch. ``status`` is the result of the batch before; after a failure, the work stops
-        until the next ``check``.
+        leader resolves one more batch of so many blocks. ``status`` is the result of the batch before; after a failure,
+        the work stops until the next ``check``.
         """
         now_ms, range_ = self._peers.now_ms(), replica.range
         flushed.resolving_until_ms = 0
@@ -181,21 +181,29 @@ class IntentResolver:
             elif replica.leads and len(self._resolving) < limits.RESOLUTIONS_AT_ONCE_MAX:
                 flushed.resolving_until_ms = now_ms + limits.OPEN_LEASE_MS
                 self._resolving.append(flushed)
-                find = partial(flushed.batch_among, self._store, [(range_.start, range_.end or LAST)], False)
-                self.push(replica, flushed, find, partial(self._rest, replica, flushed, now_ms))
+                find = partial(
+                    flushed.batch_among, self._store, [(range_.start, range_.end or LAST)], False, blocks
+                )
+                self.push(replica, flushed, find, partial(self._rest, replica, flushed, blocks, now_ms))
 
     def _rest(
-        self, replica: RangeReplica, flushed: FlushedIntents, began_ms: int, status: TransactionStatus
+        self,
+        replica: RangeReplica,
+        flushed: FlushedIntents,
+        blocks: int,
+        began_ms: int,
+        status: TransactionStatus,
     ) -> None:
         """Pause before the next batch of intents is resolved, so that clients don't queue behind this background work.
 
-        The pause is a multiple of the time that the last batch took, so it grows when the replicas are busy.
+        The pause is a multiple of the time that the last batch took, so it grows when the replicas are busy. Larger
+        batches save log entries, but clients wait behind each. So a batch has several blocks only if they are quick.
         """
-        rest_ms = min(
-            limits.RESOLUTION_REST_FACTOR * (self._peers.now_ms() - began_ms), limits.OPEN_LEASE_MS // 2
-        )
+        taken_ms = self._peers.now_ms() - began_ms
+        rest_ms = min(limits.RESOLUTION_REST_FACTOR * taken_ms, limits.OPEN_LEASE_MS // 2)
+        blocks = min(max(blocks * limits.RESOLUTION_ENTRY_MS // max(taken_ms, 1), 1), limits.ENTRY_BLOCKS_MAX)
         flushed.resolving_until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
-        self._scheduler.after(rest_ms, partial(self._resolve_next, replica, flushed, status))
+        self._scheduler.after(rest_ms, partial(self._resolve_next, replica, flushed, blocks, status))
 
 
 def _is_listed(replica: RangeReplica, flushed: FlushedIntents) -> bool:

@@ -54,12 +54,19 @@ def _positions_of(request: RowRequest) -> list[bytes]:
     return [position_of(key) for key in keys] or [step_requests.start_of(request)]
 
 
+def _positions_in(blocks: list[Block]) -> list[bytes]:
+    positions: list[bytes] = []
+    for block in blocks:
+        positions += block.positions()
+    return positions
+
+
 class LeaderStep:
     """One step (a gateway's request) at the replica that should lead its range, until the final reply.
 
     Attributes:
         positions: the positions of its keys, or else the start of its span. A load has only the first and the last.
-        block: the values of a ``FLUSH`` that has them as a block.
+        blocks: the values of a ``FLUSH`` that has them in blocks; else empty.
     """
 
     def __init__(
@@ -75,9 +82,8 @@ class LeaderStep:
         self.request = request
         self.kind: StepKind = request.step
         self.transaction: bytes = request.transaction
-        block = step_requests.flushed_block_of(request)
-        self.block: Block | None = None if block is None else Block(block)
-        self.positions: list[bytes] = _positions_of(request) if self.block is None else self.block.positions()
+        self.blocks: list[Block] = [Block(data) for data in step_requests.flushed_blocks_of(request)]
+        self.positions: list[bytes] = _positions_in(self.blocks) if self.blocks else _positions_of(request)
         self.store = store
         self._seat = steps.seat_of(self.transaction)
         self._term = replica.term

@@ -164,10 +164,10 @@ class LockTaker:
         return True
 
     def lock_for_block(self, wait: LockWait) -> bool:
-        """As ``lock_for_writes``, for a block of values. The transaction has flushed all its locks before.
+        """As ``lock_for_writes``, for blocks of values. The transaction has flushed all its locks before.
 
         A key with a flushed write lock needs no other. The remaining keys, such as index entries, are locked in memory
-        until the block's entry is applied. Otherwise an index build could lock one after this test, and miss its value.
+        until the blocks' entry is applied. Otherwise an index build could lock one after this test, and miss its value.
         """
         granted, own = self._granted, self._granted.own_reader()
         positions = granted.step.positions

@@ -90,7 +90,7 @@ class LockingStep:
     def _take_locks(self, wait: LockWait) -> bool:
         if self._step.kind == steps.LOCK:
             return self._taker.lock_and_read(wait)
-        if self._step.block is not None:
+        if self._step.blocks:
             return self._taker.lock_for_block(wait)
         return self._step.kind not in _LOCKING_WRITES or self._taker.lock_for_writes(wait)
 

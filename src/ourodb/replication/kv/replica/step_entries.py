@@ -155,8 +155,8 @@ def room_for_values(step: LeaderStep) -> DiskRoom:
     On a nearly full disk, a user must still be able to free space by DDL and by deletions. So small catalog writes need
     the least room, deletions and large catalog values more, and new values in tables the most.
     """
-    if step.block is not None:
-        return DiskRoom.AMPLE if step.block.has_value else DiskRoom.LOW
+    if step.blocks:
+        return DiskRoom.AMPLE if any(block.has_value for block in step.blocks) else DiskRoom.LOW
     request, needed = step.request, DiskRoom.CRITICAL
     for at, value in enumerate(request.values):
         if not is_catalog_key(request.keys[at]):

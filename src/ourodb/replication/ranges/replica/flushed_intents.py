@@ -42,9 +42,6 @@ LOCKS: Final = 1
 VALUES: Final = 2
 """The layers of blocks."""
 
-_BLOCKS_AROUND: Final = 3
-"""The keys of a block of values usually lie in so many blocks of locks, which end at other keys."""
-
 _ONLY_LOCKED: Final = 0
 _DELETED: Final = 1
 _WRITTEN: Final = 2
@@ -198,9 +195,9 @@ class FlushedIntents:
     # Resolution. Locks need none, and stay until ``delete``. But single intents are resolved in the order of their
     # positions, whatever their kind, if any of them may have a value.
 
-    def batch_among(self, store: Store, spans: Sequence[Span], is_backward: bool) -> Batch:
-        """Return the first or the last unresolved intents in a scan's spans, as many as one log entry takes."""
-        parts = self.values.parts_among(store, spans, is_backward)
+    def batch_among(self, store: Store, spans: Sequence[Span], is_backward: bool, blocks: int = 1) -> Batch:
+        """Return the first or the last unresolved intents in a scan's spans, for a log entry of so many blocks."""
+        parts = self.values.parts_among(store, spans, is_backward, blocks)
         if parts or not self.has_single_values:
             return Batch([], parts)
         return Batch(self.singles_among(store, spans, is_backward), [])
@@ -262,9 +259,9 @@ class IntentReader:
         After False it may still do so, and the caller must ask ``mode_at`` for each key.
         """
         held: set[bytes] = set()
-        for block in self.flushed.locks.blocks_between(
-            self._store, positions[0], positions[-1], _BLOCKS_AROUND
-        ):
+        # The blocks of locks end at other keys than those of values, so a further one may overlap at each end.
+        most = len(positions) // limits.OPEN_PIECE_KEYS_MAX + 2
+        for block in self.flushed.locks.blocks_between(self._store, positions[0], positions[-1], most):
             if all(
                 intent and strongest_mode(intent) >= mode for intent in set(decode_cells(block.piece())[1::2])
             ):

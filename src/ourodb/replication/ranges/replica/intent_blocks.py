@@ -229,8 +229,10 @@ class Layer:
                 at = bisect_right(ends, block.last + b"\0")
                 low = max(block.last + b"\0", starts[at]) if at < len(spans) else high
 
-    def parts_among(self, store: Store, spans: Sequence[Span], is_backward: bool) -> list[Block]:
-        """Return the first or the last keys within disjoint spans, as many as one log entry takes.
+    def parts_among(
+        self, store: Store, spans: Sequence[Span], is_backward: bool, blocks: int = 1
+    ) -> list[Block]:
+        """Return the first or the last keys within disjoint spans, as many as would fill so many blocks.
 
         They ascend, with one part for each stored block. To remove a part, each replica has to rewrite the rest of its
         block. So the size of the stored blocks bounds the result too.
@@ -238,6 +240,7 @@ class Layer:
         ascending = sorted([span for span in spans if span[0] < span[1]])
         parts: list[Block] = []
         count = size = stored_size = 0
+        count_max = blocks * limits.OPEN_PIECE_KEYS_MAX
         if not ascending:
             return parts
         for block, met in self._blocks_among(store, ascending, is_backward):
@@ -248,10 +251,10 @@ class Layer:
             is_too_large = (
                 size > limits.OPEN_PIECE_BYTES_MAX or stored_size > limits.REWRITTEN_BLOCK_BYTES_MAX
             )
-            if parts and (is_too_large or count > limits.OPEN_PIECE_KEYS_MAX):
+            if parts and (is_too_large or count > count_max):
                 break
             parts.append(part)
-            if count >= limits.OPEN_PIECE_KEYS_MAX:
+            if count >= count_max:
                 break
         return parts[::-1] if is_backward else parts
 
