@@ -142,9 +142,27 @@ def test_locks_in_no_order_are_merged_into_a_few_blocks_or_stay_single(
     assert not any(is_free(far, row) for row in rows)
     # Without a value, nothing has to be resolved through the log.
     applied = far.replica(2, C).applied
-    client.commit({})
+    client.commit({A: NEW})
     far.until(lambda: not has_flushed(far))
     assert far.replica(2, C).applied == applied
+
+
+def test_a_restarted_follower_deletes_single_locks_by_itself(
+    far: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(limits, "MERGED_BLOCKS_MAX", 0)
+    monkeypatch.setattr(limits, "SKIPPED_LOCKS_MAX", 2)
+    far.lead(C, 1)
+    client = flushed(holder(far, ROWS[0], ROWS[7]))
+    lock(client, *ROWS[1:7])
+    flushed(client)
+    far.until(lambda: count_singles(far, 2) == 6)
+    far.machines[2].kill()
+    far.machines[2].start()
+    far.until(lambda: far.machines[2].is_ready and far.replica(2, C).intents.flushed)
+    client.commit({A: NEW})
+    far.run_for(3)
+    assert not has_flushed(far)
 
 
 @pytest.mark.parametrize(

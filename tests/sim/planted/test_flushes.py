@@ -170,6 +170,14 @@ IN_BLOCKS: dict[str, tuple[Mistake, Callable[..., None]]] = {
         ),
         partial(blocks.test_a_transaction_spans_the_arrival_of_blocks, upheaval="split"),
     ),
+    "a follower waits for the resolution of locks": (
+        around(
+            FlushedIntents,
+            "_after_single_locks",
+            lambda _, self, *given: self.first_single_in(*given) or LAST,
+        ),
+        blocks.test_a_restarted_follower_deletes_single_locks_by_itself,
+    ),
     "a lookup stops at the first layer": (
         around(IntentReader, "intents_at", lambda right, *given: right(*given)[:1]),
         blocks.test_a_key_has_the_locks_of_both_layers,

@@ -109,6 +109,8 @@ MERGED_BLOCKS_MAX: int = 8
 REWRITTEN_BLOCK_BYTES_MAX: int = 4 * MIB
 """One entry resolves scattered keys out of blocks of up to this size in all, which each replica then rewrites."""
 
+SKIPPED_LOCKS_MAX: int = 8_192
+"""A replica that looks for a committed transaction's single values passes so many of its single locks at a time."""
 RESOLUTIONS_AT_ONCE_MAX: Final = 2
 """Pieces of flushed intents that one node resolves at a time while no request waits for them."""
 RESOLUTION_ENTRY_MS: Final = 20

@@ -192,8 +192,8 @@ class FlushedIntents:
                 found.append((position, intent))
         return found
 
-    # Resolution. Locks need none, and stay until ``delete``. But single intents are resolved in the order of their
-    # positions, whatever their kind, if any of them may have a value.
+    # Resolution. Locks need none, and stay until ``delete``. But where single intents may have values, a batch
+    # takes the single locks among these too.
 
     def batch_among(self, store: Store, spans: Sequence[Span], is_backward: bool, blocks: int = 1) -> Batch:
         """Return the first or the last unresolved intents in a scan's spans, for a log entry of so many blocks."""
@@ -210,15 +210,28 @@ class FlushedIntents:
         return Batch(self._singles_at(store, positions), [])
 
     def skip_resolved(self, store: Store, start: bytes, end: bytes | None) -> None:
-        """Find the first unresolved intents of the replica's range [start, end), so that later reads begin there.
+        """Find the committed transaction's first unresolved values in the replica's range, so that reads begin there.
 
-        If there are none, ``has_values`` is then False.
+        If there are none, ``has_values`` is then False, though for many single locks only after further calls.
         """
         first = Cursor(store, self.values).first_from(start)
         self.values.first = first if first < (end or LAST) else LAST
         if self.has_single_values:
-            self._first_single = self.first_single_in(store, start, end) or LAST
+            self._first_single = self._after_single_locks(store, start, end)
             self.has_single_values = self._first_single != LAST
+
+    def _after_single_locks(self, store: Store, start: bytes, end: bytes | None) -> bytes:
+        """Return the position of the first single value, or of a lock if many precede that; ``LAST``: there is none.
+
+        A leader that has seen only locks come deletes them without a log entry. A follower that has restarted doesn't
+        know that there are only locks. If it didn't look for itself, it would wait for their resolution for ever.
+        """
+        locks_left = limits.SKIPPED_LOCKS_MAX
+        for key, intent in self._scan(store, [(start, end or LAST)], False):
+            if has_write(intent) or not locks_left:
+                return key[_POSITION_AT:]
+            locks_left -= 1
+        return LAST
 
     def delete(self, store: Store, start: bytes, end: bytes | None) -> None:
         """Delete all intents in [start, end) at once, and have the store reclaim their space."""
