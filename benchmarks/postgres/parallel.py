@@ -6,6 +6,8 @@ The aggregate reads a table of orders, and the join a tenth as many customers to
 for max_parallel_workers_per_gather. The times are the medians of five pairs of runs. Processor time is that of all
 nodes, their servers and the workers. A further run under EXPLAIN ANALYZE counts each process's rows.
 
+Each query runs with the servers' cache, and past it, as a table does that is too large for the cache.
+
 The run fails if two answers differ, or if a plan gets no workers, as with fewer than about 400,000 rows.
 """
 
@@ -34,7 +36,7 @@ TABLES: Final = (
 )
 """The transaction that makes the tables fills them, so that the rows go to the store in bulk."""
 QUERIES: Final = {
-    "aggregate": "SELECT customer % 100, count(*), sum(cents), max(note) FROM orders GROUP BY 1 ORDER BY 1",
+    "aggregate": "SELECT cents % 100, count(*), sum(customer), max(note) FROM orders GROUP BY 1 ORDER BY 1",
     "hash join": """SELECT region, count(*), sum(cents) FROM orders o JOIN customers c ON c.id = o.customer
         GROUP BY region ORDER BY region""",
 }
@@ -104,6 +106,9 @@ def main(parser: argparse.ArgumentParser) -> str | None:
             session.execute("ANALYZE")
             meter.read_when_quiet(SETTLE_S_MAX, glance_s=2)
             rest([meter], 3)
-            print(f"With {options.rows:,} orders:")
-            faults = [compare(session, meter, title, options.workers) for title in QUERIES]
+            faults = []
+            for uses_cache, source in ((False, "past the cache"), (True, "with the cache")):
+                print(f"{options.rows:,} orders, {source}:")
+                session.execute(f"SET ourodb.use_cache = {uses_cache}")
+                faults += [compare(session, meter, title, options.workers) for title in QUERIES]
     return "\n".join(filter(None, faults)) or None

@@ -18,6 +18,8 @@ STEP_S = 10
 """The tester cancels a step after twice this time."""
 DATABASE = "isolation_regression"
 SERIALIZABLE = re.compile(r"^(?!#).*serializable", re.MULTILINE | re.IGNORECASE)
+RESULT = re.compile(r"^(-[-+]*\n)(.*?)(?=^\(\d+ rows?\)$)", re.MULTILINE | re.DOTALL)
+"""The line below a result's head, and its rows."""
 DIFFERING = {
     "deadlock-parallel": "takes advisory locks in parallel workers, which are refused while all nodes serve",
     "drop-index-concurrently-1": "prints a plan",
@@ -45,6 +47,16 @@ def expected_of(spec: Path) -> list[str]:
     return [file.read_text() for file in (folder / f"{spec.stem}.out", *folder.glob(f"{spec.stem}_?.out"))]
 
 
+def without_row_order(printed: str) -> str:
+    """Sort the rows of each step that has no ORDER BY. Parallel workers give them in any order, in PostgreSQL too."""
+
+    def sort_rows(result: re.Match[str]) -> str:
+        return result[1] + "".join(sorted(result[2].splitlines(keepends=True)))
+
+    steps = re.split(r"(?m)^(?=step )", printed)
+    return "".join(step if "order by" in step.lower() else RESULT.sub(sort_rows, step) for step in steps)
+
+
 def run_tester(server: Server, spec: Path) -> str:
     """Run a spec under the stock isolationtester. While all nodes serve, each of its sessions gets the next server."""
     libraries = Path(call(PROGRAMS / "pg_config", "--pkglibdir").strip())
@@ -54,6 +66,8 @@ def run_tester(server: Server, spec: Path) -> str:
         address = {"PGHOST": "127.0.0.1", "PGPORT": str(port)} if port else {}
         printed = server.client(spec.stem, command, variables | address, TEST_S, script=spec)
     expected = expected_of(spec)
+    if server.is_parallel:
+        printed, *expected = map(without_row_order, [printed, *expected])
     return PASSED if printed in expected else "\n".join(difference(expected[0], printed))
 
 

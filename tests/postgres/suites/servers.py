@@ -46,12 +46,14 @@ class Server:
 
     Attributes:
         urls: one for each server, while all nodes serve; else only ``url``.
+        is_parallel: its settings force parallel plans.
         faults: crashes, and whatever else fails a run beside its figures.
     """
 
-    def __init__(self, url: str, urls: Sequence[str] = ()) -> None:
+    def __init__(self, url: str, urls: Sequence[str] = (), *, is_parallel: bool = False) -> None:
         self.url = url
         self.urls = urls or [url]
+        self.is_parallel = is_parallel
         self.faults: list[str] = []
         self._witness = self._wait_for_connection()
 
@@ -206,7 +208,9 @@ def own_nodes(
             if all_serve:
                 ring.let_all_serve()
             urls = [ring.postgres_url(node=node.number) for node in ring.nodes if all_serve]
-            server = Server(ring.postgres_url() + "&load_balance_hosts=random" * all_serve, urls)
+            server = Server(
+                ring.postgres_url() + "&load_balance_hosts=random" * all_serve, urls, is_parallel=is_parallel
+            )
             yield server
             for (name,) in server.execute("SELECT datname FROM pg_database WHERE datallowconn"):
                 server.compare_schemas(name)

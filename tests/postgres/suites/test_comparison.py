@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from tests.postgres.suites.isolation import without_row_order
 from tests.postgres.suites.statements import compare
 from tests.postgres.suites.verdicts import PASSED, chosen, judge_tests
 
@@ -28,6 +29,15 @@ def kinds(script, plain, ours):
 )
 def test_each_difference_has_its_kind(statement, ours, kind):
     assert kinds(statement, f"{statement}\n 1\n 2\n", f"{statement}\n{ours}") == [kind]
+
+
+@pytest.mark.parametrize(
+    ("query", "rows", "is_same"),
+    [("TABLE t", "2\n1", True), ("TABLE t", "2\n2", False), ("TABLE t ORDER BY a", "2\n1", False)],
+)
+def test_forced_parallel_plans_may_change_only_an_order_that_no_step_asks_for(query, rows, is_same):
+    ours, plain = (without_row_order(f"step s: {query};\na\n-\n{one}\n(2 rows)\n") for one in (rows, "1\n2"))
+    assert (ours == plain) == is_same
 
 
 def test_statements_after_a_lost_connection_differ():
