@@ -2,7 +2,8 @@
 
 A question goes to the leader. If the leader lacks the history of a read, or is damaged, it names its position, and the
 others are asked. It does the same for a long scan, if this node's replica has applied as much: the rows then cross no
-link. To ask twice does no harm. If the range's bounds change, the caller divides its work anew.
+link. Likewise, only the first of an index scan's long gets needs the leader. To ask twice does no harm. If the range's
+bounds change, the caller divides its work anew.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from ourodb.replication.kv.messages.read_messages import (
     encode,
 )
 from ourodb.replication.kv.replica.read_server import SeatReadServer
-from ourodb.replication.kv.replica.versions import is_long
+from ourodb.replication.kv.replica.versions import is_long, is_long_get
 from ourodb.replication.peers import RequestClass
 from ourodb.replication.ranges.client.requests import RETRY_MS, RangeClient
 
@@ -61,6 +62,18 @@ class LeftScan:
         )
 
 
+class ClearRange:
+    """A leader's word that no intent in its range is in the way of a moment, and its log position at that time."""
+
+    def __init__(self, since: int, at_us: int, position: tuple[int, int]) -> None:
+        self._since = since
+        self._at_us = at_us
+        self.position = position
+
+    def covers(self, since: int, item: Get) -> bool:
+        return since == self._since and item.at_us == self._at_us and is_long_get(item)
+
+
 class KnownLeader:
     """What a gateway has heard of one range's leaders.
 
@@ -69,12 +82,14 @@ class KnownLeader:
         index: the index of the last entry that a write was acknowledged with.
         tenure: the term and ``Reply.tenure`` for which it has last begun an era.
         left: the last scan that a leader has left to this node, until this node's replica fails a question.
+        clear: the same for long gets.
     """
 
     def __init__(self) -> None:
         self.term = self.index = 0
         self.tenure = (0, 0)
         self.left: LeftScan | None = None
+        self.clear: ClearRange | None = None
 
 
 class SeatRanges:
@@ -224,9 +239,17 @@ class SeatRequest:
         """The nodes that lack the history, or are damaged."""
 
     def start(self) -> None:
-        item, left = self._item, self._ranges.known_leader(self._range.id).left
+        item, known = self._item, self._ranges.known_leader(self._range.id)
+        left, clear = known.left, known.clear
         if left is not None and isinstance(item, Scan) and left.covers(self._range.since, item):
             self._read_here(left.position)
+        elif (
+            clear is not None
+            and isinstance(item, Get)
+            and clear.covers(self._range.since, item)
+            and clear.position[0] <= self._applied_here()
+        ):
+            self._read_here(clear.position)
         else:
             self._ask(self._client.choose_node(self._range, NodeId(0)))
 
@@ -243,6 +266,9 @@ class SeatRequest:
         item = self._item
         if self._tries or not isinstance(item, Scan) or not is_long(item) or not self._ranges.clock.era:
             return 0
+        return self._applied_here()
+
+    def _applied_here(self) -> int:
         own = self._client.range_store.replicas.get(self._range.id)
         return own.applied if own is not None and own.can_give else 0
 
@@ -369,9 +395,18 @@ class SeatRequest:
         known = self._ranges.known_leader(self._range.id)
         known.term = max(known.term, answer.term)
         if self._asked == self._client.peers.me and answer.outcome not in (DONE, HIDDEN):
-            known.left = None
+            known.left = known.clear = None
+        if answer.is_range_clear and self._asked != self._client.peers.me and self._ranges.clock.era:
+            self._note_clear(known, (answer.index, answer.term))
         if isinstance(self._item, Advance) and not self._ranges.clock.era:
             known.index = max(known.index, answer.index)
+
+    def _note_clear(self, known: KnownLeader, position: tuple[int, int]) -> None:
+        """Keep the first position for a moment. In a busy range, this node's replica may never reach the latest."""
+        item = self._item
+        assert isinstance(item, Get)
+        if known.clear is None or not known.clear.covers(self._range.since, item):
+            known.clear = ClearRange(self._range.since, item.at_us, position)
 
     def _redirect(self, leader: NodeId, pause_ms: int) -> None:
         client = self._client

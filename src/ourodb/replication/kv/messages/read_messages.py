@@ -190,6 +190,8 @@ class ReadReply(msgspec.Struct, array_like=True, gc=False):
             times.
         writers: for a proxy, which gets the invalidations of all seats: the seat of each.
         ended_seats: the forwarded seats that must not get this answer.
+        is_range_clear: the leader's answer to a long ``Get`` only. No key of the range has an intent from before the
+            moment, so a replica that has applied ``index`` may answer further reads as of it. 0.5.0 ignores it.
     """
 
     outcome: ReadOutcome
@@ -207,6 +209,7 @@ class ReadReply(msgspec.Struct, array_like=True, gc=False):
     invalidations: list[tuple[int, bytes]] = []
     writers: list[int] | None = None
     ended_seats: tuple[int, ...] = ()
+    is_range_clear: bool = False
 
 
 Item = Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest

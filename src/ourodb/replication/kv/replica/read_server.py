@@ -57,7 +57,7 @@ from ourodb.replication.kv.replica.leader_step import intents_of
 from ourodb.replication.kv.replica.load_meters import LoadMeter
 from ourodb.replication.kv.replica.lock_server import LockServer
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_POSITION, OracleHost
-from ourodb.replication.kv.replica.versions import EVER_US, Versions
+from ourodb.replication.kv.replica.versions import EVER_US, Versions, is_long_get
 from ourodb.replication.messages import NotKept, encode_failure
 from ourodb.replication.peers import Peers
 from ourodb.replication.ranges.replica.clearing import clearing
@@ -330,6 +330,8 @@ class SeatReadServer:
             elif (wait := versions.get(item, answer)) is not None:
                 self._ports.store.fetch(DATA, wait.key, partial(self._on_disk_read, replica, question, done))
                 return
+            elif not question.index and is_long_get(item):
+                answer.is_range_clear = self._is_range_clear(replica, item.at_us)
             if intents_of(replica).flushed and answer.outcome == DONE:
                 met = intents_met(self._ports.store, replica, item, answer)
         except NotKept:
@@ -345,6 +347,18 @@ class SeatReadServer:
             last_key = next((each[2] for each in met if each[2]), b"")
             pushed = partial(self._on_pushed, question, answer, last_key, done)
             drive(push_all(self._resolver, replica, met), pushed)
+
+    def _is_range_clear(self, replica: RangeReplica, at_us: int) -> bool:
+        """Whether a scan of the leader's whole range as of a moment would have to wait for no intent.
+
+        A commit places its intents before it gets its time. So every commit up to the moment is then in the applied
+        log, as rows or as flushed intents, which each replica checks for itself.
+        """
+        whole = Scan(replica.range.start, replica.range.end or b"\xff", at_us, False, 0, 0, False, False)
+        table = replica.row_locks
+        return self._hidden_span(replica, whole) is None and (
+            table is None or not _meets_unlogged(table, whole)
+        )
 
     def _checked(self, item: Scan) -> CheckedSpans:
         """Return the spans that earlier requests of the same serializable check have found unchanged on this node.

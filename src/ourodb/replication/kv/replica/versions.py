@@ -40,6 +40,11 @@ def is_long(item: Scan) -> bool:
     return item.rows_max * limits.LONG_SCAN_PARTS >= limits.GATEWAY_SCAN_KEYS_MAX and not item.spans
 
 
+def is_long_get(item: Get) -> bool:
+    """Whether it has so many keys that more such requests as of its moment are likely to follow."""
+    return len(item.positions) * limits.LONG_SCAN_PARTS >= limits.GATEWAY_GET_KEYS_MAX and not item.is_newest
+
+
 class Versions:
     """A replica's keys as of a snapshot timestamp. It is valid only until the caller waits, since writes then go on.
 
@@ -168,19 +173,27 @@ class Versions:
         scans = scans_of(self._rows.store, dead_spans, parts, is_long(item), item.is_backward)
         pairs, key_cost = next(scans, _NO_SCAN)
         copied_up_to_us = 0 if has_times else at_us
+        is_changed = False
         while pairs is not None:
-            keys_max = (keys_left + key_cost - 1) // key_cost
-            piece, copied, passed, pair = copy_rows(pairs, copied_up_to_us, rows_max - rows, keys_max, room)
-            cells.append(piece)
-            rows, room = rows + copied, room - len(piece) + 8 * copied
-            keys_left -= passed * key_cost
+            if is_changed:
+                # Changed rows mostly come in runs, and ``copy_rows`` would stop at once at each of them.
+                passed, pair = 0, next(pairs, None)
+            else:
+                keys_max = (keys_left + key_cost - 1) // key_cost
+                piece, copied, passed, pair = copy_rows(
+                    pairs, copied_up_to_us, rows_max - rows, keys_max, room
+                )
+                cells.append(piece)
+                rows, room = rows + copied, room - len(piece) + 8 * copied
+                keys_left -= passed * key_cost
             if pair is None:
                 pairs, key_cost = next(scans, _NO_SCAN)
                 continue
             stored_key, record = pair
             if not passed or (rows < rows_max and room > 0 and keys_left > 0):
                 keys_left -= key_cost
-                if self._is_newer(record):
+                is_changed = self._is_newer(record)
+                if is_changed:
                     work = self._history_work()
                     record = self._old_record(stored_key, record, item.is_backward) or b""
                     keys_left -= self._history_work() - work
