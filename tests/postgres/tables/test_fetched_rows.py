@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from tests.postgres.rings import counted_by
 from tests.postgres.tables.sessions import outcome, requests_of, run
 
 TABLE = """CREATE TABLE t (id int PRIMARY KEY, rising int, rough int, scattered int, n int);
@@ -19,7 +20,7 @@ def queries(rows):
     ]
 
 
-@pytest.mark.parametrize(("ours", "rows"), [("url", 4_500), ("tiny_url", 90)])
+@pytest.mark.parametrize(("ours", "rows"), [("url", 18_000), ("tiny_url", 150)])
 def test_rows_behind_an_index_are_those_of_the_snapshot(request, plain_url, connect, ours, rows):
     answers = []
     for url in (request.getfixturevalue(ours), plain_url):
@@ -33,9 +34,40 @@ def test_rows_behind_an_index_are_those_of_the_snapshot(request, plain_url, conn
         run(writer, "DELETE FROM t WHERE id % 5 = 0")
         run(writer, f"INSERT INTO t SELECT i, i, i, i, -2 FROM generate_series(7, {rows}, 7) i")
         assert [run(reader, query) for query in queries(rows)] == before
-        run(reader, "COMMIT")
+        run(reader, "COMMIT; BEGIN; UPDATE t SET n = -3, scattered = scattered / 2 WHERE id % 11 = 0")
+        run(reader, "DELETE FROM t WHERE id % 13 = 0")
         answers.append(before + [run(reader, query) for query in queries(rows)])
     assert answers[0] == answers[1]
+
+
+def test_a_cursor_turns_among_sorted_rows_and_meets_wide_ones(tiny_url, plain_url, connect):
+    """Runs of wide rows take far more memory than the narrow ones before them suggest."""
+    moves = ["FORWARD 20", "BACKWARD 9", "FORWARD 150", "BACKWARD 30", "FORWARD ALL", "BACKWARD ALL"]
+    answers = []
+    for session in (connect(tiny_url), connect(plain_url)):
+        run(
+            session,
+            f"""CREATE TABLE t (id int PRIMARY KEY, n int UNIQUE, note text); {BY_INDEX};
+            INSERT INTO t SELECT n * 37 % 200, n, repeat('x', (n % 50 > 15)::int * 1900)
+            FROM generate_series(0, 199) n;
+            BEGIN; DECLARE c SCROLL CURSOR FOR SELECT * FROM t WHERE n >= 0 ORDER BY n""",
+        )
+        answers.append([run(session, f"FETCH {move} FROM c") for move in moves])
+    assert answers[0] == answers[1]
+
+
+def test_only_a_whole_scan_of_scattered_rows_fetches_them_ahead(url, postgres_node, connect):
+    session, rows = connect(url), 14_000
+    run(session, f"{TABLE.format(rows=rows)}; {BY_INDEX}")
+
+    def reads_all(rest):
+        before = counted_by(postgres_node.nodes[0], "postgres_keys_read")
+        run(session, f"BEGIN; DECLARE c CURSOR FOR SELECT n FROM t ORDER BY {rest}; MOVE 6000 IN c; COMMIT")
+        return counted_by(postgres_node.nodes[0], "postgres_keys_read") - before >= 2 * rows
+
+    run(session, "SET enable_sort = off")
+    assert reads_all("scattered")
+    assert not any(map(reads_all, ["rising", "rising DESC", "scattered LIMIT 7000"]))
 
 
 def test_requests_grow_by_the_thousand_rows(url, connect):

@@ -34,6 +34,8 @@ enum {
     BATCH_PARENTS_MAX = BOUND(128, 3), /* Parents in a delete's batch. Their children should fit one page. */
     PREFETCH_BYTES_MAX = BOUND(8 << 20, 64 << 10),
     ROW_BUFFER_BYTES = PREFETCH_BYTES_MAX / 8,
+    SORTED_FETCH_BYTES = BOUND(16 << 20, 2 << 10), /* Scattered rows that a scan means to fetch in key order. */
+    SORTED_FETCH_MEMORY_BYTES_MAX = BOUND(2 * SORTED_FETCH_BYTES, 32 << 10), /* If they take more, it gives that up. */
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
     PROVISIONAL_ROWS_MAX = BOUND(32, 4),   /* The last kept rows that can still be discarded. */
 };

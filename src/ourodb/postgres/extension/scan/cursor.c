@@ -13,6 +13,7 @@
 #include "../transaction/cached_reads.h"
 #include "../transaction/long_handles.h"
 #include "skip_scans.h"
+#include "sorted_fetch.h"
 
 #include "access/htup_details.h"
 #include "miscadmin.h"
@@ -54,6 +55,8 @@ void cursor_close(Cursor *cursor) {
 
 static void drop_page(Cursor *cursor) {
     cursor->count = cursor->kept_from = cursor->fetched = cursor->position = cursor->judged = 0;
+    cursor->cache_hits = 0;
+    cursor->has_all_rows = false;
     MemoryContextReset(cursor->page_memory);
 }
 
@@ -197,7 +200,34 @@ static void prefetch_spans(Cursor *cursor) {
     scratch_end();
 }
 
+/* Whether the plan will take all rows behind the entries, and only reads them. Then a page may grow very large. */
+static bool may_sort_fetches(const Cursor *cursor) {
+    const ScanPlan *plan = &cursor->plan;
+    return cursor->row_space.data && !cursor->skips_rows && plan->expected_rows > 0 && plan->keeping == KEEP_NONE;
+}
+
+static bool is_sorted_page(const Cursor *cursor) { return cursor->count > PAGE_ROWS_MAX && may_sort_fetches(cursor); }
+
+/* Adds the span's next entries to the page, up to this count. */
+static void extend_page(Cursor *cursor, int count_max) {
+    bool is_backward = ScanDirectionIsBackward(cursor->direction);
+    if (span_is_empty(cursor->rest) || cursor->count == 0 || cursor->count >= count_max) return;
+    cursor->page = memcpy(palloc_array(Pair, count_max), cursor->page, cursor->count * sizeof(Pair));
+    while (cursor->count < count_max && !span_is_empty(cursor->rest) && sorted_fetch_has_room()) {
+        CHECK_FOR_INTERRUPTS();
+        Pair *entries;
+        int wanted = Min(count_max - cursor->count, PAGE_ROWS_MAX);
+        int count = skip_scan_read(&cursor->search, cursor->view, &cursor->rest, is_backward, wanted, &entries);
+        /* The transaction's own entries come on top of the wanted ones. */
+        if (count > count_max - cursor->count) cursor->page = repalloc_array(cursor->page, Pair, cursor->count + count);
+        for (int i = 0; i < count; i++) cursor->page[cursor->count++] = entries[i];
+    }
+}
+
 static void scan_rest(Cursor *cursor) {
+    /* Sorting would only slow down a scan whose rows are in the cache. */
+    bool sorts = may_sort_fetches(cursor) && cursor->cache_hits < cursor->fetched * 3 / 4;
+    int sorted_rows = sorts ? sorted_fetch_size((Rows){cursor->rows, cursor->fetched}) : 0;
     /* The rest may point into the page that goes. */
     MemoryContextReset(cursor->rows_memory);
     Span rest = span_copy(cursor->rows_memory, cursor->rest);
@@ -207,6 +237,7 @@ static void scan_rest(Cursor *cursor) {
     if (!span_is_empty(cursor->rest))
         cursor->count =
             skip_scan_read(&cursor->search, cursor->view, &cursor->rest, is_backward, cursor->page_rows, &cursor->page);
+    extend_page(cursor, sorted_rows);
     if (span_is_empty(cursor->rest)) enter_span(cursor, cursor->span + cursor->direction);
 }
 
@@ -283,9 +314,17 @@ static void fetch_rows(Cursor *cursor) {
     Row *rows = cursor->rows + cursor->fetched;
     int count = Min(cursor->count - cursor->fetched, BATCH_KEYS_MAX);
     uint64 misses = cache_counts.misses;
-    if (cursor->row_space.data ? !cursor->skips_rows : cursor->search.is_of_points)
+    uint64 hits = cache_counts.hits;
+    if (cursor->fetched == 0 && is_sorted_page(cursor)) {
+        /* These values must outlast the batch. */
+        MemoryContextSwitchTo(cursor->page_memory);
+        cursor->has_all_rows = sorted_fetch(cursor->view, (Rows){rows, cursor->count});
+        MemoryContextSwitchTo(cursor->rows_memory);
+    }
+    if (cursor->row_space.data ? !cursor->skips_rows && !cursor->has_all_rows : cursor->search.is_of_points)
         count = transaction_get_some(cursor->view, rows, count);
     cursor->pace.has_missed |= cache_counts.misses != misses;
+    cursor->cache_hits += cache_counts.hits - hits;
     cursor->kept_from = cursor->fetched;
     cursor->fetched += count;
     activity_count_rows(cursor->table, ROWS_READ, count);
@@ -322,6 +361,8 @@ static pg_noinline const Row *find_next(Cursor *cursor, ScanDirection direction)
         else if (cursor->plan.skip_locked && cursor->position >= cursor->judged) skip_locked(cursor);
         else cursor->current = &cursor->rows[cursor->position++];
     }
+    /* A scan lives until its plan ends, and an Append may have a thousand that are done. */
+    if (!cursor->current && is_sorted_page(cursor)) drop_page(cursor);
     MemoryContextSwitchTo(caller);
     return cursor->current;
 }

@@ -83,10 +83,12 @@ struct Cursor {
     Pair *page;        /* What the search found. */
     Row *rows;         /* The row for each pair of the page. */
     int count;
-    int fetched;   /* How many of the rows have been read. */
-    int kept_from; /* The values of earlier rows are freed. */
-    int position;  /* The position of the next row. */
-    int judged;    /* The rows before this position have passed `skip_locked`. */
+    int fetched;       /* How many of the rows have been read. */
+    int kept_from;     /* The values of earlier rows are freed. */
+    int position;      /* The position of the next row. */
+    int judged;        /* The rows before this position have passed `skip_locked`. */
+    int64 cache_hits;  /* How many of the rows have come from the cache. */
+    bool has_all_rows; /* The whole page's rows were read ahead, in key order (sorted_fetch.h). */
     const Row *current;
     bool is_provisional; /* The current row is kept after this mark, unless its pipeline rejects it. */
     uint64 ctid_mark;
