@@ -187,6 +187,36 @@ def test_a_slow_batch_turns_a_store_that_would_fit_into_memory_to_its_readers(
     assert store.get_all(DATA, others, limits.ANY_BYTES) == [values[key] for key in others]
 
 
+def test_large_pieces_are_read_in_batches_and_after_a_slow_one_are_read_ahead(
+    cold: ColdStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def read(keys: list[bytes], took_ns: int) -> int:
+        """Return how often the piece has had to wait."""
+        monkeypatch.setattr(time, "perf_counter_ns", itertools.count(0, took_ns).__next__)
+        records: list[bytes | None] = []
+        waits = 0
+        while not store.get_for_piece(keys, records):
+            cold.fetch(keys[-1])
+            records, waits = [], waits + 1
+            # What the threads have read is outdated by now.
+            values[keys[0]] = b"%d" % took_ns
+            cold.put({keys[0]: values[keys[0]]})
+        assert records == [values.get(key) for key in keys]
+        return waits
+
+    values = {key: key for key in KEYS[::2]}
+    cold.put(values)
+    cold.restart()
+    store, slow_ns, quick_ns = cold.store, 1_000_000_000, limits.DIRECT_GET_NS
+    store.reads.always_cold = False
+    monkeypatch.setattr(limits, "WARM_FILES_BYTES_MAX", 0)
+    assert store.reads.may_be_cold
+    assert read(KEYS, quick_ns) == 0
+    assert [read(KEYS[at:], slow_ns) for at in (1, 2, 2)] == [1, 1, 0]
+    assert [read(KEYS[at:], quick_ns) for at in (3, 4)] == [1, 0]
+    assert store.reads.laters == 0
+
+
 @pytest.mark.parametrize("reverse", [False, True])
 def test_slow_seeks_hold_up_the_store_until_the_pass_ends(
     cold: ColdStore, monkeypatch: pytest.MonkeyPatch, reverse: bool

@@ -9,6 +9,7 @@ from random import Random
 
 import pytest
 from rocksdict import Options, Rdict, RdictIter
+from tests.durability.folders import HandScheduler
 from tests.harness.native import twins
 
 from ourodb.backup.contents.merging import chunks_of
@@ -154,6 +155,25 @@ def test_a_few_long_values_get_no_file(count: int, tmp_path: Path) -> None:
         write_piece(store, use, piece, 1, 5)
         assert len(store.files()) == (count == limits.UNREAD_PIECE_KEYS_MIN)
         assert [key_of(key) for key, _ in store.scan(DATA, *WHOLE)] == keys
+
+
+def test_scattered_keys_of_a_cold_store_are_written_after_one_wait(tmp_path: Path) -> None:
+    keys, use = [at.to_bytes(2, "big") for at in range(1, 6_001)], TableUse(TABLE, 0, has_headers=False)
+    scheduler, piece = HandScheduler(), encode_piece(keys[::20], [b"new"] * 300)
+    with closing(RocksStore(tmp_path, scheduler)) as store:
+        use.past, use.dead_spans = Past(store, 1, 3_600), DeadSpans(store)
+        write_piece(store, use, encode_piece(keys, [b"old"] * len(keys)), 1, 5)
+        store.reads.always_cold = True
+        wait, fetched = write_piece(store, use, piece, 2, 5), []
+        store.fetch(DATA, wait.key, fetched.append)
+        scheduler.run_until(lambda: bool(fetched))
+        assert write_piece(store, use, piece, 2, 5) is None
+        for at_us, first in ((1, b"old"), (2, b"new")):
+            chunks = chunks_of(store, WHOLE, 1, at_us, has_pieces=True)
+            assert [value_of(record) for chunk in chunks for _, record in chunk] == [
+                first,
+                *[b"old"] * 19,
+            ] * 300
 
 
 def some_piece(random: Random) -> dict[bytes, bytes | None]:

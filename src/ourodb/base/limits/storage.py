@@ -129,6 +129,9 @@ COLD_NS: Final = 60_000_000_000
 WARM_FILES_BYTES_MAX: int = 256 * MIB
 """So small a store is soon in the page cache. Its slow gets are due to a busy processor."""
 
+PIECES_READ_AHEAD_MAX: Final = 1_024
+"""A store remembers for so many pieces that its reader threads have brought their keys into memory."""
+
 WARY_GETS: Final = 512
 """Gets that leave the disk to the reader threads, once direct ones were too slow."""
 

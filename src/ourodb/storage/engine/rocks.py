@@ -17,6 +17,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from itertools import chain, starmap
 from pathlib import Path
+from typing import cast
 
 import structlog
 from rocksdict import Checkpoint, WriteBatch, WriteOptions
@@ -196,6 +197,22 @@ class RocksStore:
                 if bytes_max < 0:
                     break
         return values
+
+    def get_for_piece(self, keys: list[bytes], records: list[bytes | None]) -> bool:
+        """Add the records of a large piece's further keys to those of its first.
+
+        Return False if reader threads must bring them into memory first. The caller then waits for the ``fetch`` of any
+        key, and tries again.
+        """
+        for start in range(len(records), len(keys), limits.MULTI_GET_KEYS_MAX):
+            if not self.reads.is_piece_warm(keys):
+                self.reads.read_ahead(keys, start)
+                return False
+            found = self.reads.get_many(
+                DATA, keys[start : start + limits.MULTI_GET_KEYS_MAX], self._pending[DATA]
+            )
+            records += cast("list[bytes | None]", found)
+        return True
 
     def fetch(self, family: int, key: bytes, done: OnRead) -> None:
         self.reads.fetch(family, key, done)

@@ -17,6 +17,7 @@ says when they have taken their share of a pass (``is_held_up``).
 from __future__ import annotations
 
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -37,6 +38,10 @@ from ourodb.storage.engine.pairs import forward
 from ourodb.storage.engine.readers import OnRead, Readers
 from ourodb.storage.engine.row_cache import RowCache
 from ourodb.storage.read.frozen import FrozenEngine
+
+
+def _ignore(result: object) -> None:
+    """Drop what was read ahead. The loop reads the key again, and then meets any error itself."""
 
 
 class RocksReads:
@@ -67,6 +72,10 @@ class RocksReads:
         self.is_held_up = False
         self._sought_ns = 0
         """What the seeks of this pass have taken beyond the time of warm ones."""
+        self._are_batches_slow = False
+        """A batch of gets has met the disk, and no piece that was read ahead since has been quick."""
+        self._read_ahead: deque[tuple[bytes, bytes]] = deque(maxlen=limits.PIECES_READ_AHEAD_MAX)
+        """The first and the last key of the latest pieces that the reader threads have read ahead."""
         self._wary_gets = 0
         """So many more gets don't touch the disk."""
         self.fetching: dict[bytes, object] = {}
@@ -101,7 +110,30 @@ class RocksReads:
         most_ns = limits.DIRECT_CREDIT_NS_MAX + len(keys) * limits.COLD_GET_NS
         if self._files_bytes > limits.WARM_FILES_BYTES_MAX and time.perf_counter_ns() - started_ns > most_ns:
             self._note_cold()
+            self._are_batches_slow = True
         return values
+
+    def is_piece_warm(self, keys: list[bytes]) -> bool:
+        """Whether the loop may read the keys of a large piece in batches, even while ``may_be_cold``.
+
+        Single gets that may answer LATER cost several times as much as batches, and a replica begins the piece anew
+        after each wait. So it goes by batches until one is slow. From then on it has each piece ``read_ahead`` first.
+        """
+        return not (self._are_batches_slow or self.always_cold) or (keys[0], keys[-1]) in self._read_ahead
+
+    def read_ahead(self, keys: list[bytes], start: int) -> None:
+        """Have the reader threads bring a piece's keys from an index on into memory. A later ``fetch`` ends later."""
+        readers = self._started_readers()
+        most_ns = limits.DIRECT_CREDIT_NS_MAX + (len(keys) - start) * limits.DIRECT_GET_NS
+        for key in keys[start:-1]:
+            readers.read(key, _ignore)
+        readers.read(
+            keys[-1], partial(self._on_read_ahead, keys[0], keys[-1], time.perf_counter_ns() + most_ns)
+        )
+
+    def _on_read_ahead(self, first: bytes, last: bytes, quick_until_ns: int, result: object) -> None:
+        self._read_ahead.append((first, last))
+        self._are_batches_slow = time.perf_counter_ns() > quick_until_ns
 
     def _note_cold(self) -> None:
         self.may_be_cold, self._cold_until_ns = True, time.perf_counter_ns() + limits.COLD_NS
@@ -148,10 +180,13 @@ class RocksReads:
 
     def fetch(self, family: int, key: bytes, done: OnRead) -> None:
         assert family == DATA, "no other family answers LATER"
+        mark = self.fetching.setdefault(key, object())
+        self._started_readers().read(key, partial(self._on_fetched, key, mark, done))
+
+    def _started_readers(self) -> Readers:
         if self._readers is None:
             self._readers = Readers(self._columns[DATA], self._scheduler.from_thread)
-        mark = self.fetching.setdefault(key, object())
-        self._readers.read(key, partial(self._on_fetched, key, mark, done))
+        return self._readers
 
     def _on_fetched(self, key: bytes, mark: object, done: OnRead, result: bytes | None | Exception) -> None:
         if self.fetching.get(key) is mark:

@@ -121,6 +121,9 @@ def _scanned(store: Store, keys: list[bytes]) -> tuple[list[bytes | None], bool]
 
 def _get_rest(store: Store, keys: list[bytes], records: list[bytes | None]) -> Wait | None:
     """Add the records of the further keys, unless some have to be fetched first."""
+    get_for_piece = getattr(store, "get_for_piece", None)
+    if get_for_piece is not None and len(keys) - len(records) >= limits.UNREAD_PIECE_KEYS_MIN:
+        return None if get_for_piece(keys, records) else Wait(keys[-1])
     cold: list[bytes] = []
     # Each wait begins the piece anew, so a large one fetches more at a time.
     most = limits.FETCHES_AT_ONCE_MAX * max(len(keys) // limits.OPEN_PIECE_KEYS_MAX, 1)
