@@ -48,7 +48,7 @@ MISTAKES = (
         "later_error_hides_duplicate",
         2248,
         "write/unique_checks.c",
-        "!is_about_a_row(geterrcode())",
+        "!error_is_about_a_row(geterrcode())",
         "(PLANTED || @)",
     ),
     Mistake(

@@ -255,6 +255,14 @@ HELD_PARENT = f"""
     {{}}
     B> SELECT FROM p, c WHERE p.id = 4 AND c.id = 4 FOR UPDATE NOWAIT; COMMIT
 """
+HELD_CHILD = f"""
+    {tables(40)}; ALTER TABLE c ADD FOREIGN KEY (p) REFERENCES p ON DELETE CASCADE ON UPDATE CASCADE; {{}}
+    B> BEGIN; SELECT FROM c WHERE id = 23 FOR UPDATE
+    {{}}
+    B> SELECT id FROM c FOR UPDATE SKIP LOCKED
+    B> COMMIT
+    TABLE c
+"""
 NEEDLESS_KEY = f"""
     {tables(0)}
     BEGIN; INSERT INTO p VALUES (7)
@@ -269,6 +277,9 @@ EARLY_LOCKS = {
     "parent of a new row": HELD_PARENT.format(
         "p", "INSERT INTO f SELECT -k, 1, k, k FROM generate_series(1, 6) k"
     ),
+    "later child": HELD_CHILD.format("", "DELETE FROM p"),
+    "later child of an update": HELD_CHILD.format("", "UPDATE p SET id = id + 100"),
+    "later child without an index": HELD_CHILD.format("DROP INDEX c_p_idx", "DELETE FROM p"),
     "repeated key": NEEDLESS_KEY.format(1),
     "written key": NEEDLESS_KEY.format(7),
 }

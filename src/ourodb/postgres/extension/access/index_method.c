@@ -163,6 +163,7 @@ static void start_search_for_conflicts(IndexScanDesc scan) {
         wanted.values[i] = scan->keyData[i].sk_argument;
         wanted.nulls[i] = scan->keyData[i].sk_flags & SK_ISNULL;
     }
+    if (entries_skip_search(scan->opaque, scan->indexRelation)) return;
     upserts_lock_ahead(scan->heapRelation, scan->indexRelation, &wanted);
     entries_find_conflicts(scan->opaque, scan->indexRelation, wanted.values, wanted.nulls, scan->keyData);
     /* The lock has waited for other writers, so the executor need not. */

@@ -142,6 +142,8 @@ static bool is_cheap(const FuncExpr *call) {
     case F_BTRIM_TEXT:
     case F_DATE_TIMESTAMP:
     case F_DATE_TRUNC_TEXT_TIMESTAMP:
+    case F_DATERANGE_DATE_DATE:
+    case F_DATERANGE_DATE_DATE_TEXT:
     case F_LEFT:
     case F_LOWER_TEXT:
     case F_MD5_TEXT:
@@ -151,6 +153,10 @@ static bool is_cheap(const FuncExpr *call) {
     case F_SUBSTR_TEXT_INT4_INT4:
     case F_SUBSTRING_TEXT_INT4:
     case F_SUBSTRING_TEXT_INT4_INT4:
+    case F_TSRANGE_TIMESTAMP_TIMESTAMP:
+    case F_TSRANGE_TIMESTAMP_TIMESTAMP_TEXT:
+    case F_TSTZRANGE_TIMESTAMPTZ_TIMESTAMPTZ:
+    case F_TSTZRANGE_TIMESTAMPTZ_TIMESTAMPTZ_TEXT:
     case F_UPPER_TEXT: return true;
     default: return call->funcformat == COERCE_EXPLICIT_CAST || call->funcformat == COERCE_IMPLICIT_CAST;
     }

@@ -114,7 +114,7 @@ static bool find_readers(PlanState *node, Readers *readers) {
 int64 run_ahead_rows(PlanState *root, PlanState *node, int64 fetched_count) {
     if (node == root) return fetched_count;
     check_stack_depth();
-    Readers readers = {root, fetched_count, node};
+    Readers readers = {root, fetched_count, .sought = node};
     find_readers(root, &readers);
     return Max(1, readers.rows);
 }
@@ -130,13 +130,14 @@ int64 run_ahead_fetched_count(PlanState *root) {
 typedef struct {
     PlanState *root;
     PlanState *ahead;
+    bool draws_ahead; /* The calls of nextval() may lie in that node, and then nowhere else. */
     PlanState *parent;
     bool is_inside;   /* The search is in the node that would run ahead. */
     bool is_streamed; /* And the rows that it sees there come one by one, between the rest of the plan's work. */
 } Search;
 
 /* Clocks and random numbers are volatile, but no value of theirs could prove when it was computed. The numbers of a
- * sequence keep their order as long as all calls stay behind.
+ * sequence keep their order as long as all calls stay behind, or all run ahead.
  */
 static bool has_effects(Oid function, void *search) {
     switch (function) {
@@ -145,7 +146,7 @@ static bool has_effects(Oid function, void *search) {
     case F_RANDOM_:
     case F_UUIDV4:
     case F_UUIDV7_: return false;
-    case F_NEXTVAL: return ((Search *)search)->is_inside;
+    case F_NEXTVAL: return ((Search *)search)->is_inside != ((Search *)search)->draws_ahead;
     default: return func_volatile(function) == PROVOLATILE_VOLATILE;
     }
 }
@@ -274,7 +275,14 @@ static bool plan_has_effects(PlanState *node, Search *above) {
 
 bool run_ahead_is_harmless(PlanState *root, PlanState *node) {
     scratch_begin();
-    bool is_harmless = !plan_has_effects(root, &(Search){root, node});
+    bool is_harmless = !plan_has_effects(root, &(Search){.root = root, .ahead = node});
     scratch_end();
     return is_harmless;
+}
+
+bool run_ahead_only_draws_numbers(PlanState *root, PlanState *node) {
+    scratch_begin();
+    bool has_others = plan_has_effects(root, &(Search){root, node, .draws_ahead = true});
+    scratch_end();
+    return !has_others;
 }

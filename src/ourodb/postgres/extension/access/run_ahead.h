@@ -18,3 +18,6 @@ int64 run_ahead_fetched_count(PlanState *root);
 
 /* Whether the rest of the plan can neither notice that the node has given its rows early, nor change these rows. */
 bool run_ahead_is_harmless(PlanState *root, PlanState *node);
+
+/* The same, except that the node may draw numbers from sequences. Only a statement that fails then leaves a wider gap. */
+bool run_ahead_only_draws_numbers(PlanState *root, PlanState *node);

@@ -15,6 +15,7 @@
 #include "look_ahead.h"
 #include "methods.h"
 #include "parallel_scans.h"
+#include "upserts.h"
 
 #include "access/tableam.h"
 #include "executor/executor.h"
@@ -283,6 +284,7 @@ static void visit(PlanState *node, Descent descent) {
     }
     Walk walk = {node->state->es_subplanstates, descend(node, descent)};
     if (!IsA(node, AppendState)) walk.descent.plan.lock_buffer = lock_buffer_create(descent.root, node);
+    upsert_buffer_create(descent.root, node);
     if (IsA(node, NestLoopState)) {
         /* A join by a foreign key gives one row for each outer one. */
         Descent outer = walk.descent;

@@ -16,7 +16,8 @@
 
 /* Requests to the gateway. */
 enum {
-    BATCH_KEYS_MAX = BOUND(1000, 3),   /* Keys in one read, lock or claim. The gateway takes no more. */
+    BATCH_KEYS_MAX = BOUND(1000, 3),   /* Rows in a batch, and keys in one read. The gateway reads no more. */
+    BATCH_CLAIMS_MAX = BOUND(8000, 7), /* Keys and guards that a batch of rows claims in all its indexes. */
     CHUNK_BYTES = BOUND(64 << 10, 96), /* A long request goes to the socket in such parts. */
 };
 
@@ -31,7 +32,7 @@ enum {
     PREFILTER_CREDIT_MAX = BOUND(32, 2),
     PREFILTER_REST_ROWS = BOUND(1024, 3),
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),
-    BATCH_PARENTS_MAX = BOUND(128, 3), /* Parents in a delete's batch. Their children should fit one page. */
+    NOTED_PARENTS_MAX = BOUND(1 << 26, 40), /* The triggers of a table's further changed rows go one by one. */
     PREFETCH_BYTES_MAX = BOUND(8 << 20, 64 << 10),
     ROW_BUFFER_BYTES = PREFETCH_BYTES_MAX / 8,
     SORTED_FETCH_BYTES = BOUND(16 << 20, 2 << 10), /* Scattered rows that a scan means to fetch in key order. */
@@ -99,7 +100,8 @@ enum {
     CACHE_IDLE_KEYS_MAX = BOUND(64, 2),       /* A scan that has passed so many older ones removes them. */
     CACHE_HOLE_ROWS = BOUND(32, 2), /* A scan that meets so many holes, with fewer rows between them, joins them. */
     PENDING_SPANS_MAX = BOUND(128, 4),
-    NEIGHBOUR_ROWS = BOUND(1024, 8), /* Rows in the shortest request for neighbours. */
+    NEIGHBOUR_HOLES_MAX = BOUND(256, 3), /* No request for neighbours follows one with more misses. */
+    NEIGHBOUR_ROWS = BOUND(1024, 8),     /* Rows in the shortest request for neighbours. */
 };
 
 /* Huge pages. */

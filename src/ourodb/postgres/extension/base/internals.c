@@ -201,6 +201,14 @@ static const struct {
     BUILTIN(F_RI_FKEY_SETNULL_DEL, RI_FKey_setnull_del),
     BUILTIN(F_RI_FKEY_NOACTION_DEL, RI_FKey_noaction_del),
     BUILTIN(F_RI_FKEY_RESTRICT_DEL, RI_FKey_restrict_del),
+    BUILTIN(F_RI_FKEY_SETDEFAULT_DEL, RI_FKey_setdefault_del),
+    BUILTIN(F_RI_FKEY_CASCADE_UPD, RI_FKey_cascade_upd),
+    BUILTIN(F_RI_FKEY_SETNULL_UPD, RI_FKey_setnull_upd),
+    BUILTIN(F_RI_FKEY_NOACTION_UPD, RI_FKey_noaction_upd),
+    BUILTIN(F_RI_FKEY_RESTRICT_UPD, RI_FKey_restrict_upd),
+    BUILTIN(F_RI_FKEY_SETDEFAULT_UPD, RI_FKey_setdefault_upd),
+    /* rechecks.c: one request serves many rows. */
+    BUILTIN(F_UNIQUE_KEY_RECHECK, unique_key_recheck),
     /* large_objects.c: large objects follow the moment. */
     BUILTIN(F_LO_OPEN, be_lo_open),
     BUILTIN(F_LO_GET_OID, be_lo_get),

@@ -88,16 +88,18 @@ static Counted ask(Block *block, int64 wanted) { return ask_in(MyDatabaseId, blo
 NextNumber counter_take(Relation sequence) {
     Block *block = block_of(sequence);
     uint64 observations = gateway_observation_count();
-    bool is_recent = block->statement == GetCurrentStatementStartTimestamp() &&
-                     !TimestampDifferenceExceeds(block->time, GetCurrentTimestamp(), BLOCK_MS);
-    bool is_valid = is_recent && block->observations == observations;
+    bool is_of_statement = block->statement == GetCurrentStatementStartTimestamp();
+    bool is_valid = is_of_statement && block->observations == observations &&
+                    !TimestampDifferenceExceeds(block->time, GetCurrentTimestamp(), BLOCK_MS);
     if (block->left > 0 && (is_valid || is_cached(block))) {
         block->left--;
         block->last += block->options.seqincrement;
         return (NextNumber){block->last, .was_cached = is_cached(block), .last_value = block->last};
     }
-    /* After an early end, the next block will hardly last longer. */
-    int64 size = is_valid ? 2 * block->size : is_recent ? block->size - block->left : 1;
+    /* After an early end, the next block will hardly last longer. Nor will it be needed less: a statement of many rows
+     * pauses for each batch of checks, and must not begin again with single numbers.
+     */
+    int64 size = is_valid ? 2 * block->size : is_of_statement ? block->size - block->left : 1;
     block->size = Max(1, Min(size, COUNTED_NUMBERS_MAX));
     Counted counted = ask(block, is_cached(block) ? block->options.seqcache : block->size);
     block->last = counted.value.last_value;

@@ -169,6 +169,7 @@ static void *describe_index(Relation index) {
     layout->has_entries = !layout->holds_rows;
     layout->is_invalid = layout->has_entries && !form->indisvalid;
     layout->may_drift = index_may_drift(index);
+    layout->calls_users_code = layout->may_drift && !index_is_built_in(index);
     Relation table = RelationIdGetRelation(form->indrelid);
     layout->space = relation_space(layout->holds_rows ? table : index);
     SpaceDescriptor of_table = read_descriptor(table); /* Refuses an unknown format. */
@@ -188,6 +189,7 @@ static void *describe_table(Relation table) {
         if (of_index->holds_rows) layout->primary = of_index;
         if (of_index->has_entries && index->rd_index->indisready) layout->indexes = lappend(layout->indexes, of_index);
         layout->has_exclusion |= index->rd_index->indisexclusion;
+        layout->has_guards |= of_index->is_guarded;
         index_close(index, RowExclusiveLock);
     }
     return layout;
@@ -273,8 +275,8 @@ static bool compute_values(IndexLayout *layout, TupleTableSlot *slot, IndexValue
 bool layout_values(IndexLayout *layout, TupleTableSlot *slot, IndexValues *values) {
     Assert(layout->has_entries != layout->holds_rows);
     if (!layout->may_drift) return compute_values(layout, slot, values);
-    /* A function may settle the claims, and these may need this very executor. */
-    settle_claims();
+    /* A user's function may settle the claims, and these may need this very executor. */
+    if (layout->calls_users_code) settle_claims();
     Caller caller = owner_enter(layout->owner, layout->schema);
     bool is_indexed = compute_values(layout, slot, values);
     owner_leave(caller);

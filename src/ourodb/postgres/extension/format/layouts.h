@@ -26,14 +26,15 @@ typedef struct {
     Oid owner;
     Oid schema;
     Format format;
-    int payload_bytes; /* What follows the row's key in the value of each entry. */
-    Bytes space;       /* The keys' space: the table's, if the index holds the rows. */
-    bool has_entries;  /* It has entries in a space of its own. */
-    bool holds_rows;   /* It is a strict primary key, and its keys are those of the rows. */
-    bool is_strict;    /* It is unique, immediate and exact, so the claim of one key checks a row. */
-    bool is_guarded;   /* It has another constraint, which needs a lock on the values and a scan. */
-    bool is_invalid;   /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
-    bool may_drift;    /* Its expressions may come to give something else (index_drift.h). */
+    int payload_bytes;     /* What follows the row's key in the value of each entry. */
+    Bytes space;           /* The keys' space: the table's, if the index holds the rows. */
+    bool has_entries;      /* It has entries in a space of its own. */
+    bool holds_rows;       /* It is a strict primary key, and its keys are those of the rows. */
+    bool is_strict;        /* It is unique, immediate and exact, so the claim of one key checks a row. */
+    bool is_guarded;       /* It has another constraint, which needs a lock on the values and a scan. */
+    bool is_invalid;       /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
+    bool may_drift;        /* Its expressions may come to give something else (index_drift.h). */
+    bool calls_users_code; /* It may drift, and some function in its expressions isn't PostgreSQL's own. */
     bool is_btree;
     bool is_spread;   /* The keys of its space have buckets (keys.c). */
     bool has_weights; /* Some column has weights. */
@@ -58,6 +59,7 @@ typedef struct {
     IndexLayout *primary; /* The index that holds the rows, or NULL. */
     List *indexes;        /* The layouts with entries that writers maintain. */
     bool has_exclusion;
+    bool has_guards; /* Some index is guarded. */
     bool has_values_apart;
     bool is_spread;
 } TableLayout;

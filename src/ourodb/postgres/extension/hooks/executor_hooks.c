@@ -23,12 +23,14 @@
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/copying.h"
+#include "../write/rechecks.h"
 #include "../write/unique_checks.h"
 #include "kept_results.h"
 #include "parallel_workers.h"
 
 #include "access/table.h"
 #include "access/xact.h"
+#include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "tcop/pquery.h"
@@ -43,6 +45,20 @@ static bool is_opening_cursor(void) {
     return ActivePortal && ActivePortal->status == PORTAL_DEFINED && ActivePortal->name[0] != '\0';
 }
 
+/* Whether a query that begins now is that of a foreign key's trigger, and takes over the outer statement's claims. */
+static bool borrows_claims(void) { return current_statement->lends_claims && InNoForceRLSOperation(); }
+
+static void settle_outer_claims(void) {
+    if (borrows_claims()) return;
+    claims_settle();
+}
+
+static void pass_claims(Statement *from, Statement *to) {
+    to->claims = from->claims;
+    to->claim_count = from->claim_count;
+    from->claim_count = 0;
+}
+
 /* The moment follows ExecutorStart, which takes the plan's last locks. */
 static void on_start(QueryDesc *query, int flags) {
     if (parallel_worker_has_plan(query)) {
@@ -50,7 +66,7 @@ static void on_start(QueryDesc *query, int flags) {
         return;
     }
     /* A claim may wait for a commit, which this plan then has to see. */
-    claims_settle();
+    settle_outer_claims();
     CatalogVersion catalog = catalog_version_of(query->plannedstmt);
     bool begins_transaction = transaction_begin_moment();
     next_start(query, flags);
@@ -91,7 +107,9 @@ static Statement statement_of(QueryDesc *query) {
 }
 
 static void enter(Statement *statement) {
-    claims_settle();
+    settle_outer_claims();
+    statement->borrows_claims = borrows_claims();
+    if (statement->borrows_claims) pass_claims(current_statement, statement);
     statement->outer = current_statement;
     if (current_statement->of_rules) statement->of_rules = current_statement->of_rules;
     statement->subtransaction = GetCurrentSubTransactionId();
@@ -105,6 +123,7 @@ static void enter(Statement *statement) {
 
 /* Only the outermost statement has no outer one with memory. */
 static void leave(Statement *statement) {
+    if (statement->borrows_claims) pass_claims(statement, statement->outer);
     Assert(current_statement == statement && statement->claim_count == 0);
     current_statement = statement->outer;
     if (!current_statement->memory) counters_end_statement();
@@ -145,7 +164,7 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     {
         if (query->plannedstmt->parallelModeNeeded) parallel_workers_run(next_run, query, direction, count);
         else next_run(query, direction, count);
-        claims_settle();
+        if (!statement.borrows_claims) claims_settle();
         gateway_await_load();
     }
     PG_CATCH();
@@ -159,18 +178,54 @@ static void on_run(QueryDesc *query, ScanDirection direction, uint64 count) {
     if (confirms_late) moment_resolve(&(Moment){MOMENT_NEW});
 }
 
+/* ExecutorFinish would run these too, but go on to the AFTER triggers before their claims are settled. */
+static void run_unread_changes(Statement *statement, QueryDesc *query) {
+    EState *state = query->estate;
+    MemoryContext caller = MemoryContextSwitchTo(state->es_query_cxt);
+    statement->defers_claims = true;
+    statement->plan = query->planstate;
+    state->es_direction = ForwardScanDirection;
+    foreach_ptr(PlanState, change, state->es_auxmodifytables) {
+        for (bool has_row = true; has_row;) {
+            ResetPerTupleExprContext(state);
+            TupleTableSlot *row = ExecProcNode(change);
+            has_row = !TupIsNull(row);
+        }
+        claims_settle();
+    }
+    statement->defers_claims = false;
+    statement->plan = NULL;
+    MemoryContextSwitchTo(caller);
+}
+
+/* Ends a statement whose AFTER triggers have fired. Its claims may still queue rechecks, which get a round of their own. */
+static void settle_after_triggers(Statement *statement, bool commits_next) {
+    bool has_claims = statement->claim_count > 0;
+    if (has_claims) AfterTriggerBeginQuery();
+    if (statement->copied) copying_finish(commits_next);
+    if (has_claims) {
+        claims_settle();
+        AfterTriggerEndQuery(NULL);
+    }
+}
+
 static void on_finish(QueryDesc *query) {
     Statement statement = statement_of(query);
     enter(&statement);
     PG_TRY();
     {
+        if (query->estate->es_auxmodifytables) run_unread_changes(&statement, query);
+        statement.lends_claims = !InNoForceRLSOperation();
         next_finish(query);
+        if (!statement.borrows_claims) settle_after_triggers(&statement, false);
     }
-    PG_FINALLY();
+    PG_CATCH();
     {
-        current_statement = statement.outer;
+        leave_with_error(&statement);
     }
     PG_END_TRY();
+    if (statement.borrows_claims) pass_claims(&statement, statement.outer);
+    current_statement = statement.outer;
     if (!current_statement->memory) counters_end_statement();
 }
 
@@ -196,6 +251,7 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
     Node *utility = planned->utilityStmt;
     Statement statement = {.utility = utility, .kind = nodeTag(utility), .memory = CurrentMemoryContext};
     statement.defers_claims = IsA(utility, CopyStmt);
+    if (IsA(utility, ConstraintsSetStmt)) rechecks_note_set_constraints();
     if (PlannedStmtRequiresSnapshot(planned)) transaction_begin_moment();
     server_methods->begin_utility(utility);
     enter(&statement);
@@ -207,8 +263,8 @@ void statement_run_utility(PlannedStmt *planned, const char *text, bool is_read_
             standard_ProcessUtility(planned, text, is_read_only, context, parameters, environment, receiver,
                                     completion);
         lock_broadcasts_end_batch();
-        if (statement.copied) copying_finish(!IsInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL));
-        claims_settle();
+        settle_after_triggers(&statement,
+                              statement.copied && !IsInTransactionBlock(context == PROCESS_UTILITY_TOPLEVEL));
         if (statement_is(T_AlterTableStmt)) build_after_alter();
         gateway_await_load();
         /* The last transaction of such a statement commits after it. */

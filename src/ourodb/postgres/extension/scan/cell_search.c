@@ -167,3 +167,29 @@ EntrySource *cell_search_begin(const CellQuery *query, ReadView view) {
     *search = (CellSearch){{.read = read_entries}, query, view, CurrentMemoryContext, groups, NIL};
     return &search->source;
 }
+
+static List *add_span(List *spans, Span span) {
+    if (span_is_empty(span)) return spans;
+    if (spans && bytes_equal(((Span *)llast(spans))->end, span.first)) {
+        ((Span *)llast(spans))->end = span.end;
+        return spans;
+    }
+    return lappend(spans, memcpy(palloc_object(Span), &span, sizeof span));
+}
+
+List *cell_search_spans(const CellQuery *query, Levels levels) {
+    Span rest = query->span;
+    List *spans = NIL;
+    /* The span of a query that pins all hashed columns begins with their bytes, and then its first level. */
+    Bytes prefix = {rest.first.data, rest.first.length - 1};
+    for (int level = query->first_level; query->is_pinned && level <= query->last_level; level++) {
+        if (level >= LEVEL_OUTSIDE || !(levels >> (level - LEVEL_POINTS) & 1)) continue;
+        Bytes group = bytes_join(prefix, (Bytes){&(char){level}, 1});
+        spans = add_span(spans, (Span){rest.first, group});
+        Cell cells[COVERING_CELLS_MAX] = {{0}};
+        for (int i = 0, count = refine(query, level, cells); i < count; i++)
+            spans = add_span(spans, cell_span(&cells[i], group));
+        rest.first = span_under(group).end;
+    }
+    return add_span(spans, rest);
+}

@@ -44,6 +44,8 @@ static int partition_of(const Division *division, Relation index, PartitionKey k
         int at = 0;
         while (at < division->width && index->rd_index->indkey.values[at] != key->partattrs[i]) at++;
         if (at == division->width || !is_same_datum(division->types[at], key->partopcintype[i])) return ANY_PARTITION;
+        /* Leaving a search out is safe, since its row still searches for itself. */
+        if (bms_is_member(at, sought->nulls)) return NO_PARTITION;
         values[i] = sought->values[at];
     }
     int position = partition_of_values(key, bounds, values);
@@ -82,7 +84,7 @@ static bool add_share(Division *division, Relation table, Relation index, List *
     IndexLayout *layout = layout_of_index(index);
     for (int i = 0; i < division->width; i++) {
         KeyColumn *column = &layout->columns[i];
-        if (column->form < FORM_EXACT || !search_can_pin(column, division->types[i])) return false;
+        if (layout->boxes || column->form == FORM_NOTHING || !search_can_pin(column, division->types[i])) return false;
     }
     Share *share = palloc_object(Share);
     *share = (Share){layout, RelationGetRelid(table), layout->has_entries ? relation_space(table) : NO_BYTES, sought};
@@ -104,8 +106,11 @@ Bytes division_key(const Division *division, const Share *share, const Sought *s
     const IndexLayout *layout = share->layout;
     if (layout->is_spread && !(layout->is_strict && layout->column_count == division->width)) return NO_BYTES;
     Bytes key = key_root(layout);
-    for (int i = 0; i < division->width; i++)
-        key = key_with_value(key, &share->layout->columns[i], division->types[i], sought->values[i]);
+    for (int i = 0; i < division->width; i++) {
+        KeyColumn *column = &share->layout->columns[i];
+        key = bms_is_member(i, sought->nulls) ? key_with_null(key, column)
+                                              : key_with_value(key, column, division->types[i], sought->values[i]);
+    }
     if (key.length > KEY_BYTES_MAX / 2) return NO_BYTES;
     return layout->is_spread ? key_in_bucket(key) : key;
 }

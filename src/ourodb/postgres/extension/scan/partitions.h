@@ -6,9 +6,10 @@
 
 #include "storage/lockdefs.h"
 
-/* Values for the first columns of an index. None is null. */
+/* Values for the first columns of an index. */
 typedef struct {
-    int row; /* For the caller. */
+    int row;          /* For the caller. */
+    Bitmapset *nulls; /* The positions of the nulls. */
     Datum values[FLEXIBLE_ARRAY_MEMBER];
 } Sought;
 
@@ -29,11 +30,12 @@ typedef struct {
 static inline Sought *sought_create(int row, int width) {
     Sought *sought = palloc(sizeof(Sought) + width * sizeof(Datum));
     sought->row = row;
+    sought->nulls = NULL;
     return sought;
 }
 
 /* Adds a share for the index itself, or for each partition that may have some of the values.
- * False: a lock would have to wait, or an index has no exact keys for them.
+ * False: a lock would have to wait, or an index has no keys for them.
  */
 bool division_add(Division *division, Relation table, Oid index, List *sought);
 

@@ -31,6 +31,7 @@ typedef struct Undo {
 static List *spaces;
 static Size written_bytes;
 static Size unchecked_bytes;
+static uint32 last_write;
 
 List *buffer_spaces(void) { return spaces; }
 
@@ -166,12 +167,17 @@ static void set_write(Space *space, BufferItem *item, Write *write) {
     written_bytes += size_in_commit(item) - before;
 }
 
+uint32 buffer_last_write(void) { return last_write; }
+
+/* A load can have more writes than numbers. All further ones share the last, so a search sees too many, and misses none. */
+static uint32 next_write_number(void) { return last_write < LAST_WRITE ? ++last_write : LAST_WRITE; }
+
 BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from) {
     Space *space = buffer_ensure_space(key);
     if (space->is_flushed) elog(ERROR, "cannot change rows that were sent ahead of the commit");
     BufferItem *item = item_to_change(space, key, value);
     Write *write = buffer_allocate(space, sizeof(Write));
-    *write = (Write){keep(space, value), seen_from, .older = item->write};
+    *write = (Write){keep(space, value), seen_from, .number = next_write_number(), .older = item->write};
     set_write(space, item, write);
     return item;
 }
@@ -194,6 +200,12 @@ void buffer_revoke(BufferItem *item) { item->grant = item->grant->weaker; }
 Write *item_write_seen(const BufferItem *item, CommandId command) {
     Write *write = item ? item->write : NULL;
     while (write && write->seen_from > command) write = write->older;
+    return write;
+}
+
+Write *item_write_until(const BufferItem *item, uint32 number) {
+    Write *write = item ? item->write : NULL;
+    while (write && write->number > number) write = write->older;
     return write;
 }
 
@@ -296,4 +308,5 @@ void buffer_end(void) {
     spaces = NIL;
     written_bytes = 0;
     unchecked_bytes = 0;
+    last_write = 0;
 }

@@ -15,6 +15,7 @@ typedef struct Write {
     bool has_own_entries; /* The transaction has written all entries of this row, so no stored one is its own. */
     bool is_locked;       /* While the transaction spills, ctids.c notes these two here. */
     ItemPointerData ctid;
+    uint32 number; /* Counts the transaction's writes, and so orders those of one command. */
     struct Write *older;
     Pair *moved_to; /* With VALUE_MOVED, the row under its next key in the same table. */
 } Write;
@@ -110,6 +111,13 @@ BufferItem *buffer_find(Bytes key);
 
 /* The newest write that a command sees. Both item and result may be NULL. */
 Write *item_write_seen(const BufferItem *item, CommandId command);
+
+/* The newest write up to a number. Both item and result may be NULL. */
+Write *item_write_until(const BufferItem *item, uint32 number);
+#define LAST_WRITE PG_UINT32_MAX
+
+/* The number of the transaction's newest write. */
+uint32 buffer_last_write(void);
 
 BufferItem *buffer_put(Bytes key, Bytes value, CommandId seen_from);
 

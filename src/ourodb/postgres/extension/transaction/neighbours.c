@@ -27,7 +27,8 @@ Size neighbours_fetch(Moment moment, Bytes key, int hole_count) {
     int *credit = &credits[bytes_word(key, 0) % CREDITS];
     earn(credit, MISS_ROWS + hole_count);
     int rows_max = *credit;
-    if (rows_max < NEIGHBOUR_ROWS) return 0;
+    /* A large batch already asks for all that its statement needs, so the credit waits for a smaller miss. */
+    if (rows_max < NEIGHBOUR_ROWS || hole_count > NEIGHBOUR_HOLES_MAX) return 0;
     earn(credit, -REQUEST_ROWS);
     Span span = cache_holes_near(moment, key);
     if (!span.first.data) return 0;

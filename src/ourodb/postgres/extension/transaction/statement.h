@@ -26,10 +26,13 @@ typedef struct Statement {
     uint64 spared_version;  /* The row that a delete has just found outdated. */
     Snapshot of_rules;      /* The snapshot that it, or an outer statement, shares with a rule's later actions. */
     bool defers_claims;
+    bool lends_claims;     /* It fires AFTER triggers, and gathers the claims of their foreign keys' queries. */
+    bool borrows_claims;   /* It is such a query, and has the outer statement's claims while it runs. */
     bool locks_one_by_one; /* It tries no further batch of strong locks (lock_batches.c). */
-    struct Claim *claims;
+    struct ClaimList *claims;
     int claim_count;
-    int claim_room;
+    Oid checked_index; /* The executor's next search of this exclusion constraint is needless (entries.c). */
+    Bytes spare_guard; /* The guard that ON CONFLICT has just locked, only to find a stored row under it. */
     SubTransactionId subtransaction; /* These four are as at its start, for the error of a late claim. */
     ErrorContextCallback *error_context;
     Oid user;
@@ -41,12 +44,13 @@ typedef struct Statement {
     bool is_target_empty;       /* COPY has found no stored row in any partition of its table. */
     List *truncated;            /* The tables that TRUNCATE is about to empty. */
 
-    Pair *batch_keys; /* The keys of an upsert's batch (upserts.c), ascending. */
+    struct BatchKey *batch_keys; /* The keys of an upsert's batch (upserts.c), ascending. */
     int batch_key_count;
     int unbatched_left; /* Searches for conflicts before the next try. */
     bool is_batch_locked;
-    bool is_locked_ahead; /* The current search for a conflict belongs to a locked batch. */
-    Bytes entry_ahead;    /* The value that the batch has found for it, until that is used. */
+    bool is_locked_ahead;            /* The current search for a conflict belongs to a locked batch. */
+    Bytes entry_ahead;               /* The value that the batch has found for it, until that is used. */
+    const struct Probe *probe_ahead; /* The same in a guarded index. */
 
     uint32 earlier_requests; /* The backend's counts at its start, for EXPLAIN. */
     uint32 earlier_trips;

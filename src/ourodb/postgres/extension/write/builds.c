@@ -21,6 +21,7 @@
 #include "../transaction/oids.h"
 #include "../transaction/statement.h"
 #include "adopted_indexes.h"
+#include "conflicts.h"
 #include "entries.h"
 #include "index_validation.h"
 #include "kmeans.h"

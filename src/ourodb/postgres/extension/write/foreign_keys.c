@@ -1,7 +1,11 @@
-/* Locks the parents of inserted and updated rows, and fetches the children of deleted ones, in batches.
+/* Locks the parents of new and changed rows, and fetches and locks the children of deleted and changed ones, in batches.
  *
  * PostgreSQL's own trigger then runs for each row, and finds its locks in the buffer and its rows in the cache. So rows
- * may share a key, or refer to each other. Its queue of events is private, but its rows have ctids in the same order.
+ * may share a key, or refer to each other.
+ *
+ * PostgreSQL's queue of events is private, so a batch has to guess the coming rows. New versions get their ctids in the
+ * queue's order. Old versions don't, since a join may change rows in another order than it has read them. So this file
+ * keeps a list of the parents that each table has lost.
  */
 
 #include "postgres.h"
@@ -16,27 +20,36 @@
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
 #include "entries.h"
+#include "rechecks.h"
+#include "unique_checks.h"
 
 #include "access/genam.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/pg_constraint.h"
 #include "commands/trigger.h"
+#include "miscadmin.h"
 #include "storage/lmgr.h"
+#include "storage/proc.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 /* After so many other rows without a break, the trigger's are taken to have ended. */
 enum { STRANGERS_MAX = 32 };
 
+/* A round that meets a held row, or more children than one page has, is tried again with so many times fewer rows. */
+enum { ROUND_SHRINKAGE = 4 };
+
 /* How the rows of a trigger's table lead to keys of an index on the other table. */
 typedef struct {
     int count;
     AttrNumber own[INDEX_MAX_KEYS];
     AttrNumber other[INDEX_MAX_KEYS];
+    Oid equalities[INDEX_MAX_KEYS];     /* Each compares a parent's value with a child's. */
     Oid index;                          /* The constraint names only the parents'. */
     AttrNumber columns[INDEX_MAX_KEYS]; /* The trigger table's columns, in the index's order. */
     Oid types[INDEX_MAX_KEYS];
@@ -45,35 +58,100 @@ typedef struct {
 /* The coming rows of a trigger, and their parents or children. */
 typedef struct {
     const TriggerData *event;
-    ItemPointerData *ctids;
+    bool is_of_parents; /* The trigger's rows are parents. */
+    const ItemPointerData *ctids;
     int count;
     Rows others;
+    bool
+        changes_keys; /* The children's columns lie in unique indexes, so an update of them takes the strongest lock. */
+    bool is_overfull; /* The parents have more children than a batch fetches. */
 } Round;
 
-static bool awaits_trigger(const TriggerData *event, Row row, Row first) {
+/* The old versions of one table's parents, in the order in which the transaction has deleted or changed them. */
+typedef struct {
+    Oid table;
+    ItemPointerData *ctids;
+    int count;
+    int room;
+} Parents;
+
+/* How far a parents' trigger has come in its table's list. This lasts while its events fire. */
+typedef struct {
+    int position;
+    int round_end;
+    int round_rows_max;
+} Progress;
+
+static List **parents_of_tables(void) {
+    static LocalTransactionId transaction;
+    static List *all;
+    if (transaction != MyProc->vxid.lxid) all = NIL;
+    transaction = MyProc->vxid.lxid;
+    return &all;
+}
+
+static Parents *parents_of(Relation table) {
+    foreach_ptr(Parents, parents, *parents_of_tables()) {
+        if (parents->table == RelationGetRelid(table)) return parents;
+    }
+    return NULL;
+}
+
+static bool is_referred_to(Relation table) {
+    for (int i = 0; table->trigdesc && i < table->trigdesc->numtriggers; i++) {
+        if (RI_FKey_trigger_type(table->trigdesc->triggers[i].tgfoid) == RI_TRIGGER_PK) return true;
+    }
+    return false;
+}
+
+void foreign_keys_note_parent(Relation table, ItemPointer ctid) {
+    if (!is_referred_to(table)) return;
+    Parents *parents = parents_of(table);
+    if (!parents) {
+        MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+        parents = palloc_object(Parents);
+        *parents = (Parents){RelationGetRelid(table), palloc_object(ItemPointerData), .room = 1};
+        *parents_of_tables() = lappend(*parents_of_tables(), parents);
+        MemoryContextSwitchTo(caller);
+    }
+    if (parents->count == NOTED_PARENTS_MAX) return;
+    if (parents->count == parents->room) {
+        parents->ctids = repalloc_array(parents->ctids, ItemPointerData, 2 * parents->room);
+        parents->room *= 2;
+    }
+    parents->ctids[parents->count++] = *ctid;
+}
+
+/* Returns the write that has ended a version, if that is the newest write of its key. */
+static Write *end_of(Row row) {
+    BufferItem *item = row.value.data ? buffer_find(row.key) : NULL;
+    if (!item || !item->write || (!item->write->older && !item->grant)) return NULL;
+    return row_is_version(row, item->write->older ? item->write->older->value : item->grant->stored) ? item->write
+                                                                                                     : NULL;
+}
+
+/* Whether the trigger of a new version's foreign key is still going to get this row, as it gets the first. */
+static bool awaits_check(const TriggerData *event, Row row, Row first) {
     if (!row.value.data) return false;
     BufferItem *item = buffer_find(row.key);
     Write *write = item ? item->write : NULL;
-    if (TRIGGER_FIRED_BY_DELETE(event->tg_event))
-        return write && write->value.length == 0 && !write->moved_to && !write->older && item->grant &&
-               row_is_version(row, item->grant->stored) && write->seen_from >= buffer_find(first.key)->write->seen_from;
     bool is_due = event->tg_trigger->tgdeferrable ||
                   row_fields(row.value).t_field3.t_cid == row_fields(first.value).t_field3.t_cid;
     return is_due && row_is_own(row.value) && row_is_first(row.value) == TRIGGER_FIRED_BY_INSERT(event->tg_event) &&
            (!write || row_is_version(row, write->value));
 }
 
-/* The trigger's row, and the next ones that it will get. Returns their count. */
+/* The check's row, and the next ones that it will get. Returns their count. */
 static int list_coming(const TriggerData *event, ItemPointerData *ctids, int check_count) {
     ItemPointerData ctid = (TRIGGER_FIRED_BY_UPDATE(event->tg_event) ? event->tg_newslot : event->tg_trigslot)->tts_tid;
     Row first = ctid_row(event->tg_relation, &ctid);
-    if (!awaits_trigger(event, first, first)) return 0;
+    if (!awaits_check(event, first, first)) return 0;
     int count = 0;
-    int count_max = TRIGGER_FIRED_BY_DELETE(event->tg_event) ? BATCH_PARENTS_MAX : BATCH_KEYS_MAX / Max(check_count, 1);
+    int count_max = Min(BATCH_KEYS_MAX, BATCH_CLAIMS_MAX / Max(check_count, 1));
     ctids[count++] = ctid;
     for (int strangers = 0; count < count_max && strangers < STRANGERS_MAX && ctid_advance(&ctid);) {
         scratch_begin();
-        strangers = awaits_trigger(event, ctid_row(event->tg_relation, &ctid), first) ? 0 : strangers + 1;
+        strangers = awaits_check(event, ctid_row(event->tg_relation, &ctid), first) ? 0 : strangers + 1;
         scratch_end();
         if (strangers == 0) ctids[count++] = ctid;
     }
@@ -81,37 +159,50 @@ static int list_coming(const TriggerData *event, ItemPointerData *ctids, int che
 }
 
 /* Returns the other table, or InvalidOid. */
-static Oid read_constraint(const TriggerData *event, Oid constraint, Link *link) {
+static Oid read_constraint(const Round *round, Oid constraint, Link *link) {
     HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
     if (!row) return InvalidOid;
     Form_pg_constraint form = (Form_pg_constraint)GETSTRUCT(row);
-    bool is_parent = TRIGGER_FIRED_BY_DELETE(event->tg_event);
+    bool is_parent = round->is_of_parents;
     Oid other = InvalidOid;
     if (form->contype == CONSTRAINT_FOREIGN && !form->conperiod &&
-        (is_parent ? form->confrelid : form->conrelid) == RelationGetRelid(event->tg_relation)) {
+        (is_parent ? form->confrelid : form->conrelid) == RelationGetRelid(round->event->tg_relation)) {
         other = is_parent ? form->conrelid : form->confrelid;
         link->index = is_parent ? InvalidOid : form->conindid;
         DeconstructFkConstraintRow(row, &link->count, is_parent ? link->other : link->own,
-                                   is_parent ? link->own : link->other, NULL, NULL, NULL, NULL, NULL);
+                                   is_parent ? link->own : link->other, link->equalities, NULL, NULL, NULL, NULL);
     }
     ReleaseSysCache(row);
     return other;
+}
+
+static Oid type_of_column(Relation table, AttrNumber number) {
+    Oid type = getBaseType(TupleDescAttr(RelationGetDescr(table), number - 1)->atttypid);
+    return type == VARCHAROID ? TEXTOID : type;
+}
+
+static Bitmapset *set_of_columns(const AttrNumber *numbers, int count) {
+    Bitmapset *columns = NULL;
+    for (int i = 0; i < count; i++) columns = bms_add_member(columns, numbers[i] - FirstLowInvalidHeapAttributeNumber);
+    return columns;
 }
 
 /* Whether the index begins with the key's columns. */
 static bool fits_index(Link *link, Relation own, Relation index) {
     if (!index->rd_index->indisvalid || index->rd_index->indnkeyatts < link->count || !index_is_searchable(index))
         return false;
-    if (!heap_attisnull(index->rd_indextuple, Anum_pg_index_indpred, NULL)) return false;
+    /* An index on an optional reference often leaves out the nulls. */
+    foreach_ptr(Node, condition, RelationGetIndexPredicate(index)) {
+        if (!IsA(condition, NullTest) || ((NullTest *)condition)->nulltesttype != IS_NOT_NULL) return false;
+    }
     Bitmapset *used = NULL;
     for (int i = 0; i < link->count; i++) {
         int at = 0;
         while (at < link->count && link->other[at] != index->rd_index->indkey.values[i]) at++;
         if (at == link->count || bms_is_member(at, used)) return false;
         used = bms_add_member(used, at);
-        Oid type = getBaseType(TupleDescAttr(RelationGetDescr(own), link->own[at] - 1)->atttypid);
         link->columns[i] = link->own[at];
-        link->types[i] = type == VARCHAROID ? TEXTOID : type;
+        link->types[i] = type_of_column(own, link->own[at]);
     }
     return true;
 }
@@ -134,10 +225,19 @@ static bool needs_check(Relation table, const Link *link, Row row, TupleTableSlo
     if (!item || !item->write) return false;
     if (item->write->older) return row_lives_in(row, item->write->older->value);
     if (!item->grant || !row_lives_in(row, item->grant->stored)) return false;
-    Bitmapset *columns = NULL;
-    for (int i = 0; i < link->count; i++)
-        columns = bms_add_member(columns, link->own[i] - FirstLowInvalidHeapAttributeNumber);
-    return columns_differ(columns, row_slot(table, item->grant->stored), slot);
+    return columns_differ(set_of_columns(link->own, link->count), row_slot(table, item->grant->stored), slot);
+}
+
+/* Whether a parent has lost this key in the way that fires the trigger: by a delete, or by an update. A rollback to a
+ * savepoint may have brought the parent back.
+ */
+static bool has_lost_key(const TriggerData *event, const Link *link, Row row, TupleTableSlot *slot) {
+    Write *end = end_of(row);
+    if (!end) return false;
+    Bytes next = end->moved_to ? end->moved_to->value : end->value;
+    if (TRIGGER_FIRED_BY_DELETE(event->tg_event) || next.length == 0)
+        return TRIGGER_FIRED_BY_DELETE(event->tg_event) && next.length == 0;
+    return columns_differ(set_of_columns(link->own, link->count), slot, row_slot(event->tg_relation, next));
 }
 
 /* Returns a row's foreign key, or NULL if one of its values is null. */
@@ -159,9 +259,12 @@ static List *list_keys(const Round *round, const Link *link) {
     List *keys = NIL;
     for (int i = 0; i < round->count; i++) {
         scratch_begin();
-        Row row = ctid_row(table, &round->ctids[i]);
+        ItemPointerData ctid = round->ctids[i];
+        Row row = ctid_row(table, &ctid);
         TupleTableSlot *slot = row_slot(table, row.value);
-        bool is_needed = !TRIGGER_FIRED_BY_UPDATE(round->event->tg_event) || needs_check(table, link, row, slot);
+        bool is_needed = round->is_of_parents
+                             ? has_lost_key(round->event, link, row, slot)
+                             : !TRIGGER_FIRED_BY_UPDATE(round->event->tg_event) || needs_check(table, link, row, slot);
         MemoryContext scratch = MemoryContextSwitchTo(caller);
         Sought *key = is_needed ? key_in(link, slot) : NULL;
         if (key) keys = lappend(keys, key);
@@ -174,23 +277,84 @@ static List *list_keys(const Round *round, const Link *link) {
 static void find_rows(Round *round, const Division *division, const Share *share) {
     bool is_whole = share->layout->is_strict && share->layout->column_count == division->width;
     /* The lock of a primary key brings its row. */
-    bool needs_read =
-        TRIGGER_FIRED_BY_DELETE(round->event->tg_event) || share->row_space.data || IsolationUsesXactSnapshot();
+    bool needs_read = round->is_of_parents || share->row_space.data || IsolationUsesXactSnapshot();
     Batch batch = {.row_space = share->row_space};
     foreach_ptr(Sought, sought, share->sought) {
         Bytes key = division_key(division, share, sought);
-        if (!key.data) continue;
+        if (!key.data || (is_whole && item_write_seen(buffer_find(key), InvalidCommandId))) continue;
         if (needs_read) batch_add_prefix(&batch, key, is_whole);
         else rows_add(&round->others, (Row){.key = key});
     }
     Rows found = batch_fetch(batch, view_of(SnapshotSelf).moment, NULL);
     for (int i = 0; i < found.count; i++) rows_add(&round->others, found.rows[i]);
+    round->is_overfull |= found.count >= PAGE_ROWS_MAX;
 }
 
-/* Adds the rows that a trigger will look for. Returns the count of its keys, or -1 if it has to go row by row. */
+static bool is_child_of_any(const Link *link, FmgrInfo *equalities, TupleTableSlot *child, List *keys) {
+    for (int i = 0; i < link->count; i++) {
+        if (slot_attisnull(child, link->other[i])) return false;
+    }
+    foreach_ptr(Sought, key, keys) {
+        bool is_equal = true;
+        for (int i = 0; i < link->count && is_equal; i++) {
+            Oid collation = TupleDescAttr(child->tts_tupleDescriptor, link->other[i] - 1)->attcollation;
+            Datum value = child->tts_values[link->other[i] - 1];
+            is_equal = DatumGetBool(FunctionCall2Coll(&equalities[i], collation, key->values[i], value));
+        }
+        if (is_equal) return true;
+    }
+    return false;
+}
+
+static bool has_any_index_on(Relation table, const Link *link) {
+    Bitmapset *columns = set_of_columns(link->other, link->count);
+    const TableLayout *layout = layout_of_table(table);
+    foreach_ptr(IndexLayout, index, layout->indexes) {
+        if (bms_overlap(index->inputs, columns)) return true;
+    }
+    return layout->primary && bms_overlap(layout->primary->inputs, columns);
+}
+
+/* Finds the children in a table that has no index for them. PostgreSQL's triggers will scan it once for each parent, so
+ * one more scan costs little.
+ */
+static void scan_for_children(Round *round, Link *link, Relation children) {
+    FmgrInfo *equalities = palloc_array(FmgrInfo, link->count);
+    for (int i = 0; i < link->count; i++) {
+        Oid of_parent, of_child;
+        op_input_types(link->equalities[i], &of_parent, &of_child);
+        if (of_parent != type_of_column(round->event->tg_relation, link->own[i]) ||
+            of_child != type_of_column(children, link->other[i]))
+            return;
+        fmgr_info(get_opcode(link->equalities[i]), &equalities[i]);
+        link->columns[i] = link->own[i];
+    }
+    List *keys = list_keys(round, link);
+    if (!keys) return;
+    Cursor *cursor = cursor_open(children);
+    cursor->plan.expected_rows = PAGE_ROWS_MAX;
+    cursor_start(cursor, view_of(SnapshotSelf), search_under(relation_space(children)), false);
+    for (const Row *row; !round->is_overfull && (row = cursor_step(cursor, ForwardScanDirection));) {
+        CHECK_FOR_INTERRUPTS();
+        scratch_begin();
+        bool is_child = is_child_of_any(link, equalities, row_slot(children, row->value), keys);
+        scratch_end();
+        if (is_child) rows_add(&round->others, (Row){.key = bytes_copy(CurrentMemoryContext, row->key)});
+        round->is_overfull = round->others.count >= PAGE_ROWS_MAX;
+    }
+    cursor_close(cursor);
+}
+
+static bool changes_children(Oid function) {
+    return RI_FKey_trigger_type(function) == RI_TRIGGER_PK && function != F_RI_FKEY_NOACTION_DEL &&
+           function != F_RI_FKEY_NOACTION_UPD && function != F_RI_FKEY_RESTRICT_DEL &&
+           function != F_RI_FKEY_RESTRICT_UPD;
+}
+
+/* Adds the rows that a trigger will look for. Returns the count of its keys, or -1 if no index leads to them. */
 static int follow(Round *round, Oid constraint) {
     Link link;
-    Oid oid = read_constraint(round->event, constraint, &link);
+    Oid oid = read_constraint(round, constraint, &link);
     Relation other =
         OidIsValid(oid) && ConditionalLockRelationOid(oid, RowShareLock) ? try_table_open(oid, NoLock) : NULL;
     if (!other) return -1;
@@ -199,8 +363,13 @@ static int follow(Round *round, Oid constraint) {
     Division division = {link.count, link.types, RowShareLock, NIL};
     bool is_known = has_index && division_add(&division, other, link.index, keys);
     foreach_ptr(Share, share, is_known ? division.shares : NIL) find_rows(round, &division, share);
+    if (changes_children(round->event->tg_trigger->tgfoid)) {
+        if (table_is_stored(other) && !has_any_index_on(other, &link)) scan_for_children(round, &link, other);
+        round->changes_keys = bms_is_subset(set_of_columns(link.other, link.count),
+                                            RelationGetIndexAttrBitmap(other, INDEX_ATTR_BITMAP_KEY));
+    }
     /* For keys with nulls PostgreSQL leaves the other table alone. */
-    table_close(other, keys ? NoLock : RowShareLock);
+    table_close(other, keys || round->others.count > 0 ? NoLock : RowShareLock);
     return is_known ? list_length(keys) : -1;
 }
 
@@ -209,7 +378,7 @@ static List *checks_beside(const TriggerData *event) {
     const Trigger *own = event->tg_trigger;
     const TriggerDesc *all = event->tg_relation->trigdesc;
     bool is_committing = !current_statement->outer;
-    if (!all || TRIGGER_FIRED_BY_DELETE(event->tg_event) || (own->tgdeferrable && !is_committing)) return NIL;
+    if (!all || (own->tgdeferrable && !is_committing)) return NIL;
     List *checks = NIL;
     for (Trigger *other = all->triggers; other < all->triggers + all->numtriggers; other++) {
         if (other->tgfoid == own->tgfoid && other->tgisinternal && other->tgenabled == own->tgenabled &&
@@ -219,58 +388,165 @@ static List *checks_beside(const TriggerData *event) {
     return checks;
 }
 
-/* Returns how many of the trigger's rows it has dealt with. It locks the parents for all of their checks, or
- * for none.
+/* Locks the parents for all checks of a round's rows, or for none. Returns how many events the round covers, or -1 if
+ * another transaction holds a parent.
  */
-static int prepare(const TriggerData *event, Oid function) {
+static int lock_parents(Round round, List *checks) {
+    const Trigger *own = round.event->tg_trigger;
+    int key_count = follow(&round, own->tgconstraint);
+    foreach_oid(check, checks) {
+        if (key_count < 0 || (check != own->tgconstraint && follow(&round, check) < 0)) return round.count;
+    }
+    if (!rows_lock_if_free(round.others, LockTupleKeyShare, FLAG_IF_PRESENT)) return -1;
+    /* An update has events only for the keys that need a check. */
+    return own->tgfoid == F_RI_FKEY_CHECK_UPD && key_count > 0 ? key_count : round.count;
+}
+
+/* Returns how many of the check's events it has dealt with. */
+static int prepare_checks(const TriggerData *event) {
     ItemPointerData ctids[BATCH_KEYS_MAX];
     List *checks = checks_beside(event);
-    Round round = {event, ctids, list_coming(event, ctids, list_length(checks)), {0}};
-    Oid own = event->tg_trigger->tgconstraint;
-    bool is_later = checks && linitial_oid(checks) != own;
+    Round round = {event, .ctids = ctids, .count = list_coming(event, ctids, list_length(checks))};
+    const Trigger *own = event->tg_trigger;
+    bool is_later = checks && linitial_oid(checks) != own->tgconstraint;
     /* The first check has had the same rows. */
-    if (is_later && function == F_RI_FKEY_CHECK_INS && !event->tg_trigger->tgdeferrable) return round.count;
-    bool leads = !is_later && list_length(checks) > 1 && list_length(checks) <= BATCH_KEYS_MAX;
+    if (is_later && own->tgfoid == F_RI_FKEY_CHECK_INS && !own->tgdeferrable) return round.count;
+    bool leads = !is_later && list_length(checks) > 1 && list_length(checks) <= BATCH_CLAIMS_MAX;
     if (round.count < (leads ? 1 : LOCK_AHEAD_ROWS_MIN)) return round.count;
-    int key_count = follow(&round, own);
-    foreach_oid(check, checks) {
-        if (key_count < 0 || (check != own && follow(&round, check) < 0)) return round.count;
+    int covered;
+    while ((covered = lock_parents(round, checks)) < 0 && round.count >= ROUND_SHRINKAGE * LOCK_AHEAD_ROWS_MIN)
+        round.count /= ROUND_SHRINKAGE;
+    return covered < 0 ? round.count : covered;
+}
+
+/* Fetches the children of a round's parents, and locks them if the trigger will change them. False if a smaller round
+ * may do better.
+ */
+static bool prepare_children(Round *round) {
+    Oid function = round->event->tg_trigger->tgfoid;
+    follow(round, round->event->tg_trigger->tgconstraint);
+    if (round->is_overfull && round->count >= ROUND_SHRINKAGE * LOCK_AHEAD_ROWS_MIN) return false;
+    if (!changes_children(function)) return true;
+    bool is_strongest = function == F_RI_FKEY_CASCADE_DEL || round->changes_keys;
+    return rows_lock_if_free(round->others, is_strongest ? LockTupleExclusive : LockTupleNoKeyExclusive,
+                             FLAG_IF_PRESENT);
+}
+
+/* Returns a parent's position, or -1. The first event's row lies near the list's end, and later ones follow it. */
+static int find_parent(const Parents *parents, ItemPointer ctid, int last_position) {
+    for (int i = last_position + 1; last_position >= 0 && i < parents->count; i++) {
+        if (ItemPointerEquals(&parents->ctids[i], ctid)) return i;
     }
-    if (!TRIGGER_FIRED_BY_DELETE(event->tg_event)) rows_lock_if_free(round.others, LockTupleKeyShare, FLAG_IF_PRESENT);
-    if (function == F_RI_FKEY_CASCADE_DEL) rows_lock_if_free(round.others, LockTupleExclusive, FLAG_IF_PRESENT);
-    if (function == F_RI_FKEY_SETNULL_DEL) rows_lock_if_free(round.others, LockTupleNoKeyExclusive, FLAG_IF_PRESENT);
-    /* An update has events only for the keys that need a check. */
-    return function == F_RI_FKEY_CHECK_UPD && key_count > 0 ? key_count : round.count;
+    int position = parents->count - 1;
+    while (position >= 0 && !ItemPointerEquals(&parents->ctids[position], ctid)) position--;
+    return position;
+}
+
+static void prepare_action(const TriggerData *event, Progress *progress) {
+    const Parents *parents = parents_of(event->tg_relation);
+    int position = parents ? find_parent(parents, &event->tg_trigslot->tts_tid, progress->position) : -1;
+    bool is_prepared = progress->position < position && position < progress->round_end;
+    progress->position = position;
+    /* The list is full, so no later search would succeed either. */
+    if (position < 0) progress->round_rows_max = 0;
+    if (position < 0 || is_prepared) return;
+    int count = Min(parents->count - position, progress->round_rows_max);
+    for (bool is_done = count < LOCK_AHEAD_ROWS_MIN; !is_done;) {
+        scratch_begin();
+        Round round = {event, .is_of_parents = true, .ctids = parents->ctids + position, .count = count};
+        is_done = prepare_children(&round) || count < ROUND_SHRINKAGE * LOCK_AHEAD_ROWS_MIN;
+        scratch_end();
+        if (!is_done) count /= ROUND_SHRINKAGE;
+        bool has_room = is_done && 2 * round.others.count < PAGE_ROWS_MAX;
+        if (!is_done) progress->round_rows_max = count;
+        if (has_room) progress->round_rows_max = Min(2 * progress->round_rows_max, BATCH_KEYS_MAX);
+    }
+    progress->round_end = position + count;
+}
+
+static const TriggerData *event_of_stored_table(FunctionCallInfo fcinfo) {
+    const TriggerData *event = CALLED_AS_TRIGGER(fcinfo) ? (TriggerData *)fcinfo->context : NULL;
+    return event && event->tg_trigger->tgisinternal && table_is_stored(event->tg_relation) ? event : NULL;
+}
+
+/* Runs a check whose event may have overtaken the recheck of an earlier row (rechecks.c). */
+static Datum check_before_rechecks(FunctionCallInfo fcinfo, Oid function, const TriggerData *event) {
+    MemoryContext caller = CurrentMemoryContext;
+    PG_TRY();
+    {
+        internals_original(function)(fcinfo);
+    }
+    PG_CATCH();
+    {
+        if (geterrcode() != ERRCODE_FOREIGN_KEY_VIOLATION) PG_RE_THROW();
+        MemoryContextSwitchTo(caller);
+        ErrorData *error = CopyErrorData();
+        FlushErrorState();
+        TupleTableSlot *slot = TRIGGER_FIRED_BY_UPDATE(event->tg_event) ? event->tg_newslot : event->tg_trigslot;
+        rechecks_report_earlier(event->tg_relation, ctid_row(event->tg_relation, &slot->tts_tid));
+        ReThrowError(error);
+    }
+    PG_END_TRY();
+    return PointerGetDatum(NULL);
 }
 
 /* The trigger's FmgrInfo lasts while its events fire, and counts the rows that are left of the batch. */
-static Datum run_trigger(FunctionCallInfo fcinfo, Oid function) {
-    TriggerData *event = CALLED_AS_TRIGGER(fcinfo) ? (TriggerData *)fcinfo->context : NULL;
-    if (event && event->tg_trigger->tgisinternal && table_is_stored(event->tg_relation)) {
+static Datum run_check(FunctionCallInfo fcinfo, Oid function) {
+    const TriggerData *event = event_of_stored_table(fcinfo);
+    if (event) {
+        /* COPY fires its triggers before it settles. A key may have to wait, which must precede the parents' locks. */
+        if (statement_is(T_CopyStmt)) claims_settle();
         intptr_t left = (intptr_t)fcinfo->flinfo->fn_extra;
         if (left <= 0) {
             scratch_begin();
-            left = prepare(event, function);
+            left = prepare_checks(event);
             scratch_end();
         }
         fcinfo->flinfo->fn_extra = (void *)(left - 1);
+        if (rechecks_are_late()) return check_before_rechecks(fcinfo, function, event);
     }
     return internals_original(function)(fcinfo);
 }
 
-static Datum check_insert(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_CHECK_INS); }
-static Datum check_update(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_CHECK_UPD); }
+static Datum run_action(FunctionCallInfo fcinfo, Oid function) {
+    const TriggerData *event = event_of_stored_table(fcinfo);
+    if (event) {
+        Progress *progress = fcinfo->flinfo->fn_extra;
+        if (!progress) {
+            progress = fcinfo->flinfo->fn_extra = MemoryContextAlloc(fcinfo->flinfo->fn_mcxt, sizeof(Progress));
+            *progress = (Progress){.position = -1, .round_rows_max = BATCH_KEYS_MAX};
+        }
+        if (progress->round_rows_max > 0) prepare_action(event, progress);
+    }
+    return internals_original(function)(fcinfo);
+}
 
-static Datum cascade(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_CASCADE_DEL); }
-static Datum set_null(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_SETNULL_DEL); }
-static Datum check_delete(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_NOACTION_DEL); }
-static Datum restrict_delete(PG_FUNCTION_ARGS) { return run_trigger(fcinfo, F_RI_FKEY_RESTRICT_DEL); }
+static Datum check_insert(PG_FUNCTION_ARGS) { return run_check(fcinfo, F_RI_FKEY_CHECK_INS); }
+static Datum check_update(PG_FUNCTION_ARGS) { return run_check(fcinfo, F_RI_FKEY_CHECK_UPD); }
+
+static Datum delete_cascade(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_CASCADE_DEL); }
+static Datum delete_set_null(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_SETNULL_DEL); }
+static Datum delete_set_default(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_SETDEFAULT_DEL); }
+static Datum delete_no_action(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_NOACTION_DEL); }
+static Datum delete_restrict(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_RESTRICT_DEL); }
+
+static Datum update_cascade(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_CASCADE_UPD); }
+static Datum update_set_null(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_SETNULL_UPD); }
+static Datum update_set_default(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_SETDEFAULT_UPD); }
+static Datum update_no_action(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_NOACTION_UPD); }
+static Datum update_restrict(PG_FUNCTION_ARGS) { return run_action(fcinfo, F_RI_FKEY_RESTRICT_UPD); }
 
 void foreign_keys_init(void) {
     builtin_replace(F_RI_FKEY_CHECK_INS, check_insert);
     builtin_replace(F_RI_FKEY_CHECK_UPD, check_update);
-    builtin_replace(F_RI_FKEY_CASCADE_DEL, cascade);
-    builtin_replace(F_RI_FKEY_SETNULL_DEL, set_null);
-    builtin_replace(F_RI_FKEY_NOACTION_DEL, check_delete);
-    builtin_replace(F_RI_FKEY_RESTRICT_DEL, restrict_delete);
+    builtin_replace(F_RI_FKEY_CASCADE_DEL, delete_cascade);
+    builtin_replace(F_RI_FKEY_SETNULL_DEL, delete_set_null);
+    builtin_replace(F_RI_FKEY_SETDEFAULT_DEL, delete_set_default);
+    builtin_replace(F_RI_FKEY_NOACTION_DEL, delete_no_action);
+    builtin_replace(F_RI_FKEY_RESTRICT_DEL, delete_restrict);
+    builtin_replace(F_RI_FKEY_CASCADE_UPD, update_cascade);
+    builtin_replace(F_RI_FKEY_SETNULL_UPD, update_set_null);
+    builtin_replace(F_RI_FKEY_SETDEFAULT_UPD, update_set_default);
+    builtin_replace(F_RI_FKEY_NOACTION_UPD, update_no_action);
+    builtin_replace(F_RI_FKEY_RESTRICT_UPD, update_restrict);
 }

@@ -8,16 +8,16 @@
  *
  * These keys never have values, but all servers must agree on them. They are locked in ascending order, so the writers of
  * single rows don't deadlock over cells. That is the tree's pre-order, in which all shared cells over a range's start
- * precede its exclusive ones.
+ * precede its exclusive ones. A batch never waits, so it needs no order, and takes one request for each mode.
  */
 
 #include "guards.h"
 
 #include "../format/cells.h"
 #include "../format/keys.h"
+#include "../scan/prefetch.h"
 #include "../transaction/buffer.h"
 #include "../transaction/transaction.h"
-#include "unique_checks.h"
 
 #include "storage/proc.h"
 #include "utils/rangetypes.h"
@@ -31,13 +31,6 @@ typedef struct {
     int bits;
 } TreeShape;
 
-/* The leaves that a writer needs in the tree of one guard. */
-typedef struct {
-    Bytes guard;
-    uint64 first;
-    uint64 last;
-} Leaves;
-
 typedef struct {
     Bytes key;
     LockTupleMode mode;
@@ -49,7 +42,7 @@ static bool locks_cells(const IndexLayout *layout) {
 }
 
 /* In an index of cells, the guard lies just before its entries. A range that is compared by `=` narrows it. */
-static Bytes guard_of(IndexLayout *layout, const Datum *values, const bool *nulls) {
+static Bytes key_of_guard(IndexLayout *layout, const Datum *values, const bool *nulls) {
     if (!layout->boxes) return key_of_values(layout, values, nulls);
     BoxColumn *column = layout->boxes;
     Bytes guard = key_with_any_value(cells_prefix(layout, values, nulls));
@@ -87,12 +80,22 @@ static uint64 leaf_of(TreeShape shape, int64 number) {
 /* An exact end takes two requests for each level. So it is rounded up, by up to about the range's length, unless the range
  * has no start.
  */
-static Leaves leaves_of(Bytes guard, TreeShape shape, Extent extent) {
+static Guard leaves_of(Bytes key, TreeShape shape, Extent extent) {
     uint64 first = leaf_of(shape, extent.first), last = leaf_of(shape, extent.last);
     Assert(first <= last);
     int bits = 0;
     while (first > 0 && (last >> bits) - (first >> bits) >= FANOUT) bits += FANOUT_BITS;
-    return (Leaves){guard, first, last | low_bits(bits)};
+    return (Guard){key, shape.bits, first, last | low_bits(bits)};
+}
+
+Guard guard_for(IndexLayout *layout, const Datum *values, const bool *nulls) {
+    if (!layout_constrains(layout, nulls) || space_is_private(buffer_space(layout->space))) return (Guard){0};
+    Bytes key = key_of_guard(layout, values, nulls);
+    if (!locks_cells(layout)) return (Guard){.key = key};
+    const BoxColumn *column = layout->boxes;
+    Extent extent;
+    if (!extent_of_value(column, column->type, values[column->position], &extent)) return (Guard){0};
+    return leaves_of(key, tree_shape_of(column->bound_type), extent);
 }
 
 static Bytes cell_key(Bytes guard, uint64 first_leaf, int bits) {
@@ -107,7 +110,7 @@ static List *add_lock(List *locks, Bytes key, LockTupleMode mode) {
 }
 
 /* Adds the locks that some leaves need in a cell of 2^bits leaves, and below it. */
-static List *add_subtree(List *locks, const Leaves *wanted, Bytes key, uint64 first_leaf, int bits) {
+static List *add_subtree(List *locks, const Guard *wanted, Bytes key, uint64 first_leaf, int bits) {
     if (item_is_held(buffer_find(key), LockTupleExclusive)) return locks;
     uint64 last_leaf = first_leaf | low_bits(bits);
     if (wanted->first <= first_leaf && last_leaf <= wanted->last) return add_lock(locks, key, LockTupleExclusive);
@@ -116,7 +119,7 @@ static List *add_subtree(List *locks, const Leaves *wanted, Bytes key, uint64 fi
     uint64 first = Max(first_leaf, wanted->first) >> child_bits, last = Min(last_leaf, wanted->last) >> child_bits;
     for (uint64 i = 0; i <= last - first; i++) {
         uint64 leaf = (first + i) << child_bits;
-        locks = add_subtree(locks, wanted, cell_key(wanted->guard, leaf, child_bits), leaf, child_bits);
+        locks = add_subtree(locks, wanted, cell_key(wanted->key, leaf, child_bits), leaf, child_bits);
     }
     return locks;
 }
@@ -133,22 +136,9 @@ static uint64 *cell_lock_count(void) {
 /* A load takes whole guards where they are free, so that it needs no more locks than it has rows. Two loads that
  * waited for a guard which both share would deadlock.
  */
-static bool holds_whole(Bytes guard) {
-    if (item_is_held(buffer_find(guard), LockTupleExclusive)) return true;
-    return *cell_lock_count() >= CELL_LOCKS_MAX &&
-           transaction_lock_stored(&(Pair){.key = guard}, 1, LockTupleExclusive, FLAG_NO_WAIT);
-}
-
-static List *add_cells(List *locks, IndexLayout *layout, const Datum *values, const bool *nulls) {
-    const BoxColumn *column = layout->boxes;
-    Extent extent;
-    if (!layout_constrains(layout, nulls) || !extent_of_value(column, column->type, values[column->position], &extent))
-        return locks;
-    Bytes guard = guard_of(layout, values, nulls);
-    if (holds_whole(guard)) return locks;
-    TreeShape shape = tree_shape_of(column->bound_type);
-    Leaves wanted = leaves_of(guard, shape, extent);
-    return add_subtree(locks, &wanted, guard, 0, shape.bits);
+static void try_whole(const Guard *guard) {
+    if (guard->bits > 0 && *cell_lock_count() >= CELL_LOCKS_MAX)
+        transaction_lock_stored(&(Pair){.key = guard->key}, 1, LockTupleExclusive, FLAG_NO_WAIT);
 }
 
 /* Of equal keys, the stronger lock comes first. */
@@ -159,38 +149,77 @@ static int compare_locks(const ListCell *left, const ListCell *right) {
     return order ? order : (int)other->mode - (int)one->mode;
 }
 
-/* Sends one request for each run of keys with one mode. */
-static void lock_in_order(List *locks) {
-    list_sort(locks, compare_locks);
-    Pair *run = palloc_array(Pair, list_length(locks));
-    int count = 0;
-    CellLock last = {0};
-    foreach_ptr(CellLock, lock, locks) {
-        if (bytes_equal(lock->key, last.key) || item_is_held(buffer_find(lock->key), lock->mode)) continue;
-        if (count == BATCH_KEYS_MAX || (count > 0 && lock->mode != last.mode)) {
-            transaction_lock_stored(run, count, last.mode, 0);
-            count = 0;
-        }
-        run[count++] = (Pair){.key = lock->key};
-        last = *lock;
-        ++*cell_lock_count();
-    }
-    if (count > 0) transaction_lock_stored(run, count, last.mode, 0);
-}
-
-void guard_lock(IndexLayout *layout, const Datum *values, const bool *nulls) {
-    claims_settle();
-    if (space_is_private(buffer_space(layout->space))) return;
-    if (locks_cells(layout)) lock_in_order(add_cells(NIL, layout, values, nulls));
-    else transaction_lock(guard_of(layout, values, nulls), LockTupleExclusive, 0);
-}
-
-void guard_lock_update(IndexLayout *layout, TupleTableSlot *before, TupleTableSlot *after) {
-    if (!locks_cells(layout) || space_is_private(buffer_space(layout->space))) return;
-    claims_settle();
+/* Returns the locks that the transaction lacks for some guards, ascending and distinct. */
+static List *missing_locks(const Guard *guards, int count, bool takes_whole) {
     List *locks = NIL;
-    IndexValues own;
-    if (layout_values(layout, before, &own)) locks = add_cells(locks, layout, own.values, own.nulls);
-    if (layout_values(layout, after, &own)) locks = add_cells(locks, layout, own.values, own.nulls);
-    lock_in_order(locks);
+    for (const Guard *guard = guards; guard < guards + count; guard++) {
+        if (!guard->key.data) continue;
+        if (guard->bits == 0 || takes_whole) locks = add_lock(locks, guard->key, LockTupleExclusive);
+        else locks = add_subtree(locks, guard, guard->key, 0, guard->bits);
+    }
+    list_sort(locks, compare_locks);
+    List *missing = NIL;
+    Bytes last = NO_BYTES;
+    foreach_ptr(CellLock, lock, locks) {
+        if (!bytes_equal(lock->key, last) && !item_is_held(buffer_find(lock->key), lock->mode))
+            missing = lappend(missing, lock);
+        last = lock->key;
+    }
+    return missing;
+}
+
+/* Each guard without a tree takes one lock, which doesn't count. */
+static int count_cells(const Guard *guards, int count, List *locks) {
+    int cell_count = list_length(locks);
+    for (int i = 0; i < count; i++) cell_count -= guards[i].key.data && guards[i].bits == 0;
+    return Max(cell_count, 0);
+}
+
+/* Sends one request for each run of keys with one mode. */
+void guards_lock(const Guard *guards, int count) {
+    for (int i = 0; i < count; i++) try_whole(&guards[i]);
+    List *locks = missing_locks(guards, count, false);
+    Pair *run = palloc_array(Pair, list_length(locks));
+    int length = 0;
+    LockTupleMode mode = LockTupleExclusive;
+    foreach_ptr(CellLock, lock, locks) {
+        if (length == BATCH_KEYS_MAX || (length > 0 && lock->mode != mode)) {
+            transaction_lock_stored(run, length, mode, 0);
+            length = 0;
+        }
+        run[length++] = (Pair){.key = lock->key};
+        mode = lock->mode;
+    }
+    if (length > 0) transaction_lock_stored(run, length, mode, 0);
+    *cell_lock_count() += count_cells(guards, count, locks);
+}
+
+/* A guard never has a value, so a request that locks only absent keys takes it beside the claims. */
+static bool lock_all_or_none(List *locks, Pair *claimed, int claimed_count) {
+    Rows shared = {0};
+    Rows exclusive = {0};
+    for (int i = 0; i < claimed_count; i++) rows_add(&exclusive, claimed[i]);
+    foreach_ptr(CellLock, lock, locks)
+        rows_add(lock->mode == LockTupleShare ? &shared : &exclusive, (Row){.key = lock->key});
+    if (shared.count > 0 && !transaction_lock_stored(shared.rows, shared.count, LockTupleShare, FLAG_NO_WAIT))
+        return false;
+    if (exclusive.count > 0 &&
+        !transaction_lock_stored(exclusive.rows, exclusive.count, LockTupleExclusive, FLAG_IF_ABSENT | FLAG_NO_WAIT)) {
+        transaction_give_back(shared.rows, shared.count);
+        return false;
+    }
+    for (int i = 0; i < claimed_count; i++) claimed[i] = exclusive.rows[i];
+    return true;
+}
+
+bool guards_lock_if_free(const Guard *guards, int count, Pair *claimed, int claimed_count) {
+    List *locks = missing_locks(guards, count, false);
+    int cell_count = count_cells(guards, count, locks);
+    if (cell_count > 0 && *cell_lock_count() + cell_count > CELL_LOCKS_MAX) {
+        if (lock_all_or_none(missing_locks(guards, count, true), claimed, claimed_count)) return true;
+        if (cell_count > CELL_LOCKS_MAX) return false;
+    }
+    if (!lock_all_or_none(locks, claimed, claimed_count)) return false;
+    *cell_lock_count() += cell_count;
+    return true;
 }

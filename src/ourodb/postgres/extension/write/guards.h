@@ -4,10 +4,22 @@
 
 #include "../format/layouts.h"
 
-/* Waits for all transactions that have added or deleted a row that may conflict with these values, and keeps later
- * ones waiting until this one ends.
- */
-void guard_lock(IndexLayout *layout, const Datum *values, const bool *nulls);
+/* What the writer of one entry has to lock: a key, or some leaves of the tree of cells under that key. */
+typedef struct Guard {
+    Bytes key; /* NO_BYTES if no other transaction can write a conflicting row. */
+    int bits;  /* The tree has 2^bits leaves. 0: the key has no tree. */
+    uint64 first;
+    uint64 last;
+} Guard;
 
-/* Takes the locks for both versions of a row at once, where taking them in turn could deadlock. */
-void guard_lock_update(IndexLayout *layout, TupleTableSlot *before, TupleTableSlot *after);
+Guard guard_for(IndexLayout *layout, const Datum *values, const bool *nulls);
+
+/* Waits for all transactions that have added or deleted a row that may conflict, and keeps later ones waiting until this
+ * one ends. Takes the cells of all guards in one order.
+ */
+void guards_lock(const Guard *guards, int count);
+
+/* Locks guards without waiting, and claims distinct keys in the same request, which gives them their stored values.
+ * False: another transaction holds one of all these, and nothing was locked.
+ */
+bool guards_lock_if_free(const Guard *guards, int count, Pair *claimed, int claimed_count);

@@ -11,6 +11,7 @@
 #include "../format/terms.h"
 #include "../scan/entry_checks.h"
 #include "../scan/prefetch.h"
+#include "conflicts.h"
 #include "entries.h"
 #include "unique_checks.h"
 

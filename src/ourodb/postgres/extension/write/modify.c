@@ -15,6 +15,7 @@
 #include "../transaction/statement.h"
 #include "copying.h"
 #include "entries.h"
+#include "foreign_keys.h"
 #include "long_values.h"
 #include "row_movement.h"
 #include "taken_rows.h"
@@ -100,17 +101,14 @@ static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
     Assert(item && item->write);
     Row row = attempt->row;
     if (!item->grant) return TM_Ok;
-    return transaction_lock_stored(&row, 1, attempt->mode, attempt->waits ? 0 : FLAG_NO_WAIT) ? TM_Ok : TM_WouldBlock;
+    int flags = attempt->waits ? 0 : FLAG_NO_WAIT;
+    return lock_after_claims(transaction_lock_stored, &row, attempt->mode, flags) ? TM_Ok : TM_WouldBlock;
 }
 
 /* Locks a version, and answers as a heap would: the executor has a different course for each result. */
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
     Row row = attempt->row;
-    /* A claim in an index that drifts looks at the key's owner, which must not be half changed. */
-    foreach_ptr(IndexLayout, layout,
-                current_statement->claim_count > 0 ? layout_of_table(attempt->table)->indexes : NIL) {
-        if (layout->may_drift && layout->is_strict) claims_settle();
-    }
+    entries_before_change(attempt->table, row);
     *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
     BufferItem *item = buffer_find(row.key);
     Write *own = item ? item->write : NULL;
@@ -178,7 +176,8 @@ static Row pending_row(Relation table, TupleTableSlot *slot, CommandId command) 
     activity_count_rows(table, ROWS_WRITTEN, 1);
     Bytes value =
         long_values_store(table, row_new_head(), ExecFetchSlotHeapTuple(slot, false, NULL), command, NO_BYTES);
-    return (Row){primary_key_of(layout_of_table(table)->primary, slot), value};
+    Bytes key = primary_key_of(layout_of_table(table)->primary, slot);
+    return (Row){bytes_copy(current_statement->batch_memory, key), bytes_copy(current_statement->batch_memory, value)};
 }
 
 void modify_insert(Relation table, TupleTableSlot *slot, CommandId command, int options,
@@ -205,8 +204,8 @@ void modify_insert_many(Relation table, TupleTableSlot **slots, int count, Comma
     TableLayout *layout = layout_of_table(table);
     if (layout->has_exclusion) keeping = KEEP_IDENTITY;
     for (int i = 0; i < count; i++) {
-        rows[i] = layout->has_exclusion && layout->primary ? pending_row(table, slots[i], command)
-                                                           : insert_row(table, slots[i], command);
+        rows[i] = layout->has_guards && layout->primary ? pending_row(table, slots[i], command)
+                                                        : insert_row(table, slots[i], command);
         ItemPointerData ctid =
             keeping == KEEP_NONE ? borrowed_rows_ctid(borrowed, i) : ctid_keep(table, rows[i], keeping);
         stamp(table, slots[i], ctid, command, false);
@@ -243,6 +242,7 @@ TM_Result modify_delete(Relation table, ItemPointer ctid, CommandId command, Sna
                   command);
         if (!changes_partition) taken_rows_note_delete(table, row);
         entries_delete(table, row, command);
+        foreign_keys_note_parent(table, ctid);
         capture_change(table, row.value, NULL);
         long_values_give_up(table, row.value);
         last_to_end_a_row = MyProc->vxid.lxid;
@@ -290,6 +290,7 @@ TM_Result modify_update(Relation table, ItemPointer ctid, TupleTableSlot *slot, 
         bool renews_entries = is_ahead_of_rules(old, snapshot);
         Row new = replace_row(table, old, slot, command, changes_keys, renews_entries);
         if (entries_update(table, old, before, new, slot, command, renews_entries)) *indexes = TU_All;
+        if (changes_keys) foreign_keys_note_parent(table, ctid);
         stamp(table, slot, ctid_keep(table, new, KEEP_IDENTITY), command, ctid_was_locked(old));
         capture_change(table, old.value, slot);
         pgstat_count_heap_update(table, *indexes == TU_None, false);
@@ -321,6 +322,8 @@ static bool may_be_locked_ahead(void) {
  */
 static bool needs_settled_claims(Row row, LockTupleMode mode, uint8 flags) {
     BufferItem *item = buffer_find(row.key);
+    /* A row that the transaction has written has no newer version, and take_own settles before it waits. */
+    if (item && item->write) return false;
     if (!item_is_held(item, mode)) return true;
     /* Only LockRows passes this flag. */
     bool is_of_query = flags & TUPLE_LOCK_FLAG_LOCK_UPDATE_IN_PROGRESS;

@@ -1,8 +1,13 @@
-/* Checks unique keys in batches, where PostgreSQL would search the index for each row.
+/* Checks unique keys and exclusion constraints in batches, where PostgreSQL would search the index for each row.
  *
  * Until its claim is settled, a new row may hide a stored one, whose entries then lead to the new row. So nothing may
  * read in between: a statement settles before any other runs inside it. It also settles before a function that can
  * catch errors, since the duplicate is not that function's error. Only the innermost statement thus has claims.
+ *
+ * A cascade runs one query for each parent. These queries pass the claims on from one to the next (executor_hooks.c), so
+ * they may read a hiding row. That is harmless: the statement then fails with the duplicate's error in any case.
+ *
+ * A batch first takes all its locks, and then judges its claims in the executor's order.
  *
  * COPY settles late while it may still load an empty table, for which it needs no locks on rows (copying.c).
  *
@@ -18,7 +23,9 @@
 #include "../transaction/rewrites.h"
 #include "../transaction/statement.h"
 #include "../transaction/transaction.h"
+#include "conflicts.h"
 #include "new_parents.h"
+#include "rechecks.h"
 
 #include "access/genam.h"
 #include "access/table.h"
@@ -30,17 +37,33 @@
 #include "utils/builtins.h"
 #include "utils/formatting.h"
 #include "utils/lsyscache.h"
+#include "utils/memutils.h"
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
+typedef enum { NEW_KEY, DELETED_KEY, GUARDS, GUARDED_ROW } Kind;
+
 typedef struct Claim {
-    BufferItem *item;
-    Write *row; /* NULL for a deletion. */
+    Kind kind;
     Oid table;
     Oid index;
-    uint64 line;  /* The line of COPY's input. */
-    Write *entry; /* In an index that drifts; else NULL. */
+    uint32 last_write; /* For GUARDED_ROW: the last write before PostgreSQL would have checked it. */
+    uint64 line;       /* The line of COPY's input. */
+    BufferItem *item;  /* The key; for GUARDED_ROW, that of the row. */
+    Write *row;        /* The new row, if any. */
+    Write *entry;      /* The key's write, in an index that drifts; else NULL. */
+    union {
+        BufferItem *owner; /* For DELETED_KEY with an `entry`: the row that has gone. */
+        Guard *guards;     /* One, or for GUARDS two. The second may have no key. */
+    };
 } Claim;
+
+typedef struct ClaimList {
+    Claim *claims;
+    int room;
+    int row_count; /* How many claims are like the first. */
+    MemoryContext guard_memory;
+} ClaimList;
 
 static Claim put_off[BATCH_KEYS_MAX];
 static int put_off_count;
@@ -48,34 +71,23 @@ static int put_off_count;
 static needs_fmgr_hook_type next_needs_hook;
 static fmgr_hook_type next_call;
 
-void report_duplicate(Relation table, Oid index, const Datum *values, const bool *nulls, bool is_building) {
-    Relation opened = index_open(index, AccessShareLock);
-    char *name = RelationGetRelationName(opened);
-    char *key = BuildIndexValueDescription(opened, values, nulls);
-    /* Applications read these messages, so they are PostgreSQL's. */
-    if (is_building)
-        ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION), errmsg("could not create unique index \"%s\"", name),
-                key ? errdetail("Key %s is duplicated.", key) : errdetail("Duplicate keys exist."),
-                errtableconstraint(table, name));
-    ereport(ERROR, errcode(ERRCODE_UNIQUE_VIOLATION),
-            errmsg("duplicate key value violates unique constraint \"%s\"", name),
-            key ? errdetail("Key %s already exists.", key) : 0, errtableconstraint(table, name));
-}
-
 static void name_line(void *claim) {
     errcontext("COPY %s, line " UINT64_FORMAT, ((CopyStmt *)current_statement->utility)->relation->relname,
                ((Claim *)claim)->line);
 }
 
-pg_noreturn static void report_claim(Claim *claim) {
+/* Makes an error look as if the claim's row had raised it. It may arise inside a function that runs as another user. */
+static void return_to_row(Claim *claim) {
     static ErrorContextCallback context;
     Statement *statement = current_statement;
-    if (statement->defers_claims) {
-        /* The error may arise inside a function that runs as another user. */
-        SetUserIdAndSecContext(statement->user, statement->security_context);
-        context = (ErrorContextCallback){statement->error_context, name_line, claim};
-        error_context_stack = claim->line > 0 ? &context : statement->error_context;
-    }
+    if (!statement->defers_claims && !statement->lends_claims) return;
+    SetUserIdAndSecContext(statement->user, statement->security_context);
+    context = (ErrorContextCallback){statement->error_context, name_line, claim};
+    error_context_stack = claim->line > 0 ? &context : statement->error_context;
+}
+
+pg_noreturn static void report_claim(Claim *claim) {
+    return_to_row(claim);
     Relation table = table_open(claim->table, NoLock);
     IndexValues values;
     layout_values(layout_of_index(index_open(claim->index, AccessShareLock)), row_slot(table, claim->row->value),
@@ -107,10 +119,48 @@ static void judge(Claim *claim, Bytes before) {
     }
 }
 
-typedef enum { BY_READING, BY_CLAIMING, BY_LOCKING } Way;
+/* Brings back an entry that a delete has taken for its row's. A later row of the batch may have claimed the key. */
+static void restore_if_foreign(const Claim *claim, Bytes stored) {
+    if (stored.length == 0 || bytes_equal(stored, bytes_from(claim->owner->key, SPACE_BYTES))) return;
+    Bytes key = claim->item->key;
+    if (claim->item->write == claim->entry) {
+        buffer_put(key, stored, claim->entry->seen_from);
+        return;
+    }
+    char *copy = buffer_allocate(buffer_space(key), stored.length);
+    claim->entry->value = (Bytes){memcpy(copy, stored.data, stored.length), stored.length};
+}
+
+/* PostgreSQL notes the role with which it will run a deferred trigger. */
+static void queue_recheck(Relation table, const Claim *claim) {
+    Oid user;
+    int security_context;
+    GetUserIdAndSecContext(&user, &security_context);
+    SetUserIdAndSecContext(current_statement->user, current_statement->security_context);
+    recheck_queue(table, claim->index, (Row){claim->item->key, claim->row->value}, claim->row->number);
+    SetUserIdAndSecContext(user, security_context);
+}
+
+static void judge_guarded(Claim *claim, const Probe *probe) {
+    if (!probe->conflict.value.data) return;
+    Relation table = table_open(claim->table, NoLock);
+    Relation index = index_open(claim->index, AccessShareLock);
+    if (index->rd_index->indimmediate) {
+        return_to_row(claim);
+        report_conflict(table, index, probe);
+    }
+    queue_recheck(table, claim);
+    index_close(index, AccessShareLock);
+    table_close(table, NoLock);
+}
+
+/* How a batch learns what a key had before. The first three take a request each. */
+typedef enum { BY_READING, BY_CLAIMING, BY_LOCKING, FROM_BUFFER, BY_SEARCHING } Way;
 
 static Way way_of(const Claim *claim, Oid locked_table) {
-    if (!claim->row) return BY_LOCKING;
+    if (claim->kind == DELETED_KEY) return BY_LOCKING;
+    if (claim->kind != NEW_KEY) return BY_SEARCHING;
+    if (claim->entry && claim->entry->older) return FROM_BUFFER;
     return claim->table == locked_table || space_is_private(buffer_space(claim->item->key)) ? BY_READING : BY_CLAIMING;
 }
 
@@ -172,42 +222,126 @@ static void read_newest(Pair *pairs, int count, Span *empty) {
     gateway_get(CONNECTION_MAIN, view_newest().moment, pairs, count);
 }
 
-/* Settles claims in one request. False if another transaction holds one of several keys. */
-static bool settle_batch(Claim *claims, int count, Way way, Oid locked_table, Span *empty) {
-    Assert(count <= BATCH_KEYS_MAX);
-    Pair *pairs = palloc_array(Pair, count);
-    List *asked = NIL;
+/* The keys of a batch that go one way, and their claims. */
+typedef struct {
+    Pair *pairs;
+    List *claims;
+    int judged_count;
+} Keys;
+
+static Keys keys_of(Claim *claims, int count, Way way, Oid locked_table) {
+    Keys keys = {.pairs = palloc_array(Pair, count)};
     for (int i = 0; i < count; i++) {
         if (way_of(&claims[i], locked_table) != way) continue;
-        pairs[list_length(asked)].key = claims[i].item->key;
-        asked = lappend(asked, &claims[i]);
+        keys.pairs[list_length(keys.claims)] = (Pair){.key = claims[i].item->key};
+        keys.claims = lappend(keys.claims, &claims[i]);
     }
-    int flags = (way == BY_CLAIMING ? FLAG_IF_ABSENT : 0) | (count > 1 ? FLAG_NO_WAIT : 0);
-    if (way == BY_READING) read_newest(pairs, list_length(asked), empty);
-    else if (!transaction_lock_stored(pairs, list_length(asked), LockTupleExclusive, flags)) return false;
-    foreach_ptr(Claim, claim, asked) {
-        Pair *pair = &pairs[foreach_current_index(claim)];
-        /* A claim keeps no lock on a key with a value, and this one may be left over. */
-        if (way == BY_CLAIMING && claim->entry && pair->value.data)
-            transaction_lock_stored(pair, 1, LockTupleExclusive, 0);
-        if (way == BY_CLAIMING && IsolationIsSerializable() && pair->value.length > 0) check_seen_absent(claim);
-        if (claim->row) judge(claim, pair->value);
+    return keys;
+}
+
+/* Locks the deleted keys, and then all guards and new keys or none: a session that waited for one new key while it held
+ * a later one could deadlock, where PostgreSQL's wouldn't. Only a single claim waits.
+ */
+static bool lock_batch(const Claim *claims, int count, Oid locked_table, Keys deleted, Keys new) {
+    Guard *guards = palloc_array(Guard, 2 * count);
+    int guard_count = 0;
+    for (const Claim *claim = claims; claim < claims + count; claim++) {
+        if (way_of(claim, locked_table) != BY_SEARCHING || claim->table == locked_table) continue;
+        guards[guard_count++] = claim->guards[0];
+        if (claim->kind == GUARDS) guards[guard_count++] = claim->guards[1];
     }
-    if (way == BY_CLAIMING && IsolationUsesXactSnapshot()) check_free_at_moment(pairs, asked);
+    int flags = count > 1 ? FLAG_NO_WAIT : 0;
+    if (deleted.claims &&
+        !transaction_lock_stored(deleted.pairs, list_length(deleted.claims), LockTupleExclusive, flags))
+        return false;
+    if (count > 1) return guards_lock_if_free(guards, guard_count, new.pairs, list_length(new.claims));
+    guards_lock(guards, guard_count);
+    return !new.claims || transaction_lock_stored(new.pairs, 1, LockTupleExclusive, FLAG_IF_ABSENT);
+}
+
+/* Searches for the conflicts of all rows in the index of the first claim, and notes each row's probe in `found`. */
+static void search_index(const Claim *claims, int count, Oid locked_table, Probe **found) {
+    Relation table = table_open(claims->table, NoLock);
+    Relation index = index_open(claims->index, AccessShareLock);
+    int probe_count = 0;
+    for (int i = 0; i < count; i++) probe_count += claims[i].kind == GUARDED_ROW && claims[i].index == claims->index;
+    Probe *probes = palloc_array(Probe, probe_count);
+    probe_count = 0;
+    for (int i = 0; i < count; i++) {
+        if (claims[i].kind != GUARDED_ROW || claims[i].index != claims->index) continue;
+        Probe *probe = found[i] = &probes[probe_count];
+        *probe = (Probe){.row_key = claims[i].item->key, .last_write = claims[i].last_write};
+        IndexLayout *layout = layout_of_index(index);
+        if (!layout_values(layout, row_slot(table, claims[i].row->value), &probe->wanted) ||
+            !layout_constrains(layout, probe->wanted.nulls))
+            entry_report_outdated(layout);
+        probe_count++;
+    }
+    conflicts_find(table, index, probes, probe_count, claims->table == locked_table);
+    index_close(index, AccessShareLock);
+    table_close(table, NoLock);
+}
+
+static void judge_key(Claim *claim, Way way, Pair *pair) {
+    /* A claim keeps no lock on a key with a value, and this one may be left over. */
+    if (way == BY_CLAIMING && claim->entry && pair->value.data) transaction_lock_stored(pair, 1, LockTupleExclusive, 0);
+    if (way == BY_CLAIMING && IsolationIsSerializable() && pair->value.length > 0) check_seen_absent(claim);
+    if (way != BY_LOCKING) judge(claim, pair->value);
+    else if (claim->entry) restore_if_foreign(claim, pair->value);
+}
+
+/* Settles claims together. False if there are several, and another transaction holds one of their keys. */
+static bool settle_batch(Claim *claims, int count, Oid locked_table, Span *empty) {
+    Keys keys[BY_LOCKING + 1];
+    for (int way = BY_READING; way <= BY_LOCKING; way++) keys[way] = keys_of(claims, count, way, locked_table);
+    if (!lock_batch(claims, count, locked_table, keys[BY_LOCKING], keys[BY_CLAIMING])) return false;
+    read_newest(keys[BY_READING].pairs, list_length(keys[BY_READING].claims), empty);
+    Probe **probes = palloc0_array(Probe *, count);
+    for (int i = 0; i < count; i++) {
+        Claim *claim = &claims[i];
+        Way way = way_of(claim, locked_table);
+        if (claim->kind == GUARDED_ROW && !probes[i]) search_index(claim, count - i, locked_table, probes + i);
+        if (claim->kind == GUARDED_ROW) judge_guarded(claim, probes[i]);
+        else if (way == FROM_BUFFER) judge(claim, claim->entry->older->value);
+        else if (way != BY_SEARCHING) judge_key(claim, way, &keys[way].pairs[keys[way].judged_count++]);
+    }
+    if (IsolationUsesXactSnapshot() && keys[BY_CLAIMING].claims)
+        check_free_at_moment(keys[BY_CLAIMING].pairs, keys[BY_CLAIMING].claims);
     return true;
 }
 
 /* Only a single claim waits, after all before it: PostgreSQL reports an earlier row's duplicate without that wait. */
-static void settle(Claim *claims, int count, Oid locked_table, Span *empty) {
+static void settle_or_halve(Claim *claims, int count, Oid locked_table, Span *empty) {
     CHECK_FOR_INTERRUPTS();
     scratch_begin();
-    bool is_settled = count <= BATCH_KEYS_MAX;
-    for (int way = BY_LOCKING; way >= BY_READING && is_settled; way--)
-        is_settled = settle_batch(claims, count, way, locked_table, empty);
+    bool is_settled = settle_batch(claims, count, locked_table, empty);
     scratch_end();
     if (is_settled) return;
-    settle(claims, count / 2, locked_table, empty);
-    settle(claims + count / 2, count - count / 2, locked_table, empty);
+    settle_or_halve(claims, count / 2, locked_table, empty);
+    settle_or_halve(claims + count / 2, count - count / 2, locked_table, empty);
+}
+
+/* A row has at most one claim of a kind in an index. So the claims that are like a batch's first count its rows. A
+ * deletion can't fail, so nothing is gained by settling it early.
+ */
+static bool is_like(const Claim *claim, const Claim *first) {
+    return claim->kind != DELETED_KEY && claim->kind == first->kind && claim->index == first->index;
+}
+
+static bool fits_batch(const Claim *claim, const Claim *first, int count, int row_count) {
+    return count < BATCH_CLAIMS_MAX && (row_count < BATCH_KEYS_MAX || !is_like(claim, first));
+}
+
+static void settle(Claim *claims, int count, Oid locked_table) {
+    Span empty = {0};
+    while (count > 0) {
+        int length = 0;
+        for (int rows = 0; length < count && fits_batch(&claims[length], claims, length, rows); length++)
+            rows += is_like(&claims[length], claims);
+        settle_or_halve(claims, length, locked_table, &empty);
+        claims += length;
+        count -= length;
+    }
 }
 
 bool claims_settle(void) {
@@ -219,12 +353,21 @@ bool claims_settle(void) {
                "Call the function in a statement of its own.");
     /* The report of a duplicate calls the index's functions, which settle again. */
     statement->claim_count = 0;
-    settle(statement->claims, count, InvalidOid, &(Span){0});
+    settle(statement->claims->claims, count, InvalidOid);
+    if (statement->claims->guard_memory) MemoryContextReset(statement->claims->guard_memory);
     return true;
 }
 
+/* The row's holder may be deleting it, and locks the guard only when it settles its claims. */
+static void give_back_spare_guard(void) {
+    Pair guard = {.key = current_statement->spare_guard};
+    if (guard.key.data) transaction_give_back(&guard, 1);
+}
+
 bool lock_after_claims(Locker lock, Pair *pair, LockTupleMode mode, int flags) {
-    if (current_statement->claim_count > 0 && lock(pair, 1, mode, flags | FLAG_NO_WAIT)) return true;
+    bool must_not_wait = current_statement->claim_count > 0 || current_statement->spare_guard.data;
+    if (must_not_wait && lock(pair, 1, mode, flags | FLAG_NO_WAIT)) return true;
+    give_back_spare_guard();
     claims_settle();
     return lock(pair, 1, mode, flags);
 }
@@ -254,24 +397,26 @@ void claims_rethrow(void) {
 
 void claims_settle_alone(Relation table) {
     Statement *statement = current_statement;
-    Claim *claims = statement->claims;
+    if (statement->claim_count == 0) return;
+    Claim *claims = statement->claims->claims;
+    Claim *own = palloc_array(Claim, statement->claim_count);
+    int own_count = 0;
     int others = 0;
     for (int i = 0; i < statement->claim_count; i++) {
-        if (claims[i].table == RelationGetRelid(table)) continue;
-        Claim other = claims[i];
-        claims[i] = claims[others];
-        claims[others++] = other;
+        if (claims[i].table == RelationGetRelid(table)) own[own_count++] = claims[i];
+        else claims[others++] = claims[i];
     }
-    int count = statement->claim_count - others;
     statement->claim_count = 0;
-    if (claims) settle(claims + others, count, RelationGetRelid(table), &(Span){0});
+    settle(own, own_count, RelationGetRelid(table));
     statement->claim_count = others;
+    pfree(own);
+    if (others == 0 && statement->claims->guard_memory) MemoryContextReset(statement->claims->guard_memory);
 }
 
 void claims_settle_put_off(void) {
     if (put_off_count == 0) return;
     claims_settle();
-    settle(put_off, put_off_count, InvalidOid, &(Span){0});
+    settle(put_off, put_off_count, InvalidOid);
     /* A savepoint's rollback would undo the locks, but not the rows. */
     if (!IsSubTransaction()) put_off_count = 0;
 }
@@ -287,20 +432,47 @@ static bool may_put_off(Relation table, const IndexLayout *layout, Bytes key) {
     return !layout->may_drift && !space_is_private(buffer_space(key)) && key_has_new_parent(table, layout, key);
 }
 
+static ClaimList *list_of(Statement *statement) {
+    /* A list that passes from one query to the next must outlast each. */
+    MemoryContext memory = statement->borrows_claims ? statement->outer->memory : statement->memory;
+    if (!statement->claims) statement->claims = MemoryContextAllocZero(memory, sizeof(ClaimList));
+    return statement->claims;
+}
+
+static Guard *keep_guards(ClaimList *list, const Guard *guards, int count) {
+    if (!list->guard_memory)
+        list->guard_memory =
+            AllocSetContextCreate(GetMemoryChunkContext(list), "OuroDB guards", ALLOCSET_START_SMALL_SIZES);
+    Guard *kept = memcpy(MemoryContextAlloc(list->guard_memory, count * sizeof(Guard)), guards, count * sizeof(Guard));
+    for (int i = 0; i < count; i++) kept[i].key = bytes_copy(list->guard_memory, kept[i].key);
+    return kept;
+}
+
+static bool has_room(const Statement *statement, const Claim *claim) {
+    if (statement->claim_count == 0) return true;
+    if (statement->utility) return statement->claim_count < (int)COPY_CLAIMS_MAX;
+    return fits_batch(claim, statement->claims->claims, statement->claim_count, statement->claims->row_count);
+}
+
 static void add(Claim claim) {
     Statement *statement = current_statement;
     if (!statement->defers_claims) {
-        settle(&claim, 1, InvalidOid, &(Span){0});
+        settle(&claim, 1, InvalidOid);
         return;
     }
-    if (statement->claim_count == statement->claim_room) {
-        statement->claim_room = Max(8, 2 * statement->claim_room);
-        Size size = statement->claim_room * sizeof(Claim);
-        statement->claims =
-            statement->claims ? repalloc(statement->claims, size) : MemoryContextAlloc(statement->memory, size);
+    if (!has_room(statement, &claim)) claims_settle();
+    ClaimList *list = list_of(statement);
+    if (statement->claim_count == list->room) {
+        list->room = Max(8, 2 * list->room);
+        Size size = list->room * sizeof(Claim);
+        list->claims =
+            list->claims ? repalloc(list->claims, size) : MemoryContextAlloc(GetMemoryChunkContext(list), size);
     }
-    statement->claims[statement->claim_count++] = claim;
-    if (statement->claim_count == (statement->utility ? (int)COPY_CLAIMS_MAX : BATCH_KEYS_MAX)) claims_settle();
+    if (claim.kind == GUARDS || claim.kind == GUARDED_ROW)
+        claim.guards = keep_guards(list, claim.guards, claim.kind == GUARDS ? 2 : 1);
+    if (statement->claim_count == 0) list->row_count = 0;
+    list->claims[statement->claim_count++] = claim;
+    list->row_count += is_like(&claim, list->claims);
 }
 
 void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write *row) {
@@ -308,18 +480,37 @@ void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write 
     Assert(item->write && row->value.length > 0);
     Write *older = layout->holds_rows ? row->older : item->write->older;
     if (!older && !space_may_store(buffer_space(item->key), item->key)) return;
-    Claim claim = {
-        item, row, RelationGetRelid(table), layout->index, copying_line(), layout->may_drift ? item->write : NULL};
+    Claim claim = {NEW_KEY, RelationGetRelid(table), layout->index, .line = copying_line(), .item = item, .row = row};
+    if (layout->may_drift) claim.entry = item->write;
     /* An earlier row's duplicate comes first. */
     if (older && older->value.length > 0) claims_settle();
-    if (older) judge(&claim, older->value);
-    else if (!item->grant && may_put_off(table, layout, item->key)) put_off[put_off_count++] = claim;
+    /* A pending deletion may yet bring another row's entry back. */
+    bool awaits_deletion = older && layout->may_drift && !item->grant && current_statement->claim_count > 0;
+    if (older && !awaits_deletion) judge(&claim, older->value);
+    else if (!older && !item->grant && may_put_off(table, layout, item->key)) put_off[put_off_count++] = claim;
     else add(claim);
 }
 
 void claim_deleted(BufferItem *item) {
     Assert(item->write && item->write->value.length == 0);
-    if (!item->write->older && !space_is_private(buffer_space(item->key))) add((Claim){.item = item});
+    if (!item->write->older && !space_is_private(buffer_space(item->key))) add((Claim){DELETED_KEY, .item = item});
+}
+
+void claim_deleted_if_own(BufferItem *item, BufferItem *owner) {
+    Assert(item->write && item->write->value.length == 0 && !item->write->older && owner);
+    add((Claim){DELETED_KEY, .item = item, .entry = item->write, .owner = owner});
+}
+
+void claim_guards(Relation table, const IndexLayout *layout, Guard old, Guard new) {
+    Guard both[] = {old, new};
+    if (old.key.data || new.key.data)
+        add((Claim){.kind = GUARDS, .table = RelationGetRelid(table), .index = layout->index, .guards = both});
+}
+
+void claim_check(Relation table, const IndexLayout *layout, Guard guard, BufferItem *item, Write *row) {
+    Assert(current_statement->defers_claims);
+    add((Claim){GUARDED_ROW, RelationGetRelid(table), layout->index, .last_write = buffer_last_write(),
+                .line = copying_line(), .item = item, .row = row, .guards = &guard});
 }
 
 /* PL/pgSQL has no handler without its keyword. A procedure runs only in a CALL, which is a statement. */
@@ -353,4 +544,5 @@ void claims_init(void) {
     next_call = fmgr_hook;
     needs_fmgr_hook = needs_hook;
     fmgr_hook = on_call;
+    rechecks_init(claims_settle);
 }

@@ -1,12 +1,13 @@
-/* The keys of strict indexes. A transaction claims such a key when it first writes a value there, which locks the key
- * if the store has none, and locks the key when it first deletes it. A statement gathers both, and settles them in
- * batches, before its end at the latest.
+/* The keys of strict indexes, and the guards of the others. A transaction claims such a key when it first writes a value
+ * there, which locks the key if the store has none, and locks the key when it first deletes it. A statement gathers
+ * these claims, and settles them in batches, before its end at the latest.
  */
 
 #pragma once
 
 #include "../format/layouts.h"
 #include "../transaction/buffer.h"
+#include "guards.h"
 
 void claims_init(void);
 
@@ -15,6 +16,15 @@ void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write 
 
 /* Notes that the item's newest write has deleted its key, which must be locked. */
 void claim_deleted(BufferItem *item);
+
+/* The same in an index that drifts, where the stored entry may turn out to be another row's than `owner`'s. */
+void claim_deleted_if_own(BufferItem *item, BufferItem *owner);
+
+/* Notes the guard of an entry that goes. `new` is that of its successor, and may have no key. */
+void claim_guards(Relation table, const IndexLayout *layout, Guard old, Guard new);
+
+/* Notes the guard of a row's new entry, and the search for conflicts that follows its lock. */
+void claim_check(Relation table, const IndexLayout *layout, Guard guard, BufferItem *item, Write *row);
 
 /* Settles the current statement's claims, and returns whether it had any. */
 bool claims_settle(void);
@@ -34,5 +44,3 @@ pg_noreturn void claims_rethrow(void);
 
 /* Settles the claims of a table that no other transaction can change, which needs no locks. */
 void claims_settle_alone(Relation table);
-
-pg_noreturn void report_duplicate(Relation table, Oid index, const Datum *values, const bool *nulls, bool is_building);
