@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import os
 import re
 import subprocess
@@ -43,6 +44,7 @@ from benchmarks.harness import overdue
 from benchmarks.harness.meter import Meter, rest
 from benchmarks.harness.nodes import production_ring
 from benchmarks.postgres.restarts import Transaction, ouro, run_pgbench, start
+from ourodb.base import limits
 from ourodb.base.children import child_command
 from ourodb.cli.bench.options import BenchError
 from ourodb.client.admin import stream
@@ -292,6 +294,10 @@ def measure_purge() -> list[str]:
             clients = threads.submit(delete_singly, ring, CLIENT_ROWS // 2)
             time.sleep(2)
             purges = list(threads.map(partial(time_purge, ring), ring.nodes))
+        slices = min(purge_slices(ring, node) for node in ring.nodes)
+    if (slices + 1) * math.ceil(limits.PURGE_SLICE_KEYS / (limits.PURGE_PARTITION_KEYS + 1)) < deleted:
+        raise BenchError(f"a node's {slices:.0f} slices can't have purged all {deleted:,} deletions")
+    print(f"{deleted:,} deletions were purged in {slices:,.0f} slices")
     began, ended = max(purges, key=lambda times: times[1] - times[0])
     alone, purged = deleted / DELETING_S, deleted / (ended - began)
     beside = sum(began <= each.ended < ended for each in clients.result()) / (ended - began)
