@@ -76,12 +76,14 @@ def test_explain_counts_a_timestamp_request_whichever_gateway_the_backend_has(on
 
 
 def test_parallel_workers_spread_over_the_gateways(ring, on):
-    run(on.far, "ALTER TABLE t SET (parallel_workers = 4)")
-    force(on.first, max_parallel_workers_per_gather=4)
-    before = extra_connections(ring, EXTRA)
-    report = begun(on.first, "SELECT count(pg_sleep(0.7)) FROM t")
-    until(lambda: extra_connections(ring, EXTRA) > before)
-    assert ended(report) == [[(3,)]]
+    """Each of two scans keeps one worker busy."""
+    scan, before = "SELECT FROM t WHERE pg_sleep(600 + n) IS NULL", extra_connections(ring, EXTRA)
+    report = begun(force(on.first), f"{scan} UNION ALL {scan}")
+    sleepers = "SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'parallel worker' AND wait_event = 'PgSleep'"
+    until(lambda: run(on.far, sleepers) == [(2,)])
+    assert extra_connections(ring, EXTRA) == before + 1
+    on.first.cancel()
+    assert ended(report) == ["57014"]
 
 
 def test_ddl_and_loads_go_through_any_gateway(on):
@@ -167,11 +169,10 @@ def test_the_end_of_an_extra_gateway_restarts_only_its_server(ring, on, fault):
 
 def test_parallel_workers_avoid_a_gateway_that_is_younger_than_their_snapshot(ring, on, connect):
     pid = ring.nodes[0].postgres_pid
-    run(on.far, "ALTER TABLE t SET (parallel_workers = 4)")
     ring.nodes[EXTRA].stop()
     until(lambda: ring.nodes[0].postgres_pid not in (None, pid))
     ring.wait_for_postgres()
-    session = force(connect(on.first.dsn), max_parallel_workers_per_gather=4)
+    session = force(connect(on.first.dsn))
     run(session, "SET ourodb.use_cache = off")
     run(session, "BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE t")
     ring.make_whole()

@@ -291,6 +291,22 @@ def test_explain_sums_the_requests_and_hits_of_the_workers(url, connect):
     assert analyzed(session, TOTAL)["Cache Hits"] >= 20000
 
 
+def test_a_scan_starts_without_asking_all_its_ranges(url, connect):
+    session, ranges = connect(url), 24
+    points = ", ".join(str(100 * number) for number in range(1, ranges))
+    run(session, "CREATE EXTENSION ourodb; CREATE TABLE t (id int PRIMARY KEY, n int)")
+    run(session, f"SELECT ourodb.split('t', {points})")
+    run(session, f"INSERT INTO t SELECT i, 1 FROM generate_series(1, {100 * ranges}) i; ANALYZE t")
+    force(session, **{"ourodb.use_cache": "off"})
+    # Once the table is split, a whole scan takes a sample and a page of each range.
+    until(lambda: analyzed(session, TOTAL)["Store Requests"] >= 2 * ranges)
+    # The planner takes this condition for rare, and so expects to read the whole table.
+    first = "SELECT id FROM t WHERE n + 0 = 1 LIMIT 12"
+    assert "Parallel Seq Scan" in kinds_of_nodes(session, first)
+    assert analyzed(session, first)["Store Requests"] < ranges / 2
+    assert run(session, TOTAL) == [(100 * ranges,)]
+
+
 def test_workers_leave_the_extensions_own_processes_free(sessions):
     run(sessions.b, "ALTER TABLE t SET (parallel_workers = 40)")
     run(sessions.a, "SET max_parallel_workers = 40; SET max_parallel_workers_per_gather = 40")

@@ -47,8 +47,10 @@ pgsocket sockets_connect_extra(const char *first_path) {
     struct dirent **entries;
     int count = scandir(folder, &entries, is_socket, NULL);
     if (count < 0) return PGINVALID_SOCKET;
+    /* The processes of one plan take successive gateways. */
+    int number = IsParallelWorker() ? ParallelLeaderProcNumber + 1 + ParallelWorkerNumber : MyProcNumber;
     for (int i = 0; i < count; i++) {
-        if (i + 1 == MyProcNumber % (count + 1)) snprintf(path, sizeof path, "%s/%s", folder, entries[i]->d_name);
+        if (i + 1 == number % (count + 1)) snprintf(path, sizeof path, "%s/%s", folder, entries[i]->d_name);
         free(entries[i]);
     }
     free(entries);
