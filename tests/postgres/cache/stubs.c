@@ -19,6 +19,7 @@ volatile uint32 InterruptHoldoffCount;
 volatile sig_atomic_t InterruptPending, postmaster_possibly_dead;
 uint32 *my_wait_event_info = &(uint32){0};
 bool is_spilling;
+int max_parallel_workers_per_gather;
 CacheCounts cache_counts;
 
 void *palloc(Size bytes) { return malloc(bytes); }
@@ -49,6 +50,7 @@ void pg_qsort(void *items, Size count, Size bytes,
 
 TimestampTz GetCurrentTimestamp(void) { return wall_time; }
 TimestampTz GetCurrentStatementStartTimestamp(void) { return statement_time; }
+bool IsInParallelMode(void) { return false; }
 TimestampTz time_t_to_timestamptz(pg_time_t time) { return 0; }
 const char *GetConfigOption(const char *name, bool may_lack,
                             bool is_restricted) {
