@@ -431,3 +431,23 @@ def test_a_transaction_spans_the_arrival_of_blocks(upheaval: str) -> None:
     client.commit({C: NEW})
     ring.until(lambda: not has_flushed(ring))
     assert client.get(C, *ROWS) == [NEW] * 9
+
+
+@pytest.mark.parametrize("written", [[], RIGHT[:1]])
+@pytest.mark.parametrize("changes_leader", [False, True])
+def test_locks_are_deleted_through_the_log_until_the_upgrade_is_finished(
+    written: list[bytes], changes_leader: bool
+) -> None:
+    """Machine 1 stands for a follower of 0.5.0, which deletes no lock of a committed transaction by itself."""
+    ring = far_ranges(holds_upgrade=True, held_level=RELEASE_6)
+    for index in (1, 2) if changes_leader else (1,):
+        ring.node(index).lock_server.shared.recovery.check_flushed = lambda replica: None
+    client = flushed(flushed(holder(ring, *ROWS)), dict.fromkeys(written, NEW))
+    ring.until(lambda: count_singles(ring, 1) == len(ROWS))
+    client.commit({A: NEW})
+    if changes_leader:
+        ring.run_for(1)
+        ring.lead(C, 3)
+    ring.run_for(2)
+    assert count_singles(ring, 1) == 0
+    assert ring.stored(1, space(2)) == written
