@@ -297,8 +297,26 @@ def test_spans_are_joined_once_their_times_have_settled() -> None:
     spans = ring.node(0).rows.dead_spans
     assert len(met(ring, 0, moments[14])) < 1_000 + 2 * limits.DEAD_SPAN_KEYS
     ring.run_for(2 * limits.DEAD_SPANS_TIDY_MS / 1000 + 1)
-    assert len(spans.spans) == 1
+    assert len(spans.spans) < 10
     assert len(met(ring, 0)) < limits.DEAD_SPAN_KEYS
+
+
+def test_an_old_snapshot_passes_about_as_many_jobs_as_were_finished_after_it() -> None:
+    ring, batches, size = Seated(1), 64, 300
+    spans, late_job = ring.node(0).rows.dead_spans, key(size // 2)
+    write(ring, {late_job: JOB}, 1)
+    for batch in range(batches):
+        jobs = [key(size * batch + number) for number in range(size)]
+        write(ring, dict.fromkeys(each for each in jobs if each != late_job), 100 * (batch + 1))
+        spans.tidy()
+    write(ring, {late_job: None}, 100 * batches + 1)
+    spans.tidy()
+    spans.tidy()
+    assert len(spans.spans) < 16
+    for age in (0, 2, 5, 20):
+        read = met(ring, 0, 100 * (batches - age))
+        assert late_job in read
+        assert len(read) <= (2 * age + 1) * size
 
 
 def test_listed_rows_are_read_from_a_cold_store() -> None:

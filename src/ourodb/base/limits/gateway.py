@@ -36,7 +36,7 @@ DEAD_LISTED_KEYS: Final = 4
 DEAD_DELETIONS_MAX: int = 8_192
 """The latest deletions that a span keeps for the snapshots from before them."""
 DEAD_SPANS_TIDY_MS: int = 30_000
-"""A span keeps a deletion, and stays apart from earlier spans, for one to two such periods."""
+"""A span keeps a deletion, and stays apart from earlier spans, for at least one such period."""
 DEAD_LEADS_MAX: Final = 8_192
 DEAD_PROBE_KEYS_MAX: int = 4_096
 """On each side of a lead: a page of a scan."""

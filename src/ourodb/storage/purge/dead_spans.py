@@ -53,16 +53,18 @@ class DeadSpan:
         listed: the keys that may have values, ascending.
         deletions: (time, key), ascending by time. Unless the key is listed, its record is a tombstone that is no later.
         at_us: all other records are tombstones that are no later than this.
+        joined_us: the earliest time of the spans that were joined into this one; ``at_us`` if there are none.
         tombstones: about how many a scan is spared. Purged ones count too: the engine steps over them for a while.
         size_bytes: the memory that the span takes.
     """
 
-    __slots__ = ("at_us", "deletions", "end", "listed", "size_bytes", "start", "tombstones")
+    __slots__ = ("at_us", "deletions", "end", "joined_us", "listed", "size_bytes", "start", "tombstones")
 
     def __init__(self, start: bytes, end: bytes, at_us: int, tombstones: int, listed: list[bytes]) -> None:
         self.start = start
         self.end = end
         self.at_us = at_us
+        self.joined_us = at_us
         self.tombstones = tombstones
         self.listed = listed
         self.deletions: list[tuple[int, bytes]] = []
@@ -114,15 +116,23 @@ class DeadSpan:
     def drop_deletions(self, count: int) -> None:
         """Let the earliest deletions go. Snapshots from before them can no longer use the span."""
         for at_us, key in self.deletions[:count]:
-            self.at_us = max(self.at_us, at_us)
+            if at_us > self.at_us:
+                self.at_us = self.joined_us = at_us
             self.size_bytes -= _DELETION_BYTES + _KEY_BYTES + len(key)
         del self.deletions[:count]
 
-    def may_join(self, following: DeadSpan, settled_us: int) -> bool:
-        """A joined span has the later time, so snapshots between both times lose the earlier span.
+    def is_about_as_old_as(self, other: DeadSpan, now_us: int) -> bool:
+        """Whether the times of both spans lie no further apart than the later time lies back.
 
-        Few snapshots are from before ``settled_us``. For those, the bound on the tombstones limits the loss.
+        A joined span has the later time, so a snapshot from between both times has to pass the earlier span's
+        tombstones again. If keys are deleted at a steady rate, those are then no more than the snapshot passes anyway:
+        the keys that were deleted after it.
         """
+        at_us = max(self.at_us, other.at_us)
+        return self.at_us == other.at_us or at_us - min(self.joined_us, other.joined_us) <= now_us - at_us
+
+    def may_join(self, following: DeadSpan, settled_us: int) -> bool:
+        """Most snapshots are from after ``settled_us``, and must lose nothing by a join."""
         return (
             self.end == following.start
             and (self.at_us == following.at_us or max(self.at_us, following.at_us) <= settled_us)
@@ -134,6 +144,7 @@ class DeadSpan:
         self.size_bytes += following.size_bytes - _SPAN_BYTES - 2 * len(self.end)
         self.end = following.end
         self.at_us = max(self.at_us, following.at_us)
+        self.joined_us = min(self.joined_us, following.joined_us)
         self.tombstones += following.tombstones
         self.listed.extend(following.listed)
         self.deletions.extend(following.deletions)
@@ -343,22 +354,34 @@ class DeadSpans:
     # Memory
 
     def tidy(self) -> None:
-        """Let the deletions go that were there at the last call, and join the spans whose times are as old."""
-        self._settle()
+        """Let most deletions go that were there at the last call, and join spans whose times are as old."""
+        self._settle(True)
         if 2 * self.size_bytes < limits.DEAD_SPANS_BYTES_MAX:
             self._scarcity = max(self._scarcity // 2, 1)
 
     def forget_up_to(self, at_us: int) -> None:
         self._keep([span for span in self.spans if span.latest_us > at_us])
 
-    def _settle(self) -> None:
+    def _settle(self, spares_old_snapshots: bool) -> None:
+        """Drop the settled deletions, and join the settled spans.
+
+        Args:
+            spares_old_snapshots: join only spans of about the same age, and keep a few deletions of any age. Else one
+                late job of a queue would cost each older snapshot all the finished jobs around it.
+        """
         settled_us = self._settled_us
+        now_us = self._settled_us = max([settled_us] + [span.latest_us for span in self.spans])
         joined: list[DeadSpan] = []
         for span in self.spans:
-            self._settled_us = max(self._settled_us, span.latest_us)
-            if span.deletions:
-                span.drop_deletions(bisect_left(span.deletions, (settled_us + 1, b"")))
-            if joined and joined[-1].may_join(span, settled_us):
+            kept = span.tombstones // (2 * limits.DEAD_SPAN_KEYS) if spares_old_snapshots else 0
+            if len(span.deletions) > kept:
+                settled: int = bisect_left(span.deletions, (settled_us + 1, b""))
+                span.drop_deletions(min(settled, len(span.deletions) - kept))
+            if (
+                joined
+                and joined[-1].may_join(span, settled_us)
+                and (not spares_old_snapshots or joined[-1].is_about_as_old_as(span, now_us))
+            ):
                 joined[-1].join(span)
             else:
                 joined.append(span)
@@ -374,7 +397,7 @@ class DeadSpans:
         room = limits.DEAD_SPANS_BYTES_MAX * 3 // 4
         # The second time takes all that the first has left.
         for _ in range(2):
-            self._settle()
+            self._settle(False)
             if self.size_bytes <= room:
                 return
         kept: list[DeadSpan] = []
