@@ -18,6 +18,7 @@ from ourodb.replication.kv.replica.versions import Versions
 from ourodb.sim.disk import Conditions
 from ourodb.sim.knobs import OF_SEAT
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.purge.dead_spans import DeadSpan
 from ourodb.storage.records.key_values import MOVED, mutation_of, value_of
 from ourodb.storage.records.pieces import encode_piece, key_of, position_of
 from ourodb.storage.write.apply import TableUse, apply_all
@@ -317,6 +318,24 @@ def test_an_old_snapshot_passes_about_as_many_jobs_as_were_finished_after_it() -
         read = met(ring, 0, 100 * (batches - age))
         assert late_job in read
         assert len(read) <= (2 * age + 1) * size
+
+
+def test_single_keys_are_not_compared_with_all_later_deletions() -> None:
+    class Counted(bytes):
+        comparisons = 0
+
+        def __le__(self, other: bytes) -> bool:
+            Counted.comparisons += 1
+            return bytes.__le__(self, other)
+
+    keys = random_keys(Random(1), 2_000)
+    span = DeadSpan(space(1), space(2), 1, 100_000, [])
+    for at_us, each in enumerate(keys, 2):
+        span.note_tombstone(each, at_us)
+        assert span.keys_at(1, each, each + b"\0") == [each]
+    assert span.keys_at(1_001, space(1), space(2)) == sorted(keys[1_000:])
+    assert span.keys_at(1, Counted(keys[0]), keys[0] + b"\0") == [keys[0]]
+    assert Counted.comparisons < 100
 
 
 def test_listed_rows_are_read_from_a_cold_store() -> None:

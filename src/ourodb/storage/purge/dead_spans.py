@@ -21,10 +21,11 @@ keys again. A scan that gets there first probes at once, so that the next scan d
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
+from bisect import bisect_left, bisect_right, insort
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from operator import itemgetter
 from typing import Final
 
 from ourodb.base import limits
@@ -39,8 +40,10 @@ _AFTER_HOURS: Final = b"\xf0"
 """Where the purge index ends in EXPIRY."""
 _SPAN_BYTES: Final = 400
 _KEY_BYTES: Final = 48
-_DELETION_BYTES: Final = 104
+_DELETION_BYTES: Final = 112
 """What a span, a listed key and a kept deletion take in memory, beside the bytes of their keys."""
+
+_KEY_OF_DELETION: Final = itemgetter(1)
 
 Part = tuple[bytes, bytes] | list[bytes]
 """What a scan has to read next: all stored keys [start, end), or only some keys, in the order of the scan."""
@@ -58,7 +61,17 @@ class DeadSpan:
         size_bytes: the memory that the span takes.
     """
 
-    __slots__ = ("at_us", "deletions", "end", "joined_us", "listed", "size_bytes", "start", "tombstones")
+    __slots__ = (
+        "_by_key",
+        "at_us",
+        "deletions",
+        "end",
+        "joined_us",
+        "listed",
+        "size_bytes",
+        "start",
+        "tombstones",
+    )
 
     def __init__(self, start: bytes, end: bytes, at_us: int, tombstones: int, listed: list[bytes]) -> None:
         self.start = start
@@ -68,6 +81,8 @@ class DeadSpan:
         self.tombstones = tombstones
         self.listed = listed
         self.deletions: list[tuple[int, bytes]] = []
+        self._by_key: list[tuple[int, bytes]] | None = None
+        """The deletions ascending by key, once an old snapshot has needed that."""
         self.size_bytes = _SPAN_BYTES + len(start) + len(end) + sum([_KEY_BYTES + len(key) for key in listed])
 
     @property
@@ -86,9 +101,26 @@ class DeadSpan:
         """Return, ascending, at least those keys in [start, end) that have values or are later than a moment."""
         if not self.deletions or self.deletions[-1][0] <= at_us:
             return self.listed
-        later = self.deletions[bisect_left(self.deletions, (at_us + 1, b"")) :]
+        deleted = self._deleted_after(at_us, start, end)
+        if not deleted:
+            return self.listed
         listed = self.listed[bisect_left(self.listed, start) : bisect_left(self.listed, end)]
-        return sorted(dict.fromkeys(listed + [key for _, key in later if start <= key < end]))
+        return sorted(dict.fromkeys(listed + deleted))
+
+    def _deleted_after(self, at_us: int, start: bytes, end: bytes) -> list[bytes]:
+        """Return the keys in [start, end) of the deletions after a moment.
+
+        One request may read hundreds of single keys, as a serializable check does. If thousands of deletions are later
+        than its snapshot, it must not look through all of them for each key.
+        """
+        first: int = bisect_left(self.deletions, (at_us + 1, b""))
+        if len(self.deletions) - first <= limits.DEAD_SPAN_KEYS:
+            return [key for _, key in self.deletions[first:] if start <= key < end]
+        if self._by_key is None:
+            self._by_key = sorted(self.deletions, key=_KEY_OF_DELETION)
+        first = bisect_left(self._by_key, start, key=_KEY_OF_DELETION)
+        last: int = bisect_left(self._by_key, end, first, key=_KEY_OF_DELETION)
+        return [key for deleted_us, key in self._by_key[first:last] if deleted_us > at_us]
 
     def add_key(self, key: bytes) -> bool:
         """List a key; return False if it is listed already."""
@@ -109,6 +141,8 @@ class DeadSpan:
         if at_us > self.at_us:
             # Commits are resolved out of order. A time that is too late only costs some scans a needless get.
             self.deletions.append((max(at_us, self.latest_us), key))
+            if self._by_key is not None:
+                insort(self._by_key, self.deletions[-1], key=_KEY_OF_DELETION)
             self.size_bytes += _DELETION_BYTES + _KEY_BYTES + len(key)
             if len(self.deletions) > limits.DEAD_DELETIONS_MAX:
                 self.drop_deletions(len(self.deletions) // 2)
@@ -120,6 +154,7 @@ class DeadSpan:
                 self.at_us = self.joined_us = at_us
             self.size_bytes -= _DELETION_BYTES + _KEY_BYTES + len(key)
         del self.deletions[:count]
+        self._by_key = None
 
     def is_about_as_old_as(self, other: DeadSpan, now_us: int) -> bool:
         """Whether the times of both spans lie no further apart than the later time lies back.
@@ -148,6 +183,7 @@ class DeadSpan:
         self.tombstones += following.tombstones
         self.listed.extend(following.listed)
         self.deletions.extend(following.deletions)
+        self._by_key = None
 
     def before_crowd(self) -> DeadSpan:
         """Return the span's beginning, with a few listed keys. In a queue that has all the finished jobs."""
