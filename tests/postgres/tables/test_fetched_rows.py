@@ -69,6 +69,11 @@ def test_only_a_whole_scan_of_scattered_rows_fetches_them_ahead(url, postgres_no
     assert reads_all("scattered")
     assert not any(map(reads_all, ["rising", "rising DESC", "scattered LIMIT 7000"]))
 
+    run(session, "BEGIN; DECLARE c SCROLL CURSOR FOR SELECT n FROM t ORDER BY scattered; MOVE 6000 IN c")
+    before = counted_by(postgres_node.nodes[0], "postgres_keys_read")
+    run(session, "FETCH PRIOR FROM c; FETCH NEXT FROM c; COMMIT")
+    assert counted_by(postgres_node.nodes[0], "postgres_keys_read") - before < 1_000
+
 
 def test_requests_grow_by_the_thousand_rows(url, connect):
     reader, writer = connect(url), connect(url)

@@ -225,8 +225,10 @@ static void extend_page(Cursor *cursor, int count_max) {
 }
 
 static void scan_rest(Cursor *cursor) {
+    /* A cursor that has just turned round may want a single row, so its pages have to grow again first. */
+    bool has_grown = cursor->page_rows >= BATCH_KEYS_MAX;
     /* Sorting would only slow down a scan whose rows are in the cache. */
-    bool sorts = may_sort_fetches(cursor) && cursor->cache_hits < cursor->fetched * 3 / 4;
+    bool sorts = has_grown && may_sort_fetches(cursor) && cursor->cache_hits < cursor->fetched * 3 / 4;
     int sorted_rows = sorts ? sorted_fetch_size((Rows){cursor->rows, cursor->fetched}) : 0;
     /* The rest may point into the page that goes. */
     MemoryContextReset(cursor->rows_memory);
