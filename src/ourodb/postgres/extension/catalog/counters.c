@@ -97,9 +97,10 @@ NextNumber counter_take(Relation sequence) {
         return (NextNumber){block->last, .was_cached = is_cached(block), .last_value = block->last};
     }
     /* After an early end, the next block will hardly last longer. Nor will it be needed less: a statement of many rows
-     * pauses for each batch of checks, and must not begin again with single numbers.
+     * pauses for each batch of checks, and must not begin again with single numbers. Such a pause may come just after a
+     * block has begun, so the size falls at most by half.
      */
-    int64 size = is_valid ? 2 * block->size : is_of_statement ? block->size - block->left : 1;
+    int64 size = is_valid ? 2 * block->size : is_of_statement ? Max(block->size - block->left, block->size / 2) : 1;
     block->size = Max(1, Min(size, COUNTED_NUMBERS_MAX));
     Counted counted = ask(block, is_cached(block) ? block->options.seqcache : block->size);
     block->last = counted.value.last_value;
