@@ -59,6 +59,23 @@ TABLES = {
         CREATE TABLE jobs (id {SERIAL}, state text, priority int, created date);
         CREATE INDEX ON jobs (state, priority); CREATE INDEX ON jobs (created);
         INSERT INTO jobs SELECT i, 'ready', i * 7919 % 10007, date '2030-01-01' + i FROM {OLD}""",
+    "tasks": f"""
+        CREATE FUNCTION is_open(states bit(2), state int) RETURNS bool IMMUTABLE LANGUAGE sql
+            AS 'SELECT get_bit(states, state) = 1';
+        CREATE TABLE tasks (id {SERIAL}, key text, state int DEFAULT 0, states bit(2) DEFAULT '11');
+        CREATE UNIQUE INDEX ON tasks (key) WHERE is_open(states, state);
+        INSERT INTO tasks SELECT i, 'k' || i FROM {OLD}""",
+    "queues": f"""
+        CREATE TABLE queues (name text, id int, key text, PRIMARY KEY (name, id)) PARTITION BY LIST (name);
+        CREATE TABLE others PARTITION OF queues DEFAULT;
+        CREATE TABLE mails (key text, id int NOT NULL, name text NOT NULL);
+        ALTER TABLE queues ATTACH PARTITION mails FOR VALUES IN ('mail');
+        CREATE UNIQUE INDEX ON mails (coalesce(key, '')) WHERE name IN ('mail', 'post');
+        INSERT INTO queues SELECT 'mail', i, 'k' || i FROM {OLD}""",
+    "tags": f"""
+        CREATE TABLE tags (token uuid PRIMARY KEY DEFAULT uuid_generate_v4(), name text, visits int DEFAULT 0,
+            slug text GENERATED ALWAYS AS (replace(name, ' ', '-')) STORED UNIQUE);
+        INSERT INTO tags (name) SELECT 'tag ' || i FROM {OLD}""",
     "events": f"""
         CREATE TABLE events (id bigint, month int, kind text, PRIMARY KEY (id, month)) PARTITION BY LIST (month);
         CREATE TABLE events_0 PARTITION OF events FOR VALUES IN (0);
@@ -240,8 +257,37 @@ UPSERTS = {
         f"""INSERT INTO events SELECT i, i % 3, 'click' FROM {MIXED}
         ON CONFLICT (id, month) DO UPDATE SET kind = excluded.kind""",
     ),
+    "computed values with an identity": Shape(
+        "users",
+        f"INSERT INTO users (email) SELECT format('u%s@example.com', i) FROM {MIXED} ON CONFLICT (email) DO NOTHING",
+    ),
+    "a predicate in SQL": Shape(
+        "tasks",
+        f"""INSERT INTO tasks (key) SELECT 'k' || i FROM {MIXED}
+        ON CONFLICT (key) WHERE is_open(states, state) DO UPDATE SET state = 1""",
+    ),
+    "a partition with a key of its own": Shape(
+        "queues",
+        f"""INSERT INTO queues SELECT CASE WHEN i < 5 * {{n}} / 2 THEN 'mail' ELSE 'sms' END, -i, 'k' || i
+        FROM {MIXED} ON CONFLICT DO NOTHING""",
+    ),
+    "a generated key and uuid-ossp": Shape(
+        "tags", f"INSERT INTO tags AS t (name) SELECT 'tag-' || i FROM {MIXED} ON CONFLICT (slug) {VISIT}"
+    ),
+    "claimed jobs into an archive": Shape(
+        "jobs events",
+        """WITH next AS (SELECT id FROM jobs ORDER BY id LIMIT {n} FOR UPDATE SKIP LOCKED),
+        moved AS (DELETE FROM jobs USING next WHERE jobs.id = next.id RETURNING jobs.id)
+        INSERT INTO events SELECT id, 1, 'done' FROM moved ON CONFLICT DO NOTHING""",
+    ),
 }
 UPDATES = {
+    "beside a predicate in SQL": Shape("tasks", "UPDATE tasks SET state = 1 WHERE id <= {n}"),
+    "from inserted rows": Shape(
+        "users jobs",
+        """WITH made AS (INSERT INTO jobs (priority) SELECT generate_series(1, {n}) RETURNING *)
+        UPDATE users SET visits = made.id + random(0, 0) FROM made WHERE users.id = made.priority""",
+    ),
     "a list of ids": Shape("users", "UPDATE users SET visits = visits + 1 WHERE id IN ({ids})"),
     "from values": Shape(
         "users",
@@ -334,6 +380,11 @@ MERGES = {
         """MERGE INTO accounts a USING (VALUES {rows}) v (id, email) ON a.email = v.email::citext
         WHEN MATCHED THEN UPDATE SET visits = visits + 1 WHEN NOT MATCHED THEN INSERT VALUES (v.id, v.email)""",
         "({mixed}, 'u{mixed}@example.com')",
+    ),
+    "a key and a clock": Shape(
+        "users staging",
+        """MERGE INTO users u USING staging s ON u.id = s.id
+        WHEN MATCHED THEN UPDATE SET email = s.email, name = (clock_timestamp() >= now())::text""",
     ),
 }
 LOCKS = {

@@ -139,6 +139,13 @@ SCRIPTS = {
         "DELETE FROM p WHERE id < 11",
         "DELETE FROM p WHERE id < 10",
     ],
+    "upserts that come to no function of the index": [
+        "CREATE FUNCTION tenth(i int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN 100 / i; END'",
+        "CREATE TABLE t (id int PRIMARY KEY, n int); CREATE UNIQUE INDEX ON t (tenth(n)) WHERE id > 0",
+        "INSERT INTO t SELECT i, i FROM generate_series(-5, 9) i ON CONFLICT (tenth(n)) WHERE id > 0 DO NOTHING",
+        "INSERT INTO t SELECT i, i - 7 FROM generate_series(1, 12) i ON CONFLICT DO NOTHING",
+        "INSERT INTO t SELECT i, i - 7 FROM generate_series(1, 9) i ON CONFLICT (id) DO UPDATE SET n = t.n",
+    ],
     "upserts": [
         NAMES.format("") + "; INSERT INTO t VALUES (1, 'a', 1), (2, 'b', 1), (3, 'c', 1)",
         "INSERT INTO t VALUES (4, 'A'), (5, 'x'), (6, 'X'), (5, 'y'), (1, 'z'), (7, 'Z') ON CONFLICT DO NOTHING",

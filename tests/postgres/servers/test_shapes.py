@@ -25,7 +25,7 @@ FEW, MANY = 200, 2000
 FURTHER_TRIPS_MAX = 10
 TIMESTAMP_LASTS_S = 0.1
 """After so long, the next query of a foreign key's trigger asks for a new timestamp."""
-EXTENSIONS = "CREATE EXTENSION citext; CREATE EXTENSION btree_gist"
+EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
 
 
 @pytest.fixture(scope="module")

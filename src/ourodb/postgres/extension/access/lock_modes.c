@@ -9,6 +9,7 @@
 #include "../base/relations.h"
 #include "../transaction/ctids.h"
 #include "../write/entries.h"
+#include "run_ahead.h"
 
 #include "executor/executor.h"
 #include "executor/nodeModifyTable.h"
@@ -144,6 +145,17 @@ static void predict_update(ModifyTableState *node, ResultRelInfo *target, TupleT
     choose_mode_of_update(node, target, old, ExecProject(projection), lock);
 }
 
+/* Whether computing an action's new row early goes unnoticed, and gives the keys that the executor will get. */
+static bool may_foresee_keys(ModifyTableState *node, ResultRelInfo *target, const MergeAction *action) {
+    Bitmapset *keys = RelationGetIndexAttrBitmap(target->ri_RelationDesc, INDEX_ATTR_BITMAP_KEY);
+    foreach_int(column, action->updateColnos) {
+        Node *value = list_nth(action->targetList, foreach_current_index(column));
+        bool is_key = may_move_rows(node, target) || bms_is_member(column - FirstLowInvalidHeapAttributeNumber, keys);
+        if (is_key ? contain_volatile_functions(value) : !expression_may_run_again(value)) return false;
+    }
+    return true;
+}
+
 static void predict_action(ModifyTableState *node, ResultRelInfo *target, MergeActionState *action, RowLock *lock) {
     MergeAction *planned = action->mas_action;
     if (planned->commandType == CMD_NOTHING) {
@@ -152,7 +164,7 @@ static void predict_action(ModifyTableState *node, ResultRelInfo *target, MergeA
         lock->is_for_this_version = true;
     } else if (!may_move_rows(node, target) && ExecUpdateLockMode(node->ps.state, target) != LockTupleExclusive) {
         lock->mode = LockTupleNoKeyExclusive;
-    } else if (contain_volatile_functions((Node *)planned->targetList)) {
+    } else if (!may_foresee_keys(node, target, planned)) {
         lock->is_uncertain = true;
     } else {
         TupleTableSlot *old = node->ps.ps_ExprContext->ecxt_scantuple;

@@ -168,6 +168,7 @@ static bool may_run_early(Node *node, Origin *origin) {
     /* An empty query sends a notice. */
     if (IsA(node, CoerceViaIO) && exprType(node) == TSQUERYOID) return false;
     switch (nodeTag(node)) {
+    case T_ArrayExpr:
     case T_BoolExpr:
     case T_BooleanTest:
     case T_CaseExpr:
@@ -181,7 +182,8 @@ static bool may_run_early(Node *node, Origin *origin) {
     case T_NullIfExpr:
     case T_NullTest:
     case T_OpExpr:
-    case T_RelabelType: break;
+    case T_RelabelType:
+    case T_ScalarArrayOpExpr: break;
     default: return false;
     }
     if ((!IsA(node, FuncExpr) || is_cheap((FuncExpr *)node)) && !check_functions_in_node(node, is_impure, NULL))
@@ -208,9 +210,10 @@ static Expr *trace_in(Origin *origin, PlanState *node, Expr *expression) {
 }
 
 /* Whether the plan is sure to run this node for each row of the origin: the rows are in the buffer of a nested loop, and
- * the node is its inner side.
+ * the node is its inner side; or they are in the node's own buffer, as those of an upsert.
  */
 static bool runs_for_each_row(const Origin *origin, PlanState *node) {
+    if (origin->buffer && IsA(node, ModifyTableState)) return origin->node == outerPlanState(node);
     if (!origin->buffer || !origin->join || origin->node != outerPlanState(origin->join)) return false;
     PlanState *inner = innerPlanState(origin->join);
     return node == (IsA(inner, MemoizeState) ? outerPlanState(inner) : inner);

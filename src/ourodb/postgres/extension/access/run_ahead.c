@@ -11,14 +11,17 @@
 
 #include "../transaction/statement.h"
 
+#include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_trigger.h"
 #include "commands/trigger.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
+#include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/syscache.h"
 
 /* A walk down a plan, in search of the nodes that ask `sought` for rows. */
 typedef struct {
@@ -134,20 +137,36 @@ typedef struct {
     PlanState *parent;
     bool is_inside;   /* The search is in the node that would run ahead. */
     bool is_streamed; /* And the rows that it sees there come one by one, between the rest of the plan's work. */
+    bool is_inserted; /* The search is below an INSERT, and not in the input that would run ahead of that INSERT. */
 } Search;
 
+/* Older schemas take their UUIDs from uuid-ossp or pgcrypto, whose functions have no fixed OIDs. */
+bool function_makes_uuids(Oid function) {
+    if (function < FirstGenbkiObjectId)
+        return function == F_GEN_RANDOM_UUID || function == F_UUIDV4 || function == F_UUIDV7_;
+    HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+    if (!row) return false;
+    bool is_in_c = ((Form_pg_proc)GETSTRUCT(row))->prolang == ClanguageId;
+    char *symbol = is_in_c ? TextDatumGetCString(SysCacheGetAttrNotNull(PROCOID, row, Anum_pg_proc_prosrc)) : "";
+    ReleaseSysCache(row);
+    return strcmp(symbol, "uuid_generate_v1") == 0 || strcmp(symbol, "uuid_generate_v1mc") == 0 ||
+           strcmp(symbol, "uuid_generate_v4") == 0 || strcmp(symbol, "pg_random_uuid") == 0;
+}
+
 /* Clocks and random numbers are volatile, but no value of theirs could prove when it was computed. The numbers of a
- * sequence keep their order as long as all calls stay behind, or all run ahead.
+ * sequence keep their order as long as all calls stay behind, or all run ahead. The rows of an INSERT in WITH get theirs
+ * in order anyway, and PostgreSQL promises no order between that INSERT and the rest of the statement.
  */
-static bool has_effects(Oid function, void *search) {
+static bool has_effects(Oid function, void *context) {
+    const Search *search = context;
     switch (function) {
     case F_CLOCK_TIMESTAMP:
-    case F_GEN_RANDOM_UUID:
     case F_RANDOM_:
-    case F_UUIDV4:
-    case F_UUIDV7_: return false;
-    case F_NEXTVAL: return ((Search *)search)->is_inside != ((Search *)search)->draws_ahead;
-    default: return func_volatile(function) == PROVOLATILE_VOLATILE;
+    case F_RANDOM_INT4_INT4:
+    case F_RANDOM_INT8_INT8:
+    case F_RANDOM_NUMERIC_NUMERIC: return false;
+    case F_NEXTVAL: return !search->is_inserted && search->is_inside != search->draws_ahead;
+    default: return func_volatile(function) == PROVOLATILE_VOLATILE && !function_makes_uuids(function);
     }
 }
 
@@ -156,6 +175,10 @@ static bool expression_has_effects(Node *node, Search *search) {
     if (IsA(node, NextValueExpr)) return has_effects(F_NEXTVAL, search);
     return check_functions_in_node(node, has_effects, search) ||
            expression_tree_walker(node, expression_has_effects, search);
+}
+
+bool expression_may_run_again(Node *expression) {
+    return !expression_has_effects(expression, &(Search){.is_inside = true});
 }
 
 /* The keys of indexes, hashes and merges are never volatile. */
@@ -223,16 +246,24 @@ static List *tables_locked_by(PlanState *node) {
     return tables;
 }
 
+static bool runs_node(PlanState *node, PlanState *sought) {
+    check_stack_depth();
+    if (node == sought) return true;
+    if (IsA(node, CteScanState) && runs_node(((CteScanState *)node)->cteplanstate, sought)) return true;
+    return planstate_tree_walker(node, runs_node, sought);
+}
+
 /* A node that locks or changes rows skips those that its own statement has changed already. So if another node changes
- * the same table, the order of the two decides the result.
+ * the same table, the order of the two decides the result. That order stays if the change runs ahead too.
  */
-static bool meets_other_change(PlanState *root, PlanState *node) {
+static bool meets_other_change(const Search *search, PlanState *node) {
+    PlanState *root = search->root;
     List *tables = tables_locked_by(node);
     if (!tables) return false;
     foreach_ptr(PlanState, other, lappend(list_copy(root->state->es_auxmodifytables), root)) {
         if (other == node || !IsA(other, ModifyTableState)) continue;
         foreach_oid(table, tables_locked_by(other)) {
-            if (list_member_oid(tables, table)) return true;
+            if (list_member_oid(tables, table) && !runs_node(search->ahead, other)) return true;
         }
     }
     return false;
@@ -240,7 +271,7 @@ static bool meets_other_change(PlanState *root, PlanState *node) {
 
 static bool node_has_effects(PlanState *node, Search *search) {
     if (IsA(node, CustomScanState) || expression_has_effects((Node *)expressions_of(node->plan), search)) return true;
-    if (search->is_streamed && meets_other_change(search->root, node)) return true;
+    if (search->is_streamed && meets_other_change(search, node)) return true;
     if (!IsA(node, ModifyTableState)) return false;
     ModifyTableState *change = (ModifyTableState *)node;
     int events = events_of((ModifyTable *)node->plan);
@@ -264,8 +295,12 @@ static bool plan_has_effects(PlanState *node, Search *above) {
     check_stack_depth();
     Search search = *above;
     search.parent = node;
-    if (node == search.ahead) search.is_inside = search.is_streamed = true;
+    if (node == search.ahead) {
+        search.is_inside = search.is_streamed = true;
+        search.is_inserted = false;
+    }
     if (node_has_effects(node, &search)) return true;
+    if (IsA(node, ModifyTableState)) search.is_inserted = ((ModifyTableState *)node)->operation == CMD_INSERT;
     if (reads_all_before_its_first_row(node)) search.is_streamed = false;
     /* The query of a WITH may hang on a node outside, but it runs when its scan does. */
     if (search.is_inside && IsA(node, CteScanState) && plan_has_effects(((CteScanState *)node)->cteplanstate, &search))

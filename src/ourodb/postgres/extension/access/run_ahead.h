@@ -16,6 +16,12 @@ int64 run_ahead_rows(PlanState *root, PlanState *node, int64 fetched_count);
 /* How many more rows the caller of a running plan is going to fetch, the present one included. */
 int64 run_ahead_fetched_count(PlanState *root);
 
+/* Whether a function makes a new UUID with each call. */
+bool function_makes_uuids(Oid function);
+
+/* Whether nobody could notice that an expression was computed one more time. The two results may still differ. */
+bool expression_may_run_again(Node *expression);
+
 /* Whether the rest of the plan can neither notice that the node has given its rows early, nor change these rows. */
 bool run_ahead_is_harmless(PlanState *root, PlanState *node);
 

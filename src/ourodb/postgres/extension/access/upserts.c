@@ -12,6 +12,7 @@
 
 #include "../base/relations.h"
 #include "../format/cells.h"
+#include "../format/index_drift.h"
 #include "../format/keys.h"
 #include "../scan/partitions.h"
 #include "../transaction/buffer.h"
@@ -25,12 +26,16 @@
 
 #include "access/table.h"
 #include "access/xact.h"
+#include "catalog/partition.h"
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
+#include "rewrite/rewriteHandler.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
+#include "utils/partcache.h"
 #include "utils/snapmgr.h"
 
 typedef struct {
@@ -68,8 +73,10 @@ typedef struct BatchKey {
 
 typedef struct {
     ModifyTableState *node;
-    Relation table;
+    Relation table; /* The statement's target, or one of its partitions. */
     bool updates;
+    bool is_unseen;            /* look_ahead couldn't compute the keys of the coming rows. */
+    bool has_unlike_partition; /* Some row goes to a partition with further triggers or constraints. */
     int constraint_count;
     List *uniques; /* The indexes whose keys may be taken, in the order in which a row comes to them. */
     List *expressions;
@@ -85,6 +92,7 @@ typedef struct {
     bool expects_one_row; /* The planner does, and the input hasn't given that row yet. */
     bool is_tested;
     bool may_fill;
+    bool has_peeked_in_vain;
 } UpsertBuffer;
 
 /* A batch that meets a held key is tried again with so many times fewer rows. */
@@ -104,13 +112,26 @@ static bool drops_no_row(PlanState *node) {
 
 static bool may_change_rows(Relation table) { return table->trigdesc && table->trigdesc->trig_insert_before_row; }
 
+static bool is_upsert(PlanState *node) {
+    return IsA(node, ModifyTableState) && ((ModifyTable *)node->plan)->onConflictAction != ONCONFLICT_NONE;
+}
+
+static List *upserts_of(PlanState *root) {
+    List *upserts = NIL;
+    foreach_ptr(PlanState, node, root->state->es_auxmodifytables) {
+        if (is_upsert(node)) upserts = lappend(upserts, node);
+    }
+    return is_upsert(root) ? list_append_unique_ptr(upserts, root) : upserts;
+}
+
 /* Numbers that are drawn ahead are lost if the statement fails. So that is done only where a peek won't do: it can't see
- * through a filter or a join, and without a conflict target each row searches for its new number too.
+ * through a filter, a join or most functions, and without a conflict target each row searches for its new number too.
  */
 static bool may_fill(const UpsertBuffer *buffer) {
     PlanState *input = buffer->rows.node;
     if (run_ahead_is_harmless(buffer->root, input)) return true;
-    bool may_peek = ((ModifyTable *)buffer->node->ps.plan)->arbiterIndexes && drops_no_row(input);
+    bool may_peek = ((ModifyTable *)buffer->node->ps.plan)->arbiterIndexes && drops_no_row(input) &&
+                    !buffer->has_peeked_in_vain && list_length(upserts_of(buffer->root)) == 1;
     return !may_peek && run_ahead_only_draws_numbers(buffer->root, input);
 }
 
@@ -140,10 +161,6 @@ static TupleTableSlot *next_buffered(PlanState *input) {
     return row_buffer_take(&buffer->rows);
 }
 
-static bool is_upsert(PlanState *node) {
-    return IsA(node, ModifyTableState) && ((ModifyTable *)node->plan)->onConflictAction != ONCONFLICT_NONE;
-}
-
 void upsert_buffer_create(PlanState *root, PlanState *node) {
     if (!is_upsert(node)) return;
     ModifyTableState *upsert = (ModifyTableState *)node;
@@ -166,17 +183,15 @@ static bool is_buffered(ModifyTableState *node) {
  */
 static ModifyTableState *find_upsert(PlanState *root, Relation table) {
     ModifyTableState *found = NULL;
-    int count = 0;
-    foreach_ptr(ModifyTableState, node, list_append_unique_ptr(list_copy(root->state->es_auxmodifytables), root)) {
-        if (!is_upsert(&node->ps)) continue;
-        count++;
+    List *upserts = upserts_of(root);
+    foreach_ptr(ModifyTableState, node, upserts) {
         bool is_routed = node->mt_partition_tuple_routing && table->rd_rel->relispartition;
         if (!is_routed && node->resultRelInfo->ri_RelationDesc != table) continue;
         if (found) return NULL;
         found = node;
     }
     if (!found || may_change_rows(table)) return NULL;
-    return is_buffered(found) || (count == 1 && drops_no_row(outerPlanState(found))) ? found : NULL;
+    return is_buffered(found) || (list_length(upserts) == 1 && drops_no_row(outerPlanState(found))) ? found : NULL;
 }
 
 static Node *input_of_column(ModifyTableState *node, AttrNumber number) {
@@ -187,26 +202,33 @@ static bool is_generated(ModifyTableState *node, AttrNumber number) {
     return TupleDescAttr(RelationGetDescr(node->resultRelInfo->ri_RelationDesc), number - 1)->attgenerated;
 }
 
-/* The plan has a null for a generated column. DEFAULT stands in for it, as a value that look_ahead doesn't know. */
-static Node *value_of_column(ModifyTableState *node, AttrNumber number) {
-    if (is_generated(node, number)) return (Node *)makeNode(SetToDefault);
+/* DEFAULT stands in for a value that look_ahead is not to compute. */
+static Node *unknown_value(void) { return (Node *)makeNode(SetToDefault); }
+
+static Node *with_new_values(Node *part, Upsert *upsert);
+
+/* The plan has a null for a generated column, which each partition may compute in its own way. */
+static Node *value_of_column(Upsert *upsert, AttrNumber number) {
+    ModifyTableState *node = upsert->node;
+    Relation target = node->resultRelInfo->ri_RelationDesc;
+    if (upsert->table != target)
+        number = get_attnum(RelationGetRelid(target), get_attname(RelationGetRelid(upsert->table), number, false));
+    if (is_generated(node, number)) {
+        if (node->mt_partition_tuple_routing) return unknown_value();
+        return with_new_values((Node *)expression_planner((Expr *)build_column_default(target, number)), upsert);
+    }
     Node *input = input_of_column(node, number);
     return (Node *)makeVar(OUTER_VAR, number, exprType(input), exprTypmod(input), exprCollation(input), 0);
 }
 
-static Node *with_new_values(Node *part, ModifyTableState *node) {
-    if (part && IsA(part, Var) && ((Var *)part)->varattno > 0) return value_of_column(node, ((Var *)part)->varattno);
-    return expression_tree_mutator(part, with_new_values, node);
+static Node *with_new_values(Node *part, Upsert *upsert) {
+    if (part && IsA(part, Var) && ((Var *)part)->varattno > 0) return value_of_column(upsert, ((Var *)part)->varattno);
+    return expression_tree_mutator(part, with_new_values, upsert);
 }
 
 static bool is_fresh(Node *value) {
-    switch (IsA(value, FuncExpr) ? ((FuncExpr *)value)->funcid : InvalidOid) {
-    case F_GEN_RANDOM_UUID:
-    case F_NEXTVAL:
-    case F_UUIDV4:
-    case F_UUIDV7_: return true;
-    default: return IsA(value, NextValueExpr);
-    }
+    Oid function = IsA(value, FuncExpr) ? ((FuncExpr *)value)->funcid : InvalidOid;
+    return IsA(value, NextValueExpr) || function == F_NEXTVAL || function_makes_uuids(function);
 }
 
 /* Whether a column of the index gets a number from a sequence, a random UUID, or a null. */
@@ -226,29 +248,54 @@ static bool gets_fresh_keys(ModifyTableState *node, Form_pg_index index) {
     return false;
 }
 
+/* The plan names the indexes of the statement's target. A partition's indexes descend from these. */
+static bool is_among(Relation index, List *arbiters) {
+    Oid oid = RelationGetRelid(index);
+    foreach_oid(ancestor, index->rd_rel->relispartition ? get_partition_ancestors(oid) : NIL) {
+        if (list_member_oid(arbiters, ancestor)) return true;
+    }
+    return list_member_oid(arbiters, oid);
+}
+
+/* An index's expression may fail for the rows that its predicate leaves out. */
+static Node *value_if(Node *predicate, Node *value) {
+    CaseWhen *branch = makeNode(CaseWhen);
+    branch->expr = (Expr *)predicate;
+    branch->result = (Expr *)value;
+    CaseExpr *choice = makeNode(CaseExpr);
+    choice->casetype = exprType(value);
+    choice->casecollid = exprCollation(value);
+    choice->args = list_make1(branch);
+    choice->defresult = (Expr *)makeNullConst(choice->casetype, exprTypmod(value), choice->casecollid);
+    return (Node *)choice;
+}
+
 static void add_index(Upsert *upsert, Relation index) {
     if (!index->rd_index->indisunique && !index->rd_index->indisexclusion) return;
     upsert->constraint_count++;
     List *arbiters = ((ModifyTable *)upsert->node->ps.plan)->arbiterIndexes;
-    bool is_arbiter = !arbiters || list_member_oid(arbiters, RelationGetRelid(index));
+    bool is_arbiter = !arbiters || is_among(index, arbiters);
     /* The statement's claims check the keys that are left out here. */
     if (!is_arbiter && (!upsert->updates || (table_is_stored(upsert->table) && !layout_of_index(index)->is_strict)))
         return;
     if (!(is_arbiter && is_buffered(upsert->node)) && gets_fresh_keys(upsert->node, index->rd_index)) return;
     UniqueIndex *unique = palloc_object(UniqueIndex);
     *unique = (UniqueIndex){index, is_arbiter, list_length(upsert->expressions)};
-    upsert->uniques =
-        list_insert_nth(upsert->uniques, is_arbiter && arbiters ? 0 : list_length(upsert->uniques), unique);
+    bool comes_first = is_arbiter && (arbiters || upsert->constraint_count == 1);
+    upsert->uniques = list_insert_nth(upsert->uniques, comes_first ? 0 : list_length(upsert->uniques), unique);
     IndexInfo *info = index_info_of(index);
+    /* A row with a conflict never comes to a later index. The error of a user's function there couldn't be taken back. */
+    bool may_compute = comes_first || !index_calls_users_code(info);
+    Node *predicate = (Node *)make_ands_explicit(info->ii_Predicate);
     for (int i = 0, computed = 0; i < info->ii_NumIndexKeyAttrs; i++) {
         AttrNumber number = info->ii_IndexAttrNumbers[i];
         Node *value = number != InvalidAttrNumber
-                          ? value_of_column(upsert->node, number)
-                          : with_new_values(list_nth(info->ii_Expressions, computed++), upsert->node);
-        upsert->expressions = lappend(upsert->expressions, value);
+                          ? value_of_column(upsert, number)
+                          : with_new_values(value_if(predicate, list_nth(info->ii_Expressions, computed++)), upsert);
+        upsert->expressions = lappend(upsert->expressions, may_compute ? value : unknown_value());
     }
-    Node *predicate = (Node *)make_ands_explicit(info->ii_Predicate);
-    upsert->expressions = lappend(upsert->expressions, with_new_values(predicate, upsert->node));
+    upsert->expressions =
+        lappend(upsert->expressions, may_compute ? with_new_values(predicate, upsert) : unknown_value());
 }
 
 /* Returns a coming row's values, or NULL if the index's constraint doesn't apply to the row. */
@@ -320,9 +367,6 @@ static bool add_keys(Upsert *upsert, int order, Coming coming) {
     Form_pg_index form = unique->index->rd_index;
     Division division = {form->indnkeyatts, unique->index->rd_opcintype, RowExclusiveLock, NIL};
     NullableDatum **columns = coming.columns + unique->first;
-    for (int i = 0; i <= division.width; i++) {
-        if (!columns[i]) return false;
-    }
     List *all = NIL;
     for (int row = 0; row < coming.count; row++) {
         Sought *sought = key_in(columns, division.width, row, !form->indnullsnotdistinct);
@@ -330,7 +374,8 @@ static bool add_keys(Upsert *upsert, int order, Coming coming) {
     }
     if (!divide(&division, upsert->table, unique->index, all)) return false;
     foreach_ptr(Share, share, division.shares) {
-        if (!is_like_target(upsert, share->table)) return false;
+        upsert->has_unlike_partition = !is_like_target(upsert, share->table);
+        if (upsert->has_unlike_partition) return false;
         if (!share->layout->is_strict && !unique->is_arbiter) continue;
         if (!share->layout->is_strict && !share->layout->is_guarded) return false;
         if (!add_share(upsert, &division, share, (ComingKey){.order = order, .is_arbiter = unique->is_arbiter}))
@@ -371,6 +416,17 @@ static void list_values(Upsert *upsert) {
     }
 }
 
+/* Returns how many of the coming rows go to a partition, before the first that doesn't. */
+static int count_rows_of_partition(Upsert *upsert, PlanState *root, int count_max) {
+    Node *bounds = (Node *)make_ands_explicit(RelationGetPartitionQual(upsert->table));
+    Node *condition = with_new_values((Node *)expression_planner((Expr *)bounds), upsert);
+    Coming coming = look_ahead(root, &upsert->node->ps, list_make1(condition), count_max);
+    const NullableDatum *fits = coming.count > 0 ? coming.columns[0] : NULL;
+    int count = 0;
+    while (fits && count < coming.count && !fits[count].isnull && DatumGetBool(fits[count].value)) count++;
+    return count;
+}
+
 static bool list_keys(Upsert *upsert, PlanState *root, int count_max) {
     List *indexes = NIL;
     foreach_oid(oid, RelationGetIndexList(upsert->table)) indexes = lappend(indexes, index_open(oid, RowExclusiveLock));
@@ -378,7 +434,10 @@ static bool list_keys(Upsert *upsert, PlanState *root, int count_max) {
     count_max = Max(Min(count_max, BATCH_CLAIMS_MAX / Max(list_length(upsert->uniques), 1)), LOCK_AHEAD_ROWS_MIN);
     Coming coming = look_ahead(root, &upsert->node->ps, upsert->expressions, count_max);
     upsert->row_count = coming.count;
-    bool is_known = coming.count >= LOCK_AHEAD_ROWS_MIN;
+    upsert->is_unseen = coming.count == 0;
+    for (int i = 0; i < list_length(upsert->expressions) && !upsert->is_unseen; i++)
+        upsert->is_unseen = !coming.columns[i];
+    bool is_known = !upsert->is_unseen && coming.count >= LOCK_AHEAD_ROWS_MIN;
     for (int order = 0; order < list_length(upsert->uniques) && is_known; order++)
         is_known = add_keys(upsert, order, coming);
     foreach_ptr(RelationData, index, indexes) index_close(index, RowExclusiveLock);
@@ -540,12 +599,32 @@ static const BatchKey *find_in_batch(const Statement *statement, Bytes key) {
     return bsearch(&key, statement->batch_keys, statement->batch_key_count, sizeof(BatchKey), compare_first_keys);
 }
 
-static void begin_batch(Statement *statement, ModifyTableState *node) {
+/* Lists the keys in the target. A partition with constraints of its own gets a batch of the rows that come for it without
+ * a break. DO UPDATE gets none there, since such a constraint may change the mode of its locks.
+ */
+static bool list_keys_for(Upsert *upsert, Relation table, PlanState *root, int count_max) {
+    if (list_keys(upsert, root, count_max)) return true;
+    if (!upsert->has_unlike_partition || upsert->updates || table == upsert->table) return false;
+    *upsert = (Upsert){upsert->node, table};
+    count_max = count_rows_of_partition(upsert, root, count_max);
+    return count_max >= LOCK_AHEAD_ROWS_MIN && list_keys(upsert, root, count_max);
+}
+
+/* The buffer may then fill after all, from the next row on. */
+static void note_vain_peek(ModifyTableState *node) {
+    UpsertBuffer *buffer = (UpsertBuffer *)row_buffer_of(outerPlanState(node));
+    if (!buffer || buffer->has_peeked_in_vain) return;
+    buffer->has_peeked_in_vain = true;
+    buffer->is_tested = false;
+}
+
+static void begin_batch(Statement *statement, ModifyTableState *node, Relation table) {
     bool updates = ((ModifyTable *)node->ps.plan)->onConflictAction == ONCONFLICT_UPDATE;
     for (int count_max = BATCH_KEYS_MAX; count_max > 0;) {
         scratch_begin();
         Upsert upsert = {node, node->resultRelInfo->ri_RelationDesc, .updates = updates};
-        bool is_known = list_keys(&upsert, statement->plan, count_max);
+        bool is_known = list_keys_for(&upsert, table, statement->plan, count_max);
+        if (upsert.is_unseen && !is_buffered(node)) note_vain_peek(node);
         /* A unique key of an earlier row may have to wait, which PostgreSQL does before it comes to later rows. */
         if (is_known) claims_settle();
         bool is_locked = is_known && lock_batch(&upsert);
@@ -595,7 +674,7 @@ void upserts_lock_ahead(Relation table, Relation index, const IndexValues *value
     const BatchKey *known = find_in_batch(statement, key);
     bool is_foreseen = is_buffered(node) || !gets_fresh_keys(node, index->rd_index);
     if (!known && is_foreseen && statement->unbatched_left-- == 0) {
-        begin_batch(statement, node);
+        begin_batch(statement, node, table);
         known = find_in_batch(statement, key);
         statement->unbatched_left = known ? 0 : FIRST_PAGE_ROWS;
     }

@@ -85,3 +85,7 @@ bool index_is_built_in(Relation index) {
     return !has_users_part(stored_expression(index, Anum_pg_index_indexprs), NULL) &&
            !has_users_part(stored_expression(index, Anum_pg_index_indpred), NULL);
 }
+
+bool index_calls_users_code(const IndexInfo *info) {
+    return has_users_part((Node *)info->ii_Expressions, NULL) || has_users_part((Node *)info->ii_Predicate, NULL);
+}

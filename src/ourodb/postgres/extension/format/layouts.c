@@ -169,7 +169,7 @@ static void *describe_index(Relation index) {
     layout->has_entries = !layout->holds_rows;
     layout->is_invalid = layout->has_entries && !form->indisvalid;
     layout->may_drift = index_may_drift(index);
-    layout->calls_users_code = layout->may_drift && !index_is_built_in(index);
+    layout->calls_users_code = layout->may_drift && index_calls_users_code(layout->info);
     Relation table = RelationIdGetRelation(form->indrelid);
     layout->space = relation_space(layout->holds_rows ? table : index);
     SpaceDescriptor of_table = read_descriptor(table); /* Refuses an unknown format. */

@@ -34,7 +34,7 @@ typedef struct {
     bool is_guarded;       /* It has another constraint, which needs a lock on the values and a scan. */
     bool is_invalid;       /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
     bool may_drift;        /* Its expressions may come to give something else (index_drift.h). */
-    bool calls_users_code; /* It may drift, and some function in its expressions isn't PostgreSQL's own. */
+    bool calls_users_code; /* It may drift, and computing its values runs a function that isn't PostgreSQL's own. */
     bool is_btree;
     bool is_spread;   /* The keys of its space have buckets (keys.c). */
     bool has_weights; /* Some column has weights. */
