@@ -51,6 +51,7 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "LOCK_COPY_PART_BYTES": (128, 512),
     "ENTRY_BLOCKS_MAX": (1, 2),
     "SKIPPED_LOCKS_MAX": (1, 2),
+    "UNRESOLVED_TRANSACTIONS_MAX": (0,),
     "MERGED_BLOCKS_MAX": (0, 1),
     "REWRITTEN_BLOCK_BYTES_MAX": (1, 256),
 }

@@ -117,6 +117,22 @@ def test_an_entry_flushes_or_resolves_several_blocks(far: Seated, monkeypatch: p
     assert (far.stored(2, space(2)), leader.applied - before) == (rows, 8)
 
 
+def test_jobs_that_outrun_the_background_resolve_blocks_themselves(
+    far: Seated, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """One job is much larger than the later ones, which mustn't pile up behind it."""
+    monkeypatch.setattr(limits, "RESOLUTIONS_AT_ONCE_MAX", 0)
+    monkeypatch.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+    rows, client = [key(number, 2) for number in range(160)], far.connect()
+    for batch in [rows[:80], *[rows[at : at + 10] for at in range(80, 160, 10)]]:
+        flushed(client, dict.fromkeys(batch, NEW)).commit({})
+        far.run_for(0.3)
+        assert len(far.replica(2, C).intents.flushed) <= limits.UNRESOLVED_TRANSACTIONS_MAX + 1
+    monkeypatch.undo()
+    far.until(lambda: not has_flushed(far))
+    assert far.stored(2, space(2)) == rows
+
+
 def test_a_block_ends_at_its_size(far: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "OPEN_PIECE_BYTES_MAX", 1_000)
     writes = dict.fromkeys(ROWS, b"x" * 300) | {ROWS[3]: b"y" * 2_000}

@@ -117,6 +117,8 @@ RESOLUTION_ENTRY_MS: Final = 20
 """Such a piece has only as many blocks as take about so long, judging by the piece before."""
 RESOLUTION_REST_FACTOR: Final = 2
 """After each such piece it waits so many times as long as that has taken."""
+UNRESOLVED_TRANSACTIONS_MAX: int = 2
+"""If more committed transactions wait for their resolution in a range, each flush there first resolves a piece."""
 
 OPEN_LEASE_MS: Final = 10_000
 """How long locks outlast the last message of their gateway. A later seat ends them at once."""

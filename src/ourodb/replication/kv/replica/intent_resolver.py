@@ -122,6 +122,28 @@ class IntentResolver:
             elif flushed.resolving_until_ms <= self._peers.now_ms():
                 self._resolve_next(replica, flushed, 1, TransactionStatus.COMMITTED)
 
+    def catch_up(self, replica: RangeReplica, blocks: int) -> None:
+        """Before a leader logs a flush of so many blocks, resolve as many, if committed transactions are piling up.
+
+        Batch jobs can commit faster than the background resolves their blocks, and every read and lock has to look
+        into each transaction that is left. So the jobs' flushes queue behind this entry, which slows the jobs down.
+        """
+        now_ms = self._peers.now_ms()
+        waiting = [
+            each
+            for each in intents_of(replica).flushed.values()
+            if each.commit_us and each.has_values and each.resolving_until_ms <= now_ms
+        ]
+        if len(waiting) > limits.UNRESOLVED_TRANSACTIONS_MAX:
+            # The background begins with the oldest, which may be so large that small ones would pile up behind it.
+            flushed = waiting[-1]
+            self._resolve_batch(replica, flushed, blocks, partial(self._on_caught_up, replica, flushed))
+
+    def _on_caught_up(
+        self, replica: RangeReplica, flushed: FlushedIntents, status: TransactionStatus
+    ) -> None:
+        self._scheduler.soon(partial(self._resolve_next, replica, flushed, 1, status))
+
     def _ask(self, replica: RangeReplica, flushed: FlushedIntents, done: OnStatus) -> None:
         if flushed.name in self._next_askers:
             self._next_askers[flushed.name].append((replica, flushed, done))
@@ -181,12 +203,17 @@ class IntentResolver:
             if not flushed.has_values:
                 self._forget(replica, flushed)
             elif replica.leads and len(self._resolving) < limits.RESOLUTIONS_AT_ONCE_MAX:
-                flushed.resolving_until_ms = now_ms + limits.OPEN_LEASE_MS
                 self._resolving.append(flushed)
-                find = partial(
-                    flushed.batch_among, self._store, [(range_.start, range_.end or LAST)], False, blocks
+                self._resolve_batch(
+                    replica, flushed, blocks, partial(self._rest, replica, flushed, blocks, now_ms)
                 )
-                self.push(replica, flushed, find, partial(self._rest, replica, flushed, blocks, now_ms))
+
+    def _resolve_batch(
+        self, replica: RangeReplica, flushed: FlushedIntents, blocks: int, done: OnStatus
+    ) -> None:
+        flushed.resolving_until_ms = self._peers.now_ms() + limits.OPEN_LEASE_MS
+        spans = [(replica.range.start, replica.range.end or LAST)]
+        self.push(replica, flushed, partial(flushed.batch_among, self._store, spans, False, blocks), done)
 
     def _rest(
         self,

@@ -53,8 +53,10 @@ class LockingStep:
         wait.displace_earlier()
         if granted.has_lost():
             wait.end(losses.explain(step.replica, granted.table, step.transaction, granted.lost_name))
-        else:
-            self._advance(wait)
+            return
+        if step.kind == steps.FLUSH:
+            resolver.catch_up(step.replica, max(len(step.blocks), 1))
+        self._advance(wait)
 
     def _advance(self, wait: LockWait) -> None:
         """Take the remaining locks, and then carry the step out.

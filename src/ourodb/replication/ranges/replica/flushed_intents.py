@@ -289,20 +289,20 @@ class IntentReader:
         return held.issuperset(positions)
 
     def has_write_at(self, position: bytes) -> bool:
-        if self._values.first_from(position) == position:
+        if self._values.has_any_in(position, position + b"\0"):
             return True
         intent = self.flushed.single_at(self._store, position) if self.flushed.has_single_values else b""
         return bool(intent) and has_write(intent)
 
     def has_unresolved_in(self, start: bytes, end: bytes | None) -> bool:
         """Whether ``batch_among`` would find anything in [start, end)."""
-        if self._values.first_from(start) < (end or LAST):
+        if self._values.has_any_in(start, end or LAST):
             return True
         return self.flushed.has_single_values and bool(self.flushed.first_single_in(self._store, start, end))
 
     def has_any_in(self, start: bytes, end: bytes | None) -> bool:
         """Whether some key in [start, end) has a lock or a value."""
-        if min(self._locks.first_from(start), self._values.first_from(start)) < (end or LAST):
+        if self._locks.has_any_in(start, end or LAST) or self._values.has_any_in(start, end or LAST):
             return True
         return bool(self.flushed.first_single_in(self._store, start, end))
 

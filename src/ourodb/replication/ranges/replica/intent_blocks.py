@@ -343,7 +343,10 @@ class Cursor:
         block = self._block_from(position)
         return LAST if block is None else block.first_from(position)
 
+    def has_any_in(self, start: bytes, end: bytes) -> bool:
+        return self._layer.first < end and self.first_from(start) < end
+
     def cell_at(self, position: bytes) -> bytes:
         """As ``Block.cell_at``."""
-        block = self._block_from(position)
+        block = None if position < self._layer.first else self._block_from(position)
         return b"" if block is None else block.cell_at(position)
