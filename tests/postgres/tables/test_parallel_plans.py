@@ -331,3 +331,47 @@ def test_the_usual_settings_give_workers_only_to_large_reports(url, connect, row
     run(session, ACCOUNTS)
     run(session, f"UPDATE pg_class SET reltuples = {rows} WHERE oid = 't'::regclass")
     assert ("Gather" in str(run(session, f"EXPLAIN {query}"))) == is_parallel
+
+
+def test_all_processes_show_the_same_transactions_as_open(servers):
+    """A reader of an outbox would skip the rows that only one of the processes takes for too new."""
+    a, b, c = servers.all
+    run(b, f"{ACCOUNTS}; SELECT pg_current_xact_id()")
+    run(c, "BEGIN; INSERT INTO other VALUES (2)")
+    run(b, "SELECT pg_current_xact_id()")
+    run(force(a), "BEGIN ISOLATION LEVEL REPEATABLE READ")
+    of_leader = run(a, "SELECT pg_current_snapshot()")
+    run(c, "ROLLBACK")
+    assert run(a, "SELECT pg_current_snapshot() FROM t") == of_leader * 100
+
+
+@pytest.mark.parametrize(
+    ("query", "workers"),
+    [
+        ("SELECT id, (SELECT n FROM t WHERE id = o.n) FROM o", 0),
+        ("SELECT sum((SELECT n FROM t WHERE id = o.n)) FROM o", 0),
+        ("SELECT * FROM o LEFT JOIN LATERAL (SELECT n FROM t WHERE id = o.n LIMIT 1) x ON true", 0),
+        ("SELECT sum(x.n) FROM o LEFT JOIN LATERAL (SELECT n FROM t WHERE id = o.n LIMIT 1) x ON true", 2),
+        ("SELECT id, (SELECT n FROM t WHERE id = o.n) FROM o WHERE id = 5", 2),
+        ("SELECT id, (SELECT max(i) FROM generate_series(1, o.n % 3) i) FROM o", 2),
+    ],
+)
+def test_a_plan_gets_no_workers_if_their_rows_would_each_cost_a_request(url, connect, query, workers):
+    session = connect(url)
+    run(session, f"CREATE TABLE o AS SELECT i id, i n FROM generate_series(1, 1000) i; {ACCOUNTS}")
+    assert launched(force(session, enable_memoize="off"), query) == workers
+
+
+def test_many_small_partitions_are_read_in_batches_by_a_parallel_plan(servers):
+    count, query = 120, "SELECT count(*) FROM p"
+    partition = "CREATE TABLE p{0} PARTITION OF p FOR VALUES IN ({0});"
+    run(
+        servers.a,
+        f"""CREATE TABLE p (k int) PARTITION BY LIST (k); {"".join(map(partition.format, range(count)))}
+            INSERT INTO p SELECT i % {count} FROM generate_series(1, {count * 10}) i; ANALYZE p""",
+    )
+    run(servers.b, "SET parallel_setup_cost = 0")
+    report = analyzed(servers.b, query)
+    assert any(node["Parallel Aware"] for node in nodes_of(report["Plan"]))
+    assert report["Store Requests"] < count / 4
+    assert run(servers.b, query) == [(count * 10,)]

@@ -145,9 +145,14 @@ static void fetch_batch(AppendScans *append, Cursor *first, int rows_each) {
     if (scan_count > 1) table_searches_fetch(searches, *first->view.moment, is_backward(first), rows_each);
 }
 
+/* Whether the coming children may go to other processes. A Parallel Append without workers runs as any other. */
+static bool is_shared(const AppendScans *append) {
+    return IsA(append->node, AppendState) && ((AppendState *)append->node)->as_pstate;
+}
+
 void append_scans_fetch(Cursor *cursor) {
     AppendScans *append = cursor->plan.append;
-    if (!append) return;
+    if (!append || is_shared(append)) return;
     Cursor *last = append->last;
     append->last = cursor;
     if (!last || cursor->plan.append_position <= last->plan.append_position) {

@@ -47,6 +47,8 @@ static bool reads_all_before_its_first_row(PlanState *node) {
 static bool reads_to_the_end(PlanState *node, PlanState *child) {
     switch (nodeTag(node)) {
     case T_AggState:
+    case T_GatherMergeState:
+    case T_GatherState:
     case T_GroupState:
     case T_IncrementalSortState:
     case T_MergeAppendState:

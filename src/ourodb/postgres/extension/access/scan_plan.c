@@ -244,6 +244,8 @@ static Descent descend(PlanState *node, Descent descent) {
         descent.reads_all = true;
     } else if (IsA(node, AppendState)) {
         descent.plan.is_only_read = false;
+    } else if (IsA(node, GatherState) || IsA(node, GatherMergeState)) {
+        descent.plan = (ScanPlan){.keeping = descent.plan.keeping};
     } else if (IsA(node, MergeAppendState)) {
         descent.plan = (ScanPlan){.keeping = descent.plan.keeping, .limit = descent.plan.limit};
         descent.reads_all = descent.locks = false;
@@ -270,8 +272,7 @@ static bool visit_child(PlanState *child, Walk *walk) {
 }
 
 static void visit_appended(PlanState *node, PlanState **children, int count, Descent descent) {
-    /* The coming children of a Parallel Append may go to other processes. */
-    descent.append = node->plan->parallel_aware ? NULL : append_scans_create(node);
+    descent.append = append_scans_create(node);
     for (descent.child = 0; descent.child < count; descent.child++) visit(children[descent.child], descent);
 }
 

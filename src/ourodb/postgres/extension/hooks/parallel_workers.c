@@ -8,6 +8,7 @@
 
 #include "parallel_workers.h"
 
+#include "../access/parallel_costs.h"
 #include "../access/scan_plan.h"
 #include "../base/activity.h"
 #include "../base/relations.h"
@@ -111,7 +112,8 @@ static void add_counts(Leader *leader) {
 }
 
 void parallel_workers_run(ExecutorRun_hook_type run, QueryDesc *query, ScanDirection direction, uint64 count) {
-    if (count != 0 || query->already_executed || !may_launch_workers(query)) {
+    if (count != 0 || query->already_executed || !may_launch_workers(query) ||
+        parallel_costs_favour_leader(query->planstate)) {
         /* The executor launches no workers for a plan that has run before. */
         query->already_executed = true;
         run(query, direction, count);

@@ -11,6 +11,7 @@
 #include "../base/shared_memory.h"
 #include "../base/status.h"
 
+#include "access/parallel.h"
 #include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "port/atomics.h"
@@ -27,10 +28,17 @@ typedef struct {
     uint64 bound;
 } Commit;
 
+/* The bounds that a backend or one of its parallel workers has last got for a snapshot. */
+typedef struct {
+    Moment moment;
+    WriterBounds bounds;
+} Shown;
+
 static struct {
     slock_t lock;
     uint64 next_xid;
     uint64 bounds[MAX_BACKENDS];
+    Shown shown[MAX_BACKENDS];
 } *shared;
 
 static Journal *commits;
@@ -112,6 +120,19 @@ static void report_bounds(StringInfo request, StringInfo reply) {
     pq_sendint64(reply, bounds.greatest);
 }
 
+/* A writer that rolls back leaves no bound behind, so two processes of a parallel plan could get different answers for
+ * one moment. A reader of an outbox would then get a later row from one process, while the other holds an earlier row
+ * back. So all processes of a session take the first answer.
+ */
+static WriterBounds agree_on(WriterBounds own, Moment moment) {
+    Shown *shown = &shared->shown[IsParallelWorker() ? ParallelLeaderProcNumber : MyProcNumber];
+    SpinLockAcquire(&shared->lock);
+    if (shown->moment != moment) *shown = (Shown){moment, own};
+    WriterBounds first = shown->bounds;
+    SpinLockRelease(&shared->lock);
+    return first;
+}
+
 WriterBounds writers_at(Moment moment, uint64 next) {
     uint64 request[] = {pg_hton64(moment), pg_hton64(next)};
     StringInfoData replies = status_ask(ALL_SERVERS, STATUS_WRITERS, request, sizeof request).replies;
@@ -125,7 +146,7 @@ WriterBounds writers_at(Moment moment, uint64 next) {
         ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
                 errmsg("the snapshot overlaps a transaction from before the cluster's first global transaction id"),
                 errhint("Try again once that transaction has ended."));
-    return bounds;
+    return agree_on(bounds, moment);
 }
 
 void writers_init(void) {
