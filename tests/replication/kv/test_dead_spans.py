@@ -57,6 +57,10 @@ def write(ring: Seated, writes: Mapping[bytes, bytes | None], at_us: int) -> Non
         rows.dead_spans.work()
 
 
+def keys_at(span: DeadSpan, at_us: int, start: bytes, end: bytes, is_backward: bool = False) -> list[bytes]:
+    return [each for chunk in span.chunks_at(at_us, start, end, is_backward) for each in chunk]
+
+
 def random_keys(random: Random, count: int, in_space: int = 1) -> list[bytes]:
     return [space(in_space) + random.randbytes(8) for _ in range(count)]
 
@@ -290,6 +294,16 @@ def test_a_backlog_leaves_the_finished_jobs_in_their_span() -> None:
     assert [each for each in read if KEYS[0] < each < KEYS[4_000]] == KEYS[2_000:4_000]
 
 
+def test_a_table_that_is_filled_again_and_again_is_scanned_as_usual() -> None:
+    ring, keys = Seated(1), KEYS[:2_000]
+    spans = ring.node(0).rows.dead_spans
+    for step in range(20):
+        for start in range(0, len(keys), 500):
+            write(ring, dict.fromkeys(keys[start : start + 500], JOB if step % 2 else None), step + 1)
+        spans.tidy()
+    assert sum(len(span.listed) for span in spans.spans) < limits.DEAD_SPAN_KEYS // 4
+
+
 def test_spans_are_joined_once_their_times_have_settled() -> None:
     ring, moments = Seated(1), []
     for number in range(20):
@@ -332,10 +346,31 @@ def test_single_keys_are_not_compared_with_all_later_deletions() -> None:
     span = DeadSpan(space(1), space(2), 1, 100_000, [])
     for at_us, each in enumerate(keys, 2):
         span.note_tombstone(each, at_us)
-        assert span.keys_at(1, each, each + b"\0") == [each]
-    assert span.keys_at(1_001, space(1), space(2)) == sorted(keys[1_000:])
-    assert span.keys_at(1, Counted(keys[0]), keys[0] + b"\0") == [keys[0]]
+        assert keys_at(span, 1, each, each + b"\0") == [each]
+    assert keys_at(span, 1_001, space(1), space(2)) == sorted(keys[1_000:])
+    assert keys_at(span, 1, Counted(keys[0]), keys[0] + b"\0") == [keys[0]]
     assert Counted.comparisons < 100
+
+
+@pytest.mark.parametrize("is_backward", [False, True])
+def test_a_later_deletion_does_not_cost_the_first_rows_the_whole_list(is_backward: bool) -> None:
+    class Counted(bytes):
+        hashes = 0
+
+        def __hash__(self) -> int:
+            Counted.hashes += 1
+            return bytes.__hash__(self)
+
+    keys = KEYS[:2_000]
+    span = DeadSpan(space(1), space(2), 1, 100_000, list(map(Counted, keys)))
+    for each in (*keys[::50], keys[-1], keys[50]):
+        span.note_tombstone(each, 2)
+    span.add_key(keys[100])
+    assert next(span.chunks_at(1, space(1), space(2), is_backward))[0] == keys[-is_backward]
+    assert Counted.hashes <= limits.DEAD_SPAN_KEYS
+    for first, end in (0, None), (50, 1_950), (51, 151):
+        wanted = sorted(keys[first:end], reverse=is_backward)
+        assert keys_at(span, 1, keys[first], keys[end] if end else space(2), is_backward) == wanted
 
 
 def test_listed_rows_are_read_from_a_cold_store() -> None:

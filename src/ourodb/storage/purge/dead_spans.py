@@ -97,15 +97,21 @@ class DeadSpan:
     def is_dead_at(self, at_us: int) -> bool:
         return self.at_us <= at_us
 
-    def keys_at(self, at_us: int, start: bytes, end: bytes) -> list[bytes]:
-        """Return, ascending, at least those keys in [start, end) that have values or are later than a moment."""
-        if not self.deletions or self.deletions[-1][0] <= at_us:
-            return self.listed
-        deleted = self._deleted_after(at_us, start, end)
-        if not deleted:
-            return self.listed
-        listed = self.listed[bisect_left(self.listed, start) : bisect_left(self.listed, end)]
-        return sorted(dict.fromkeys(listed + deleted))
+    def chunks_at(self, at_us: int, start: bytes, end: bytes, is_backward: bool) -> Iterator[list[bytes]]:
+        """Yield at least those keys in [start, end) that have values or are later than a moment, in a scan's order.
+
+        A span may list tens of thousands of keys, and a scan may want only the first. So the later deletions are merged
+        into one chunk of the list at a time.
+        """
+        deleted = sorted(dict.fromkeys(self._deleted_after(at_us, start, end)))
+        for chunk in _chunks(self.listed, start, end, is_backward):
+            if deleted:
+                low, high = (chunk[-1], end) if is_backward else (start, chunk[-1] + b"\x00")
+                start, end = (start, low) if is_backward else (high, end)
+                among = deleted[bisect_left(deleted, low) : bisect_left(deleted, high)]
+                chunk = sorted(dict.fromkeys(chunk + among), reverse=is_backward)
+            yield chunk
+        yield from _chunks(deleted, start, end, is_backward)
 
     def _deleted_after(self, at_us: int, start: bytes, end: bytes) -> list[bytes]:
         """Return the keys in [start, end) of the deletions after a moment.
@@ -186,7 +192,7 @@ class DeadSpan:
         self._by_key = None
 
     def before_crowd(self) -> DeadSpan:
-        """Return the span's beginning, with a few listed keys. In a queue that has all the finished jobs."""
+        """Return the span's beginning, with a few listed keys. It claims all tombstones, as is true in a queue."""
         count = min(limits.DEAD_SPAN_KEYS // 8, len(self.listed) - 1)
         span = DeadSpan(self.start, self.listed[count], self.at_us, self.tombstones, self.listed[:count])
         span.deletions = [deletion for deletion in self.deletions if deletion[1] < span.end]
@@ -261,6 +267,8 @@ class DeadSpans:
         self._scarcity = 1
         """Multiplies what probes charge for a row, so that they don't find again what the memory had no room for."""
         self._leads: deque[bytes] = deque(maxlen=limits.DEAD_LEADS_MAX)
+        self._uncounted: deque[bytes] = deque(maxlen=limits.DEAD_LEADS_MAX)
+        """The starts of the spans that have lost their crowd, and may have lost their tombstones with it."""
         self._next_lead = 0
         """So many deleted keys come before it."""
         self._surveys: dict[bytes, bytes] = {}
@@ -286,8 +294,8 @@ class DeadSpans:
                 yield span.end, end
             elif not is_backward and start < span.start:
                 yield start, span.start
-            if keys := span.keys_at(at_us, start, end):
-                yield from _chunks(keys, start, end, is_backward)
+            if span.listed or span.latest_us > at_us:
+                yield from span.chunks_at(at_us, start, end, is_backward)
             if is_backward:
                 end = span.start
             else:
@@ -378,12 +386,11 @@ class DeadSpans:
 
     def _cut_off_crowd(self, place: int) -> None:
         """End a span that lists too many keys, except for its beginning. Probes look at the rest anew."""
-        span = self.spans.pop(place)
-        del self._ends[place]
-        self.size_bytes -= span.size_bytes
+        span = self._remove(place)
         kept = span.before_crowd()
         if kept.start < kept.end and kept.tombstones >= limits.DEAD_SPAN_KEYS:
             self._put(place, kept)
+            self._uncounted.append(kept.start)
         self._add_lead(kept.end)
         self._add_lead(span.listed[-1])
 
@@ -460,6 +467,12 @@ class DeadSpans:
         self._ends.insert(place, span.end)
         self.size_bytes += span.size_bytes
 
+    def _remove(self, place: int) -> DeadSpan:
+        span = self.spans.pop(place)
+        del self._ends[place]
+        self.size_bytes -= span.size_bytes
+        return span
+
     # Leads
 
     def _take_leads(self, keys: list[bytes]) -> None:
@@ -503,13 +516,35 @@ class DeadSpans:
 
     @property
     def has_work(self) -> bool:
-        return bool(self._leads) or bool(self._surveys)
+        return bool(self._uncounted) or bool(self._leads) or bool(self._surveys)
 
     def work(self) -> None:
         """Do one slice. Raises the store's errors, and doesn't try that part again."""
         cost = 0
         while self.has_work and cost < limits.DEAD_SLICE_KEYS:
-            cost += self._probe(self._leads.popleft()) if self._leads else self._survey_on()
+            if self._uncounted:
+                cost += self._recount(self._uncounted.popleft())
+            elif self._leads:
+                cost += self._probe(self._leads.popleft())
+            else:
+                cost += self._survey_on()
+
+    def _recount(self, start: bytes) -> int:
+        """Count the tombstones that a cut has left a span, and drop it unless they pay; return the cost in keys.
+
+        If a table is emptied and filled again, a span's beginning has only rows. It would never seem crowded, and each
+        refill would leave more such spans, until scans got the whole table key by key.
+        """
+        place = bisect_right(self._ends, start)
+        if place == len(self.spans) or self.spans[place].start != start:
+            return 1
+        span = self.spans[place]
+        walk = _Walk(self._store.scan(DATA, start, span.end), 0, True)
+        if walk.is_whole:
+            span.tombstones = walk.tombstones
+            if span.tombstones - limits.DEAD_KEYS_PER_ROW * len(span.listed) < limits.DEAD_SPAN_KEYS:
+                self._remove(place)
+        return walk.cost
 
     def note_full_page(self, last_key: bytes) -> None:
         """Probe where a scan has passed as many keys as it may, perhaps mostly tombstones."""
