@@ -10,16 +10,20 @@ import pytest
 from tests.harness.seated import NEW, Seated, key, space
 
 from ourodb.base import limits
+from ourodb.base.ports import LATER
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import Overloaded
 from ourodb.replication.kv.messages import protocol
 from ourodb.replication.kv.messages.read_messages import DONE, ReadReply, Scan
+from ourodb.replication.kv.replica.sorted_reads import read_sorted
 from ourodb.replication.kv.replica.versions import Versions
 from ourodb.sim.disk import Conditions
 from ourodb.sim.knobs import OF_SEAT
 from ourodb.storage.engine.families import DATA
+from ourodb.storage.purge import dead_spans
 from ourodb.storage.purge.dead_spans import DeadSpan
-from ourodb.storage.records.key_values import MOVED, mutation_of, value_of
+from ourodb.storage.records.key_values import MOVED, mutation_of, record_of, value_of
+from ourodb.storage.records.keys import ROW_BYTE
 from ourodb.storage.records.pieces import encode_piece, key_of, position_of
 from ourodb.storage.write.apply import TableUse, apply_all
 from ourodb.storage.write.checked_spans import CheckedSpans
@@ -379,6 +383,27 @@ def test_listed_rows_are_read_from_a_cold_store() -> None:
     assert ring.connect().scan(space(1), space(2), count=1, backward=True) == [
         (each, JOB) for each in live[::-1]
     ]
+
+
+def test_no_read_waits_for_a_slow_disk_at_many_listed_rows(monkeypatch: pytest.MonkeyPatch) -> None:
+    ring, rows_max = Seated(1), limits.DEAD_SPAN_KEYS + 1
+    client, rows, live = ring.connect(), ring.node(0).rows, KEYS[5:5_000:12]
+    write(ring, dict.fromkeys(KEYS[:5_000]) | dict.fromkeys(live, JOB), 1)
+    ring.machines[0].disk.conditions = Conditions(later_one_in=1)
+    assert pages(ring) == 1
+
+    def wait_for_disk(store, family, name):
+        store.is_held_up = True
+        return record_of(JOB, 1)
+
+    monkeypatch.setattr(dead_spans, "value_of", wait_for_disk)
+    assert pages(ring) > len(live) // rows_max
+    assert client.scan(space(1), space(2), count=4_000) == [(each, JOB) for each in live]
+    rows.store.settle()
+    names = [use_of(ring, 0).incarnation + position_of(each) + ROW_BYTE for each in live]
+    records = read_sorted(rows.store, rows.dead_spans, 1, names, limits.ANY_BYTES)
+    assert set(records) == {record_of(JOB, 1), LATER}
+    assert records.index(LATER) <= rows_max + limits.GATEWAY_SINGLE_GETS
 
 
 @pytest.mark.parametrize("seed", range(6))

@@ -253,12 +253,14 @@ class DeadSpans:
     Attributes:
         spans: ascending, without overlaps.
         size_bytes: the memory that they take.
+        cold_gets: how many listed keys ``pairs_of`` has had to read from the disk.
         wake: asks for a call of ``work``.
     """
 
     def __init__(self, store: Store) -> None:
         self.spans: list[DeadSpan] = []
         self.size_bytes = 0
+        self.cold_gets = 0
         self.wake: Callable[[], None] = lambda: None
         self._store = store
         self._ends: list[bytes] = []
@@ -310,8 +312,10 @@ class DeadSpans:
         files. A scan can't wait for a reader thread, so it reads a cold key itself.
         """
         for key in keys:
-            found = self._store.get(DATA, key)
-            record = value_of(self._store, DATA, key) if isinstance(found, Later) else found
+            record = self._store.get(DATA, key)
+            if isinstance(record, Later):
+                self.cold_gets += 1
+                record = value_of(self._store, DATA, key)
             if record is not None:
                 yield key, record
 

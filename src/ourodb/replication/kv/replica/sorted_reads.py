@@ -9,8 +9,7 @@ So a batch may mix dense runs with scattered keys, and one without any run waste
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import groupby
-from operator import itemgetter
+from itertools import groupby, repeat
 from typing import Final, cast
 
 from ourodb.base import limits
@@ -23,18 +22,26 @@ Records = list[bytes | None | Later]
 
 _RUN_PROBES: Final = 4
 """A run pays for its seeks if it has the keys of so many probes."""
+_TOO_DEAR: Final = 1 << 30
+"""A key's cost that ends any read."""
 
 
 def scans_of(
     store: Store, dead_spans: DeadSpans, parts: Iterator[Part], is_long: bool, is_backward: bool = False
 ) -> Iterator[tuple[Pairs, int]]:
-    """Yield the scans of some parts of DATA, which come in the order of the read; each with a key's cost in steps."""
+    """Yield the scans of some parts of DATA, which come in the order of the read; each with a key's cost in steps.
+
+    On a cold store each listed key of a dead span waits for the disk, and a whole page of them could cost the node its
+    leaderships. So once they have held the loop up, further ones are too dear.
+    """
+    cold_gets = dead_spans.cold_gets
     # PostgreSQL's own cache keeps the rows of a long scan.
     scan_once = getattr(store, "scan_once", None) if is_long and not is_backward else None
     for kind, alike in groupby(parts, type):
         if kind is list:
             for keys in cast("Iterator[list[bytes]]", alike):
-                yield dead_spans.pairs_of(keys), limits.DEAD_LISTED_KEYS
+                has_waited = dead_spans.cold_gets > cold_gets and store.is_held_up
+                yield dead_spans.pairs_of(keys), _TOO_DEAR if has_waited else limits.DEAD_LISTED_KEYS
         elif scan_once is not None:
             for pairs in scan_once(alike):
                 yield pairs, 1
@@ -84,5 +91,12 @@ def _read_run(store: Store, dead_spans: DeadSpans, at_us: int, keys: list[bytes]
 
 def _scan_for(store: Store, dead_spans: DeadSpans, at_us: int, keys: list[bytes], is_long: bool) -> Records:
     parts = dead_spans.around(keys[0], keys[-1] + b"\x00", at_us, False)
-    scans = map(itemgetter(0), scans_of(store, dead_spans, parts, is_long))
-    return cast(Records, find_records(scans, keys)[0])
+    return cast(Records, find_records(_while_cheap(scans_of(store, dead_spans, parts, is_long)), keys)[0])
+
+
+def _while_cheap(scans: Iterator[tuple[Pairs, int]]) -> Iterator[Pairs]:
+    """``find_records`` would take an early end for absent keys. Empty parts use up its credit, so that it gives up."""
+    for pairs, key_cost in scans:
+        if key_cost == _TOO_DEAR:
+            yield from repeat(iter(()))
+        yield pairs
