@@ -4,15 +4,21 @@
 
 Three nodes serve. The queue always has 100 jobs, and the table 1,000 sessions under random keys. A change inserts a row
 and deletes the oldest, and batches make so many in each table. Clients then take turns among the servers. The table of
-results has the processor time of all nodes and servers for one operation, in ms, as the median of several rounds:
+results has the processor time of all nodes and servers for one operation, in ms, as the median of several rounds.
+
+A commit across ranges costs more than one within a range, and the nodes split ranges while the batches run. So the
+tables are measured in two fixed layouts, all in one range and each table and index in its own, and as they were left:
 
     early       after 10,000 changes
-    split       after all of them. The batches keep the nodes busy, so these have split the tables' range meanwhile
-    late        once those ranges are merged again. A commit across ranges costs more, whatever the history
-    first       one operation, as soon as the nodes serve again after a restart of all. They are still looking for
-                their tombstones then, and their caches are empty, so this is its latency and not its processor time
-    restarted   once they are idle again
-    worst       the greater of late and restarted, as a multiple of early. The run fails if that exceeds 1.5
+    late        after all of them
+    restarted   after a restart of all nodes, once they are idle again
+    as left     after all changes, in the ranges that the nodes have made out of the one
+
+The run fails if late or restarted exceeds 1.5 times early in the same layout. No early figure has the layout that the
+nodes have made, so that one is held against both, but must only stay within 1.5 times the dearer.
+
+The first operations after the restart are timed too. The nodes are still looking for their tombstones then, and their
+caches are empty, so that figure is a latency and not processor time.
 
 A second cluster then deletes single rows as fast as it can, with a history of one minute. Its nodes put the purge off
 until all of those are overdue. The benchmark times the purge while the clients go on deleting, and fails if it is
@@ -61,6 +67,12 @@ ROUNDS: Final = 7
 ROUND_OPERATIONS: Final = 30
 RATIO_MAX: Final = 1.5
 QUIET_S_MAX: Final = 120
+SPACES: Final = """
+    SELECT '0x' || encode(oidsend(d.oid) || oidsend(pg_relation_filenode(c.oid)), 'hex')
+    FROM pg_database d, pg_class c
+    WHERE datname = current_database()
+        AND relname = ANY('{jobs, jobs_run_at_idx, sessions, sessions_expires_idx, totals}')"""
+"""The first keys of the tables and indexes. A primary key's index has no entries."""
 SCHEMA: Final = f"""
     CREATE TABLE jobs (id bigserial PRIMARY KEY, run_at timestamptz DEFAULT clock_timestamp(), payload text);
     CREATE INDEX ON jobs (run_at);
@@ -176,12 +188,33 @@ def costs_ms(ring: Ring, connections: Sequence[Connection]) -> list[float]:
     return list(map(median, rounds))
 
 
-def merge_ranges(ring: Ring) -> int:
-    """Put all tables into one range, apart from the timestamp oracle's; return how many ranges they had."""
-    _, *ranges = json.loads(ouro(ring.nodes[0], "ranges", POSTGRES_KEYSPACE, "--json"))["ranges"]
-    for each in ranges[1:]:
-        ouro(ring.nodes[0], "merge", str(each["id"]))
-    return max(len(ranges), 1)
+def ranges_of(ring: Ring) -> dict[str, dict[str, Any]]:
+    """PostgreSQL's ranges by their starts, ascending. The first has the timestamp oracle."""
+    ranges = json.loads(ouro(ring.nodes[0], "ranges", POSTGRES_KEYSPACE, "--json"))["ranges"]
+    return {each["from"] or "": each for each in ranges}
+
+
+def lay_out(ring: Ring, spaces: Sequence[str]) -> None:
+    """Have ranges begin only at these spaces, and let the nodes lead them in turns."""
+    node, ranges = ring.nodes[0], ranges_of(ring)
+    for first in sorted(set(spaces) - set(ranges), reverse=True):
+        containing = ranges[max(each for each in ranges if each < first)]
+        ouro(node, "split", str(containing["id"]), "--at", first)
+    for first in sorted(set(ranges) - {"", *spaces}):
+        ouro(node, "merge", str(ranges[first]["id"]))
+    oracle, *others = ranges_of(ring).values()
+    for turn, each in enumerate(others):
+        leader = (oracle["leader"] + turn) % len(ring.nodes) + 1
+        if each["leader"] != leader:
+            ouro(node, "lead", str(each["id"]), str(leader))
+
+
+def costs_in_layout_ms(ring: Ring, connections: Sequence[Connection], spaces: Sequence[str]) -> list[float]:
+    lay_out(ring, spaces)
+    costs = costs_ms(ring, connections)
+    if len(ranges_of(ring)) != 1 + len(spaces):
+        raise BenchError("the nodes have split a range that was being measured; try fewer --changes")
+    return costs
 
 
 def latency_ms(operation: Callable[[Connection], None], connection: Connection) -> float:
@@ -196,15 +229,16 @@ def measure_operations(changes: int) -> list[str]:
         ring.let_all_serve()
         with connected(ring) as connections:
             connections[0].execute(SCHEMA)
+            spaces = [space for (space,) in connections[0].execute(SPACES)]
             change(connections, EARLY_CHANGES)
-            merge_ranges(ring)
-            early, began = costs_ms(ring, connections), time.monotonic()
+            early_apart = costs_in_layout_ms(ring, connections, spaces)
+            early, began = costs_in_layout_ms(ring, connections, []), time.monotonic()
             change(connections, changes - EARLY_CHANGES)
-            took_s, split = time.monotonic() - began, costs_ms(ring, connections)
-            print(
-                f"the further changes took {took_s:.0f} s, and left the tables in {merge_ranges(ring)} ranges"
-            )
-            late = costs_ms(ring, connections)
+            took_s, as_left = time.monotonic() - began, costs_ms(ring, connections)
+            sizes = [f"{(each['bytes'] or 0) / 2**20:.0f}" for each in ranges_of(ring).values()]
+            print(f"the further changes took {took_s:.0f} s, and left ranges of {', '.join(sizes)} MiB")
+            late_apart = costs_in_layout_ms(ring, connections, spaces)
+            late = costs_in_layout_ms(ring, connections, [])
         with ThreadPoolExecutor(len(ring.nodes)) as threads:
             list(threads.map(RingNode.stop, ring.nodes))
         start(*ring.nodes)
@@ -217,15 +251,23 @@ def measure_operations(changes: int) -> list[str]:
             print(
                 f"after the restart the nodes served, and were idle {idle.clock_s - serving.clock_s:.0f} s later"
             )
-            restarted = costs_ms(ring, connections)
-    print(f"{'':42}", *(f"{title:>9}" for title in ("early", "split", "late", "first", "restarted", "worst")))
+            print("the first operations took", ", ".join(f"{each:.0f}" for each in first), "ms")
+            restarted = costs_in_layout_ms(ring, connections, [])
+    print(f"{'':42}{'early':>10}{'then':>10}{'ratio':>7}")
+    missed = compare("one range, late", early, late) + compare("one range, restarted", early, restarted)
+    missed += compare("a range for each, late", early_apart, late_apart)
+    compare("as left, against one range", early, as_left)
+    return missed + compare("as left, against the dearer layout", list(map(max, early, early_apart)), as_left)
+
+
+def compare(title: str, early: list[float], later: list[float]) -> list[str]:
+    """Print a part of the table, and return what has missed its target."""
+    print(title)
     missed = []
-    for at, name in enumerate(OPERATIONS):
-        figures = [column[at] for column in (early, split, late, first, restarted)]
-        ratio = max(late[at], restarted[at]) / early[at]
-        print(f"{name:42}", *(f"{figure:9.1f}" for figure in figures), f"{ratio:9.2f}")
-        if ratio > RATIO_MAX:
-            missed.append(f"{name} costs {ratio:.2f} times as much")
+    for name, before, after in zip(OPERATIONS, early, later, strict=True):
+        print(f"  {name:40}{before:10.1f}{after:10.1f}{after / before:7.2f}")
+        if after > RATIO_MAX * before:
+            missed.append(f"{name} costs {after / before:.2f} times as much ({title})")
     return missed
 
 
