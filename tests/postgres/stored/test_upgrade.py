@@ -215,6 +215,24 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(
             inserts = "SELECT n_tup_ins FROM pg_stat_user_tables WHERE relname = 'finished'"
             until(lambda: run(reader, inserts) == [(2,)])
 
+        def finish_from_release_6(node) -> None:
+            """A large transaction flushes single locks before the upgrade's end, and blocks after it."""
+            early, rival = connect(urls[1]), connect(urls[2])
+            run(early, f"{FLUSHING}; BEGIN; UPDATE spread SET turn = -1 WHERE id % 2 = 0")
+            run(early, "SAVEPOINT undone; UPDATE spread SET turn = -2 WHERE id % 4 = 1")
+            assert node.status("/upgrade", {"finish": True})["is_finished"]
+            until(lambda: all(each.status("/upgrade")["is_finished"] for each in ring.nodes))
+            run(early, "UPDATE spread SET turn = -2 WHERE id % 4 = 3; ROLLBACK TO undone")
+            run(early, "UPDATE spread SET turn = -3 WHERE id % 4 < 2")
+            free = "SELECT id % 4, count(*) FROM (SELECT id FROM spread FOR UPDATE SKIP LOCKED) t GROUP BY 1"
+            assert run(rival, free) == [(3, 50)]
+            run(early, "COMMIT")
+            changed = "SELECT id % 4, turn, count(*) FROM spread WHERE turn < 0 GROUP BY 1, 2 ORDER BY 1"
+            for url in urls:
+                assert run(connect(url), changed) == [(0, -3, 50), (1, -3, 50), (2, -1, 50)]
+            check(node)
+            assert labels == sorted(set(labels))
+
         writer = pool.submit(pgbench.run, over)
         try:
             wait_for_commit(pgbench, ring.nodes[0])
@@ -230,9 +248,7 @@ def test_forth_and_back_and_forth_while_all_nodes_serve(
             if release == RELEASE_5:
                 finish_from_release_5(node)
             else:
-                assert node.status("/upgrade", {"finish": True})["is_finished"]
-                check(node)
-                assert labels == sorted(set(labels))
+                finish_from_release_6(node)
         finally:
             over.set()
             writer.result()
