@@ -54,6 +54,7 @@ OF_SEAT: Final[dict[str, tuple[int, ...]]] = {
     "UNRESOLVED_TRANSACTIONS_MAX": (0,),
     "MERGED_BLOCKS_MAX": (0, 1),
     "REWRITTEN_BLOCK_BYTES_MAX": (1, 256),
+    "SEARCHED_BLOCK_BYTES_MAX": (1, 256),
 }
 """The knobs that only open transactions meet."""
 

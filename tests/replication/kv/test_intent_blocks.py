@@ -32,18 +32,21 @@ from ourodb.cluster.metadata.commands import AllKnow
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages.protocol import (
     ABORTED,
+    BACKWARD,
     FAILED,
     FLUSH,
     KEY_SHARE,
+    MORE,
     NO_KEY_UPDATE,
     OK,
+    SCAN,
     SHARE,
     TOO_LARGE,
     UNLOCK,
     UPDATE,
 )
 from ourodb.replication.ranges.replica.flushed_intents import LOCKS, NAME_BYTES, VALUES
-from ourodb.replication.ranges.replica.intent_blocks import Block
+from ourodb.replication.ranges.replica.intent_blocks import Block, Cursor
 from ourodb.storage.engine.families import LOG
 from ourodb.storage.records.pieces import decode_cells
 
@@ -381,6 +384,86 @@ def test_a_get_of_scattered_keys_resolves_a_bounded_part_with_each_request(
     assert client.get(*wanted) == [NEW] * 6
     assert far.stored(2, space(2)) == wanted
     assert client.get(*reversed(rows)) == [NEW] * 24
+
+
+# Scattered keys between those of the blocks
+
+
+class Searches:
+    """A large transaction has eight blocks, each with a key ``between`` its two. A request may search one at a time."""
+
+    def __init__(self, ring: Seated, patch: pytest.MonkeyPatch, is_committed: bool) -> None:
+        resolve_only_on_demand(ring)
+        rows = [key(number, 2) for number in range(24)]
+        self.between, self.last = rows[1::3], rows[-1]
+        ring.connect().commit(dict.fromkeys(self.between, OLD))
+        with patch.context() as small:
+            small.setattr(limits, "OPEN_PIECE_KEYS_MAX", 2)
+            self.writer = flushed(ring.connect(), {row: NEW for row in rows if row not in self.between})
+        if is_committed:
+            self.writer.commit({})
+        patch.setattr(limits, "SEARCHED_BLOCK_BYTES_MAX", 1)
+        self.most_blocks = 0
+        """The most that one cursor has read."""
+        block_bytes, seek = Block(stored_intents(ring, 2)[0][1]).size, Cursor._block_from
+
+        def counted(cursor: Cursor, position: bytes) -> Block | None:
+            block = seek(cursor, position)
+            self.most_blocks = max(self.most_blocks, cursor.searched_bytes // block_bytes)
+            return block
+
+        patch.setattr(Cursor, "_block_from", counted)
+
+
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_get_searches_few_blocks_at_a_time(
+    far: Seated, monkeypatch: pytest.MonkeyPatch, is_committed: bool
+) -> None:
+    searches = Searches(far, monkeypatch, is_committed)
+    found = far.connect().get(*searches.between, searches.last)
+    assert (found, searches.most_blocks) == ([OLD] * 8 + [NEW if is_committed else None], 1)
+
+
+@pytest.mark.parametrize("is_backward", [False, True])
+@pytest.mark.parametrize("is_committed", [False, True])
+def test_a_scan_of_many_spans_searches_few_blocks_at_a_time(
+    far: Seated, monkeypatch: pytest.MonkeyPatch, is_committed: bool, is_backward: bool
+) -> None:
+    searches, client = Searches(far, monkeypatch, is_committed), far.connect()
+    left = sorted([ROWS[0], *searches.between] if is_backward else [*searches.between, searches.last])
+    wanted = [(row, OLD if row in searches.between else NEW) for row in sorted(left, reverse=is_backward)]
+    found: list[bytes | None] = []
+    while left:
+        bounds = [bound for row in left for bound in (row, row + b"\0")]
+        _, flags, _, cells = client.ok(SCAN, bounds, count=100, flags=BACKWARD * is_backward)
+        rest = cells.pop() if flags & MORE else None
+        left = [row for row in left if rest and (row < rest if is_backward else row >= rest)]
+        found += cells
+    assert list(zip(found[::2], found[1::2], strict=True)) == wanted[: 8 + is_committed]
+    assert searches.most_blocks <= 3
+
+
+@pytest.mark.parametrize("how", ["lock", "commit", "flush"])
+def test_a_write_searches_few_blocks_at_a_time(
+    far: Seated, monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
+    searches, client = Searches(far, monkeypatch, False), far.connect()
+    writes = dict.fromkeys(searches.between, b"newer")
+    if how == "lock":
+        assert lock(client, *writes) == [OLD] * 8
+    if how == "flush":
+        flushed(client, writes)
+    client.commit({} if how == "flush" else writes)
+    assert searches.most_blocks == 1
+    assert client.get(*writes) == list(writes.values())
+
+
+def test_a_lock_that_has_paused_still_waits_for_a_block(far: Seated, monkeypatch: pytest.MonkeyPatch) -> None:
+    searches, client = Searches(far, monkeypatch, False), far.connect()
+    number = ask_lock(client, *searches.between, searches.last)
+    assert waits(far, client, number)
+    searches.writer.commit({})
+    assert client.wait(number).cells == [OLD] * 8 + [NEW]
 
 
 # Savepoints

@@ -108,6 +108,8 @@ MERGED_BLOCKS_MAX: int = 8
 """Flushed locks are merged into at most so many earlier blocks. To rewrite more would cost more than single intents."""
 REWRITTEN_BLOCK_BYTES_MAX: int = 4 * MIB
 """One entry resolves scattered keys out of blocks of up to this size in all, which each replica then rewrites."""
+SEARCHED_BLOCK_BYTES_MAX: int = 8 * MIB
+"""Scattered keys each need another block unpacked. After blocks of this size in all, a request lets others go first."""
 
 SKIPPED_LOCKS_MAX: int = 8_192
 """A replica that looks for a committed transaction's single values passes so many of its single locks at a time."""

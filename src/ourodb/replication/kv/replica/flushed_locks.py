@@ -64,6 +64,14 @@ class FlushedLocks:
         """Whether no other transaction has a flushed intent between the first and the last of the step's many keys."""
         return not self._candidates()
 
+    def has_searched_enough(self) -> bool:
+        """Whether the step has read so many blocks since ``begin_turn`` that it should let other requests go first."""
+        return any(reader.has_searched_enough for reader in self._within)
+
+    def begin_turn(self) -> None:
+        """Take new readers, which have searched nothing yet."""
+        self._within = [IntentReader(self._store, reader.flushed) for reader in self._within]
+
     def _candidates(self) -> list[IntentReader]:
         """Return readers for the other large transactions that may have flushed (on-disk) intents on the step's keys.
 

@@ -47,26 +47,42 @@ def intents_met(store: Store, replica: RangeReplica, item: Get | Scan, answer: R
             continue
         reader = IntentReader(store, flushed)
         if isinstance(item, Scan):
-            spans = _spans_up_to(item, answer.last_key)
-            for at, (start, end) in enumerate(spans):
-                if reader.has_unresolved_in(start, end):
-                    met.append(_nearest_piece(store, flushed, spans[at:], item.is_backward))
-                    break
+            if (encounter := _met_by_scan(store, reader, item, answer)) is not None:
+                met.append(encounter)
         elif _meets_write(reader, item, answer):
             positions = sorted(set(item.positions[: len(answer.values)]))
             met.append((flushed, partial(flushed.batch_at, store, positions), b""))
     return met
 
 
+def _met_by_scan(store: Store, reader: IntentReader, item: Scan, answer: ReadReply) -> Encounter | None:
+    """Return what a scan has met of a transaction's flushed writes; None if there is none in the answer's spans.
+
+    Scattered spans may each lie in a block of their own, and too many to search at once. The scan then counts as having
+    met a write. If the transaction is open, that costs only a question. Otherwise the scan is repeated as far as this
+    search has come, after it has resolved a batch, which spares the next scan a block.
+    """
+    flushed, spans = reader.flushed, _spans_up_to(item, answer.last_key)
+    for at, (start, end) in enumerate(spans):
+        if reader.has_unresolved_in(start, end):
+            return _nearest_piece(store, flushed, spans[at:], item.is_backward)
+        # The outer spans may end at a range's bound, which is no key.
+        if reader.has_searched_enough and 0 < at < len(spans) - 1:
+            find = partial(flushed.batch_among, store, [(item.start, item.end)], item.is_backward)
+            return flushed, find, key_at(start)
+    return None
+
+
 def _meets_write(reader: IntentReader, item: Get, answer: ReadReply) -> bool:
-    """Whether a transaction has flushed a write to a key in the answer to a get.
+    """Whether a transaction may have flushed a write to a key in the answer to a get.
 
     Scattered keys may each lie in a block of their own, so that their resolution takes many log entries, and the
     request would expire meanwhile. So if the transaction is known to have committed, this cuts the answer off before
     the first key that is still unresolved, unless no key would be left. The gateway then asks for the rest.
+    A key counts as written if too many blocks have been searched before it.
     """
     for at in range(len(answer.values)):
-        if reader.has_write_at(item.positions[at]):
+        if reader.has_searched_enough or reader.has_write_at(item.positions[at]):
             if not at or not reader.flushed.commit_us:
                 return True
             del answer.values[at:]

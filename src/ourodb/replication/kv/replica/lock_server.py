@@ -156,7 +156,7 @@ class LockServer:
             table = replica.begin_row_locks()
             before = table.size
             locking = LockingStep(GrantedStep(step, table, self._row_store), self._oracle_host)
-            locking.begin(self.resolver, self._waiting, self._losses)
+            locking.begin(self.resolver, self._scheduler, self._waiting, self._losses)
             self.room.size += table.size - before
             self._alarm.arm()
 

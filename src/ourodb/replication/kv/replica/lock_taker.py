@@ -82,6 +82,8 @@ class LockTaker:
         first = end = self._at
         are_free = wait.are_all_free(self._at)
         while self._at < len(positions) and self._record_bytes < limits.OPEN_PIECE_BYTES_MAX:
+            if wait.must_pause():
+                return False
             if self._at == end:
                 read = self._read_ahead()
                 first, end = end, end + len(read)
@@ -152,6 +154,8 @@ class LockTaker:
         values, own = list(request.values), granted.own_reader()
         number: int = request.request_number
         while self._at < len(positions):
+            if wait.must_pause():
+                return False
             position = positions[self._at]
             held = granted.grant.modes.get(position, -1)
             is_written = not values or not isinstance(values[self._at], int)
@@ -180,6 +184,8 @@ class LockTaker:
             granted.table.take_all(granted.grant, positions[self._at :], UPDATE, number, 0)
             return True
         while self._at < len(positions):
+            if wait.must_pause():
+                return False
             position = positions[self._at]
             held = -1 if own is None else own.mode_at(position)
             if held < NO_KEY_UPDATE:

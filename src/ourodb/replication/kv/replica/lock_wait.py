@@ -1,4 +1,4 @@
-"""Lets a step wait at the leader: for the holder of a lock, or for a row that isn't in memory.
+"""Lets a step wait at the leader: for the holder of a lock, for a row that isn't in memory, or for its next turn.
 
 A transaction has one waiting step at a time in a range. A request expires sooner than many locks are freed, so the
 leader answers ``WAITING`` now and then, and the gateway asks again. The new step ends the wait of the one before, and
@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ourodb.base import limits
-from ourodb.base.ports import Later
+from ourodb.base.ports import Later, Scheduler
 from ourodb.replication.kv.messages import steps
 from ourodb.replication.kv.messages.protocol import NO_WAIT
 from ourodb.replication.kv.messages.steps import Reply
@@ -29,6 +29,7 @@ class LockWait:
         self,
         granted: GrantedStep,
         resolver: IntentResolver,
+        scheduler: Scheduler,
         waiting: dict[RowGrant, LockWait],
         resume: Callable[[LockWait], None],
     ) -> None:
@@ -43,6 +44,7 @@ class LockWait:
         self._grant = granted.grant
         self._table = granted.table
         self._resolver = resolver
+        self._scheduler = scheduler
         self._waiting = waiting
         self._resume = resume
         self._flushed_locks: FlushedLocks | None = None
@@ -70,6 +72,8 @@ class LockWait:
         self._step.reply(reply)
 
     def _retry(self) -> None:
+        if self._flushed_locks is not None:
+            self._flushed_locks.begin_turn()
         self._resume(self)
 
     def _is_waiting(self) -> bool:
@@ -114,6 +118,22 @@ class LockWait:
         if len(positions) - at < limits.UNREAD_PIECE_KEYS_MIN or not self._table.are_free(positions[at:]):
             return False
         return not self._granted.intents.flushed or self._flushed().are_elsewhere()
+
+    def must_pause(self) -> bool:
+        """Whether the step has searched so many blocks of flushed intents that other requests go first.
+
+        If so, the caller must stop, and is called again in the next pass of the event loop.
+        """
+        if self._flushed_locks is None or not self._flushed_locks.has_searched_enough():
+            return False
+        self._table.leave(self._grant)
+        self._waiting[self._grant] = self
+        self._scheduler.soon(self._on_paused)
+        return True
+
+    def _on_paused(self) -> None:
+        if self._is_waiting():
+            self._retry()
 
     def _on_pushed(self) -> None:
         if self._grant.awaited and self._is_waiting():

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from ourodb.base.ports import Scheduler
 from ourodb.errors import OuroError
 from ourodb.replication.kv.messages import step_requests, steps
 from ourodb.replication.kv.messages.steps import Reply
@@ -38,7 +39,13 @@ class LockingStep:
         self._oracle_host = oracle_host
         self._taker = LockTaker(granted)
 
-    def begin(self, resolver: IntentResolver, waiting: dict[RowGrant, LockWait], losses: LockLosses) -> None:
+    def begin(
+        self,
+        resolver: IntentResolver,
+        scheduler: Scheduler,
+        waiting: dict[RowGrant, LockWait],
+        losses: LockLosses,
+    ) -> None:
         """Start the step, unless it is outdated, or its transaction has lost a lock or has a log entry in flight.
 
         Args:
@@ -49,7 +56,7 @@ class LockingStep:
             step.refuse()
             return
         grant.request_number = step.request.request_number
-        wait = LockWait(granted, resolver, waiting, self._advance)
+        wait = LockWait(granted, resolver, scheduler, waiting, self._advance)
         wait.displace_earlier()
         if granted.has_lost():
             wait.end(losses.explain(step.replica, granted.table, step.transaction, granted.lost_name))

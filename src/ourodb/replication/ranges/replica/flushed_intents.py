@@ -261,6 +261,11 @@ class IntentReader:
         self._locks = Cursor(store, flushed.locks)
         self._values = Cursor(store, flushed.values)
 
+    @property
+    def has_searched_enough(self) -> bool:
+        """Whether it has read so many blocks that further look-ups would hold up the event loop."""
+        return self._locks.searched_bytes + self._values.searched_bytes > limits.SEARCHED_BLOCK_BYTES_MAX
+
     def intents_at(self, position: bytes) -> list[bytes]:
         """Return the intents that have the transaction's locks on a key: none, one, or one of each layer."""
         intents = self._locks.cell_at(position), self.flushed.single_at(self._store, position)

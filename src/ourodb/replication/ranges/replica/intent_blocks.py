@@ -235,7 +235,7 @@ class Layer:
         """Return the first or the last keys within disjoint spans, as many as would fill so many blocks.
 
         They ascend, with one part for each stored block. To remove a part, each replica has to rewrite the rest of its
-        block. So the size of the stored blocks bounds the result too.
+        block. So the size of the stored blocks bounds the result too, also of those that were searched in vain.
         """
         ascending = sorted([span for span in spans if span[0] < span[1]])
         parts: list[Block] = []
@@ -245,13 +245,13 @@ class Layer:
             return parts
         for block, met in self._blocks_among(store, ascending, is_backward):
             part = block.among(met)
+            stored_size += block.size
+            if parts and stored_size > limits.REWRITTEN_BLOCK_BYTES_MAX:
+                break
             if part is None:
                 continue
-            count, size, stored_size = count + part.count, size + part.size, stored_size + block.size
-            is_too_large = (
-                size > limits.OPEN_PIECE_BYTES_MAX or stored_size > limits.REWRITTEN_BLOCK_BYTES_MAX
-            )
-            if parts and (is_too_large or count > count_max):
+            count, size = count + part.count, size + part.size
+            if parts and (size > limits.OPEN_PIECE_BYTES_MAX or count > count_max):
                 break
             parts.append(part)
             if count >= count_max:
@@ -322,9 +322,13 @@ class Cursor:
     """Looks up keys in a layer, with one seek for all that fall into the same block or the gap before it.
 
     It is valid until its replica applies another entry.
+
+    Attributes:
+        searched_bytes: the unpacked size of the blocks that it has read.
     """
 
     def __init__(self, store: Store, layer: Layer) -> None:
+        self.searched_bytes = 0
         self._store = store
         self._layer = layer
         self._block: Block | None = None
@@ -336,6 +340,7 @@ class Cursor:
             block = self._block = self._layer.block_from(self._store, position)
             self._low = position if block is None else min(position, block.first)
             self._high = LAST if block is None else block.last
+            self.searched_bytes += 0 if block is None else block.size
         return self._block
 
     def first_from(self, position: bytes) -> bytes:
