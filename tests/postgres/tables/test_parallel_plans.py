@@ -348,18 +348,47 @@ def test_all_processes_show_the_same_transactions_as_open(servers):
 @pytest.mark.parametrize(
     ("query", "workers"),
     [
-        ("SELECT id, (SELECT n FROM t WHERE id = o.n) FROM o", 0),
-        ("SELECT sum((SELECT n FROM t WHERE id = o.n)) FROM o", 0),
-        ("SELECT * FROM o LEFT JOIN LATERAL (SELECT n FROM t WHERE id = o.n LIMIT 1) x ON true", 0),
-        ("SELECT sum(x.n) FROM o LEFT JOIN LATERAL (SELECT n FROM t WHERE id = o.n LIMIT 1) x ON true", 2),
-        ("SELECT id, (SELECT n FROM t WHERE id = o.n) FROM o WHERE id = 5", 2),
-        ("SELECT id, (SELECT max(i) FROM generate_series(1, o.n % 3) i) FROM o", 2),
+        ("SELECT id, (SELECT n FROM t WHERE id = o.n) FROM o LIMIT 900", 0),
+        ("SELECT sum((SELECT n FROM t WHERE id = o.n)), sum(volatile_n()) FROM o", 0),
+        ("SELECT * FROM o LEFT JOIN LATERAL (SELECT n FROM t WHERE id = o.n LIMIT 1) x ON true LIMIT 900", 0),
+        ("SELECT id, (SELECT n FROM t WHERE id = o.n) FROM o WHERE id = 5 LIMIT 900", 2),
+        ("SELECT id, (SELECT max(i) FROM generate_series(1, o.n % 3) i) FROM o LIMIT 900", 2),
     ],
 )
 def test_a_plan_gets_no_workers_if_their_rows_would_each_cost_a_request(url, connect, query, workers):
     session = connect(url)
     run(session, f"CREATE TABLE o AS SELECT i id, i n FROM generate_series(1, 1000) i; {ACCOUNTS}")
     assert launched(force(session, enable_memoize="off"), query) == workers
+
+
+LOOKUP = "(SELECT n FROM far WHERE id = o.n)"
+ABOVE_GATHER = [
+    f"SELECT id, {LOOKUP} FROM o",
+    f"SELECT id, {LOOKUP} + (SELECT max(id) FROM o) FROM o WHERE id > (SELECT min(id) FROM o) ORDER BY -id",
+    f"SELECT sum({LOOKUP}) FROM o",
+    f"SELECT n, count(*), {LOOKUP} FROM o GROUP BY 1 ORDER BY 1",
+    f"(SELECT {LOOKUP} FROM o WHERE id > 400 ORDER BY id) UNION ALL (SELECT {LOOKUP} FROM o WHERE id <= 400)",
+    f"SELECT ARRAY(SELECT {LOOKUP} + v FROM o ORDER BY id) FROM generate_series(1, 2) v",
+    "SELECT * FROM o LEFT JOIN LATERAL (SELECT n FROM far WHERE id = o.n LIMIT 1) x ON true",
+]
+
+
+def test_searches_for_the_rows_of_workers_go_in_batches(servers):
+    a, b, count = servers.a, servers.b, 1000
+    run(
+        b,
+        f"""CREATE TABLE o AS SELECT i id, i * 7919 % {count} * 10 n FROM generate_series(1, {count}) i;
+            CREATE TABLE far (id int PRIMARY KEY, n int); INSERT INTO far SELECT i, i FROM generate_series(0, 9999) i;
+            ANALYZE""",
+    )
+    force(a, enable_memoize="off", parallel_leader_participation="on")
+    for query in ABOVE_GATHER:
+        # This takes the rows out of the other server's cache.
+        run(b, "TRUNCATE far; INSERT INTO far SELECT i, -i FROM generate_series(0, 9999) i")
+        report = analyzed(a, query)
+        assert any(node.get("Workers Launched") for node in nodes_of(report["Plan"])), query
+        assert report["Store Requests"] < count / 20, query
+        assert sorted(run(a, query)) == sorted(run(b, query)), query
 
 
 def test_many_small_partitions_are_read_in_batches_by_a_parallel_plan(servers):

@@ -2,6 +2,8 @@
  *
  * look_ahead.c can only guess which rows will pass the filters and joins of that side. A buffer knows, but it changes
  * the order of the plan's work, which run_ahead.c must allow.
+ *
+ * A Gather gets the same buffer, since no guess can see the rows that are still in its workers.
  */
 
 #include "join_buffers.h"
@@ -29,16 +31,36 @@ static TupleTableSlot *next_buffered(PlanState *outer) {
     return row_buffer_take(&buffer->rows);
 }
 
-bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count) {
-    PlanState *outer = outerPlanState(join);
-    if (outer->ExecProcNode == next_buffered || join->nl_NeedNewOuter) return false;
-    JoinBuffer *buffer = (JoinBuffer *)row_buffer_of(outer);
-    /* A short join in a subquery gains more from guesses, which reach into its coming runs. */
-    if (buffer && buffer->given_count < FIRST_PAGE_ROWS) return false;
-    if (run_ahead_rows(root, &join->js.ps, fetched_count) != ALL_ROWS || !run_ahead_is_harmless(root, outer))
-        return false;
-    if (!buffer) buffer = row_buffer_create(outer, sizeof(JoinBuffer));
+/* A short join in a subquery gains more from guesses, which reach into its coming runs. */
+static bool would_gain(PlanState *node) {
+    if (node->ExecProcNode == next_buffered) return false;
+    JoinBuffer *buffer = (JoinBuffer *)row_buffer_of(node);
+    return !buffer || buffer->given_count >= FIRST_PAGE_ROWS;
+}
+
+static void start(PlanState *node) {
+    JoinBuffer *buffer = (JoinBuffer *)row_buffer_of(node);
+    if (!buffer) buffer = row_buffer_create(node, sizeof(JoinBuffer));
     buffer->given_count = 0;
     row_buffer_attach(&buffer->rows, next_buffered);
+}
+
+bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count) {
+    PlanState *outer = outerPlanState(join);
+    if (join->nl_NeedNewOuter || !would_gain(outer)) return false;
+    if (run_ahead_rows(root, &join->js.ps, fetched_count) != ALL_ROWS || !run_ahead_is_harmless(root, outer))
+        return false;
+    start(outer);
+    return true;
+}
+
+bool gather_may_buffer(PlanState *root, PlanState *gather) {
+    return run_ahead_rows(root, gather, run_ahead_fetched_count(root)) == ALL_ROWS &&
+           run_ahead_is_harmless(root, gather);
+}
+
+bool gather_buffer_start(PlanState *root, PlanState *gather) {
+    if (!would_gain(gather) || !gather_may_buffer(root, gather)) return false;
+    start(gather);
     return true;
 }

@@ -9,3 +9,9 @@
  * The plan must be going to read all rows of the join. `fetched_count` is as for run_ahead_rows.
  */
 bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count);
+
+/* Whether the rows of a Gather or a Gather Merge may have such a buffer, for the joins and subqueries above it. */
+bool gather_may_buffer(PlanState *root, PlanState *gather);
+
+/* Has a running Gather buffer its rows from the next on. False: it does so already, or may not. */
+bool gather_buffer_start(PlanState *root, PlanState *gather);

@@ -337,13 +337,13 @@ Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count
     Origin origin = {.root = root};
     List *traced = NIL;
     foreach_ptr(Expr, expression, expressions) traced = lappend(traced, origin_trace(&origin, node, expression));
-    if (!origin.node || may_have_hidden_rows(origin)) return (Coming){.join = origin.join};
+    if (!origin.node || may_have_hidden_rows(origin)) return (Coming){.join = origin.join, .gather = origin.gather};
     Coming inputs = look_at(origin, count_max);
     NullableDatum **columns = palloc0_array(NullableDatum *, list_length(traced));
     for (int i = 0; i < list_length(traced); i++) {
         if (list_nth(traced, i)) columns[i] = compute(list_nth(traced, i), &inputs, &origin);
     }
-    return (Coming){inputs.source, inputs.count, columns, origin.join, inputs.is_in_order};
+    return (Coming){inputs.source, inputs.count, columns, origin.join, inputs.is_in_order, origin.gather};
 }
 
 /* A query buffers a join's outer rows if a sort, a hash table or an aggregate reads the whole join. A statement that
@@ -372,6 +372,7 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
     Coming coming = look_ahead(cursor->plan.root, &cursor->plan.node->ps, expressions, count);
     /* One more miss costs less than a wrong guess. */
     if (pace && coming.join && starts_join_buffer(&cursor->plan, coming, list_length(expressions))) return (Rows){0};
+    if (pace && coming.gather && gather_buffer_start(cursor->plan.root, coming.gather)) return (Rows){0};
     ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
     Batch batch = cursor_batch(cursor);
     for (int row = 0; row < coming.count && batch.count < BATCH_KEYS_MAX; row++) {

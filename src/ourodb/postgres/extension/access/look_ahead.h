@@ -11,6 +11,7 @@ typedef struct {
     NullableDatum **columns; /* For each expression; NULL if its values are unknown. */
     NestLoopState *join;     /* The join that gives the expressions their values, or NULL. */
     bool is_in_order;        /* The rows will come in this order, and not after a sort. */
+    PlanState *gather;       /* The Gather through which the rows come, so that most are out of sight; or NULL. */
 } Coming;
 
 static inline bool locks_or_writes(const PlannedStmt *statement) {

@@ -70,9 +70,12 @@ static Expr *trace_in_child(Origin *origin, PlanState *child, const Var *column)
     Expr *output = list_nth_node(TargetEntry, child->plan->targetlist, column->varattno - 1)->expr;
     if (exprType((Node *)output) != column->vartype) return NULL;
     RowBuffer *buffer = row_buffer_of(child);
-    if (!buffer || buffer->position == 0) return trace_in(origin, child, output);
-    origin->buffer = buffer;
-    return take_column(origin, child, column);
+    if (buffer && buffer->position > 0) {
+        origin->buffer = buffer;
+        return take_column(origin, child, column);
+    }
+    if (!origin->gather && is_gather(child)) origin->gather = child;
+    return trace_in(origin, child, output);
 }
 
 static PlanState *running_child(AppendState *node) {
@@ -226,6 +229,7 @@ Expr *origin_trace(Origin *origin, PlanState *node, Expr *expression) {
     if (extended.has_calls && !runs_for_each_row(&extended, node)) traced = NULL;
     if (traced) *origin = extended;
     origin->join = extended.join;
+    origin->gather = extended.gather;
     return traced;
 }
 

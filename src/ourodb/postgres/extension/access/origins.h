@@ -11,9 +11,12 @@ typedef struct {
     List *columns;   /* The columns of the scanned rows, of the aggregate's input, or of the buffer. */
     RowBuffer *buffer;
     NestLoopState *join; /* The nearest join that sets a parameter of the expressions, even of untraceable ones. */
+    PlanState *gather;   /* The first Gather or Gather Merge that their values have passed without a buffer, or NULL. */
     bool
         has_calls; /* An expression calls a function that may run early only because the plan is sure to call it too. */
 } Origin;
+
+static inline bool is_gather(const PlanState *node) { return IsA(node, GatherState) || IsA(node, GatherMergeState); }
 
 /* A copy of a node's expression whose only variables are parameters: positions in the origin's columns, which it
  * extends. NULL: it needs other rows too, or its work could be noticed.

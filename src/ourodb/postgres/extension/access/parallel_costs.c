@@ -2,8 +2,8 @@
  *
  * A process reads in batches where it can foresee its coming searches. Workers spoil that in two places:
  *
- *   a subquery or a nested loop above a Gather    look_ahead.c can't peek at the rows that are still in a worker
- *   a Parallel Append                             appends.c can't know which of the coming children its process gets
+ *   a Gather that may have no buffer    a subquery or a nested loop above it can't peek at the rows in the workers
+ *   a Parallel Append                   appends.c can't know which of the coming children its process gets
  *
  * Each such row or child then takes a request of its own. The planner has no hook for the price of these nodes, so the
  * finished plan is judged here.
@@ -12,9 +12,9 @@
 #include "parallel_costs.h"
 
 #include "../base/relations.h"
+#include "join_buffers.h"
 #include "methods.h"
-#include "run_ahead.h"
-#include "scan_plan.h"
+#include "origins.h"
 
 #include "nodes/nodeFuncs.h"
 #include "optimizer/optimizer.h"
@@ -42,12 +42,9 @@ static bool has_searching_subquery(PlanState *node) {
     return false;
 }
 
-/* A join buffer takes its rows from the Gather, so a join that may have one loses nothing. */
-static bool is_searching_join(PlanState *root, PlanState *node) {
-    if (!IsA(node, NestLoopState) || !((NestLoop *)node->plan)->nestParams) return false;
-    bool may_buffer =
-        !scan_plan_calls_users_functions(node->state->es_plannedstmt) && run_ahead_rows(root, node, 1) == ALL_ROWS;
-    return !may_buffer && searches_stored_index(innerPlanState(node), NULL);
+static bool is_searching_join(PlanState *node) {
+    return IsA(node, NestLoopState) && ((NestLoop *)node->plan)->nestParams &&
+           searches_stored_index(innerPlanState(node), NULL);
 }
 
 /* The leader alone could not peek through such a node either. */
@@ -71,9 +68,9 @@ static bool loses_more_than_it_saves(PlanState *gather, bool searches_for_rows) 
 
 static bool has_losing_gather(PlanState *node, const Reader *above) {
     Reader reader = {above->root, above->searches_for_rows && !stores_rows(node)};
-    reader.searches_for_rows |= has_searching_subquery(node) || is_searching_join(reader.root, node);
-    if (IsA(node, GatherState) || IsA(node, GatherMergeState))
-        return loses_more_than_it_saves(node, reader.searches_for_rows);
+    reader.searches_for_rows |= has_searching_subquery(node) || is_searching_join(node);
+    if (is_gather(node))
+        return loses_more_than_it_saves(node, reader.searches_for_rows && !gather_may_buffer(reader.root, node));
     return planstate_tree_walker(node, has_losing_gather, &reader);
 }
 

@@ -23,6 +23,7 @@
 #include "../write/builds.h"
 #include "cell_paths.h"
 #include "parallel_paths.h"
+#include "parallel_subqueries.h"
 #include "vector_costs.h"
 
 #include "access/genam.h"
@@ -422,7 +423,9 @@ static bool widen_listed_integers(Node *node, void *context) {
 
 static PlannedStmt *on_plan(Query *query, const char *text, int options, ParamListInfo parameters) {
     widen_listed_integers((Node *)query->jointree, NULL);
-    return next_planner(query, text, options, parameters);
+    PlannedStmt *plan = next_planner(query, text, options, parameters);
+    if (plan->parallelModeNeeded) parallel_subqueries_lift(plan);
+    return plan;
 }
 
 void planner_init(void) {
