@@ -188,21 +188,19 @@ def costs_ms(ring: Ring, connections: Sequence[Connection]) -> list[float]:
     return list(map(median, rounds))
 
 
-def ranges_of(ring: Ring) -> dict[str, dict[str, Any]]:
-    """PostgreSQL's ranges by their starts, ascending. The first has the timestamp oracle."""
-    ranges = json.loads(ouro(ring.nodes[0], "ranges", POSTGRES_KEYSPACE, "--json"))["ranges"]
-    return {each["from"] or "": each for each in ranges}
+def ranges_of(ring: Ring) -> list[dict[str, Any]]:
+    """PostgreSQL's ranges, ascending. The first has the timestamp oracle."""
+    return list(json.loads(ouro(ring.nodes[0], "ranges", POSTGRES_KEYSPACE, "--json"))["ranges"])
 
 
 def lay_out(ring: Ring, spaces: Sequence[str]) -> None:
     """Have ranges begin only at these spaces, and let the nodes lead them in turns."""
-    node, ranges = ring.nodes[0], ranges_of(ring)
-    for first in sorted(set(spaces) - set(ranges), reverse=True):
-        containing = ranges[max(each for each in ranges if each < first)]
-        ouro(node, "split", str(containing["id"]), "--at", first)
-    for first in sorted(set(ranges) - {"", *spaces}):
-        ouro(node, "merge", str(ranges[first]["id"]))
-    oracle, *others = ranges_of(ring).values()
+    node, (whole, *others) = ring.nodes[0], ranges_of(ring)
+    for each in others:
+        ouro(node, "merge", str(each["id"]))
+    for space in sorted(spaces, reverse=True):
+        ouro(node, "split", str(whole["id"]), "--at", space)
+    oracle, *others = ranges_of(ring)
     for turn, each in enumerate(others):
         leader = (oracle["leader"] + turn) % len(ring.nodes) + 1
         if each["leader"] != leader:
@@ -235,7 +233,7 @@ def measure_operations(changes: int) -> list[str]:
             early, began = costs_in_layout_ms(ring, connections, []), time.monotonic()
             change(connections, changes - EARLY_CHANGES)
             took_s, as_left = time.monotonic() - began, costs_ms(ring, connections)
-            sizes = [f"{(each['bytes'] or 0) / 2**20:.0f}" for each in ranges_of(ring).values()]
+            sizes = [f"{(each['bytes'] or 0) / 2**20:.0f}" for each in ranges_of(ring)]
             print(f"the further changes took {took_s:.0f} s, and left ranges of {', '.join(sizes)} MiB")
             late_apart = costs_in_layout_ms(ring, connections, spaces)
             late = costs_in_layout_ms(ring, connections, [])
