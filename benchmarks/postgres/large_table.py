@@ -3,9 +3,9 @@
     PYTHONPATH=build/compiled python -m benchmarks large_table --rows 50000000
 
 The table has a primary key and two more indexes, and each node has 1 GiB. After the switch, pgbench reads and updates
-rows through every server. Meanwhile the table takes a COPY and a DELETE of two million rows (or a tenth of
-its rows, if that is less), ANALYZE, a concurrent index, a dump and a rolling restart. The steps of the COPY and the DELETE
-last until the nodes have resolved the commit's intents, so that this work isn't counted for the next step.
+rows through every server. Meanwhile the table takes a COPY and a DELETE of two million rows (or a tenth of its rows,
+if that is less), ANALYZE, a concurrent index, a dump and a rolling restart. The steps of the COPY and the DELETE last
+until the nodes have resolved the commit's intents, so that this work isn't counted for the next step.
 
 The run fails if a statement fails, except on a node that is stopping, if the move has had to mend a row, if a count is
 wrong, or if a node's process has ever had more than its memory. The source and the nodes keep their data in TMPDIR.
