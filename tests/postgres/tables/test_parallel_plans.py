@@ -366,6 +366,9 @@ ABOVE_GATHER = [
     f"SELECT id, {LOOKUP} FROM o",
     f"SELECT id, {LOOKUP} + (SELECT max(id) FROM o) FROM o WHERE id > (SELECT min(id) FROM o) ORDER BY -id",
     f"SELECT sum({LOOKUP}) FROM o",
+    f"SELECT id, {LOOKUP} FROM o ORDER BY -id LIMIT 800 OFFSET 10",
+    f"""SELECT (SELECT sum(x * v) FROM (SELECT {LOOKUP} x FROM o ORDER BY -id LIMIT 300 * v) s)
+        FROM generate_series(1, 4) v""",
     f"SELECT n, count(*), {LOOKUP} FROM o GROUP BY 1 ORDER BY 1",
     f"(SELECT {LOOKUP} FROM o WHERE id > 400 ORDER BY id) UNION ALL (SELECT {LOOKUP} FROM o WHERE id <= 400)",
     f"SELECT ARRAY(SELECT {LOOKUP} + v FROM o ORDER BY id) FROM generate_series(1, 2) v",

@@ -14,7 +14,12 @@
 typedef struct {
     RowBuffer rows;
     int64 given_count; /* All rows since the buffer was last started. */
+    PlanState *root;   /* The plan, if it may not want all rows, as under a LIMIT; or NULL. */
 } JoinBuffer;
+
+static int64 wanted_rows(PlanState *root, PlanState *node) {
+    return run_ahead_rows(root, node, run_ahead_fetched_count(root));
+}
 
 static TupleTableSlot *next_buffered(PlanState *outer) {
     JoinBuffer *buffer = (JoinBuffer *)row_buffer_of(outer);
@@ -25,7 +30,8 @@ static TupleTableSlot *next_buffered(PlanState *outer) {
             row_buffer_detach(&buffer->rows);
             return NULL;
         }
-        row_buffer_fill(&buffer->rows, first, BATCH_KEYS_MAX, NULL);
+        int64 wanted = buffer->root ? wanted_rows(buffer->root, outer) : ALL_ROWS;
+        row_buffer_fill(&buffer->rows, first, Min(wanted, BATCH_KEYS_MAX), NULL);
     }
     buffer->given_count++;
     return row_buffer_take(&buffer->rows);
@@ -38,10 +44,11 @@ static bool would_gain(PlanState *node) {
     return !buffer || buffer->given_count >= FIRST_PAGE_ROWS;
 }
 
-static void start(PlanState *node) {
+static void start(PlanState *node, PlanState *root) {
     JoinBuffer *buffer = (JoinBuffer *)row_buffer_of(node);
     if (!buffer) buffer = row_buffer_create(node, sizeof(JoinBuffer));
     buffer->given_count = 0;
+    buffer->root = root;
     row_buffer_attach(&buffer->rows, next_buffered);
 }
 
@@ -50,17 +57,16 @@ bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count
     if (join->nl_NeedNewOuter || !would_gain(outer)) return false;
     if (run_ahead_rows(root, &join->js.ps, fetched_count) != ALL_ROWS || !run_ahead_is_harmless(root, outer))
         return false;
-    start(outer);
+    start(outer, NULL);
     return true;
 }
 
 bool gather_may_buffer(PlanState *root, PlanState *gather) {
-    return run_ahead_rows(root, gather, run_ahead_fetched_count(root)) == ALL_ROWS &&
-           run_ahead_is_harmless(root, gather);
+    return wanted_rows(root, gather) > 1 && run_ahead_is_harmless(root, gather);
 }
 
 bool gather_buffer_start(PlanState *root, PlanState *gather) {
     if (!would_gain(gather) || !gather_may_buffer(root, gather)) return false;
-    start(gather);
+    start(gather, root);
     return true;
 }

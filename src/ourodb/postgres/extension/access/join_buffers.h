@@ -10,7 +10,9 @@
  */
 bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count);
 
-/* Whether the rows of a Gather or a Gather Merge may have such a buffer, for the joins and subqueries above it. */
+/* Whether the rows of a Gather or a Gather Merge may have such a buffer, for the joins and subqueries above it.
+ * False below a LIMIT that hasn't been computed yet.
+ */
 bool gather_may_buffer(PlanState *root, PlanState *gather);
 
 /* Has a running Gather buffer its rows from the next on. False: it does so already, or may not. */
