@@ -78,9 +78,6 @@ def further_trips(sessions: list[Any], node: RingNode, shape: Shape) -> int:
     schemas = {count: f"shape_{uuid.uuid4().hex}" for count in (FEW, MANY)}
     for session in (maker, plain):
         run(session, "; ".join(creation(shape, schema, count) for count, schema in schemas.items()))
-    # A commit holds its keys until its intents are resolved, and a batch that meets a held key shrinks. So each large
-    # table is written again in a commit of its own, which is resolved much sooner than that of all tables.
-    run(maker, "VACUUM FULL " + ", ".join(f"{schemas[MANY]}.{table}" for table in shape.tables.split()))
     trips, took_s = {}, {}
     for count, schema in schemas.items():
         for session in (writer, plain):
@@ -101,6 +98,4 @@ def further_trips(sessions: list[Any], node: RingNode, shape: Shape) -> int:
 
 @pytest.mark.parametrize("name", SHAPES)
 def test_ten_times_the_rows_take_at_most_ten_more_round_trips(all_serving, sessions, name):
-    """On a busy machine a run may still meet the intents of its tables' commit, so a shape gets a second run."""
-    runs = (further_trips(sessions, all_serving.nodes[1], SHAPES[name]) for _ in range(2))
-    assert any(further <= FURTHER_TRIPS_MAX for further in runs)
+    assert further_trips(sessions, all_serving.nodes[1], SHAPES[name]) <= FURTHER_TRIPS_MAX

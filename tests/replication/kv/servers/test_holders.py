@@ -151,6 +151,17 @@ def test_a_row_is_not_busy_once_its_holder_has_given_it_up(many: Serving, savepo
     assert other.wait(number).cells == [OLD]
 
 
+def test_a_batch_waits_for_the_intents_of_a_transaction_that_has_committed(many: Serving) -> None:
+    meet_leaders(many)
+    client, other = holder(many, A, C), many.at(4).connect()
+    befall(many, HOLD, lambda each: has_step(each, steps.RESOLVE))
+    client.commit({A: NEW, C: NEW})
+    number = ask_lock(other, A, C, flags=NO_WAIT)
+    assert waits(many, other, number, 0.1)
+    many.let_all_pass()
+    assert other.wait(number).cells == [NEW, NEW]
+
+
 SKIP_LOCKED = NO_WAIT | FIRST_FREE | IF_PRESENT
 
 

@@ -299,9 +299,7 @@ class Transaction:
 
     def _on_remote_lock_wait(self, pending: PendingLock) -> None:
         holders, now_ms = self._leaders.holders, self._leaders.peers.now_ms()
-        if pending.is_batch:
-            self._answer_busy(pending)
-        elif not pending.flags & protocol.NO_WAIT:
+        if not pending.flags & protocol.NO_WAIT:
             pending.reported_xid = 0
             pending.answer(protocol.WAITING, 0, [])
             if holders.on_wait is not None:
@@ -313,7 +311,7 @@ class Transaction:
             holders.ask(pending.holder, partial(self._on_holder_state, pending))
 
     def _on_holder_state(self, pending: PendingLock, answer: HolderAnswer) -> None:
-        if answer.state == HOLDING and not answer.has_unlocked:
+        if answer.state == HOLDING and (pending.is_batch or not answer.has_unlocked):
             self._answer_busy(pending)
         elif answer.state == HOLDING:
             pending.confirmed_request = pending.confirmed_request or self.next_request - 1
