@@ -30,7 +30,6 @@ typedef struct {
 } Known;
 
 static SpaceDescriptor (*read_descriptor)(Relation);
-static bool (*settle_claims)(void);
 
 static MemoryContext memory;
 static HTAB *known_layouts;
@@ -45,9 +44,8 @@ static void on_invalidation(Datum argument, Oid relation) { layouts_outdate(); }
 
 static void on_function_change(Datum argument, int cache, uint32 hash) { layouts_outdate(); }
 
-void layouts_init(SpaceDescriptor (*read)(Relation), bool (*settle)(void)) {
+void layouts_init(SpaceDescriptor (*read)(Relation)) {
     read_descriptor = read;
-    settle_claims = settle;
     memory = AllocSetContextCreate(TopMemoryContext, "OuroDB layouts", ALLOCSET_DEFAULT_SIZES);
     CacheRegisterRelcacheCallback(on_invalidation, 0);
     CacheRegisterSyscacheCallback(PROCOID, on_function_change, 0);
@@ -169,7 +167,6 @@ static void *describe_index(Relation index) {
     layout->has_entries = !layout->holds_rows;
     layout->is_invalid = layout->has_entries && !form->indisvalid;
     layout->may_drift = index_may_drift(index);
-    layout->calls_users_code = layout->may_drift && index_calls_users_code(layout->info);
     Relation table = RelationIdGetRelation(form->indrelid);
     layout->space = relation_space(layout->holds_rows ? table : index);
     SpaceDescriptor of_table = read_descriptor(table); /* Refuses an unknown format. */
@@ -275,8 +272,6 @@ static bool compute_values(IndexLayout *layout, TupleTableSlot *slot, IndexValue
 bool layout_values(IndexLayout *layout, TupleTableSlot *slot, IndexValues *values) {
     Assert(layout->has_entries != layout->holds_rows);
     if (!layout->may_drift) return compute_values(layout, slot, values);
-    /* A user's function may settle the claims, and these may need this very executor. */
-    if (layout->calls_users_code) settle_claims();
     Caller caller = owner_enter(layout->owner, layout->schema);
     bool is_indexed = compute_values(layout, slot, values);
     owner_leave(caller);

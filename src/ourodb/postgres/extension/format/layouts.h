@@ -26,15 +26,14 @@ typedef struct {
     Oid owner;
     Oid schema;
     Format format;
-    int payload_bytes;     /* What follows the row's key in the value of each entry. */
-    Bytes space;           /* The keys' space: the table's, if the index holds the rows. */
-    bool has_entries;      /* It has entries in a space of its own. */
-    bool holds_rows;       /* It is a strict primary key, and its keys are those of the rows. */
-    bool is_strict;        /* It is unique, immediate and exact, so the claim of one key checks a row. */
-    bool is_guarded;       /* It has another constraint, which needs a lock on the values and a scan. */
-    bool is_invalid;       /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
-    bool may_drift;        /* Its expressions may come to give something else (index_drift.h). */
-    bool calls_users_code; /* It may drift, and computing its values runs a function that isn't PostgreSQL's own. */
+    int payload_bytes; /* What follows the row's key in the value of each entry. */
+    Bytes space;       /* The keys' space: the table's, if the index holds the rows. */
+    bool has_entries;  /* It has entries in a space of its own. */
+    bool holds_rows;   /* It is a strict primary key, and its keys are those of the rows. */
+    bool is_strict;    /* It is unique, immediate and exact, so the claim of one key checks a row. */
+    bool is_guarded;   /* It has another constraint, which needs a lock on the values and a scan. */
+    bool is_invalid;   /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
+    bool may_drift;    /* Its expressions may come to give something else (index_drift.h). */
     bool is_btree;
     bool is_spread;   /* The keys of its space have buckets (keys.c). */
     bool has_weights; /* Some column has weights. */
@@ -69,8 +68,8 @@ typedef struct {
     bool nulls[INDEX_MAX_KEYS];
 } IndexValues;
 
-/* Takes descriptor_of and claims_settle, which need the transaction and so lie in higher layers. */
-void layouts_init(SpaceDescriptor (*read)(Relation), bool (*settle)(void));
+/* Takes descriptor_of, which needs the transaction and so lies in a higher layer. */
+void layouts_init(SpaceDescriptor (*read)(Relation));
 
 void layouts_end(void);
 

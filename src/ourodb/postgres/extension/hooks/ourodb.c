@@ -201,7 +201,7 @@ void _PG_init(void) {
     handles_init();
     long_reads_init();
     weights_init();
-    layouts_init(descriptor_of, claims_settle);
+    layouts_init(descriptor_of);
     vector_lists_init(centres_of);
     vector_effort_init();
     executor_hooks_init();

@@ -294,7 +294,7 @@ bool entry_insert(Relation table, Relation index, const Datum *values, const boo
 /* Deletes the key of a strict index that may be another row's. */
 static void delete_if_own(const IndexLayout *layout, Bytes key, Row row, CommandId command) {
     BufferItem *item = buffer_find(key);
-    bool may_batch = !layout->is_invalid && !layout->calls_users_code && !space_is_private(buffer_space(key));
+    bool may_batch = !layout->is_invalid && !space_is_private(buffer_space(key));
     if (may_batch && (!item || (!item->write && !item->grant))) {
         claim_deleted_if_own(buffer_put(key, NO_BYTES, command + 1), buffer_find(row.key));
         return;
@@ -338,11 +338,10 @@ static void delete_from(Relation table, IndexLayout *layout, Row row, TupleTable
 
 void entries_before_change(Relation table, Row row) {
     foreach_ptr(IndexLayout, layout, current_statement->claim_count > 0 ? layout_of_table(table)->indexes : NIL) {
-        if (!layout->may_drift || !layout->is_strict) continue;
-        Bytes key =
-            layout->calls_users_code ? NO_BYTES : entry_of_slot(layout, row_slot(table, row.value), row.key).key;
-        BufferItem *item = buffer_find(key);
-        if (layout->calls_users_code || (item && item->write && !item->grant)) claims_settle();
+        /* An index that the transaction hasn't written has no claims, and its functions needn't run. */
+        if (!layout->may_drift || !layout->is_strict || !buffer_space(layout->space)) continue;
+        BufferItem *item = buffer_find(entry_of_slot(layout, row_slot(table, row.value), row.key).key);
+        if (item && item->write && !item->grant) claims_settle();
     }
 }
 
