@@ -23,6 +23,7 @@ struct LockingBuffer {
     PlanState *root;
     PlanState *locker;
     RunningAhead running_ahead;
+    int ended_changes;    /* As of that test. */
     bool expects_one_row; /* The planner does, and the input hasn't given that row yet. */
     int filling_count;    /* The number of rows that it is being filled with, or 0. */
     int width;
@@ -31,16 +32,27 @@ struct LockingBuffer {
     int released;   /* The node may get the rows before this position without a further round of locks. */
     Contention contention;
     ProjectionInfo **projections;
+    LockingBuffer *followed; /* The buffer of the node from run_ahead_follows, or NULL. */
+    bool is_followed;        /* Then `last_key` has the key of the last row that the node has got. */
+    Bytes last_key;
 };
+
+static RunningAhead test_running_ahead(LockingBuffer *buffer) {
+    buffer->ended_changes = run_ahead_ended_changes(buffer->root);
+    if (run_ahead_is_harmless(buffer->root, buffer->rows.node)) return RUNNING_AHEAD_HARMLESS;
+    PlanState *locker = run_ahead_follows(buffer->root, buffer->rows.node);
+    if (!locker || lock_modes_width(locker) != 1) return RUNNING_AHEAD_NOTICEABLE;
+    buffer->followed = (LockingBuffer *)row_buffer_of(outerPlanState(locker));
+    buffer->followed->is_followed = true;
+    return RUNNING_AHEAD_HARMLESS;
+}
 
 /* How many rows to buffer from the present one on. A statement of one row is spared the tests of its plan. */
 static int rows_to_buffer(LockingBuffer *buffer) {
     if (buffer->expects_one_row || buffer->running_ahead == RUNNING_AHEAD_NOTICEABLE) return 1;
     int64 count = run_ahead_rows(buffer->root, buffer->rows.node, run_ahead_fetched_count(buffer->root));
-    if (count > 1 && buffer->running_ahead == RUNNING_AHEAD_UNTESTED) {
-        bool is_harmless = run_ahead_is_harmless(buffer->root, buffer->rows.node);
-        buffer->running_ahead = is_harmless ? RUNNING_AHEAD_HARMLESS : RUNNING_AHEAD_NOTICEABLE;
-    }
+    if (count > 1 && buffer->running_ahead == RUNNING_AHEAD_UNTESTED)
+        buffer->running_ahead = test_running_ahead(buffer);
     return buffer->running_ahead == RUNNING_AHEAD_HARMLESS ? Min(count, BATCH_KEYS_MAX) : 1;
 }
 
@@ -61,7 +73,11 @@ static void predict_locks(RowBuffer *rows, TupleTableSlot *row) {
                                         buffer->filling_count * buffer->width);
         buffer->room = buffer->filling_count;
     }
-    lock_modes_predict(buffer->locker, row, &buffer->projections, buffer->locks + rows->count * buffer->width);
+    RowLock *locks = buffer->locks + rows->count * buffer->width;
+    lock_modes_predict(buffer->locker, row, &buffer->projections, locks);
+    /* The subquery may yet come to any other row, and must then find it changed. */
+    if (buffer->followed && !(locks->row.value.data && bytes_equal(locks->row.key, buffer->followed->last_key)))
+        rows->count_max = 0;
 }
 
 /* Fills the buffer from the row that the input has just given. False: the node is to get that row at once. */
@@ -70,6 +86,9 @@ static bool fill(LockingBuffer *buffer, TupleTableSlot *first) {
         buffer->expects_one_row = false;
         return false;
     }
+    if (buffer->running_ahead == RUNNING_AHEAD_NOTICEABLE &&
+        buffer->ended_changes != run_ahead_ended_changes(buffer->root))
+        buffer->running_ahead = RUNNING_AHEAD_UNTESTED;
     if (buffer->running_ahead == RUNNING_AHEAD_NOTICEABLE || !lock_modes_may_need_lock(buffer->locker, first))
         return false;
     int count = rows_to_buffer(buffer);
@@ -111,9 +130,7 @@ static bool is_dropped(const LockingBuffer *buffer, int position) {
     return false;
 }
 
-static TupleTableSlot *next_locked(PlanState *input) {
-    LockingBuffer *buffer = (LockingBuffer *)row_buffer_of(input);
-    if (!buffer) elog(ERROR, "a node that locks rows has lost its buffer");
+static TupleTableSlot *next_row(LockingBuffer *buffer) {
     RowBuffer *rows = &buffer->rows;
     for (;;) {
         if (row_buffer_is_empty(rows)) {
@@ -124,6 +141,24 @@ static TupleTableSlot *next_locked(PlanState *input) {
         if (!is_dropped(buffer, rows->position)) return row_buffer_take(rows);
         rows->position++;
     }
+}
+
+static void note_last_key(LockingBuffer *buffer, TupleTableSlot *row) {
+    if (buffer->last_key.data) pfree((char *)buffer->last_key.data);
+    buffer->last_key = NO_BYTES;
+    RowLock lock = {0};
+    scratch_begin();
+    lock_modes_predict(buffer->locker, row, NULL, &lock);
+    if (lock.row.value.data) buffer->last_key = bytes_copy(buffer->locker->state->es_query_cxt, lock.row.key);
+    scratch_end();
+}
+
+static TupleTableSlot *next_locked(PlanState *input) {
+    LockingBuffer *buffer = (LockingBuffer *)row_buffer_of(input);
+    if (!buffer) elog(ERROR, "a node that locks rows has lost its buffer");
+    TupleTableSlot *row = next_row(buffer);
+    if (row && buffer->is_followed) note_last_key(buffer, row);
+    return row;
 }
 
 static bool locks_rows(PlanState *node) {

@@ -13,7 +13,6 @@
 
 #include "executor/executor.h"
 #include "executor/nodeModifyTable.h"
-#include "optimizer/optimizer.h"
 
 /* The marks of a partitioned table's partitions share their parent's place. A row uses only one of them. */
 static List *places_of_marks(LockRowsState *node) {
@@ -151,7 +150,7 @@ static bool may_foresee_keys(ModifyTableState *node, ResultRelInfo *target, cons
     foreach_int(column, action->updateColnos) {
         Node *value = list_nth(action->targetList, foreach_current_index(column));
         bool is_key = may_move_rows(node, target) || bms_is_member(column - FirstLowInvalidHeapAttributeNumber, keys);
-        if (is_key ? contain_volatile_functions(value) : !expression_may_run_again(value)) return false;
+        if (!(is_key ? expression_is_repeatable : expression_may_run_again)(node->ps.state, value)) return false;
     }
     return true;
 }
@@ -179,11 +178,11 @@ static void predict_merge(ModifyTableState *node, ResultRelInfo *target, TupleTa
     context->ecxt_innertuple = input;
     context->ecxt_outertuple = NULL;
     ExprState *join = target->ri_MergeJoinCondition;
-    lock->is_uncertain = join && contain_volatile_functions((Node *)join->expr);
+    lock->is_uncertain = join && !expression_is_repeatable(node->ps.state, (Node *)join->expr);
     if (lock->is_uncertain) return;
     MergeMatchKind kind = ExecQual(join, context) ? MERGE_WHEN_MATCHED : MERGE_WHEN_NOT_MATCHED_BY_SOURCE;
     foreach_node(MergeActionState, action, target->ri_MergeActions[kind]) {
-        lock->is_uncertain = contain_volatile_functions(action->mas_action->qual);
+        lock->is_uncertain = !expression_is_repeatable(node->ps.state, action->mas_action->qual);
         if (lock->is_uncertain) return;
         if (!ExecQual(action->mas_whenqual, context)) continue;
         predict_action(node, target, action, lock);

@@ -78,7 +78,7 @@ static void make_room(RowBuffer *buffer) {
     MemoryContextSwitchTo(caller);
 }
 
-static void add_rows(RowBuffer *buffer, TupleTableSlot *row, int count_max, RowObserver observe) {
+static void add_rows(RowBuffer *buffer, TupleTableSlot *row, RowObserver observe) {
     for (Size bytes = 0; row; row = run_node(buffer)) {
         /* Once a scan is asked for its next row, it would discard this row's ctid as rejected (pipelines.h). */
         ctids_confirm();
@@ -87,7 +87,7 @@ static void add_rows(RowBuffer *buffer, TupleTableSlot *row, int count_max, RowO
         buffer->rows[buffer->count] = ExecCopySlotMinimalTuple(row);
         bytes += buffer->rows[buffer->count++]->t_len;
         MemoryContextSwitchTo(caller);
-        if (buffer->count == count_max || bytes >= ROW_BUFFER_BYTES) return;
+        if (buffer->count >= buffer->count_max || bytes >= ROW_BUFFER_BYTES) return;
     }
     buffer->has_ended = true;
 }
@@ -119,12 +119,13 @@ void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, Ro
     /* The node might settle the claims of earlier rows, and their duplicate would then be kept like a later error. */
     claims_settle();
     if (!buffer->rows) make_room(buffer);
+    buffer->count_max = count_max;
     ExecClearTuple(buffer->slot);
     MemoryContextReset(buffer->memory);
     MemoryContext caller = CurrentMemoryContext;
     PG_TRY();
     {
-        add_rows(buffer, first, count_max, observe);
+        add_rows(buffer, first, observe);
     }
     PG_CATCH();
     {

@@ -18,6 +18,7 @@ typedef struct RowBuffer {
     MemoryContext memory; /* Holds the rows, and lasts until the buffer is filled again. */
     MinimalTuple *rows;
     int count;
+    int count_max;    /* Where the filling ends. An observer may lower it. */
     int position;     /* The position of the next row. */
     bool has_ended;   /* The node has no rows after these. */
     ErrorData *error; /* What the node has raised after these rows, or NULL. */

@@ -18,6 +18,7 @@
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
@@ -137,9 +138,11 @@ typedef struct {
     PlanState *ahead;
     bool draws_ahead; /* The calls of nextval() may lie in that node, and then nowhere else. */
     PlanState *parent;
-    bool is_inside;   /* The search is in the node that would run ahead. */
-    bool is_streamed; /* And the rows that it sees there come one by one, between the rest of the plan's work. */
-    bool is_inserted; /* The search is below an INSERT, and not in the input that would run ahead of that INSERT. */
+    bool is_inside;       /* The search is in the node that would run ahead. */
+    bool is_streamed;     /* And the rows that it sees there come one by one, between the rest of the plan's work. */
+    bool is_inserted;     /* The search is below an INSERT, and not in the input that would run ahead of that INSERT. */
+    bool runs_once;       /* The search is in a node that the plan never restarts. */
+    PlanState **followed; /* Gets the node for run_ahead_follows. NULL: no node is excused. */
 } Search;
 
 /* Older schemas take their UUIDs from uuid-ossp or pgcrypto, whose functions have no fixed OIDs. */
@@ -179,10 +182,6 @@ static bool expression_has_effects(Node *node, Search *search) {
            expression_tree_walker(node, expression_has_effects, search);
 }
 
-bool expression_may_run_again(Node *expression) {
-    return !expression_has_effects(expression, &(Search){.is_inside = true});
-}
-
 /* The keys of indexes, hashes and merges are never volatile. */
 static List *expressions_of(Plan *plan) {
     List *expressions = list_make2(plan->targetlist, plan->qual);
@@ -202,6 +201,51 @@ static List *expressions_of(Plan *plan) {
     }
     default: return expressions;
     }
+}
+
+/* A test of an expression, and of the subqueries that computing it would run. PostgreSQL's walkers don't enter these. */
+typedef struct {
+    EState *state;
+    bool (*test)(Node *expression);
+} DeepTest;
+
+static bool holds_deeply(Node *expression, DeepTest *deep);
+
+/* A subquery that locks rows passes each test, since it has effects and may skip other rows the next time. */
+static bool holds_in_plan(PlanState *node, DeepTest *deep) {
+    check_stack_depth();
+    if (IsA(node, LockRowsState) || holds_deeply((Node *)expressions_of(node->plan), deep)) return true;
+    CteScanState *with = IsA(node, CteScanState) ? (CteScanState *)node : NULL;
+    if (with && !with->leader->eof_cte && holds_in_plan(with->cteplanstate, deep)) return true;
+    return planstate_tree_walker(node, holds_in_plan, deep);
+}
+
+static bool holds_in_subqueries(Node *node, DeepTest *deep) {
+    if (!node) return false;
+    if (IsA(node, Param) && ((Param *)node)->paramkind == PARAM_EXEC) {
+        SubPlanState *pending = deep->state->es_param_exec_vals[((Param *)node)->paramid].execPlan;
+        return pending && holds_in_plan(pending->planstate, deep);
+    }
+    if (IsA(node, SubPlan) &&
+        holds_in_plan(list_nth(deep->state->es_subplanstates, ((SubPlan *)node)->plan_id - 1), deep))
+        return true;
+    return expression_tree_walker(node, holds_in_subqueries, deep);
+}
+
+static bool holds_deeply(Node *expression, DeepTest *deep) {
+    return deep->test(expression) || holds_in_subqueries(expression, deep);
+}
+
+static bool has_own_effects(Node *expression) {
+    return expression_has_effects(expression, &(Search){.is_inside = true});
+}
+
+bool expression_may_run_again(EState *state, Node *expression) {
+    return !holds_deeply(expression, &(DeepTest){state, has_own_effects});
+}
+
+bool expression_is_repeatable(EState *state, Node *expression) {
+    return !holds_deeply(expression, &(DeepTest){state, contain_volatile_functions});
 }
 
 static bool trigger_is_enabled(const Trigger *trigger) {
@@ -233,6 +277,14 @@ static bool runs_users_code_for_rows(const ResultRelInfo *target, int events) {
     return target->ri_FdwRoutine != NULL;
 }
 
+static bool has_ended(PlanState *node) { return IsA(node, ModifyTableState) && ((ModifyTableState *)node)->mt_done; }
+
+int run_ahead_ended_changes(PlanState *root) {
+    int count = 0;
+    foreach_ptr(PlanState, change, root->state->es_auxmodifytables) count += has_ended(change);
+    return count;
+}
+
 static List *tables_locked_by(PlanState *node) {
     List *tables = NIL;
     if (IsA(node, LockRowsState)) {
@@ -255,6 +307,26 @@ static bool runs_node(PlanState *node, PlanState *sought) {
     return planstate_tree_walker(node, runs_node, sought);
 }
 
+static bool may_repeat_rows(PlanState *node, void *context) {
+    switch (nodeTag(node)) {
+    case T_BitmapHeapScanState:
+    case T_IndexScanState:
+    case T_SeqScanState: return false;
+    case T_AppendState:
+    case T_IncrementalSortState:
+    case T_MergeAppendState:
+    case T_SortState: return planstate_tree_walker(node, may_repeat_rows, context);
+    default: return true;
+    }
+}
+
+/* Whether a node comes to each row only once, and so can't notice a change of the row that it has just locked. */
+static bool may_follow(const Search *search, PlanState *node, PlanState *change) {
+    if (!search->followed || (*search->followed && *search->followed != node)) return false;
+    return outerPlanState(change) == search->ahead && search->runs_once && IsA(node, LockRowsState) &&
+           !may_repeat_rows(outerPlanState(node), NULL);
+}
+
 /* A node that locks or changes rows skips those that its own statement has changed already. So if another node changes
  * the same table, the order of the two decides the result. That order stays if the change runs ahead too.
  */
@@ -263,9 +335,11 @@ static bool meets_other_change(const Search *search, PlanState *node) {
     List *tables = tables_locked_by(node);
     if (!tables) return false;
     foreach_ptr(PlanState, other, lappend(list_copy(root->state->es_auxmodifytables), root)) {
-        if (other == node || !IsA(other, ModifyTableState)) continue;
+        if (other == node || !IsA(other, ModifyTableState) || has_ended(other)) continue;
         foreach_oid(table, tables_locked_by(other)) {
-            if (list_member_oid(tables, table) && !runs_node(search->ahead, other)) return true;
+            if (!list_member_oid(tables, table) || runs_node(search->ahead, other)) continue;
+            if (!may_follow(search, node, other)) return true;
+            *search->followed = node;
         }
     }
     return false;
@@ -288,6 +362,7 @@ static bool plan_has_effects(PlanState *node, Search *above);
 static bool child_has_effects(PlanState *child, Search *above) {
     Search search = *above;
     SubPlan *subquery = subquery_of(above->parent, child);
+    search.runs_once &= !subquery && (child == outerPlanState(above->parent) || IsA(above->parent, SubqueryScanState));
     /* Such a subquery runs once, and the plan waits for its end. */
     if (subquery && (subquery->setParam || subquery->useHashTable) && !subquery->parParam) search.is_streamed = false;
     return plan_has_effects(child, &search);
@@ -295,18 +370,24 @@ static bool child_has_effects(PlanState *child, Search *above) {
 
 static bool plan_has_effects(PlanState *node, Search *above) {
     check_stack_depth();
+    if (has_ended(node)) return false;
     Search search = *above;
     search.parent = node;
     if (node == search.ahead) {
         search.is_inside = search.is_streamed = true;
         search.is_inserted = false;
+        search.runs_once = true;
     }
     if (node_has_effects(node, &search)) return true;
     if (IsA(node, ModifyTableState)) search.is_inserted = ((ModifyTableState *)node)->operation == CMD_INSERT;
     if (reads_all_before_its_first_row(node)) search.is_streamed = false;
     /* The query of a WITH may hang on a node outside, but it runs when its scan does. */
-    if (search.is_inside && IsA(node, CteScanState) && plan_has_effects(((CteScanState *)node)->cteplanstate, &search))
-        return true;
+    if (search.is_inside && IsA(node, CteScanState)) {
+        PlanState *query = ((CteScanState *)node)->cteplanstate;
+        Search within = search;
+        within.runs_once = bms_is_empty(query->plan->extParam);
+        if (plan_has_effects(query, &within)) return true;
+    }
     return planstate_tree_walker(node, child_has_effects, &search);
 }
 
@@ -315,6 +396,14 @@ bool run_ahead_is_harmless(PlanState *root, PlanState *node) {
     bool is_harmless = !plan_has_effects(root, &(Search){.root = root, .ahead = node});
     scratch_end();
     return is_harmless;
+}
+
+PlanState *run_ahead_follows(PlanState *root, PlanState *node) {
+    PlanState *followed = NULL;
+    scratch_begin();
+    bool has_others = plan_has_effects(root, &(Search){root, node, .followed = &followed});
+    scratch_end();
+    return has_others ? NULL : followed;
 }
 
 bool run_ahead_only_draws_numbers(PlanState *root, PlanState *node) {

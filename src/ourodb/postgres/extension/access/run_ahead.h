@@ -20,10 +20,21 @@ int64 run_ahead_fetched_count(PlanState *root);
 bool function_makes_uuids(Oid function);
 
 /* Whether nobody could notice that an expression was computed one more time. The two results may still differ. */
-bool expression_may_run_again(Node *expression);
+bool expression_may_run_again(EState *state, Node *expression);
+
+/* Whether the two results are also the same. */
+bool expression_is_repeatable(EState *state, Node *expression);
 
 /* Whether the rest of the plan can neither notice that the node has given its rows early, nor change these rows. */
 bool run_ahead_is_harmless(PlanState *root, PlanState *node);
 
-/* The same, except that the node may draw numbers from sequences. Only a statement that fails then leaves a wider gap. */
+/* Counts the changes in WITH that have run to their ends. Each may turn that answer to true. */
+int run_ahead_ended_changes(PlanState *root);
+
+/* Whether running ahead is harmless but for a subquery that locks rows in the table which the node's parent changes.
+ * Returns that query's LockRows node, or NULL. The node may then go on while each result names the row just locked.
+ */
+PlanState *run_ahead_follows(PlanState *root, PlanState *node);
+
+/* Like run_ahead_is_harmless, except that the node may draw numbers from sequences. Only a statement that fails then leaves a wider gap. */
 bool run_ahead_only_draws_numbers(PlanState *root, PlanState *node);
