@@ -87,6 +87,42 @@ EARLY_ENDS = each_alone(
 OWN_CHANGES = f"""UPDATE t SET n = 1 FROM ({ALL_LOCKED}) l WHERE t.id = (l.id + 1)::text::int RETURNING t.id
     WITH d AS (DELETE FROM u WHERE id > 0 RETURNING id) UPDATE u SET n = 1 FROM d WHERE u.id = (d.id + 1)::text::int
     TABLE u"""
+WEAKLY_LOCKED = "WITH c AS (SELECT id FROM t ORDER BY id LIMIT 12 FOR NO KEY UPDATE)"
+STRONGER_LOCKS = each_alone(
+    f"{WEAKLY_LOCKED} DELETE FROM t USING c WHERE t.id = c.id AND t.id % 5 > 0",
+    f"{WEAKLY_LOCKED} UPDATE t SET code = code + 100 * (c.id % 2) FROM c WHERE t.id = c.id",
+    f"{WEAKLY_LOCKED} DELETE FROM t USING c WHERE t.id = (c.id + c.id / 6)::text::int",
+    "DELETE FROM t USING (SELECT id FROM t ORDER BY id LIMIT 12 FOR SHARE) c WHERE t.id = c.id",
+    """DELETE FROM t USING generate_series(1, 4) k,
+        LATERAL (SELECT id FROM t WHERE id > k ORDER BY id LIMIT 3 FOR SHARE) c WHERE t.id = c.id""",
+    """WITH c AS (UPDATE t SET n = 1 WHERE id % 3 = 0 RETURNING id)
+        DELETE FROM t WHERE id < 18 AND NOT EXISTS (SELECT FROM c WHERE c.id = t.id + 6)""",
+    """WITH c AS (SELECT id FROM generate_series(2, 40) k JOIN t ON id = (k / 2)::text::int LIMIT 12 FOR SHARE)
+        DELETE FROM t USING c WHERE t.id = c.id""",
+)
+CHILDREN = """CREATE TABLE parent (tenant int, id int, PRIMARY KEY (tenant, id));
+        INSERT INTO parent SELECT i % 2, i / 2 FROM generate_series(0, 19) i;
+        CREATE TABLE child (id int PRIMARY KEY, tenant int, state int, parent bigint,
+            FOREIGN KEY (tenant, parent) REFERENCES parent ON DELETE CASCADE ON UPDATE SET NULL);
+        INSERT INTO child SELECT i, i % 2, i % 3, nullif(i / 2 % 11, 10) FROM generate_series(0, 29) i
+    """ + each_alone(
+    *[
+        f"{change} WHERE (tenant + id) % 2 = 0 AND id > 1"
+        for change in ("DELETE FROM parent", "UPDATE parent SET id = -id")
+    ],
+    shown=("child",),
+)
+PARTLY_INDEXED = "\n    DROP TABLE child, parent\n    ".join(
+    CHILDREN.replace("INSERT INTO child", f"CREATE INDEX ON child ({columns}); INSERT INTO child")
+    for columns in ("parent", "tenant, id", "tenant, state, parent")
+)
+DRAWN = "(SELECT nextval('q') FROM u WHERE id = k)"
+NUMBERS_IN_SUBQUERIES = "CREATE SEQUENCE q\n    " + each_alone(
+    f"{MERGE} WHEN MATCHED AND {DRAWN} % 2 = 0 THEN UPDATE SET n = 1",
+    f"{MERGE} WHEN MATCHED THEN UPDATE SET code = -k, rank = {DRAWN}",
+    f"{MERGE} WHEN MATCHED AND k > 9 AND (SELECT nextval('q')) > 0 THEN DELETE"
+    " WHEN MATCHED THEN UPDATE SET rank = nextval('q')",
+)
 WAITS = "\n    ".join(
     f"""B> BEGIN; UPDATE t SET n = 5 WHERE id = 8; SELECT FROM u WHERE id = 14 FOR UPDATE
     D> BEGIN; SELECT FROM t WHERE id = 17 FOR SHARE
@@ -159,6 +195,9 @@ SCRIPTS = {
     "several tables": SEVERAL_TABLES,
     "early ends": EARLY_ENDS,
     "own changes": OWN_CHANGES,
+    "stronger locks": STRONGER_LOCKS,
+    "partly indexed children": PARTLY_INDEXED,
+    "numbers in subqueries": NUMBERS_IN_SUBQUERIES,
     "waits": WAITS,
     "errors": ERRORS,
     "old ctids": OLD_CTIDS,
@@ -190,6 +229,9 @@ STATEMENTS = {
     "merge": """MERGE INTO t USING s ON id = k WHEN MATCHED AND v = 0 THEN DELETE
         WHEN MATCHED AND (SELECT n FROM u WHERE id = k) = 0 THEN UPDATE SET n = 1""",
     "chained changes": "WITH d AS (DELETE FROM u RETURNING id) UPDATE t SET n = 1 FROM d WHERE t.id = d.id",
+    "stronger lock": "DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR SHARE) c WHERE t.id = c.id",
+    "ended change": """WITH c AS (INSERT INTO u VALUES (1, 1), (0, 1) ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING id)
+        DELETE FROM u WHERE NOT EXISTS (SELECT FROM c WHERE c.id = u.id)""",
     "two marks": "SELECT FROM t JOIN u USING (id) FOR UPDATE OF t FOR SHARE OF u NOWAIT",
     "partitions": "SELECT FROM p ORDER BY id FOR KEY SHARE",
     "copy of locked rows": "INSERT INTO u SELECT -id FROM t FOR SHARE",

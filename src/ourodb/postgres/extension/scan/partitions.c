@@ -37,12 +37,12 @@ static bool is_same_datum(Oid left, Oid right) {
     return left == right || (key_kind_of(left) == INT8OID && key_kind_of(right) == INT8OID);
 }
 
-static int partition_of(const Division *division, Relation index, PartitionKey key, PartitionBoundInfo bounds,
-                        const Sought *sought) {
+static int partition_of(const Division *division, const AttrNumber *columns, PartitionKey key,
+                        PartitionBoundInfo bounds, const Sought *sought) {
     Datum values[PARTITION_MAX_KEYS];
     for (int i = 0; i < key->partnatts; i++) {
         int at = 0;
-        while (at < division->width && index->rd_index->indkey.values[at] != key->partattrs[i]) at++;
+        while (at < division->width && columns[at] != key->partattrs[i]) at++;
         if (at == division->width || !is_same_datum(division->types[at], key->partopcintype[i])) return ANY_PARTITION;
         /* Leaving a search out is safe, since its row still searches for itself. */
         if (bms_is_member(at, sought->nulls)) return NO_PARTITION;
@@ -60,19 +60,24 @@ static bool add_partition(Division *division, Oid oid, Relation parent_index, Li
     return is_added;
 }
 
+List **division_sort(const Division *division, Relation table, PartitionDesc partitions, const AttrNumber *columns,
+                     List *all) {
+    List **lists = palloc0_array(List *, partitions->nparts);
+    int position = NO_PARTITION;
+    foreach_ptr(Sought, sought, partitions->nparts > 0 ? all : NIL) {
+        position = partition_of(division, columns, RelationGetPartitionKey(table), partitions->boundinfo, sought);
+        if (position >= 0) lists[position] = lappend(lists[position], sought);
+    }
+    for (int i = 0; position == ANY_PARTITION && i < partitions->nparts; i++) lists[i] = all;
+    return lists;
+}
+
 /* An open table keeps the description of its partitions. */
 static bool add_partitions(Division *division, Relation table, Relation index, List *all) {
     PartitionDesc partitions = RelationGetPartitionDesc(table, true);
-    if (partitions->nparts == 0) return true;
-    List **lists = palloc0_array(List *, partitions->nparts);
-    int position = NO_PARTITION;
-    foreach_ptr(Sought, sought, all) {
-        position = partition_of(division, index, RelationGetPartitionKey(table), partitions->boundinfo, sought);
-        if (position >= 0) lists[position] = lappend(lists[position], sought);
-    }
+    List **lists = division_sort(division, table, partitions, index->rd_index->indkey.values, all);
     for (int i = 0; i < partitions->nparts; i++) {
-        List *own = position == ANY_PARTITION ? all : lists[i];
-        if (own && !add_partition(division, partitions->oids[i], index, own)) return false;
+        if (lists[i] && !add_partition(division, partitions->oids[i], index, lists[i])) return false;
     }
     return true;
 }

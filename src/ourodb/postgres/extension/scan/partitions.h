@@ -4,6 +4,7 @@
 
 #include "../format/layouts.h"
 
+#include "partitioning/partdefs.h"
 #include "storage/lockdefs.h"
 
 /* Values for the first columns of an index. */
@@ -33,6 +34,10 @@ static inline Sought *sought_create(int row, int width) {
     sought->nulls = NULL;
     return sought;
 }
+
+/* Returns a list for each of a table's partitions, with the values of these columns that it may have, in their order. */
+List **division_sort(const Division *division, Relation table, PartitionDesc partitions, const AttrNumber *columns,
+                     List *all);
 
 /* Adds a share for the index itself, or for each partition that may have some of the values.
  * False: a lock would have to wait, or an index has no keys for them.

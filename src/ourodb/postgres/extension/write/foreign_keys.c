@@ -19,6 +19,7 @@
 #include "../scan/prefetch.h"
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
+#include "child_search.h"
 #include "entries.h"
 #include "rechecks.h"
 #include "unique_checks.h"
@@ -189,12 +190,7 @@ static Bitmapset *set_of_columns(const AttrNumber *numbers, int count) {
 
 /* Whether the index begins with the key's columns. */
 static bool fits_index(Link *link, Relation own, Relation index) {
-    if (!index->rd_index->indisvalid || index->rd_index->indnkeyatts < link->count || !index_is_searchable(index))
-        return false;
-    /* An index on an optional reference often leaves out the nulls. */
-    foreach_ptr(Node, condition, RelationGetIndexPredicate(index)) {
-        if (!IsA(condition, NullTest) || ((NullTest *)condition)->nulltesttype != IS_NOT_NULL) return false;
-    }
+    if (index->rd_index->indnkeyatts < link->count || !index_has_all_references(index)) return false;
     Bitmapset *used = NULL;
     for (int i = 0; i < link->count; i++) {
         int at = 0;
@@ -290,59 +286,16 @@ static void find_rows(Round *round, const Division *division, const Share *share
     round->is_overfull |= found.count >= PAGE_ROWS_MAX;
 }
 
-static bool is_child_of_any(const Link *link, FmgrInfo *equalities, TupleTableSlot *child, List *keys) {
+/* Finds the children in a table where no index fits. Returns their parents' keys. */
+static List *search_children(Round *round, Link *link, Relation children) {
     for (int i = 0; i < link->count; i++) {
-        if (slot_attisnull(child, link->other[i])) return false;
-    }
-    foreach_ptr(Sought, key, keys) {
-        bool is_equal = true;
-        for (int i = 0; i < link->count && is_equal; i++) {
-            Oid collation = TupleDescAttr(child->tts_tupleDescriptor, link->other[i] - 1)->attcollation;
-            Datum value = child->tts_values[link->other[i] - 1];
-            is_equal = DatumGetBool(FunctionCall2Coll(&equalities[i], collation, key->values[i], value));
-        }
-        if (is_equal) return true;
-    }
-    return false;
-}
-
-static bool has_any_index_on(Relation table, const Link *link) {
-    Bitmapset *columns = set_of_columns(link->other, link->count);
-    const TableLayout *layout = layout_of_table(table);
-    foreach_ptr(IndexLayout, index, layout->indexes) {
-        if (bms_overlap(index->inputs, columns)) return true;
-    }
-    return layout->primary && bms_overlap(layout->primary->inputs, columns);
-}
-
-/* Finds the children in a table that has no index for them. PostgreSQL's triggers will scan it once for each parent, so
- * one more scan costs little.
- */
-static void scan_for_children(Round *round, Link *link, Relation children) {
-    FmgrInfo *equalities = palloc_array(FmgrInfo, link->count);
-    for (int i = 0; i < link->count; i++) {
-        Oid of_parent, of_child;
-        op_input_types(link->equalities[i], &of_parent, &of_child);
-        if (of_parent != type_of_column(round->event->tg_relation, link->own[i]) ||
-            of_child != type_of_column(children, link->other[i]))
-            return;
-        fmgr_info(get_opcode(link->equalities[i]), &equalities[i]);
         link->columns[i] = link->own[i];
+        link->types[i] = type_of_column(round->event->tg_relation, link->own[i]);
     }
     List *keys = list_keys(round, link);
-    if (!keys) return;
-    Cursor *cursor = cursor_open(children);
-    cursor->plan.expected_rows = PAGE_ROWS_MAX;
-    cursor_start(cursor, view_of(SnapshotSelf), search_under(relation_space(children)), false);
-    for (const Row *row; !round->is_overfull && (row = cursor_step(cursor, ForwardScanDirection));) {
-        CHECK_FOR_INTERRUPTS();
-        scratch_begin();
-        bool is_child = is_child_of_any(link, equalities, row_slot(children, row->value), keys);
-        scratch_end();
-        if (is_child) rows_add(&round->others, (Row){.key = bytes_copy(CurrentMemoryContext, row->key)});
-        round->is_overfull = round->others.count >= PAGE_ROWS_MAX;
-    }
-    cursor_close(cursor);
+    round->others = child_search(children, (Reference){link->count, link->types, link->other, link->equalities}, keys);
+    round->is_overfull = round->others.count >= PAGE_ROWS_MAX;
+    return keys;
 }
 
 static bool changes_children(Oid function) {
@@ -363,13 +316,13 @@ static int follow(Round *round, Oid constraint) {
     Division division = {link.count, link.types, RowShareLock, NIL};
     bool is_known = has_index && division_add(&division, other, link.index, keys);
     foreach_ptr(Share, share, is_known ? division.shares : NIL) find_rows(round, &division, share);
+    if (!has_index && round->is_of_parents) keys = search_children(round, &link, other);
     if (changes_children(round->event->tg_trigger->tgfoid)) {
-        if (table_is_stored(other) && !has_any_index_on(other, &link)) scan_for_children(round, &link, other);
         round->changes_keys = bms_is_subset(set_of_columns(link.other, link.count),
                                             RelationGetIndexAttrBitmap(other, INDEX_ATTR_BITMAP_KEY));
     }
     /* For keys with nulls PostgreSQL leaves the other table alone. */
-    table_close(other, keys || round->others.count > 0 ? NoLock : RowShareLock);
+    table_close(other, keys ? NoLock : RowShareLock);
     return is_known ? list_length(keys) : -1;
 }
 

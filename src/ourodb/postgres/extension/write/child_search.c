@@ -1,0 +1,257 @@
+/* Finds children by an index that has only some columns of their foreign key, or else by a scan of their table.
+ *
+ * A key (tenant, parent) may have just an index on (parent), on (tenant, id), or on (tenant, other, parent). A search
+ * there also finds the children of other parents, which the caller must not lock. So each row is compared with the
+ * parents' whole keys.
+ */
+
+#include "child_search.h"
+
+#include "../base/relations.h"
+#include "../scan/cursor.h"
+#include "../scan/partitions.h"
+
+#include "access/table.h"
+#include "catalog/pg_statistic.h"
+#include "common/hashfn.h"
+#include "common/int.h"
+#include "miscadmin.h"
+#include "parser/parse_coerce.h"
+#include "partitioning/partdesc.h"
+#include "storage/lmgr.h"
+#include "utils/array.h"
+#include "utils/lsyscache.h"
+#include "utils/selfuncs.h"
+#include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+/* A request costs about as much as a scan of so many rows. A search saves one for each parent. */
+enum { REQUEST_ROWS = 1000 };
+
+/* How one column of a parent's key is compared with a child's. The hashes have no address if the operator has none. */
+typedef struct {
+    FmgrInfo equality;
+    FmgrInfo parent_hash;
+    FmgrInfo child_hash;
+    Oid collation;
+} Comparison;
+
+typedef struct {
+    Reference reference;
+    Comparison *comparisons;
+    int64 rows_left; /* How many more rows the search may read. */
+    Rows found;
+} ChildSearch;
+
+/* False if an operator needs a cast. */
+static bool prepare_comparisons(ChildSearch *search, Relation children) {
+    const Reference *reference = &search->reference;
+    search->comparisons = palloc0_array(Comparison, reference->count);
+    for (int i = 0; i < reference->count; i++) {
+        Comparison *comparison = &search->comparisons[i];
+        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(children), reference->child_columns[i] - 1);
+        Oid of_parent, of_child;
+        op_input_types(reference->equalities[i], &of_parent, &of_child);
+        if (!IsBinaryCoercible(reference->parent_types[i], of_parent) || !IsBinaryCoercible(column->atttypid, of_child))
+            return false;
+        comparison->collation = column->attcollation;
+        fmgr_info(get_opcode(reference->equalities[i]), &comparison->equality);
+        RegProcedure parent_hash, child_hash;
+        if (op_hashjoinable(reference->equalities[i], reference->parent_types[i]) &&
+            get_op_hash_functions(reference->equalities[i], &parent_hash, &child_hash)) {
+            fmgr_info(parent_hash, &comparison->parent_hash);
+            fmgr_info(child_hash, &comparison->child_hash);
+        }
+    }
+    return true;
+}
+
+static int hash_of(const ChildSearch *search, const Datum *values, bool is_of_parent) {
+    uint32 hash = 0;
+    for (int i = 0; i < search->reference.count; i++) {
+        Comparison *comparison = &search->comparisons[i];
+        FmgrInfo *function = is_of_parent ? &comparison->parent_hash : &comparison->child_hash;
+        if (function->fn_addr)
+            hash = hash_combine(hash, DatumGetUInt32(FunctionCall1Coll(function, comparison->collation, values[i])));
+    }
+    return (int)hash;
+}
+
+/* A key keeps its hash in `row`. */
+static int compare_hashes(const ListCell *left, const ListCell *right) {
+    return pg_cmp_s32(((Sought *)lfirst(left))->row, ((Sought *)lfirst(right))->row);
+}
+
+static int count_lower_hashes(List *keys, int hash) {
+    int count = 0;
+    for (int end = list_length(keys); count < end;) {
+        int middle = (count + end) / 2;
+        if (((Sought *)list_nth(keys, middle))->row < hash) count = middle + 1;
+        else end = middle;
+    }
+    return count;
+}
+
+static bool refers_to(const ChildSearch *search, const Datum *values, const Sought *key) {
+    for (int i = 0; i < search->reference.count; i++) {
+        Comparison *comparison = &search->comparisons[i];
+        if (!DatumGetBool(FunctionCall2Coll(&comparison->equality, comparison->collation, key->values[i], values[i])))
+            return false;
+    }
+    return true;
+}
+
+static bool is_child(const ChildSearch *search, const AttrNumber *columns, TupleTableSlot *row, List *keys) {
+    Datum values[INDEX_MAX_KEYS];
+    for (int i = 0; i < search->reference.count; i++) {
+        bool is_null;
+        values[i] = slot_getattr(row, columns[i], &is_null);
+        if (is_null) return false;
+    }
+    int hash = hash_of(search, values, false);
+    for (int at = count_lower_hashes(keys, hash); at < list_length(keys); at++) {
+        const Sought *key = list_nth(keys, at);
+        if (key->row != hash) return false;
+        if (refers_to(search, values, key)) return true;
+    }
+    return false;
+}
+
+/* Returns the position in the foreign key of an index's column, or -1 if the parents' values can't pin that column. */
+static int position_in_key(const Reference *reference, const AttrNumber *columns, const IndexLayout *layout, int at) {
+    const KeyColumn *column = &layout->columns[at];
+    for (int i = 0; i < reference->count; i++) {
+        if (columns[i] == layout->info->ii_IndexAttrNumbers[at])
+            return column->form != FORM_NOTHING && search_can_pin(column, reference->parent_types[i]) ? i : -1;
+    }
+    return -1;
+}
+
+static double count_distinct(Relation table, AttrNumber number) {
+    HeapTuple row = SearchSysCache3(STATRELATTINH, ObjectIdGetDatum(RelationGetRelid(table)), Int16GetDatum(number),
+                                    BoolGetDatum(false));
+    if (!row) return DEFAULT_NUM_DISTINCT;
+    double count = ((Form_pg_statistic)GETSTRUCT(row))->stadistinct;
+    ReleaseSysCache(row);
+    return Max(1, count < 0 ? -count * table->rd_rel->reltuples : count);
+}
+
+/* Estimates by what factor an index narrows the search for one parent; 0 if it doesn't. A column that the search has to
+ * skip repeats the rest for each of its values. Among equals the key's later columns win, since the tenant comes first.
+ */
+static double gain_of_index(const Reference *reference, const AttrNumber *columns, Relation table, Relation index) {
+    if (!index_has_all_references(index) || !index_is_usable(index)) return 0;
+    const IndexLayout *layout = layout_of_index(index);
+    if (!layout_has_plain_entries(layout)) return 0;
+    double gain = 1, best = 0, preference = 1;
+    for (int at = 0; at < layout->column_count; at++) {
+        int position = position_in_key(reference, columns, layout, at);
+        double distinct = count_distinct(table, layout->info->ii_IndexAttrNumbers[at]);
+        gain = position < 0 ? gain / distinct : gain * distinct;
+        if (position < 0) continue;
+        best = Max(best, gain);
+        preference += (position + 1) / 100.0;
+    }
+    return best * preference;
+}
+
+/* Opens the index that PostgreSQL's query is likely to choose, or returns NULL. */
+static Relation open_best_index(const Reference *reference, const AttrNumber *columns, Relation table) {
+    Relation best = NULL;
+    double best_gain = 0;
+    foreach_oid(oid, RelationGetIndexList(table)) {
+        Relation index = ConditionalLockRelationOid(oid, AccessShareLock) ? try_index_open(oid, NoLock) : NULL;
+        double gain = index ? gain_of_index(reference, columns, table, index) : 0;
+        Relation worse = gain > best_gain ? best : index;
+        if (gain > best_gain) best = index;
+        best_gain = Max(best_gain, gain);
+        if (worse) index_close(worse, AccessShareLock);
+    }
+    return best;
+}
+
+/* Searches for all parents' values in each column that the index has of the key. */
+static Search search_of_keys(const Reference *reference, const AttrNumber *columns, IndexLayout *layout, List *keys) {
+    ScanKey conditions = palloc_array(ScanKeyData, layout->column_count);
+    Datum *values = palloc_array(Datum, list_length(keys));
+    int count = 0;
+    for (int at = 0; at < layout->column_count; at++) {
+        int position = position_in_key(reference, columns, layout, at);
+        if (position < 0) continue;
+        foreach_ptr(Sought, key, keys) values[foreach_current_index(key)] = key->values[position];
+        Oid type = reference->parent_types[position];
+        int16 length;
+        bool is_by_value;
+        char alignment;
+        get_typlenbyvalalign(type, &length, &is_by_value, &alignment);
+        ArrayType *array = construct_array(values, list_length(keys), type, length, is_by_value, alignment);
+        conditions[count++] =
+            (ScanKeyData){SK_SEARCHARRAY, at + 1, BTEqualStrategyNumber, type, .sk_argument = PointerGetDatum(array)};
+    }
+    return search_for(layout, conditions, count);
+}
+
+static bool may_go_on(const ChildSearch *search) {
+    return search->rows_left > 0 && search->found.count < PAGE_ROWS_MAX;
+}
+
+static void search_table(ChildSearch *search, Relation table, const AttrNumber *columns, List *keys) {
+    Relation index = open_best_index(&search->reference, columns, table);
+    IndexLayout *layout = index ? layout_of_index(index) : NULL;
+    Cursor *cursor = cursor_open(table);
+    cursor->plan.expected_rows = PAGE_ROWS_MAX;
+    Search spans =
+        index ? search_of_keys(&search->reference, columns, layout, keys) : search_under(relation_space(table));
+    cursor_start(cursor, view_of(SnapshotSelf), spans, index && layout->has_entries);
+    /* The cursor would begin with small batches of spans. */
+    Batch batch = cursor_batch(cursor);
+    if (spans.count > 1) batch_add(&batch, spans);
+    batch_fetch(batch, cursor->view.moment, NULL);
+    for (const Row *row; may_go_on(search) && (row = cursor_step(cursor, ForwardScanDirection)); search->rows_left--) {
+        CHECK_FOR_INTERRUPTS();
+        scratch_begin();
+        bool is_found = is_child(search, columns, row_slot(table, row->value), keys);
+        scratch_end();
+        if (is_found) rows_add(&search->found, (Row){.key = bytes_copy(CurrentMemoryContext, row->key)});
+    }
+    cursor_close(cursor);
+    if (index) index_close(index, AccessShareLock);
+}
+
+/* A partition may number its columns in its own way. */
+static void search_partitions(ChildSearch *search, Relation table, const AttrNumber *columns, List *keys) {
+    if (table_is_stored(table)) search_table(search, table, columns, keys);
+    if (table->rd_rel->relkind != RELKIND_PARTITIONED_TABLE) return;
+    const Reference *reference = &search->reference;
+    PartitionDesc partitions = RelationGetPartitionDesc(table, true);
+    Division division = {reference->count, reference->parent_types};
+    List **lists = division_sort(&division, table, partitions, columns, keys);
+    for (int i = 0; i < partitions->nparts && may_go_on(search); i++) {
+        Oid oid = partitions->oids[i];
+        Relation part = lists[i] && ConditionalLockRelationOid(oid, RowShareLock) ? try_table_open(oid, NoLock) : NULL;
+        if (!part) continue;
+        AttrNumber own[INDEX_MAX_KEYS];
+        for (int at = 0; at < reference->count; at++)
+            own[at] = get_attnum(oid, get_attname(RelationGetRelid(table), columns[at], false));
+        search_partitions(search, part, own, lists[i]);
+        table_close(part, NoLock);
+    }
+}
+
+bool index_has_all_references(Relation index) {
+    if (!index->rd_index->indisvalid || !index_is_searchable(index)) return false;
+    /* An index on an optional reference often leaves out the nulls. */
+    foreach_ptr(Node, condition, RelationGetIndexPredicate(index)) {
+        if (!IsA(condition, NullTest) || ((NullTest *)condition)->nulltesttype != IS_NOT_NULL) return false;
+    }
+    return true;
+}
+
+Rows child_search(Relation children, Reference reference, List *keys) {
+    ChildSearch search = {reference, .rows_left = (int64)REQUEST_ROWS * list_length(keys)};
+    if (!keys || !prepare_comparisons(&search, children)) return (Rows){0};
+    foreach_ptr(Sought, key, keys) key->row = hash_of(&search, key->values, true);
+    list_sort(keys, compare_hashes);
+    search_partitions(&search, children, reference.child_columns, keys);
+    return search.rows_left > 0 ? search.found : (Rows){0};
+}
