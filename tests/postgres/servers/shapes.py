@@ -56,6 +56,11 @@ TABLES = {
     "rates": f"""
         CREATE TABLE rates (product int, valid daterange, cents int, PRIMARY KEY (product, valid WITHOUT OVERLAPS));
         INSERT INTO rates SELECT i, '[2030-01-01,2031-01-01)', i FROM {OLD}""",
+    "offers": f"""
+        CREATE TABLE offers (id {SERIAL}, product int, valid daterange,
+            FOREIGN KEY (product, PERIOD valid) REFERENCES rates);
+        CREATE INDEX ON offers (product);
+        INSERT INTO offers SELECT i, i, '[2030-02-01,2030-03-01)' FROM generate_series(1, {{n}}) i""",
     "jobs": f"""
         CREATE TABLE jobs (id {SERIAL}, state text, priority int, created date);
         CREATE INDEX ON jobs (state, priority); CREATE INDEX ON jobs (created);
@@ -149,7 +154,8 @@ TABLES = {
         ALTER TABLE files ATTACH PARTITION files_1 DEFAULT; CREATE INDEX ON files (project);
         INSERT INTO files SELECT i % 2, (i + 1) / 2 FROM {OLD}""",
     "follows": f"""
-        CREATE TABLE follows (topic int, user_id bigint REFERENCES users ON DELETE CASCADE, PRIMARY KEY (topic, user_id));
+        CREATE TABLE follows (topic int, user_id bigint REFERENCES users ON DELETE CASCADE,
+            PRIMARY KEY (topic, user_id));
         INSERT INTO follows SELECT i % 3, i FROM {OLD}""",
 }
 
@@ -214,6 +220,11 @@ INSERTS = {
     ),
     "a deferred parent": Shape(
         "users profiles", "INSERT INTO profiles (user_id) SELECT generate_series({n} + 1, 2 * {n})"
+    ),
+    "parents by a period": Shape(
+        "rates offers",
+        "INSERT INTO offers (product, valid) VALUES {rows}",
+        "({old}, '[2030-05-01,2030-06-01)')",
     ),
     "a parent by citext": Shape(
         "accounts subscriptions", "INSERT INTO subscriptions (email) VALUES {rows}", "('u{old}@example.com')"
@@ -405,6 +416,7 @@ DELETES = {
     "a cascade without an index": Shape("users notes", "DELETE FROM users WHERE id <= {n}"),
     "a cascade in one table": Shape("comments", "DELETE FROM comments WHERE id <= {n}"),
     "children that get nulls": Shape("users posts", "DELETE FROM users WHERE id IN ({ids})"),
+    "periods without children": Shape("rates offers", "DELETE FROM rates WHERE cents > {n}"),
     "children that get defaults": Shape("users tickets", "DELETE FROM users WHERE id <= {n}"),
     "children by an index without the tenant": Shape("projects boards", DROP_PROJECTS),
     "children by an index with a column in between": Shape("projects issues", DROP_PROJECTS),

@@ -116,6 +116,17 @@ PARTLY_INDEXED = "\n    DROP TABLE child, parent\n    ".join(
     CHILDREN.replace("INSERT INTO child", f"CREATE INDEX ON child ({columns}); INSERT INTO child")
     for columns in ("parent", "tenant, id", "tenant, state, parent")
 )
+PERIODS = """CREATE TABLE rate (id int, item int4range, days int4range, PRIMARY KEY (item, days WITHOUT OVERLAPS));
+        INSERT INTO rate SELECT i, int4range(i / 4, i / 4 + 1), int4range(i % 4 * 10, i % 4 * 10 + 10)
+        FROM generate_series(0, 39) i;
+        CREATE TABLE offer (item int4range, days int4range, FOREIGN KEY (item, PERIOD days) REFERENCES rate)
+    """ + each_alone(
+    *[
+        f"INSERT INTO offer SELECT int4range(i, i + 1), int4range(i, {end}) FROM generate_series(2, 8) i"
+        for end in ("4 * i", "6 * i")
+    ],
+    shown=("rate",),
+)
 DRAWN = "(SELECT nextval('q') FROM u WHERE id = k)"
 NUMBERS_IN_SUBQUERIES = "CREATE SEQUENCE q\n    " + each_alone(
     f"{MERGE} WHEN MATCHED AND {DRAWN} % 2 = 0 THEN UPDATE SET n = 1",
@@ -198,6 +209,7 @@ SCRIPTS = {
     "stronger locks": STRONGER_LOCKS,
     "partly indexed children": PARTLY_INDEXED,
     "numbers in subqueries": NUMBERS_IN_SUBQUERIES,
+    "periods": PERIODS,
     "waits": WAITS,
     "errors": ERRORS,
     "old ctids": OLD_CTIDS,

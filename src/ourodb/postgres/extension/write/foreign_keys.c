@@ -21,6 +21,7 @@
 #include "../transaction/statement.h"
 #include "child_search.h"
 #include "entries.h"
+#include "period_parents.h"
 #include "rechecks.h"
 #include "unique_checks.h"
 
@@ -48,6 +49,7 @@ enum { ROUND_SHRINKAGE = 4 };
 /* How the rows of a trigger's table lead to keys of an index on the other table. */
 typedef struct {
     int count;
+    bool has_period; /* Its last column is a PERIOD. */
     AttrNumber own[INDEX_MAX_KEYS];
     AttrNumber other[INDEX_MAX_KEYS];
     Oid equalities[INDEX_MAX_KEYS];     /* Each compares a parent's value with a child's. */
@@ -166,12 +168,15 @@ static Oid read_constraint(const Round *round, Oid constraint, Link *link) {
     Form_pg_constraint form = (Form_pg_constraint)GETSTRUCT(row);
     bool is_parent = round->is_of_parents;
     Oid other = InvalidOid;
-    if (form->contype == CONSTRAINT_FOREIGN && !form->conperiod &&
+    if (form->contype == CONSTRAINT_FOREIGN &&
         (is_parent ? form->confrelid : form->conrelid) == RelationGetRelid(round->event->tg_relation)) {
         other = is_parent ? form->conrelid : form->confrelid;
         link->index = is_parent ? InvalidOid : form->conindid;
         DeconstructFkConstraintRow(row, &link->count, is_parent ? link->other : link->own,
                                    is_parent ? link->own : link->other, link->equalities, NULL, NULL, NULL, NULL);
+        link->has_period = form->conperiod;
+        /* A parent's trigger then only reads, so it may as well fetch the children of all periods. */
+        if (is_parent && link->has_period) link->count--;
     }
     ReleaseSysCache(row);
     return other;
@@ -298,6 +303,23 @@ static List *search_children(Round *round, Link *link, Relation children) {
     return keys;
 }
 
+/* Finds the parents by a key with a PERIOD. Returns the children's keys, or NIL if their types aren't the index's. */
+static List *search_periods(Round *round, Link *link, Relation parents) {
+    Relation index =
+        ConditionalLockRelationOid(link->index, AccessShareLock) ? try_index_open(link->index, NoLock) : NULL;
+    if (!index) return NIL;
+    bool fits = true;
+    for (int i = 0; i < link->count; i++) {
+        link->columns[i] = link->own[i];
+        fits &= index->rd_index->indkey.values[i] == link->other[i] &&
+                type_of_column(round->event->tg_relation, link->own[i]) == type_of_column(parents, link->other[i]);
+    }
+    List *keys = fits ? list_keys(round, link) : NIL;
+    if (keys) period_parents_add(&round->others, parents, index, keys);
+    index_close(index, AccessShareLock);
+    return keys;
+}
+
 static bool changes_children(Oid function) {
     return RI_FKey_trigger_type(function) == RI_TRIGGER_PK && function != F_RI_FKEY_NOACTION_DEL &&
            function != F_RI_FKEY_NOACTION_UPD && function != F_RI_FKEY_RESTRICT_DEL &&
@@ -311,11 +333,13 @@ static int follow(Round *round, Oid constraint) {
     Relation other =
         OidIsValid(oid) && ConditionalLockRelationOid(oid, RowShareLock) ? try_table_open(oid, NoLock) : NULL;
     if (!other) return -1;
-    bool has_index = find_index(&link, round->event->tg_relation, other);
+    bool is_by_period = link.has_period && !round->is_of_parents;
+    bool has_index = !is_by_period && find_index(&link, round->event->tg_relation, other);
     List *keys = has_index ? list_keys(round, &link) : NIL;
     Division division = {link.count, link.types, RowShareLock, NIL};
     bool is_known = has_index && division_add(&division, other, link.index, keys);
     foreach_ptr(Share, share, is_known ? division.shares : NIL) find_rows(round, &division, share);
+    if (is_by_period) keys = search_periods(round, &link, other);
     if (!has_index && round->is_of_parents) keys = search_children(round, &link, other);
     if (changes_children(round->event->tg_trigger->tgfoid)) {
         round->changes_keys = bms_is_subset(set_of_columns(link.other, link.count),
@@ -323,7 +347,7 @@ static int follow(Round *round, Oid constraint) {
     }
     /* For keys with nulls PostgreSQL leaves the other table alone. */
     table_close(other, keys ? NoLock : RowShareLock);
-    return is_known ? list_length(keys) : -1;
+    return is_known || (is_by_period && keys) ? list_length(keys) : -1;
 }
 
 /* The checks of a row that run one after the other. SET CONSTRAINTS can part those that are deferrable. */
