@@ -37,7 +37,7 @@ from ourodb.storage.records.catalog_rows import (
 
 FIRST_FORMAT: Final = 1
 RELEASE_5_FORMAT: Final = 2
-FORMAT: Final = 3
+FORMAT: Final = 4
 """The format of the keyspace's image, catalog, rows and indexes. Each format includes the earlier ones."""
 
 SPACE: Final = struct.Struct(">II")

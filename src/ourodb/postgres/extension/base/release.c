@@ -49,3 +49,9 @@ bool release_allows(Ability ability) {
 }
 
 bool raise_to_format_3(void) { return raise_format('3', RELEASE_6); }
+
+bool raise_to_format_4(void) {
+    static bool has_it;
+    if (!has_it) has_it = raise_format('4', RELEASE_7);
+    return has_it;
+}

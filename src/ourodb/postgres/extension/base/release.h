@@ -38,3 +38,6 @@ void require_release_5(const char *feature);
 
 /* Like release_allows, for what 0.4.0 could damage: if true, the data has a format that 0.4.0 refuses. */
 bool raise_to_format_3(void);
+
+/* The same for what 0.5.0 would misread. Once true it stays true, and the backend no longer asks the node. */
+bool raise_to_format_4(void);
