@@ -22,6 +22,7 @@ from tests.harness.postgres import Postgres
 from tests.postgres.differential.access_paths import access_paths_of
 from tests.postgres.differential.generator import script_of
 from tests.postgres.differential.gist import searches_of
+from tests.postgres.differential.long_values import long_values_of
 from tests.postgres.differential.migrations import migration_of
 from tests.postgres.differential.mistakes import MISTAKES, plant
 from tests.postgres.differential.scripts import Step, as_text, parse
@@ -39,6 +40,7 @@ PROGRESS_SCRIPTS = 100
 KINDS = {
     "access_paths": ("-paths", access_paths_of),
     "gist": ("-gist", searches_of),
+    "long_values": ("-long", long_values_of),
     "migrations": ("-migration", migration_of),
 }
 """By their options: the mark in a saved script's name, and the generator."""
@@ -73,6 +75,9 @@ def arguments() -> argparse.Namespace:
     )
     kind.add_argument(
         "--access-paths", action="store_true", help="scripts of searches and joins by many plans"
+    )
+    kind.add_argument(
+        "--long-values", action="store_true", help="scripts of values up to 5 MB, and of slices"
     )
     kind.add_argument(
         "--migrations", action="store_true", help="scripts of DDL, privileges, sequences and advisory locks"

@@ -8,6 +8,7 @@ from tests.harness.variants import sampled
 from tests.postgres.differential.access_paths import access_paths_of
 from tests.postgres.differential.comparison import Difference
 from tests.postgres.differential.generator import script_of
+from tests.postgres.differential.long_values import long_values_of
 from tests.postgres.differential.migrations import migration_of
 from tests.postgres.differential.mistakes import MISTAKES, WARM_REVOKE, plant
 from tests.postgres.differential.player import Outcome, play
@@ -53,6 +54,16 @@ def test_access_paths_give_postgresqls_outcomes(tiny_url, plain_url, seeds):
     for seed in seeds:
         difference = Judge(tiny_url, plain_url).verdict(access_paths_of(seed)).difference
         assert not difference, f"seed {seed}: {difference}"
+
+
+@pytest.mark.parametrize(
+    "seeds", [range(1), pytest.param(range(1, 40), marks=pytest.mark.soak)], ids=["few", "many"]
+)
+def test_long_values_give_postgresqls_outcomes(servers, plain_url, seeds):
+    with balanced_url(servers.urls) as url:
+        for seed in seeds:
+            difference = Judge(url, plain_url).verdict(long_values_of(seed)).difference
+            assert not difference, f"seed {seed}: {difference}"
 
 
 @pytest.mark.parametrize(("generate", "seeds"), [(migration_of, [0, 2, 3, 4, 6]), (script_of, [109])])

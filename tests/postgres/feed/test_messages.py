@@ -56,6 +56,14 @@ SCRIPTS = {
         INSERT INTO t VALUES (4, repeat('long', 1000000), NULL)
         ALTER TABLE t REPLICA IDENTITY FULL; DELETE FROM t WHERE id = 1
     """,
+    "values in chunks": f"""
+        {ALL}; CREATE TABLE t (id int PRIMARY KEY, n int, a text STORAGE EXTERNAL, m text STORAGE MAIN)
+        INSERT INTO t SELECT 1, 1, repeat({LONG}, 400), string_agg(md5(n::text), '') FROM generate_series(1, 3000) n
+        UPDATE t SET n = 2
+        BEGIN; UPDATE t SET n = 3; SAVEPOINT s; UPDATE t SET a = a || 1; ROLLBACK TO s; UPDATE t SET n = 4; COMMIT
+        ALTER TABLE t REPLICA IDENTITY FULL; UPDATE t SET n = 5
+        UPDATE t SET a = 'short'; DELETE FROM t
+    """,
     "values that stay in their rows": f"""
         {ALL}; CREATE TABLE t (id int PRIMARY KEY, n int, a text) WITH (toast_tuple_target = 8000)
         INSERT INTO t VALUES (1, 1, left({LONG}, 5000)), (2, 2, {LONG})

@@ -32,7 +32,6 @@ def test_a_rehearsal_names_refusals_and_leaves_nothing(moving, destination):
     known = destination.psql(names)
     found = move.run("--follow", code=1)["rehearsal"]
     assert [one.partition(":")[0] for one in found["refusals"]] == [
-        "table files",
         "large objects",
         "view other",
     ]

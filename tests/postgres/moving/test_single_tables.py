@@ -17,7 +17,7 @@ def test_only_the_table_that_changes_is_read(moving, monkeypatch):
         CREATE TABLE day_1 PARTITION OF days FOR VALUES IN (1);
         CREATE TABLE visits (day int) PARTITION BY LIST (day);
         CREATE TABLE rest PARTITION OF visits DEFAULT; INSERT INTO visits VALUES (1);
-        CREATE TABLE files (id int PRIMARY KEY, body text STORAGE EXTERNAL)"""
+        CREATE TABLE files (id int PRIMARY KEY, body text); CREATE INDEX ON files (body)"""
     )
     move.catch_up()
     align, read = Move.align, set()
@@ -32,7 +32,7 @@ def test_only_the_table_that_changes_is_read(moving, monkeypatch):
         """UPDATE items SET n = 1; DROP TABLE scratch, day_1; CREATE TABLE scratch (id serial PRIMARY KEY, more int);
         CREATE TABLE day_2 PARTITION OF days FOR VALUES IN (2, 3); INSERT INTO days VALUES (2);
         DELETE FROM rest; CREATE TABLE visits_1 PARTITION OF visits FOR VALUES IN (1); INSERT INTO visits VALUES (1);
-        INSERT INTO files VALUES (7, repeat('x', 4000000))""",
+        INSERT INTO files VALUES (7, repeat('x', 9000))""",
     )
     assert "the row (id) = (7) of files" in move.run("--follow", code=2)
     sql(move.source, "UPDATE files SET body = 'x'")

@@ -90,6 +90,18 @@ def test_the_role_keeps_its_password_and_its_rights(psql):
         psql("SET ROLE clerk", "TABLE orders")
 
 
+def test_an_old_table_takes_a_large_value_and_keeps_it_under_new_keys(psql):
+    read = "SELECT note = repeat('x', 4000000) FROM visits WHERE page = 'large'"
+    added = "ALTER TABLE visits ADD note text STORAGE EXTERNAL, ADD id int"
+    large = (
+        "DELETE FROM visits; INSERT INTO visits (page, note, id) VALUES ('large', repeat('x', 4000000), 1)"
+    )
+    assert (
+        psql("BEGIN", added, large, read, "ALTER TABLE visits ADD PRIMARY KEY (id)", read, "ROLLBACK")
+        == "t\nt"
+    )
+
+
 def test_status_lists_old_tables_until_their_rewrite(ring, psql):
     def old_tables():
         def is_current():
@@ -105,7 +117,7 @@ def test_status_lists_old_tables_until_their_rewrite(ring, psql):
         psql(
             "CREATE TABLE young ()", "UPDATE customers SET story = repeat('long ', 90000) WHERE id = 2", read
         )
-        == "t|t"
+        == "f|t"
     )
     before = old_tables()
     assert before & {"customers", "orders", "young", "customers_pkey"} == {"customers", "orders"}

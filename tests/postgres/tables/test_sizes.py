@@ -158,7 +158,7 @@ def test_what_the_store_cannot_do_is_refused(url, connect):
     assert run(one, "SELECT k FROM t WHERE k < repeat('x', 99000)") == [("x",)]
     assert run(one, "SELECT k FROM t WHERE k = repeat('x', 99000)") == []
     assert run(one, "UPDATE t SET v = repeat('x', 4 << 20); SELECT length(v) FROM t") == [(4 << 20,)]
-    run(one, "ALTER TABLE t ALTER v SET STORAGE EXTERNAL")
+    run(one, "ALTER TABLE t ALTER v SET STORAGE PLAIN")
     assert outcome(one, "UPDATE t SET v = repeat('x', 4 << 20)") == "54000"
     assert outcome(one, f"SELECT ctid FROM t; DELETE FROM t WHERE ctid = '{ctid}'") == "0A000"
     assert outcome(one, "SELECT k FROM t WHERE ctid BETWEEN '(0,0)' AND '(1000,0)'") == "0A000"

@@ -14,6 +14,12 @@ fewer once a commit has been too large."""
 MOVE_IN_FETCHED_BYTES_MAX: Final = 32 * MIB
 """Stored values that a batch reads back, to replace rows whose long values the log leaves out."""
 
+MOVE_IN_LITERAL_BYTES_MAX: Final = 32 * MIB
+"""A row with more text is written by COPY. PostgreSQL parses no literal of over 512 MiB, and copies each many times."""
+
+MOVE_IN_ROW_TEXT_BYTES_MAX: Final = 1_000 * MIB
+"""PostgreSQL's COPY and its logical replication need a row's text in one buffer, which ends at 1 GiB."""
+
 MOVE_IN_SHARE_ROWS_MIN: Final = 1_024
 """A batch is written by one session for each so many of its rows, since each session's commit has a price."""
 

@@ -13,7 +13,7 @@ docs/internals/moving.md says what "Verified" and "Switched" rest on.
 | ``database``, ``schema``, ``objects`` | rights and settings; the dump; sequences, large objects, materialized views |
 | ``roles``, ``renaming``, ``logins`` | copying and comparing roles; another name for one; who can't log in |
 | ``transaction_ids`` | ids that go on rising, for outboxes |
-| ``obstacles``, ``blockers`` | what stops a move; whom it waits for |
+| ``obstacles``, ``large_rows``, ``blockers`` | what stops a move; rows that can't travel; whom it waits for |
 | ``pg_dump``, ``schema_diff`` | dumping without a deadlock; comparing both schemas |
 | ``settings`` | the time zone and formats with which the copy computes |
 | ``batch``, ``rows`` | writing changes; copying, comparing and mending a table |

@@ -2,7 +2,8 @@
 
 Only each key's last row is written, so a hot row costs one write. An update in place leaves unchanged index entries and
 long values alone. A row whose key changes is *replaced*: deleted, and inserted anew. So are all updated rows if the
-caller asks for it, which lets them swap their unique values.
+caller asks for it, which lets them swap their unique values. So is a row that is too long for literals, since only
+COPY can write it.
 """
 
 from __future__ import annotations
@@ -45,6 +46,15 @@ def parse_line(line: bytes) -> Row:
     )
 
 
+def _line_of(row: Row) -> bytes:
+    """The inverse of ``parse_line``."""
+    return b"\t".join([rb"\N" if one is None else _escaped(one) for one in row]) + b"\n"
+
+
+def _escaped(field: bytes) -> bytes:
+    return field.replace(b"\\", rb"\\").replace(b"\n", rb"\n").replace(b"\r", rb"\r").replace(b"\t", rb"\t")
+
+
 def fetch(session: Session, query: str, settings: str = "") -> list[Row]:
     file = io.BytesIO()
     session.copy(f"{settings} COPY ({query}) TO STDOUT", file)
@@ -65,6 +75,10 @@ def share_of(key: Row, count: int) -> int:
 
 def _size(row: Row) -> int:
     return sum([len(one) for one in row if one and one is not UNCHANGED])
+
+
+def _is_huge(row: Row) -> bool:
+    return _size(row) > limits.MOVE_IN_LITERAL_BYTES_MAX
 
 
 def _completed(new: Row, old: Row) -> Row:
@@ -109,14 +123,16 @@ class Batch:
     def __len__(self) -> int:
         return len(self._rows) + len(self._deleted) + len(self._counts)
 
-    def oversized_row(self) -> Row | None:
-        """The largest new row, if its text is longer than the cluster's rows may be."""
-        largest = max([*self._rows.values(), *self._counts.elements()], key=_size, default=())
-        return largest if _size(largest) > limits.GATEWAY_VALUE_BYTES_MAX else None
-
     def key_of(self, row: Row) -> Row:
         """The values of the key's columns, in the table's order."""
         return tuple(compress(row, self._is_key))
+
+    def is_stored(self, session: Session, row: Row) -> bool:
+        """Whether the table has a row with the same key."""
+        found = self._among(session, self._key, [self.key_of(row)])
+        return bool(
+            session.rows(f"{self.table.relation.key_path} SELECT FROM ONLY {self.table.sql} WHERE {found}")
+        )
 
     def add(self, old: Row | None, new: Row | None) -> int:
         """Take a change, and return about its bytes. With a key, ``old`` needs no other columns."""
@@ -183,7 +199,9 @@ class Batch:
             if surplus := [row for row, count in counts.items() if count < 0]:
                 counts.update(self._delete_copies(session, surplus))
             rows = list(counts.elements())
-        if rows and table.columns:
+        if any(map(_is_huge, rows)):
+            session.copy(f"COPY {table.with_columns} FROM STDIN", io.BytesIO(b"".join(map(_line_of, rows))))
+        elif rows and table.columns:
             session.raw(session.charset.encode(table.insertion) + b",".join(map(_literals, rows)))
         elif rows:
             session.rows(f"INSERT INTO {table.sql} SELECT FROM generate_series(1, {len(rows)})")
@@ -199,7 +217,7 @@ class Batch:
         for key, row in self._rows.items():
             if (origin := self._origins.get(key)) is None:
                 inserted[key] = row
-            elif replaces or origin in deleted:
+            elif replaces or origin in deleted or _is_huge(row):
                 inserted[key], deleted[origin] = row, None
             else:
                 updated[
@@ -242,7 +260,8 @@ class Batch:
             raise ChangesLost(table, "a row with long values may have left an unfinished chunk")
         stored = f"FROM {table.rows} WHERE {self._among(session, self._key, origins.values())}"
         size = " + ".join(f"coalesce(sum(pg_column_size({identifier(one)})), 0)" for one in table.columns)
-        if session.value(f"SELECT {size} {stored}") > limits.MOVE_IN_FETCHED_BYTES_MAX:
+        # A batch can't be smaller than one row.
+        if len(origins) > 1 and session.value(f"SELECT {size} {stored}") > limits.MOVE_IN_FETCHED_BYTES_MAX:
             failure = StatementFailed(f"a batch replaces too many long values of {table.name}")
             failure.code, failure.reason = TOO_LARGE, str(failure)
             raise failure

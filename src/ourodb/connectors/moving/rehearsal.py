@@ -20,6 +20,7 @@ from ourodb.connectors.moving import (
     blockers,
     database,
     exclusions,
+    large_rows,
     logins,
     objects,
     obstacles,
@@ -35,7 +36,7 @@ from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.estimate import Estimate, log_position, time_stages
 from ourodb.connectors.moving.ledger import Ledger
 from ourodb.connectors.moving.tables import Table, read_tables
-from ourodb.connectors.postgresql.session import Session, StatementFailed, identifier
+from ourodb.connectors.postgresql.session import Session, StatementFailed
 from ourodb.connectors.problems import SourceAway
 
 _UNDEFINED: Final = ("42883", "42P01", "42704")
@@ -142,7 +143,6 @@ def rehearse(ends: Ends, display: Display, *, is_prepared: bool) -> Rehearsal:
     if found.obstacles:
         found.warnings.append("The schema and the rows are tried only once all of the source can be read")
         return found
-    found.refusals += _too_large(ends.source, tables, display)
     found.add_obstacles(obstacles.oversized_objects(ends.source))
     with _cleaned_scratch(ends) as scratch:
         try:
@@ -151,6 +151,7 @@ def rehearse(ends: Ends, display: Display, *, is_prepared: bool) -> Rehearsal:
             advice = "install its locale on the cluster's machines, or create the target with another one"
             found.add_obstacles([f"the database: {failure.reason}; {advice}"])
             return found
+        found.refusals += large_rows.refusals(scratch, tables, display)
         roles.create_stand_ins(scratch)
         entries = schema.dump(scratch.source, ends.renamed)
         _try_roles(ends, scratch, entries, found)
@@ -383,21 +384,6 @@ def _write(scratch: Ends, ledger: Ledger, batches: Sequence[Batch]) -> None:
     with ledger.commit({}):
         for batch in batches:
             batch.write(scratch.target)
-
-
-def _too_large(source: Session, tables: Sequence[Table], display: Display) -> Iterator[str]:
-    """Only a table with that much in long values is read, and these are not fetched."""
-    most = limits.GATEWAY_VALUE_BYTES_MAX
-    long = source.rows(
-        f"SELECT oid FROM pg_class WHERE reltoastrelid <> 0 AND pg_relation_size(reltoastrelid) > {most}"
-    )
-    for table in (one for one in tables if (one.oid,) in long):
-        display.show(f"Looking for large rows in {table.name}")
-        size = " + ".join(
-            f"coalesce(pg_column_size({identifier(one)}), 0)::int8" for one in table.relation.attributes
-        )
-        if count := source.value(f"SELECT count(*) FROM ONLY {table.sql} WHERE {size} > {most}"):
-            yield f"table {table.name}: rows of over {most >> 20} MiB: {count:,}"
 
 
 def _warnings(source: Session, tables: Sequence[Table]) -> Iterator[str]:

@@ -75,8 +75,19 @@ def insert_absent(target: Session, table: Table, file: IO[bytes]) -> None:
     file.seek(0)
     head = target.charset.encode(f"{table.settings.for_rows} {table.insertion}")
     while lines := file.readlines(limits.MOVE_IN_BATCH_BYTES_MAX):
+        # The line that passes the bound is the last.
+        if len(lines[-1]) > limits.MOVE_IN_LITERAL_BYTES_MAX:
+            _load_if_absent(target, table, lines.pop())
+        if not lines:
+            continue
         fields = b"".join(lines)[:-1].replace(b"'", b"''").replace(b"\t", b"',E'").replace(b"\n", b"'),(E'")
         target.raw(head + (b"(E'%b') ON CONFLICT DO NOTHING" % fields).replace(rb"E'\N'", b"NULL"))
+
+
+def _load_if_absent(target: Session, table: Table, line: bytes) -> None:
+    """COPY has no ON CONFLICT. Until the copy ends, the table has no unique index but that of its key."""
+    if not (table.key and Batch(table).is_stored(target, parse_line(line))):
+        load(target, table, io.BytesIO(line))
 
 
 def refusal(what: str, failure: StatementFailed) -> ImportProblem:

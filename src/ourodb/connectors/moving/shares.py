@@ -25,6 +25,8 @@ Position = tuple[int, ...]
 
 _PREFIX: Final = "share "
 _GENERATED_ALWAYS: Final = "428C9"
+_OVERSIZED: Final = "is over OuroDB's limit"
+"""So the cluster refuses a row or a key, which no smaller batch would help."""
 
 
 class Share(NamedTuple):
@@ -137,7 +139,8 @@ class Writer:
                 self._always_replaced.add(batch.table.oid)
             if can_retry and failure.code in (*CONFLICTS, _GENERATED_ALWAYS):
                 raise _Conflict(batch.table.oid) from None
-            is_unfit = failure.code == TOO_LARGE and (self._limit.rows == 1 or batch.oversized_row())
+            is_of_one_row = self._limit.rows == 1 or _OVERSIZED in failure.reason
+            is_unfit = failure.code == TOO_LARGE and is_of_one_row
             if is_unfit or failure.code.startswith(("22", "23")):
                 raise ChangesLost(batch.table, f"the cluster refuses a change: {failure.reason}") from None
             raise

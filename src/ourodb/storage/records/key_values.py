@@ -37,6 +37,11 @@ _pack_deleted: Final = struct.Struct(">BBqqHHBqiqi").pack
 _pack_moved: Final = struct.Struct(">BBqqqqH").pack
 
 
+def is_of_chunk(key: bytes) -> bool:
+    """Whether a key holds a chunk of a long value (``format/chunks.h``)."""
+    return len(key) == SPACE_BYTES + 19 and key[SPACE_BYTES] == 0
+
+
 def space_prefix(stored_key: bytes) -> bytes:
     """Return the prefix that a stored key shares with all others of its space."""
     # Behind the table's four bytes, a position has a byte of its own, and escapes each zero with another.

@@ -82,7 +82,13 @@ enum {
 
 /* Long values. */
 enum {
-    INLINE_BYTES_MAX = BOUND(2000, 1), /* A value that is longer after compression lies apart from its row. */
+    INLINE_BYTES_MAX = BOUND(2000, 1),         /* A value that is longer after compression lies apart from its row. */
+    MAIN_BYTES_MAX = BOUND(64 << 10, 8 << 10), /* So much of the columns with STORAGE MAIN stays inside a row. */
+    VALUE_CHUNK_BYTES = BOUND(16000, 1024),    /* A longer value lies in chunks. Two fill a page of the cache. */
+    BATCHED_BYTES_MAX = BOUND(256 << 10, 4 << 10),      /* A longer one is read by itself, and only as far as needed. */
+    READ_CHUNKS_MAX = BOUND(32, 2),                     /* Its chunks in one request. They fit one answer. */
+    UNLOADED_VALUE_BYTES_MAX = BOUND(1 << 20, 4 << 10), /* In a new space, a longer one goes straight to the store. */
+    UNFLUSHED_VALUE_BYTES_MAX = BOUND(VALUE_BYTES_MAX, 8 << 10), /* A commit with a longer one is flushed. */
     RECENT_HANDLES_MAX = BOUND(1 << 16, 16),
     BLOCK_HANDLES = BOUND(128, 4), /* Handles in one read from their file. */
     LONG_BATCH_BYTES = BOUND(1 << 20, 8 << 10),

@@ -21,6 +21,7 @@ typedef enum {
     CAN_USE_GLOBAL_XIDS = RELEASE_6,
     CAN_LOCK_FIRST_FREE_BATCHES = RELEASE_7,
     CAN_SHARE_COMMIT_TIMESTAMPS = RELEASE_7,
+    CAN_STORE_CHUNKS = RELEASE_7,
 } Ability;
 
 /* Whether all nodes have an ability. Each call asks the node. */

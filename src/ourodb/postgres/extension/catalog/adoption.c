@@ -10,6 +10,7 @@
 #include "../base/servers.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/descriptors.h"
+#include "catalog_chunks.h"
 #include "libraries.h"
 #include "locales.h"
 #include "sequences.h"
@@ -42,15 +43,6 @@ typedef struct {
     List *ruled;
     List *triggered;
 } Adoption;
-
-static int compare_to_pair(const void *key, const void *cell) {
-    return bytes_compare(*(const Bytes *)key, ((Pair *)lfirst((const ListCell *)cell))->key);
-}
-
-static Pair *find_pair(const Adoption *adoption, Bytes key) {
-    ListCell *cell = bsearch(&key, adoption->pairs->elements, adoption->pairs->length, sizeof *cell, compare_to_pair);
-    return cell ? lfirst(cell) : NULL;
-}
 
 /* The OIDs, ascending, that the rows of a catalog have at an offset. */
 static List *tables_in(List *pairs, Oid catalog, size_t offset) {
@@ -112,7 +104,8 @@ static void create_file(const Adoption *adoption, Form_pg_class relation) {
     SMgrRelation file = smgropen(locator, INVALID_PROC_NUMBER);
     smgrcreate(file, MAIN_FORKNUM, true);
     if (relation->relkind == RELKIND_SEQUENCE && smgrnblocks(file, MAIN_FORKNUM) == 0) {
-        Pair *state = find_pair(adoption, catalog_key(adoption->database, KEY_SEQUENCE, relation->relfilenode));
+        Pair *state =
+            catalog_find_pair(adoption->pairs, catalog_key(adoption->database, KEY_SEQUENCE, relation->relfilenode));
         if (!state) elog(ERROR, "the cluster has no value of the sequence \"%s\"", NameStr(relation->relname));
         sequence_adopt(file, state->value);
     }
@@ -121,7 +114,7 @@ static void create_file(const Adoption *adoption, Form_pg_class relation) {
 
 static void adopt_relation(const Adoption *adoption, Form_pg_class relation) {
     if (relation->oid < FirstNormalObjectId) return;
-    Pair *estimates = find_pair(adoption, catalog_key(adoption->database, KEY_ESTIMATES, relation->oid));
+    Pair *estimates = catalog_find_pair(adoption->pairs, catalog_key(adoption->database, KEY_ESTIMATES, relation->oid));
     if (estimates) {
         bytes_require(estimates->value, ESTIMATES_BYTES, "size estimate");
         memcpy((char *)relation + ESTIMATES_OFFSET, estimates->value.data, ESTIMATES_BYTES);
@@ -173,6 +166,7 @@ static void adopt_rows(const Adoption *adoption, Oid oid, List *pairs) {
 }
 
 void adopt_pairs(Oid database, List *pairs) {
+    catalog_chunks_join(pairs);
     Adoption adoption = {
         database,
         pairs,

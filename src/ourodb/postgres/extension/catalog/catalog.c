@@ -18,6 +18,7 @@
 #include "../transaction/server_methods.h"
 #include "../transaction/transaction.h"
 #include "catalog_changes.h"
+#include "catalog_chunks.h"
 #include "collations.h"
 #include "large_objects.h"
 #include "sequences.h"
@@ -107,7 +108,9 @@ static bool publish_rows(HTAB *answers, Oid oid) {
         if (is_local(answers, catalog, row)) continue;
         if (oid == RelationRelationId) remove_relation((Form_pg_class)GETSTRUCT(row));
         Bytes absence = catalog_row_may_be_in_image(catalog, row) ? ROW_DELETED : NO_BYTES;
-        transaction_put(catalog_row_key(MyDatabaseId, catalog, row), absence);
+        Bytes key = catalog_row_key(MyDatabaseId, catalog, row);
+        transaction_put(key, absence);
+        catalog_chunks_delete(key, catalog, row);
         has_changed = true;
     }
     foreach_ptr(HeapTupleData, row, changes.added) {
@@ -118,7 +121,7 @@ static bool publish_rows(HTAB *answers, Oid oid) {
         if (oid == RelationRelationId) add_relation(catalog, (Form_pg_class)GETSTRUCT(row));
         collations_note_row(oid, row);
         if (oid == DependRelationId) temporary_check_dependency(answers, row);
-        transaction_put(catalog_row_key(MyDatabaseId, catalog, row), catalog_row_encode(catalog, row));
+        catalog_chunks_put(catalog_row_key(MyDatabaseId, catalog, row), catalog_row_encode(catalog, row));
         has_changed = true;
     }
     table_close(catalog, AccessShareLock);

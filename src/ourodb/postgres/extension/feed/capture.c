@@ -10,6 +10,7 @@
 #include "slots.h"
 #include "styles.h"
 
+#include "access/detoast.h"
 #include "access/table.h"
 #include "catalog/objectaccess.h"
 #include "executor/executor.h"
@@ -21,9 +22,13 @@
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
+#include "utils/lsyscache.h"
 #include "utils/pg_lsn.h"
 
 enum { TRUNCATE_CASCADES = 1, TRUNCATE_RESTARTS = 2 };
+
+/* A reader needs an item, and a little more, in one of PostgreSQL's buffers. Those end at 1 GiB. */
+enum { ITEM_BYTES_MAX = 1023 << 20 };
 
 static object_access_hook_type next_access_hook;
 
@@ -64,24 +69,45 @@ static bool is_left_out(const PublishedTable *published, Bytes former, int posit
         uint32 number;
         LongValue kept = row_long_value(former, i);
         if (kept.column == position && row_pointer_number((struct varlena *)DatumGetPointer(value), &number))
-            return (int)kept.bytes > published->toast_target && is_same_id(kept.id, handle_at(number).id);
+            return (int)kept.bytes > published->toast_target && is_same_id(kept.id, handle_at(number).value.id);
     }
     return false;
 }
 
-/* An old row has only its identity. A new one leaves out the long values that it has from `former`. */
+/* No reader could ever get past a larger change, so it is the writer who fails. */
+static void require_room(const StringInfoData *item, const PublishedTable *published, Size bytes) {
+    if (item->len + bytes <= ITEM_BYTES_MAX) return;
+    ereport(
+        ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+        errmsg("a change of \"%s\" is too large for logical replication", get_rel_name(published->oid)),
+        errdetail("Its rows have over %d MiB as text, in which a bytea takes twice its size.", ITEM_BYTES_MAX >> 20),
+        errhint("Leave the table or the column out of the publications, or drop the replication slots."));
+}
+
+static void add_text(StringInfo item, PublishedTable *published, int position, Datum value) {
+    FmgrInfo *output = &published->outputs[position];
+    if (output->fn_oid == F_BYTEAOUT) require_room(item, published, 2 * toast_raw_datum_size(value));
+    char *text = OutputFunctionCall(output, value);
+    int length = strlen(text);
+    require_room(item, published, length);
+    pq_sendbyte(item, LOGICALREP_COLUMN_TEXT);
+    pq_sendint32(item, length);
+    pq_sendbytes(item, text, length);
+}
+
+/* An old row has only its identity. A new one leaves out the long values that it has from `former`, unless they are
+ * of its key: then no old row need come with it.
+ */
 static void add_row(StringInfo item, PublishedTable *published, TupleTableSlot *row, bool is_old, Bytes former) {
     pq_sendint16(item, row ? row->tts_nvalid : 0);
     for (int i = 0; row && i < row->tts_nvalid; i++) {
         if (row->tts_isnull[i] || !published->outputs[i].fn_addr || (is_old && !is_of_identity(published, i))) {
             pq_sendbyte(item, LOGICALREP_COLUMN_NULL);
-        } else if (is_left_out(published, former, i, row->tts_values[i]) && !is_of_identity(published, i)) {
+        } else if (is_left_out(published, former, i, row->tts_values[i]) &&
+                   (published->has_full_identity || !is_of_identity(published, i))) {
             pq_sendbyte(item, LOGICALREP_COLUMN_UNCHANGED);
         } else {
-            char *text = OutputFunctionCall(&published->outputs[i], row->tts_values[i]);
-            pq_sendbyte(item, LOGICALREP_COLUMN_TEXT);
-            pq_sendint32(item, strlen(text));
-            appendStringInfoString(item, text);
+            add_text(item, published, i, row->tts_values[i]);
         }
     }
 }

@@ -73,19 +73,26 @@ static void mark_subtransaction(void) {
         items.marks = lappend(items.marks, memcpy(palloc_object(Mark), &mark, sizeof mark));
 }
 
+static void add_to_file(const StringInfoData *bytes) {
+    if (bytes->len > 0 && !unnamed_file_write(&items.file, items.file_bytes, bytes->data, bytes->len))
+        file_fail("the temporary file of the feed");
+    items.file_bytes += bytes->len;
+}
+
 void outbox_add(StringInfo item) {
     finish_item(item);
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     if (!items.tail.data) initStringInfo(&items.tail);
     if (IsSubTransaction()) mark_subtransaction();
     MemoryContextSwitchTo(caller);
-    appendBinaryStringInfoNT(&items.tail, item->data, item->len);
+    if (item->len <= FEED_PIECE_BYTES - items.tail.len) {
+        appendBinaryStringInfoNT(&items.tail, item->data, item->len);
+    } else {
+        add_to_file(&items.tail);
+        items.tail.len = 0;
+        add_to_file(item);
+    }
     items.count++;
-    if (items.tail.len <= FEED_PIECE_BYTES) return;
-    if (!unnamed_file_write(&items.file, items.file_bytes, items.tail.data, items.tail.len))
-        file_fail("the temporary file of the feed");
-    items.file_bytes += items.tail.len;
-    items.tail.len = 0;
 }
 
 static void land(void) {

@@ -144,6 +144,15 @@ HeapTuple catalog_row_decode(Bytes value) {
     return row;
 }
 
+static int compare_to_pair(const void *key, const void *cell) {
+    return bytes_compare(*(const Bytes *)key, ((Pair *)lfirst((const ListCell *)cell))->key);
+}
+
+Pair *catalog_find_pair(List *pairs, Bytes key) {
+    ListCell *cell = bsearch(&key, pairs->elements, pairs->length, sizeof *cell, compare_to_pair);
+    return cell ? lfirst(cell) : NULL;
+}
+
 List *catalog_stored_pairs(Bytes prefix, Moment moment) {
     List *all = NIL;
     Span span = span_under(prefix);

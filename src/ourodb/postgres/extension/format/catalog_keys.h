@@ -8,6 +8,7 @@
  *   'p' | index                     01 if the index is to be spread again whenever it is rebuilt
  *   'r' | catalog | primary key     the row as a heap tuple, with its toasted values inside; or ROW_DELETED
  *   's' | storage number            a sequence's last_value and is_called
+ *   'v' | as for 'r' | u32          a chunk of a long row (catalog_chunks.h)
  *
  * The key `0 | 3` has the ceiling of the OIDs. The numbers in keys, of sequences and of the ceiling are big-endian.
  * pg_depend and pg_shdepend have no primary key. Their whole row is the key, so equal rows become one.
@@ -29,6 +30,7 @@ typedef enum {
     KEY_SPREAD = 'p',
     KEY_ROW = 'r',
     KEY_SEQUENCE = 's',
+    KEY_CHUNK = 'v',
 } CatalogKeyKind;
 
 enum {
@@ -65,6 +67,9 @@ HeapTuple catalog_row_decode(Bytes value);
 
 /* The number in a key of this kind, or InvalidOid. */
 Oid catalog_number_of_key(Bytes key, CatalogKeyKind kind);
+
+/* Returns the pair with a key among ascending pairs, or NULL. */
+Pair *catalog_find_pair(List *pairs, Bytes key);
 
 /* All stored pairs of a database's catalog, in the order of their keys. */
 List *catalog_read(Oid database);

@@ -24,7 +24,7 @@ typedef struct {
 typedef enum {
     FORMAT_EMPTY = 1,          /* An index without entries, which no query uses and no writer maintains. */
     FORMAT_PLAIN = 2,          /* The rows of rows.h, and the keys and entries of keys.c. */
-    FORMAT_APART = 3,          /* As FORMAT_PLAIN, for a table whose rows may have long values. */
+    FORMAT_APART = 3,          /* As FORMAT_PLAIN, for a table that may have long values before format 4 too. */
     FORMAT_TERMS = 4,          /* A GIN index with the entries of terms.c. Its columns have the forms of their terms. */
     FORMAT_CELLS = 5,          /* A GiST index with the entries of cells.c. */
     FORMAT_BORROWED_TERMS = 6, /* A GiST index with the entries of terms.c (borrowed_terms.h). */

@@ -67,18 +67,11 @@ bool row_pointer_number(const struct varlena *value, uint32 *number) {
 
 Bytes row_value(RowHead head, HeapTuple tuple, TupleDesc columns, CommandId command, LongValue *apart, int count) {
     Assert(HeapTupleHasExternal(tuple) == (count > 0));
-    Size bytes = tuple->t_len;
     for (int i = 0; i < count; i++) {
         Pointer pointer = DatumGetPointer(heap_getattr(tuple, apart[i].column + 1, columns, &(bool){false}));
         apart[i].offset = pointer - (char *)tuple->t_data;
         set_pointer(tuple, apart[i], InvalidOid, 0);
-        /* No more than it would take inside, so that each row fits when its table changes the format. */
-        bytes = bytes + apart[i].bytes - TOAST_POINTER_SIZE;
     }
-    if (sizeof head + bytes > VALUE_BYTES_MAX)
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("a row of %zu bytes is over OuroDB's limit of %d MiB", bytes, VALUE_BYTES_MAX >> 20),
-                errhint("Split the value over several rows."));
     Bytes value = bytes_join((Bytes){(char *)&head, sizeof head}, (Bytes){(char *)tuple->t_data, tuple->t_len});
     if (count > 0) {
         Bytes list = {(char *)apart, count * sizeof *apart};

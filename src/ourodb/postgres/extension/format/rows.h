@@ -4,8 +4,9 @@
  * PostgreSQL's heap tuple, which may have compressed values. All is in the byte order of the machine.
  * While all nodes serve, a local id in xmin has its epoch in the block number of t_ctid. That tells the servers apart.
  *
- * In FORMAT_APART a *long value* lies under a key of its own, without its header. The tuple then has HEAP_HASEXTERNAL,
- * and a TOAST pointer with only the sizes. After the tuple come a LongValue for each pointer, and their count as a u16.
+ * A *long value* lies under keys of its own (chunks.h), without its header. The tuple then has HEAP_HASEXTERNAL, and a
+ * TOAST pointer with only the sizes. After the tuple come a LongValue for each pointer, and their count as a u16.
+ * Before format 4 of the data, only tables in FORMAT_APART have long values.
  */
 
 #pragma once
@@ -33,13 +34,17 @@ typedef struct {
 
 static inline bool is_same_id(LongId left, LongId right) { return memcmp(&left, &right, sizeof left) == 0; }
 
+enum { CHUNK_UNIT_BYTES = 64 };
+
 typedef struct {
     LongId id;
-    uint16 column; /* Counted from 0. */
-    uint32 offset; /* The offset of its pointer in the tuple. */
+    uint16 column;          /* Counted from 0. */
+    uint32 offset : 24;     /* The offset of its pointer in the tuple. */
+    uint32 chunk_units : 8; /* The size of its chunks, or 0 if it lies under one key. */
     uint32 bytes;
 } LongValue;
 StaticAssertDecl(sizeof(LongValue) == 24, "this is a stored format");
+StaticAssertDecl(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "chunk_units is the highest byte of what was an offset");
 
 /* PostgreSQL opens the table that a pointer names. A cursor's argument can outlast the value's own table, but not this
  * one.

@@ -10,7 +10,7 @@
 #include "buffer.h"
 
 #include "../base/servers.h"
-#include "../format/rows.h"
+#include "../format/chunks.h"
 #include "oids.h"
 #include "placement.h"
 
@@ -212,7 +212,7 @@ Write *item_write_until(const BufferItem *item, uint32 number) {
 void buffer_clear(Space *space) {
     Assert(written_bytes >= space->written_bytes);
     written_bytes -= space->written_bytes;
-    space->written_bytes = 0;
+    space->written_bytes = space->freed_bytes = 0;
     space->item_count = space->write_count = 0;
     space->items = (KeyTree){0};
     space->undo = NULL;
@@ -221,8 +221,8 @@ void buffer_clear(Space *space) {
 
 bool buffer_can_load(const Space *space) { return space && space->made_in >= GetCurrentSubTransactionId(); }
 
-static void load_piece(Space *space, const Pair *pairs, int count) {
-    Assert(0 < count && count <= PIECE_KEYS_MAX);
+void buffer_load_pairs(Space *space, const Pair *pairs, int count) {
+    Assert(buffer_can_load(space) && 0 < count && count <= PIECE_KEYS_MAX);
     CHECK_FOR_INTERRUPTS();
     Bytes before = space->last_loaded;
     if (!before.data || bytes_compare(before, pairs[count - 1].key) < 0) {
@@ -256,13 +256,13 @@ void buffer_load(Space *space) {
         int most = keys_of_piece(space, item->key);
         for (int size = 0; item && count < most; item = buffer_step(&gap, false)) {
             if (!item->write) continue;
-            size += size_in_commit(item);
+            size += 2 * sizeof(int32) + chunk_weight(item_pair(item, item->write));
             if (count > 0 && size > PIECE_BYTES) break;
             space->first_reader = Max(space->first_reader, item->write->seen_from);
             Pair pair = item_pair(item, item->write);
             pairs[count++] = (Pair){pair.key, pair.value.length > 0 ? pair.value : NO_BYTES};
         }
-        if (count > 0) load_piece(space, pairs, count);
+        if (count > 0) buffer_load_pairs(space, pairs, count);
         scratch_end();
     }
     pfree(pairs);

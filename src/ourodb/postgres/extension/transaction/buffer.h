@@ -49,12 +49,14 @@ typedef struct Space {
     Past past;
     char source[SPACE_BYTES]; /* The space that was copied, with PAST_COPIED. */
     Size written_bytes;
+    Size freed_bytes; /* Of the stored long values that it deletes. Replicas copy these to the history. */
     MemoryContext memory;
     KeyTree items;
     int item_count;
     int write_count;    /* The items with a write. */
     bool has_inherited; /* It has inherited its shards (placement.h). */
     bool is_moving;
+    bool has_huge_value; /* It has got a value that a node should not hold whole (flushes.c). */
     bool is_flushed;     /* Its writes have gone ahead of the commit (flushes.h). */
     bool stays_in_place; /* A COPY has found that it can't move this table (write/copying.c). */
     struct Undo *undo;
@@ -144,6 +146,9 @@ bool buffer_can_load(const Space *space);
 
 /* Moves a space's writes to the store, and frees its items. */
 void buffer_load(Space *space);
+
+/* Moves ascending pairs to the store, past the buffer. No command may need older versions of their keys. */
+void buffer_load_pairs(Space *space, const Pair *pairs, int count);
 
 /* Whether a space can be loaded, and has enough writes for it. */
 bool buffer_should_load(const Space *space);

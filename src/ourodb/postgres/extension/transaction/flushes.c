@@ -4,7 +4,7 @@
 
 #include "../base/cache.h"
 #include "../base/release.h"
-#include "../format/rows.h"
+#include "../format/chunks.h"
 
 #include "miscadmin.h"
 #include "utils/guc.h"
@@ -65,8 +65,8 @@ static void flush_space(Space *space) {
         int count = 0;
         for (Size bytes = 0; item && count < FLUSH_KEYS_MAX && bytes < FLUSH_BYTES; item = buffer_step(&gap, false)) {
             if (!item->write) continue;
-            writes[count++] = item_pair(item, item->write);
-            bytes += item->key.length + item->write->value.length;
+            writes[count] = item_pair(item, item->write);
+            bytes += chunk_weight(writes[count++]);
         }
         if (count > 0) gateway_flush(writes, count);
         scratch_end();
@@ -76,17 +76,21 @@ static void flush_space(Space *space) {
 
 void flushes_before_commit(void) {
     int64 count = 0;
-    Size bytes = 0;
+    Size bytes = 0, freed_bytes = 0;
+    bool has_huge_value = false;
     foreach_ptr(Space, space, buffer_spaces()) {
         if (!may_flush(space)) continue;
         count += space->write_count;
         bytes += space->written_bytes;
+        freed_bytes += space->freed_bytes;
+        has_huge_value |= space->has_huge_value;
     }
     /* Flush the writes if they are many. Also flush a moderate number if the transaction has already flushed its locks
      * to the nodes' disks: an ordinary commit would bring those keys back into the nodes' memory as intents, and many
-     * such commits at once would fill it.
+     * such commits at once would fill it. So would huge values, which the gateway and each replica would hold whole.
      */
-    if (!is_large(count, bytes) && !(count > BATCH_KEYS_MAX && gateway_has_flushed())) return;
+    if (!has_huge_value && !is_large(count, bytes + freed_bytes) && !(count > BATCH_KEYS_MAX && gateway_has_flushed()))
+        return;
     if (!cluster_can(CAN_FLUSH_INTENTS)) {
         gateway_check_commit_bytes(bytes);
         return;

@@ -50,7 +50,7 @@ static uint32 *bucket_of(LongId id) {
  */
 static uint32 find(LongId id) {
     for (uint32 end = kept.count, at = *bucket_of(id); kept.filed_count <= at && at < end;) {
-        if (is_same_id(recent_at(at)->id, id)) return at;
+        if (is_same_id(recent_at(at)->value.id, id)) return at;
         end = at;
         at = recent_at(at)->earlier;
     }
@@ -88,9 +88,8 @@ static void add(Relation table, LongValue value, Moment moment, Moment other) {
                 errhint("Use several transactions."));
     if (kept.count - kept.filed_count == kept.room) make_room();
     uint32 *bucket = bucket_of(value.id);
-    *recent_at(kept.count) = (Handle){
-        table->rd_id,    table->rd_locator.relNumber, value.id, value.column, value.bytes, *bucket, {moment, other},
-        kept.value_bytes};
+    *recent_at(kept.count) =
+        (Handle){table->rd_id, table->rd_locator.relNumber, value, *bucket, {moment, other}, kept.value_bytes};
     kept.value_bytes += value.bytes;
     *bucket = kept.count++;
 }

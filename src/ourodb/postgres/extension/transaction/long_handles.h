@@ -10,9 +10,7 @@
 typedef struct {
     Oid table;
     RelFileNumber space;
-    LongId id;
-    uint16 column;
-    int bytes;
+    LongValue value;
     uint32 earlier;    /* The position of the last handle before it whose id has the same hash. */
     Moment moments[2]; /* If another transaction has deleted the value, one of these still has it. */
     uint64 offset;     /* The bytes of the values of all earlier handles. */

@@ -76,7 +76,7 @@ static Bytes successor_with(Relation relation, SpaceDescriptor descriptor) {
     Bytes former = relation_space(relation);
     Bytes space = build_new_space(relation);
     descriptor_give_to_copy(relation, &descriptor);
-    if (descriptor.format == FORMAT_APART) long_values_move(relation, former);
+    if (!relation->rd_index) long_values_move(relation, former);
     return space;
 }
 

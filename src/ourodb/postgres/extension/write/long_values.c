@@ -8,6 +8,8 @@
 
 #include "long_values.h"
 
+#include "../base/release.h"
+#include "../format/chunks.h"
 #include "../format/keys.h"
 #include "../scan/cursor.h"
 #include "../transaction/buffer.h"
@@ -18,13 +20,17 @@
 #include "access/heaptoast.h"
 #include "access/toast_internals.h"
 #include "access/xact.h"
+#include "miscadmin.h"
 #include "utils/memutils.h"
 
 StaticAssertDecl(INLINE_BYTES_MAX <= TOAST_TUPLE_THRESHOLD, "a row that is short enough needs no compression either");
+StaticAssertDecl(MAIN_BYTES_MAX >= TOAST_TUPLE_TARGET_MAIN, "the feed must leave out no value that PostgreSQL sends");
+StaticAssertDecl(VALUE_CHUNK_BYTES % CHUNK_UNIT_BYTES == 0 && VALUE_CHUNK_BYTES / CHUNK_UNIT_BYTES <= PG_UINT8_MAX,
+                 "a LongValue can name the size of a chunk");
 
 typedef struct {
     char space[SPACE_BYTES];
-    LongId id;
+    LongValue value;
     SubTransactionId subtransaction;
 } GivenUp;
 
@@ -39,19 +45,58 @@ typedef struct {
 } Version;
 
 static List *given_up;
+static bool awaits_upgrade; /* So this transaction has heard. */
 
-static void give_up(Bytes space, LongId id) {
+/* Whether values may lie in chunks, and apart from their rows in any table. 0.5.0 would misread or lose these. */
+static bool has_chunks(void) {
+    static bool has_them;
+    if (has_them || awaits_upgrade) return has_them;
+    has_them = cluster_can(CAN_STORE_CHUNKS) && raise_to_format_4();
+    awaits_upgrade = !has_them;
+    return has_them;
+}
+
+static void give_up(Bytes space, LongValue apart) {
     MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
     GivenUp *value = is_spilling ? spill_allocate(sizeof *value) : palloc_object(GivenUp);
-    *value = (GivenUp){.id = id, .subtransaction = GetCurrentSubTransactionId()};
+    *value = (GivenUp){.value = apart, .subtransaction = GetCurrentSubTransactionId()};
     memcpy(value->space, space.data, SPACE_BYTES);
     given_up = lappend(given_up, value);
     MemoryContextSwitchTo(caller);
 }
 
-static void put(Relation table, LongId id, const struct varlena *value) {
-    transaction_put(key_of_long_value(relation_space(table), id),
-                    (Bytes){VARDATA_ANY(value), VARSIZE_ANY_EXHDR(value)});
+static Pair chunk_in(Bytes space, LongValue apart, const struct varlena *value, int number) {
+    return (Pair){chunk_key(space, apart, number),
+                  {VARDATA_ANY(value) + chunk_offset(apart, number), chunk_length(apart, number)}};
+}
+
+/* The buffer is emptied only between rows, and its file frees nothing. So if large values passed it, the copy of a table
+ * would need a temporary file of that table's size.
+ */
+static void load(Bytes space, LongValue apart, const struct varlena *value) {
+    enum { LOADED_CHUNKS_MAX = Max(1, (int)PIECE_BYTES / VALUE_CHUNK_BYTES) };
+    for (int next = 0; next < chunk_count(apart);) {
+        Pair chunks[LOADED_CHUNKS_MAX];
+        int count = 0;
+        while (count < LOADED_CHUNKS_MAX && next < chunk_count(apart))
+            chunks[count++] = chunk_in(space, apart, value, next++);
+        buffer_load_pairs(buffer_space(space), chunks, count);
+    }
+}
+
+static void put(Relation table, LongValue apart, const struct varlena *value) {
+    Assert(apart.bytes == VARSIZE_ANY_EXHDR(value));
+    Bytes space = relation_space(table);
+    if (apart.bytes > UNLOADED_VALUE_BYTES_MAX && buffer_can_load(buffer_space(space))) {
+        load(space, apart, value);
+        return;
+    }
+    for (int i = 0; i < chunk_count(apart); i++) {
+        CHECK_FOR_INTERRUPTS();
+        Pair chunk = chunk_in(space, apart, value, i);
+        transaction_put(chunk.key, chunk.value);
+    }
+    buffer_space(space)->has_huge_value |= apart.bytes > UNFLUSHED_VALUE_BYTES_MAX;
 }
 
 /* Takes a long value over from the former version. False if that has another value in this column. */
@@ -60,8 +105,8 @@ static bool inherit(Version *version, int column, struct varlena *value) {
     if (!row_pointer_number(value, &number)) return false;
     for (int i = 0; i < row_long_count(version->former); i++) {
         LongValue own = row_long_value(version->former, i);
-        if (own.column != column || !is_same_id(own.id, handle_at(number).id)) continue;
-        if (version->table != version->source) put(version->table, own.id, detoast_external_attr(value));
+        if (own.column != column || !is_same_id(own.id, handle_at(number).value.id)) continue;
+        if (version->table != version->source) put(version->table, own, detoast_external_attr(value));
         version->apart[version->count++] = own;
         return true;
     }
@@ -86,6 +131,15 @@ static struct varlena *pointer_to(struct varlena *value) {
     return pointer;
 }
 
+static struct varlena *store_apart(Version *version, int position, struct varlena *value) {
+    LongValue apart = {key_new_id(), position, .bytes = VARSIZE_ANY_EXHDR(value)};
+    if (apart.bytes > VALUE_CHUNK_BYTES && has_chunks()) apart.chunk_units = VALUE_CHUNK_BYTES / CHUNK_UNIT_BYTES;
+    put(version->table, apart, value);
+    version->apart[version->count++] = apart;
+    version->new_count++;
+    return pointer_to(value);
+}
+
 /* Returns what the tuple has of a value. */
 static struct varlena *place(Version *version, int position, struct varlena *value) {
     if (inherit(version, position, value)) return value;
@@ -93,38 +147,71 @@ static struct varlena *place(Version *version, int position, struct varlena *val
     value = compressed(VARATT_IS_EXTERNAL(value) ? detoast_external_attr(value) : value, column);
     bool may_leave = column->attstorage == TYPSTORAGE_EXTENDED || column->attstorage == TYPSTORAGE_EXTERNAL;
     int bytes = VARSIZE_ANY_EXHDR(value);
-    /* row_value refuses the largest. */
-    if (!may_leave || bytes <= INLINE_BYTES_MAX || bytes > VALUE_BYTES_MAX) return value;
-    if (!layout_of_table(version->table)->has_values_apart) return value;
-    LongId id = key_new_id();
-    put(version->table, id, value);
-    version->apart[version->count++] = (LongValue){id, position, .bytes = bytes};
-    version->new_count++;
-    return pointer_to(value);
+    if (!may_leave || bytes <= INLINE_BYTES_MAX) return value;
+    bool needs_chunks = bytes > VALUE_BYTES_MAX || !layout_of_table(version->table)->has_values_apart;
+    return needs_chunks && !has_chunks() ? value : store_apart(version, position, value);
+}
+
+/* Returns the position of the longest value with STORAGE MAIN that is inside the row, or -1 if those may all stay. */
+static int next_main_to_leave(TupleDesc columns, const Datum *values, const bool *nulls) {
+    int longest = -1;
+    Size total = 0;
+    for (int i = 0; i < columns->natts; i++) {
+        if (nulls[i] || TupleDescAttr(columns, i)->attstorage != TYPSTORAGE_MAIN) continue;
+        Pointer value = DatumGetPointer(values[i]);
+        if (VARATT_IS_EXTERNAL(value) || VARSIZE_ANY_EXHDR(value) <= INLINE_BYTES_MAX) continue;
+        total += VARSIZE_ANY(value);
+        if (longest < 0 || VARSIZE_ANY(value) > VARSIZE_ANY(DatumGetPointer(values[longest]))) longest = i;
+    }
+    return total > MAIN_BYTES_MAX ? longest : -1;
+}
+
+static HeapTuple with_pointers(Version *version, HeapTuple tuple) {
+    TupleDesc columns = RelationGetDescr(version->source);
+    Datum *values = palloc_array(Datum, columns->natts);
+    bool *nulls = palloc_array(bool, columns->natts);
+    version->apart = palloc_array(LongValue, columns->natts);
+    heap_deform_tuple(tuple, columns, values, nulls);
+    for (int i = 0; i < columns->natts; i++) {
+        if (nulls[i] || TupleDescCompactAttr(columns, i)->attlen != -1) continue;
+        values[i] = PointerGetDatum(place(version, i, (struct varlena *)DatumGetPointer(values[i])));
+    }
+    for (int i; (i = next_main_to_leave(columns, values, nulls)) >= 0 && has_chunks();)
+        values[i] = PointerGetDatum(store_apart(version, i, (struct varlena *)DatumGetPointer(values[i])));
+    return heap_form_tuple(columns, values, nulls);
+}
+
+/* One key takes the row. 0.5.0 counts the long values too, and would refuse every update of a row that is larger. */
+static void check_size(const Version *version, HeapTuple tuple) {
+    Size inside = tuple->t_len + (version->count > 0 ? version->count * sizeof(LongValue) + sizeof(uint16) : 0);
+    Size whole = tuple->t_len;
+    for (int i = 0; i < version->count; i++) whole = whole + version->apart[i].bytes - TOAST_POINTER_SIZE;
+    Size most = VALUE_BYTES_MAX - sizeof(RowHead);
+    if (whole > most && !has_chunks())
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("a row of %zu bytes is over OuroDB's limit of %d MiB", whole, VALUE_BYTES_MAX >> 20),
+                errhint("Values of up to 1 GB fit once `ouro upgrade` has finished."));
+    if (inside > most)
+        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+                errmsg("a row of %zu bytes is over OuroDB's limit of %d MiB", inside, VALUE_BYTES_MAX >> 20),
+                errdetail("Values with STORAGE PLAIN stay inside their row."),
+                errhint("Run ALTER TABLE ... ALTER COLUMN ... SET STORAGE DEFAULT."));
 }
 
 static Bytes value_of(Version *version, RowHead head, HeapTuple tuple, CommandId command) {
-    TupleDesc columns = RelationGetDescr(version->source);
     if (HeapTupleHasExternal(tuple) || tuple->t_len > INLINE_BYTES_MAX) {
-        Datum *values = palloc_array(Datum, columns->natts);
-        bool *nulls = palloc_array(bool, columns->natts);
-        version->apart = palloc_array(LongValue, columns->natts);
-        heap_deform_tuple(tuple, columns, values, nulls);
-        for (int i = 0; i < columns->natts; i++) {
-            if (nulls[i] || TupleDescCompactAttr(columns, i)->attlen != -1) continue;
-            values[i] = PointerGetDatum(place(version, i, (struct varlena *)DatumGetPointer(values[i])));
-        }
-        tuple = heap_form_tuple(columns, values, nulls);
+        tuple = with_pointers(version, tuple);
+        check_size(version, tuple);
     }
-    return row_value(head, tuple, columns, command, version->apart, version->count);
+    return row_value(head, tuple, RelationGetDescr(version->source), command, version->apart, version->count);
 }
 
 static void give_up_rest(const Version *version) {
     for (int i = 0; i < row_long_count(version->former); i++) {
-        LongId id = row_long_value(version->former, i).id;
+        LongValue own = row_long_value(version->former, i);
         bool is_kept = false;
-        for (int j = 0; j < version->count; j++) is_kept |= is_same_id(id, version->apart[j].id);
-        if (!is_kept) give_up(relation_space(version->table), id);
+        for (int j = 0; j < version->count; j++) is_kept |= is_same_id(own.id, version->apart[j].id);
+        if (!is_kept) give_up(relation_space(version->table), own);
     }
 }
 
@@ -158,18 +245,27 @@ void long_values_move(Relation table, Bytes former_space) {
     }
     cursor_close(cursor);
     foreach_ptr(GivenUp, value, given_up) {
-        if (memcmp(value->space, former_space.data, SPACE_BYTES) == 0) give_up(space, value->id);
+        if (memcmp(value->space, former_space.data, SPACE_BYTES) == 0) give_up(space, value->value);
     }
 }
 
+static void delete_chunk(Bytes space, LongValue value, int number) {
+    Bytes key = chunk_key(space, value, number);
+    BufferItem *item = buffer_find(key);
+    /* A chunk is written once, so the store doesn't have one that is in the buffer. */
+    if (item && item->write && item->write->value.data) {
+        buffer_forget(item);
+        return;
+    }
+    transaction_put(key, NO_BYTES);
+    buffer_space(key)->freed_bytes += chunk_length(value, number);
+}
+
 void long_values_before_commit(void) {
-    foreach_ptr(GivenUp, value, given_up) {
+    foreach_ptr(GivenUp, each, given_up) {
         scratch_begin();
-        Bytes key = key_of_long_value((Bytes){value->space, SPACE_BYTES}, value->id);
-        BufferItem *item = buffer_find(key);
-        /* A value is written once, so the store doesn't have one that is in the buffer. */
-        if (item && item->write && item->write->value.data) buffer_forget(item);
-        else transaction_put(key, NO_BYTES);
+        for (int i = 0; i < chunk_count(each->value); i++)
+            delete_chunk((Bytes){each->space, SPACE_BYTES}, each->value, i);
         scratch_end();
     }
     given_up = NIL;
@@ -182,4 +278,7 @@ void long_values_roll_back(SubTransactionId first) {
     }
 }
 
-void long_values_end(void) { given_up = NIL; }
+void long_values_end(void) {
+    given_up = NIL;
+    awaits_upgrade = false;
+}

@@ -404,11 +404,11 @@ def is_catalog_key(key: bytes) -> bool:
 
 
 def is_of_long_value(key: bytes) -> bool:
-    """Whether a key holds a long value, which is stored apart from the row that it belongs to (``format/keys.c``).
+    """Whether a key holds a long value or a chunk of one, apart from the row that it belongs to (``format/chunks.h``).
 
     Such a key adds to a table's bytes, but not to its count of rows.
     """
-    return len(key) == SPACE_BYTES + 15 and key[SPACE_BYTES] == 0
+    return len(key) - SPACE_BYTES in (15, 19) and key[SPACE_BYTES] == 0
 
 
 def encode_request(

@@ -25,6 +25,7 @@ from ourodb.base.ports import Store, Write
 from ourodb.replication.ranges.replica.packing import packed, unpacked
 from ourodb.storage.engine.families import LOG
 from ourodb.storage.engine.reserve import apply_with_reserve
+from ourodb.storage.records.key_values import is_of_chunk
 from ourodb.storage.records.pieces import cut_piece, decode_cells, encode_piece, position_of, positions_in
 
 LAST: Final = b"\xff"
@@ -53,7 +54,8 @@ class Block:
         self.size: int = size
         self.has_value: bool = has_value
         self._piece_at: int = _HEAD_BYTES + first_bytes + last_bytes
-        self.first = position_of(data[_HEAD_BYTES : _HEAD_BYTES + first_bytes])
+        self.first_key = data[_HEAD_BYTES : _HEAD_BYTES + first_bytes]
+        self.first = position_of(self.first_key)
         self.last = position_of(data[_HEAD_BYTES + first_bytes : self._piece_at])
         self._piece = b""
         self._sought, self._offset, self._found = b"", 0, self.first
@@ -254,7 +256,9 @@ class Layer:
             if parts and (size > limits.OPEN_PIECE_BYTES_MAX or count > count_max):
                 break
             parts.append(part)
-            if count >= count_max:
+            # The deletion of a chunk is small here, but each replica copies the chunk to the history. The backend has
+            # cut its blocks by that weight (``format/chunks.h``), so they must not be joined again.
+            if count >= count_max or is_of_chunk(part.first_key):
                 break
         return parts[::-1] if is_backward else parts
 
