@@ -69,11 +69,15 @@ def test_a_folder_of_a_process_that_is_gone_is_removed(
     abandoned = tmp_path / f"{PREFIX}{gone.pid}-12345-abcdefgh"
     reused = tmp_path / f"{PREFIX}{os.getpid()}-12345-abcdefgh"
     other = tmp_path / f"{PREFIX}not-ours"
-    for folder in (abandoned, reused, other):
+    of_this_container = tmp_path / ours.name.replace(str(os.getpid()), str(gone.pid), 1)
+    of_another = tmp_path / f"{PREFIX}{gone.pid}-12345-0-abcdefgh"
+    for folder in (abandoned, reused, other, of_this_container, of_another):
         folder.mkdir()
     new_folder()
     assert ours.exists()
     assert other.exists()
+    assert of_another.exists()
+    assert not of_this_container.exists()
     assert not abandoned.exists()
     assert not reused.exists()
 

@@ -72,14 +72,20 @@ def new_folder() -> Path:
     for folder in parent.glob(f"{PREFIX}*"):
         if _is_abandoned(folder):
             shutil.rmtree(folder, ignore_errors=True)
-    own = f"{PREFIX}{os.getpid()}-{started_at(os.getpid())}-"
+    own = f"{PREFIX}{os.getpid()}-{started_at(os.getpid())}-{_pid_namespace()}-"
     return Path(tempfile.mkdtemp(prefix=own, dir=parent))
+
+
+def _pid_namespace() -> str:
+    """Containers may share a temporary folder. One can't see another's processes, and must not take them for dead."""
+    return f"{Path('/proc/self/ns/pid').stat().st_ino & 0xFFFF:x}"
 
 
 def _is_abandoned(folder: Path) -> bool:
     pid, _, rest = folder.name.removeprefix(PREFIX).partition("-")
-    ticks = rest.partition("-")[0]
-    if not pid.isdigit() or not ticks.isdigit():
+    ticks, _, rest = rest.partition("-")
+    namespace, has_namespace, _ = rest.partition("-")
+    if not pid.isdigit() or not ticks.isdigit() or (has_namespace and namespace != _pid_namespace()):
         return False
     try:
         return folder.stat().st_uid == os.getuid() and started_at(int(pid)) != int(ticks)
