@@ -19,6 +19,8 @@ from ourodb.cli.core_count import count_for
 PROGRAMS = [
     *"ouro cat cp cqlsh curl date echo export grep ls mkdir mv openssl printf psql rm sed".split(),
     *"pg_dump pg_restore pgbench pgbouncer sleep wait".split(),
+    "make all",
+    "make install",
     "python app.py",
     "python pay.py",
     "pytest test_orders.py",
@@ -188,6 +190,9 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             values={"--quiet": "--quiet --user nobody"},
             after=(Shows("pg_isready -h 127.0.0.1 -p 6432 -U postgres", ["accepting"]),),
         ),
+    },
+    "docs/postgresql/extensions.md": {
+        "ouro up": Does(after=ALL_READY),
     },
     "docs/postgresql/retries.md": {
         "ouro up": Does(after=ALL_READY),

@@ -68,7 +68,7 @@ OPTIONS_OF_OTHERS = {
     "--parallel",
 }
 """Of Docker, of pg_dump, of the plugin for pytest, of ``ourodb.sim.scale`` and the tools in tests/postgres."""
-ONLY_SHOWN = ("toml", "yaml", "ini", "haproxy", "json", "java", "javascript", "c", "diff")
+ONLY_SHOWN = ("toml", "yaml", "ini", "haproxy", "json", "java", "javascript", "c", "make", "diff")
 """Languages of blocks that show a file or a fragment, which a reader doesn't type."""
 LINK = re.compile(r"\]\((?!https?:)([^)#]*)(?:#([^)]*))?\)")
 SOURCE = re.compile(r"(?<![\w/.-])(?:benchmarks|deploy|docs|requirements|tests)/[\w./-]*\w")
@@ -232,8 +232,10 @@ def test_options_that_are_named_alone_are_there() -> None:
 
 def test_targets_extras_and_files_are_there() -> None:
     targets = re.findall(r"^([\w-]+):", text_of("Makefile"), re.MULTILINE)
+    with_own_makefile = {one.page for page in pages() for one in commands(page) if one.file == "Makefile"}
+    ours = [(one, words) for one, words in runs("make") if one.page not in with_own_makefile]
     assert [
-        str(one) for one, words in runs("make") if any("=" not in word for word in set(words) - set(targets))
+        str(one) for one, words in ours if any("=" not in word for word in set(words) - set(targets))
     ] == []
     extras = tomllib.loads(text_of("pyproject.toml"))["project"]["optional-dependencies"]
     for command in everywhere():

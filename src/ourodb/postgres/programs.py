@@ -138,6 +138,7 @@ def fetch_programs(extensions: Sequence[str] = (), tell: Callable[[str], None] =
         if not PACKAGE_NAME.fullmatch(name):
             raise ConfigurationProblem(f"{name!r} isn't the name of a package, such as pgvector or postgis")
     prefix = fetch([PACKAGE], cache_folder() / "postgresql")
+    _complete_headers(prefix)
     for name in extensions:
         _add(name, prefix, tell)
     with _optional(USUAL_EXTENSION, tell):
@@ -145,6 +146,14 @@ def fetch_programs(extensions: Sequence[str] = (), tell: Callable[[str], None] =
     with _optional("the locales that this machine lacks", tell):
         _fetch_locales(cache_folder() / LOCALES, tell)
     return prefix / "bin"
+
+
+def _complete_headers(prefix: Path) -> None:
+    """The fetched headers include a file that glibc has merged into locale.h. Without it no user's extension compiles."""
+    header = prefix / "include/xlocale.h"
+    if not header.exists():
+        with _fetching("PostgreSQL's headers", prefix):
+            header.write_text("#include <locale.h>\n")
 
 
 def added_packages(prefix: Path) -> list[str]:
