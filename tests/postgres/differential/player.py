@@ -165,7 +165,7 @@ def player_at(url: str) -> Iterator[Player]:
         for (role,) in run(
             player.watcher, f"SELECT rolname FROM pg_roles WHERE rolname ^@ '{player.schema}'"
         ):
-            run(player.watcher, f"DROP ROLE {role}")
+            run(player.watcher, f"DROP OWNED BY {role}; DROP ROLE {role}")
 
 
 def play(url: str, script: str, data: str = "") -> list[Outcome]:

@@ -141,4 +141,36 @@ SEQUENCES = Subject(
         "INSERT INTO tickets (n) [VALUES (0)|VALUES (0), (1), (2)|SELECT generate_series(1, {n})] RETURNING id",
     ),
 )
-SUBJECTS = (COLUMNS, PARTITIONS, DEFINITIONS, PRIVILEGES, SEQUENCES)
+LARGE_OBJECTS = Subject(
+    setup=f"CREATE ROLE {STAFF}; CREATE ROLE {CLERK} IN ROLE {STAFF}; GRANT USAGE ON SCHEMA {SCHEMA} TO PUBLIC;\n"
+    "DO 'BEGIN PERFORM lo_unlink(oid) FROM pg_largeobject_metadata; END';\n"
+    "SELECT lo_from_bytea(n, repeat(n::text, 1500 * n)::bytea) FROM generate_series(1, 4) n;\n"
+    f"GRANT SELECT ON LARGE OBJECT 1, 2, 3 TO {STAFF};\n"
+    "CREATE VIEW pages AS SELECT loid, pageno, md5(data) FROM pg_largeobject; GRANT SELECT ON pages TO PUBLIC",
+    changes=(
+        f"ALTER LARGE OBJECT [1|2] OWNER TO [{CLERK}|{STAFF}|SESSION_USER]",
+        "COMMENT ON LARGE OBJECT [1|2] IS ['{n}'|NULL]",
+    ),
+    unlocked_changes=(
+        "SELECT lo_put({n}, [0|2047|4096|9000], repeat('{new}', [1|700|1500])::bytea)",
+        "SELECT lo_truncate(lo_open({n}, 131072), [0|2048|3000|12000])",
+        "SELECT lowrite(lo_open({n}, 131072), repeat('{new}', [1|1500])::bytea)",
+        "SELECT [lo_unlink({n})|lo_from_bytea({n}, '{new}')]",
+        f"GRANT [ALL|SELECT] ON LARGE OBJECT {{n}} TO [{CLERK}|{STAFF}|PUBLIC]",
+        f"REVOKE [ALL|SELECT] ON LARGE OBJECT {{n}} FROM {CLERK}, {STAFF}",
+        f"REASSIGN OWNED BY {CLERK} TO {STAFF}",
+    ),
+    uses=(
+        "SELECT md5(lo_get({n}[|, 2000, 3000]))",
+        "SELECT md5(loread(lo_open({n}, 262144), 5000))",
+        "SELECT * FROM pages WHERE [true|loid = {n}|loid > {n} AND pageno = 1]",
+        (
+            f"SELECT oid, replace(concat(lomowner::regrole, lomacl), '{SCHEMA}', ''),\n"
+            "obj_description(oid, 'pg_largeobject') FROM pg_largeobject_metadata"
+        ),
+        "SELECT has_largeobject_privilege({n}, '[SELECT|UPDATE]')",
+        "SELECT lo_unlink(lo_from_bytea(0, 'passing'))",
+    ),
+    role=CLERK,
+)
+SUBJECTS = (COLUMNS, PARTITIONS, DEFINITIONS, PRIVILEGES, SEQUENCES, LARGE_OBJECTS)

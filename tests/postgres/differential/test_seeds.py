@@ -66,7 +66,7 @@ def test_long_values_give_postgresqls_outcomes(servers, plain_url, seeds):
             assert not difference, f"seed {seed}: {difference}"
 
 
-@pytest.mark.parametrize(("generate", "seeds"), [(migration_of, [0, 2, 3, 4, 6]), (script_of, [109])])
+@pytest.mark.parametrize(("generate", "seeds"), [(migration_of, [0, 2, 3, 4, 5, 7]), (script_of, [109])])
 def test_sessions_on_different_servers_give_postgresqls_outcomes(servers, plain_url, generate, seeds):
     with balanced_url(servers.urls) as url:
         verdicts = {seed: Judge(url, plain_url).verdict(generate(seed)) for seed in seeds}

@@ -31,18 +31,16 @@ def test_a_rehearsal_names_refusals_and_leaves_nothing(moving, destination):
     names = "SELECT datname FROM pg_database UNION SELECT rolname FROM pg_roles ORDER BY 1"
     known = destination.psql(names)
     found = move.run("--follow", code=1)["rehearsal"]
-    assert [one.partition(":")[0] for one in found["refusals"]] == [
-        "large objects",
-        "view other",
-    ]
+    assert [one.partition(":")[0] for one in found["refusals"]] == ["view other"]
     assert any('"history" REPLICA IDENTITY FULL' in one for one in found["warnings"])
     assert found["replayed_per_s"] > 0
     assert found["estimate"]["total_s"] > found["estimate"]["copy_s"] > 0
     assert (destination.psql(names), move.leftovers()) == (known, [])
 
-    sql(move.source, "DELETE FROM files; SELECT lo_unlink(9)")
+    sql(move.source, "DELETE FROM files")
     assert move.run("--yes", "--accept-loss")["state"] == "copied"
     assert sql(move.target, "INSERT INTO items DEFAULT VALUES RETURNING id") == [(101,)]
+    assert sql(move.target, "SELECT length(lo_get(9))") == [(30000001,)]
     assert move.run("--yes", code=1)["state"] == "differs"
     move.run("--abandon")
     assert sql(move.target, "SELECT count(*) FROM items") == [(101,)]

@@ -3,13 +3,11 @@
 import re
 from contextlib import closing
 
-import psycopg2
 import pytest
 from tests.harness.postgres import Postgres
 from tests.postgres.moving.moves import sql
 
 from ourodb.connectors import addresses
-from ourodb.connectors.moving import obstacles
 from ourodb.connectors.postgresql.guard import Publication
 from ourodb.connectors.postgresql.session import Session
 from ourodb.testing.process import until
@@ -63,20 +61,6 @@ def test_the_rehearsal_names_libraries_that_would_fail_logins(moving):
     [warning] = [one for one in found["warnings"] if "preload" in one]
     assert "the library safeupdate," in warning
     assert warning.endswith(": guarded_api")
-
-
-def test_the_rehearsal_counts_large_objects_as_the_cluster_does(url, plain_url):
-    """Each side gets exactly the cluster's limit, in objects that end just within a new page, and then one more."""
-    fill = "SELECT count(lo_from_bytea(0, repeat('x', 2048 * 1022 + 1)::bytea)) FROM generate_series(1, 8)"
-    for _ in range(8):
-        sql(url, fill)
-        sql(plain_url, fill)
-    with closing(Session(addresses.parse(plain_url))) as source:
-        assert list(obstacles.oversized_objects(source)) == []
-        source.rows("SELECT lo_create(0)")
-        assert "65,537 pages" in next(obstacles.oversized_objects(source))
-    with pytest.raises(psycopg2.errors.ProgramLimitExceeded):
-        sql(url, "SELECT lo_create(0)")
 
 
 def test_autovacuum_gives_way_whatever_the_deadlock_timeout(postgres_programs):

@@ -56,7 +56,7 @@ def test_newer_indexes_and_constraints_hide_no_row(servers, then, all_serving):
         ("ALTER TABLE p1 ADD PRIMARY KEY (n)", "TABLE p", TOO_OLD),
         ("CREATE TABLE later AS SELECT 1", "TABLE later", TOO_OLD),
         ("DROP TABLE p1", "TABLE p", TOO_OLD),
-        ("SELECT lo_put(7, 0, 'new')", "SELECT lo_get(7)", TOO_OLD),
+        ("SELECT lo_put(7, 0, 'new')", "SELECT encode(lo_get(7), 'escape')", [("old",)]),
         ("SELECT", "SET transaction_read_only = off; DELETE FROM t", "25006"),
         ("SELECT", "SELECT FROM t; RESET ourodb.as_of; SELECT FROM t", "25001"),
     ],
@@ -172,12 +172,14 @@ def test_a_rescue_has_the_dump_of_its_moment(servers, then, rescue, all_serving,
 def test_a_rescue_of_some_tables_outlasts_their_database_and_owner(all_serving, servers, rescue, connect):
     all_serving.psql("CREATE ROLE gone", "CREATE DATABASE shop TEMPLATE template0 LOCALE 'C' ENCODING LATIN1")
     owned = 'CREATE TABLE "Öl, fein" (id serial); ALTER TABLE t OWNER TO gone; GRANT ALL ON p TO gone'
+    owned += "; ALTER LARGE OBJECT 7 OWNER TO gone"
     definer = """
         CREATE FUNCTION is_super() RETURNS bool SECURITY DEFINER
             RETURN (SELECT rolsuper FROM pg_roles WHERE rolname = current_user AND EXISTS (TABLE t));
         ALTER FUNCTION is_super OWNER TO gone; CREATE FOREIGN DATA WRAPPER w;
         ALTER ROLE gone SUPERUSER; ALTER FOREIGN DATA WRAPPER w OWNER TO gone; ALTER ROLE gone NOSUPERUSER;
-        CREATE ROLE gone_too; CREATE POLICY staff ON p TO gone, gone_too, pg_monitor USING (true)
+        CREATE ROLE gone_too; CREATE POLICY staff ON p TO gone, gone_too, pg_monitor USING (true);
+        GRANT SELECT ON LARGE OBJECT 7 TO gone_too
     """
     run(connect(all_serving.postgres_url("shop")), f"{SHOP}; {owned}; {definer}")
     run(servers.b, as_of_now(servers.a))
@@ -191,6 +193,8 @@ def test_a_rescue_of_some_tables_outlasts_their_database_and_owner(all_serving, 
     rights = "SELECT relowner::regrole::text, cardinality(relacl) FROM pg_class WHERE relname IN ('p', 't') ORDER BY 2"
     [(successor,)] = run(copy, "SELECT rolname FROM pg_roles WHERE rolname ~ '^dropped_' AND NOT rolcanlogin")
     assert run(copy, rights) == [("postgres", 1), (successor, None)]
+    objects = "SELECT lomowner::regrole::text, cardinality(lomacl), length(lo_get(oid)) FROM pg_largeobject_metadata"
+    assert run(copy, objects) == [(successor, 1, 3)]
     assert run(copy, "SELECT is_super()") == [(False,)]
     assert run(copy, "SELECT roles::text FROM pg_policies") == [("{pg_monitor}",)]
     assert servers.everywhere("SELECT rolname FROM pg_roles WHERE rolname ~ '^(gone|pg_dropped)'") == []

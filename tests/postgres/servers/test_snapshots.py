@@ -55,5 +55,9 @@ def test_another_server_shows_no_large_object_of_a_later_time(servers):
     [(name,)] = run(servers.b, f"{BEGIN}; SELECT pg_export_snapshot()")
     run(servers.c, f"{BEGIN}; SET TRANSACTION SNAPSHOT '{name}'")
     run(servers.a, "SELECT lo_put(77, 0, 'new')")
-    assert run(servers.c, read) == imported(servers.on(1), name, read) == [("old",)]
-    assert imported(servers.a, name, read) == "40001"
+    assert (
+        run(servers.c, read)
+        == imported(servers.on(1), name, read)
+        == imported(servers.a, name, read)
+        == [("old",)]
+    )

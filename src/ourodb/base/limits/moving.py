@@ -68,7 +68,13 @@ MOVE_IN_SAMPLE_ROWS_MAX: Final = 10
 
 MOVE_IN_LARGE_OBJECTS_BYTES_MAX: Final = 128 * MIB
 MOVE_IN_LARGE_OBJECT_BYTES_MAX: Final = 24 * MIB
-"""What the cluster takes in a database, and in one transaction."""
+"""What a cluster of 0.5.0 takes in a database, and in one transaction."""
+
+MOVE_IN_OBJECTS_MAX: Final = 1_000
+"""Large objects in one query or transaction. PostgreSQL may take a lock for each."""
+
+MOVE_IN_OBJECT_PIECE_BYTES: Final = 4 * MIB
+"""A larger object is hashed and copied in such pieces. A transaction ends once its objects have as much."""
 
 MOVE_IN_RETURN_STALL_S: Final = 60
 """A return gives up if the old database confirms no change for so long, or the cluster keeps failing."""

@@ -10,7 +10,8 @@ docs/internals/moving.md says what "Verified" and "Switched" rest on.
 | ``ledger``, ``progress`` | the stored facts, and which run may write; the state of each table |
 | ``tables`` | the source's tables, and what its log tells of each |
 | ``exclusions``, ``drops`` | tables that stay behind; tables that the source drops |
-| ``database``, ``schema``, ``objects`` | rights and settings; the dump; sequences, large objects, materialized views |
+| ``database``, ``schema``, ``objects`` | rights and settings; the dump; sequences and materialized views |
+| ``large_objects`` | compares and copies them in batches |
 | ``roles``, ``renaming``, ``logins`` | copying and comparing roles; another name for one; who can't log in |
 | ``transaction_ids`` | ids that go on rising, for outboxes |
 | ``obstacles``, ``large_rows``, ``blockers`` | what stops a move; rows that can't travel; whom it waits for |

@@ -12,6 +12,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Final
 
+from ourodb.base import limits
 from ourodb.connectors.moving.ends import Ends
 from ourodb.connectors.moving.ledger import USER_SCHEMAS
 from ourodb.connectors.moving.renaming import rename
@@ -48,10 +49,13 @@ def drop(ends: Ends) -> None:
 def clear(target: Session) -> None:
     """Empty a database that the operator has created. The ledger goes last."""
     for (statement,) in target.rows(
-        f"""SELECT format('DROP SCHEMA IF EXISTS %I CASCADE', nspname) FROM pg_namespace n WHERE {USER_SCHEMAS}
-        UNION ALL SELECT format('SELECT lo_unlink(%s)', oid) FROM pg_largeobject_metadata"""
+        f"SELECT format('DROP SCHEMA IF EXISTS %I CASCADE', nspname) FROM pg_namespace n WHERE {USER_SCHEMAS}"
     ):
         target.rows(statement)
+    while target.rows(
+        f"SELECT lo_unlink(oid) FROM pg_largeobject_metadata LIMIT {limits.MOVE_IN_OBJECTS_MAX}"
+    ):
+        pass
     target.rows(
         """CREATE SCHEMA public AUTHORIZATION pg_database_owner; GRANT USAGE ON SCHEMA public TO PUBLIC;
         COMMENT ON SCHEMA public IS 'standard public schema'; DROP SCHEMA ouro_import CASCADE"""

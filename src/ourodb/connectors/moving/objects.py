@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from ourodb.base import limits
-from ourodb.connectors.moving.database import grants
+from ourodb.connectors.moving import large_objects
 from ourodb.connectors.moving.exclusions import EXCLUDED
+from ourodb.connectors.moving.large_objects import Commit
 from ourodb.connectors.moving.ledger import USER_SCHEMAS
-from ourodb.connectors.moving.renaming import rename
 from ourodb.connectors.moving.schema import Entry
 from ourodb.connectors.moving.settings import LocalSettings
 from ourodb.connectors.postgresql.session import Locked, Session
 from ourodb.cql.types.base import quote_string
-
-Commit = Callable[[], AbstractContextManager[None]]
 
 _VIEW: Final = re.compile(r'CREATE MATERIALIZED VIEW ((?:"[^"]*"|[^\s"])+)')
 
@@ -25,14 +22,18 @@ _VIEW: Final = re.compile(r'CREATE MATERIALIZED VIEW ((?:"[^"]*"|[^\s"])+)')
 class Objects(NamedTuple):
     """Attributes:
     sequences: by name, the last value and whether it was handed out.
-    large: by OID, a hash of the bytes, and the statements that give owner, rights and comment.
+    large: the checksum of all large objects.
     """
 
     sequences: dict[str, list[Any]]
-    large: dict[int, list[str]]
+    large: str
 
 
 def read(session: Session) -> Objects:
+    return Objects(_read_sequences(session), large_objects.checksum(session))
+
+
+def _read_sequences(session: Session) -> dict[str, list[Any]]:
     queries = [
         f"SELECT {quote_string(name)}, last_value, is_called FROM {name}"
         for (name,) in session.rows(
@@ -45,15 +46,7 @@ def read(session: Session) -> Objects:
     sequences = [
         row for at in range(0, len(queries), step) for row in _read_all(session, queries[at : at + step])
     ]
-    large = session.rows(
-        f"""SELECT oid, md5(lo_get(oid)), format('ALTER %s OWNER TO %s; COMMENT ON %1$s IS %3$L; %4$s',
-            thing, lomowner::regrole, obj_description(oid, 'pg_largeobject'), {grants("lomacl", "thing")})
-        FROM pg_largeobject_metadata, concat('LARGE OBJECT ', oid) AS thing"""
-    )
-    return Objects(
-        {name: state for name, *state in sequences},
-        {oid: state for oid, *state in large},
-    )
+    return {name: state for name, *state in sequences}
 
 
 def _read_all(session: Session, queries: Sequence[str]) -> list[tuple[Any, ...]]:
@@ -72,27 +65,16 @@ def copy(source: Session, target: Session, commit: Commit, renamed: Mapping[str,
     Args:
         renamed: the target's names for roles of the source.
     """
-    wanted, present = read(source), read(target)
-    for oid in sorted(present.large.keys() - wanted.large.keys()):
-        with commit():
-            target.rows(f"SELECT lo_unlink({oid})")
-    for oid, (checksum, rights) in wanted.large.items():
-        state = [checksum, rename(rights, renamed)]
-        if present.large.get(oid) != state:
-            own = f"FROM pg_largeobject_metadata WHERE oid = {oid}"
-            data = source.value(f"SELECT encode(lo_get(oid), 'hex') {own}") or ""
-            with commit():
-                target.rows(
-                    rf"SELECT lo_unlink(oid) {own}; SELECT lo_from_bytea({oid}, '\x{data}'); {state[1]}"
-                )
+    large = large_objects.copy(source, target, commit, renamed)
+    wanted, present = _read_sequences(source), _read_sequences(target)
     if settings := [
         f"SELECT setval({quote_string(name)}, {state[0]}, {state[1]})"
-        for name, state in wanted.sequences.items()
-        if present.sequences.get(name, state) != state
+        for name, state in wanted.items()
+        if present.get(name, state) != state
     ]:
         with commit():
             target.rows("; ".join(settings))
-    return wanted
+    return Objects(wanted, large)
 
 
 class View(NamedTuple):

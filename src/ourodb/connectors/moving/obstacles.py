@@ -65,14 +65,24 @@ def unreadable(source: Session, tables: Sequence[Table]) -> Iterator[str]:
         )
 
 
-def oversized_objects(source: Session) -> Iterator[str]:
-    """The cluster counts each object's pages in full, and one more for the object itself (``large_objects.c``)."""
+def _limits_objects(cluster: Session) -> bool:
+    """Whether the cluster would put a new large object into its catalog, as it does before the upgrade from 0.5.0."""
+    cluster.rows("BEGIN; SELECT lo_create(0)")
+    inserted = cluster.value("SELECT pg_stat_get_xact_tuples_inserted('pg_largeobject_metadata'::regclass)")
+    cluster.rows("ROLLBACK")
+    return bool(inserted)
+
+
+def oversized_objects(source: Session, cluster: Session) -> Iterator[str]:
+    """A catalog counts each object's pages in full, and one more for the object itself (``in_catalog.c``)."""
+    if not source.rows("SELECT FROM pg_largeobject_metadata LIMIT 1") or not _limits_objects(cluster):
+        return
     [(pages, largest)] = source.rows(
         f"""SELECT coalesce(sum(1 + (size + {_PAGE_BYTES - 1}) / {_PAGE_BYTES}), 0), coalesce(max(size), 0)
         FROM pg_largeobject_metadata,
             lo_open(oid, x'40000'::int) AS file, lo_lseek64(file, 0, 2) AS size, lo_close(file + 0 * sign(size)::int)"""
     )
-    advice = "delete some, or move them into bytea columns"
+    advice = "finish the cluster's upgrade from OuroDB 0.5.0, which ends that limit"
     if pages > (most := limits.MOVE_IN_LARGE_OBJECTS_BYTES_MAX // _PAGE_BYTES):
         yield (
             f"large objects: they take {pages:,} pages of 2 kB, and the cluster has room for {most:,}; {advice}"

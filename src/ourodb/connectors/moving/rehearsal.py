@@ -143,7 +143,7 @@ def rehearse(ends: Ends, display: Display, *, is_prepared: bool) -> Rehearsal:
     if found.obstacles:
         found.warnings.append("The schema and the rows are tried only once all of the source can be read")
         return found
-    found.add_obstacles(obstacles.oversized_objects(ends.source))
+    found.add_obstacles(obstacles.oversized_objects(ends.source, ends.server))
     with _cleaned_scratch(ends) as scratch:
         try:
             database.create(scratch, ends.target if is_prepared else None)

@@ -20,7 +20,7 @@ from typing import IO, Literal
 from ourodb.base import limits
 from ourodb.connectors.importing.job import Compared
 from ourodb.connectors.moving.batch import TOO_LARGE, Batch, Row, parse_line
-from ourodb.connectors.moving.objects import Commit
+from ourodb.connectors.moving.large_objects import Commit
 from ourodb.connectors.moving.tables import Table
 from ourodb.connectors.postgresql.session import Session, StatementFailed
 from ourodb.connectors.problems import ImportProblem

@@ -12,6 +12,8 @@
 #include "../base/release.h"
 #include "../catalog/collations.h"
 #include "../format/keys.h"
+#include "../large_objects/object_scans.h"
+#include "../large_objects/object_tuples.h"
 #include "../scan/cell_search.h"
 #include "../scan/entry_checks.h"
 #include "../scan/lapses.h"
@@ -96,6 +98,8 @@ static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) 
 
 static bool insert(Relation index, Datum *values, bool *nulls, ItemPointer ctid, Relation table, IndexUniqueCheck check,
                    bool is_unchanged, IndexInfo *info) {
+    /* object_changes.c has stored the row under this key, and seen that it is unique. */
+    if (object_ctid_is_stored(table, ctid)) return true;
     if (!table_is_stored(table)) {
         /* A relation's new storage number is drawn without a search, and its row then gets new entries. */
         if (RelationGetRelid(table) == RelationRelationId) oids_note_drawn();
@@ -129,7 +133,8 @@ static bool can_return(Relation index, int column) {
 }
 
 static IndexScanDesc begin_scan(Relation index, int key_count, int order_count) {
-    if (!index_is_stored(index)) return original(index)->ambeginscan(index, key_count, order_count);
+    if (!index_is_stored(index))
+        return object_search_begin(original(index)->ambeginscan(index, key_count, order_count));
     IndexScanDesc scan = RelationGetIndexScan(index, key_count, order_count);
     /* PostgreSQL names the table only after this call. */
     Cursor *cursor = cursor_open(NULL);
@@ -147,6 +152,7 @@ static void rescan(IndexScanDesc scan, ScanKey keys, int key_count, ScanKey orde
     if (!reads_store(scan)) {
         /* With this snapshot PostgreSQL asks whether a new OID is in use, for an object or for a long value. */
         if (scan->xs_snapshot == SnapshotAny) oids_note_drawn();
+        object_search_reset(scan);
         original(scan->indexRelation)->amrescan(scan, keys, key_count, orders, order_count);
         return;
     }
@@ -275,7 +281,10 @@ static bool step_to_row(IndexScanDesc scan, ScanDirection direction) {
 }
 
 static bool next_entry(IndexScanDesc scan, ScanDirection direction) {
-    if (!reads_store(scan)) return original(scan->indexRelation)->amgettuple(scan, direction);
+    if (!reads_store(scan)) {
+        if (object_search_is_stored(scan)) return object_search_step(scan, direction);
+        return original(scan->indexRelation)->amgettuple(scan, direction);
+    }
     /* The planner asks so for the ends of an index, and does without them. */
     if (scan->xs_snapshot->snapshot_type == SNAPSHOT_NON_VACUUMABLE) return false;
     Cursor *cursor = scan->opaque;
@@ -307,6 +316,7 @@ static int64 fill_bitmap(IndexScanDesc scan, TIDBitmap *bitmap) {
 }
 
 static void end_scan(IndexScanDesc scan) {
+    object_search_reset(scan);
     if (reads_store(scan)) cursor_close(scan->opaque);
     else original(scan->indexRelation)->amendscan(scan);
 }

@@ -9,6 +9,7 @@
 #include "../base/builtins.h"
 #include "../base/relations.h"
 #include "../format/layouts.h"
+#include "../large_objects/object_keys.h"
 #include "../transaction/buffer.h"
 
 #include "access/genam.h"
@@ -18,6 +19,7 @@
 #include "catalog/pg_tablespace.h"
 #include "commands/dbcommands.h"
 #include "commands/tablespace.h"
+#include "miscadmin.h"
 #include "storage/lmgr.h"
 #include "utils/builtins.h"
 #include "utils/fmgroids.h"
@@ -36,6 +38,8 @@ static int64 bytes_of_space(Bytes prefix) {
 /* Monitors divide by an index's size, so even one without entries has a page, as in PostgreSQL. */
 static int64 bytes_of_relation(Relation relation) {
     if (table_is_stored(relation)) return bytes_of_space(relation_space(relation));
+    if (is_large_object_catalog(RelationGetRelid(relation)))
+        return bytes_of_space(space_of(MyDatabaseId, RelationGetRelid(relation)));
     if (relation->rd_rel->relkind != RELKIND_INDEX || !index_is_stored(relation)) return 0;
     int64 bytes = bytes_of_space(relation_space(relation));
     return Max(bytes, BLCKSZ);

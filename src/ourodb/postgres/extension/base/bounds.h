@@ -157,6 +157,13 @@ enum {
     REPAIR_ENTRIES_MAX = BOUND(32, 2),        /* Entries in one commit that repairs an index. */
 };
 
+/* Large objects. */
+enum {
+    FIRST_OBJECT_PAGES = BOUND(16, 2),        /* Pages in a scan's first request. pg_dump reads eight at a time. */
+    LOCKED_PAGES_MAX = BOUND(256, 2),         /* Pages in one request for locks, whose answer has their bytes. */
+    DELETED_OBJECT_ROWS_MAX = BOUND(5000, 7), /* Catalog rows that one commit of the migration deletes. */
+};
+
 /* The feed. */
 enum {
     FEED_PIECE_BYTES = BOUND(256 << 10, 300), /* A longer list lies apart from its record. */

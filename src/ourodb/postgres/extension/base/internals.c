@@ -14,7 +14,7 @@
  *
  *   borrowed field of a snapshot   holds (transaction.c)
  *   snapXactCompletionCount        the moment of a copied snapshot               check_snapshots
- *   speculativeToken               the mark of the "latest" snapshots            check_snapshots
+ *   speculativeToken               the mark of "latest" and catalog snapshots    check_snapshots
  *
  *   file            what else it does                                            checked by
  *   descriptors.c   keeps a note in the file of a visibility map                 check_short_file
@@ -32,6 +32,8 @@
  *   lock_hook.c     replaces a function of the backend's table of locks          local_locks.c, at the start
  *   catalog_hooks.c replaces its hash function, and those of catalog caches      itself, at the start
  *   row_marks.c     wraps the heap's functions that change and lock a row        only the tests
+ *   object_scans.c  wraps those that read, and keeps a pointer in their scan    only the tests
+ *   object_changes.c  wraps those that change and lock a row                    only the tests
  *   xmins.c         replaces how slots and PL/pgSQL read system columns          only the tests
  *   sequences.c     keeps a reservation in the middle of a sequence's page       itself, at each use of the page
  *
@@ -79,6 +81,8 @@
  *   session_views.c        the functions about sessions read a private copy, whose entries can be exchanged
  *   outside_calls.c        every wait for a latch or a socket calls epoll_wait
  *   library_imports.c      needs_fmgr_hook runs before a function in C is first called
+ *   object_scans.c         large objects are read through the methods; a search is followed by the fetch of its row
+ *   object_rights.c        a GRANT on all objects in no schema is checked, and changes nothing
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation
  */
@@ -209,7 +213,16 @@ static const struct {
     BUILTIN(F_RI_FKEY_SETDEFAULT_UPD, RI_FKey_setdefault_upd),
     /* rechecks.c: one request serves many rows. */
     BUILTIN(F_UNIQUE_KEY_RECHECK, unique_key_recheck),
-    /* large_objects.c: large objects follow the moment. */
+    /* object_functions.c: large objects lie in the store. */
+    BUILTIN(F_LO_CLOSE, be_lo_close),
+    BUILTIN(F_LOWRITE, be_lowrite),
+    BUILTIN(F_LO_TRUNCATE, be_lo_truncate),
+    BUILTIN(F_LO_TRUNCATE64, be_lo_truncate64),
+    BUILTIN(F_LO_CREAT, be_lo_creat),
+    BUILTIN(F_LO_CREATE, be_lo_create),
+    BUILTIN(F_LO_FROM_BYTEA, be_lo_from_bytea),
+    BUILTIN(F_LO_IMPORT_TEXT, be_lo_import),
+    BUILTIN(F_LO_IMPORT_TEXT_OID, be_lo_import_with_oid),
     BUILTIN(F_LO_OPEN, be_lo_open),
     BUILTIN(F_LO_GET_OID, be_lo_get),
     BUILTIN(F_LO_GET_OID_INT8_INT4, be_lo_get_fragment),

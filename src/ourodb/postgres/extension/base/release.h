@@ -22,6 +22,7 @@ typedef enum {
     CAN_LOCK_FIRST_FREE_BATCHES = RELEASE_7,
     CAN_SHARE_COMMIT_TIMESTAMPS = RELEASE_7,
     CAN_STORE_CHUNKS = RELEASE_7,
+    CAN_STORE_LARGE_OBJECTS = RELEASE_7,
 } Ability;
 
 /* Whether all nodes have an ability. Each call asks the node. */

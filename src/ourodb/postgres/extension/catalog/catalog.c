@@ -12,6 +12,7 @@
 #include "../base/errors.h"
 #include "../base/servers.h"
 #include "../format/catalog_keys.h"
+#include "../large_objects/migration.h"
 #include "../transaction/catalog_log.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/oids.h"
@@ -20,7 +21,6 @@
 #include "catalog_changes.h"
 #include "catalog_chunks.h"
 #include "collations.h"
-#include "large_objects.h"
 #include "sequences.h"
 #include "temporary.h"
 
@@ -152,7 +152,7 @@ static void drop_spaces(void) {
 }
 
 static void publish_catalogs(List *catalogs) {
-    large_objects_prepare_commit(catalogs);
+    migration_prepare_commit(catalogs);
     /* Toasted values need a snapshot. */
     PushActiveSnapshot(GetTransactionSnapshot());
     HTAB *answers = temporary_answers();

@@ -36,13 +36,6 @@ List *changed_catalogs(void) {
     return catalogs;
 }
 
-int64 gained_rows(Oid catalog) {
-    for (PgStat_TableXactStatus *counts = pgstat_get_xact_stack_level(1)->first; counts; counts = counts->next) {
-        if (counts->parent->id == catalog) return counts->tuples_inserted - counts->tuples_deleted;
-    }
-    return 0;
-}
-
 static bool is_removed_here(HeapTupleHeader row) {
     if (row->t_infomask & HEAP_XMAX_INVALID || HEAP_XMAX_IS_LOCKED_ONLY(row->t_infomask)) return false;
     return TransactionIdIsCurrentTransactionId(HeapTupleHeaderGetUpdateXid(row));

@@ -16,9 +16,6 @@ typedef struct {
 /* The OIDs of the catalogs in which the transaction has inserted, updated or deleted. */
 List *changed_catalogs(void);
 
-/* The transaction's inserts less its deletions. */
-int64 gained_rows(Oid catalog);
-
 CatalogChanges changed_rows(Relation catalog);
 
 /* The OIDs of the users' relations whose row of pg_class the transaction may have changed, also in place. */

@@ -39,7 +39,7 @@ void imported_snapshot_check_query(QueryDesc *query) {
     if (checked.transaction != MyProc->vxid.lxid) checked.catalogs = NIL;
     checked.transaction = MyProc->vxid.lxid;
     foreach_oid(oid, query->plannedstmt->relationOids) {
-        /* large_objects.c has a cheaper check. */
+        /* in_catalog.c has a cheaper check. */
         if (!IsCatalogRelationOid(oid) || oid == LargeObjectRelationId || list_member_oid(checked.catalogs, oid))
             continue;
         if (has_changed(oid, *view_of(query->snapshot).moment, imported)) snapshot_report_change(get_rel_name(oid));

@@ -14,6 +14,8 @@
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "../format/catalog_keys.h"
+#include "../large_objects/migration.h"
+#include "../large_objects/object_rights.h"
 #include "../transaction/as_of.h"
 #include "../transaction/transaction.h"
 #include "adoption.h"
@@ -32,6 +34,7 @@
 #include "catalog/pg_event_trigger.h"
 #include "catalog/pg_foreign_data_wrapper.h"
 #include "catalog/pg_inherits.h"
+#include "catalog/pg_largeobject.h"
 #include "catalog/pg_publication.h"
 #include "catalog/pg_shdepend.h"
 #include "commands/dbcommands.h"
@@ -142,6 +145,7 @@ static void copy_database(const Rescue *rescue) {
     Bytes names = take_file(rescue, "tables");
     List *tables = tables_named(pg_any_to_server(names.data, names.length, PG_UTF8));
     foreach_ptr(Pair, pair, pairs) {
+        template_copy_objects(rescue->source, MyDatabaseId, *pair, rescue->moment);
         Form_pg_class relation = template_relation_in(*pair);
         if (!relation) continue;
         Oid table = relation->relkind == RELKIND_INDEX ? IndexGetRelation(relation->oid, false) : relation->oid;
@@ -171,13 +175,16 @@ static bool give_to_caller(Form_pg_shdepend owned, const Rescue *rescue) {
     return true;
 }
 
-static void replace_owners(List *orphans, const Rescue *rescue) {
-    List *owners = NIL;
+static void replace_owners(List *orphans, List *owners, const Rescue *rescue) {
     foreach_ptr(FormData_pg_shdepend, orphan, orphans) {
         if (!give_to_caller(orphan, rescue)) owners = list_append_unique_oid(owners, orphan->refobjid);
     }
     CommandCounterIncrement();
-    foreach_oid(owner, owners) shdepReassignOwned(list_make1_oid(owner), successor_of(owner, rescue));
+    foreach_oid(owner, owners) {
+        Oid successor = successor_of(owner, rescue);
+        shdepReassignOwned(list_make1_oid(owner), successor);
+        object_rights_reassign(owner, successor);
+    }
 }
 
 /* When PostgreSQL takes one role out of a policy, it requires the others to exist. So their rows return meanwhile. */
@@ -193,30 +200,44 @@ static void drop_rights(List *dropped, const Rescue *rescue) {
     }
     CommandCounterIncrement();
     shdepDropOwned(dropped, DROP_RESTRICT);
+    foreach_oid(role, dropped) object_rights_drop(role);
     foreach_ptr(HeapTupleData, row, rows) CatalogTupleDelete(roles, &row->t_self);
     table_close(roles, NoLock);
     CommandCounterIncrement();
+}
+
+/* Keeps a role from being dropped. False: it has been. */
+static bool lock_role(Oid role) {
+    LockSharedObject(AuthIdRelationId, role, 0, AccessShareLock);
+    return SearchSysCacheExists1(AUTHOID, role);
 }
 
 /* The objects of the roles that were dropped since get new owners, and the rights of these roles go. */
 static void copy_dependencies(const Rescue *rescue) {
     Relation catalog = table_open(SharedDependRelationId, RowExclusiveLock);
     List *dropped = NIL, *orphans = NIL;
+    bool has_stored_objects = objects_are_stored_for(GetActiveSnapshot());
     foreach_ptr(
         HeapTupleData, row,
         catalog_stored_rows(catalog_key_of(InvalidOid, SharedDependRelationId, rescue->source), rescue->moment)) {
         Form_pg_shdepend dependency = (Form_pg_shdepend)GETSTRUCT(row);
+        /* The migration of large objects may have left such rows for later. */
+        if (dependency->classid == LargeObjectRelationId && has_stored_objects) continue;
         dependency->dbid = MyDatabaseId;
         CatalogTupleInsert(catalog, row);
-        if (dependency->refclassid != AuthIdRelationId) continue;
-        LockSharedObject(AuthIdRelationId, dependency->refobjid, 0, AccessShareLock);
-        if (SearchSysCacheExists1(AUTHOID, dependency->refobjid)) continue;
+        if (dependency->refclassid != AuthIdRelationId || lock_role(dependency->refobjid)) continue;
         dropped = list_append_unique_oid(dropped, dependency->refobjid);
         if (dependency->deptype == SHARED_DEPENDENCY_OWNER) orphans = lappend(orphans, dependency);
     }
     table_close(catalog, NoLock);
+    List *owners = NIL;
+    foreach_oid(role, object_rights_roles()) {
+        if (lock_role(role)) continue;
+        dropped = list_append_unique_oid(dropped, role);
+        if (object_rights_is_owner(role)) owners = lappend_oid(owners, role);
+    }
     CommandCounterIncrement();
-    replace_owners(orphans, rescue);
+    replace_owners(orphans, owners, rescue);
     drop_rights(dropped, rescue);
 }
 

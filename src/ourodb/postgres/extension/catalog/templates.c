@@ -1,7 +1,7 @@
 /* Copies a template's keys to a new database.
  *
  * Only the first four bytes of a key name its database, and no value does. So a copy has the same storage numbers and
- * the same bytes. The catalog's space brings sequences, large objects and the formats of indexes along.
+ * the same bytes. The catalog's space brings sequences and the formats of indexes along.
  *
  * All spaces of the copy are new ones, which the commit makes live. So their size has no limit, and the gateway drops
  * what a failed copy has loaded. Nothing changes the template meanwhile, so the reads need no history.
@@ -10,6 +10,8 @@
 #include "templates.h"
 
 #include "../format/catalog_keys.h"
+#include "../large_objects/migration.h"
+#include "../large_objects/object_keys.h"
 #include "../transaction/buffer.h"
 #include "../write/builds.h"
 #include "sequences.h"
@@ -43,6 +45,7 @@ void template_copy_space(Oid template, Oid database, RelFileNumber number, Momen
             build_put(bytes_join(target, bytes_from(pairs[i].key, SPACE_BYTES)), pairs[i].value);
             Form_pg_class named = number == 0 ? template_relation_in(pairs[i]) : NULL;
             if (named) template_copy_space(template, database, named->relfilenode, moment);
+            if (number == 0) template_copy_objects(template, database, pairs[i], moment);
         }
         span.first = bytes_copy(caller, span.first);
         MemoryContextSwitchTo(caller);
@@ -50,6 +53,11 @@ void template_copy_space(Oid template, Oid database, RelFileNumber number, Momen
     MemoryContextDelete(memory);
     Space *space = buffer_space(target);
     if (space->written_bytes >= CROWDED_LOAD_BYTES || buffer_written_bytes() > CROWDED_BYTES) buffer_load(space);
+}
+
+void template_copy_objects(Oid template, Oid database, Pair pair, Moment moment) {
+    for (size_t i = 0; migration_is_marker(pair.key) && i < lengthof(LARGE_OBJECT_SPACES); i++)
+        template_copy_space(template, database, LARGE_OBJECT_SPACES[i], moment);
 }
 
 void template_copy(Oid template, Oid database) { template_copy_space(template, database, 0, MOMENT_NEWEST); }

@@ -18,3 +18,6 @@ bool template_is_untouched(Oid template);
 /* The table or index that a pair of the catalog describes, or NULL. */
 Form_pg_class template_relation_in(Pair pair);
 void template_copy_space(Oid template, Oid database, RelFileNumber number, Moment moment);
+
+/* Copies the spaces of large objects, if this pair of the catalog says that the template has them. */
+void template_copy_objects(Oid template, Oid database, Pair pair, Moment moment);

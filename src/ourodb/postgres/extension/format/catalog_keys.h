@@ -4,7 +4,8 @@
  *
  *   'b' | storage number            the descriptor of a space (descriptors.h)
  *   'e' | relation                  the planner's estimates in pg_class, which PostgreSQL changes in place
- *   'l' | 0                         the Signature of large_objects.c
+ *   'l' | 0                         the Signature of in_catalog.c, while the catalog has large objects
+ *   'l' | 1                         01, once the store has them (migration.c)
  *   'p' | index                     01 if the index is to be spread again whenever it is rebuilt
  *   'r' | catalog | primary key     the row as a heap tuple, with its toasted values inside; or ROW_DELETED
  *   's' | storage number            a sequence's last_value and is_called

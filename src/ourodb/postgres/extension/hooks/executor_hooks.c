@@ -11,8 +11,8 @@
 #include "../base/relations.h"
 #include "../catalog/counters.h"
 #include "../catalog/imported_snapshots.h"
-#include "../catalog/large_objects.h"
 #include "../catalog/sequences.h"
+#include "../large_objects/object_functions.h"
 #include "../servers/advisory_locks.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/catalog_version.h"
@@ -78,7 +78,7 @@ static void on_start(QueryDesc *query, int flags) {
     needs_moment |= IsolationUsesXactSnapshot();
     bool takes_moment = moment_methods->before_plan(view.moment, owns_moment, needs_moment);
     if (takes_moment || begins_transaction) catalog_version_limit_moment(&catalog, query->estate, view.moment);
-    large_objects_prepare_query(query);
+    object_functions_prepare_query(query);
     imported_snapshot_check_query(query);
     sequence_methods->prepare_query(query);
     catalog_version_expire();

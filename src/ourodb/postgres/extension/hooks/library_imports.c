@@ -8,6 +8,7 @@
 
 #include "../base/imports.h"
 #include "../catalog/sequences.h"
+#include "../large_objects/object_functions.h"
 
 #include "catalog/pg_proc.h"
 #include "utils/builtins.h"
@@ -24,7 +25,7 @@ typedef struct {
     pg_funcptr_t replacement;
 } Import;
 
-enum { IMPORTS_MAX = 8 };
+enum { IMPORTS_MAX = 16 };
 
 static Import imports[IMPORTS_MAX];
 static int import_count;
@@ -41,6 +42,7 @@ void library_imports_init(void) {
     library_imports_add("nextval_internal", (pg_funcptr_t)sequence_next);
     library_imports_add("setval_oid", (pg_funcptr_t)sequence_setval);
     library_imports_add("setval3_oid", (pg_funcptr_t)sequence_setval);
+    library_imports_add("be_lo_unlink", (pg_funcptr_t)object_unlink_function);
 }
 
 static Library *load(const char *name, HeapTuple function) {

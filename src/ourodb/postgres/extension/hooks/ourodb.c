@@ -28,7 +28,6 @@
 #include "../base/workers.h"
 #include "../catalog/catalog.h"
 #include "../catalog/databases.h"
-#include "../catalog/large_objects.h"
 #include "../catalog/libraries.h"
 #include "../catalog/locales.h"
 #include "../catalog/rescue.h"
@@ -39,6 +38,11 @@
 #include "../feed/trimmer.h"
 #include "../format/layouts.h"
 #include "../format/weights.h"
+#include "../large_objects/in_catalog.h"
+#include "../large_objects/migration.h"
+#include "../large_objects/object_changes.h"
+#include "../large_objects/object_functions.h"
+#include "../large_objects/object_scans.h"
 #include "../scan/centres.h"
 #include "../scan/cursor.h"
 #include "../scan/vector_effort.h"
@@ -155,6 +159,14 @@ static void follow_other_servers(void) {
     launcher_init();
 }
 
+static void store_large_objects(void) {
+    catalog_objects_init();
+    migration_init();
+    object_scans_init();
+    object_changes_init();
+    object_functions_init();
+}
+
 static void share_sessions(void) {
     status_worker_init();
     sessions_init();
@@ -221,7 +233,6 @@ void _PG_init(void) {
     refusals_init();
     databases_init();
     extensions_init();
-    large_objects_init();
     libraries_check();
     locales_init();
     sequences_init();
@@ -244,6 +255,8 @@ void _PG_init(void) {
     if (all_serve) share_transaction_ids();
     catalog_hooks_init();
     if (all_serve) follow_other_servers();
+    /* Its wrappers of the heap run before those of row_marks.c. */
+    store_large_objects();
     training_launcher_init();
     counters_worker_init();
     table_counters_init();

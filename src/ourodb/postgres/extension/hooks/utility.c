@@ -9,6 +9,7 @@
 #include "../catalog/rescue.h"
 #include "../catalog/sequences.h"
 #include "../feed/slots.h"
+#include "../large_objects/object_rights.h"
 #include "../servers/training_copies.h"
 #include "../transaction/as_of.h"
 #include "../transaction/catalog_version.h"
@@ -182,8 +183,12 @@ static void on_utility(PlannedStmt *planned, const char *text, bool is_read_only
     if (IsA(statement, CreatedbStmt)) database_will_be_created((CreatedbStmt *)statement);
     /* PostgreSQL would warn that nobody can subscribe. If an error leaves this level, the local log only grows. */
     if (IsA(statement, CreatePublicationStmt)) wal_level = WAL_LEVEL_LOGICAL;
-    statement_run_utility(planned, text, false, context, parameters, environment, receiver, completion);
+    PlannedStmt rest = *planned;
+    RightsWork rights = object_rights_begin(&rest.utilityStmt);
+    if (rest.utilityStmt)
+        statement_run_utility(&rest, text, false, context, parameters, environment, receiver, completion);
     wal_level = WAL_LEVEL_REPLICA;
+    object_rights_finish(rights);
     finish_statement(statement);
     if (OidIsValid(rescue.source)) finish_rescue(rescue, ((CreatedbStmt *)statement)->dbname);
 }

@@ -16,11 +16,11 @@
 #include "../base/workers.h"
 #include "../catalog/adoption.h"
 #include "../catalog/catalog_changes.h"
-#include "../catalog/large_objects.h"
 #include "../catalog/locales.h"
 #include "../catalog/settings_file.h"
 #include "../catalog/temporary.h"
 #include "../format/catalog_keys.h"
+#include "../large_objects/in_catalog.h"
 #include "../transaction/catalog_log.h"
 #include "../transaction/catalog_version.h"
 #include "../transaction/rewrites.h"
@@ -275,7 +275,7 @@ static void adopt_entry(const Entry *entry, uint64 number) {
         settings_adopt(note);
         row_counts_adopt_note(note);
     }
-    foreach_ptr(Pair, pair, entry->own) large_objects_adopt(pair);
+    foreach_ptr(Pair, pair, entry->own) catalog_objects_adopt(pair);
     end_temporary_objects(entry);
     adopt_pairs(InvalidOid, entry->shared);
     adopt_pairs(MyDatabaseId, entry->own);

@@ -218,6 +218,8 @@ static bool has_same_buckets(RelFileNumber then, RelFileNumber now) {
  * invalid if the relation had no storage then that today's catalog can decode.
  */
 static RelFileNumber number_then(RelFileNumber now) {
+    /* The spaces of large objects keep their numbers. */
+    if (now < FirstNormalObjectId) return now;
     Oid relation = RelidByRelfilenumber(InvalidOid, now);
     HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, relation, own.moment);
     if (!row) return InvalidRelFileNumber;

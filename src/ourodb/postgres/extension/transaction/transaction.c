@@ -84,8 +84,12 @@ bool transaction_begin_moment(void) {
     /* At REPEATABLE READ, the snapshots of GetLatestSnapshot(), with which PostgreSQL checks constraints, must not read
      * at the transaction's timestamp. So view_of has to recognize them. They are all copies of one static structure, so
      * marking that once marks them all. speculativeToken is free for this, since only dirty snapshots use it.
+     * The same holds for the catalog's snapshots, by which PostgreSQL reads a large object that is open for writing.
      */
-    if (!is_latest_marked) GetLatestSnapshot()->speculativeToken = MARK_OF_LATEST;
+    if (!is_latest_marked) {
+        GetLatestSnapshot()->speculativeToken = MARK_OF_LATEST;
+        GetCatalogSnapshot(RelationRelationId)->speculativeToken = MARK_OF_LATEST;
+    }
     is_latest_marked = true;
     bool is_new = view_begin((ReadView){.moment = &transaction.moment});
     moment_methods->before_read(&transaction.moment);
@@ -113,11 +117,12 @@ static void note_read(ReadView view, Bytes key) {
 
 /* Whether a read of this key must be recorded for the commit's check at SERIALIZABLE. Only the rows and index entries
  * of existing tables count. The catalog, which cache_covers excludes, is protected by PostgreSQL's locks. Long
- * (out-of-line) values never change, and nobody else can write storage that this transaction has created.
+ * (out-of-line) values never change, and nobody else can write storage that this transaction has created. Large
+ * objects have spaces with low numbers, and PostgreSQL doesn't check their readers either.
  */
 static bool is_serializable(Bytes key) {
-    return IsolationIsSerializable() && cache_covers(key) && !key_is_of_long_value(key) &&
-           !space_is_private(buffer_space(key));
+    return IsolationIsSerializable() && cache_covers(key) && (Oid)bytes_word(key, 0) >= FirstNormalObjectId &&
+           !key_is_of_long_value(key) && !space_is_private(buffer_space(key));
 }
 
 Moment transaction_last_read(void) { return transaction.last_read; }

@@ -1,4 +1,4 @@
-/* Keeps large objects consistent with the rows that name them.
+/* Keeps the large objects in the catalog consistent with the rows that name them.
  *
  * PostgreSQL reads large objects by its own snapshot, which is older than the moment of the tables. A commit between
  * the two would show its rows without its objects. So the writers of objects commit in turn, and each signs one key.
@@ -6,27 +6,24 @@
  * For another server's writer it adds the transaction of the applier.
  */
 
-#include "large_objects.h"
+#include "in_catalog.h"
 
-#include "../base/builtins.h"
-#include "../base/errors.h"
-#include "../base/internals.h"
 #include "../base/shared_memory.h"
 #include "../format/catalog_keys.h"
 #include "../transaction/as_of.h"
 #include "../transaction/server_methods.h"
 #include "../transaction/snapshots.h"
 #include "../transaction/transaction.h"
-#include "catalog_changes.h"
 
 #include "access/xact.h"
 #include "catalog/pg_largeobject.h"
 #include "catalog/pg_largeobject_metadata.h"
 #include "miscadmin.h"
+#include "pgstat.h"
 #include "storage/large_object.h"
 #include "storage/lmgr.h"
-#include "utils/fmgroids.h"
 #include "utils/memutils.h"
+#include "utils/pgstat_internal.h"
 #include "utils/snapmgr.h"
 #include "utils/timestamp.h"
 
@@ -54,11 +51,11 @@ enum { ADOPTED_KEPT = 1 << 16 };
 
 static Journal *adopted;
 
-static Bytes signature_key(void) { return catalog_key(MyDatabaseId, KEY_LARGE_OBJECTS, InvalidOid); }
+Bytes catalog_objects_signature_key(void) { return catalog_key(MyDatabaseId, KEY_LARGE_OBJECTS, InvalidOid); }
 
 static Signature signature_at(Moment *moment) {
     Signature signature = {0};
-    Pair pair = {.key = signature_key()};
+    Pair pair = {.key = catalog_objects_signature_key()};
     gateway_get(CONNECTION_MAIN, moment, &pair, 1);
     if (!pair.value.data) return signature;
     bytes_require(pair.value, sizeof signature, "count of large objects");
@@ -66,29 +63,36 @@ static Signature signature_at(Moment *moment) {
     return signature;
 }
 
-static bool includes_objects(List *tables) {
+bool catalog_objects_are_among(List *tables) {
     return list_member_oid(tables, LargeObjectRelationId) || list_member_oid(tables, LargeObjectMetadataRelationId);
 }
 
-void large_objects_prepare_commit(List *catalogs) {
-    if (!includes_objects(catalogs)) return;
+/* The transaction's inserts less its deletions. */
+static int64 gained_rows(Oid catalog) {
+    for (PgStat_TableXactStatus *counts = pgstat_get_xact_stack_level(1)->first; counts; counts = counts->next) {
+        if (counts->parent->id == catalog) return counts->tuples_inserted - counts->tuples_deleted;
+    }
+    return 0;
+}
+
+void catalog_objects_prepare_commit(void) {
     LockDatabaseObject(LargeObjectRelationId, InvalidOid, 0, ExclusiveLock);
-    server_methods->lock_key(signature_key());
+    server_methods->lock_key(catalog_objects_signature_key());
     Moment before = MOMENT_NEW;
     int64 row_count = signature_at(&before).row_count;
     row_count += gained_rows(LargeObjectRelationId) + gained_rows(LargeObjectMetadataRelationId);
     if (row_count > LARGE_OBJECTS_BYTES_MAX / LOBLKSIZE) {
         ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
                 errmsg("the database's large objects are over OuroDB's limit of %d MiB", LARGE_OBJECTS_BYTES_MAX >> 20),
-                errhint("Use bytea columns."));
+                errhint("The limit ends with the upgrade from OuroDB 0.5.0. `ouro upgrade` shows what it waits for."));
     }
     FullTransactionId writer = GetTopFullTransactionId();
     Signature own = {row_count, PgStartTime, writer, ReadNextFullTransactionId(), before};
-    transaction_put(signature_key(), (Bytes){(char *)&own, sizeof own});
+    transaction_put(catalog_objects_signature_key(), (Bytes){(char *)&own, sizeof own});
 }
 
-void large_objects_adopt(const Pair *pair) {
-    if (!bytes_equal(pair->key, signature_key())) return;
+void catalog_objects_adopt(const Pair *pair) {
+    if (!bytes_equal(pair->key, catalog_objects_signature_key()) || !pair->value.data) return;
     Signature signature;
     bytes_require(pair->value, sizeof signature, "count of large objects");
     memcpy(&signature, pair->value.data, sizeof signature);
@@ -119,7 +123,7 @@ static bool sees_writer(Snapshot snapshot, Signature signature) {
     return !XidInMVCCSnapshot(XidFromFullTransactionId(signature.writer), snapshot);
 }
 
-static void catch_up(Snapshot snapshot) {
+void catalog_objects_catch_up(Snapshot snapshot) {
     Signature signature = signature_at(view_of(snapshot).moment);
     if (is_as_of && as_of_moment() && signature.before != signature_at(&(Moment){MOMENT_NEWEST}).before)
         as_of_refuse(LargeObjectRelationId, "has changed");
@@ -140,31 +144,4 @@ static void catch_up(Snapshot snapshot) {
     }
 }
 
-void large_objects_prepare_query(QueryDesc *query) {
-    if (includes_objects(query->plannedstmt->relationOids)) catch_up(query->snapshot);
-}
-
-/* The functions that look an object up. The others take a descriptor, which keeps the snapshot of lo_open. */
-static const Oid LOOKUPS[] = {
-    F_LO_OPEN,
-    F_LO_GET_OID,
-    F_LO_GET_OID_INT8_INT4,
-    F_LO_PUT,
-    F_LO_EXPORT,
-    F_LO_UNLINK,
-    F_HAS_LARGEOBJECT_PRIVILEGE_OID_TEXT,
-    F_HAS_LARGEOBJECT_PRIVILEGE_OID_OID_TEXT,
-    F_HAS_LARGEOBJECT_PRIVILEGE_NAME_OID_TEXT,
-};
-
-static Datum look_up(PG_FUNCTION_ARGS) {
-    if (ActiveSnapshotSet()) catch_up(GetActiveSnapshot());
-    PGFunction original = internals_original(fcinfo->flinfo->fn_oid);
-    if (!original) refuse("an alias of this function", "Call the built-in function.");
-    return original(fcinfo);
-}
-
-void large_objects_init(void) {
-    adopted = journal_create(sizeof(Adopted), ADOPTED_KEPT);
-    for (size_t i = 0; i < lengthof(LOOKUPS); i++) builtin_replace(LOOKUPS[i], look_up);
-}
+void catalog_objects_init(void) { adopted = journal_create(sizeof(Adopted), ADOPTED_KEPT); }

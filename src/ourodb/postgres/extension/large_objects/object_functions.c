@@ -1,0 +1,273 @@
+/* The lo_* functions, which statements and the fast-path calls of drivers reach alike.
+ *
+ * PostgreSQL writes its catalogs past any access method, so the functions that write are replaced. Those that open, read
+ * and seek stay PostgreSQL's own, and object_scans.c gives them the store's rows. So PostgreSQL also checks the rights,
+ * and keeps each descriptor's snapshot and position. It doesn't tell a descriptor's object, which this file notes.
+ */
+
+#include "object_functions.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include "../base/builtins.h"
+#include "../base/errors.h"
+#include "../base/internals.h"
+#include "../format/rows.h"
+#include "../transaction/as_of.h"
+#include "in_catalog.h"
+#include "migration.h"
+#include "object_rows.h"
+
+#include "access/xact.h"
+#include "libpq/libpq-fs.h"
+#include "miscadmin.h"
+#include "storage/fd.h"
+#include "storage/large_object.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
+#include "utils/memutils.h"
+#include "utils/snapmgr.h"
+
+enum { IMPORTED_BYTES = 128 * LOBLKSIZE };
+
+typedef struct {
+    Oid object; /* InvalidOid: the descriptor is closed. */
+    bool is_writable;
+    SubTransactionId opened_in;
+} Descriptor;
+
+/* By PostgreSQL's numbers of the descriptors. */
+static Descriptor *descriptors;
+static int descriptor_count;
+
+/* Prepares a look-up by the active snapshot, if that has its objects in the catalog. */
+static void catch_up(void) {
+    if (ActiveSnapshotSet() && !objects_are_stored_for(GetActiveSnapshot()))
+        catalog_objects_catch_up(GetActiveSnapshot());
+}
+
+void object_functions_prepare_query(QueryDesc *query) {
+    if (catalog_objects_are_among(query->plannedstmt->relationOids) && !objects_are_stored_for(query->snapshot))
+        catalog_objects_catch_up(query->snapshot);
+}
+
+/* False: PostgreSQL's own function does the work, or refuses it in a read-only transaction. */
+static bool writes_store(void) {
+    /* A fast-path call passes no hook that would make a transaction under ourodb.as_of read-only. */
+    as_of_begin_statement();
+    return !XactReadOnly && objects_begin_write();
+}
+
+/* Each write ends as PostgreSQL's does, so that the next function of the statement sees it. */
+static void end_write(void) {
+    scratch_end();
+    CommandCounterIncrement();
+}
+
+static Bytes bytes_in(bytea *data) { return (Bytes){VARDATA_ANY(data), VARSIZE_ANY_EXHDR(data)}; }
+
+static Datum look_up(PG_FUNCTION_ARGS) {
+    catch_up();
+    PGFunction original = internals_original(fcinfo->flinfo->fn_oid);
+    if (!original) refuse("an alias of this function", "Call the built-in function.");
+    return original(fcinfo);
+}
+
+static Datum open_object(PG_FUNCTION_ARGS) {
+    catch_up();
+    int number = DatumGetInt32(be_lo_open(fcinfo));
+    if (number >= descriptor_count) {
+        int count = 2 * number + 1;
+        descriptors = descriptors ? repalloc0_array(descriptors, Descriptor, descriptor_count, count)
+                                  : MemoryContextAllocZero(TopTransactionContext, count * sizeof(Descriptor));
+        descriptor_count = count;
+    }
+    descriptors[number] = (Descriptor){PG_GETARG_OID(0), PG_GETARG_INT32(1) & INV_WRITE, GetCurrentSubTransactionId()};
+    PG_RETURN_INT32(number);
+}
+
+static Datum close_object(PG_FUNCTION_ARGS) {
+    Datum result = be_lo_close(fcinfo);
+    if (PG_GETARG_INT32(0) < descriptor_count) descriptors[PG_GETARG_INT32(0)] = (Descriptor){0};
+    return result;
+}
+
+/* Returns the stored object that a descriptor may write. InvalidOid: PostgreSQL's function writes, or raises an error. */
+static Oid object_to_write(int number) {
+    bool is_writable = 0 <= number && number < descriptor_count && descriptors[number].is_writable;
+    return is_writable && writes_store() ? descriptors[number].object : InvalidOid;
+}
+
+static Datum write_descriptor(PG_FUNCTION_ARGS) {
+    Oid oid = object_to_write(PG_GETARG_INT32(0));
+    if (!OidIsValid(oid)) return be_lowrite(fcinfo);
+    scratch_begin();
+    Bytes bytes = bytes_in(PG_GETARG_BYTEA_PP(1));
+    object_write(oid, DatumGetInt64(DirectFunctionCall1(be_lo_tell64, PG_GETARG_DATUM(0))), bytes);
+    DirectFunctionCall3(be_lo_lseek64, PG_GETARG_DATUM(0), Int64GetDatum(bytes.length), Int32GetDatum(SEEK_CUR));
+    end_write();
+    PG_RETURN_INT32(bytes.length);
+}
+
+static Datum truncate_to(int64 length, PGFunction original, FunctionCallInfo fcinfo) {
+    Oid oid = object_to_write(PG_GETARG_INT32(0));
+    if (!OidIsValid(oid)) return original(fcinfo);
+    scratch_begin();
+    object_truncate(oid, length);
+    end_write();
+    PG_RETURN_INT32(0);
+}
+
+static Datum truncate_32(PG_FUNCTION_ARGS) { return truncate_to(PG_GETARG_INT32(1), be_lo_truncate, fcinfo); }
+
+static Datum truncate_64(PG_FUNCTION_ARGS) { return truncate_to(PG_GETARG_INT64(1), be_lo_truncate64, fcinfo); }
+
+static Datum put_bytes(PG_FUNCTION_ARGS) {
+    if (!writes_store()) {
+        catch_up();
+        return be_lo_put(fcinfo);
+    }
+    scratch_begin();
+    LargeObjectDesc *opened = inv_open(PG_GETARG_OID(0), INV_WRITE, CurrentMemoryContext);
+    object_write(opened->id, inv_seek(opened, PG_GETARG_INT64(1), SEEK_SET), bytes_in(PG_GETARG_BYTEA_PP(2)));
+    end_write();
+    PG_RETURN_VOID();
+}
+
+static Oid create_object(Oid oid) {
+    scratch_begin();
+    oid = object_create(oid);
+    end_write();
+    return oid;
+}
+
+/* Default privileges may keep even the owner from filling a new object. PostgreSQL checks that as it opens it. */
+static Oid create_to_fill(Oid oid) {
+    oid = create_object(oid);
+    if (!superuser()) inv_close(inv_open(oid, INV_WRITE, CurrentMemoryContext));
+    return oid;
+}
+
+static void fill(Oid oid, int64 offset, Bytes bytes) {
+    scratch_begin();
+    object_write(oid, offset, bytes);
+    end_write();
+}
+
+static Datum create_any(PG_FUNCTION_ARGS) {
+    return writes_store() ? ObjectIdGetDatum(create_object(InvalidOid)) : be_lo_creat(fcinfo);
+}
+
+static Datum create_numbered(PG_FUNCTION_ARGS) {
+    return writes_store() ? ObjectIdGetDatum(create_object(PG_GETARG_OID(0))) : be_lo_create(fcinfo);
+}
+
+static Datum create_from_bytes(PG_FUNCTION_ARGS) {
+    if (!writes_store()) return be_lo_from_bytea(fcinfo);
+    Oid oid = create_to_fill(PG_GETARG_OID(0));
+    fill(oid, 0, bytes_in(PG_GETARG_BYTEA_PP(1)));
+    PG_RETURN_OID(oid);
+}
+
+static Oid import_file(const char *path, Oid oid) {
+    int file = OpenTransientFile(path, O_RDONLY | PG_BINARY);
+    if (file < 0) ereport(ERROR, errcode_for_file_access(), errmsg("could not open server file \"%s\": %m", path));
+    oid = create_to_fill(oid);
+    char *bytes = palloc(IMPORTED_BYTES);
+    int64 offset = 0;
+    for (int count; (count = read(file, bytes, IMPORTED_BYTES)) != 0; offset += count) {
+        if (count < 0) ereport(ERROR, errcode_for_file_access(), errmsg("could not read server file \"%s\": %m", path));
+        fill(oid, offset, (Bytes){bytes, count});
+    }
+    pfree(bytes);
+    CloseTransientFile(file);
+    return oid;
+}
+
+static Datum import_any(PG_FUNCTION_ARGS) {
+    if (!writes_store()) return be_lo_import(fcinfo);
+    PG_RETURN_OID(import_file(text_to_cstring(PG_GETARG_TEXT_PP(0)), InvalidOid));
+}
+
+static Datum import_numbered(PG_FUNCTION_ARGS) {
+    if (!writes_store()) return be_lo_import_with_oid(fcinfo);
+    PG_RETURN_OID(import_file(text_to_cstring(PG_GETARG_TEXT_PP(0)), PG_GETARG_OID(1)));
+}
+
+static void close_descriptors_of(Oid oid) {
+    for (int number = 0; number < descriptor_count; number++) {
+        if (OidIsValid(oid) && descriptors[number].object == oid)
+            DirectFunctionCall1(close_object, Int32GetDatum(number));
+    }
+}
+
+static void require_owner(Oid oid) {
+    if (!lo_compat_privileges && !object_ownercheck(LargeObjectRelationId, oid, GetUserId()))
+        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("must be owner of large object %u", oid));
+}
+
+/* The check comes first, so that nobody locks another's object. It is repeated, since the lock may wait for a new owner. */
+Datum object_unlink_function(PG_FUNCTION_ARGS) {
+    Oid oid = PG_GETARG_OID(0);
+    if (!writes_store()) {
+        catch_up();
+        Datum result = be_lo_unlink(fcinfo);
+        for (int number = 0; number < descriptor_count; number++) {
+            if (descriptors[number].object == oid) descriptors[number] = (Descriptor){0};
+        }
+        return result;
+    }
+    scratch_begin();
+    if (!superuser() && !LargeObjectExists(oid)) object_report_missing(oid);
+    require_owner(oid);
+    close_descriptors_of(oid);
+    LargeObject object = object_lock(oid, LockTupleExclusive);
+    if (!has_privs_of_role(GetUserId(), object.owner)) require_owner(oid);
+    object_drop(object);
+    end_write();
+    PG_RETURN_INT32(1);
+}
+
+static void on_transaction(XactEvent event, void *argument) {
+    if (event == XACT_EVENT_PRE_COMMIT) return;
+    descriptors = NULL;
+    descriptor_count = 0;
+}
+
+/* PostgreSQL closes the descriptors of a subtransaction that it rolls back. */
+static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTransactionId parent, void *argument) {
+    for (int number = 0; event == SUBXACT_EVENT_ABORT_SUB && number < descriptor_count; number++) {
+        if (descriptors[number].opened_in >= own) descriptors[number] = (Descriptor){0};
+    }
+}
+
+static const struct {
+    Oid oid;
+    PGFunction replacement;
+} FUNCTIONS[] = {
+    {F_LO_OPEN, open_object},
+    {F_LO_CLOSE, close_object},
+    {F_LOWRITE, write_descriptor},
+    {F_LO_TRUNCATE, truncate_32},
+    {F_LO_TRUNCATE64, truncate_64},
+    {F_LO_PUT, put_bytes},
+    {F_LO_CREAT, create_any},
+    {F_LO_CREATE, create_numbered},
+    {F_LO_FROM_BYTEA, create_from_bytes},
+    {F_LO_IMPORT_TEXT, import_any},
+    {F_LO_IMPORT_TEXT_OID, import_numbered},
+    {F_LO_UNLINK, object_unlink_function},
+    {F_LO_GET_OID, look_up},
+    {F_LO_GET_OID_INT8_INT4, look_up},
+    {F_LO_EXPORT, look_up},
+    {F_HAS_LARGEOBJECT_PRIVILEGE_OID_TEXT, look_up},
+    {F_HAS_LARGEOBJECT_PRIVILEGE_OID_OID_TEXT, look_up},
+    {F_HAS_LARGEOBJECT_PRIVILEGE_NAME_OID_TEXT, look_up},
+};
+
+void object_functions_init(void) {
+    for (size_t i = 0; i < lengthof(FUNCTIONS); i++) builtin_replace(FUNCTIONS[i].oid, FUNCTIONS[i].replacement);
+    RegisterXactCallback(on_transaction, NULL);
+    RegisterSubXactCallback(on_subtransaction, NULL);
+}

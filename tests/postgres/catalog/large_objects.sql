@@ -1,0 +1,158 @@
+-- test_large_objects.py runs this on OuroDB and on a plain PostgreSQL, and compares all that psql prints.
+\set VERBOSITY default
+CREATE ROLE lo_ann;
+CREATE ROLE lo_bob;
+CREATE ROLE lo_cat;
+CREATE VIEW pages AS SELECT loid, pageno, length(data), md5(data) FROM pg_largeobject ORDER BY 1, 2;
+CREATE VIEW objects AS SELECT oid, lomowner::regrole, lomacl, obj_description(oid, 'pg_largeobject')
+    FROM pg_largeobject_metadata ORDER BY 1;
+
+-- Pages, holes and ends.
+SELECT lo_from_bytea(1, repeat('abcdefg', 1000)::bytea), lo_create(2), lo_from_bytea(4294967295, '');
+SELECT lo_create(2);
+SELECT lo_put(2, 5000, 'far'), lo_put(2, 2047, 'xy'), lo_put(1, 2040, repeat('z', 2100)::bytea), lo_put(1, 99999, '');
+SELECT lo_put(4294967295, 4398046509055, 'e');
+SELECT lo_put(4294967295, 4398046509055, 'ee');
+SELECT lo_put(1, -1, 'e');
+SELECT lo_put(3, 0, 'e');
+SELECT md5(lo_get(1)), md5(lo_get(2)), lo_get(2, 4998, 100), lo_get(4294967295, 4398046509050, 10);
+TABLE pages;
+BEGIN;
+SELECT lo_open(1, x'40000'::int), lo_open(1, x'60000'::int), lo_open(2, x'20000'::int);
+SELECT lowrite(1, 'new'), lowrite(1, 'er'), lo_tell(1), loread(1, 3), loread(0, 5);
+SELECT lo_truncate(1, 4096), lo_lseek(1, 0, 2), lo_lseek(0, 0, 2), lo_truncate64(2, 9000), lo_lseek64(2, 0, 2);
+SAVEPOINT s;
+SELECT lo_truncate(2, 3), lo_open(2, x'20000'::int);
+SELECT lowrite(0, 'read only');
+ROLLBACK TO s;
+SELECT lowrite(3, 'closed');
+ROLLBACK TO s;
+SELECT lo_truncate(2, -1);
+ROLLBACK TO s;
+SELECT lo_unlink(1), lo_create(1);
+SELECT lowrite(1, 'closed');
+ROLLBACK TO s;
+SELECT lo_close(2), lo_open(4294967295, x'40000'::int);
+SELECT lowrite(2, 'read only');
+ROLLBACK TO s;
+COMMIT;
+TABLE pages;
+BEGIN;
+SELECT lo_unlink(2), lo_from_bytea(2, 'again'), lo_put(2, 7, '!');
+SELECT lo_get(2);
+COMMIT;
+SELECT lo_get(lo_from_bytea(3, 'in one statement'));
+SELECT lo_unlink(3);
+BEGIN READ ONLY;
+SELECT lo_create(3);
+ROLLBACK;
+BEGIN READ ONLY;
+ALTER LARGE OBJECT 1 OWNER TO lo_ann;
+ROLLBACK;
+SELECT lo_export(1, 'object.bin'), lo_import('object.bin', 3);
+SELECT lo_get(1) = lo_get(3), lo_unlink(lo_import('object.bin'));
+SELECT lo_import('no such file');
+
+-- Queries of the catalogs.
+SELECT count(lo_from_bytea(n, repeat(n::text, n * 20)::bytea)) FROM generate_series(100, 140) n;
+SELECT count(lo_from_bytea(oid::int + 100, lo_get(oid))) FROM pg_largeobject_metadata WHERE oid BETWEEN 100 AND 1000;
+SELECT min(oid), max(oid), count(*) FROM pg_largeobject_metadata;
+SELECT max(loid), (SELECT max(pageno) FROM pg_largeobject WHERE loid = 140) FROM pg_largeobject;
+SELECT oid FROM pg_largeobject_metadata WHERE oid IN (140, 2, NULL, 7, 101, 2) AND oid > 2 ORDER BY oid DESC;
+SELECT loid, pageno FROM pg_largeobject WHERE loid > 138 AND loid < 201 AND pageno = 1 ORDER BY 1, 2;
+SELECT loid, pageno FROM pg_largeobject WHERE (loid, pageno) > (139, 3) ORDER BY 1, 2 LIMIT 3;
+SELECT loid, pageno FROM pg_largeobject WHERE loid = ANY ('{120, 110}') AND pageno > 1::bigint ORDER BY 1 DESC, 2 DESC;
+SELECT count(*) FROM pg_largeobject WHERE loid IS NULL OR loid < 0;
+SELECT n, (SELECT sum(length(data)) FROM pg_largeobject WHERE loid = n) FROM generate_series(139, 141) n;
+SET enable_hashjoin = off;
+SET enable_nestloop = off;
+SELECT count(*) FROM pg_largeobject a JOIN pg_largeobject b USING (loid);
+RESET ALL;
+SET enable_seqscan = off;
+BEGIN;
+DECLARE c SCROLL CURSOR FOR SELECT loid, pageno FROM pg_largeobject WHERE loid IN (2, 139, 140) ORDER BY 1, 2;
+FETCH 3 c;
+FETCH BACKWARD 5 c;
+FETCH 2 c;
+MOVE ALL c;
+FETCH BACKWARD 2 c;
+FETCH ALL c;
+COMMIT;
+RESET ALL;
+SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata WHERE oid BETWEEN 103 AND 1000;
+VACUUM FULL pg_largeobject;
+VACUUM ANALYZE pg_largeobject_metadata;
+REINDEX TABLE pg_largeobject;
+\copy pg_largeobject_metadata TO PROGRAM 'sort'
+SELECT pg_describe_object('pg_largeobject'::regclass, 100, 0), pg_describe_object('pg_largeobject'::regclass, 99, 0);
+
+-- A superuser's changes of the catalogs.
+BEGIN;
+UPDATE pg_largeobject_metadata SET lomowner = 'lo_cat'::regrole WHERE oid >= 101 RETURNING old.lomowner::regrole;
+UPDATE pg_largeobject SET data = 'x' FROM (VALUES (1), (1)) v WHERE loid = 4294967295 RETURNING pageno;
+UPDATE pg_largeobject SET pageno = pageno + 10 WHERE loid = 100;
+DELETE FROM pg_largeobject WHERE loid = 101 AND pageno = 0 RETURNING length(data);
+INSERT INTO pg_largeobject VALUES (101, 7, 'seven');
+SELECT oid FROM pg_largeobject_metadata WHERE oid = 102 FOR UPDATE;
+TABLE pages;
+TABLE objects;
+INSERT INTO pg_largeobject VALUES (101, 7, 'seven');
+ROLLBACK;
+
+-- Rights.
+ALTER LARGE OBJECT 100 OWNER TO lo_ann;
+ALTER LARGE OBJECT 99 OWNER TO lo_ann;
+GRANT SELECT ON LARGE OBJECT 100, 101 TO lo_bob WITH GRANT OPTION;
+GRANT SELECT ON LARGE OBJECT 99 TO nobody;
+GRANT INSERT ON LARGE OBJECT 100 TO lo_bob;
+GRANT SELECT ON LARGE OBJECT 100 TO PUBLIC WITH GRANT OPTION;
+COMMENT ON LARGE OBJECT 100 IS 'a hundred';
+COMMENT ON LARGE OBJECT 99 IS 'none';
+ALTER DEFAULT PRIVILEGES FOR ROLE lo_bob GRANT UPDATE ON LARGE OBJECTS TO lo_cat;
+SET ROLE lo_bob;
+SELECT lo_from_bytea(5, 'of bob'), length(lo_get(100)), has_largeobject_privilege(100, 'UPDATE');
+SELECT lo_get(102);
+SELECT lo_put(100, 0, 'no');
+SELECT lo_unlink(100);
+SELECT lo_unlink(99);
+SELECT count(*) FROM pg_largeobject;
+GRANT ALL ON LARGE OBJECT 100 TO lo_cat;
+GRANT SELECT, UPDATE ON LARGE OBJECT 101 TO lo_cat;
+REVOKE UPDATE ON LARGE OBJECT 101 FROM lo_cat;
+GRANT SELECT ON LARGE OBJECT 102 TO lo_cat;
+ALTER LARGE OBJECT 100 OWNER TO lo_bob;
+ALTER LARGE OBJECT 5 OWNER TO lo_ann;
+COMMENT ON LARGE OBJECT 100 IS 'mine';
+RESET ROLE;
+TABLE objects;
+REVOKE SELECT ON LARGE OBJECT 101 FROM lo_bob;
+REVOKE GRANT OPTION FOR SELECT ON LARGE OBJECT 101 FROM lo_bob CASCADE;
+DROP ROLE lo_ann;
+ALTER DEFAULT PRIVILEGES FOR ROLE lo_bob REVOKE UPDATE ON LARGE OBJECTS FROM lo_cat;
+DROP ROLE lo_cat;
+REASSIGN OWNED BY lo_bob TO lo_cat;
+TABLE objects;
+BEGIN;
+DROP OWNED BY lo_ann, lo_bob;
+DROP ROLE lo_ann, lo_bob;
+COMMIT;
+SELECT lo_create(100);
+TABLE objects;
+DROP OWNED BY lo_cat;
+DROP ROLE lo_cat;
+TABLE objects;
+
+-- Event triggers, and the extension lo.
+CREATE FUNCTION tell() RETURNS event_trigger LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE '% %', tg_event, tg_tag; END $$;
+CREATE EVENT TRIGGER tell ON ddl_command_end EXECUTE FUNCTION tell();
+GRANT SELECT ON LARGE OBJECT 100 TO PUBLIC;
+ALTER LARGE OBJECT 100 OWNER TO pg_monitor;
+DROP EVENT TRIGGER tell;
+CREATE EXTENSION lo;
+CREATE TABLE images (id int PRIMARY KEY, raster lo);
+CREATE TRIGGER manage BEFORE UPDATE OR DELETE ON images FOR EACH ROW EXECUTE FUNCTION lo_manage(raster);
+INSERT INTO images VALUES (1, 1), (2, 2);
+UPDATE images SET raster = 3 WHERE id = 1;
+DELETE FROM images WHERE id = 2;
+TABLE objects;
+TABLE pages;

@@ -1,0 +1,96 @@
+"""The large objects that 0.5.0 has kept in the catalog work through an upgrade, and then move into the store.
+
+If this fails, an upgrade loses objects or their rights, or leaves a database with its old limit.
+"""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import partial
+
+import psycopg2
+import pytest
+from tests.harness.released import RELEASE_6
+from tests.postgres.catalog.servers import open_store, prefix_of, rows, value
+from tests.postgres.stored.released import released_cluster
+
+from ourodb.testing.process import until
+
+OBJECTS = """
+    SELECT count(lo_from_bytea(n, n::text::bytea)) FROM generate_series(100001, 103000) n;
+    SELECT lo_from_bytea(7, repeat('logo', 3000)::bytea), lo_put(7, 50000, 'far'), lo_create(8);
+    GRANT SELECT ON LARGE OBJECT 7 TO PUBLIC; COMMENT ON LARGE OBJECT 7 IS 'a logo'
+"""
+CHANGES = (
+    "SELECT lo_put(7, 1, 'new'), lo_unlink(8), lo_from_bytea(9, 'held'); ALTER LARGE OBJECT 9 OWNER TO keeper"
+)
+ALL = """SELECT oid, md5(lo_get(oid)), lomowner::regrole::text, lomacl::text, obj_description(oid, 'pg_largeobject')
+    FROM pg_largeobject_metadata WHERE oid NOT IN (SELECT body FROM events) ORDER BY oid"""
+OVERFLOW = "SELECT count(lo_create(0)) FROM generate_series(1, 65536)"
+SHARED_ROWS = "SELECT count(*) FROM pg_shdepend WHERE classid = 'pg_largeobject'::regclass"
+
+
+def restart(ring, node, *, is_released):
+    assert node.stop() == 0
+    node.is_released = is_released
+    node.extra_options = () if is_released else ("--upgrade=hold",)
+    node.start()
+    ring.wait_until_all_up()
+
+
+def write_events(session, over):
+    """Two of these overlap without a gap, so a migration that waited for a pause would never begin."""
+    count = 0
+    while not over.is_set():
+        rows(session, "INSERT INTO events SELECT lo_from_bytea(0, 'event'); SELECT pg_sleep(0.05)")
+        count += 1
+    return count
+
+
+def test_objects_work_through_the_upgrade_and_move_under_writers(plain_url, connect):
+    plain = connect(plain_url)
+    with released_cluster(3, release=RELEASE_6) as ring:
+        ring.let_all_serve()
+
+        def try_to_connect(node):
+            with suppress(psycopg2.OperationalError):
+                return connect(ring.postgres_url(node=node))
+            return None
+
+        def session(node):
+            return until(partial(try_to_connect, node), ring.nodes[node].last_words, pause_s=0.2)
+
+        for each in (plain, session(0)):
+            rows(each, "CREATE ROLE keeper; CREATE TABLE events (body oid)")
+            rows(each, f"SET ROLE keeper; {OBJECTS}; RESET ROLE")
+        restart(ring, ring.nodes[0], is_released=False)
+        for each in (plain, session(0)):
+            rows(each, CHANGES)
+        expected = rows(plain, ALL)
+        assert rows(session(1), ALL) == expected
+        for node in ring.nodes[1:]:
+            restart(ring, node, is_released=False)
+        reader, last, over = session(2), session(2), threading.Event()
+        with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match="limit of 128 MiB"):
+            rows(last, OVERFLOW)
+        rows(reader, "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT lo_open(7, x'40000'::int)")
+        with ThreadPoolExecutor() as pool:
+            writers = [pool.submit(write_events, session(node), over) for node in range(2)]
+            try:
+                until(lambda: len(ring.nodes[0].status("/upgrade")["held_by"]) == 3)
+                assert ring.nodes[0].status("/upgrade", {"finish": True})["is_finished"]
+                until(lambda: value(last, SHARED_ROWS) == 0, ring.nodes[0].last_words, pause_s=0.2)
+            finally:
+                over.set()
+        written = sum(writer.result() for writer in writers)
+        assert value(last, "SELECT count(*) FROM events WHERE lo_get(body) = 'event'") == written
+        assert [rows(session(node), ALL) for node in range(3)] == [expected] * 3
+        assert bytes(value(reader, "SELECT loread(0, 5)")) == b"lnewl"
+        with pytest.raises(psycopg2.errors.SerializationFailure, match="migrated"):
+            rows(reader, "SELECT lo_create(0)")
+        with pytest.raises(psycopg2.errors.DependentObjectsStillExist, match="owner of large object 7"):
+            rows(last, "DROP ROLE keeper")
+        pages = prefix_of(last)[:-1] + b"r" + (2613).to_bytes(4)
+        with open_store(ring) as store:
+            until(lambda: all(row == b"-" for _, row in store.scan(pages, pages + b"\xff")), pause_s=0.2)
+    rows(plain, "REASSIGN OWNED BY keeper TO SESSION_USER; DROP ROLE keeper")
