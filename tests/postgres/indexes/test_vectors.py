@@ -133,3 +133,18 @@ def test_outliers_and_equal_vectors_spoil_no_search_and_deletes_leave_no_entry(p
     before = count_entries(postgres_node, session, "near")
     run(connect(url), "DELETE FROM t")
     assert before - count_entries(postgres_node, session, "near") == 2500
+
+
+@pytest.mark.parametrize("predicate", ["WHERE owner = 0", ""])
+def test_an_untrained_index_of_few_rows_is_exact_and_spares_the_table(session, predicate):
+    vector = "v" if predicate else "CASE WHEN id % 20 = 0 THEN v END::vector(12)"
+    run(
+        session,
+        f"""CREATE TABLE few {NO_TRAINER} AS SELECT id, id % 20 AS owner, {vector} AS v FROM t;
+        CREATE INDEX ON few USING hnsw (v vector_cosine_ops) {predicate}; ANALYZE few;
+        DELETE FROM few WHERE id < 100; INSERT INTO few VALUES (0, 0, seeded(100001, 12))""",
+    )
+    for count in (1, 200):
+        query = f"SELECT id FROM few {predicate} ORDER BY (v <=> seeded(100001, 12))"
+        assert nearest(session, f"{query} LIMIT {count}") == run(session, f"{query} + 0 LIMIT {count}")
+    assert not session.notices

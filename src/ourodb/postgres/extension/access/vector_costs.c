@@ -1,5 +1,5 @@
-/* Offers a vector index only for ORDER BY one distance with a LIMIT, and only once it is trained. Other queries scan
- * and sort, and so are exact. So is one whose filter is selective, since the index would fetch more rows than that.
+/* Offers a vector index only for ORDER BY one distance with a LIMIT. Other queries scan and sort, and so are exact. So
+ * is one whose filter is selective, since the index would fetch more rows than that.
  */
 
 #include "vector_costs.h"
@@ -11,6 +11,7 @@
 
 #include "access/genam.h"
 #include "optimizer/optimizer.h"
+#include "utils/selfuncs.h"
 
 /* More nodes than a user's settings can disable in a rival plan. */
 enum { NEVER = 1000 };
@@ -33,13 +34,28 @@ static double rows_at_worst(const PlannerInfo *root, const Effort *effort, doubl
     return fmin(effort->rows_min + FETCHED_PER_RETURNED * rejected, effort->rows_filtered);
 }
 
+static VectorCost disable(IndexPath *path) {
+    path->path.disabled_nodes = NEVER;
+    path->path.pathkeys = NIL;
+    return (VectorCost){path->indexinfo->rel->tuples, 1};
+}
+
+/* A search of an untrained index fetches the rows of all its entries. That pays only if these are a small part of a large
+ * table: the index is partial, or most vectors are null. Other tables are scanned, which also gives their nulls.
+ */
+static VectorCost cost_of_untrained(PlannerInfo *root, IndexPath *path, double indexed) {
+    RelOptInfo *table = path->indexinfo->rel;
+    Node *column = (Node *)linitial_node(TargetEntry, path->indexinfo->indextlist)->expr;
+    double vectors =
+        fmin(indexed, table->tuples * nulltestsel(root, IS_NOT_NULL, column, table->relid, JOIN_INNER, NULL));
+    if (table->tuples <= fmax(2 * vectors, TRAINED_VECTORS_MIN)) return disable(path);
+    return (VectorCost){vectors, 1};
+}
+
 VectorCost vector_cost_of(PlannerInfo *root, IndexPath *path, IndexLayout *layout, double indexed) {
-    const Centres *centres = list_length(path->indexorderbys) == 1 && has_limit(root) ? centres_of(layout) : NULL;
-    if (!centres || centres->head.count == 0) {
-        path->path.disabled_nodes = NEVER;
-        path->path.pathkeys = NIL;
-        return (VectorCost){path->indexinfo->rel->tuples, 1};
-    }
+    if (list_length(path->indexorderbys) != 1 || !has_limit(root)) return disable(path);
+    const Centres *centres = centres_of(layout);
+    if (centres->head.count == 0) return cost_of_untrained(root, path, indexed);
     double passing = clamp_row_est(fmin(path->indexinfo->rel->rows, indexed));
     double limit = fmax(root->limit_tuples, 1), share = passing / fmax(indexed, passing);
     Relation index = index_open(layout->index, NoLock);

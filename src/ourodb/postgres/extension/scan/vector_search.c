@@ -7,6 +7,8 @@
  *
  * If the plan asks for more, the search doubles its rows. One that then comes too late for the order is left out. The
  * plan takes the search's end for the end of the table, so a search that gives up before that warns the client.
+ *
+ * An untrained index has one list, and no codes. Its search measures all rows of that list at once, and so is exact.
  */
 
 #include "vector_search.h"
@@ -93,6 +95,8 @@ static int compare_ranks(const void *left, const void *right) {
 
 static int compare_lists(const void *left, const void *right) { return ((Probe *)left)->list - ((Probe *)right)->list; }
 
+static bool is_trained(const VectorSearch *search) { return search->centres->head.count > 0; }
+
 static Pair entry_of(const Neighbour *neighbour) {
     Bytes key = {neighbour->key, neighbour->key_bytes};
     return (Pair){key, bytes_from(key, neighbour->row_at)};
@@ -100,7 +104,9 @@ static Pair entry_of(const Neighbour *neighbour) {
 
 static void add_entry(VectorSearch *search, Pair entry, Probe probe) {
     Neighbour *neighbour = MemoryContextAlloc(search->memory, sizeof(Neighbour) + entry.key.length);
-    neighbour->bound = code_lower_bound(&search->query, code_of_entry(search->layout, entry), probe.centre);
+    neighbour->bound = is_trained(search)
+                           ? code_lower_bound(&search->query, code_of_entry(search->layout, entry), probe.centre)
+                           : -INFINITY;
     neighbour->distance = neighbour->bound;
     neighbour->key_bytes = entry.key.length;
     neighbour->row_at = entry.key.length - (entry.value.length - search->layout->payload_bytes);
@@ -215,7 +221,8 @@ static bool fetch_up_to(VectorSearch *search, double rows, const Neighbour *riva
 
 static void fetch_more(VectorSearch *search) {
     search->goal = effort_next_rows(&search->effort, search->goal);
-    probe_lists(search, search->goal);
+    if (is_trained(search)) probe_lists(search, search->goal);
+    else read_list(search, (Probe){0}, list_span(search->layout->space, 0));
     fetch_up_to(search, search->goal, NULL);
     if (search->probed == search->centres->head.count && pairingheap_is_empty(search->estimated))
         search->goal = INFINITY;
@@ -364,16 +371,20 @@ static Effort effort_of_plan(const ScanPlan *plan, Relation index, const Centres
 void vector_search_start(Cursor *cursor, ReadView view, IndexScanDesc scan) {
     IndexLayout *layout = layout_of_index(scan->indexRelation);
     const Centres *centres = centres_of(layout);
-    if (centres->head.count == 0 || scan->numberOfOrderBys != 1)
+    if (scan->numberOfOrderBys != 1)
         elog(ERROR, "index \"%s\" cannot serve this scan", RelationGetRelationName(scan->indexRelation));
     VectorSearch *search = palloc_object(VectorSearch);
     *search =
         (VectorSearch){{.read = read_nearest}, cursor, layout, centres, *scan->orderByData, .last_distance = -INFINITY};
-    search->effort = effort_of_plan(&cursor->plan, scan->indexRelation, centres);
     search->distance_limit = distance_limit_of(cursor->plan.node, &search->order);
-    search->grid = query_on_grid(centres, &search->order);
-    search->query = code_query_of(&centres->class, search->grid.vector);
-    search->probes = rank_lists(centres, search->grid.vector);
+    if (is_trained(search)) {
+        search->effort = effort_of_plan(&cursor->plan, scan->indexRelation, centres);
+        search->grid = query_on_grid(centres, &search->order);
+        search->query = code_query_of(&centres->class, search->grid.vector);
+        search->probes = rank_lists(centres, search->grid.vector);
+    } else {
+        search->effort = (Effort){.rows_min = INFINITY, .rows_filtered = INFINITY, .rows_max = INFINITY};
+    }
     search->memory = BumpContextCreate(CurrentMemoryContext, "OuroDB neighbours", ALLOCSET_DEFAULT_SIZES);
     search->estimated = pairingheap_allocate(compare_neighbours, NULL);
     search->measured = pairingheap_allocate(compare_neighbours, NULL);
