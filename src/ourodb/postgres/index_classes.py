@@ -7,6 +7,8 @@ aren't in the stored catalog, so they are known by their OIDs in PostgreSQL 18.
 from __future__ import annotations
 
 import re
+import struct
+from collections.abc import Sequence
 from typing import Final
 
 GIN_METHOD: Final = 2742
@@ -15,7 +17,7 @@ METHODS: Final = {GIN_METHOD: "GIN", 783: "GiST", 3580: "BRIN"}
 
 UNUSED_BUILT_IN: Final = frozenset(
     [
-        *(10017, 10075),  # GiST: inet and tsquery
+        10075,  # GiST: tsquery
         *range(10112, 10115),  # BRIN: tid
         *range(10121, 10131),  # macaddr, macaddr8 and inet
         *range(10148, 10153),  # timetz, bit and varbit
@@ -26,6 +28,44 @@ USED_OF_EXTENSIONS: Final = re.compile(
     r"(vector|halfvec)_(l2|ip|cosine)_ops|gist_geometry_ops_[2n]d"
     r"|gist_(geography|cube|trgm|hstore|_int|_intbig|ltree)_ops"
 )
+
+INET_OPS: Final = 10017
+
+FORMAT_CELLS: Final = 5
+COLUMN: Final = struct.Struct(">B4xI")
+"""The form and the fingerprint of a key column in a descriptor. The columns follow the format's byte."""
+FORM_HASH: Final = 1
+RANGES_BY_START: Final = (0, 1)
+"""The column of an index in which 0.5.0 has stored ranges (``CLASS_RANGE_BY_START``)."""
+WHOLE_RANGES: Final = frozenset([3904, 3908, 3910, 3912, 3926])
+"""The built-in types of ranges of integers, dates and times."""
+
+
+def _columns(descriptor: bytes) -> list[tuple[int, int]]:
+    return [COLUMN.unpack_from(descriptor, at) for at in range(1, len(descriptor) - 1, COLUMN.size)]
+
+
+def keeps_its_hash(oid: int, descriptor: bytes, position: int) -> bool:
+    """Whether a constraint compares a column of networks by ``=``. A rebuild changes nothing there."""
+    return oid == INET_OPS and [form for form, _ in _columns(descriptor)[position : position + 1]] == [
+        FORM_HASH
+    ]
+
+
+def has_old_ranges(descriptor: bytes) -> bool:
+    """Whether a GiST index has the keys that 0.5.0 gave to ranges. Queries use it, but some read all of it."""
+    return descriptor[0] == FORMAT_CELLS and RANGES_BY_START in _columns(descriptor)
+
+
+def gains_by_new_ranges(descriptor: bytes, is_exclusion: bool, types: Sequence[int]) -> bool:
+    """Whether such an index is worth its rebuild, by the types of its columns.
+
+    The new keys help with large numbers, with further types of bounds, and with many ranges that have one start. A
+    constraint's ranges are disjoint, so only the first two justify its locking ``REINDEX``.
+    """
+    return has_old_ranges(descriptor) and not (
+        is_exclusion and types[_columns(descriptor).index(RANGES_BY_START)] in WHOLE_RANGES
+    )
 
 
 def is_used(oid: int, name: str | None) -> bool:

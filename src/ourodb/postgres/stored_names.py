@@ -12,7 +12,14 @@ from typing import Any, Final, NamedTuple, TypeVar
 
 from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
-from ourodb.postgres.index_classes import GIN_METHOD, METHODS, is_used
+from ourodb.postgres.index_classes import (
+    GIN_METHOD,
+    METHODS,
+    gains_by_new_ranges,
+    has_old_ranges,
+    is_used,
+    keeps_its_hash,
+)
 from ourodb.postgres.key_text import FORM_EXACT, KeyColumn
 from ourodb.replication.kv.gateway.weighing import Scanner
 from ourodb.replication.kv.messages.invalidations import end_of
@@ -104,12 +111,15 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
             names = database_name, schemas[schema], decode_name(name)
             called = "primary key" if is_primary else KINDS[kind]
             descriptor, unused = descriptors.get(storage, b"\0"), None
-            if (
+            statement = "REINDEX INDEX" if is_exclusion else "REINDEX INDEX CONCURRENTLY"
+            if kind == b"i" and has_old_ranges(descriptor):
+                if gains_by_new_ranges(descriptor, is_exclusion, (yield from _types(scan, prefix, oid))):
+                    unused = UnusedIndex("range", statement)
+            elif (
                 kind == b"i"
                 and descriptor[0] < FORMAT_TERMS
-                and (yield from _gains_by_rebuild(scan, prefix, oid, method))
+                and (yield from _gains_by_rebuild(scan, prefix, oid, method, descriptor))
             ):
-                statement = "REINDEX INDEX" if is_exclusion else "REINDEX INDEX CONCURRENTLY"
                 unused = UnusedIndex(METHODS.get(method, "vector"), statement)
             is_old = unused is not None if kind == b"i" else descriptor[0] < FORMAT_APART
             space = prefix[:4] + storage.to_bytes(4)
@@ -130,23 +140,30 @@ def _can_spread(method: int, index: tuple[Any, ...], descriptor: bytes) -> bool:
     return method == BTREE_METHOD and not is_exclusion and (is_strict or not is_unique)
 
 
-def _gains_by_rebuild(scan: Scanner, prefix: bytes, index: int, method: int) -> SlicedWork[bool]:
+def _gains_by_rebuild(
+    scan: Scanner, prefix: bytes, index: int, method: int, descriptor: bytes
+) -> SlicedWork[bool]:
     if method == GIN_METHOD or (method not in METHODS and method < FIRST_USER_OID):
         return method == GIN_METHOD
     classes = yield from _values(
         scan, prefix + PG_INDEX.to_bytes(4) + index.to_bytes(4), _classes_of_columns, {}
     )
-    for oid in classes.get(0, ()):
+    for position, oid in enumerate(classes.get(0, ())):
         rows = yield from _rows(scan, prefix + PG_OPCLASS.to_bytes(4) + oid.to_bytes(4), OPERATOR_CLASS, {})
-        if is_used(oid, decode_name(rows[0][0]) if rows else None):
+        if is_used(oid, decode_name(rows[0][0]) if rows else None) and not keeps_its_hash(
+            oid, descriptor, position
+        ):
             return True
     return False
 
 
 def read_types(scan: Scanner, index: Relation) -> SlicedWork[list[int]]:
     """The OIDs of the types of an index's columns. A domain counts as its base type."""
-    prefix = index.space[:4] + bytes(4) + b"r"
-    columns = yield from _rows(scan, prefix + PG_ATTRIBUTE.to_bytes(4) + index.oid.to_bytes(4), ATTRIBUTE, {})
+    return _types(scan, index.space[:4] + bytes(4) + b"r", index.oid)
+
+
+def _types(scan: Scanner, prefix: bytes, index: int) -> SlicedWork[list[int]]:
+    columns = yield from _rows(scan, prefix + PG_ATTRIBUTE.to_bytes(4) + index.to_bytes(4), ATTRIBUTE, {})
     types = []
     for (oid,) in columns.values():
         types.append((yield from _base_type(scan, prefix + PG_TYPE.to_bytes(4), oid)))

@@ -1,7 +1,7 @@
 """Turns a seed into a script of searches by GiST indexes, among writers and rollbacks.
 
 OuroDB must use its indexes, and the plain PostgreSQL must scan its table. The values cluster at very different scales,
-and some are odd: empty, unbounded, infinite, NaN, at the poles, or across the date line.
+and some are odd: empty, unbounded, infinite, NaN, very large, at the poles, or across the date line.
 """
 
 from __future__ import annotations
@@ -29,11 +29,22 @@ class Subject(NamedTuple):
     distances: tuple[str, ...] = ()
     extension: str = ""
     operator_class: str = ""
+    subtype: str = ""
+    """The bounds of a type of ranges that the script creates."""
 
 
 OF_RANGES = "&& && @> <@ = -|- << >> &< &>"
 OF_BOXES = "&& && << >> &< &> <<| |>> &<| |&> ~="
 TO_POINT = ("<-> {point}",)
+OWN_BOUNDS = {
+    "inet": ("inet '10.0.0.0' + {}", "'0.0.0.0/0'", "'2001:db8::/32'", "'ffff:ffff::1'"),
+    "uuid": ("lpad(to_hex(9999 + {}), 32, '8')::uuid", f"'{'0' * 32}'", f"'{'f' * 32}'"),
+    "float8": ("{} * 1e17", "'-Infinity'", "1e300", "'NaN'"),
+    "interval": ("{} * interval '1 day'", "'-infinity'", "'170000000 years'", "'infinity'"),
+    'text, collation = "C"': ("'thirteen long' || (20000 + {})", "''", "'é'"),
+    'text, collation = "unicode"': ("'a' || (20000 + {})", "''", "'Z'"),
+}
+"""By the subtype of a range: the bound for a number, a bound below all those, and some above."""
 SUBJECTS = (
     Subject(
         "geometry",
@@ -116,6 +127,13 @@ SUBJECTS = (
     ),
     Subject(
         "int[]", "ARRAY[{owner}, {owner} * 2]", "&& @> =", ("v @@ '{owner} & !{owner}'",), (), "intarray"
+    ),
+    Subject("inet", "{network}", "&& && >> >>= << <<= = <> < <= > >=", operator_class="inet_ops"),
+    Subject("numrange", "{blocks}", OF_RANGES, ("v @> lower({blocks})", "v && multirange({blocks})")),
+    Subject("tstzrange", "{terms}", OF_RANGES, ("v @> upper({terms})", "v @> lower({terms})")),
+    *(
+        Subject("own_range", "{own}", OF_RANGES, ("v @> lower({own})",), subtype=subtype)
+        for subtype in OWN_BOUNDS
     ),
 )
 
@@ -219,6 +237,37 @@ class Values:
             "numrange", self.dice.pick("{} * 0.1", "{} * 1e-6"), "-1e300", "'Infinity'", "'NaN'"
         )
 
+    def blocks(self) -> str:
+        """Card numbers, IPv6 addresses, and numbers around each change in the form of their coordinates."""
+        base = self.dice.pick("4e15", "4.2e37", "1e13", "-1e13", "1e14", "1e200", "0")
+        return self._range(
+            "numrange", f"{base} + {{}} * {self.dice.pick('1', '1e-23', '1e6')}", "-1e250", "1e250"
+        )
+
+    def terms(self) -> str:
+        """Periods of which many have one start or one end."""
+        time = f"timestamptz '2025-01-01Z' + {self.dice.randint(-400, 400)} * interval '1 day'"
+        start = self.dice.pick("NULL", "'-infinity'", "'1970-01-01Z'", "'2023-01-01Z'")
+        end = self.dice.pick("NULL", "'infinity'", "'9999-12-31Z'", "'2027-01-01Z'")
+        return "tstzrange({}, {})".format(*self.dice.pick((start, time), (time, end)))
+
+    def own(self) -> str:
+        return self._range("own_range", *OWN_BOUNDS[self.subject.subtype])
+
+    def network(self) -> str:
+        first, bits = self.dice.pick(
+            ("10.0.0.0", 32),
+            ("10.0.0.0", 32),
+            ("255.255.0.0", 32),
+            ("2001:db8::", 128),
+            ("::", 128),
+            ("ffff:ffff::", 128),
+        )
+        hosts = (
+            self.dice.pick(0, 0, 0, 1, 2, 3, 8, 9) if self.dice.chance(0.9) else self.dice.randint(0, bits)
+        )
+        return f"set_masklen(inet '{first}' + {self.dice.randrange(2000)}, {bits - hosts})"
+
     def word(self) -> str:
         return self.dice.pick("a", "a", "ab", "abc", "Abc", "cats", "x" * self.dice.randint(123, 128))
 
@@ -272,14 +321,18 @@ def searches_of(seed: int, rows: int = 300) -> list[Step]:
     columns = dice.pick("{}", "{}", "owner, {}", "{}, owner").format(f"v {subject.operator_class}")
     index = f"CREATE INDEX {dice.perhaps(0.3, 'CONCURRENTLY')} ON t USING gist ({columns})"
     filling = dice.sample([index, values.insert(rows)], 2)
-    if "range" in subject.type and dice.chance(0.4):
-        rule = dice.pick("owner WITH =, v WITH &&", "v WITH &&, owner WITH <>", "v WITH -|-", "v WITH =")
+    if ("range" in subject.type or subject.type == "inet") and dice.chance(0.4):
+        other = "v WITH <>" if subject.type == "inet" else "v WITH -|-"
+        rule = dice.pick("owner WITH =, v WITH &&", "v WITH &&, owner WITH <>", other, "v WITH =")
+        rule = rule.replace("v WITH", f"v {subject.operator_class} WITH")
         filling = [f"ALTER TABLE t ADD EXCLUDE USING gist ({rule})", values.insert(rows // 3)]
     texts = [
         f"CREATE EXTENSION IF NOT EXISTS {name} SCHEMA public"
         for name in ("btree_gist", subject.extension)
         if name
     ]
+    if subject.subtype:
+        texts.append(f"CREATE TYPE own_range AS RANGE (subtype = {subject.subtype})")
     texts += [f"CREATE TABLE t (id serial PRIMARY KEY, owner int, v {subject.type})", *filling]
     steps = [*(Step("A", text) for text in texts), *(Step(name, CHOOSE_PLANS) for name in "ABC")]
     steps.append(Step("C", "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT count(*) FROM t"))
@@ -292,4 +345,4 @@ def searches_of(seed: int, rows: int = 300) -> list[Step]:
         steps += [Step("B", text) for text in texts]
         steps += [Step(name, values.search()) for name in "AABBC"]
         steps.append(Step("B", dice.pick("COMMIT", "COMMIT", "ROLLBACK")))
-    return [*steps, Step("C", "COMMIT"), Step("A", "DROP TABLE t")]
+    return [*steps, Step("C", "COMMIT"), Step("A", "DROP TABLE t; DROP TYPE IF EXISTS own_range")]

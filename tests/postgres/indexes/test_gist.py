@@ -41,7 +41,7 @@ NARROW_SEARCHES = {
 @pytest.mark.parametrize(
     ("server", "rows", "seeds"),
     [
-        ("url", 200, [0, 1, 5, 6, 7, 8, 13, 14, 15]),
+        ("url", 200, [0, 1, 5, 6, 7, 8, 13, 14, 15, 16, 17, 18, 19]),
         ("tiny_url", 40, [2, 4, 10]),
         pytest.param("url", 400, range(len(SUBJECTS)), marks=pytest.mark.soak),
     ],
@@ -151,8 +151,9 @@ def test_a_concurrent_build_follows_boxes_that_keep_their_corners(postgres_node,
 
 def test_other_classes_keep_their_warning(url, connect):
     one = connect(url)
-    run(one, "CREATE TYPE words AS RANGE (subtype = text); CREATE TABLE t (host inet, part words)")
-    for column in ("host inet_ops", "part"):
+    run(one, "CREATE TYPE words AS RANGE (subtype = text, collation = unicode)")
+    run(one, "CREATE TABLE t (query tsquery, part words)")
+    for column in ("query", "part"):
         run(one, f"CREATE INDEX ON t USING gist ({column})")
         assert "no query will use it" in one.notices.pop()
 

@@ -8,8 +8,8 @@
 #include "utils/selfuncs.h"
 #include "utils/syscache.h"
 
-/* A covering's spans share a request, so a search costs little more than one by a btree. A skip scan asks anew for each
- * large group, and reads the small ones.
+/* A covering's spans share a request, so a search costs little more than one by a btree. A skip scan reads the small groups,
+ * and a page and a covering of each large one. Its spans share requests too.
  */
 static const double SPANS_OF_SEARCH = 1.5;
 static const double SPANS_OF_GROUP = 16;
@@ -17,7 +17,7 @@ static const double ENTRIES_IN_SPAN = 12;
 
 static bool narrows(const IndexPath *path, const IndexLayout *layout, int position, Expr *condition) {
     const BoxColumn *boxes = layout->boxes;
-    if (position == boxes->position) return boxes->class != CLASS_RANGE || OidIsValid(boxes->bound_type);
+    if (position == boxes->position) return box_column_narrows(boxes);
     if (layout->columns[position].form != FORM_HASH) return false;
     if (IsA(condition, NullTest)) return ((NullTest *)condition)->nulltesttype == IS_NULL;
     Oid comparison =

@@ -23,6 +23,7 @@
 #include "../transaction/server_methods.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
+#include "../write/conflicts.h"
 #include "../write/entries.h"
 #include "appends.h"
 #include "bitmap_scan.h"
@@ -92,6 +93,8 @@ static IndexBuildResult *build(Relation table, Relation index, IndexInfo *info) 
     if (index->rd_amhandler >= FirstNormalObjectId) check_method_of_extension(index);
     if (build_fills(index)) collations_prepare_index(info);
     IndexBuildResult *counts = build_index(table, index, info);
+    if (info->ii_ExclusionOps && (statement_is(T_IndexStmt) || statement_is(T_AlterTableStmt)))
+        conflicts_warn_of_scans(index);
     pgvector_limits_warn(index, build_fills(index) ? counts->index_tuples : table->rd_rel->reltuples);
     return counts;
 }

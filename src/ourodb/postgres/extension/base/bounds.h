@@ -66,7 +66,10 @@ enum {
 
 /* GiST indexes. */
 enum {
-    GROUP_HEAD_ROWS = BOUND(16, 2),    /* A search reads so many entries of a level before it turns to its cells. */
+    GROUP_HEAD_ROWS = BOUND(16, 2),   /* A search reads so many entries of a level before it turns to its cells. */
+    LARGE_GROUP_ROWS = BOUND(128, 2), /* A search among many groups skips one with so many entries in a page. */
+    GROUP_SPANS_MAX = BOUND(128, 5),  /* It reads so many spans in one request, and so many entries. */
+    GROUP_ROWS_MAX = 2 * PAGE_ROWS_MAX,
     COVERING_CELLS_MAX = BOUND(32, 8), /* Cells in a covering with three axes. One with fewer axes has half as many. */
     NEAREST_PAGE_ROWS = BOUND(32, 4),
     CELL_LOCKS_MAX = BOUND(8192, 128), /* Beyond these, a transaction takes whole guards where they are free. */

@@ -16,11 +16,9 @@
 #include "utils/catcache.h"
 #include "utils/geo_decls.h"
 #include "utils/lsyscache.h"
-#include "utils/multirangetypes.h"
 #include "utils/rel.h"
 #include "utils/syscache.h"
 
-enum { BOUND_FRACTION_BITS = 16 };
 enum { CUBE_AXES_MAX = 100, CUBE_COORDINATE_STRATEGY = 15 };
 static const uint32 CUBE_IS_POINT = 0x80000000;
 
@@ -73,65 +71,19 @@ BoxColumn *box_column_of(Relation index, const SpaceDescriptor *descriptor) {
         else if (form.fingerprint != CLASS_UNKNOWN) column->position = i;
     }
     GistClass class = column->class = descriptor->columns[column->position].fingerprint;
-    column->axes = class == CLASS_RANGE ? 1 : class == CLASS_GEOGRAPHY || class == CLASS_CUBE ? 3 : 2;
-    /* The boxes of geography lie around the unit sphere. */
-    column->bits = class == CLASS_RANGE ? 64 : class == CLASS_GEOGRAPHY ? 26 : 56;
     column->type = index->rd_opcintype[column->position];
-    if (class == CLASS_RANGE) column->bound_type = gist_bound_type(index, column->position);
+    if (class_has_extents(class)) {
+        column->bound_type = class == CLASS_NETWORK ? INETOID : gist_bound_type(index, column->position, class);
+        column->bits = Max(64, gist_bound_bits(column->bound_type, class));
+        return column;
+    }
+    column->axes = class == CLASS_GEOGRAPHY || class == CLASS_CUBE ? 3 : 2;
+    /* The boxes of geography lie around the unit sphere. */
+    column->bits = class == CLASS_GEOGRAPHY ? 26 : 56;
     find_support(index, column->position, GIST_COMPRESS_PROC, &column->compress);
     find_support(index, column->position, GIST_CONSISTENT_PROC, &column->consistent);
     find_support(index, column->position, GIST_DISTANCE_PROC, &column->distance);
     return column;
-}
-
-/* PostgreSQL sorts NaN above all numbers. */
-static int64 scale_fraction(double number) {
-    double scaled = floor(ldexp(number, BOUND_FRACTION_BITS));
-    if (isnan(scaled) || !FLOAT8_FITS_IN_INT64(scaled)) return scaled < 0 ? PG_INT64_MIN : PG_INT64_MAX;
-    return (int64)scaled;
-}
-
-/* The integer for a bound, or for what lies just before it. */
-static int64 integer_of_bound(Oid type, Datum bound, bool is_before) {
-    switch (type) {
-    case FLOAT4OID: return scale_fraction(DatumGetFloat4(bound));
-    case FLOAT8OID: return scale_fraction(DatumGetFloat8(bound));
-    case NUMERICOID: return scale_fraction(DatumGetFloat8(DirectFunctionCall1(numeric_float8_no_overflow, bound)));
-    case INT2OID: return (int64)DatumGetInt16(bound) - is_before;
-    case INT4OID:
-    case DATEOID: return (int64)DatumGetInt32(bound) - is_before;
-    default: return DatumGetInt64(bound) - (is_before && DatumGetInt64(bound) > PG_INT64_MIN);
-    }
-}
-
-static bool find_bounds(Oid type, Datum value, RangeBound *lower, RangeBound *upper) {
-    bool is_empty = false;
-    if (type == ANYRANGEOID) {
-        RangeType *range = DatumGetRangeTypeP(value);
-        range_deserialize(lookup_type_cache(RangeTypeGetOid(range), TYPECACHE_RANGE_INFO), range, lower, upper,
-                          &is_empty);
-    } else if (type == ANYMULTIRANGEOID) {
-        MultirangeType *ranges = DatumGetMultirangeTypeP(value);
-        if (MultirangeIsEmpty(ranges)) return false;
-        TypeCacheEntry *range = lookup_type_cache(MultirangeTypeGetOid(ranges), TYPECACHE_MULTIRANGE_INFO)->rngtype;
-        RangeBound inner;
-        multirange_get_bounds(range, ranges, 0, lower, &inner);
-        multirange_get_bounds(range, ranges, ranges->rangeCount - 1, &inner, upper);
-    } else {
-        *lower = *upper = (RangeBound){value, .inclusive = true};
-    }
-    return !is_empty;
-}
-
-bool extent_of_value(const BoxColumn *column, Oid type, Datum value, Extent *extent) {
-    RangeBound lower;
-    RangeBound upper;
-    *extent = (Extent){PG_INT64_MIN, PG_INT64_MAX};
-    if (!find_bounds(type, value, &lower, &upper)) return false;
-    if (!OidIsValid(column->bound_type)) return true;
-    if (!lower.infinite) extent->first = integer_of_bound(column->bound_type, lower.val, false);
-    if (!upper.infinite) extent->last = integer_of_bound(column->bound_type, upper.val, !upper.inclusive);
-    return true;
 }
 
 void box_set_side(Box *box, int axis, double low, double high) {
@@ -161,7 +113,6 @@ static const void *compress(BoxColumn *column, Datum value) {
 
 bool box_of_value(BoxColumn *column, Datum value, Box *box) {
     memset(box, 0, sizeof *box);
-    if (column->class == CLASS_RANGE) return extent_of_value(column, column->type, value, &box->extent);
     if (column->class == CLASS_CUBE) {
         take_cube((Cube *)PG_DETOAST_DATUM(value), box);
     } else if (column->class == CLASS_SHAPE) {

@@ -6,15 +6,8 @@
 
 enum { AXES_MAX = 3 };
 
-/* The integers from `first` to `last`. Ranges that overlap have extents that intersect. */
+/* Entries store the first sides of this. Ranges and networks have extents instead (extents.h). */
 typedef struct {
-    int64 first;
-    int64 last;
-} Extent;
-
-/* A range has an extent, and any other value has sides. Entries store the first bytes of this. */
-typedef union {
-    Extent extent;
     struct {
         float low;
         float high;
@@ -26,9 +19,9 @@ typedef struct BoxColumn {
     int position;
     GistClass class;
     int axes;
-    int bits; /* The width of a coordinate in the grid of cells.h. */
-    Oid type; /* The type of the operator class. */
-    Oid bound_type;
+    int bits;       /* The width of a coordinate in the grid of cells.h. */
+    Oid type;       /* The type of the operator class. */
+    Oid bound_type; /* Of ranges, the type of their bounds. InvalidOid if these have no coordinates. */
     FmgrInfo compress;
     FmgrInfo consistent;
     FmgrInfo distance;
@@ -38,19 +31,21 @@ typedef struct BoxColumn {
 BoxColumn *box_column_of(Relation index, const SpaceDescriptor *descriptor);
 
 static inline int box_bytes(const BoxColumn *column) {
-    return column->class == CLASS_RANGE ? sizeof(Extent) : column->axes * 2 * sizeof(float);
+    return 2 * (class_has_extents(column->class) ? column->bits / 8 : column->axes * (int)sizeof(float));
+}
+
+/* False for ranges that all have one extent. */
+static inline bool box_column_narrows(const BoxColumn *column) {
+    return !class_has_extents(column->class) || OidIsValid(column->bound_type);
 }
 
 /* Gives a value's box. False if the value is empty. */
 bool box_of_value(BoxColumn *column, Datum value, Box *box);
 
-/* Gives the extent of a value of the type anyrange, anymultirange or anyelement. False if the value is empty. */
-bool extent_of_value(const BoxColumn *column, Oid type, Datum value, Extent *extent);
-
 /* Sets one side of a box to the nearest floats that enclose two numbers. */
 void box_set_side(Box *box, int axis, double low, double high);
 
-/* Whether a value within a box with sides may meet a condition. */
+/* Whether a value within a box may meet a condition. */
 bool box_is_consistent(BoxColumn *column, const Box *box, const ScanKeyData *condition);
 
 /* Whether box_least_distance knows an ordering operator. */

@@ -8,6 +8,8 @@
  * digits of the longest side. The corner is the lower one in Z-order: the bits of its coordinates take turns, from the
  * highest. So the entries of a cell are adjacent, and their boxes reach beyond it by at most the level's size, as in a
  * loose quadtree (Ulrich, "Loose octrees", 2000). Nulls, empty values and boxes outside the grid have no corner.
+ *
+ * A range or a network has an extent in place of the box, and its corner has both ends of that extent (extents.c).
  */
 
 #include "cells.h"
@@ -28,10 +30,17 @@ static const double ROUNDING = 1.0 / (1 << 22);
 
 static uint64 middle_of(const BoxColumn *column) { return UINT64CONST(1) << (column->bits - 1); }
 
-static uint64 longest_side(int level) { return low_bits(LEVEL_BITS * (level - LEVEL_POINTS)); }
+uint128 cells_longest_side(int level) {
+    int bits = LEVEL_BITS * (level - LEVEL_POINTS);
+    return bits >= 128 ? ~(uint128)0 : ((uint128)1 << bits) - 1;
+}
 
-static int level_of_side(uint64 side) {
-    return LEVEL_POINTS + (side ? pg_leftmost_one_pos64(side) / LEVEL_BITS + 1 : 0);
+static uint64 longest_side(int level) { return cells_longest_side(level); }
+
+static int level_of_side(uint128 side) {
+    if (side == 0) return LEVEL_POINTS;
+    int highest_bit = side >> 64 ? 64 + pg_leftmost_one_pos64(side >> 64) : pg_leftmost_one_pos64(side);
+    return LEVEL_POINTS + highest_bit / LEVEL_BITS + 1;
 }
 
 static bool bit_at(const void *corner, int position) {
@@ -42,10 +51,6 @@ static void set_bit(uint8 *corner, int position) { corner[position / 8] |= 0x80 
 
 /* Returns a box's level, and gives the coordinates of its lower corner. */
 static int place_box(const BoxColumn *column, const Box *box, uint64 *corner) {
-    if (column->class == CLASS_RANGE) {
-        corner[0] = (uint64)box->extent.first + middle_of(column);
-        return level_of_side((uint64)box->extent.last - (uint64)box->extent.first);
-    }
     double edge = middle_of(column);
     int64 longest = 0;
     for (int i = 0; i < column->axes; i++) {
@@ -68,22 +73,59 @@ Bytes cells_prefix(IndexLayout *layout, const Datum *values, const bool *nulls) 
     return key;
 }
 
+/* What a value gives to its entry. From LEVEL_OUTSIDE on, only the level counts. */
+typedef struct {
+    int level;
+    Bytes corner;
+    Bytes payload;
+} Place;
+
+static Place place_of_extent(const BoxColumn *column, Datum value) {
+    Extent extent;
+    if (!extent_of_value(column, column->type, value, &extent)) return (Place){LEVEL_EMPTY};
+    return (Place){level_of_side(extent.last - extent.first), extent_corner(column, extent),
+                   extent_encode(column, extent)};
+}
+
+static Place place_of_box(BoxColumn *column, Datum value) {
+    Box *box = palloc_object(Box);
+    uint64 low[AXES_MAX] = {0};
+    int level = box_of_value(column, value, box) ? place_box(column, box, low) : LEVEL_EMPTY;
+    uint8 *corner = palloc0(CORNER_BYTES_MAX);
+    int depth = column->axes * column->bits;
+    for (int i = 0; i < depth; i++) {
+        if (low[i % column->axes] >> (column->bits - 1 - i / column->axes) & 1) set_bit(corner, i);
+    }
+    return (Place){level, {(char *)corner, (depth + 7) / 8}, {(char *)box, box_bytes(column)}};
+}
+
 Pair cells_entry(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row_key) {
     BoxColumn *column = layout->boxes;
-    Box box;
-    uint64 low[AXES_MAX] = {0};
-    int level = LEVEL_NULL;
+    Datum value = values[column->position];
+    Place place = {LEVEL_NULL};
     if (!nulls[column->position])
-        level = box_of_value(column, values[column->position], &box) ? place_box(column, &box, low) : LEVEL_EMPTY;
-    if (level >= LEVEL_OUTSIDE) memset(&box, 0, sizeof box);
-    uint8 place[1 + CORNER_BYTES_MAX] = {level};
-    int depth = level < LEVEL_OUTSIDE ? column->axes * column->bits : 0;
-    for (int i = 0; i < depth; i++) {
-        if (low[i % column->axes] >> (column->bits - 1 - i / column->axes) & 1) set_bit(place + 1, i);
-    }
+        place = class_has_extents(column->class) ? place_of_extent(column, value) : place_of_box(column, value);
+    if (place.level >= LEVEL_OUTSIDE)
+        place = (Place){place.level, {"", 0}, {palloc0(layout->payload_bytes), layout->payload_bytes}};
     Bytes row = bytes_from(row_key, SPACE_BYTES);
-    Bytes key = bytes_join(cells_prefix(layout, values, nulls), (Bytes){(char *)place, 1 + (depth + 7) / 8});
-    return (Pair){bytes_join(key, row), bytes_join(row, (Bytes){(char *)&box, layout->payload_bytes})};
+    Bytes group = bytes_join(cells_prefix(layout, values, nulls), (Bytes){&(char){place.level}, 1});
+    return (Pair){bytes_join(bytes_join(group, place.corner), row), bytes_join(row, place.payload)};
+}
+
+/* The hash that follows the mark of a column at an offset. A bound may end within it. */
+static uint32 hash_at(Bytes key, int offset) {
+    uint32 hash = 0;
+    memcpy(&hash, key.data + offset + 1, Min((int)sizeof hash, key.length - offset - 1));
+    return pg_ntoh32(hash);
+}
+
+Bytes cells_key_towards(Bytes group, int offset, Bytes bound, double share) {
+    if (group.data[offset] != NOT_NULL) return group;
+    Bytes stem = {group.data, offset + 1};
+    uint32 from = hash_at(group, offset),
+           to = span_has(span_under(stem), bound) ? hash_at(bound, offset) : PG_UINT32_MAX;
+    uint32 hash = pg_hton32(from + (uint32)(share * (to - from)));
+    return bytes_join(stem, (Bytes){(char *)&hash, sizeof hash});
 }
 
 Bytes cells_first_column(Bytes columns) {
@@ -99,11 +141,20 @@ Bytes cells_group_of(const IndexLayout *layout, Bytes key) {
     return (Bytes){key.data, length + 1};
 }
 
-Box cells_box_of(const IndexLayout *layout, Pair entry) {
-    Box box = {.sides = {{0}}};
+static const char *payload_of(const IndexLayout *layout, Pair entry) {
     bytes_require(entry.value, layout->payload_bytes, "entry of a GiST index");
-    memcpy(&box, entry.value.data + entry.value.length - layout->payload_bytes, layout->payload_bytes);
+    return entry.value.data + entry.value.length - layout->payload_bytes;
+}
+
+Box cells_box_of(const IndexLayout *layout, Pair entry) {
+    Assert(!class_has_extents(layout->boxes->class));
+    Box box = {.sides = {{0}}};
+    memcpy(&box, payload_of(layout, entry), layout->payload_bytes);
     return box;
+}
+
+Extent cells_extent_of(const IndexLayout *layout, Pair entry) {
+    return extent_decode(layout->boxes, payload_of(layout, entry));
 }
 
 /* The difference between a cell's first and last coordinate along an axis. */
@@ -138,7 +189,7 @@ static int64 signed_of(const BoxColumn *column, uint64 coordinate) { return (int
 bool cell_is_finest(const BoxColumn *column, const Cell *cell, int level) {
     if (level >= LEVEL_OUTSIDE) return true;
     uint64 side = side_of(column, cell, column->axes - 1);
-    for (int i = 0; column->class != CLASS_RANGE && i < column->axes; i++) {
+    for (int i = 0; i < column->axes; i++) {
         if (side <= fabs((double)signed_of(column, cell->low[i])) * ROUNDING) return true;
     }
     return side <= longest_side(level) / 4;
@@ -146,13 +197,6 @@ bool cell_is_finest(const BoxColumn *column, const Cell *cell, int level) {
 
 Box cell_box(const BoxColumn *column, const Cell *cell, int level) {
     Box box = {.sides = {{0}}};
-    if (column->class == CLASS_RANGE) {
-        uint64 last;
-        if (pg_add_u64_overflow(cell->low[0] + side_of(column, cell, 0), longest_side(level), &last))
-            last = PG_UINT64_MAX;
-        box.extent = (Extent){signed_of(column, cell->low[0]), signed_of(column, last)};
-        return box;
-    }
     for (int i = 0; i < column->axes; i++) {
         double low = signed_of(column, cell->low[i]);
         double high = signed_of(column, cell->low[i] + side_of(column, cell, i) + 1);

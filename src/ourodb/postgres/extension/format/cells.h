@@ -2,7 +2,7 @@
 
 #pragma once
 
-#include "boxes.h"
+#include "extents.h"
 #include "layouts.h"
 
 enum { CORNER_BYTES_MAX = 21, CELL_DEPTH_MAX = 8 * CORNER_BYTES_MAX };
@@ -29,10 +29,19 @@ Bytes cells_group_of(const IndexLayout *layout, Bytes key);
 
 static inline int cells_level_of(Bytes group) { return (uint8)group.data[group.length - 1]; }
 
+/* Returns a key that begins like a group up to the hashed column at `offset`, and whose hash there lies a share of the way
+ * from the group's to a later bound.
+ */
+Bytes cells_key_towards(Bytes group, int offset, Bytes bound, double share);
+
 /* The first of some hashed columns. */
 Bytes cells_first_column(Bytes columns);
 
+/* The longest side of the boxes or extents in a level. */
+uint128 cells_longest_side(int level);
+
 Box cells_box_of(const IndexLayout *layout, Pair entry);
+Extent cells_extent_of(const IndexLayout *layout, Pair entry);
 
 Cell cell_half(const BoxColumn *column, const Cell *cell, bool is_upper);
 

@@ -31,6 +31,8 @@ Format index_format_of_build(Relation index) {
     Format first = index_first_format(index);
     Format newest = index_newest_format(index);
     if (newest == first) return first;
+    if (newest == FORMAT_CELLS && !gist_was_supported(index))
+        return gist_has_extents(index) && raise_to_format_4() ? newest : first;
     return release_allows(newest == FORMAT_TERMS ? CAN_STORE_TERMS : CAN_STORE_SEARCH_INDEXES) ? newest : first;
 }
 

@@ -10,6 +10,7 @@
 #include "../base/errors.h"
 #include "../base/relations.h"
 #include "../format/layouts.h"
+#include "estimated_extents.h"
 #include "library_imports.h"
 
 #include "access/htup_details.h"
@@ -18,7 +19,6 @@
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_type.h"
-#include "executor/spi.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -81,30 +81,6 @@ static Datum read_pages(PG_FUNCTION_ARGS) {
     return original_of(function)(fcinfo);
 }
 
-static const char *name_argument(FunctionCallInfo fcinfo, int position) {
-    return quote_identifier(TextDatumGetCString(PG_GETARG_DATUM(position)));
-}
-
-/* PostGIS's ST_EstimatedExtent([schema,] table, column [, parent_only]) would read the root of a GiST index. */
-static Datum measure_extent(PG_FUNCTION_ARGS) {
-    const char *postgis = quote_identifier(get_namespace_name(get_func_namespace(fcinfo->flinfo->fn_oid)));
-    bool has_schema = PG_NARGS() > 2;
-    const char *table = name_argument(fcinfo, 0);
-    if (has_schema) table = psprintf("%s.%s", table, name_argument(fcinfo, 1));
-    const char *column = name_argument(fcinfo, has_schema ? 2 : 1);
-    char *query = psprintf("SELECT %s.st_extent(%s::%s.geometry) FROM %s%s", postgis, column, postgis,
-                           PG_NARGS() > 3 && PG_GETARG_BOOL(3) ? "ONLY " : "", table);
-    Oid type = get_func_rettype(fcinfo->flinfo->fn_oid);
-    SPI_connect();
-    if (SPI_execute(query, true, 1) != SPI_OK_SELECT || SPI_processed != 1 ||
-        SPI_gettypeid(SPI_tuptable->tupdesc, 1) != type)
-        elog(ERROR, "%s gives no extent", query);
-    Datum extent = SPI_getbinval(SPI_tuptable->vals[0], SPI_tuptable->tupdesc, 1, &fcinfo->isnull);
-    if (!fcinfo->isnull) extent = SPI_datumTransfer(extent, get_typbyval(type), get_typlen(type));
-    SPI_finish();
-    return extent;
-}
-
 static PGFunction replacement_in_c(HeapTuple function) {
     Form_pg_proc form = (Form_pg_proc)GETSTRUCT(function);
     if (form->prorettype == INDEX_AM_HANDLEROID) return handle_index;
@@ -114,7 +90,7 @@ static PGFunction replacement_in_c(HeapTuple function) {
     }
     /* Old versions of PostGIS run it as their owner, who may read more than the caller. */
     bool is_extent = has_text(function, Anum_pg_proc_prosrc, "gserialized_estimated_extent");
-    return is_extent && form->proisstrict && !form->prosecdef ? measure_extent : NULL;
+    return is_extent && form->proisstrict && !form->prosecdef ? estimated_extent : NULL;
 }
 
 /* Returns our replacement of an extension's function, or NULL if it needs none. */

@@ -31,21 +31,16 @@ static void keep_levels(CellQuery *query, int first, int last) {
     query->last_level = Min(query->last_level, last);
 }
 
-static void add_range_condition(CellQuery *query, ScanKey condition) {
+static void add_extent_condition(CellQuery *query, ScanKey condition) {
+    const BoxColumn *column = query->layout->boxes;
     StrategyNumber strategy = condition->sk_strategy;
-    Extent near;
-    if (!extent_of_value(query->layout->boxes, argument_type(query, condition), condition->sk_argument, &near)) {
+    Extent argument;
+    if (!extent_of_value(column, argument_type(query, condition), condition->sk_argument, &argument)) {
         if (strategy != RANGESTRAT_CONTAINS) keep_levels(query, LEVEL_EMPTY, LEVEL_EMPTY);
         return;
     }
     if (strategy != RANGESTRAT_CONTAINED_BY) keep_levels(query, LEVEL_POINTS, LEVEL_OUTSIDE);
-    if (strategy == RANGESTRAT_BEFORE) near = (Extent){PG_INT64_MIN, near.first};
-    if (strategy == RANGESTRAT_AFTER) near = (Extent){near.last, PG_INT64_MAX};
-    if (strategy == RANGESTRAT_OVERLEFT) near.first = PG_INT64_MIN;
-    if (strategy == RANGESTRAT_OVERRIGHT) near.last = PG_INT64_MAX;
-    if (strategy == RANGESTRAT_ADJACENT)
-        near = (Extent){near.first - (near.first > PG_INT64_MIN), near.last + (near.last < PG_INT64_MAX)};
-    query->reach = (Extent){Max(query->reach.first, near.first), Min(query->reach.last, near.last)};
+    if (box_column_narrows(column)) window_add_condition(&query->window, column, strategy, argument);
 }
 
 static void add_box_condition(CellQuery *query, ScanKey condition) {
@@ -55,7 +50,7 @@ static void add_box_condition(CellQuery *query, ScanKey condition) {
                     condition->sk_strategy == RTOverlapStrategyNumber ? LEVEL_OUTSIDE : LEVEL_EMPTY);
     if (condition->sk_flags & SK_ISNULL) return;
     query->tests_boxes = true;
-    if (query->layout->boxes->class == CLASS_RANGE) add_range_condition(query, condition);
+    if (class_has_extents(query->layout->boxes->class)) add_extent_condition(query, condition);
     else query->conditions = lappend(query->conditions, cell_query_prepare_key(query, condition));
 }
 
@@ -83,7 +78,7 @@ static void choose_span(CellQuery *query) {
 
 CellQuery *cell_query_of(IndexLayout *layout, ScanKey conditions, int count) {
     CellQuery *query = palloc_object(CellQuery);
-    *query = (CellQuery){layout, .reach = {PG_INT64_MIN, PG_INT64_MAX}, .first_level = LEVEL_POINTS,
+    *query = (CellQuery){layout, .window = window_of_all(layout->boxes), .first_level = LEVEL_POINTS,
                          .last_level = LEVEL_NULL};
     for (int i = 0; i < count; i++) {
         bool compares_with_null =
@@ -97,8 +92,6 @@ CellQuery *cell_query_of(IndexLayout *layout, ScanKey conditions, int count) {
 }
 
 bool cell_query_admits_box(const CellQuery *query, const Box *box) {
-    if (query->layout->boxes->class == CLASS_RANGE)
-        return box->extent.last >= query->reach.first && box->extent.first <= query->reach.last;
     foreach_ptr(ScanKeyData, condition, query->conditions) {
         if (!box_is_consistent(query->layout->boxes, box, condition)) return false;
     }
@@ -118,22 +111,25 @@ static bool admits_group(const CellQuery *query, Bytes group) {
 
 bool cell_query_admits_entry(const CellQuery *query, Pair entry) {
     Bytes group = cells_group_of(query->layout, entry.key);
+    if (!admits_group(query, group)) return false;
+    if (cells_level_of(group) >= LEVEL_OUTSIDE) return true;
+    if (class_has_extents(query->layout->boxes->class))
+        return window_has(&query->window, cells_extent_of(query->layout, entry));
     Box box = cells_box_of(query->layout, entry);
-    return admits_group(query, group) && (cells_level_of(group) >= LEVEL_OUTSIDE || cell_query_admits_box(query, &box));
+    return cell_query_admits_box(query, &box);
 }
 
-int cell_query_read_groups(const CellQuery *query, ReadView view, GroupScan *scan, Pair **entries, GroupRest *skipped) {
-    int count = transaction_scan(view, &scan->rest, false, scan->page_rows, entries);
-    *skipped = (GroupRest){0};
-    if (count == 0 || span_is_empty(scan->rest)) return count;
-    Bytes group = cells_group_of(query->layout, (*entries)[count - 1].key);
+GroupRest cell_query_skip_group(const CellQuery *query, GroupScan *scan, const Pair *entries, int count) {
+    if (count == 0 || span_is_empty(scan->rest)) return (GroupRest){0};
+    Bytes group = cells_group_of(query->layout, entries[count - 1].key);
     Span whole = span_under(group);
     /* Many small groups are cheaper to read than to skip. */
-    if (!query->is_pinned && !span_has(whole, (*entries)[Max(0, count - GROUP_HEAD_ROWS)].key)) {
+    if (!query->is_pinned && !span_has(whole, entries[count - 1 - Min(count / 2, LARGE_GROUP_ROWS)].key)) {
         scan->page_rows = Min(PAGE_GROWTH * scan->page_rows, PAGE_ROWS_MAX);
-    } else if (span_has(whole, scan->rest.first)) {
-        if (admits_group(query, group)) *skipped = (GroupRest){group, {scan->rest.first, whole.end}};
-        *scan = (GroupScan){{whole.end, scan->rest.end}, GROUP_HEAD_ROWS};
+        return (GroupRest){0};
     }
-    return count;
+    if (!span_has(whole, scan->rest.first)) return (GroupRest){0};
+    GroupRest skipped = {group, {admits_group(query, group) ? scan->rest.first : whole.end, whole.end}};
+    *scan = (GroupScan){{whole.end, scan->rest.end}, query->is_pinned ? GROUP_HEAD_ROWS : FIRST_PAGE_ROWS};
+    return skipped;
 }

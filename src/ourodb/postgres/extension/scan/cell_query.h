@@ -2,7 +2,7 @@
 
 #pragma once
 
-#include "../format/cells.h"
+#include "../format/windows.h"
 #include "../transaction/transaction.h"
 
 typedef struct {
@@ -10,8 +10,8 @@ typedef struct {
     Bytes pins[INDEX_MAX_KEYS]; /* The bytes that a hashed column must have, if any. */
     bool is_pinned;             /* All hashed columns have a pin. */
     Span span;                  /* It holds all entries that may match. */
-    List *conditions;           /* The ScanKeys on boxes with sides. */
-    Extent reach;               /* A matching extent ends at `first` or later, and begins at `last` or earlier. */
+    List *conditions;           /* The ScanKeys on boxes. */
+    Window window;              /* What the conditions on extents leave. */
     bool tests_boxes;
     int first_level; /* The levels that may match. */
     int last_level;
@@ -42,10 +42,10 @@ ScanKey cell_query_prepare_key(const CellQuery *query, const ScanKeyData *key);
 bool cell_query_admits_box(const CellQuery *query, const Box *box);
 bool cell_query_admits_entry(const CellQuery *query, Pair entry);
 
-/* Reads the next entries of a scan. If they end in a group that may be large, the scan skips the rest of it. `skipped`
- * gets that rest if it may match, and else no group. All new keys lie in the current memory context.
+/* Takes the page that a scan has just read. If that ends in a group that may be large, the scan skips the rest of the group,
+ * and this returns the group. Its span is empty unless it may match. All new keys lie in the current memory context.
  */
-int cell_query_read_groups(const CellQuery *query, ReadView view, GroupScan *scan, Pair **entries, GroupRest *skipped);
+GroupRest cell_query_skip_group(const CellQuery *query, GroupScan *scan, const Pair *entries, int count);
 
 static inline Span span_intersection(Span one, Span other) {
     return (Span){bytes_compare(one.first, other.first) > 0 ? one.first : other.first,

@@ -2,7 +2,12 @@
  *
  * For each group in use, the search halves the cells that its query admits, until there would be too many. It then reads
  * the spans of this *covering*, and tests each entry's box. A covering is coarse at its edge. If a dense place lies there,
- * the search notices that it rejects most of a page, and covers the rest of that cell anew.
+ * the search notices that it rejects most of a page, and covers the rest of that cell anew. Extents need no covering:
+ * they have one span in each group (windows.h).
+ *
+ * A search of (room, during) by the period alone has groups for each room. A skip scan learns of each group only from the
+ * page after the one before, which would take a request for each room. But hashes are spread evenly, so the search cuts
+ * the rest of its span into parts, and runs a skip scan in each. Their pages share requests, and so do the groups' spans.
  */
 
 #include "cell_search.h"
@@ -13,7 +18,9 @@
 #include "miscadmin.h"
 #include "utils/memutils.h"
 
-/* Adjacent cells of one depth. */
+enum { SCAN_PARTS = 4 };
+
+/* Adjacent cells of one depth, or a window's span. */
 typedef struct {
     GroupRest rest;
     int depth;
@@ -26,8 +33,8 @@ typedef struct {
     const CellQuery *query;
     ReadView view;
     MemoryContext memory;
-    GroupScan groups;
-    List *runs; /* The last is read next. */
+    List *scans; /* GroupScans. In both lists, the last is read next. */
+    List *runs;
 } CellSearch;
 
 static void free_span(Span span) {
@@ -69,8 +76,13 @@ static int refine(const CellQuery *query, int level, Cell *cells) {
 }
 
 static void push_covering(CellSearch *search, GroupRest rest, Cell cell) {
+    const CellQuery *query = search->query;
+    if (class_has_extents(query->layout->boxes->class)) {
+        push_run(search, rest, window_span(&query->window, query->layout->boxes, rest.group), 0, FIRST_PAGE_ROWS);
+        return;
+    }
     Cell cells[COVERING_CELLS_MAX] = {cell};
-    int count = refine(search->query, cells_level_of(rest.group), cells);
+    int count = refine(query, cells_level_of(rest.group), cells);
     if (count == 0) return;
     Span run = cell_span(&cells[count - 1], rest.group);
     for (int i = count - 2; i >= 0; i--) {
@@ -82,23 +94,80 @@ static void push_covering(CellSearch *search, GroupRest rest, Cell cell) {
     push_run(search, rest, run, cells->depth, FIRST_PAGE_ROWS);
 }
 
-/* Moves the entries that may match to the front, and counts them. */
-static int keep_admitted(const CellQuery *query, Pair *entries, int count) {
-    int kept = 0;
-    for (int i = 0; i < count; i++) {
-        if (cell_query_admits_entry(query, entries[i])) entries[kept++] = entries[i];
-    }
-    return kept;
+static void push_scan(CellSearch *search, Span rest, int page_rows) {
+    if (span_is_empty(rest)) return;
+    MemoryContext caller = MemoryContextSwitchTo(search->memory);
+    GroupScan *scan = palloc_object(GroupScan);
+    *scan = (GroupScan){span_copy(search->memory, rest), page_rows};
+    search->scans = lappend(search->scans, scan);
+    MemoryContextSwitchTo(caller);
 }
 
-static int read_groups(CellSearch *search, Pair **entries) {
-    Span former = search->groups.rest;
-    GroupRest skipped;
-    int count = cell_query_read_groups(search->query, search->view, &search->groups, entries, &skipped);
-    if (skipped.group.data) push_covering(search, skipped, (Cell){0});
-    search->groups.rest = span_copy(search->memory, search->groups.rest);
-    free_span(former);
-    return keep_admitted(search->query, *entries, count);
+/* Gives the later parts of a scan that has skipped a group to new scans. Any column without a pin may be the one with many
+ * values, so each is cut.
+ */
+static void divide_scan(CellSearch *search, GroupScan *scan, Bytes group) {
+    const CellQuery *query = search->query;
+    for (int i = 0, offset = SPACE_BYTES; i < query->layout->column_count; i++) {
+        if (query->layout->columns[i].form != FORM_HASH) continue;
+        Bytes end = scan->rest.end;
+        for (int part = SCAN_PARTS - 1; part > 0 && !query->pins[i].data; part--) {
+            Bytes cut = cells_key_towards(group, offset, end, (double)part / SCAN_PARTS);
+            if (!span_has(scan->rest, cut)) continue;
+            push_scan(search, (Span){cut, scan->rest.end}, scan->page_rows);
+            scan->rest.end = cut;
+        }
+        offset += cells_first_column(bytes_from(group, offset)).length;
+    }
+}
+
+/* How many of a list's spans share the next request. A search with all pins has few, and often needs only the first. */
+static int count_next(const CellSearch *search, const List *waiting, int page_rows) {
+    return search->query->is_pinned ? 1 : Min(list_length(waiting), Min(GROUP_SPANS_MAX, GROUP_ROWS_MAX / page_rows));
+}
+
+/* Reads a page of each span, and shrinks the spans. */
+static Rows *read_pages(const CellSearch *search, Span *spans, int count, int page_rows) {
+    Rows *pages = palloc_array(Rows, count);
+    if (count == 1) {
+        pages->count = transaction_scan(search->view, spans, false, page_rows, &pages->rows);
+        return pages;
+    }
+    Scanned *scanned = transaction_scan_each(search->view, spans, count, false, page_rows);
+    for (int i = 0; i < count; i++) pages[i].count = scanned_take(scanned[i], &spans[i], false, &pages[i].rows);
+    return pages;
+}
+
+/* Adds the entries that may match, and counts them. */
+static int keep_admitted(const CellQuery *query, Rows page, Rows *kept) {
+    int before = kept->count;
+    for (int i = 0; i < page.count; i++) {
+        if (cell_query_admits_entry(query, page.rows[i])) rows_add(kept, page.rows[i]);
+    }
+    return kept->count - before;
+}
+
+static void read_groups(CellSearch *search, Rows *kept) {
+    int page_rows = ((GroupScan *)llast(search->scans))->page_rows;
+    int count = count_next(search, search->scans, page_rows);
+    Span *spans = palloc_array(Span, count);
+    for (int i = 0; i < count; i++) {
+        GroupScan *scan = llast(search->scans);
+        search->scans = list_delete_last(search->scans);
+        spans[i] = span_copy(CurrentMemoryContext, scan->rest);
+        free_span(scan->rest);
+        pfree(scan);
+    }
+    Rows *pages = read_pages(search, spans, count, page_rows);
+    for (int i = 0; i < count; i++) {
+        keep_admitted(search->query, pages[i], kept);
+        GroupScan scan = {spans[i], page_rows};
+        GroupRest skipped = cell_query_skip_group(search->query, &scan, pages[i].rows, pages[i].count);
+        if (skipped.group.data && !span_is_empty(skipped.span)) push_covering(search, skipped, (Cell){0});
+        if (skipped.group.data && list_length(search->scans) + count - i < GROUP_SPANS_MAX)
+            divide_scan(search, &scan, skipped.group);
+        push_scan(search, scan.rest, scan.page_rows);
+    }
 }
 
 /* Where the cache lacks one run, it will lack the others too. One request fetches them. */
@@ -121,22 +190,52 @@ static bool narrow_run(CellSearch *search, GroupRest rest, int depth, Bytes last
     return true;
 }
 
-static int read_run(CellSearch *search, Pair **entries) {
-    CellRun *run = llast(search->runs);
+/* Schedules the rest of a run whose page has had few matches. Many extents may lie just beside a window, where no seek gets
+ * past them. So their pages still grow, if slowly.
+ */
+static void leave_waste(CellSearch *search, CellRun run, Pair last) {
+    const CellQuery *query = search->query;
+    const BoxColumn *column = query->layout->boxes;
+    if (class_has_extents(column->class)) {
+        Assert(cells_level_of(run.rest.group) < LEVEL_OUTSIDE);
+        Bytes next = window_seek(&query->window, column, run.rest.group, cells_extent_of(query->layout, last));
+        push_run(search, run.rest, (Span){next, run.rest.span.end}, 0,
+                 Min(run.page_rows + GROUP_HEAD_ROWS, PAGE_ROWS_MAX));
+    } else if (!narrow_run(search, run.rest, run.depth, last.key)) {
+        push_run(search, run.rest, run.rest.span, run.depth, Min(PAGE_GROWTH * run.page_rows, PAGE_ROWS_MAX));
+    }
+}
+
+/* Takes the last run from the list, as a copy in the current memory context. */
+static CellRun pop_run(CellSearch *search) {
+    CellRun *last = llast(search->runs), run = *last;
     search->runs = list_delete_last(search->runs);
-    GroupRest rest = run->rest;
+    run.rest = (GroupRest){bytes_copy(CurrentMemoryContext, last->rest.group),
+                           span_copy(CurrentMemoryContext, last->rest.span)};
+    free_span(last->rest.span);
+    pfree((char *)last->rest.group.data);
+    pfree(last);
+    return run;
+}
+
+static void read_runs(CellSearch *search, Rows *kept) {
+    int page_rows = ((CellRun *)llast(search->runs))->page_rows;
+    int count = count_next(search, search->runs, page_rows);
+    CellRun *runs = palloc_array(CellRun, count);
+    Span *spans = palloc_array(Span, count);
+    for (int i = 0; i < count; i++) {
+        runs[i] = pop_run(search);
+        spans[i] = runs[i].rest.span;
+    }
     uint64 misses = cache_counts.misses;
-    int count = transaction_scan(search->view, &rest.span, false, run->page_rows, entries);
-    if (cache_counts.misses != misses) prefetch_runs(search);
-    Bytes last = count > 0 ? (*entries)[count - 1].key : NO_BYTES;
-    int kept = keep_admitted(search->query, *entries, count);
-    bool is_wasteful = last.data && 4 * kept < count && !span_is_empty(rest.span);
-    if (!is_wasteful || !narrow_run(search, rest, run->depth, last))
-        push_run(search, rest, rest.span, run->depth, Min(PAGE_GROWTH * run->page_rows, PAGE_ROWS_MAX));
-    free_span(run->rest.span);
-    pfree((char *)run->rest.group.data);
-    pfree(run);
-    return kept;
+    Rows *pages = read_pages(search, spans, count, page_rows);
+    if (search->query->is_pinned && cache_counts.misses != misses) prefetch_runs(search);
+    for (int i = 0; i < count; i++) {
+        CellRun run = {{runs[i].rest.group, spans[i]}, runs[i].depth, page_rows};
+        bool is_wasteful = 4 * keep_admitted(search->query, pages[i], kept) < pages[i].count;
+        if (is_wasteful && !span_is_empty(spans[i])) leave_waste(search, run, pages[i].rows[pages[i].count - 1]);
+        else push_run(search, run.rest, spans[i], run.depth, Min(PAGE_GROWTH * page_rows, PAGE_ROWS_MAX));
+    }
 }
 
 static int read_entries(EntrySource *source, int wanted, Pair **entries, Row **rows) {
@@ -144,17 +243,18 @@ static int read_entries(EntrySource *source, int wanted, Pair **entries, Row **r
     MemoryContext caller = CurrentMemoryContext;
     int found = 0;
     *entries = palloc_object(Pair);
-    while (found < wanted && (search->runs || !span_is_empty(search->groups.rest))) {
+    while (found < wanted && (search->runs || search->scans)) {
         CHECK_FOR_INTERRUPTS();
         scratch_begin();
-        /* The runs of all levels share a request. Without pins there may be too many groups for that. */
-        bool needs_groups = !search->runs || (search->query->is_pinned && !span_is_empty(search->groups.rest));
-        Pair *page;
-        int count = needs_groups ? read_groups(search, &page) : read_run(search, &page);
-        *entries = repalloc_array(*entries, Pair, found + count);
-        for (int i = 0; i < count; i++) {
-            Bytes row = entry_without_payload(search->query->layout, page[i].value);
-            (*entries)[found++] = (Pair){bytes_copy(caller, page[i].key), bytes_copy(caller, row)};
+        Rows kept = {0};
+        /* The runs wait until they can share a request. */
+        if (search->scans && (search->query->is_pinned || list_length(search->runs) < GROUP_SPANS_MAX))
+            read_groups(search, &kept);
+        else read_runs(search, &kept);
+        *entries = repalloc_array(*entries, Pair, found + kept.count);
+        for (int i = 0; i < kept.count; i++) {
+            Bytes row = entry_without_payload(search->query->layout, kept.rows[i].value);
+            (*entries)[found++] = (Pair){bytes_copy(caller, kept.rows[i].key), bytes_copy(caller, row)};
         }
         scratch_end();
     }
@@ -163,8 +263,8 @@ static int read_entries(EntrySource *source, int wanted, Pair **entries, Row **r
 
 EntrySource *cell_search_begin(const CellQuery *query, ReadView view) {
     CellSearch *search = palloc_object(CellSearch);
-    GroupScan groups = {span_copy(CurrentMemoryContext, query->span), GROUP_HEAD_ROWS};
-    *search = (CellSearch){{.read = read_entries}, query, view, CurrentMemoryContext, groups, NIL};
+    *search = (CellSearch){{.read = read_entries}, query, view, CurrentMemoryContext};
+    push_scan(search, query->span, GROUP_HEAD_ROWS);
     return &search->source;
 }
 
@@ -177,6 +277,15 @@ static List *add_span(List *spans, Span span) {
     return lappend(spans, memcpy(palloc_object(Span), &span, sizeof span));
 }
 
+static List *add_covering(List *spans, const CellQuery *query, Bytes group) {
+    const BoxColumn *column = query->layout->boxes;
+    if (class_has_extents(column->class)) return add_span(spans, window_span(&query->window, column, group));
+    Cell cells[COVERING_CELLS_MAX] = {{0}};
+    for (int i = 0, count = refine(query, cells_level_of(group), cells); i < count; i++)
+        spans = add_span(spans, cell_span(&cells[i], group));
+    return spans;
+}
+
 List *cell_search_spans(const CellQuery *query, Levels levels) {
     Span rest = query->span;
     List *spans = NIL;
@@ -186,9 +295,7 @@ List *cell_search_spans(const CellQuery *query, Levels levels) {
         if (level >= LEVEL_OUTSIDE || !(levels >> (level - LEVEL_POINTS) & 1)) continue;
         Bytes group = bytes_join(prefix, (Bytes){&(char){level}, 1});
         spans = add_span(spans, (Span){rest.first, group});
-        Cell cells[COVERING_CELLS_MAX] = {{0}};
-        for (int i = 0, count = refine(query, level, cells); i < count; i++)
-            spans = add_span(spans, cell_span(&cells[i], group));
+        spans = add_covering(spans, query, group);
         rest.first = span_under(group).end;
     }
     return add_span(spans, rest);

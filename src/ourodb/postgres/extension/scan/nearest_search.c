@@ -90,10 +90,10 @@ static void enqueue_groups(NearestSearch *search) {
     for (GroupScan scan = {search->query->span, GROUP_HEAD_ROWS}; !span_is_empty(scan.rest);) {
         CHECK_FOR_INTERRUPTS();
         Pair *entries;
-        GroupRest rest;
-        int count = cell_query_read_groups(search->query, search->view, &scan, &entries, &rest);
+        int count = transaction_scan(search->view, &scan.rest, false, scan.page_rows, &entries);
+        GroupRest rest = cell_query_skip_group(search->query, &scan, entries, count);
         enqueue_entries(search, entries, count);
-        if (!rest.group.data) continue;
+        if (!rest.group.data || span_is_empty(rest.span)) continue;
         CellGroup *group = MemoryContextAlloc(search->memory, sizeof(CellGroup));
         *group = (CellGroup){bytes_copy(search->memory, rest.group), cells_level_of(rest.group), UNKNOWN_DEPTH};
         enqueue(search, &(Queued){.distance = distance_of(search, group->level, NULL),

@@ -257,8 +257,10 @@ static bool is_to_be_spread(Relation index) {
 
 void descriptor_give_to_index(Relation index) {
     Format format = index_format_of_build(index);
-    if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS)
+    if (format == FORMAT_CELLS && gist_has_extents(index) && raise_to_format_4())
         give(index->rd_locator, describe(index, format, gist_form_of));
+    else if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS)
+        give(index->rd_locator, describe(index, format, gist_former_form_of));
     else if (is_to_be_spread(index))
         give(index->rd_locator, bytes_join(describe(index, format, form_of_new_index), SPREAD_MARK));
     else

@@ -12,6 +12,7 @@
 #include "conflicts.h"
 
 #include "../format/index_entries.h"
+#include "../format/index_formats.h"
 #include "../format/keys.h"
 #include "../scan/cell_search.h"
 #include "../scan/entry_checks.h"
@@ -66,6 +67,24 @@ void report_conflict(Relation table, Relation index, const Probe *probe) {
             key && other ? errdetail("Key %s conflicts with existing key %s.", key, other)
                          : errdetail("Key conflicts with existing key."),
             errtableconstraint(table, name));
+}
+
+static bool tells_rows_apart(const IndexLayout *layout) {
+    for (int i = 0; i < layout->column_count; i++) {
+        if (layout->columns[i].form != FORM_NOTHING) return true;
+    }
+    return layout->boxes && box_column_narrows(layout->boxes);
+}
+
+void conflicts_warn_of_scans(Relation index) {
+    if (tells_rows_apart(layout_of_index(index))) return;
+    ereport(
+        WARNING, errcode(ERRCODE_WARNING),
+        errmsg("OuroDB enforces the exclusion constraint \"%s\", but compares each new row with all others",
+               RelationGetRelationName(index)),
+        index_format_of_build(index) != index_newest_format(index)
+            ? errhint("Run REINDEX INDEX once the cluster's upgrade is finished.")
+            : errhint("For a large table, add a column that it compares with =, or use ranges, networks or places."));
 }
 
 static bool values_conflict(Relation index, const IndexLayout *layout, int position, Datum existing, Datum wanted) {

@@ -22,6 +22,9 @@ void conflict_find_own(Relation table, Relation index, Probe *probe);
 /* Does both. `is_alone`: the transaction has locked the table, and needs no guards. */
 void conflicts_find(Relation table, Relation index, Probe *probes, int count, bool is_alone);
 
+/* Warns if the keys of a new exclusion constraint have none of its values, so that each check reads all rows. */
+void conflicts_warn_of_scans(Relation index);
+
 /* Whether the index's constraint forbids a row beside these values. */
 bool row_conflicts(Relation table, Relation index, Row row, const Datum *values, const bool *nulls);
 

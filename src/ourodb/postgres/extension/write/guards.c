@@ -1,6 +1,6 @@
 /* Locks a *guard*, a key that stands for all rows with some values in the `=` columns, or only a part of it.
  *
- * Where a constraint keeps ranges from overlapping, the guard is the root of a tree of ever narrower cells. A writer
+ * Where a constraint keeps ranges or networks from overlapping, the guard is the root of a tree of ever narrower cells. A writer
  * locks the largest cells that cover its range exclusively, and shares all above them (Gray et al., "Granularity of
  * locks", 1975). Two ranges with a common point meet in the larger of their cells over that point.
  *
@@ -27,8 +27,9 @@ enum { FANOUT_BITS = 3, FANOUT = 1 << FANOUT_BITS };
 
 /* A tree has 2^bits leaves around zero, each for `width` numbers of an extent. The outermost stand for all beyond. */
 typedef struct {
-    int64 width;
+    int128 width;
     int bits;
+    int negative_bits; /* If not 0, only 2^negative_bits of the leaves lie below zero. */
 } TreeShape;
 
 typedef struct {
@@ -37,7 +38,7 @@ typedef struct {
 } CellLock;
 
 static bool locks_cells(const IndexLayout *layout) {
-    return layout->boxes && layout->boxes->class == CLASS_RANGE && layout->info->ii_ExclusionStrats &&
+    return layout->boxes && class_has_extents(layout->boxes->class) && layout->info->ii_ExclusionStrats &&
            layout->info->ii_ExclusionStrats[layout->boxes->position] == RANGESTRAT_OVERLAPS;
 }
 
@@ -46,16 +47,16 @@ static Bytes key_of_guard(IndexLayout *layout, const Datum *values, const bool *
     if (!layout->boxes) return key_of_values(layout, values, nulls);
     BoxColumn *column = layout->boxes;
     Bytes guard = key_with_any_value(cells_prefix(layout, values, nulls));
-    if (column->class != CLASS_RANGE || layout->info->ii_ExclusionStrats[column->position] != RANGESTRAT_EQ)
+    if (!class_has_extents(column->class) || layout->info->ii_ExclusionStrats[column->position] != RANGESTRAT_EQ)
         return guard;
     Extent extent;
     extent_of_value(column, column->type, values[column->position], &extent);
-    return bytes_join(guard, (Bytes){(char *)&extent, sizeof extent});
+    return bytes_join(guard, extent_encode(column, extent));
 }
 
 /* Each level costs every writer a lock, so the trees of dates and times span only some thousand years. */
-static TreeShape tree_shape_of(Oid type) {
-    switch (type) {
+static TreeShape tree_shape_of(const BoxColumn *column) {
+    switch (column->bound_type) {
     case DATEOID: return (TreeShape){1, 21};
     case INT2OID:
     case INT4OID: return (TreeShape){1, 32};
@@ -63,25 +64,30 @@ static TreeShape tree_shape_of(Oid type) {
     case TIMEOID:
     case TIMESTAMPOID:
     case TIMESTAMPTZOID: return (TreeShape){15 * USECS_PER_MINUTE / (FANOUT * FANOUT), 33};
-    /* In the extents of fractional bounds, this width is 1/64. */
+    /* In the extents of fractional bounds, these widths are 1/64. A start such as -1e30 stands for none. */
     case FLOAT4OID:
     case FLOAT8OID:
-    case NUMERICOID: return (TreeShape){1024, 54};
-    default: return (TreeShape){1, 64};
+    case NUMERICOID:
+        return column->bits == 64 ? (TreeShape){1024, 54} : (TreeShape){FRACTION_UNIT / 64, 57, .negative_bits = 53};
+    /* A leaf is an integer, an IPv4 address, an IPv6 network of 64 bits, or eight bytes of a string. */
+    default: return (TreeShape){(int128)1 << (column->bits - 64), 64};
     }
 }
 
-static uint64 leaf_of(TreeShape shape, int64 number) {
-    int64 highest = low_bits(shape.bits - 1), lowest = -highest - 1;
-    int64 leaf = number / shape.width - (number % shape.width < 0);
+static uint64 leaf_of(TreeShape shape, int128 number) {
+    int128 lowest = -((int128)1 << (shape.negative_bits ? shape.negative_bits : shape.bits - 1));
+    int128 highest = lowest + low_bits(shape.bits);
+    int128 leaf = number / shape.width - (number % shape.width < 0);
     return (uint64)Max(lowest, Min(leaf, highest)) - (uint64)lowest;
 }
 
 /* An exact end takes two requests for each level. So it is rounded up, by up to about the range's length, unless the range
  * has no start.
  */
-static Guard leaves_of(Bytes key, TreeShape shape, Extent extent) {
-    uint64 first = leaf_of(shape, extent.first), last = leaf_of(shape, extent.last);
+static Guard leaves_of(Bytes key, const BoxColumn *column, Extent extent) {
+    TreeShape shape = tree_shape_of(column);
+    uint64 first = leaf_of(shape, extent.first - extent_middle(column));
+    uint64 last = leaf_of(shape, extent.last - extent_middle(column));
     Assert(first <= last);
     int bits = 0;
     while (first > 0 && (last >> bits) - (first >> bits) >= FANOUT) bits += FANOUT_BITS;
@@ -95,7 +101,7 @@ Guard guard_for(IndexLayout *layout, const Datum *values, const bool *nulls) {
     const BoxColumn *column = layout->boxes;
     Extent extent;
     if (!extent_of_value(column, column->type, values[column->position], &extent)) return (Guard){0};
-    return leaves_of(key, tree_shape_of(column->bound_type), extent);
+    return leaves_of(key, column, extent);
 }
 
 static Bytes cell_key(Bytes guard, uint64 first_leaf, int bits) {
