@@ -12,12 +12,13 @@ from collections.abc import Sequence
 from typing import Final
 
 GIN_METHOD: Final = 2742
-METHODS: Final = {GIN_METHOD: "GIN", 783: "GiST", 3580: "BRIN"}
+METHODS: Final = {GIN_METHOD: "GIN", 783: "GiST", 4000: "SP-GiST", 3580: "BRIN"}
 """The built-in methods whose indexes some release left unused. Of extensions' methods, only pgvector's are used now."""
 
 UNUSED_BUILT_IN: Final = frozenset(
     [
         10075,  # GiST: tsquery
+        *range(10083, 10088),  # SP-GiST: box, point, text and polygon
         *range(10112, 10115),  # BRIN: tid
         *range(10121, 10131),  # macaddr, macaddr8 and inet
         *range(10148, 10153),  # timetz, bit and varbit
@@ -29,7 +30,8 @@ USED_OF_EXTENSIONS: Final = re.compile(
     r"|gist_(geography|cube|trgm|hstore|_int|_intbig|ltree)_ops"
 )
 
-INET_OPS: Final = 10017
+HASHED_FOR_EQUALITY: Final = frozenset([10017, 10018, 10079])
+"""The classes of inet in GiST and SP-GiST, and of ranges in SP-GiST."""
 
 FORMAT_CELLS: Final = 5
 COLUMN: Final = struct.Struct(">B4xI")
@@ -46,10 +48,10 @@ def _columns(descriptor: bytes) -> list[tuple[int, int]]:
 
 
 def keeps_its_hash(oid: int, descriptor: bytes, position: int) -> bool:
-    """Whether a constraint compares a column of networks by ``=``. A rebuild changes nothing there."""
-    return oid == INET_OPS and [form for form, _ in _columns(descriptor)[position : position + 1]] == [
-        FORM_HASH
-    ]
+    """Whether a constraint compares a column of such a class by ``=``. A rebuild changes nothing there."""
+    return oid in HASHED_FOR_EQUALITY and [
+        form for form, _ in _columns(descriptor)[position : position + 1]
+    ] == [FORM_HASH]
 
 
 def has_old_ranges(descriptor: bytes) -> bool:

@@ -128,6 +128,19 @@ def test_a_constraint_reads_and_locks_only_neighbours(url, connect, kind, operat
     assert not one.notices
 
 
+def test_spgist_serves_ranges_and_networks_as_gist_does(twins):
+    for value, operators in (
+        ("int4range(nullif(n * 3, 9), n * 3 + n % 5)", "&& @> <@ = -|- << >> &< &>"),
+        (f"(string_to_array('{NETWORKS}', ' '))[n]::inet", "&& >> >>= << <<= = <> < <= > >="),
+    ):
+        twins.agree(f"CREATE TABLE t AS SELECT n AS id, {value} AS v FROM generate_series(1, 20) n")
+        twins.agree("CREATE INDEX CONCURRENTLY ON t USING spgist (v)")
+        agree_on_all_pairs(twins, operators)
+        twins.agree("DELETE FROM t WHERE id <> 4; ALTER TABLE t ADD EXCLUDE USING spgist (v WITH &&)")
+        assert outcome(twins.ours, "INSERT INTO t TABLE t") == "23P01"
+        twins.agree("DROP TABLE t")
+
+
 def test_a_constraint_that_reads_all_rows_warns(url, connect):
     one = connect(url)
     run(one, "CREATE EXTENSION btree_gist; CREATE EXTENSION intarray")

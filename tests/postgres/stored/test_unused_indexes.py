@@ -22,7 +22,7 @@ INDEX_OF_EACH_CLASS = """DO $$ DECLARE class record; BEGIN
     FOR class IN SELECT amname || '_' || opcname AS name, amname, opcname,
             regexp_replace(replace(opcintype::regtype::text, 'any', 'int4'), '^vector|halfvec', '\\&(3)') AS type
         FROM pg_opclass JOIN pg_am ON pg_am.oid = opcmethod
-        WHERE amname IN ('gist', 'brin', 'hnsw', 'ivfflat') AND opcintype <> 'anyenum'::regtype
+        WHERE amname IN ('gist', 'spgist', 'brin', 'hnsw', 'ivfflat') AND opcintype <> 'anyenum'::regtype
     LOOP
         EXECUTE format('CREATE TABLE of_%s (v %s)', class.name, class.type);
         EXECUTE format('CREATE INDEX %s ON of_%1$s USING %s (v %s)', class.name, class.amname, class.opcname);

@@ -1,14 +1,19 @@
 /* Recognizes an operator class by the C name of its `consistent` function, which no schema or renaming changes, and
  * decides what each column of a GiST index contributes to its keys.
+ *
+ * SP-GiST has the same strategies for ranges and networks as GiST, and extents need nothing else of a class. So these two
+ * classes of SP-GiST are stored alike.
  */
 
 #include "gist_classes.h"
 
 #include "access/genam.h"
 #include "access/gist.h"
+#include "access/spgist.h"
 #include "catalog/index.h"
 #include "catalog/pg_proc.h"
 #include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/pg_locale.h"
 #include "utils/rel.h"
@@ -45,7 +50,16 @@ static const char *name_in_c(Relation index, int position, int support) {
     return name;
 }
 
+static GistClass class_of_spgist(Relation index, int position) {
+    switch (index_getprocid(index, position + 1, SPGIST_CONFIG_PROC)) {
+    case F_SPG_RANGE_QUAD_CONFIG: return CLASS_RANGE;
+    case F_INET_SPG_CONFIG: return CLASS_NETWORK;
+    default: return CLASS_UNKNOWN;
+    }
+}
+
 static GistClass class_of(Relation index, int position) {
+    if (index->rd_amhandler == F_SPGHANDLER) return class_of_spgist(index, position);
     /* Geography shares its `consistent` with the geometry of many dimensions. */
     if (strcmp(name_in_c(index, position, GIST_DISTANCE_PROC), "gserialized_gist_geog_distance") == 0)
         return CLASS_GEOGRAPHY;
@@ -103,6 +117,7 @@ static bool has_terms(Relation index, int position) { return class_of(index, pos
 
 /* Ranges of other bounds all have one box. In a constraint that still lets queries use its `=` columns. */
 static bool had_boxes(Relation index, int position) {
+    if (index->rd_amhandler == F_SPGHANDLER) return false;
     GistClass class = class_of(index, position);
     if (class == CLASS_RANGE)
         return index->rd_index->indisexclusion || OidIsValid(gist_bound_type(index, position, CLASS_RANGE_BY_START));

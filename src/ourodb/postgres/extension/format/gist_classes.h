@@ -28,7 +28,7 @@ static inline bool class_has_extents(GistClass class) {
     return class == CLASS_RANGE_BY_START || class == CLASS_RANGE || class == CLASS_NETWORK;
 }
 
-/* The format that suits a GiST index, or FORMAT_EMPTY if none does. */
+/* The format that suits a GiST or SP-GiST index, or FORMAT_EMPTY if none does. */
 Format gist_format_of(Relation index);
 
 /* Whether a new index gets CLASS_RANGE or CLASS_NETWORK, which 0.5.0 would misread. */

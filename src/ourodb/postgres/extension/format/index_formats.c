@@ -22,7 +22,8 @@ static Format format_of_brin(Relation index) {
 Format index_newest_format(Relation index) {
     if (index->rd_amhandler == F_BRINHANDLER) return format_of_brin(index);
     if (index_is_gin(index)) return FORMAT_TERMS;
-    if (index_is_gist(index) && gist_format_of(index) != FORMAT_EMPTY) return gist_format_of(index);
+    bool is_like_gist = index_is_gist(index) || index->rd_amhandler == F_SPGHANDLER;
+    if (is_like_gist && gist_format_of(index) != FORMAT_EMPTY) return gist_format_of(index);
     if (vector_class_of(index).metric != METRIC_NONE) return FORMAT_LISTS;
     return index_first_format(index);
 }
