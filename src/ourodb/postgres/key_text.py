@@ -109,6 +109,7 @@ def _of_number(written: Callable[[int], str]) -> Reader:
 
 def _string(key: bytes) -> tuple[str, bytes]:
     value, rest = key.split(b"\x00\x01", 1)
+    value = value.rpartition(b"\0")[2]  # Weights end with a zero, which no text has.
     return "'" + value.decode(errors="backslashreplace").replace("'", "''") + "'", rest
 
 

@@ -45,7 +45,13 @@ class Measured:
         whole = total(self.sizes.values()) if self.sizes else None
         size = whole if in_range is None else self.sizes.get(in_range)
         names = self.relation._asdict()
-        del names["oid"], names["is_secondary"], names["unused"], names["can_spread"]
+        del (
+            names["oid"],
+            names["is_secondary"],
+            names["unused"],
+            names["can_spread"],
+            names["ordering_statement"],
+        )
         first_key = f"0x{names.pop('space').hex()}"
         return names | {"first_key": first_key} | (size._asdict() if size else dict.fromkeys(Size._fields))
 

@@ -20,6 +20,7 @@ from ourodb.postgres.index_classes import (
     is_used,
     keeps_its_hash,
 )
+from ourodb.postgres.index_orders import ORDERED_OF_EXTENSIONS, has_encoding, may_gain_order
 from ourodb.postgres.key_text import FORM_EXACT, KeyColumn
 from ourodb.replication.kv.gateway.weighing import Scanner
 from ourodb.replication.kv.messages.invalidations import end_of
@@ -52,6 +53,8 @@ ATTRIBUTE: Final = struct.Struct("=68xI")
 """The column atttypid in a row of pg_attribute."""
 TYPE: Final = struct.Struct("=132xI")
 """The column typbasetype in a row of pg_type. It is 0 unless the type is a domain."""
+TYPE_KIND: Final = struct.Struct("=4x64s11xc12xI36xI")
+"""The columns typname, typtype, typelem and typbasetype in a row of pg_type."""
 
 FORMAT_APART: Final = 3
 """The first byte of a table's descriptor (``descriptors.h``), if long values are stored apart from its rows."""
@@ -90,6 +93,8 @@ class Relation(NamedTuple):
     is_secondary: bool
     unused: UnusedIndex | None
     can_spread: bool
+    ordering_statement: str | None = None
+    """For a B-tree that lacks ranges and order: the statement after which it has them."""
 
 
 def read_databases(scan: Scanner) -> SlicedWork[dict[int, str]]:
@@ -126,8 +131,18 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
             is_secondary = descriptor[0] == FORMAT_SECONDARY
             can_spread = oid not in indexes or _can_spread(method, indexes[oid], descriptor)
             of_table = decode_name(classes[table][0])
+            ordering = None
+            if (
+                oid in indexes
+                and method == BTREE_METHOD
+                and (yield from _gains_order(scan, prefix, oid, descriptor))
+            ):
+                *_, is_immediate = indexes[oid]
+                ordering = "REINDEX INDEX" + " CONCURRENTLY" * (is_immediate and not is_exclusion)
             found.append(
-                Relation(*names, called, of_table, space, is_old, oid, is_secondary, unused, can_spread)
+                Relation(
+                    *names, called, of_table, space, is_old, oid, is_secondary, unused, can_spread, ordering
+                )
             )
         yield 1
     return found
@@ -155,6 +170,36 @@ def _gains_by_rebuild(
         ):
             return True
     return False
+
+
+def _gains_order(scan: Scanner, prefix: bytes, index: int, descriptor: bytes) -> SlicedWork[bool]:
+    """An index from before descriptors counts as if it had a hash of each column."""
+    forms = descriptor[1:-1:COLUMN_FORM_BYTES]
+    if forms and min(forms) > FORM_EXACT:
+        return False
+    rows = yield from _values(scan, prefix + PG_INDEX.to_bytes(4) + index.to_bytes(4), bytes, {})
+    types = yield from _rows(scan, prefix + PG_ATTRIBUTE.to_bytes(4) + index.to_bytes(4), ATTRIBUTE, {})
+    for row in rows.values():
+        at, keys = _find_classes(row)
+        collations = struct.unpack_from(f"={keys}I", row, at - VECTOR_HEAD_BYTES - 4 * keys)
+        for form, collation, (oid,) in zip(forms or [1] * keys, collations, types.values(), strict=False):
+            if may_gain_order(form, collation) and (
+                form == FORM_EXACT or (yield from _has_encoding(scan, prefix + PG_TYPE.to_bytes(4), oid))
+            ):
+                return True
+    return False
+
+
+def _has_encoding(scan: Scanner, prefix: bytes, oid: int) -> SlicedWork[bool]:
+    """Looks through domains and arrays. Users' own ranges count as unordered, since pg_range isn't read."""
+    is_element = False
+    while oid >= FIRST_USER_OID:
+        rows = yield from _rows(scan, prefix + oid.to_bytes(4), TYPE_KIND, {})
+        name, kind, element, base = rows.get(0, (b"\0", b"b", 0, 0))
+        if not base and not element:
+            return is_element if kind == b"e" else decode_name(name) in ORDERED_OF_EXTENSIONS
+        oid, is_element = base or element, is_element or not base
+    return has_encoding(oid, is_element=is_element)
 
 
 def read_types(scan: Scanner, index: Relation) -> SlicedWork[list[int]]:

@@ -11,12 +11,12 @@ PATHS = """
 CREATE TABLE paths (id int PRIMARY KEY, path ltree UNIQUE, note text);
 INSERT INTO paths VALUES (1, 'top.left')
 """
-SEARCH = "SET enable_seqscan = off; SELECT id FROM paths WHERE path = 'top.left'"
+SEARCH = "SET enable_seqscan = off; SELECT id FROM paths WHERE path = '{}'"
 
 
-def assert_sound(session):
-    assert run(session, SEARCH) == [(1,)]
-    assert outcome(session, "INSERT INTO paths VALUES (0, 'top.left')") == "23505"
+def assert_sound(session, path="top.left"):
+    assert run(session, SEARCH.format(path)) == [(1,)]
+    assert outcome(session, f"INSERT INTO paths VALUES (0, '{path}')") == "23505"
 
 
 def test_each_space_has_its_birth_as_long_as_it_lives(postgres_node, url, connect):
@@ -63,25 +63,25 @@ def test_forms_outlast_an_update_a_large_copy_and_the_server(tiny_node, tiny_url
 @pytest.mark.parametrize(
     "change",
     [
-        "DROP FUNCTION hash_ltree CASCADE",
-        "CREATE OR REPLACE FUNCTION hash_ltree(ltree) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 7'",
+        "DROP FUNCTION hstore_hash CASCADE",
+        "CREATE OR REPLACE FUNCTION hstore_hash(hstore) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT 7'",
     ],
 )
 def test_an_index_without_its_hash_function_asks_for_reindex(url, connect, change):
     one = connect(url)
-    run(one, f"CREATE EXTENSION ltree; {PATHS}")
+    run(one, "CREATE EXTENSION hstore;" + PATHS.replace("ltree", "hstore").replace("top.left", "a=>b"))
     for member in (
-        "FUNCTION hash_ltree",
-        "OPERATOR CLASS hash_ltree_ops USING hash",
-        "OPERATOR = (ltree, ltree)",
+        "FUNCTION hstore_hash",
+        "OPERATOR CLASS hash_hstore_ops USING hash",
+        "OPERATOR = (hstore, hstore)",
     ):
-        run(one, f"ALTER EXTENSION ltree DROP {member}")
-    assert_sound(one)
+        run(one, f"ALTER EXTENSION hstore DROP {member}")
+    assert_sound(one, "a=>b")
     run(one, change)
     assert run(one, "SELECT id FROM paths") == [(1,)]
-    assert outcome(one, SEARCH) == outcome(one, "DELETE FROM paths") == "55000"
+    assert outcome(one, SEARCH.format("a=>b")) == outcome(one, "DELETE FROM paths") == "55000"
     run(one, "REINDEX TABLE paths")
-    assert_sound(one)
+    assert_sound(one, "a=>b")
 
 
 def test_an_unknown_birth_is_refused_by_name(postgres_node, url, connect):

@@ -13,4 +13,5 @@ locks. ``access_paths`` makes a third, of searches and joins under random planne
 Behind a balancer, the sessions of any kind run on different servers, since the player connects them in turn.
 
 ``gist`` makes scripts of searches by place, range, path and word.
+``keys`` makes scripts of pages and ranges by keys of many types.
 """

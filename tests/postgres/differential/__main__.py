@@ -22,12 +22,14 @@ from tests.harness.postgres import Postgres
 from tests.postgres.differential.access_paths import access_paths_of
 from tests.postgres.differential.generator import script_of
 from tests.postgres.differential.gist import searches_of
+from tests.postgres.differential.keys import keys_of
 from tests.postgres.differential.long_values import long_values_of
 from tests.postgres.differential.migrations import migration_of
 from tests.postgres.differential.mistakes import MISTAKES, plant
 from tests.postgres.differential.scripts import Step, as_text, parse
 from tests.postgres.differential.verdicts import Judge, Verdict
 from tests.postgres.parallel import FORCED
+from tests.postgres.suites.servers import with_locales
 from tests.postgres.tiny import tiny_cluster
 
 from ourodb.postgres.programs import fetch_programs
@@ -40,6 +42,7 @@ PROGRESS_SCRIPTS = 100
 KINDS = {
     "access_paths": ("-paths", access_paths_of),
     "gist": ("-gist", searches_of),
+    "keys": ("-keys", keys_of),
     "long_values": ("-long", long_values_of),
     "migrations": ("-migration", migration_of),
 }
@@ -77,6 +80,9 @@ def arguments() -> argparse.Namespace:
         "--access-paths", action="store_true", help="scripts of searches and joins by many plans"
     )
     kind.add_argument(
+        "--keys", action="store_true", help="scripts of pages by keys of many types and locales"
+    )
+    kind.add_argument(
         "--long-values", action="store_true", help="scripts of values up to 5 MB, and of slices"
     )
     kind.add_argument(
@@ -112,10 +118,10 @@ def nodes(given: argparse.Namespace) -> Iterator[Ring]:
 @contextmanager
 def judges(given: argparse.Namespace) -> Iterator[queue.SimpleQueue[Judge]]:
     """One for each job."""
-    programs = conda.programs("postgresql")
+    server = Postgres(programs=conda.programs("postgresql"), autovacuum="on", shared_preload_libraries="")
     with (
         nodes(given) as ring,
-        Postgres(programs=programs, autovacuum="on", shared_preload_libraries="") as plain,
+        with_locales(server, ["en_US"]) if given.keys else server as plain,
         ExitStack() as balancers,
     ):
         if given.all_serve:

@@ -20,8 +20,8 @@ SELECT * FROM orders WHERE placed < timestamptz '2025-01-01 03:00+00' ORDER BY p
 SELECT * FROM orders WHERE shipped < timestamp '2025-01-20'
 SELECT * FROM orders WHERE shipped IS NULL
 SELECT * FROM orders ORDER BY shipped, total LIMIT 5
-SELECT * FROM orders WHERE stage < 'sent'  -- A range or an order on an enum, `citext`, `inet`
-SELECT * FROM orders ORDER BY stage LIMIT 5  -- A range or an order on an enum, `citext`, `inet`
+SELECT * FROM orders WHERE stage < 'sent'
+SELECT * FROM orders ORDER BY stage LIMIT 5
 SELECT count(*) FROM orders WHERE stage = 'new'
 SELECT min(id), max(id), max(placed), max(shipped) FROM orders
 SELECT max(total) FROM orders WHERE region = 1
@@ -34,8 +34,8 @@ SELECT * FROM customers WHERE starts_with(email, 'user77@')
 SELECT * FROM customers ORDER BY name COLLATE "en-x-icu", id LIMIT 10
 SELECT * FROM customers WHERE name COLLATE "en-x-icu" > 'c' ORDER BY name COLLATE "en-x-icu" LIMIT 10
 SELECT * FROM customers WHERE login = 'LOGIN7'
-SELECT * FROM customers ORDER BY login LIMIT 10  -- A range or an order on an enum, `citext`, `inet`
-SELECT * FROM customers WHERE address << '10.0.0.16/28'  -- A range or an order on an enum, `citext`, `inet`
+SELECT * FROM customers ORDER BY login LIMIT 10
+SELECT * FROM customers WHERE address << '10.0.0.16/28'
 SELECT * FROM customers WHERE token = md5('7')::uuid
 SELECT * FROM customers c JOIN orders o ON customer = c.id JOIN items ON order_id = o.id WHERE email = 'user7@example.com'
 SELECT * FROM orders o LEFT JOIN customers c ON c.id = customer ORDER BY placed DESC LIMIT 10

@@ -113,9 +113,9 @@ def test_a_page_within_a_common_text_reads_little(url, connect):
 
 @pytest.mark.parametrize(
     ("making", "has_order"),
-    [("CREATE", True), ("CREATE UNIQUE", False), ("SET ourodb.icu_order = off; CREATE", False)],
+    [("CREATE", True), ("CREATE UNIQUE", True), ("SET ourodb.icu_order = off; CREATE", False)],
 )
-def test_icu_orders_only_what_enforces_nothing(url, connect, making, has_order):
+def test_icu_orders_unless_it_is_switched_off(url, connect, making, has_order):
     one = connect(url)
     run(one, f'CREATE TABLE t (a text COLLATE "unicode"); {making} INDEX ON t (a); SET enable_sort = off')
     assert ("Sort" not in plan_of(one, "TABLE t ORDER BY a")) == has_order

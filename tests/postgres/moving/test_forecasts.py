@@ -63,6 +63,12 @@ def test_the_rehearsal_names_libraries_that_would_fail_logins(moving):
     assert warning.endswith(": guarded_api")
 
 
+def test_the_rehearsal_names_an_index_without_an_order(moving):
+    move = moving("CREATE TABLE notes (id inet PRIMARY KEY, words tsvector UNIQUE)")
+    [warning] = [one for one in move.run()["rehearsal"]["warnings"] if "no order" in one]
+    assert '"notes_words_key"' in warning
+
+
 def test_autovacuum_gives_way_whatever_the_deadlock_timeout(postgres_programs):
     settings = {"autovacuum": "on", "autovacuum_naptime": "1s", "deadlock_timeout": "2500ms"}
     with Postgres(programs=postgres_programs, **settings) as server:

@@ -76,8 +76,13 @@ def has_page_ranges(source: Session) -> bool:
 
 
 def sorts_alike(source: Session, target: Session, table: Table) -> bool:
-    """Whether a range of keys surely has the same rows on both sides. Collations differ between machines."""
-    query = f"""SELECT format_type(atttypid, atttypmod), attcollation <> 0 FROM pg_attribute
+    """Whether a range of keys surely has the same rows on both sides. Collations differ between machines.
+
+    jsonb has no collation, but sorts its strings by the database's.
+    """
+    query = f"""SELECT format_type(atttypid, atttypmod),
+            attcollation <> 0 OR typoutput = 'jsonb_out'::regproc OR typelem = 'jsonb'::regtype
+        FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
         WHERE attrelid = {quote_string(table.sql)}::regclass
             AND attname IN ({", ".join(map(quote_string, table.relation.key))}) ORDER BY attname"""
     theirs = source.rows(query)

@@ -76,7 +76,7 @@ static ScanKey find_computed(List *running, Expr *expression) {
 
 /* Returns the search that an index is going to get, or an empty one if that is unknown. */
 static Search predict_search(const IndexNode *index, List *running) {
-    IndexLayout *layout = layout_of_index(index->index);
+    IndexLayout *layout = search_layout(layout_of_index(index->index), index->keys, index->key_count);
     if (!layout_has_plain_entries(layout) && layout->format != FORMAT_BRIN) return (Search){0};
     ScanKey saved = palloc_array(ScanKeyData, index->computed_count);
     int count = 0;
@@ -103,7 +103,7 @@ static List *predict_searches(ScanState *node, List *running) {
     if (IsA(node, SeqScanState)) return add_search(NIL, search_under(space), NO_BYTES);
     List *searches = NIL;
     foreach_ptr(IndexNode, index, indexes_of(&node->ps)) {
-        IndexLayout *layout = layout_of_index(index->index);
+        IndexLayout *layout = search_layout(layout_of_index(index->index), index->keys, index->key_count);
         bool needs_rows = layout->has_entries && !IsA(node, IndexOnlyScanState);
         searches = add_search(searches, predict_search(index, running), needs_rows ? space : NO_BYTES);
         if (!layout->may_lapse) continue;

@@ -37,13 +37,17 @@ void bitmap_scan_add(IndexScanDesc scan, TIDBitmap *bitmap) {
     MemoryContext memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB branch", ALLOCSET_SMALL_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
     IndexLayout *layout = layout_of_index(scan->indexRelation);
+    /* A bitmap needs no order, so the constraint's own keys can stand in for order entries that have lapsed. */
+    if (layout->order && !layout->order->has_other_weights)
+        layout = search_layout(layout, scan->keyData, scan->numberOfKeys);
     Branch *branch = palloc_object(Branch);
     *branch = (Branch){.memory = memory, .layout = layout};
-    if (layout->may_lapse) lapse_check(scan->indexRelation, view_of(scan->xs_snapshot));
+    if (layout->may_lapse) lapse_check(scan->indexRelation, layout, view_of(scan->xs_snapshot));
     if (layout->gin) branch->query = term_query_of(layout, scan->keyData, scan->numberOfKeys);
     else if (layout->boxes) branch->cells = cell_query_of(layout, scan->keyData, scan->numberOfKeys);
     else branch->search = search_for(layout, scan->keyData, scan->numberOfKeys);
-    branch->search.sorting = NULL;
+    /* Only a bound within a run needs the sort, to find the keys beyond it. */
+    if (branch->search.sorting && !branch->search.sorting->edges) branch->search.sorting = NULL;
     if (layout->format == FORMAT_BRIN && scan->numberOfKeys > 0) branch->brin_column = scan->keyData->sk_attno;
     MemoryContextSwitchTo(TopTransactionContext);
     offered = lappend(offered, branch);
@@ -127,7 +131,8 @@ static bool was_found_before(TableScan *scan, Row row) {
         if (!entry.key.data) continue;
         is_found = earlier->cells ? cell_query_admits_entry(earlier->cells, entry)
                                   : search_span_of(&earlier->search, entry.key) >= 0 &&
-                                        skip_scan_finds(earlier->search.skip_scan, entry.key);
+                                        skip_scan_finds(earlier->search.skip_scan, entry.key) &&
+                                        runs_keep(&earlier->search, entry.key);
         if (is_found && layout->may_drift) is_found = entry_exists(scan->base.rs_rd, layout, scan->cursor->view, row);
     }
     scratch_end();

@@ -232,7 +232,8 @@ static void start_search(IndexScanDesc scan, ScanDirection direction) {
         scan_plan_read_by_lock(cursor);
     } else {
         ReadView view = view_of(parallel_scan_prepare(cursor, scan, scan->xs_snapshot));
-        if (layout->may_lapse) lapse_check(scan->indexRelation, view);
+        layout = search_layout(layout, scan->keyData, scan->numberOfKeys);
+        if (layout->may_lapse) lapse_check(scan->indexRelation, layout, view);
         Search search = search_for(layout, scan->keyData, scan->numberOfKeys);
         cursor_start(cursor, view, search, layout->has_entries);
         if (scan->parallel_scan) cursor_share(cursor, shared_scan_of(scan), true);
@@ -250,7 +251,7 @@ static void show_values(IndexScanDesc scan, Bytes key) {
     MemoryContextReset(fetch->values_memory);
     MemoryContext caller = MemoryContextSwitchTo(fetch->values_memory);
     IndexValues found;
-    key_decode(fetch->layout, key, found.values, found.nulls, scan->xs_hitupdesc->natts);
+    key_decode(((Cursor *)scan->opaque)->search.layout, key, found.values, found.nulls, scan->xs_hitupdesc->natts);
     scan->xs_hitup = heap_form_tuple(scan->xs_hitupdesc, found.values, found.nulls);
     MemoryContextSwitchTo(caller);
 }
@@ -258,8 +259,7 @@ static void show_values(IndexScanDesc scan, Bytes key) {
 static bool next_values(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     IndexFetch *fetch = (IndexFetch *)scan->xs_heapfetch;
-    if (!fetch->layout) {
-        fetch->layout = layout_of_index(scan->indexRelation);
+    if (!fetch->values_memory) {
         fetch->values_memory = AllocSetContextCreate(cursor->memory, "OuroDB values", ALLOCSET_SMALL_SIZES);
         scan->xs_hitupdesc = RelationGetDescr(scan->indexRelation);
     }
@@ -277,9 +277,11 @@ static bool step_to_row(IndexScanDesc scan, ScanDirection direction) {
     Cursor *cursor = scan->opaque;
     /* The search for a duplicate has judged its one entry. */
     bool is_judged = scan->xs_snapshot->snapshot_type == SNAPSHOT_DIRTY && scan->indexRelation->rd_index->indisunique;
+    IndexLayout *searched = cursor->search.layout;
     do {
         if (!cursor_step(cursor, direction)) return false;
-    } while (cursor->row_space.data && !is_judged && entry_is_skipped(cursor, layout_of_index(scan->indexRelation)));
+    } while (cursor->row_space.data && !is_judged &&
+             entry_is_skipped(cursor, searched ? searched : layout_of_index(scan->indexRelation)));
     return true;
 }
 

@@ -194,6 +194,10 @@ static ExprState *harmless_filter(ScanState *node) {
     return ExecInitQual(conditions, NULL);
 }
 
+static IndexLayout *searched_layout(IndexNode node) {
+    return search_layout(layout_of_index(node.index), node.keys, node.key_count);
+}
+
 static void take_rows(Look *look, Cursor *cursor, Rows rows) {
     ScanState *node = look->coming.source;
     TupleDesc columns = node->ss_ScanTupleSlot->tts_tupleDescriptor;
@@ -206,8 +210,8 @@ static void take_rows(Look *look, Cursor *cursor, Rows rows) {
         if (rows.rows[i].value.length == 0) continue;
         if (cursor->skips_rows) {
             ExecClearTuple(slot);
-            key_decode(layout_of_index(index_node_of(node).index), rows.rows[i].value, slot->tts_values,
-                       slot->tts_isnull, columns->natts);
+            key_decode(searched_layout(index_node_of(node)), rows.rows[i].value, slot->tts_values, slot->tts_isnull,
+                       columns->natts);
             ExecStoreVirtualTuple(slot);
         } else {
             row_show(RelationGetRelid(cursor->table), rows.rows[i].value, NULL, slot);
@@ -384,7 +388,7 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
             key->sk_argument = value.value;
             key->sk_flags = (key->sk_flags & ~SK_ISNULL) | (value.isnull ? SK_ISNULL : 0);
         }
-        batch_add(&batch, search_for(layout_of_index(node.index), keys, node.key_count));
+        batch_add(&batch, search_for(searched_layout(node), keys, node.key_count));
     }
     return cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, pace));
 }

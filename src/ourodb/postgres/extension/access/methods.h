@@ -19,10 +19,9 @@ typedef struct {
 
 typedef struct {
     IndexFetchTableData base;
-    const Row *found;    /* The row that an index scan has found, if any. */
-    bool is_shown;       /* That scan has put it into its node's slot. */
-    IndexLayout *layout; /* For an index-only scan, as is the memory of its values. */
-    MemoryContext values_memory;
+    const Row *found;            /* The row that an index scan has found, if any. */
+    bool is_shown;               /* That scan has put it into its node's slot. */
+    MemoryContext values_memory; /* For an index-only scan. */
 } IndexFetch;
 
 /* What the nodes of index scans, index-only scans and bitmap index scans all have, under different names. */

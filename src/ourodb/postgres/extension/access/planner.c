@@ -35,6 +35,7 @@
 #include "optimizer/paths.h"
 #include "optimizer/plancat.h"
 #include "optimizer/planner.h"
+#include "optimizer/restrictinfo.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/selfuncs.h"
@@ -57,6 +58,9 @@ static const double WHOLE_INDEX_FACTOR = 1.05;
 /* What PostgreSQL assumes of a table that it has never analyzed. */
 enum { UNKNOWN_TABLE_BYTES = 10 * BLCKSZ, ROW_OVERHEAD_BYTES = 28 };
 
+/* More disabled nodes than any plan has, with room for the sums over a plan. */
+enum { DISABLED_FOR_GOOD = 1000 };
+
 static planner_hook_type next_planner;
 static get_relation_info_hook_type next_relation_info;
 static set_rel_pathlist_hook_type next_paths;
@@ -68,13 +72,6 @@ void planner_estimate_size(Relation table, int32 *widths, BlockNumber *pages, do
     *rows = fmax(*rows, row_counts_estimate(table));
     *pages = Min(floor(WHOLE_TABLE_COST + *rows * SCANNED_ROW_COST), MaxBlockNumber);
     *visible_share = 0;
-}
-
-static IndexLayout *layout_of_path(const IndexPath *path) {
-    Relation index = index_open(path->indexinfo->indexoid, NoLock);
-    IndexLayout *layout = layout_of_index(index);
-    index_close(index, NoLock);
-    return layout;
 }
 
 /* Whether entries can be used without their rows. Primary keys come with them, and drifting entries need them. */
@@ -112,6 +109,31 @@ static RestrictInfo *find_pin(const IndexPath *path, const IndexLayout *layout, 
     return found;
 }
 
+/* PostgreSQL doesn't tell a scan whether the plan needs its order. But the first column of a primary key is never null,
+ * and neither is one with an equality. There IS NOT NULL is free to say so.
+ */
+static bool asks_for_order(const IndexClause *clause) {
+    Expr *condition = clause->rinfo->clause;
+    return clause->indexcol == 0 && IsA(condition, NullTest) && ((NullTest *)condition)->nulltesttype == IS_NOT_NULL;
+}
+
+static IndexLayout *own_layout_of(const IndexPath *path) {
+    Relation index = index_open(path->indexinfo->indexoid, NoLock);
+    IndexLayout *layout = layout_of_index(index);
+    index_close(index, NoLock);
+    return layout;
+}
+
+/* The layout that search_layout will choose. */
+static IndexLayout *layout_of_path(const IndexPath *path) {
+    IndexLayout *layout = own_layout_of(path);
+    if (!layout->order) return layout;
+    bool wants_order = layout->holds_rows && path->indexclauses && asks_for_order(linitial(path->indexclauses));
+    for (int i = 0; layout->has_entries && i < layout->column_count; i++)
+        wants_order |= layout->columns[i].is_beside && !find_pin(path, layout, i);
+    return wants_order ? layout->order : layout;
+}
+
 typedef struct {
     List *conditions; /* The conditions that narrow the spans. */
     double spans;
@@ -122,7 +144,7 @@ typedef struct {
 static Reach reach_of_column(PlannerInfo *root, const IndexPath *path, const IndexLayout *layout, int position) {
     Form form = layout->columns[position].form;
     RestrictInfo *pin = find_pin(path, layout, position);
-    if (!pin) return (Reach){form >= FORM_ORDERED ? conditions_on(path, position) : NIL, .spans = 1};
+    if (!pin) return (Reach){layout->columns[position].has_order ? conditions_on(path, position) : NIL, .spans = 1};
     Reach reach = {.spans = 1, .is_of_points = !IsA(pin->clause, NullTest), .pinned_count = 1};
     if (form == FORM_NOTHING) return reach;
     reach.conditions = list_make1(pin);
@@ -225,26 +247,116 @@ static Reach reach_of_terms(PlannerInfo *root, const IndexPath *path, IndexLayou
     return reach;
 }
 
-/* Whether a scan gives a column in order. One whose bytes have no order must have only one value there. A weighed
- * column is sorted within each span, but not across the spans of a list.
+/* Whether a scan gives a column in order. One without an order must have only one value there. A column with runs is
+ * sorted within each span, but not across the spans of a list.
  */
 static bool is_ordered(const IndexPath *path, const IndexLayout *layout, int position) {
-    if (layout->columns[position].form == FORM_ORDERED) return true;
+    const KeyColumn *column = &layout->columns[position];
+    if (column->has_order && !column->has_runs) return true;
     RestrictInfo *pin = find_pin(path, layout, position);
-    return pin ? !IsA(pin->clause, ScalarArrayOpExpr) : layout->columns[position].form == FORM_WEIGHED;
+    return pin ? !IsA(pin->clause, ScalarArrayOpExpr) : column->has_order;
 }
 
-/* Ends a path's order before its first column without one. This has to happen while the path is priced: PostgreSQL
- * next drops the dearer paths whose order this one claims.
- */
-static void truncate_order(PlannerInfo *root, IndexPath *path, const IndexLayout *layout) {
+/* How many of a path's pathkeys its first columns give. */
+static int count_leading_pathkeys(PlannerInfo *root, const IndexPath *path, int column_count) {
+    if (column_count == path->indexinfo->nkeycolumns) return list_length(path->path.pathkeys);
+    IndexOptInfo leading = *path->indexinfo;
+    leading.nkeycolumns = column_count;
+    List *order = build_index_pathkeys(root, &leading, path->indexscandir);
+    return Min(list_length(path->path.pathkeys), list_length(order));
+}
+
+/* How many of them precede its first column without an order. */
+static int count_pathkeys(PlannerInfo *root, const IndexPath *path, const IndexLayout *layout) {
     int count = 0;
     while (count < layout->column_count && is_ordered(path, layout, count)) count++;
-    if (count == layout->column_count) return;
-    IndexOptInfo leading = *path->indexinfo;
-    leading.nkeycolumns = count;
-    List *order = build_index_pathkeys(root, &leading, path->indexscandir);
-    path->path.pathkeys = list_copy_head(path->path.pathkeys, list_length(order));
+    return count_leading_pathkeys(root, path, count);
+}
+
+/* The query's own IS NOT NULL becomes a filter. Other paths share the list. */
+static void drop_requests_for_order(IndexPath *path) {
+    path->indexclauses = list_copy(path->indexclauses);
+    foreach_node(IndexClause, clause, path->indexclauses) {
+        if (asks_for_order(clause)) path->indexclauses = foreach_delete_current(path->indexclauses, clause);
+    }
+}
+
+static bool sorts_labels_on_request(const IndexPath *path, const IndexLayout *layout) {
+    RestrictInfo *pin = layout_sorts_on_request(layout) ? find_pin(path, layout, 0) : NULL;
+    return pin && !IsA(pin->clause, NullTest);
+}
+
+static bool needs_sorted_labels(PlannerInfo *root, const IndexPath *path, const IndexLayout *layout) {
+    if (!path->path.pathkeys || !sorts_labels_on_request(path, layout)) return false;
+    int position = layout_next_with_runs(layout, 0);
+    while (position < layout->column_count && find_pin(path, layout, position))
+        position = layout_next_with_runs(layout, position + 1);
+    return count_leading_pathkeys(root, path, position) < list_length(path->path.pathkeys);
+}
+
+/* An index has the rows of the time of its build. A STABLE function plans under the moment of its caller. */
+static bool is_built_later(Relation table, Relation index) {
+    Bytes space = relation_space(index);
+    if (space_is_private(buffer_space(space)))
+        return IsolationUsesXactSnapshot() && !space_is_private(buffer_space(relation_space(table)));
+    return ActiveSnapshotSet() && rewrites_is_later(space, *view_of(GetActiveSnapshot()).moment);
+}
+
+static bool has_usable_order_entries(PlannerInfo *root, const IndexLayout *layout) {
+    Relation index = index_open(layout->index, NoLock);
+    Relation table = table_open(index->rd_index->indrelid, NoLock);
+    bool is_later = is_built_later(table, index);
+    table_close(table, NoLock);
+    index_close(index, NoLock);
+    root->glob->transientPlan |= is_later;
+    return !is_later && !layout->order->has_other_weights;
+}
+
+static bool gains_by_order_entries(PlannerInfo *root, const IndexPath *path, const IndexLayout *layout) {
+    bool is_bounded = false;
+    for (int i = 0; i < layout->column_count; i++) {
+        if (find_pin(path, layout, i)) continue;
+        /* A comparison of rows counts as a condition on its first column. */
+        foreach_node(RestrictInfo, condition, conditions_on(path, i))
+            is_bounded |= IsA(condition->clause, RowCompareExpr);
+        if (layout->columns[i].is_beside && (is_bounded || conditions_on(path, i))) return true;
+    }
+    return path->path.pathkeys && count_pathkeys(root, path, layout->order) > count_pathkeys(root, path, layout);
+}
+
+/* Decides whether a primary key that holds the rows is searched by its order entries, which costs a fetch for each row. */
+static IndexLayout *choose_keys_of_rows(PlannerInfo *root, IndexPath *path, IndexLayout *layout) {
+    drop_requests_for_order(path);
+    return gains_by_order_entries(root, path, layout) && has_usable_order_entries(root, layout) ? layout->order
+                                                                                                : layout;
+}
+
+static void ask_for_order(PlannerInfo *root, IndexPath *path) {
+    NullTest *test = makeNode(NullTest);
+    test->arg = linitial_node(TargetEntry, path->indexinfo->indextlist)->expr;
+    test->nulltesttype = IS_NOT_NULL;
+    test->location = -1;
+    IndexClause *clause = makeNode(IndexClause);
+    clause->rinfo = make_simple_restrictinfo(root, &test->xpr);
+    clause->indexquals = list_make1(clause->rinfo);
+    path->indexclauses = lcons(clause, path->indexclauses);
+}
+
+/* Chooses the keys that a path searches, and ends its order before the first column without one. This has to happen
+ * while the path is priced: PostgreSQL next drops the dearer paths whose order this one claims.
+ */
+static IndexLayout *prepare_path(PlannerInfo *root, IndexPath *path) {
+    IndexLayout *own = own_layout_of(path);
+    IndexLayout *layout = own->holds_rows && own->order ? choose_keys_of_rows(root, path, own) : layout_of_path(path);
+    if (sorts_labels_on_request(path, layout)) drop_requests_for_order(path);
+    if (layout->is_order && layout->has_other_weights) {
+        /* This scan would fail, so any plan that the user has disabled is better. A bitmap scan reads the own keys. */
+        path->path.disabled_nodes = DISABLED_FOR_GOOD;
+        layout = own;
+    }
+    if (path->path.pathkeys && !path->indexorderbys)
+        path->path.pathkeys = list_copy_head(path->path.pathkeys, count_pathkeys(root, path, layout));
+    return layout;
 }
 
 /* The cost of one loop's spans. A spread index reads each from all buckets, and in no batch. The plan's first span is
@@ -262,8 +374,7 @@ static double cost_of_spans(const IndexLayout *layout, Reach reach, double loops
 static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cost *startup, Cost *total,
                            Selectivity *selectivity, double *correlation, double *pages) {
     RelOptInfo *table = path->indexinfo->rel;
-    IndexLayout *layout = layout_of_path(path);
-    if (path->path.pathkeys && !path->indexorderbys) truncate_order(root, path, layout);
+    IndexLayout *layout = prepare_path(root, path);
     Reach reach = {0};
     if (layout->boxes) reach.conditions = cell_path_prepare(root, path, layout, &reach.spans);
     else if (layout->gin) reach = reach_of_terms(root, path, layout);
@@ -284,6 +395,8 @@ static void estimate_index(PlannerInfo *root, IndexPath *path, double loops, Cos
     *selectivity = 0;
     *correlation = 1;
     *pages = 0;
+    if ((layout->is_order && own_layout_of(path)->holds_rows) || needs_sorted_labels(root, path, layout))
+        ask_for_order(root, path);
 }
 
 static void estimate_vectors(PlannerInfo *root, IndexPath *path, double loops, Cost *startup, Cost *total,
@@ -298,14 +411,11 @@ static void estimate_vectors(PlannerInfo *root, IndexPath *path, double loops, C
     *correlation = 1;
 }
 
-/* An index has the rows of the time of its build. A STABLE function plans under the moment of its caller. */
+/* A primary key finds the rows of any time in the table's own space. */
 static bool is_ahead_of_moment(Relation table, Relation index) {
-    Bytes space = relation_space(index);
-    if (space_is_private(buffer_space(space)))
-        return IsolationUsesXactSnapshot() && !space_is_private(buffer_space(relation_space(table)));
-    return ActiveSnapshotSet() && rewrites_is_later(space, *view_of(GetActiveSnapshot()).moment) &&
-           !(index->rd_index->indisprimary && layout_of_index(index)->holds_rows &&
-             !as_of_was_secondary(RelationGetRelid(index)));
+    if (!is_built_later(table, index)) return false;
+    return space_is_private(buffer_space(relation_space(index))) || !index->rd_index->indisprimary ||
+           !layout_of_index(index)->holds_rows || as_of_had_other_keys(index);
 }
 
 /* The layout of an expression runs its owner's functions, which a query that can't use the index should not. */
@@ -385,9 +495,10 @@ static void add_parallel_twin(PlannerInfo *root, Relation table, Path *path) {
     if (IsA(path, IndexPath)) {
         IndexPath *search = (IndexPath *)path;
         IndexLayout *layout = layout_of_path(search);
-        if (!layout->is_btree || layout->has_weights) return;
+        if (!layout->is_btree) return;
         Reach reach = reach_of(root, search, layout);
-        if (reach.is_of_points || reach.spans > 1) return;
+        bool is_sorted = layout_next_with_runs(layout, reach.pinned_count) < layout->column_count;
+        if (reach.is_of_points || reach.spans > 1 || is_sorted) return;
         rows *= selectivity_of(root, search, add_predicate_to_index_quals(search->indexinfo, reach.conditions));
         rows = estimate_skip_scan(root, search, layout, reach, &(double){rows});
     }

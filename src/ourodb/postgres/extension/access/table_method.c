@@ -212,7 +212,7 @@ static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot s
     *has_more = false;
     if (!found) return fetch_version(fetch->rel, ctid, snapshot, slot);
     /* An index-only scan only asks whether the row is visible, and a lent row is in its slot already. */
-    if (!((IndexFetch *)fetch)->layout && !((IndexFetch *)fetch)->is_shown)
+    if (!((IndexFetch *)fetch)->values_memory && !((IndexFetch *)fetch)->is_shown)
         row_show(RelationGetRelid(fetch->rel), found->value, ctid, slot);
     return true;
 }

@@ -2,12 +2,14 @@
  *
  * These rules are a stored format: they also say how the indexes without a descriptor lie in the store.
  *
- * No key depends on a user's own hash function. Only weights depend on ICU or the C library, and no row's key has any.
+ * No key depends on a user's own hash function. Only weights and citext's lower case depend on ICU or the C library. The
+ * cluster stores the locales of libc, but not those of ICU. So no row's key depends on ICU, and no constraint on its weights.
  */
 
 #include "column_forms.h"
 
 #include "../base/relations.h"
+#include "../base/release.h"
 #include "vectors.h"
 #include "weights.h"
 
@@ -112,7 +114,7 @@ static uint32 fingerprint_of(Oid function) {
 
 static ColumnForm form_of_hash(Oid function) {
     if (!OidIsValid(function)) return (ColumnForm){.form = FORM_NOTHING};
-    return (ColumnForm){FORM_HASH, function, fingerprint_of(function)};
+    return (ColumnForm){FORM_HASH, function, .fingerprint = fingerprint_of(function)};
 }
 
 static bool has_exact_form(Oid family, Oid type) {
@@ -172,17 +174,52 @@ Form brin_column_form(Relation index, int position) {
     return has_order && brin_column_is_minmax(index, position) ? FORM_ORDERED : FORM_EXACT;
 }
 
+Oid form_collation(ColumnForm form, Relation index, int position) {
+    return form.encoding ? encoding_collation(form.encoding, index, position) : index->rd_indcollation[position];
+}
+
+bool form_folds_by_icu(ColumnForm form) {
+    return encoding_innermost(form.encoding) == ENCODE_CITEXT && weights_are_of_machine(DEFAULT_COLLATION_OID);
+}
+
+/* Under a nondeterministic collation, texts with different bytes can be equal. */
+static Encoding encoding_for(Relation index, const IndexInfo *info, int position) {
+    Oid collation = index->rd_indcollation[position];
+    if (index->rd_amhandler != F_BTHANDLER || (OidIsValid(collation) && !get_collation_isdeterministic(collation)))
+        return 0;
+    return encoding_of_column(index, position, type_of_column(index, info, position));
+}
+
+bool column_stays_unordered(Relation index, const IndexInfo *info, int position) {
+    return form_by_catalog(index, info, position).form < FORM_EXACT && !encoding_for(index, info, position);
+}
+
+/* Gives an exact form the order of a collation. */
+static ColumnForm in_order(ColumnForm form, Relation index, Oid collation) {
+    if (!OidIsValid(collation) || pg_newlocale_from_collation(collation)->collate_is_c)
+        return (ColumnForm){FORM_ORDERED, .encoding = form.encoding};
+    if (!weights_are_wanted(collation)) return form;
+    Form_pg_index flags = index->rd_index;
+    /* A constraint must hold through a change of ICU. */
+    bool is_beside = weights_are_of_machine(collation) && (flags->indisunique || flags->indisexclusion);
+    if ((is_beside || flags->indisprimary || flags->indisexclusion) && !raise_to_format_4()) return form;
+    return (ColumnForm){is_beside ? FORM_BESIDE : FORM_WEIGHED, .fingerprint = weights_fingerprint(collation),
+                        .encoding = form.encoding};
+}
+
 ColumnForm form_of_new_index(Relation index, const IndexInfo *info, int position) {
     if (index_is_gin(index)) return form_of_terms(index, position);
     if (vector_class_of(index).metric != METRIC_NONE) return (ColumnForm){.form = FORM_NOTHING};
     if (index->rd_amhandler == F_BRINHANDLER) return (ColumnForm){.form = brin_column_form(index, position)};
     ColumnForm form = form_by_catalog(index, info, position);
-    Oid collation = index->rd_indcollation[position];
-    if (form.form != FORM_EXACT || !OidIsValid(collation)) return form;
-    if (pg_newlocale_from_collation(collation)->collate_is_c) return (ColumnForm){.form = FORM_ORDERED};
-    if (index->rd_index->indisprimary || index->rd_index->indisexclusion) return form;
-    if (!weights_are_wanted(collation, index->rd_index->indisunique)) return form;
-    return (ColumnForm){.form = FORM_WEIGHED, .fingerprint = weights_fingerprint(collation)};
+    if (form.form < FORM_EXACT) {
+        Encoding encoding = encoding_for(index, info, position);
+        if (!encoding || !raise_to_format_4()) return form;
+        form = (ColumnForm){FORM_EXACT, .encoding = encoding};
+    } else if (form.form != FORM_EXACT || !OidIsValid(index->rd_indcollation[position])) {
+        return form;
+    }
+    return in_order(form, index, form_collation(form, index, position));
 }
 
 bool form_is_fixed(Oid class) {

@@ -4,6 +4,8 @@
 
 #include "postgres.h"
 
+#include "encodings.h"
+
 #include "nodes/execnodes.h"
 
 /* In each form, equal values have equal bytes. Descriptors store these numbers. */
@@ -13,12 +15,14 @@ typedef enum {
     FORM_EXACT = 2,   /* Only equal values have equal bytes. */
     FORM_ORDERED = 3, /* Exact, and the bytes sort as the values do. */
     FORM_WEIGHED = 4, /* Exact, and the bytes sort as the values do where their weights differ (weights.h). */
+    FORM_BESIDE = 5,  /* Exact in the keys of a constraint, and weighed in the index's order entries (layouts.h). */
 } Form;
 
 typedef struct {
     Form form;
     Oid hash_function;
     uint32 fingerprint; /* Identifies the hash function, the weights, or the class of GiST. */
+    Encoding encoding;  /* For an exact form; 0 if the type has a kind. Descriptors store it in place of a function. */
 } ColumnForm;
 
 typedef enum {
@@ -32,6 +36,8 @@ typedef enum {
     /* As FORMAT_PLAIN, for a unique index that has entries even if it is the primary key (adopted_indexes.c). */
     FORMAT_SECONDARY = 9,
     FORMAT_BRIN = 10, /* A BRIN index with the entries of terms.c. The only term of a column is its value. */
+    /* As FORMAT_PLAIN, for a unique index that holds the rows even if it isn't the primary key (row_keys.c). */
+    FORMAT_ROWS = 11,
 } Format;
 
 /* Keys hold no more of a term. */
@@ -56,6 +62,15 @@ ColumnForm form_by_catalog(Relation index, const IndexInfo *info, int position);
 
 /* The form of a column in an index that gets a descriptor, and so may have weights or terms. */
 ColumnForm form_of_new_index(Relation index, const IndexInfo *info, int position);
+
+/* The collation by which a column in this form sorts its texts, or InvalidOid. */
+Oid form_collation(ColumnForm form, Relation index, int position);
+
+/* Whether a column's exact bytes can change with the version of ICU, so that no row may lie under them. */
+bool form_folds_by_icu(ColumnForm form);
+
+/* Whether a B-tree's column lacks an order by its type or collation, so that no rebuild would give it one. */
+bool column_stays_unordered(Relation index, const IndexInfo *info, int position);
 
 /* Whether a column of a BRIN index has the five strategies of a B-tree, and not only equality, as a bloom class has. */
 bool brin_column_is_minmax(Relation index, int position);

@@ -38,6 +38,6 @@ Format index_format_of_build(Relation index) {
 }
 
 bool index_can_have_format(Relation index, Format format) {
-    if (format == FORMAT_SECONDARY) return index->rd_index->indisunique;
+    if (format == FORMAT_SECONDARY || format == FORMAT_ROWS) return index->rd_index->indisunique;
     return format == FORMAT_EMPTY || format == index_first_format(index) || format == index_newest_format(index);
 }

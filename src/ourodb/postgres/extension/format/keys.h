@@ -2,12 +2,16 @@
 
 #pragma once
 
-#include "layouts.h"
+#include "scalars.h"
 
 enum { BUCKET_COUNT = 16 };
 
 /* Returns what precedes the first column: the index's space, and in a spread one the byte of a search key. */
 Bytes key_root(const IndexLayout *layout);
+/* Returns where an index's entries end, and so precedes its order entries. */
+Bytes key_after_entries(const IndexLayout *layout);
+/* Whether a key in an index's space is an order entry, or the mark of their lapse. */
+bool key_is_of_order(Bytes key);
 
 /* These return copies. The first makes a stored key of a whole search key, and the second goes back. */
 Bytes key_in_bucket(Bytes search_key);
@@ -25,9 +29,6 @@ Bytes key_converted(Bytes key, bool is_spread);
 /* Appends a column's value to a key. The value's type is of the column's kind. */
 Bytes key_with_value(Bytes key, KeyColumn *column, Oid type, Datum value);
 Bytes key_with_null(Bytes key, const KeyColumn *column);
-
-/* Returns the prefix of all keys whose next column has the weights of this value. */
-Bytes key_with_weights(Bytes key, KeyColumn *column, Oid type, Datum value);
 
 /* Returns the prefix of all keys whose next column is not null. */
 Bytes key_with_any_value(Bytes key);
@@ -62,9 +63,19 @@ void key_decode(const IndexLayout *layout, Bytes key, Datum *values, bool *nulls
 
 /* A key up to the end of a column. */
 Bytes key_through_value(const IndexLayout *layout, Bytes key, int position);
-/* Returns a key up to the end of a weighed column's weights. Beyond the last column it is the whole key. */
-Bytes key_through_weights(const IndexLayout *layout, Bytes key, int position);
-/* The text in a weighed column; an empty one for a null. */
-Datum key_text_at(const IndexLayout *layout, Bytes key, int position);
-/* Compares keys in the order of the values. 0: one key begins with the other. */
-int key_compare(const IndexLayout *layout, Bytes left, Bytes right);
+/* The first unsorted part of a key that ends after an offset. */
+Unsorted key_find_unsorted(const IndexLayout *layout, Bytes key, int offset);
+/* Takes the bytes of columns from a position on. Returns those before their first unsorted part, or NO_BYTES. */
+Bytes key_run_of_columns(const IndexLayout *layout, int position, Bytes columns);
+/* The text or the label in an unsorted part. */
+Datum key_unsorted_value(const IndexLayout *layout, Bytes key, Unsorted part);
+/* The enum that has a label. */
+Oid key_type_of_label(Datum label);
+
+typedef struct {
+    int sign;                    /* 0: one key begins with the other. */
+    const KeyColumn *cut_column; /* If not NULL, only this column's whole values can tell the order. */
+} KeyOrder;
+
+/* Compares keys in the order of the values. */
+KeyOrder key_compare(const IndexLayout *layout, Bytes left, Bytes right);

@@ -59,13 +59,23 @@ void layouts_end(void) {
 }
 
 static bool has_other_weights(Relation index, int position, ColumnForm form) {
-    return form.form == FORM_WEIGHED && form.fingerprint != weights_fingerprint(index->rd_indcollation[position]);
+    return form.form == FORM_WEIGHED && form.fingerprint != weights_fingerprint(form_collation(form, index, position));
 }
 
+/* The encoded values of a key take about 4 kB at most. This is a stored format. */
+static int cut_bytes_in(Relation index) { return 4096 / index->rd_index->indnkeyatts; }
+
 static void describe_column(Relation index, KeyColumn *column, int position, ColumnForm form) {
-    column->form = form.form;
+    column->is_beside = form.form == FORM_BESIDE;
+    column->form = column->is_beside ? FORM_EXACT : form.form;
+    column->encoding = form.encoding;
+    column->cut_bytes = cut_bytes_in(index);
     column->type = index->rd_opcintype[position];
-    column->collation = index->rd_indcollation[position];
+    column->collation = form_collation(form, index, position);
+    bool has_labels = index->rd_amhandler == F_BTHANDLER && column->type == ANYENUMOID && form.form == FORM_EXACT;
+    column->has_order = column->form >= FORM_ORDERED || has_labels;
+    column->has_runs =
+        column->has_order && (form.form == FORM_WEIGHED || has_labels || encoding_first(form.encoding) > ENCODE_INET);
     column->has_inequalities = index->rd_amhandler == F_BTHANDLER ||
                                (index->rd_amhandler == F_BRINHANDLER && brin_column_is_minmax(index, position));
     column->is_descending = index->rd_indoption[position] & INDOPTION_DESC;
@@ -77,7 +87,6 @@ static void describe_column(Relation index, KeyColumn *column, int position, Col
 static void describe_weights(Relation index, IndexLayout *layout, int position, ColumnForm form) {
     KeyColumn *column = &layout->columns[position];
     column->has_other_weights = has_other_weights(index, position, form);
-    layout->has_weights = true;
     layout->has_other_weights |= column->has_other_weights;
     layout->may_lapse |= weights_are_of_machine(column->collation);
 }
@@ -136,12 +145,46 @@ IndexInfo *index_info_of(Relation index) {
     return info;
 }
 
+static IndexLayout *describe_order_entries(Relation index, const IndexLayout *of_keys,
+                                           const SpaceDescriptor *descriptor) {
+    Size bytes = offsetof(IndexLayout, columns) + of_keys->column_count * sizeof(KeyColumn);
+    IndexLayout *layout = memcpy(palloc(bytes), of_keys, bytes);
+    layout->is_order = layout->has_entries = true;
+    layout->holds_rows = layout->is_strict = layout->is_guarded = false;
+    layout->is_invalid = !index->rd_index->indisvalid;
+    layout->space = relation_space(index);
+    /* It keeps the state of its expressions there. */
+    layout->info = index_info_of(index);
+    for (int i = 0; i < layout->column_count; i++) {
+        ColumnForm form = descriptor->columns[i];
+        if (form.form != FORM_BESIDE) continue;
+        form.form = FORM_WEIGHED;
+        describe_column(index, &layout->columns[i], i, form);
+        describe_weights(index, layout, i, form);
+    }
+    return layout;
+}
+
+/* A failed REINDEX CONCURRENTLY leaves an invalid index of FORMAT_ROWS, and the user may then drop the primary key. */
+static bool has_columns_of_primary_key(Relation index) {
+    Relation table = RelationIdGetRelation(index->rd_index->indrelid);
+    HeapTuple row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(RelationGetPrimaryKeyIndex(table, false)));
+    RelationClose(table);
+    Form_pg_index own = index->rd_index, primary = row ? (Form_pg_index)GETSTRUCT(row) : NULL;
+    return primary && primary->indnkeyatts == own->indnkeyatts &&
+           memcmp(primary->indkey.values, own->indkey.values, own->indnkeyatts * sizeof(AttrNumber)) == 0;
+}
+
 static void *describe_index(Relation index) {
     Form_pg_index form = index->rd_index;
     IndexLayout *layout = palloc0(offsetof(IndexLayout, columns) + form->indnkeyatts * sizeof(KeyColumn));
     layout->index = RelationGetRelid(index);
     SpaceDescriptor descriptor = read_descriptor(index);
-    layout->format = descriptor.format == FORMAT_SECONDARY ? FORMAT_PLAIN : descriptor.format;
+    if (descriptor.format == FORMAT_ROWS && !form->indisvalid && !has_columns_of_primary_key(index))
+        descriptor.format = FORMAT_EMPTY;
+    bool is_variant = descriptor.format == FORMAT_SECONDARY || descriptor.format == FORMAT_ROWS;
+    layout->format = is_variant ? FORMAT_PLAIN : descriptor.format;
+    layout->is_primary = form->indisprimary;
     if (descriptor.format == FORMAT_EMPTY) return layout;
     layout->owner = index->rd_rel->relowner;
     layout->schema = RelationGetNamespace(index);
@@ -163,7 +206,7 @@ static void *describe_index(Relation index) {
         layout->payload_bytes = code_bytes(&layout->vectors);
     }
     layout->is_guarded = !layout->is_strict && (form->indisunique || form->indisexclusion);
-    layout->holds_rows = layout->is_strict && form->indisprimary && descriptor.format != FORMAT_SECONDARY;
+    layout->holds_rows = layout->is_strict && (is_variant ? descriptor.format == FORMAT_ROWS : form->indisprimary);
     layout->has_entries = !layout->holds_rows;
     layout->is_invalid = layout->has_entries && !form->indisvalid;
     layout->may_drift = index_may_drift(index);
@@ -172,6 +215,9 @@ static void *describe_index(Relation index) {
     SpaceDescriptor of_table = read_descriptor(table); /* Refuses an unknown format. */
     layout->is_spread = layout->holds_rows ? of_table.is_spread : descriptor.is_spread;
     RelationClose(table);
+    for (int i = 0; i < layout->column_count && !layout->order; i++) {
+        if (layout->columns[i].is_beside) layout->order = describe_order_entries(index, layout, &descriptor);
+    }
     return layout;
 }
 
@@ -180,11 +226,14 @@ static void *describe_table(Relation table) {
     SpaceDescriptor descriptor = read_descriptor(table);
     layout->has_values_apart = descriptor.format == FORMAT_APART;
     layout->is_spread = descriptor.is_spread;
+    /* Each index that we open may bring the news of REINDEX CONCURRENTLY's swap. Then the former key serves as well. */
+    Oid primary = RelationGetPrimaryKeyIndex(table, false);
     foreach_oid(oid, RelationGetIndexList(table)) {
         Relation index = index_open(oid, RowExclusiveLock);
         IndexLayout *of_index = layout_of_index(index);
-        if (of_index->holds_rows) layout->primary = of_index;
-        if (of_index->has_entries && index->rd_index->indisready) layout->indexes = lappend(layout->indexes, of_index);
+        if (of_index->holds_rows && (oid == primary || of_index->is_primary)) layout->primary = of_index;
+        IndexLayout *of_entries = of_index->has_entries ? of_index : of_index->order;
+        if (of_entries && index->rd_index->indisready) layout->indexes = lappend(layout->indexes, of_entries);
         layout->has_exclusion |= index->rd_index->indisexclusion;
         layout->has_guards |= of_index->is_guarded;
         index_close(index, RowExclusiveLock);
@@ -235,7 +284,8 @@ TableLayout *layout_of_table(Relation table) {
 bool index_is_usable(Relation index) {
     bool depends_on_descriptor = !index_is_searchable(index);
     for (int i = 0; i < index->rd_index->indnkeyatts; i++)
-        depends_on_descriptor |= OidIsValid(index->rd_indcollation[i]);
+        depends_on_descriptor |=
+            OidIsValid(index->rd_indcollation[i]) || !OidIsValid(key_kind_of(index->rd_opcintype[i]));
     return !depends_on_descriptor || *(bool *)recall(&known_uses, index, describe_use);
 }
 

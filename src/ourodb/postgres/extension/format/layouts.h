@@ -1,4 +1,8 @@
 /* How an index lies in the store. A layout follows from descriptor and catalog, and lasts until the transaction ends.
+ *
+ * A constraint's keys can't always have weights: those of ICU may change, and rows that are stored already keep their
+ * keys. Such an index has *order entries* beside them: the entries of a non-unique index on the same columns. They lie in
+ * the index's own space, and have a second layout.
  */
 
 #pragma once
@@ -10,10 +14,15 @@
 #include "nodes/execnodes.h"
 
 typedef struct {
-    Form form;
-    Oid type; /* The type of the operator class, or of the terms. */
+    Form form; /* Never FORM_BESIDE: that is exact in one of the two layouts, and weighed in the other. */
+    Encoding encoding;
+    int cut_bytes; /* The most bytes that a key keeps of a value with an encoding. */
+    Oid type;      /* The type of the operator class, or of the terms. */
     Oid collation;
     bool has_inequalities; /* Its operators have the strategies of a B-tree. */
+    bool has_order;        /* A scan gives its values in order, and can be bounded by them. */
+    bool has_runs;         /* For that order, runs.c has to sort parts of its keys (scalars.h). */
+    bool is_beside;        /* Only the order entries have its order. */
     bool is_descending;
     bool has_nulls_first;
     bool has_other_weights; /* The stored weights differ from this server's. */
@@ -21,7 +30,7 @@ typedef struct {
     FmgrInfo hash; /* Without an address if the descriptor's function is gone. */
 } KeyColumn;
 
-typedef struct {
+typedef struct IndexLayout {
     Oid index;
     Oid owner;
     Oid schema;
@@ -35,8 +44,10 @@ typedef struct {
     bool is_invalid;   /* CONCURRENTLY builds or drops it, so it may lack entries, and have outdated ones. */
     bool may_drift;    /* Its expressions may come to give something else (index_drift.h). */
     bool is_btree;
-    bool is_spread;   /* The keys of its space have buckets (keys.c). */
-    bool has_weights; /* Some column has weights. */
+    bool is_primary;
+    bool is_spread;            /* The keys of its space have buckets (keys.c). */
+    bool is_order;             /* It describes order entries. */
+    struct IndexLayout *order; /* The layout of its order entries, or NULL. */
     bool has_other_weights;
     bool may_lapse;       /* It has weights of ICU (lapses.h). */
     bool is_marked;       /* The store is known to have the mark of its lapse. */
@@ -56,7 +67,7 @@ typedef struct {
 
 typedef struct {
     IndexLayout *primary; /* The index that holds the rows, or NULL. */
-    List *indexes;        /* The layouts with entries that writers maintain. */
+    List *indexes;        /* For each index with a space that writers maintain, its first layout with entries. */
     bool has_exclusion;
     bool has_guards; /* Some index is guarded. */
     bool has_values_apart;
@@ -90,10 +101,18 @@ static inline bool layout_has_plain_entries(const IndexLayout *layout) {
     return layout->column_count > 0 && !layout_has_terms(layout) && layout->payload_bytes == 0;
 }
 
-/* The first weighed column from a position on, or the count of the columns. */
-static inline int layout_next_weighed(const IndexLayout *layout, int position) {
-    while (position < layout->column_count && layout->columns[position].form != FORM_WEIGHED) position++;
+/* The first column with runs from a position on, or the count of the columns. */
+static inline int layout_next_with_runs(const IndexLayout *layout, int position) {
+    while (position < layout->column_count && !layout->columns[position].has_runs) position++;
     return position;
+}
+
+/* Whether an index has runs only of enums' labels. These are long, so a search sorts them only if the plan asks. */
+static inline bool layout_sorts_on_request(const IndexLayout *layout) {
+    for (int i = 0; i < layout->column_count; i++) {
+        if (layout->columns[i].has_runs && layout->columns[i].form != FORM_EXACT) return false;
+    }
+    return !layout->order && layout_next_with_runs(layout, 0) < layout->column_count;
 }
 
 /* Computes a row's indexed values, in the slot and the current context. False if a partial index omits the row. */

@@ -23,19 +23,16 @@ static const char UNICODE_SAMPLE[] = "äåæçéñöøßčıłž αω аяї א�
 static bool orders_by_icu;
 
 void weights_init(void) {
-    DefineCustomBoolVariable(
-        "ourodb.icu_order", "Lets new non-unique indexes store text in the order of its ICU collation.",
-        "They need a REINDEX after each change of ICU.", &orders_by_icu, true, PGC_USERSET, 0, NULL, NULL, NULL);
+    DefineCustomBoolVariable("ourodb.icu_order", "Lets new indexes store text in the order of its ICU collation.",
+                             "They need a REINDEX after each change of ICU.", &orders_by_icu, true, PGC_USERSET, 0,
+                             NULL, NULL, NULL);
 }
 
 bool weights_are_of_machine(Oid collation) {
     return pg_newlocale_from_collation(collation)->provider == COLLPROVIDER_ICU;
 }
 
-/* A constraint must hold through a change of ICU. */
-bool weights_are_wanted(Oid collation, bool is_unique) {
-    return !weights_are_of_machine(collation) || (orders_by_icu && !is_unique);
-}
+bool weights_are_wanted(Oid collation) { return !weights_are_of_machine(collation) || orders_by_icu; }
 
 /* A letter's weight can depend on those after it, so the whole text is transformed. */
 static char *sort_key_of(Bytes text, pg_locale_t locale) {

@@ -12,7 +12,7 @@
 void weights_init(void);
 
 /* Whether a new index gets weights for a collation that isn't built in. */
-bool weights_are_wanted(Oid collation, bool is_unique);
+bool weights_are_wanted(Oid collation);
 
 /* Whether weights come from the machine's ICU, and so change with it. The cluster stores the locales of libc. */
 bool weights_are_of_machine(Oid collation);

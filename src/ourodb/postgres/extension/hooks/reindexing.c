@@ -1,8 +1,8 @@
 /* Runs REINDEX CONCURRENTLY one index at a time.
  *
  * PostgreSQL builds a copy of each index, and swaps the two while others use them. A primary key that holds the rows
- * has nothing to build, and its readers would lose the rows by the swap. So PostgreSQL gets a statement for each other
- * index.
+ * has nothing to build but order entries, and its copy must know that it is one (row_keys.c). So PostgreSQL gets a
+ * statement for each index that has work.
  *
  * The swap also marks an old deferrable index as immediate, and its readers would then search for other keys.
  */
@@ -12,6 +12,7 @@
 #include "../base/errors.h"
 #include "../base/relations.h"
 #include "../format/layouts.h"
+#include "../write/row_keys.h"
 #include "executor_hooks.h"
 
 #include "access/genam.h"
@@ -52,7 +53,9 @@ static void lock_table_of_index(const RangeVar *name, Oid index, Oid earlier, vo
     LockRelationOid(table, ShareUpdateExclusiveLock);
 }
 
-static bool holds_rows(Relation index) { return index_is_stored(index) && layout_of_index(index)->holds_rows; }
+static bool holds_rows(Relation index) {
+    return index_is_stored(index) && index->rd_index->indisprimary && layout_of_index(index)->holds_rows;
+}
 
 static bool is_deferrable(Relation index) {
     return index_is_stored(index) && !index->rd_index->indimmediate && !index->rd_index->indisexclusion;
@@ -136,7 +139,9 @@ static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     Relation index = try_relation_open(oid, ShareUpdateExclusiveLock);
     if (!index) return;
     if (is_deferrable(index)) pass_over_deferrable(index, &statement);
-    bool has_work = !is_unfit_for_swap(index) && !is_skipped(index, &statement);
+    bool has_rows = holds_rows(index);
+    bool has_work =
+        has_rows ? row_keys_need_order_entries(index) : !is_deferrable(index) && !is_skipped(index, &statement);
     relation_close(index, NoLock);
     if (!has_work) return;
     /* The statement spans transactions, and so must its memory. */
@@ -144,7 +149,16 @@ static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     statement.kind = REINDEX_OBJECT_INDEX;
     statement.relation = makeRangeVar(get_namespace_name(get_rel_namespace(oid)), get_rel_name(oid), -1);
     planned.utilityStmt = (Node *)&statement;
-    statement_run_utility(&planned, text, false, PROCESS_UTILITY_TOPLEVEL, NULL, NULL, None_Receiver, NULL);
+    row_keys_expect_copy(has_rows ? oid : InvalidOid);
+    PG_TRY();
+    {
+        statement_run_utility(&planned, text, false, PROCESS_UTILITY_TOPLEVEL, NULL, NULL, None_Receiver, NULL);
+    }
+    PG_FINALLY();
+    {
+        row_keys_expect_copy(InvalidOid);
+    }
+    PG_END_TRY();
 }
 
 bool reindex_one_by_one(PlannedStmt *planned, const char *text, ProcessUtilityContext context) {

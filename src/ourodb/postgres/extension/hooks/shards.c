@@ -52,8 +52,9 @@ typedef struct {
 static Target target_of(Relation relation) {
     Target target = {.oid = RelationGetRelid(relation)};
     if (relation->rd_rel->relkind == RELKIND_INDEX) {
-        if (!index_is_stored(relation) || !layout_of_index(relation)->has_entries) return target;
-        target.order = layout_of_index(relation);
+        IndexLayout *layout = index_is_stored(relation) ? layout_of_index(relation) : NULL;
+        if (!layout || (!layout->has_entries && !layout->order)) return target;
+        target.order = layout->has_entries ? layout : NULL;
     } else {
         if (!table_is_stored(relation)) return target;
         target.order = layout_of_table(relation)->primary;
@@ -186,7 +187,7 @@ static void place(FunctionCallInfo fcinfo, Target target) {
     if (span_is_empty((Span){cells[0], cells[1]}))
         ereport(ERROR, errcode(ERRCODE_INVALID_PARAMETER_VALUE),
                 errmsg("\"first\" does not precede \"before\" among the keys of \"%s\"", get_rel_name(target.oid)),
-                errhint("A primary key of text lies in the order of its bytes."));
+                errhint("A primary key of text with order entries lies in the order of its bytes."));
     gateway_shards(SHARDS_PLACE, cells, 3 + count);
 }
 
@@ -311,7 +312,8 @@ static char *shown_border(Target target, Bytes key) {
     if (bytes_compare(key, key_after_long_values(target.space)) <= 0 || !span_has(span_under(target.space), key))
         return NULL;
     if (target.is_spread && key_bucket(key) >= 0) return psprintf("bucket %d", key_bucket(key));
-    if (target.is_spread || !target.order || !key_has_values(target.order, 0)) return shown_bytes(key);
+    if (target.is_spread || !target.order || !key_has_values(target.order, 0) || key_is_of_order(key))
+        return shown_bytes(key);
     Size bytes = offsetof(IndexLayout, columns) + sizeof(KeyColumn);
     IndexLayout *first = memcpy(palloc(bytes), target.order, bytes);
     first->column_count = 1;

@@ -122,8 +122,8 @@ static void enter_span(Cursor *cursor, int span) {
     if (has_span(cursor)) cursor->rest = cursor->search.spans[span];
 }
 
-static void open_runs(Cursor *cursor, Bytes after) {
-    cursor->runs = runs_open(cursor->search_memory, &cursor->search, cursor->view, cursor->rest,
+static void open_runs(Cursor *cursor, Pair after) {
+    cursor->runs = runs_open(cursor->search_memory, cursor->table, &cursor->search, cursor->view, cursor->rest,
                              ScanDirectionIsBackward(cursor->direction), after);
     cursor->rest = (Span){0};
 }
@@ -145,7 +145,7 @@ static void turn(Cursor *cursor, ScanDirection direction) {
         Assert(span >= 0);
         if (cursor->search.is_spread) key = key_in_any_bucket(key);
         enter_span(cursor, cursor->search.is_of_points ? span + direction : span);
-        if (cursor->search.sorting) open_runs(cursor, key);
+        if (cursor->search.sorting) open_runs(cursor, (Pair){key, cursor->page[cursor->position - 1].value});
         else if (is_backward) cursor->rest.end = key;
         else cursor->rest.first = bytes_join(key, (Bytes){"", 1});
     } else {
@@ -252,7 +252,7 @@ static void scan_share(Cursor *cursor) {
 
 /* A long run takes some steps before its first entry, and the page should not grow with these. */
 static void scan_runs(Cursor *cursor) {
-    if (!cursor->runs) open_runs(cursor, NO_BYTES);
+    if (!cursor->runs) open_runs(cursor, (Pair){0});
     do {
         drop_page(cursor);
         cursor->count = runs_read(cursor->runs, cursor->page_rows, &cursor->page);

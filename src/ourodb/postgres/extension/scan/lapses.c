@@ -19,8 +19,7 @@ void lapse_mark(IndexLayout *layout) {
     if (!layout->is_marked) transaction_put(key, bytes_from(key, SPACE_BYTES));
 }
 
-void lapse_check(Relation index, ReadView view) {
-    IndexLayout *layout = layout_of_index(index);
+void lapse_check(Relation index, const IndexLayout *layout, ReadView view) {
     if (!layout->has_other_weights && !transaction_get_one(view, key_of_lapse(layout->space)).data) return;
     descriptor_disown_weights(index);
     ResetPlanCache();

@@ -16,4 +16,4 @@ static inline bool layout_has_lapsed(const IndexLayout *layout) {
 void lapse_mark(IndexLayout *layout);
 
 /* Raises 40001 before a search of an index that has lapsed. Later plans do without the index. */
-void lapse_check(Relation index, ReadView view);
+void lapse_check(Relation index, const IndexLayout *layout, ReadView view);

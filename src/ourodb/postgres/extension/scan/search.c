@@ -58,7 +58,8 @@ Search search_for_batch(Search search) {
 
 bool search_can_pin(const KeyColumn *column, Oid type) {
     if (column->form == FORM_NOTHING) return true;
-    return column->form == FORM_HASH ? type == column->type : key_kind_of(type) == key_kind_of(column->type);
+    return column->form == FORM_HASH || column->encoding ? type == column->type
+                                                         : key_kind_of(type) == key_kind_of(column->type);
 }
 
 static Oid type_of(const KeyColumn *column, ScanKey condition) {
@@ -137,7 +138,7 @@ void span_narrow(Span *span, Edge edge) {
 
 /* Keeps the values that compare so with the value whose bytes are `part`. */
 static Edge edge_of(const KeyColumn *column, Bytes part, StrategyNumber strategy) {
-    Assert(column->form >= FORM_ORDERED && strategy != BTEqualStrategyNumber);
+    Assert(column->has_order && strategy != BTEqualStrategyNumber);
     return (Edge){part, .keeps_later = (strategy > BTEqualStrategyNumber) != column->is_descending,
                   .includes = strategy != BTLessStrategyNumber && strategy != BTGreaterStrategyNumber};
 }
@@ -146,10 +147,14 @@ static void narrow(Span *span, const KeyColumn *column, Bytes part, StrategyNumb
     span_narrow(span, edge_of(column, part, strategy));
 }
 
-/* Equal weights lie on both sides of a bound, so the span keeps their whole run. */
-static void narrow_to_run(Span *span, List **edges, Edge edge, Bytes run) {
-    span_narrow(span, (Edge){run, edge.keeps_later, .includes = true});
-    edges_add(edges, edge);
+/* Narrows a span by an edge on the columns from a position on, and returns whether that is exact. If the edge lies within
+ * a run, the span keeps that whole run, since its bytes lie on both sides.
+ */
+static bool narrow_to_edge(Span *span, List **edges, const IndexLayout *layout, int position, Edge edge) {
+    Bytes run = key_run_of_columns(layout, position, edge.key);
+    span_narrow(span, run.data ? (Edge){run, edge.keeps_later, .includes = true} : edge);
+    if (run.data) edges_add(edges, edge);
+    return !run.data;
 }
 
 static bool is_of_calendar(Oid type) { return type == DATEOID || type == TIMESTAMPOID || type == TIMESTAMPTZOID; }
@@ -177,21 +182,18 @@ static void narrow_by_row(Span *span, List **edges, IndexLayout *layout, ScanKey
     KeyColumn *first = &layout->columns[row->sk_attno - 1];
     ScanKey member = (ScanKey)DatumGetPointer(row->sk_argument);
     Bytes part = EMPTY_KEY;
-    Bytes run = NO_BYTES;
     for (int number = row->sk_attno; member->sk_attno == number && !(member->sk_flags & SK_ISNULL);
          number++, member++) {
         KeyColumn *column = &layout->columns[number - 1];
         Oid type = type_of(column, member);
-        if (column->form < FORM_ORDERED || column->is_descending != first->is_descending) break;
+        if (!column->has_order || column->is_descending != first->is_descending) break;
         if (!search_can_pin(column, type)) break;
-        if (column->form == FORM_WEIGHED && !run.data) run = key_with_weights(part, column, type, member->sk_argument);
         part = key_with_value(part, column, type, member->sk_argument);
         if (member->sk_flags & SK_ROW_END) break;
     }
     bool is_lower = row->sk_strategy > BTEqualStrategyNumber;
     StrategyNumber strategy = is_lower ? BTGreaterEqualStrategyNumber : BTLessEqualStrategyNumber;
-    if (run.data) narrow_to_run(span, edges, edge_of(first, part, strategy), run);
-    else if (part.length > 0) narrow(span, first, part, strategy);
+    if (part.length > 0) narrow_to_edge(span, edges, layout, row->sk_attno - 1, edge_of(first, part, strategy));
 }
 
 /* Narrows a span, and returns whether it now has only values that meet the condition. */
@@ -199,15 +201,13 @@ static bool narrow_by(Span *span, List **edges, IndexLayout *layout, ScanKey con
     KeyColumn *column = &layout->columns[condition->sk_attno - 1];
     Oid type = type_of(column, condition);
     if (condition->sk_flags & SK_SEARCHNOTNULL) return true;
-    if (column->form < FORM_ORDERED || condition->sk_flags & SK_SEARCHARRAY) return false;
+    if (!column->has_order || condition->sk_flags & SK_SEARCHARRAY) return false;
     if (condition->sk_flags & SK_ROW_HEADER) {
         narrow_by_row(span, edges, layout, condition);
     } else if (search_can_pin(column, type)) {
         Edge edge =
             edge_of(column, key_with_value(EMPTY_KEY, column, type, condition->sk_argument), condition->sk_strategy);
-        if (column->form == FORM_ORDERED) span_narrow(span, edge);
-        else narrow_to_run(span, edges, edge, key_with_weights(EMPTY_KEY, column, type, condition->sk_argument));
-        return column->form == FORM_ORDERED;
+        return narrow_to_edge(span, edges, layout, condition->sk_attno - 1, edge);
     } else if (is_of_calendar(type) && is_of_calendar(column->type)) {
         narrow_by_days(span, column, condition);
     }
@@ -229,7 +229,7 @@ static int bound_column(Search *search, IndexLayout *layout, int position, ScanK
         Bytes prefix = search->spans[i].first;
         search->spans[i] = (Span){bytes_join(prefix, values.first), bytes_join(prefix, values.end)};
     }
-    if (layout->has_weights && layout_next_weighed(layout, position) < layout->column_count)
+    if (layout_next_with_runs(layout, position) < layout->column_count)
         search->sorting = memcpy(palloc_object(Sorting), &(Sorting){layout, position, edges}, sizeof(Sorting));
     return met;
 }
@@ -296,10 +296,27 @@ static Search search_brin(IndexLayout *layout, ScanKey conditions, int count) {
     return (Search){values.spans, .count = values.count};
 }
 
+/* Where the first column can't be null anyway, the planner adds IS NOT NULL on it to say that it needs the order. */
+static bool asks_for_order(ScanKey conditions, int count) {
+    for (int i = 0; i < count; i++) {
+        if (conditions[i].sk_attno == 1 && conditions[i].sk_flags & SK_SEARCHNOTNULL) return true;
+    }
+    return false;
+}
+
+IndexLayout *search_layout(IndexLayout *layout, ScanKey conditions, int count) {
+    if (!layout->order) return layout;
+    bool wants_order = layout->holds_rows && asks_for_order(conditions, count);
+    for (int i = 0; layout->has_entries && i < layout->column_count; i++)
+        wants_order |= layout->columns[i].is_beside && !find_pin(layout, i, conditions, count);
+    return wants_order ? layout->order : layout;
+}
+
 Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     if (layout->format == FORMAT_BRIN) return search_brin(layout, conditions, count);
     if (compares_with_null(conditions, count)) return (Search){0};
     Search search = search_of_prefix(key_root(layout));
+    if (layout->order) search.spans->end = key_after_entries(layout);
     search.is_spread = layout->is_spread;
     bool nulls[INDEX_MAX_KEYS];
     int met = 0;
@@ -312,9 +329,15 @@ Search search_for(IndexLayout *layout, ScanKey conditions, int count) {
     }
     if (position < layout->column_count) met += bound_column(&search, layout, position, conditions, count);
     else search.is_of_points = layout->is_strict && layout_constrains(layout, nulls);
+    if (search.sorting && position > 0 && !nulls[0] && layout_sorts_on_request(layout)) {
+        if (asks_for_order(conditions, count)) met++;
+        else if (!search.sorting->edges) search.sorting = NULL;
+    }
     met += add_skip_scan(&search, layout, position + 1, conditions, count);
     Assert(met <= count);
     search.is_exact = met == count;
     /* One point needs no order, and so can be locked or read as any other. */
-    return search.is_of_points && search.count == 1 ? search_for_batch(search) : without_long_values(search);
+    search = search.is_of_points && search.count == 1 ? search_for_batch(search) : without_long_values(search);
+    search.layout = layout;
+    return search;
 }

@@ -11,11 +11,12 @@ typedef struct {
     Bytes key;
     bool keeps_later;
     bool includes;
+    Bytes value; /* If `key` is that of an entry: its value, which leads to the row. */
 } Edge;
 
-/* What runs.c needs to give the entries of a span in the order of their locale. */
+/* What runs.c needs to give the entries of a span in the order of their values. */
 typedef struct {
-    const IndexLayout *layout;
+    IndexLayout *layout;
     int pinned_count; /* How many first columns have one value in each span. */
     List *edges;      /* The bounds that lie within runs. Their keys begin after the pinned columns. */
 } Sorting;
@@ -29,6 +30,7 @@ typedef struct {
     bool is_exact;          /* All rows that it finds meet the conditions. */
     bool is_spread;         /* The spans have search keys (keys.c), which stand for all buckets. */
     const Sorting *sorting; /* NULL if the store's order will do. */
+    IndexLayout *layout;    /* What search_for has searched; else NULL. */
     SkipScan *skip_scan;    /* NULL if it finds all keys in the spans. */
 } Search;
 
@@ -47,6 +49,9 @@ void edges_add(List **edges, Edge edge);
 void span_narrow(Span *span, Edge edge);
 
 Search search_under(Bytes prefix);
+
+/* Chooses between an index's own keys and its order entries, as planner.c expects. */
+IndexLayout *search_layout(IndexLayout *layout, ScanKey conditions, int count);
 
 Search search_for(IndexLayout *layout, ScanKey conditions, int count);
 

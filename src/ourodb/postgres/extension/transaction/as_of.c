@@ -184,13 +184,21 @@ static bool has_same_columns(Oid relation) {
     return true;
 }
 
-bool as_of_was_secondary(Oid index) {
+/* Rows get other keys only with new storage. Then a descriptor that differs in any way counts as other keys. */
+bool as_of_had_other_keys(Relation index) {
     if (own.moment == MOMENT_NEW) return false;
-    HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, index, own.moment);
+    Oid table = index->rd_index->indrelid;
+    HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, RelationGetRelid(index), own.moment);
     if (!row) return false;
-    Pair descriptor = {.key = catalog_key(MyDatabaseId, KEY_DESCRIPTOR, ((Form_pg_class)GETSTRUCT(row))->relfilenode)};
-    gateway_get(CONNECTION_MAIN, &own.moment, &descriptor, 1);
-    return descriptor.value.data && *descriptor.value.data == FORMAT_SECONDARY;
+    Pair then = {.key = catalog_key(MyDatabaseId, KEY_DESCRIPTOR, ((Form_pg_class)GETSTRUCT(row))->relfilenode)};
+    gateway_get(CONNECTION_MAIN, &own.moment, &then, 1);
+    if (then.value.data && *then.value.data == FORMAT_SECONDARY) return true;
+    HeapTuple before = catalog_stored_row(MyDatabaseId, RelationRelationId, table, own.moment);
+    if (before && RelidByRelfilenumber(InvalidOid, ((Form_pg_class)GETSTRUCT(before))->relfilenode) == table)
+        return false;
+    Pair now = {.key = catalog_key(MyDatabaseId, KEY_DESCRIPTOR, index->rd_locator.relNumber)};
+    gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &now, 1);
+    return !bytes_equal(then.value, now.value);
 }
 
 /* Whether today's catalog can decode the storage that a table had at the time of ourodb.as_of, before a rewrite. Rows

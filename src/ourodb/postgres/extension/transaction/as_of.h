@@ -4,6 +4,8 @@
 
 #include "../base/gateway.h"
 
+#include "utils/relcache.h"
+
 /* Defines ourodb.as_of. */
 void as_of_init(void);
 
@@ -42,5 +44,5 @@ pg_noreturn void as_of_refuse(Oid relation, const char *change);
 
 void as_of_end(void);
 
-/* Whether the transaction reads a past in which a primary key had FORMAT_SECONDARY, and so didn't hold the rows. */
-bool as_of_was_secondary(Oid index);
+/* Whether the transaction reads a past in which the rows didn't lie under a primary key's present keys. */
+bool as_of_had_other_keys(Relation index);

@@ -56,7 +56,7 @@ static Bytes encode(Relation relation, const SpaceDescriptor *descriptor) {
     pq_sendbyte(&value, descriptor->format);
     for (int i = 0; i < count_columns(relation, descriptor->format); i++) {
         pq_sendbyte(&value, descriptor->columns[i].form);
-        pq_sendint32(&value, descriptor->columns[i].hash_function);
+        pq_sendint32(&value, descriptor->columns[i].hash_function | descriptor->columns[i].encoding);
         pq_sendint32(&value, descriptor->columns[i].fingerprint);
     }
     if (descriptor->is_spread) pq_sendbyte(&value, BUCKET_COUNT);
@@ -71,46 +71,60 @@ pg_noreturn static void refuse_unknown(Relation relation, const char *what, int 
             errhint("Run the release that stored it, or a later one%s.", relation->rd_index ? ", or REINDEX" : ""));
 }
 
-static SpaceDescriptor decode(Relation relation, Bytes stored) {
+/* Returns what this release can't read of a descriptor, or NULL. `number` then names its variant. */
+static const char *try_decode(Relation relation, Bytes stored, SpaceDescriptor *descriptor, int *number) {
     StringInfoData value;
     initReadOnlyStringInfo(&value, (char *)stored.data, stored.length);
-    SpaceDescriptor descriptor = {.format = pq_getmsgbyte(&value)};
+    *descriptor = (SpaceDescriptor){.format = *number = pq_getmsgbyte(&value)};
     /* A vector index needs a column with a fixed number of dimensions. When ALTER TABLE removes that number, PostgreSQL
      * keeps the index without a rebuild, so treat it as empty and unused. Its outdated entries never come back into
      * use: fixing the number again rewrites the table, which rebuilds the index.
      */
-    if (descriptor.format == FORMAT_LISTS && relation->rd_index && index_newest_format(relation) == FORMAT_EMPTY)
-        return (SpaceDescriptor){.format = FORMAT_EMPTY};
-    bool is_known = relation->rd_index ? index_can_have_format(relation, descriptor.format)
-                                       : descriptor.format == FORMAT_PLAIN || descriptor.format == FORMAT_APART;
-    if (!is_known) refuse_unknown(relation, "format", descriptor.format);
-    int count = count_columns(relation, descriptor.format);
-    descriptor.is_spread = stored.length > 1 + count * COLUMN_BYTES && stored.data[stored.length - 1] == BUCKET_COUNT;
-    if (stored.length != 1 + count * COLUMN_BYTES + descriptor.is_spread)
-        refuse_unknown(relation, "a variant of format", descriptor.format);
-    for (int i = 0; i < count; i++) {
-        descriptor.columns[i].form = pq_getmsgbyte(&value);
-        descriptor.columns[i].hash_function = pq_getmsgint(&value, 4);
-        descriptor.columns[i].fingerprint = pq_getmsgint(&value, 4);
-        if (descriptor.columns[i].form > FORM_WEIGHED)
-            refuse_unknown(relation, "column format", descriptor.columns[i].form);
+    if (descriptor->format == FORMAT_LISTS && relation->rd_index && index_newest_format(relation) == FORMAT_EMPTY) {
+        descriptor->format = FORMAT_EMPTY;
+        return NULL;
     }
+    bool is_known = relation->rd_index ? index_can_have_format(relation, descriptor->format)
+                                       : descriptor->format == FORMAT_PLAIN || descriptor->format == FORMAT_APART;
+    if (!is_known) return "format";
+    int count = count_columns(relation, descriptor->format);
+    descriptor->is_spread = stored.length > 1 + count * COLUMN_BYTES && stored.data[stored.length - 1] == BUCKET_COUNT;
+    if (stored.length != 1 + count * COLUMN_BYTES + descriptor->is_spread) return "a variant of format";
+    for (ColumnForm *column = descriptor->columns; column < descriptor->columns + count; column++) {
+        column->form = *number = pq_getmsgbyte(&value);
+        *(column->form < FORM_EXACT ? &column->hash_function : &column->encoding) = pq_getmsgint(&value, 4);
+        column->fingerprint = pq_getmsgint(&value, 4);
+        if (column->form > FORM_BESIDE) return "column format";
+        if (!encoding_is_known(column->encoding)) return "a variant of column format";
+    }
+    return NULL;
+}
+
+static SpaceDescriptor decode(Relation relation, Bytes stored) {
+    SpaceDescriptor descriptor;
+    int number;
+    const char *unknown = try_decode(relation, stored, &descriptor, &number);
+    if (unknown) refuse_unknown(relation, unknown, number);
     return descriptor;
 }
 
-static Bytes describe(Relation relation, Format format, ColumnForm (*form_of)(Relation, const IndexInfo *, int)) {
+static SpaceDescriptor describe(Relation relation, Format format,
+                                ColumnForm (*form_of)(Relation, const IndexInfo *, int)) {
     SpaceDescriptor descriptor = {.format = format};
     int count = count_columns(relation, descriptor.format);
     IndexInfo *info = count > 0 ? index_info_of(relation) : NULL;
     for (int i = 0; i < count; i++) descriptor.columns[i] = form_of(relation, info, i);
-    return encode(relation, &descriptor);
+    return descriptor;
 }
 
 static Format first_format_of(Relation relation) {
     return relation->rd_index ? index_first_format(relation) : FORMAT_PLAIN;
 }
 
-static Bytes by_catalog(Relation relation) { return describe(relation, first_format_of(relation), form_by_catalog); }
+static Bytes by_catalog(Relation relation) {
+    SpaceDescriptor descriptor = describe(relation, first_format_of(relation), form_by_catalog);
+    return encode(relation, &descriptor);
+}
 
 static Bytes read_local(RelFileLocator locator) {
     int file = BasicOpenFile(relpathperm(locator, VISIBILITYMAP_FORKNUM).str, O_RDONLY);
@@ -255,43 +269,46 @@ static bool is_to_be_spread(Relation index) {
            (is_wished(RelationGetRelid(index)) || copies_spread_index(index));
 }
 
-void descriptor_give_to_index(Relation index) {
+SpaceDescriptor descriptor_for_index(Relation index) {
     Format format = index_format_of_build(index);
     if (format == FORMAT_CELLS && gist_has_extents(index) && raise_to_format_4())
-        give(index->rd_locator, describe(index, format, gist_form_of));
-    else if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS)
-        give(index->rd_locator, describe(index, format, gist_former_form_of));
-    else if (is_to_be_spread(index))
-        give(index->rd_locator, bytes_join(describe(index, format, form_of_new_index), SPREAD_MARK));
-    else
-        give(index->rd_locator,
-             release_allows(CAN_STORE_DESCRIPTORS) ? describe(index, format, form_of_new_index) : by_catalog(index));
+        return describe(index, format, gist_form_of);
+    if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS) return describe(index, format, gist_former_form_of);
+    bool is_spread = is_to_be_spread(index);
+    if (!release_allows(CAN_STORE_DESCRIPTORS)) return describe(index, first_format_of(index), form_by_catalog);
+    SpaceDescriptor descriptor = describe(index, format, form_of_new_index);
+    descriptor.is_spread = is_spread;
+    for (int i = 0; index->rd_index->indisunique && i < index->rd_index->indnkeyatts; i++) {
+        if (form_folds_by_icu(descriptor.columns[i])) descriptor.format = FORMAT_SECONDARY;
+    }
+    return descriptor;
 }
 
 void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original) {
     give(relation->rd_locator, encode(relation, original));
 }
 
-/* Changes an index's descriptor to FORMAT_SECONDARY: it keeps its own entries even as a primary key. Start from the
- * descriptor in the store, if there is one. In this server's cached copy, descriptor_disown_weights may have zeroed the
- * collations' fingerprints, and that local change must not be stored.
+/* Start from the descriptor in the store, if there is one. In this server's cached copy, descriptor_disown_weights may
+ * have zeroed the collations' fingerprints, and that local change must not be stored.
  */
-void descriptor_make_secondary(Relation index) {
+void descriptor_change_format(Relation index, Format format) {
     Bytes stored = read_stored(index->rd_locator.relNumber);
     SpaceDescriptor descriptor = decode(index, stored.data ? stored : value_of(index));
-    descriptor.format = FORMAT_SECONDARY;
+    descriptor.format = format;
     descriptor_give_to_copy(index, &descriptor);
 }
 
-bool descriptor_is_secondary(RelFileNumber number) {
+bool descriptor_of_former(Relation index, RelFileNumber number, SpaceDescriptor *descriptor) {
     Bytes stored = read_stored(number);
-    return stored.data && *stored.data == FORMAT_SECONDARY;
+    return !try_decode(index, stored.data ? stored : by_catalog(index), descriptor, &(int){0});
 }
 
 void descriptor_disown_weights(Relation index) {
     SpaceDescriptor descriptor = descriptor_of(index);
+    /* A constraint's own keys stay in use. */
+    Form lapsed = layout_of_index(index)->order ? FORM_BESIDE : FORM_WEIGHED;
     for (int i = 0; i < count_columns(index, descriptor.format); i++) {
-        if (descriptor.columns[i].form == FORM_WEIGHED) descriptor.columns[i].fingerprint = 0;
+        if (descriptor.columns[i].form == lapsed) descriptor.columns[i].fingerprint = 0;
     }
     descriptor_adopt(index->rd_locator, encode(index, &descriptor));
     layouts_outdate();

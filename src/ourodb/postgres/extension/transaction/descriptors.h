@@ -1,8 +1,8 @@
 /* A descriptor says how the keys and values of one space are to be read. The commit that makes the space stores it, and
- * only descriptor_make_secondary changes it. Its key is KEY_DESCRIPTOR of catalog_keys.h. Its value is a stored format,
+ * only descriptor_change_format changes it. Its key is KEY_DESCRIPTOR of catalog_keys.h. Its value is a stored format,
  * with big-endian numbers:
  *
- *   u8 format | for each key column of an index: u8 form | u32 hash function | u32 fingerprint | if it is spread: u8 16
+ *   u8 format | for each key column of an index: u8 form | u32 hash function or encoding | u32 fingerprint | if it is spread: u8 16
  *
  * A primary key that holds the rows has a descriptor too, with the forms of the rows' keys. Spaces from before
  * RELEASE_5 have no descriptor. They have the format and the forms that column_forms.c takes from the catalog.
@@ -22,9 +22,11 @@ SpaceDescriptor descriptor_of(Relation relation);
 
 static inline void descriptor_check(Relation relation) { descriptor_of(relation); }
 
+/* The descriptor with the newest format and forms that a build can give an index now. */
+SpaceDescriptor descriptor_for_index(Relation index);
+
 /* These give a new space its descriptor. A table's is spread if the storage that it replaces was. */
 void descriptor_give_to_table(Relation table, RelFileLocator locator);
-void descriptor_give_to_index(Relation index);
 void descriptor_give_to_copy(Relation relation, const SpaceDescriptor *original);
 
 /* Whether an index is a B-tree without a guard (the predicate lock of a constraint, guards.h), whose duplicates would
@@ -34,10 +36,10 @@ bool descriptor_can_spread(Relation index);
 /* Says whether an index's next builds are spread. */
 void descriptor_wish_spread(Oid index, bool is_spread);
 
-/* Gives a unique index FORMAT_SECONDARY. No other transaction may be using it. */
-void descriptor_make_secondary(Relation index);
-/* Whether an index's storage has FORMAT_SECONDARY, also if this transaction has dropped it. */
-bool descriptor_is_secondary(RelFileNumber number);
+/* Gives a unique index FORMAT_SECONDARY, if no other transaction is using it, or a primary key FORMAT_ROWS. */
+void descriptor_change_format(Relation index, Format format);
+/* Reads the descriptor of an index's former storage, which this transaction has dropped. False if it is unknown. */
+bool descriptor_of_former(Relation index, RelFileNumber number, SpaceDescriptor *descriptor);
 
 /* Deletes the descriptor of a space that the commit drops. */
 void descriptor_delete(RelFileNumber number);

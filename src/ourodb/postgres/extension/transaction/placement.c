@@ -66,7 +66,7 @@ static void find_ancestors(Bytes space, Bytes *ancestors) {
     HeapTuple index_row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(oid));
     if (index_row) {
         Relation index = index_open(oid, AccessShareLock);
-        bool has_entries = layout_of_index(index)->has_entries;
+        bool has_entries = layout_of_index(index)->has_entries || layout_of_index(index)->order;
         index_close(index, NoLock);
         if (!has_entries) return;
         ancestors[1] = last_space_of(IndexGetRelation(oid, false));

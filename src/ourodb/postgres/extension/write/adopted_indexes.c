@@ -22,7 +22,6 @@
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/objectaccess.h"
-#include "catalog/storage.h"
 #include "commands/cluster.h"
 #include "executor/spi.h"
 #include "storage/lmgr.h"
@@ -65,7 +64,7 @@ static void follow_change(Relation index) {
         return;
     LockRelation(index, AccessExclusiveLock);
     if (form->indimmediate && !prefers_rewrite(form->indrelid) && raise_to_format_3()) {
-        descriptor_make_secondary(index);
+        descriptor_change_format(index, FORMAT_SECONDARY);
         return;
     }
     MemoryContext caller = MemoryContextSwitchTo(current_statement->memory);
@@ -81,31 +80,18 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid object, i
     index_close(index, AccessShareLock);
 }
 
-static bool has_adopted_key(Relation table) {
-    Oid oid = RelationGetPrimaryKeyIndex(table, false);
-    if (!OidIsValid(oid)) return false;
-    Relation primary = index_open(oid, AccessShareLock);
-    bool is_adopted = descriptor_of(primary).format == FORMAT_SECONDARY;
-    index_close(primary, AccessShareLock);
-    return is_adopted;
-}
-
-bool adopted_key_is_replaced_by(Relation table, Relation index, bool is_concurrent) {
-    /* The copy becomes primary only with the swap. */
-    if (is_concurrent) return index->rd_index->indisunique && index_is_searchable(index) && has_adopted_key(table);
-    if (!index->rd_index->indisprimary) return false;
-    /* PostgreSQL has dropped the index's former storage last. */
-    RelFileLocator *dropped;
-    if (smgrGetPendingDeletes(true, &dropped) == 0)
-        elog(ERROR, "index \"%s\" is rebuilt in its former storage", RelationGetRelationName(index));
-    return descriptor_is_secondary(dropped[0].relNumber);
+static bool folds_by_icu(const IndexLayout *layout) {
+    for (int i = 0; i < layout->column_count; i++) {
+        if (form_folds_by_icu((ColumnForm){.encoding = layout->columns[i].encoding})) return true;
+    }
+    return false;
 }
 
 bool adopted_key_could_hold_rows(Relation table) {
     if (table->rd_rel->relkind != RELKIND_RELATION || !table_is_stored(table)) return false;
     Oid primary = RelationGetPrimaryKeyIndex(table, false);
     foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
-        if (layout->index == primary) return layout->is_strict;
+        if (layout->index == primary) return layout->is_strict && !folds_by_icu(layout);
     }
     return false;
 }

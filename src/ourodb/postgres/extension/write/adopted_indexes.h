@@ -8,11 +8,6 @@
 
 void adopted_indexes_init(void);
 
-/* Whether the index that REINDEX, VACUUM FULL or CLUSTER now builds may replace a primary key of FORMAT_SECONDARY.
- * Call it before the build drops any storage.
- */
-bool adopted_key_is_replaced_by(Relation table, Relation index, bool is_concurrent);
-
 /* Whether a relation is a table whose rows would lie under their primary key, had that not been adopted. */
 bool adopted_key_could_hold_rows(Relation table);
 

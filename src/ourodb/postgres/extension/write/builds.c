@@ -20,12 +20,12 @@
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/oids.h"
 #include "../transaction/statement.h"
-#include "adopted_indexes.h"
 #include "conflicts.h"
 #include "entries.h"
 #include "index_validation.h"
 #include "kmeans.h"
 #include "long_values.h"
+#include "row_keys.h"
 #include "unique_checks.h"
 
 #include "access/table.h"
@@ -35,6 +35,8 @@
 #include "commands/trigger.h"
 #include "miscadmin.h"
 #include "storage/lmgr.h"
+#include "utils/builtins.h"
+#include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
@@ -62,7 +64,6 @@ typedef struct {
     bool allows_duplicates; /* VACUUM FULL and CLUSTER do in an index that stays invalid. */
     VectorSample *sample;
     ListTally *tallies; /* Those of new centres, which the sort fills in; or NULL. */
-    bool replaces_adopted_key;
 } Build;
 
 Bytes build_new_space(Relation relation) {
@@ -130,6 +131,10 @@ static void sort_row(Build *build, Row row, TupleTableSlot *slot) {
     Pair pair = {bytes_from(key_of_entry(layout, key, own.nulls, row.key), SPACE_BYTES),
                  layout->holds_rows ? as_new_version(row.value) : bytes_from(row.key, SPACE_BYTES)};
     sort_pair(build, pair, is_unique ? key.length - SPACE_BYTES : 0);
+    if (layout->order && layout->has_entries) {
+        Pair entry = entry_of_values(layout->order, own.values, own.nulls, row.key);
+        sort_pair(build, (Pair){bytes_from(entry.key, SPACE_BYTES), entry.value}, 0);
+    }
     build->counts->index_tuples++;
 }
 
@@ -266,6 +271,23 @@ static void check_unused(Relation table) {
             errhint("Run SET CONSTRAINTS ALL IMMEDIATE and close the table's cursors first."));
 }
 
+/* Fills the empty space of a primary key that holds the rows, if it has order entries. */
+static void fill_order_entries(Build build) {
+    build.layout = layout_of_index(build.index)->order;
+    if (!build.layout) return;
+    *build.counts = (IndexBuildResult){0};
+    sort_rows(&build);
+    load_sorted(&build, build.layout->space);
+}
+
+/* A rebuild of the primary key would move the rows once more. */
+static void renew_order_entries(Relation table, Oid primary) {
+    Relation index = index_open(primary, AccessExclusiveLock);
+    build_successor(index);
+    fill_order_entries((Build){table, index, .view = view_newest(), .counts = &(IndexBuildResult){0}});
+    index_close(index, NoLock);
+}
+
 /* Loads the sorted rows into a new space, and builds the table's indexes anew. */
 static void move_sorted_rows(Build *build, SpaceDescriptor descriptor) {
     Relation table = build->table;
@@ -274,7 +296,11 @@ static void move_sorted_rows(Build *build, SpaceDescriptor descriptor) {
     /* PostgreSQL rewrites nothing here, so earlier snapshots would still find their rows. */
     if (!former || former->past != PAST_NONE) buffer_space(relation_space(table))->past = PAST_UNKNOWN;
     foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
-        if (!ReindexIsProcessingIndex(layout->index)) rebuild(table, layout->index);
+        if (ReindexIsProcessingIndex(layout->index) ||
+            (build->index && layout->index == RelationGetRelid(build->index)))
+            continue;
+        if (layout->is_order && layout->is_primary) renew_order_entries(table, layout->index);
+        else rebuild(table, layout->index);
     }
 }
 
@@ -314,21 +340,37 @@ static bool is_untouched(const Space *space) {
     return space_is_private(space) && !space->last_loaded.data && space->item_count == 0;
 }
 
-/* Whether the statement builds indexes over rows that have the same keys as before it. */
-static bool has_kept_row_keys(void) {
-    return statement_is(T_ReindexStmt) || statement_is(T_VacuumStmt) || statement_is(T_ClusterStmt);
-}
-
-static void fill_index(Build *build) {
+static void fill_index(Build *build, bool needs_move) {
     build->layout = layout_of_index(build->index);
     if (build->layout->has_entries) {
         if (build->layout->format == FORMAT_LISTS) sort_vectors(build);
         else sort_rows(build);
         load_sorted(build, build->layout->space);
-    } else if (has_kept_row_keys() && !build->replaces_adopted_key) {
-        build->counts->heap_tuples = -1;
-    } else {
-        rekey(build);
+        return;
+    }
+    if (needs_move) rekey(build);
+    else build->counts->heap_tuples = -1;
+    fill_order_entries(*build);
+}
+
+/* Only a new index warns. A rewrite or a REINDEX would repeat what the user can no longer choose. */
+static void warn_if_unordered(Relation index, const IndexInfo *info) {
+    bool is_new = info->ii_Concurrent ? statement_is(T_IndexStmt) : index->rd_createSubid != InvalidSubTransactionId;
+    if (index->rd_amhandler != F_BTHANDLER || !is_new || ReindexIsProcessingIndex(RelationGetRelid(index))) return;
+    for (int i = 0; i < index->rd_index->indnkeyatts; i++) {
+        if (!column_stays_unordered(index, info, i)) continue;
+        Oid collation = index->rd_indcollation[i];
+        ereport(
+            WARNING, errcode(ERRCODE_WARNING),
+            errmsg("index \"%s\" gives no order and no ranges for column \"%s\"", RelationGetRelationName(index),
+                   NameStr(TupleDescAttr(RelationGetDescr(index), i)->attname)),
+            OidIsValid(collation) && !get_collation_isdeterministic(collation)
+                ? errdetail("OuroDB's keys can't follow the nondeterministic collation \"%s\".",
+                            get_collation_name(collation))
+                : errdetail("OuroDB's keys can't follow this order of type %s.",
+                            format_type_be(index_column_type(index, i))),
+            errhint(
+                "A query that sorts by this column, or bounds it, reads all rows that its other conditions leave."));
     }
 }
 
@@ -352,23 +394,29 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     scratch_begin();
     build.allows_duplicates = !info->ii_Unique && !index->rd_index->indisvalid;
     build.view = info->ii_Concurrent ? view_of(SnapshotSelf) : view_newest();
-    build.replaces_adopted_key = has_kept_row_keys() && adopted_key_is_replaced_by(table, index, info->ii_Concurrent);
+    warn_if_unordered(index, info);
+    RowKeys keys = row_keys_before_build(table, index, info->ii_Concurrent);
     Space *space = buffer_space(relation_space(index));
     /* TRUNCATE empties the indexes of a table with new storage in place, also those whose own storage is old. */
     if (space ? !is_untouched(space) : !relation_has_new_storage(index) && !info->ii_Concurrent) build_new_space(index);
     else if (!space) buffer_make_space(relation_space(index));
-    descriptor_give_to_index(index);
-    /* CLUSTER moves the rows under an adopted primary key. */
-    if (build.replaces_adopted_key && !statement_is(T_ClusterStmt)) descriptor_make_secondary(index);
+    bool needs_move = row_keys_describe(table, index, info->ii_Concurrent, &keys);
     if (index_is_gin(index)) layout_of_index(index); /* Refuses terms without an order, also for an empty table. */
-    if (build.replaces_adopted_key || !is_untouched(buffer_space(relation_space(table)))) fill_index(&build);
+    /* Earlier snapshots may find rows in a table that CLUSTER has found empty, and must not seek them by new keys. */
+    bool changes_keys = needs_move && keys.is_replaced && statement_is(T_ClusterStmt);
+    if (changes_keys || !is_untouched(buffer_space(relation_space(table)))) fill_index(&build, needs_move);
     /* PostgreSQL checks the constraint next, and tells a row from its conflicts by the ctid. */
     if (info->ii_ExclusionOps) current_statement->keeping = KEEP_IDENTITY;
     scratch_end();
     return build.counts;
 }
 
-static void compare_sorted(Build *build, Repairs *repairs) {
+/* `repairs` has those of the index's entries, and then those of its order entries. */
+static void repair(const Build *build, Repairs *repairs[2], Pair entry) {
+    repairs_add(repairs[build->layout->order && key_is_of_order(entry.key)], entry);
+}
+
+static void compare_sorted(Build *build, Repairs *repairs[2]) {
     Cursor *cursor = cursor_over(build->table, build->layout->space);
     cursor->view = build->view;
     const Pair *stored = cursor_step(cursor, ForwardScanDirection);
@@ -378,7 +426,7 @@ static void compare_sorted(Build *build, Repairs *repairs) {
         scratch_begin();
         Pair wanted = {bytes_join(build->layout->space, build->sorted.key), build->sorted.value};
         for (; stored && bytes_compare(stored->key, wanted.key) < 0; stored = cursor_step(cursor, ForwardScanDirection))
-            repairs_add(repairs, *stored);
+            repair(build, repairs, *stored);
         /* An outdated stamp only has the executor test the row. */
         bool is_stored = stored && bytes_equal(stored->key, wanted.key) &&
                          (build->layout->has_stamps || bytes_equal(stored->value, wanted.value));
@@ -386,10 +434,10 @@ static void compare_sorted(Build *build, Repairs *repairs) {
         IndexValues own;
         /* Different values can give the same entry, so a row may have become a duplicate under its old one. */
         bool has_twin = build->layout->is_guarded && is_duplicate(build, wanted.value, &own);
-        if (!is_stored || has_twin) repairs_add(repairs, wanted);
+        if (!is_stored || has_twin) repair(build, repairs, wanted);
         scratch_end();
     }
-    for (; stored; stored = cursor_step(cursor, ForwardScanDirection)) repairs_add(repairs, *stored);
+    for (; stored; stored = cursor_step(cursor, ForwardScanDirection)) repair(build, repairs, *stored);
     cursor_close(cursor);
     tuplesort_end(build->sort);
 }
@@ -400,10 +448,14 @@ void build_validate(Relation table, Relation index, IndexInfo *info, Snapshot sn
     lock_broadcasts_note_validation();
     scratch_begin();
     Build build = {table, index, layout_of_index(index), view_of(SnapshotSelf), .counts = &(IndexBuildResult){0}};
-    Repairs *repairs = repairs_create(table, index);
+    if (build.layout->holds_rows && build.layout->order) build.layout = build.layout->order;
+    IndexLayout *order = build.layout->order;
+    Repairs *repairs[] = {repairs_create(table, index, build.layout),
+                          order ? repairs_create(table, index, order) : NULL};
     sort_rows(&build);
     compare_sorted(&build, repairs);
-    repairs_carry_out(repairs);
+    repairs_carry_out(repairs[0]);
+    if (order) repairs_carry_out(repairs[1]);
     scratch_end();
     /* PostgreSQL drops this snapshot next, and waits for all up to its xmin. Any until now may lack a repair. */
     snapshot->xmin = ReadNextTransactionId();
@@ -441,6 +493,8 @@ static void rebuild_outdated(Oid index) {
 
 /* ALTER COLUMN TYPE drops indexes and brings them back with their storage, perhaps after the rows got new keys. */
 static bool has_returned(Relation rekeyed, const IndexLayout *layout) {
+    /* The rows' move has filled these, in a space that is a little older than theirs. */
+    if (layout->is_primary && layout->is_order) return false;
     Space *space = buffer_space(layout->space);
     return !space || space->serial < buffer_space(relation_space(rekeyed))->serial;
 }

@@ -182,6 +182,10 @@ void entries_find_conflicts(Cursor *cursor, Relation index, const Datum *values,
     const Probe *ahead = current_statement->probe_ahead;
     current_statement->probe_ahead = NULL;
     if (ahead && answer_from_batch(cursor, index, *ahead)) return;
+    if (layout->format == FORMAT_EMPTY) {
+        cursor_start(cursor, view_newest(), (Search){0}, false);
+        return;
+    }
     if (layout->boxes) {
         guard_lock(layout, values, nulls);
         ReadView view = view_of(SnapshotSelf);
@@ -218,6 +222,14 @@ static Write *write_of(Row row, BufferItem **item) {
     return (*item)->write;
 }
 
+/* During REINDEX CONCURRENTLY two indexes hold the rows, and the executor enters a row into both. */
+static void claim_row(Relation table, IndexLayout *layout, BufferItem *item, Write *write) {
+    IndexLayout *primary = layout->is_primary ? layout : layout_of_table(table)->primary;
+    if (write->is_claimed || !primary) return;
+    write->is_claimed = true;
+    claim_written(table, primary, item, write);
+}
+
 static void put_entry(Relation table, IndexLayout *layout, const Datum *values, const bool *nulls, Row row) {
     BufferItem *item;
     Write *write = write_of(row, &item);
@@ -234,8 +246,10 @@ static void put_entry(Relation table, IndexLayout *layout, const Datum *values, 
             report_duplicate(table, layout->index, values, nulls, false);
         item = buffer_put(entry.key, entry.value, write->seen_from);
     }
-    if (layout->is_strict && !layout->is_invalid && layout_constrains(layout, nulls))
+    if (layout->holds_rows) claim_row(table, layout, item, write);
+    else if (layout->is_strict && !layout->is_invalid && layout_constrains(layout, nulls))
         claim_written(table, layout, item, write);
+    if (layout->order) put_entry(table, layout->order, values, nulls, row);
 }
 
 /* After each insert into an exclusion constraint's index, the executor searches that index itself, unless a value is
@@ -334,6 +348,7 @@ static void delete_from(Relation table, IndexLayout *layout, Row row, TupleTable
     if (layout_has_terms(layout)) put_terms(terms_of_row(layout, slot, row.key), (Keys){0}, NO_BYTES, command + 1);
     else if (layout_has_lapsed(layout)) lapse_mark(layout);
     else delete_entry(table, layout, row, slot, successor, command);
+    if (layout->order) delete_from(table, layout->order, row, slot, successor, command);
 }
 
 void entries_before_change(Relation table, Row row) {
@@ -367,7 +382,9 @@ bool entries_update(Relation table, Row old, TupleTableSlot *before, Row new, Tu
     TableLayout *of_table = layout_of_table(table);
     bool has_moved = !bytes_equal(old.key, new.key);
     bool needs_entries = has_moved;
-    List *kept = of_table->primary && !has_moved ? list_make1_oid(of_table->primary->index) : NIL;
+    /* The order entries of a primary key are among the indexes below. */
+    List *kept =
+        of_table->primary && !of_table->primary->order && !has_moved ? list_make1_oid(of_table->primary->index) : NIL;
     foreach_ptr(IndexLayout, layout, of_table->indexes) {
         /* The deferred check of an own version ends with it, so the next version needs one. */
         bool may_await_check = layout->is_guarded && slot_is_current_xact_tuple(before);

@@ -33,9 +33,9 @@ struct Repairs {
     int locked_count;
 };
 
-Repairs *repairs_create(Relation table, Relation index) {
+Repairs *repairs_create(Relation table, Relation index, IndexLayout *layout) {
     Repairs *repairs = palloc_object(Repairs);
-    *repairs = (Repairs){.table = table, .index = index, .layout = layout_of_index(index)};
+    *repairs = (Repairs){.table = table, .index = index, .layout = layout};
     repairs->memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB repairs", ALLOCSET_DEFAULT_SIZES);
     return repairs;
 }

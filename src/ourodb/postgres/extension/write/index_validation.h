@@ -2,12 +2,12 @@
 
 #pragma once
 
-#include "../format/rows.h"
+#include "../format/layouts.h"
 
 typedef struct Repairs Repairs;
 
 /* Creates an empty batch of repairs, which lasts as long as the current memory context. */
-Repairs *repairs_create(Relation table, Relation index);
+Repairs *repairs_create(Relation table, Relation index, IndexLayout *layout);
 
 /* Notes an entry that may be missing or outdated, and carries out a full batch. The keys must not fall. */
 void repairs_add(Repairs *repairs, Pair entry);

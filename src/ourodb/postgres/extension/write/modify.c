@@ -270,6 +270,7 @@ static Row replace_row(Relation table, Row old, TupleTableSlot *slot, CommandId 
     head.birth = row_head(as_marked(old).value).birth & ~(has_moved ? BIRTH_AFTER_MOVE : 0);
     if (!changes_keys) head.keyed = row_head(old.value).keyed;
     BufferItem *item = put_row(table, key, head, slot, command, old.value);
+    item->write->is_claimed = !has_moved;
     if (has_moved) move_away(table, as_marked(old), ROW_CHANGED_KEY, row_in(item), command);
     else if (!renews_entries) item->write->has_own_entries &= item->write->older && item->write->older->has_own_entries;
     last_to_end_a_row = MyProc->vxid.lxid;
