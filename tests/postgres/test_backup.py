@@ -46,11 +46,13 @@ def accident(ring, tmp_path_factory):
         "CREATE TABLE events (id int PRIMARY KEY, n int UNIQUE)",
         "SELECT ourodb.spread('events'), ourodb.spread('events_n_key')",
         "INSERT INTO events SELECT n, -n FROM generate_series(1, 50) n",
+        "SELECT lo_from_bytea(7, 'scan')",
     )
     time.sleep(0.05)
     before = datetime.now(UTC).isoformat()
     time.sleep(0.05)
     ring.psql("INSERT INTO notes (body) SELECT 'late' FROM generate_series(1, 100)")
+    ring.psql("SELECT lo_unlink(7)")
     ring.psql("DELETE FROM notes WHERE id = 1", "DROP TABLE notes; DROP ROLE clerk; CREATE TABLE later ()")
     target = str(tmp_path_factory.mktemp("backups"))
     answer(ouro_here("backup", target, *home(ring), "--json"))
@@ -69,6 +71,7 @@ def check_restores(ring, target, before):
         ring.psql(f"SET ourodb.as_of = '{before}'", NOTES)
     ring.psql("CREATE TABLE fresh AS SELECT 1", "INSERT INTO notes (body) VALUES ('three')")
     assert ring.psql(NOTES) == "one two three"
+    assert ring.psql("SELECT encode(lo_get(7), 'escape')") == "scan"
     assert ring.psql("SET enable_seqscan = off", "SELECT id FROM notes WHERE body = 'one'") == "1"
     assert ring.psql("SET enable_seqscan = off", "SELECT max(id), min(n) FROM events") == "50|-50"
     with pytest.raises(RingError, match="are spread"):

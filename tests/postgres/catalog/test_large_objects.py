@@ -35,7 +35,9 @@ def played(programs, url):
 
 
 def test_functions_queries_and_rights_answer_as_in_postgresql(postgres_programs, url, plain_url):
-    differences = unified_diff(played(postgres_programs, plain_url), played(postgres_programs, url), lineterm="")
+    differences = unified_diff(
+        played(postgres_programs, plain_url), played(postgres_programs, url), lineterm=""
+    )
     assert not (shown := "\n".join(differences)), shown
 
 
