@@ -123,7 +123,10 @@ def rendered(
         _hot_tables(report, columns),
         _hot_rows(report, columns),
         [sentence(text) for text in format_rising_keys(report)],
-        [sentence(text) for text in format_old_tables(report) + format_old_indexes(report)],
+        [
+            sentence(text)
+            for text in format_old_tables(report) + format_old_indexes(report) + format_unordered(report)
+        ],
         [sentence(text) for text in going_on if text],
         [sentence(text) for text in format_locations(report)],
         [sentence(text) for text in format_feeds(report)],
@@ -251,7 +254,7 @@ def format_old_tables(report: Mapping[str, Any]) -> list[str]:
 
 
 def format_old_indexes(report: Mapping[str, Any]) -> list[str]:
-    """Name the indexes that older releases left unused, by their kinds, and the statement that fills one."""
+    """Name the indexes that older releases left unused or slow, by their kinds, and the statement that mends one."""
     old = report.get("postgres", {}).get("old_format") or {}
     groups: dict[tuple[str, str, bool], list[Mapping[str, Any]]] = {}
     for one in old.get("indexes", ()):
@@ -261,6 +264,12 @@ def format_old_indexes(report: Mapping[str, Any]) -> list[str]:
     lines = []
     for (kind, statement, awaits_upgrade), indexes in sorted(groups.items()):
         listed, advice = _listed_with_remedy(indexes, statement, awaits_upgrade)
+        if kind == "range":
+            lines += [
+                f"GiST indexes on ranges in the old format, which some searches read whole: {listed}",
+                _conversion(advice, statement),
+            ]
+            continue
         price = "writes to its table then cost more"
         if kind == "vector":
             kind, price = "Vector", "its searches are then approximate"
@@ -271,6 +280,28 @@ def format_old_indexes(report: Mapping[str, Any]) -> list[str]:
             f"{advice} fills one; {price}",
         ]
     return lines
+
+
+def format_unordered(report: Mapping[str, Any]) -> list[str]:
+    """Name the B-trees that older releases stored without an order, and the statement that gives one its order."""
+    old = report.get("postgres", {}).get("old_format") or {}
+    groups: dict[tuple[str, bool], list[Mapping[str, Any]]] = {}
+    for one in old.get("unordered", ()):
+        groups.setdefault((one["statement"], one["awaits_upgrade"]), []).append(one)
+    lines = []
+    for (statement, awaits_upgrade), indexes in groups.items():
+        listed, advice = _listed_with_remedy(indexes, statement, awaits_upgrade)
+        lines += [
+            f"B-trees in the old format, which serve no ranges and no order: {listed}",
+            _conversion(advice, statement),
+        ]
+    return lines
+
+
+def _conversion(advice: str, statement: str) -> str:
+    if statement.endswith("CONCURRENTLY"):
+        return f"{advice} converts one while the application goes on"
+    return f"{advice} converts one, and locks its table meanwhile"
 
 
 def _listed_with_remedy(

@@ -73,7 +73,7 @@ KINDS: Final = {b"r": "table", b"m": "materialized view", b"i": "index"}
 
 
 class UnusedIndex(NamedTuple):
-    """The kind of an index in an old format, and the statement after which queries use it."""
+    """The kind of an index in an old format, and the statement that converts it."""
 
     kind: str
     statement: str

@@ -60,6 +60,7 @@ def test_old_ranges_work_in_both_releases_until_they_are_rebuilt(postgres_progra
         assert min(keys_read(session, query) for query in queries) >= ROWS
         names = ("cards", "valid", "span", "net")
         assert status(ring)[0] == {f"{table}_{name}" for table in ("old", "held") for name in names}
+        assert "`REINDEX INDEX public.held_span` converts one, and locks its table" in status(ring)[1]
         for rebuilt in ("CONCURRENTLY old_cards", "CONCURRENTLY old_valid", "old_span", "old_net"):
             run(session, f"REINDEX INDEX {rebuilt}")
         assert max(keys_read(session, query) for query in queries) < ROWS / 4

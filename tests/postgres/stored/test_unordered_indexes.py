@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from tests.harness.released import RELEASE_6
-from tests.postgres.catalog.servers import open_store
 from tests.postgres.indexes.twins import plan_of
 from tests.postgres.stored.released import released_cluster, upgrade
+from tests.postgres.stored.test_unused_indexes import status
 from tests.postgres.tables.sessions import TIMEOUT_S, outcome, run
 
-from ourodb.postgres.stored_names import read_relations
+from ourodb.cli.status import format_unordered
 from ourodb.testing.process import until
 
 KEYS = {
@@ -67,7 +67,9 @@ def test_stored_keys_work_and_each_rebuild_gives_them_order(postgres_programs, c
         assert run(session, "SELECT p FROM jobs ORDER BY p") == [("new",), ("done",)]
         assert "Sort" not in plan_of(session, "TABLE jobs ORDER BY p")
         unique = {f"{table}_v_key" for table in TABLES if not table.startswith("libc")}
-        assert lacking_order(ring, session) == unique | {f"{table}_pkey" for table in TABLES}
+        listed, advice = lacking_order(ring)
+        assert listed == unique | {f"{table}_pkey" for table in TABLES}
+        assert "In database postgres, `REINDEX INDEX CONCURRENTLY public.icu0_" in advice
         for table, (_, _, rebuild) in TABLES.items():
             run(session, fill(table, 21, 30))
             check(session, table, 30)
@@ -76,20 +78,8 @@ def test_stored_keys_work_and_each_rebuild_gives_them_order(postgres_programs, c
             run(session, fill(table, 31, 40))
             check(session, table, 40)
             assert has_order(session, table)
-        assert lacking_order(ring, session) == set()
+        until(lambda: lacking_order(ring) == (set(), ""), seconds=TIMEOUT_S)
 
 
-def lacking_order(ring, session):
-    [(database,)] = run(session, "SELECT oid FROM pg_database WHERE datname = current_database()")
-    with open_store(ring) as store:
-
-        def scan(first, end, count_max, is_backward):
-            yield 1
-            return [cell for pair in store.scan(first, end) for cell in pair], None
-
-        work = read_relations(scan, database, "postgres")
-        while True:
-            try:
-                next(work)
-            except StopIteration as ended:
-                return {one.name for one in ended.value if one.ordering_statement}
+def lacking_order(ring):
+    return status(ring, "unordered", format_unordered)

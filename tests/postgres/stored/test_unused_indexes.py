@@ -42,15 +42,13 @@ def unused_by_warning(session) -> set[str]:
     return set(re.findall(r'"(\w+)", but no query', "".join(notices)))
 
 
-def status(ring) -> tuple[set[str], str]:
+def status(ring, key="indexes", format_lines=format_old_indexes) -> tuple[set[str], str]:
     def current():
         report = answer(ouro_here("status", *home(ring), "--json"))
         return not report["postgres"]["old_format"]["problem"] and report
 
     report = until(current, seconds=TIMEOUT_S)
-    return {one["name"] for one in report["postgres"]["old_format"]["indexes"]}, "\n".join(
-        format_old_indexes(report)
-    )
+    return {one["name"] for one in report["postgres"]["old_format"][key]}, "\n".join(format_lines(report))
 
 
 def test_the_status_lists_what_a_rebuild_would_put_to_use(postgres_programs, connect):

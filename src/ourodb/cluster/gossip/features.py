@@ -180,3 +180,5 @@ ABSENT_MEMBERS: Final = RELEASE_7
 """A move does without the members that have been down for long."""
 CANCELLED_MOVES: Final = RELEASE_7
 """The command ``CancelMove``."""
+POSTGRES_FORMAT_4: Final = RELEASE_7
+"""PostgreSQL's data may have format 4, as ``raise_to_format_4`` in the extension gives it."""

@@ -42,6 +42,13 @@ COMPILING: Final = "compiling_advice"
 
 Report = dict[str, Any]
 
+_REBUILD_NEEDS: Final = {
+    "GIN": features.POSTGRES_FORMAT_2,
+    "BRIN": features.MORE_INDEX_KINDS,
+    "vector": features.MORE_INDEX_KINDS,
+}
+"""From which level on a rebuild gives these kinds of index their newest format. An earlier one would be wasted."""
+
 
 class Reports:
     def __init__(
@@ -95,18 +102,23 @@ class Reports:
         return report | {"relations": relations, "relations_problem": problem}
 
     async def old_tables(self) -> Report:
-        """PostgreSQL's tables with long values in their rows, and unused indexes. ``/status`` waits for no range."""
+        """PostgreSQL's tables and indexes that would gain by a newer format. ``/status`` waits for no range."""
         problem = None
         if POSTGRES_KEYSPACE in self._node.view.schema.keyspaces:
             problem = await self._names.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
-        old: Report = {"tables": [], "indexes": []}
+        old: Report = {"tables": [], "indexes": [], "unordered": []}
         view = self._node.view
         for one in sorted(self._names.by_space().values(), key=lambda one: (*one[:2], one.table)):
             names = {"database": one.database, "schema": one.schema, "name": one.name}
             if one.unused:
-                needed = features.POSTGRES_FORMAT_2 if one.unused.kind == "GIN" else features.MORE_INDEX_KINDS
-                awaits_upgrade = not view.supports(needed)
+                awaits_upgrade = not view.supports(
+                    _REBUILD_NEEDS.get(one.unused.kind, features.POSTGRES_FORMAT_4)
+                )
                 old["indexes"].append({**names, **one.unused._asdict(), "awaits_upgrade": awaits_upgrade})
+            elif one.ordering_statement:
+                awaits_upgrade = not view.supports(features.POSTGRES_FORMAT_4)
+                remedy = {"statement": one.ordering_statement, "awaits_upgrade": awaits_upgrade}
+                old["unordered"].append({**names, **remedy})
             elif one.has_old_format:
                 old["tables"].append(names)
         return {
