@@ -7,8 +7,8 @@ Three nodes serve with `--memory-mb 600`, and the values don't compress. The par
 all servers for each statement, with the work that follows its commit; PostgreSQL has two standbys.
 
 The part `huge` writes one value, and kills its range's leader during the commit. A subscriber gets the value, and a
-backup restores it. For each step it prints the seconds, the peak of any node's memory, and the commits of a client with
-small transactions. It fails if a copy of the value differs, or if a node has passed its memory.
+backup restores it. Then many clients write 15 MB each. For each step it prints the seconds, the peak of any node's
+memory, and the commits of a client with small transactions. It fails if a copy differs, or a node passes its memory.
 """
 
 from __future__ import annotations
@@ -47,6 +47,8 @@ from ourodb.testing.ring import Ring, RingNode
 NODE_MIB: Final = 600
 COST_BYTES: Final = 10_000_000
 COST_ROWS: Final = 20
+UPLOADS: Final = 30
+UPLOAD_BYTES: Final = 15_000_000
 STEP_S_MAX: Final = 600
 SMALL_PAUSE_S: Final = 0.02
 TABLE: Final = "CREATE TABLE files (id int PRIMARY KEY, n int, content bytea)"
@@ -201,7 +203,7 @@ def _follow_steps(scene: Scene, subscriber: str, content: bytes, backup: str) ->
     with scene.step("update another column"):
         ask(scene.url, "UPDATE files SET n = 1")
     with scene.step("replicate"):
-        until(lambda: ask(subscriber, "SELECT FROM files WHERE n = 1"), seconds=STEP_S_MAX, pause_s=0.5)
+        until(lambda: ask(subscriber, "SELECT id FROM files WHERE n = 1"), seconds=STEP_S_MAX, pause_s=0.5)
         check(subscriber)
     ask(subscriber, "DROP SUBSCRIPTION reader")
     with scene.step("back up"):
@@ -214,6 +216,9 @@ def _follow_steps(scene: Scene, subscriber: str, content: bytes, backup: str) ->
         scene.ouro("restore", backup, "--postgres", "--replace")
         scene.ring.wait_for_postgres()
         check(scene.url)
+    with scene.step(f"{UPLOADS} uploads at once"), ThreadPoolExecutor(UPLOADS) as pool:
+        upload = content[:UPLOAD_BYTES]
+        list(pool.map(lambda row: ask(scene.url, INSERT, {"id": -row, "content": upload}), range(UPLOADS)))
 
 
 def measure_huge(size: int) -> None:

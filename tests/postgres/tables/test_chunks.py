@@ -110,7 +110,7 @@ def test_a_change_that_no_subscriber_could_get_is_refused(url, connect):
     run(session, "CREATE PUBLICATION p FOR TABLE t")
     run(session, "SELECT pg_create_logical_replication_slot('unread', 'pgoutput')")
     assert outcome(session, "INSERT INTO t TABLE t") == "54000"
-    run(session, "SELECT pg_drop_replication_slot('unread')")
+    run(session, "DROP PUBLICATION p; SELECT pg_drop_replication_slot('unread')")
     assert run(session, "INSERT INTO t TABLE t") == 1
 
 
@@ -147,11 +147,11 @@ def test_a_value_passes_a_leaders_death_and_reaches_a_subscriber(all_serving, se
     url = all_serving.postgres_url(name)
     run(copy, f"CREATE SUBSCRIPTION {name} CONNECTION '{url}' PUBLICATION p WITH (copy_data = off)")
     try:
-        run(servers.a, "INSERT INTO t VALUES (1, noise(1, 6000000))")
+        run(servers.a, "INSERT INTO t VALUES (1, noise(1, 17000000))")
         # The commit is acknowledged, and its leader has yet to turn the flushed chunks into rows.
         ranges = all_serving.nodes[0].status("/ranges", {"keyspace": "system-postgres"})["ranges"]
         all_serving.nodes[max(ranges, key=lambda each: each["from"] or "")["leader"] - 1].kill()
-        is_whole = "SELECT a = noise(1, 6000000) FROM t"
+        is_whole = "SELECT a = noise(1, 17000000) FROM t"
         until(lambda: run(copy, is_whole) == [(True,)])
         all_serving.make_whole()
         assert run(connect(url), is_whole) == [(True,)]

@@ -78,3 +78,14 @@ def test_a_layer_is_a_map(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
         found = pairs_in(layer.parts_among(store, spans[::-1] if is_backward else spans, is_backward))
         assert min(len(wanted), 1) <= len(found) <= 5
         assert found == (wanted[len(wanted) - len(found) :] if is_backward else wanted[: len(found)])
+
+
+@pytest.mark.parametrize(("start", "count"), [(b"\x00" * 15, 1), (b"\x02" * 15, 3)], ids=["chunks", "rows"])
+def test_one_entry_resolves_only_one_block_of_chunks(start: bytes, count: int) -> None:
+    """Deletions are small, but a replica holds all the values that one entry deletes."""
+    store, layer = MemoryStore(), Layer(b"layer/")
+    keys = [b"database" + start + number.to_bytes(4) for number in range(30)]
+    for first in range(0, 30, 10):
+        layer.put(store, encoded(dict.fromkeys(keys[first : first + 10])))
+    layer.widen(position_of(keys[0]), position_of(keys[-1]))
+    assert len(layer.parts_among(store, [(b"", LAST)], False, 4)) == count

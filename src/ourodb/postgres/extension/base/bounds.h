@@ -91,7 +91,7 @@ enum {
     BATCHED_BYTES_MAX = BOUND(256 << 10, 4 << 10),      /* A longer one is read by itself, and only as far as needed. */
     READ_CHUNKS_MAX = BOUND(32, 2),                     /* Its chunks in one request. They fit one answer. */
     UNLOADED_VALUE_BYTES_MAX = BOUND(1 << 20, 4 << 10), /* In a new space, a longer one goes straight to the store. */
-    UNFLUSHED_VALUE_BYTES_MAX = BOUND(VALUE_BYTES_MAX, 8 << 10), /* A commit with a longer one is flushed. */
+    HUGE_VALUE_BYTES = BOUND(VALUE_BYTES_MAX, 8 << 10), /* A commit with a longer one may be flushed for that. */
     RECENT_HANDLES_MAX = BOUND(1 << 16, 16),
     BLOCK_HANDLES = BOUND(128, 4), /* Handles in one read from their file. */
     LONG_BATCH_BYTES = BOUND(1 << 20, 8 << 10),
@@ -170,6 +170,7 @@ enum {
 /* The feed. */
 enum {
     FEED_PIECE_BYTES = BOUND(256 << 10, 300), /* A longer list lies apart from its record. */
+    FEED_COMMIT_PIECES = BOUND(4, 2),         /* Its pieces in one commit. */
     FEED_PAGE_RECORDS = BOUND(512, 3),
 };
 

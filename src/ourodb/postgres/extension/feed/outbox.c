@@ -117,6 +117,17 @@ static void take_place(FeedRecord *record) {
     is_flying = true;
 }
 
+static Bytes piece_at(Items *list, uint64 at) {
+    if (at >= list->file_bytes) {
+        int offset = at - list->file_bytes;
+        return (Bytes){list->tail.data + offset, Min(FEED_PIECE_BYTES, list->tail.len - offset)};
+    }
+    int length = Min(FEED_PIECE_BYTES, list->file_bytes - at);
+    char *bytes = palloc(length);
+    unnamed_file_read(&list->file, at, bytes, length);
+    return (Bytes){bytes, length};
+}
+
 /* Stores the pieces of a long list. Their place is only a name, whose time tells the trimmer their age. */
 static void store_pieces(Items *list) {
     FeedRecord *record = &list->record;
@@ -134,12 +145,11 @@ static void store_pieces(Items *list) {
     record->head.pieces = record->place;
     for (uint64 at = 0, end = list->file_bytes + list->tail.len; at < end;) {
         scratch_begin();
-        int length = Min(FEED_PIECE_BYTES, (at < list->file_bytes ? list->file_bytes : end) - at);
-        char *bytes = at < list->file_bytes ? palloc(length) : list->tail.data + (at - list->file_bytes);
-        if (at < list->file_bytes) unnamed_file_read(&list->file, at, bytes, length);
-        Pair piece = {feed_piece_key(record, record->head.piece_count++), {bytes, length}};
-        gateway_commit(CONNECTION_SIDE, NULL, 0, &piece, 1);
-        at += length;
+        Pair pieces[FEED_COMMIT_PIECES];
+        int count = 0;
+        for (; count < FEED_COMMIT_PIECES && at < end; at += pieces[count++].value.length)
+            pieces[count] = (Pair){feed_piece_key(record, record->head.piece_count++), piece_at(list, at)};
+        gateway_commit(CONNECTION_SIDE, NULL, 0, pieces, count);
         scratch_end();
     }
 }

@@ -109,6 +109,9 @@ static void send_held(Output *output, XLogRecPtr lsn) {
     }
     while (has_more(&output->held))
         output->sink(output->state, lsn, output->transaction.xid, take_counted(&output->held));
+    /* A walsender lives for months, and must not keep the room of its largest change. */
+    if (output->held.maxlen > FEED_PIECE_BYTES)
+        output->held.data = repalloc(output->held.data, output->held.maxlen = FEED_PIECE_BYTES);
     resetStringInfo(&output->held);
 }
 

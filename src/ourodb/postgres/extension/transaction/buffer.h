@@ -57,7 +57,7 @@ typedef struct Space {
     int write_count;    /* The items with a write. */
     bool has_inherited; /* It has inherited its shards (placement.h). */
     bool is_moving;
-    bool has_huge_value; /* It has got a value that a node should not hold whole (flushes.c). */
+    bool has_huge_value; /* It has got a value of over HUGE_VALUE_BYTES (flushes.c). */
     bool is_flushed;     /* Its writes have gone ahead of the commit (flushes.h). */
     bool stays_in_place; /* A COPY has found that it can't move this table (write/copying.c). */
     struct Undo *undo;

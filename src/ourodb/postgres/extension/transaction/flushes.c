@@ -4,15 +4,21 @@
 
 #include "../base/cache.h"
 #include "../base/release.h"
+#include "../base/shared_memory.h"
 #include "../format/chunks.h"
 
 #include "miscadmin.h"
+#include "port/atomics.h"
 #include "utils/guc.h"
 
 /* A transaction flushes at this part of --postgres-keys at the latest, which leaves the nodes' memory room for several. */
 enum { KEYS_PARTS = 4 };
 
 static int flush_keys;
+
+/* The bytes of this server's ordinary commits with huge values that are in flight, and this backend's part of them. */
+static pg_atomic_uint64 *huge_bytes;
+static Size own_huge_bytes;
 
 /* The locks since the last flush. */
 static struct {
@@ -27,6 +33,8 @@ void flushes_init(void) {
                             "Sets the number of keys above which a transaction's locks and writes go to disk.",
                             "With 0, only --postgres-keys decides that.", &flush_keys, 16384, 0, TRANSACTION_KEYS_MAX,
                             PGC_SUSET, 0, NULL, NULL, NULL);
+    huge_bytes = shared_memory(sizeof *huge_bytes);
+    pg_atomic_init_u64(huge_bytes, 0);
 }
 
 static bool is_large(int64 count, Size bytes) {
@@ -74,6 +82,19 @@ static void flush_space(Space *space) {
     space->is_flushed = true;
 }
 
+/* The gateway and each replica hold an ordinary commit whole, so many uploads at once would fill their memory. But a
+ * flush writes each byte twice. So a server's commits with huge values share the room of one ordinary commit, and only
+ * those that find none are flushed.
+ */
+static bool takes_huge_room(Size bytes) {
+    if (pg_atomic_add_fetch_u64(huge_bytes, bytes) > FLUSH_FROM_BYTES) {
+        pg_atomic_sub_fetch_u64(huge_bytes, bytes);
+        return false;
+    }
+    own_huge_bytes += bytes;
+    return true;
+}
+
 void flushes_before_commit(void) {
     int64 count = 0;
     Size bytes = 0, freed_bytes = 0;
@@ -87,10 +108,10 @@ void flushes_before_commit(void) {
     }
     /* Flush the writes if they are many. Also flush a moderate number if the transaction has already flushed its locks
      * to the nodes' disks: an ordinary commit would bring those keys back into the nodes' memory as intents, and many
-     * such commits at once would fill it. So would huge values, which the gateway and each replica would hold whole.
+     * such commits at once would fill it.
      */
-    if (!has_huge_value && !is_large(count, bytes + freed_bytes) && !(count > BATCH_KEYS_MAX && gateway_has_flushed()))
-        return;
+    bool must_flush = is_large(count, bytes + freed_bytes) || (count > BATCH_KEYS_MAX && gateway_has_flushed());
+    if (!must_flush && (!has_huge_value || takes_huge_room(bytes))) return;
     if (!cluster_can(CAN_FLUSH_INTENTS)) {
         gateway_check_commit_bytes(bytes);
         return;
@@ -100,4 +121,8 @@ void flushes_before_commit(void) {
     }
 }
 
-void flushes_end(void) { memset(&locks, 0, sizeof locks); }
+void flushes_end(void) {
+    memset(&locks, 0, sizeof locks);
+    if (own_huge_bytes > 0) pg_atomic_sub_fetch_u64(huge_bytes, own_huge_bytes);
+    own_huge_bytes = 0;
+}

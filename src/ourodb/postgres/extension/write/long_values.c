@@ -96,7 +96,7 @@ static void put(Relation table, LongValue apart, const struct varlena *value) {
         Pair chunk = chunk_in(space, apart, value, i);
         transaction_put(chunk.key, chunk.value);
     }
-    buffer_space(space)->has_huge_value |= apart.bytes > UNFLUSHED_VALUE_BYTES_MAX;
+    buffer_space(space)->has_huge_value |= apart.bytes > HUGE_VALUE_BYTES;
 }
 
 /* Takes a long value over from the former version. False if that has another value in this column. */
