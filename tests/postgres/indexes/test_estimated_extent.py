@@ -42,3 +42,8 @@ def test_statistics_answer_for_each_large_partition(url, connect):
     run(one, "GRANT SELECT ON t TO pg_monitor; SET ROLE pg_monitor")
     assert estimate(one) == (pytest.approx((5, 40, 9.9, 45.9), abs=1.5), 0)
     assert outcome(one, "SELECT ST_EstimatedExtent('old', 'v')") == "42501"
+    run(one, "RESET ROLE; ALTER TABLE t ENABLE ROW LEVEL SECURITY; CREATE POLICY own ON t USING (n < 2)")
+    run(one, "SET ROLE pg_monitor")
+    assert estimate(one)[0] == pytest.approx((5, 40, 5.1, 40))
+    run(one, "RESET ROLE; ALTER TABLE t DISABLE ROW LEVEL SECURITY; DROP TABLE old; SET ROLE pg_monitor")
+    assert estimate(one) == (pytest.approx((5, 50, 5.9, 50)), 10)

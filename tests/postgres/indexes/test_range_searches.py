@@ -128,6 +128,20 @@ def test_a_constraint_reads_and_locks_only_neighbours(url, connect, kind, operat
     assert not one.notices
 
 
+@pytest.mark.parametrize("first", ["host inet_ops WITH <>", "part WITH &&"])
+def test_a_constraint_searches_by_a_column_that_narrows(url, connect, first):
+    one = connect(url)
+    add = "INSERT INTO t SELECT '::1', '[a,b)', box(point(n, 0), point(n, 1)) FROM generate_series({}, {}) n".format
+    run(
+        one,
+        f"""CREATE TYPE words AS RANGE (subtype = text, collation = unicode);
+        CREATE TABLE t (host inet, part words, place box, EXCLUDE USING gist ({first}, place WITH &&));
+        {add(1, 500)}""",
+    )
+    assert 0 < keys_read(one, "SELECT FROM t WHERE place && '7,0,7,1'") < 100
+    assert not one.notices
+
+
 def test_spgist_serves_ranges_and_networks_as_gist_does(twins):
     for value, operators in (
         ("int4range(nullif(n * 3, 9), n * 3 + n % 5)", "&& @> <@ = -|- << >> &< &>"),

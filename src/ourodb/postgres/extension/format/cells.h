@@ -19,6 +19,12 @@ typedef struct {
 
 static inline uint64 low_bits(int count) { return count >= 64 ? PG_UINT64_MAX : (UINT64CONST(1) << count) - 1; }
 
+/* Whether an index is that of a constraint which compares extents by &&. */
+static inline bool cells_forbid_overlaps(const IndexLayout *layout) {
+    return layout->boxes && class_has_extents(layout->boxes->class) && layout->info->ii_ExclusionStrats &&
+           layout->info->ii_ExclusionStrats[layout->boxes->position] == RTOverlapStrategyNumber;
+}
+
 /* The space and the hashed columns, with which the entries of these values begin. */
 Bytes cells_prefix(IndexLayout *layout, const Datum *values, const bool *nulls);
 

@@ -165,23 +165,27 @@ static int former_box_column(Relation index, const IndexInfo *info) {
 }
 
 /* Queries rely on the column that an index has had, so a rebuild keeps it. A constraint takes whichever column first tells
- * its conflicts apart. Returns -1 if no column gets boxes.
+ * its conflicts apart, which one under <> doesn't. Returns -1 if no column gets boxes.
  */
 static int choose_box_column(Relation index, const IndexInfo *info) {
     if (!info->ii_ExclusionOps && gist_was_supported(index)) return former_box_column(index, info);
+    int chosen = former_box_column(index, info);
     for (int i = 0; i < index->rd_index->indnkeyatts; i++) {
-        if (has_boxes(index, i) && !is_compared_by_hash(index, info, i)) return i;
+        if (!has_boxes(index, i) || is_compared_by_hash(index, info, i)) continue;
+        if (!info->ii_ExclusionStrats || info->ii_ExclusionStrats[i] != RTNotEqualStrategyNumber) return i;
+        if (chosen < 0) chosen = i;
     }
-    return former_box_column(index, info);
+    return chosen;
 }
 
-bool gist_has_extents(Relation index) {
+bool gist_has_new_forms(Relation index) {
     if (gist_format_of(index) != FORMAT_CELLS) return false;
     IndexInfo *info = BuildDummyIndexInfo(index);
     if (index->rd_index->indisexclusion)
         RelationGetExclusionInfo(index, &info->ii_ExclusionOps, &info->ii_ExclusionProcs, &info->ii_ExclusionStrats);
     int position = choose_box_column(index, info);
-    return position >= 0 && class_has_extents(class_of(index, position));
+    return position != former_box_column(index, info) ||
+           (position >= 0 && class_has_extents(class_of(index, position)));
 }
 
 static ColumnForm form_beside(Relation index, const IndexInfo *info, int position, int box_column) {

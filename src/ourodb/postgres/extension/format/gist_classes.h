@@ -31,8 +31,8 @@ static inline bool class_has_extents(GistClass class) {
 /* The format that suits a GiST or SP-GiST index, or FORMAT_EMPTY if none does. */
 Format gist_format_of(Relation index);
 
-/* Whether a new index gets CLASS_RANGE or CLASS_NETWORK, which 0.5.0 would misread. */
-bool gist_has_extents(Relation index);
+/* Whether gist_form_of differs from gist_former_form_of. 0.5.0 would misread CLASS_RANGE and CLASS_NETWORK. */
+bool gist_has_new_forms(Relation index);
 
 /* Whether 0.5.0 gave an index cells or terms. */
 bool gist_was_supported(Relation index);

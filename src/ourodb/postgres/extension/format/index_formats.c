@@ -33,7 +33,7 @@ Format index_format_of_build(Relation index) {
     Format newest = index_newest_format(index);
     if (newest == first) return first;
     if (newest == FORMAT_CELLS && !gist_was_supported(index))
-        return gist_has_extents(index) && raise_to_format_4() ? newest : first;
+        return gist_has_new_forms(index) && raise_to_format_4() ? newest : first;
     return release_allows(newest == FORMAT_TERMS ? CAN_STORE_TERMS : CAN_STORE_SEARCH_INDEXES) ? newest : first;
 }
 

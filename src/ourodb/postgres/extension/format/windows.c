@@ -79,12 +79,20 @@ static Window window_in_level(const Window *window, Bytes group) {
     return intersection(*window, band);
 }
 
-Span window_span(const Window *window, const BoxColumn *column, Bytes group) {
-    if (cells_level_of(group) >= LEVEL_OUTSIDE) return span_under(group);
+static Span span_of(const Window *window, const BoxColumn *column, Bytes group, uint128 rounding) {
     Window part = window_in_level(window, group);
     if (is_empty(part)) return (Span){group, group};
+    Extent most = {part.most.first | rounding, part.most.last | rounding};
     return (Span){bytes_join(group, extent_corner(column, part.least)),
-                  span_under(bytes_join(group, extent_corner(column, part.most))).end};
+                  span_under(bytes_join(group, extent_corner(column, most))).end};
+}
+
+Span window_span(const Window *window, const BoxColumn *column, Bytes group) {
+    return cells_level_of(group) >= LEVEL_OUTSIDE ? span_under(group) : span_of(window, column, group, 0);
+}
+
+Span window_span_rounded(const Window *window, const BoxColumn *column, Bytes group) {
+    return span_of(window, column, group, cells_longest_side(cells_level_of(group)));
 }
 
 /* The cells that follow a point in Z-order agree with it down to some bit, and have 1 where it has 0. This tries them from

@@ -28,10 +28,11 @@
 #include "utils/float.h"
 #include "utils/lsyscache.h"
 #include "utils/rel.h"
+#include "utils/rls.h"
 #include "utils/syscache.h"
 
-/* The rows of a small table, and those that ANALYZE samples by default. */
-enum { SMALL_ROWS_MAX = 1000, SAMPLE_ROWS = 30 * 1000 };
+/* A sample takes about ten times the requests of as many rows in a scan, so only a much larger table is worth one. */
+enum { SMALL_ROWS_MAX = 1000, SAMPLE_ROWS = 3000, SCANNED_ROWS_MAX = 10 * SAMPLE_ROWS };
 
 /* The kinds of PostGIS's statistics, which have all dimensions or only two. Both begin with a StatisticsHead. */
 enum { KIND_ND = 102, KIND_2D = 103 };
@@ -112,13 +113,10 @@ static void run(const char *query) {
     if (SPI_execute(query, true, 1) != SPI_OK_SELECT) elog(ERROR, "%s has failed", query);
 }
 
-static Rectangle measure(const char *postgis, Oid table, const char *column) {
-    double rows = count_rows(table);
-    bool is_sampled = rows > SAMPLE_ROWS && get_rel_relkind(table) != RELKIND_FOREIGN_TABLE;
-    const char *sample = is_sampled ? psprintf("TABLESAMPLE pg_catalog.system (%g)", 100 * SAMPLE_ROWS / rows) : "";
+static Rectangle measure(const char *postgis, const char *source, const char *column) {
     run(psprintf("SELECT %1$s.st_xmin(box), %1$s.st_ymin(box), %1$s.st_xmax(box), %1$s.st_ymax(box)"
-                 " FROM (SELECT %1$s.st_extent(%2$s::%1$s.geometry)::%1$s.box3d AS box FROM ONLY %3$s %4$s) measured",
-                 postgis, quote_identifier(column), name_of(table), sample));
+                 " FROM (SELECT %1$s.st_extent(%2$s::%1$s.geometry)::%1$s.box3d AS box FROM %3$s) measured",
+                 postgis, quote_identifier(column), source));
     double sides[4];
     for (int i = 0; i < (int)lengthof(sides); i++) {
         bool is_null;
@@ -136,13 +134,28 @@ static bool may_read(Oid table, AttrNumber column) {
             pg_attribute_aclcheck(table, column, GetUserId(), ACL_SELECT) == ACLCHECK_OK);
 }
 
-/* The caller may have rights on a parent alone. Then only statistics tell of its children. */
-static Rectangle extent_of(const char *postgis, Oid table, const char *column) {
-    Rectangle extent = NOWHERE;
-    if (get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE) return extent;
-    AttrNumber number = get_attnum(table, column);
-    bool is_known = read_statistics(table, number, &extent) && count_rows(table) > SMALL_ROWS_MAX;
-    return is_known || !may_read(table, number) ? extent : measure(postgis, table, column);
+static const char *sample_of(Oid table) {
+    double rows = count_rows(table);
+    if (rows <= SCANNED_ROWS_MAX || get_rel_relkind(table) == RELKIND_FOREIGN_TABLE)
+        return psprintf("ONLY %s", name_of(table));
+    return psprintf("ONLY %s TABLESAMPLE pg_catalog.system (%g)", name_of(table), 100 * SAMPLE_ROWS / rows);
+}
+
+/* The caller may have rights on a parent alone. Then only statistics tell of its children. False if that leaves nothing. */
+static bool estimate(const char *postgis, List *tables, const char *column, Rectangle *whole) {
+    bool is_complete = true;
+    *whole = NOWHERE;
+    foreach_oid(table, tables) {
+        if (get_rel_relkind(table) == RELKIND_PARTITIONED_TABLE) continue;
+        AttrNumber number = get_attnum(table, column);
+        Rectangle extent = NOWHERE;
+        if (!read_statistics(table, number, &extent) || count_rows(table) <= SMALL_ROWS_MAX) {
+            if (may_read(table, number)) extent = measure(postgis, sample_of(table), column);
+            else is_complete = false;
+        }
+        *whole = join(*whole, extent);
+    }
+    return is_complete || whole->west <= whole->east;
 }
 
 static char *name_argument(FunctionCallInfo fcinfo, int position) {
@@ -167,9 +180,11 @@ Datum estimated_extent(PG_FUNCTION_ARGS) {
     SPI_connect();
     /* Fails unless the column exists, has places, and may be read. */
     run(psprintf("SELECT %s::%s.geometry FROM ONLY %s LIMIT 0", quote_identifier(column), postgis, name_of(parent)));
-    Rectangle whole = NOWHERE;
-    foreach_oid(table, is_parent_only ? list_make1_oid(parent) : find_all_inheritors(parent, AccessShareLock, NULL))
-        whole = join(whole, extent_of(postgis, table, column));
+    List *tables = is_parent_only ? list_make1_oid(parent) : find_all_inheritors(parent, AccessShareLock, NULL);
+    Rectangle whole;
+    /* Statistics would tell of the rows that a policy hides. */
+    if (check_enable_rls(parent, InvalidOid, true) == RLS_ENABLED || !estimate(postgis, tables, column, &whole))
+        whole = measure(postgis, psprintf("%s%s", is_parent_only ? "ONLY " : "", name_of(parent)), column);
     SPI_finish();
     if (whole.west > whole.east) PG_RETURN_NULL();
     return box_of(get_func_rettype(fcinfo->flinfo->fn_oid), whole);

@@ -277,8 +277,13 @@ static List *add_span(List *spans, Span span) {
     return lappend(spans, memcpy(palloc_object(Span), &span, sizeof span));
 }
 
+/* Bookings often follow each other, and each would find its exact span missing from the cache. Under && a cell holds only a
+ * few ranges, so a constraint reads it to its end.
+ */
 static List *add_covering(List *spans, const CellQuery *query, Bytes group) {
     const BoxColumn *column = query->layout->boxes;
+    if (cells_forbid_overlaps(query->layout))
+        return add_span(spans, window_span_rounded(&query->window, column, group));
     if (class_has_extents(column->class)) return add_span(spans, window_span(&query->window, column, group));
     Cell cells[COVERING_CELLS_MAX] = {{0}};
     for (int i = 0, count = refine(query, cells_level_of(group), cells); i < count; i++)

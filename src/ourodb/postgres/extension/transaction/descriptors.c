@@ -271,7 +271,7 @@ static bool is_to_be_spread(Relation index) {
 
 SpaceDescriptor descriptor_for_index(Relation index) {
     Format format = index_format_of_build(index);
-    if (format == FORMAT_CELLS && gist_has_extents(index) && raise_to_format_4())
+    if (format == FORMAT_CELLS && gist_has_new_forms(index) && raise_to_format_4())
         return describe(index, format, gist_form_of);
     if (format == FORMAT_CELLS || format == FORMAT_BORROWED_TERMS) return describe(index, format, gist_former_form_of);
     bool is_spread = is_to_be_spread(index);

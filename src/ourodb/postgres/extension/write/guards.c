@@ -37,11 +37,6 @@ typedef struct {
     LockTupleMode mode;
 } CellLock;
 
-static bool locks_cells(const IndexLayout *layout) {
-    return layout->boxes && class_has_extents(layout->boxes->class) && layout->info->ii_ExclusionStrats &&
-           layout->info->ii_ExclusionStrats[layout->boxes->position] == RANGESTRAT_OVERLAPS;
-}
-
 /* In an index of cells, the guard lies just before its entries. A range that is compared by `=` narrows it. */
 static Bytes key_of_guard(IndexLayout *layout, const Datum *values, const bool *nulls) {
     if (!layout->boxes) return key_of_values(layout, values, nulls);
@@ -97,7 +92,7 @@ static Guard leaves_of(Bytes key, const BoxColumn *column, Extent extent) {
 Guard guard_for(IndexLayout *layout, const Datum *values, const bool *nulls) {
     if (!layout_constrains(layout, nulls) || space_is_private(buffer_space(layout->space))) return (Guard){0};
     Bytes key = key_of_guard(layout, values, nulls);
-    if (!locks_cells(layout)) return (Guard){.key = key};
+    if (!cells_forbid_overlaps(layout)) return (Guard){.key = key};
     const BoxColumn *column = layout->boxes;
     Extent extent;
     if (!extent_of_value(column, column->type, values[column->position], &extent)) return (Guard){0};
