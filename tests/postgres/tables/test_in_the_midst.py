@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 from tests.postgres.differential.comparison import assert_same
-from tests.postgres.differential.player import play
 
 STOCK = """
 CREATE TABLE stock (id int PRIMARY KEY, code text UNIQUE, count int NOT NULL DEFAULT 0); CREATE INDEX ON stock (count)
@@ -196,19 +195,6 @@ B> DELETE FROM stock""",
 def test_a_script_ends_as_on_postgresql(url, tiny_url, plain_url, name):
     for ours in (url, tiny_url):
         assert_same(ours, plain_url, STOCK + SCRIPTS[name].strip() + STOCK_AT_THE_END, ROWS)
-
-
-def test_every_spelling_of_a_range_of_ctid_is_refused(url):
-    ranges = [
-        "stock WHERE ctid < ('(' || 9 || ',0)')::tid",
-        "stock WHERE ctid <= (SELECT '(9,0)'::tid)",
-        "stock JOIN unnest('{\"(9,0)\"}'::tid[]) bound ON bound > ctid",
-        "stock WHERE (ctid, id) >= (format('(%s,0)', 9)::tid, 1)",
-    ]
-    pairs = "SELECT count(*) FROM stock a JOIN stock b ON a.ctid < b.ctid"
-    *refused, counted = play(url, STOCK + "".join(f"SELECT FROM {one}\n" for one in ranges) + pairs)[2:]
-    assert [one.error for one in refused] == ["0A000"] * len(ranges)
-    assert list(counted.rows) == [(15,)]
 
 
 def loaded_library(ring):

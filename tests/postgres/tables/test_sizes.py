@@ -161,7 +161,7 @@ def test_what_the_store_cannot_do_is_refused(url, connect):
     run(one, "ALTER TABLE t ALTER v SET STORAGE PLAIN")
     assert outcome(one, "UPDATE t SET v = repeat('x', 4 << 20)") == "54000"
     assert outcome(one, f"SELECT ctid FROM t; DELETE FROM t WHERE ctid = '{ctid}'") == "0A000"
-    assert outcome(one, "SELECT k FROM t WHERE ctid BETWEEN '(0,0)' AND '(1000,0)'") == "0A000"
+    assert outcome(one, "SELECT k FROM t WHERE ctid BETWEEN '(0,0)' AND '(1000,0)'") == [("x",)]
     assert run(one, "SELECT k FROM t WHERE ctid BETWEEN '(0,0)' AND '(4294967295,0)'") == [("x",)]
     assert run(one, "DELETE FROM t WHERE ctid > (SELECT min(ctid) FROM t)") == 0
 

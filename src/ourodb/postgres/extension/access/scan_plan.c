@@ -6,6 +6,7 @@
 
 #include "scan_plan.h"
 
+#include "../base/errors.h"
 #include "../base/relations.h"
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
@@ -67,31 +68,55 @@ static bool reads_ctid(const Scan *scan) {
     return bms_is_member(CTID_COLUMN, columns);
 }
 
-/* ctids.c checks computed bounds, but not in a comparison of rows. */
-static void check_ctid_bound(Node *column, Node *bound, bool is_in_row) {
-    if (!IsA(column, Var) || ((Var *)column)->varattno != SelfItemPointerAttributeNumber) return;
-    bool is_unknown = IsA(bound, Param) ? ((Param *)bound)->paramkind == PARAM_EXTERN
-                                        : is_in_row && !IsA(bound, Const) && !contain_var_clause(bound);
-    if (is_unknown) ctid_check_bound(NULL);
-    if (IsA(bound, Const) && !((Const *)bound)->constisnull)
-        ctid_check_bound(DatumGetItemPointer(((Const *)bound)->constvalue));
+#define PIECES_HINT "Compare the ctid itself with the bounds of pages, or divide the table by its primary key."
+
+static bool is_ctid(const Node *node) {
+    return IsA(node, Var) && ((Var *)node)->varattno == SelfItemPointerAttributeNumber;
 }
 
-/* Refuses ranges of ctid: a client that reads a table in such pieces would miss rows. */
-static bool refuse_ctid_ranges(Node *node, void *context) {
-    Oid function = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opfuncid : InvalidOid;
-    if (function == F_TIDLT || function == F_TIDLE || function == F_TIDGT || function == F_TIDGE) {
-        check_ctid_bound(get_leftop(node), get_rightop(node), false);
-        check_ctid_bound(get_rightop(node), get_leftop(node), false);
+static bool is_text_of_ctid(const Node *node) {
+    return IsA(node, CoerceViaIO) && is_ctid((Node *)((CoerceViaIO *)node)->arg);
+}
+
+/* A comparison of rows calls none of the functions that ctids.c replaces. It is right for another row's ctid, and for
+ * the lowest and the highest ctid, which mean the same in every transaction.
+ */
+static void check_bound_in_row(Node *column, Node *bound) {
+    if (!is_ctid(column) || contain_var_clause(bound)) return;
+    if (IsA(bound, Param) && ((Param *)bound)->paramkind != PARAM_EXTERN) return;
+    if (IsA(bound, Const)) {
+        if (((Const *)bound)->constisnull) return;
+        ItemPointer ctid = DatumGetItemPointer(((Const *)bound)->constvalue);
+        BlockNumber page = ItemPointerGetBlockNumberNoCheck(ctid);
+        if (page == InvalidBlockNumber || (page == 0 && ctid->ip_posid == 0)) return;
     }
-    if (node && IsA(node, RowCompareExpr)) {
+    refuse("a range of ctid in a comparison of rows", PIECES_HINT);
+}
+
+/* Whether an expression takes a ctid apart or hashes it, as `(ctid::text::point)[0]` and `hashtext(ctid::text)` do. */
+static bool computes_from_ctid(Node *node) {
+    if (IsA(node, CoerceViaIO)) return is_text_of_ctid((Node *)((CoerceViaIO *)node)->arg);
+    if (!IsA(node, FuncExpr) || !((FuncExpr *)node)->args) return false;
+    FuncExpr *call = (FuncExpr *)node;
+    bool is_hash = call->funcid == F_HASHTID || call->funcid == F_HASHTIDEXTENDED;
+    return is_hash ? is_ctid(linitial(call->args))
+                   : call->funcid < FirstGenbkiObjectId && is_text_of_ctid(linitial(call->args));
+}
+
+/* A row has another ctid in each transaction. So a client would miss rows if it divided a table by the numbers in its
+ * ctids. This refuses the conditions of that kind which ctids.c can't answer.
+ */
+static bool refuse_unsound_pieces(Node *node, void *context) {
+    if (!node) return false;
+    if (computes_from_ctid(node)) refuse("choosing rows by the numbers in their ctids", PIECES_HINT);
+    if (IsA(node, RowCompareExpr)) {
         RowCompareExpr *rows = (RowCompareExpr *)node;
         for (int i = 0; i < list_length(rows->largs); i++) {
-            check_ctid_bound(list_nth(rows->largs, i), list_nth(rows->rargs, i), true);
-            check_ctid_bound(list_nth(rows->rargs, i), list_nth(rows->largs, i), true);
+            check_bound_in_row(list_nth(rows->largs, i), list_nth(rows->rargs, i));
+            check_bound_in_row(list_nth(rows->rargs, i), list_nth(rows->largs, i));
         }
     }
-    return expression_tree_walker(node, refuse_ctid_ranges, context);
+    return expression_tree_walker(node, refuse_unsound_pieces, context);
 }
 
 static Cursor *open_scan(ScanState *node) {
@@ -152,7 +177,7 @@ static bool may_test_before_lock(ScanState *node) {
 
 static void visit_scan(ScanState *node, Descent descent) {
     ScanPlan plan = descent.plan;
-    if (plan.keeping == KEEP_IDENTITY) refuse_ctid_ranges((Node *)node->ps.plan->qual, NULL);
+    if (plan.keeping == KEEP_IDENTITY) refuse_unsound_pieces((Node *)node->ps.plan->qual, NULL);
     Scan *scan = (Scan *)node->ps.plan;
     if (!reads_ctid(scan)) {
         plan.keeping = KEEP_NONE;
@@ -173,8 +198,8 @@ static void visit_scan(ScanState *node, Descent descent) {
     if (plan.keeping != KEEP_NONE && !may_read_by_lock(&plan)) plan.pipeline = descent.pipeline;
     pipeline_count_results(&plan.pipeline);
     const PlannedStmt *statement = node->ps.state->es_plannedstmt;
-    plan.prefers_buffers =
-        descent.plan.keeping == KEEP_NONE && !locks_or_writes(statement) && !calls_users_functions(statement);
+    plan.only_reads = !locks_or_writes(statement);
+    plan.prefers_buffers = descent.plan.keeping == KEEP_NONE && plan.only_reads && !calls_users_functions(statement);
     plan.is_merged = descent.parent && IsA(descent.parent, MergeAppendState);
     plan.lock_ahead = lock_rows_ahead;
     plan.root = descent.root;

@@ -39,6 +39,8 @@ enum {
     SORTED_FETCH_MEMORY_BYTES_MAX = BOUND(2 * SORTED_FETCH_BYTES, 32 << 10), /* If they take more, it gives that up. */
     KEPT_BYTES_MAX = BOUND(16 << 20, 400), /* Further rows that a ctid names go to a file. */
     PROVISIONAL_ROWS_MAX = BOUND(32, 4),   /* The last kept rows that can still be discarded. */
+    /* Rows whose ctid stays the same in a transaction. A reader's further rows go unkept, and a writer's are refused. */
+    IDENTITIES_MAX = BOUND(7 * 1000 * 1000, 3000),
 };
 
 /* The parts of a parallel scan. */

@@ -55,6 +55,7 @@
  *   catalog_changes.c      a catalog's changed page has a new LSN, and isn't all-visible
  *   catalog_hooks.c        a cached plan locks its tables before it checks that it is valid
  *   catalog_version.c      a backend's waitLockMode outlasts its wait
+ *   ctid_ranges.c          the planner gives the conditions to the scans only after it has asked about the tables
  *   unique_checks.c        a backend can ask the gateway between an error and its abort
  *   commits.c              ExitOnAnyError ends a backend whose commit stands; also in gateway_writes.c
  *   xmins.c                only ON CONFLICT reads xmin in the memory context "ExecutorState"
@@ -193,7 +194,7 @@ static const struct {
     BUILTIN(F_PG_XACT_COMMIT_TIMESTAMP, pg_xact_commit_timestamp),
     BUILTIN(F_PG_XACT_COMMIT_TIMESTAMP_ORIGIN, pg_xact_commit_timestamp_origin),
     BUILTIN(F_PG_LAST_COMMITTED_XACT, pg_last_committed_xact),
-    /* ctids.c: ranges of ctid are refused. */
+    /* ctids.c: a stored row lies on no page. */
     BUILTIN(F_TIDLT, tidlt),
     BUILTIN(F_TIDLE, tidle),
     BUILTIN(F_TIDGT, tidgt),

@@ -1,66 +1,82 @@
-/* Answers clients that copy a table out in ranges of ctid.
+/* Keeps the empty pieces of a table from reading it.
  *
- * Rows lie on no page, so ranges of ctid are refused. But in a binary COPY of a query, the piece
- * `ctid BETWEEN '(a,0)' AND '(b,0)'` that begins at page 0 has all rows, and the other pieces have none.
+ * Against a page bound, all stored rows lie at (0,1) (ctids.c). So the first piece has all rows, and each later one
+ * would scan the table to find none. But a comparison with such a bound is the same for every row. With a constant in
+ * the column's place, the planner makes it a filter that runs once, before the scan.
  */
+
+#include "postgres.h"
 
 #include "ctid_ranges.h"
 
 #include "../base/relations.h"
-#include "../transaction/statement.h"
+#include "../transaction/ctids.h"
 
-#include "access/relation.h"
 #include "access/sysattr.h"
-#include "commands/defrem.h"
+#include "access/table.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
-#include "optimizer/planner.h"
+#include "optimizer/plancat.h"
+#include "parser/parse_relation.h"
 #include "utils/fmgroids.h"
 
-static planner_hook_type next_planner;
+static get_relation_info_hook_type next_relation_info;
 
-static bool copies_stored_table(const Query *query) {
-    if (!statement_is(T_CopyStmt) || query->commandType != CMD_SELECT || list_length(query->rtable) != 1) return false;
-    CopyStmt *copy = (CopyStmt *)current_statement->utility;
-    RangeTblEntry *entry = linitial(query->rtable);
-    if (!copy->query || entry->rtekind != RTE_RELATION) return false;
-    Relation table = relation_open(entry->relid, NoLock);
-    bool is_stored = table_is_stored(table);
-    relation_close(table, NoLock);
-    foreach_node(DefElem, option, copy->options) {
-        if (strcmp(option->defname, "format") == 0) return is_stored && strcmp(defGetString(option), "binary") == 0;
+static bool is_users(Oid function, void *context) { return function >= FirstGenbkiObjectId; }
+
+/* A column, a subquery or a user's function may give another row's ctid, which only the row's own can be compared with. */
+static bool may_give_ctid_of_row(Node *node, void *context) {
+    if (!node) return false;
+    if (IsA(node, Param)) return ((Param *)node)->paramkind != PARAM_EXTERN;
+    if (IsA(node, Var) || IsA(node, PlaceHolderVar) || IsA(node, SubPlan) || IsA(node, AlternativeSubPlan)) return true;
+    return check_functions_in_node(node, is_users, NULL) || expression_tree_walker(node, may_give_ctid_of_row, NULL);
+}
+
+/* Above an outer join the column may be null, and so isn't the same for every row. */
+static void replace_column(ListCell *operand, Node *bound, const RelOptInfo *relation) {
+    Var *column = lfirst(operand);
+    if (!IsA(column, Var) || column->varattno != SelfItemPointerAttributeNumber) return;
+    if (column->varno != (int)relation->relid || column->varnullingrels || may_give_ctid_of_row(bound, NULL)) return;
+    ItemPointer any = palloc_object(ItemPointerData);
+    *any = ctid_of_any_row();
+    lfirst(operand) = makeConst(TIDOID, -1, InvalidOid, sizeof *any, PointerGetDatum(any), false, false);
+}
+
+static bool replace_columns(Node *node, RelOptInfo *relation) {
+    Oid function = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opfuncid : InvalidOid;
+    if (function == F_TIDLT || function == F_TIDLE || function == F_TIDGT || function == F_TIDGE) {
+        List *operands = ((OpExpr *)node)->args;
+        replace_column(list_head(operands), lsecond(operands), relation);
+        replace_column(list_last_cell(operands), linitial(operands), relation);
     }
-    return false;
+    return expression_tree_walker(node, replace_columns, relation);
 }
 
-/* The page with whose start a condition compares the ctid, or -1. */
-static int64 page_of(Node *condition, Oid comparison) {
-    if (!IsA(condition, OpExpr) || ((OpExpr *)condition)->opfuncid != comparison) return -1;
-    Var *column = (Var *)get_leftop(condition);
-    Const *bound = (Const *)get_rightop(condition);
-    if (!IsA(column, Var) || column->varattno != SelfItemPointerAttributeNumber) return -1;
-    if (!IsA(bound, Const) || bound->constisnull) return -1;
-    ItemPointer ctid = DatumGetItemPointer(bound->constvalue);
-    return ctid->ip_posid == 0 ? (int64)ItemPointerGetBlockNumberNoCheck(ctid) : -1;
+static bool names_ctid(PlannerInfo *root, const RelOptInfo *relation) {
+    RangeTblEntry *entry = planner_rt_fetch(relation->relid, root);
+    return entry->perminfoindex != 0 &&
+           bms_is_member(SelfItemPointerAttributeNumber - FirstLowInvalidHeapAttributeNumber,
+                         getRTEPermissionInfo(root->parse->rteperminfos, entry)->selectedCols);
 }
 
-static Node *without_piece(Node *condition) {
-    if (!is_andclause(condition)) return condition;
-    List *parts = ((BoolExpr *)condition)->args;
-    int64 first = page_of(linitial(parts), F_TIDGE);
-    if (list_length(parts) == 2 && first >= 0 && page_of(lsecond(parts), F_TIDLE) > first)
-        return makeBoolConst(first == 0, false);
-    ListCell *part;
-    foreach(part, parts) lfirst(part) = without_piece(lfirst(part));
-    return condition;
+/* The planner may evaluate a comparison of constants, and ctids.c could then no longer refuse it for a DELETE. */
+static bool is_part_of_deletion(const PlannerInfo *root) {
+    while (root->parent_root) root = root->parent_root;
+    return may_delete(root->parse->commandType, root->parse->hasModifyingCTE);
 }
 
-static PlannedStmt *on_plan(Query *query, const char *text, int options, ParamListInfo parameters) {
-    if (copies_stored_table(query)) query->jointree->quals = without_piece(query->jointree->quals);
-    return next_planner(query, text, options, parameters);
+/* By now the planner has pulled views and subqueries up, and has yet to give the conditions to the scans. */
+static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptInfo *relation) {
+    if (next_relation_info) next_relation_info(root, oid, is_parent, relation);
+    if (relation->reloptkind != RELOPT_BASEREL || !names_ctid(root, relation) || is_part_of_deletion(root)) return;
+    Relation table = table_open(oid, NoLock);
+    bool has_stored_partitions =
+        table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE && table->rd_rel->relpersistence != RELPERSISTENCE_TEMP;
+    if (table_is_stored(table) || has_stored_partitions) replace_columns((Node *)root->parse->jointree, relation);
+    table_close(table, NoLock);
 }
 
 void ctid_ranges_init(void) {
-    next_planner = planner_hook ? planner_hook : standard_planner;
-    planner_hook = on_plan;
+    next_relation_info = get_relation_info_hook;
+    get_relation_info_hook = on_relation_info;
 }

@@ -1,4 +1,4 @@
-/* Serves clients that copy a table out in ranges of pages, as DuckDB does once relpages exceeds a thousand. */
+/* Serves clients that read a table in ranges of pages, as Airbyte, DuckDB and pgcopydb do. */
 
 #pragma once
 

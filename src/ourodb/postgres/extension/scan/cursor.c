@@ -76,6 +76,7 @@ void cursor_reset(Cursor *cursor) {
     cursor->source = NULL;
     cursor->share = NULL;
     cursor->direction = NoMovementScanDirection;
+    cursor->unkept_pass = 0;
 }
 
 void cursor_start(Cursor *cursor, ReadView view, Search search, bool finds_entries) {
@@ -138,6 +139,7 @@ int cursor_first_page_rows(const ScanPlan *plan) {
 static void turn(Cursor *cursor, ScanDirection direction) {
     bool is_backward = ScanDirectionIsBackward(direction);
     cursor->direction = direction;
+    cursor->unkept_pass = 0;
     cursor->page_rows = cursor->current ? FIRST_PAGE_ROWS : cursor_first_page_rows(&cursor->plan);
     if (cursor->current) {
         Bytes key = cursor->page[cursor->position - 1].key;
@@ -400,7 +402,9 @@ Rows cursor_rows_ahead(const Cursor *cursor) {
 
 void cursor_ctid(Cursor *cursor, ItemPointer ctid) {
     Assert(cursor->current);
-    if (cursor->plan.keeping == KEEP_NONE) {
+    if (cursor->plan.keeping == KEEP_NONE ||
+        (cursor->plan.keeping == KEEP_IDENTITY &&
+         ctid_goes_unkept(cursor->table, *cursor->current, cursor->plan.only_reads, &cursor->unkept_pass))) {
         borrowed_rows_set_one(cursor->borrowed, RelationGetRelid(cursor->table), cursor->current, ctid);
         return;
     }

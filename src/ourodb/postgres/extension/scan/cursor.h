@@ -32,6 +32,7 @@ typedef struct {
     LockTupleMode mode;                /* The mode of those locks. */
     bool is_only_read;                 /* Nothing else reads by the statement's moment. */
     bool prefers_buffers;              /* The query only reads, needs no ctids, and calls no user's function. */
+    bool only_reads;                   /* The query neither locks nor writes rows. */
     bool is_merged;                    /* A MergeAppend may take the LIMIT's rows from other scans. */
     bool is_only_counted;              /* The plan reads no column of the rows. */
     uint64 unread_columns; /* A bit for each of the first 64 that nothing reads. Their long values need no handles. */
@@ -92,6 +93,7 @@ struct Cursor {
     const Row *current;
     bool is_provisional; /* The current row is kept after this mark, unless its pipeline rejects it. */
     uint64 ctid_mark;
+    uint64 unkept_pass;      /* For ctid_goes_unkept. */
     HeapTupleHeader lent;    /* The current row's tuple, if a slot has borrowed it. */
     HeapTupleHeader aligned; /* Room for a copy of it, or NULL. */
 };

@@ -1,7 +1,8 @@
 /* Gives rows their ctids, and finds a row by its ctid.
  *
  * A ctid holds a place and a number. Each transaction starts its numbers at random, so that a ctid which a client
- * brings from another transaction is refused, and not taken for another row.
+ * brings from another transaction is refused, and not taken for another row. The place is in the highest bits, so our
+ * ctids lie beyond the pages of any table under 4 TiB, and can be told from the bounds that a client computes.
  */
 
 #include "ctids.h"
@@ -14,6 +15,7 @@
 #include "catalog/pg_trigger.h"
 #include "common/hashfn.h"
 #include "common/pg_prng.h"
+#include "nodes/execnodes.h"
 #include "storage/buffile.h"
 #include "utils/fmgroids.h"
 #include "utils/memutils.h"
@@ -22,7 +24,7 @@
 /* Applications take the higher ctid for the newer row, so the transaction's own versions add OWN. */
 typedef enum { IN_MEMORY = 1, IN_FILE, BORROWED, OWN } Place;
 
-enum { OFFSET_BITS = 15, NUMBER_BITS = 44, IDENTITIES_MAX = 7 * 1000 * 1000 };
+enum { OFFSET_BITS = 15, NUMBER_BITS = 44 };
 
 #define NUMBER_MASK ((UINT64CONST(1) << NUMBER_BITS) - 1)
 
@@ -63,11 +65,18 @@ typedef struct {
     uint64 file_bytes;
 } Provisional;
 
+/* The one pass over a table that has given ctids to rows without keeping them. */
+typedef struct {
+    Oid table;
+    uint64 number;
+} UnkeptPass;
+
 static struct {
     uint64 start;
     uint64 secret;
     identities_hash *identities;
     int limited_count; /* How many count towards IDENTITIES_MAX. */
+    List *unkept_passes;
     List *records;
     Size memory_bytes;
     BufFile *file;
@@ -85,6 +94,7 @@ static Provisional provisional[PROVISIONAL_ROWS_MAX];
 
 static dlist_head all_borrowed = DLIST_STATIC_INIT(all_borrowed);
 static uint64 borrowed_count;
+static uint64 unkept_pass_count;
 static MemoryContext identity_memory;
 
 /* Allocates the buckets of the hash table from row versions to ctids: in the memory-mapped spill file if the
@@ -254,6 +264,13 @@ static uint32 number_of_moment(Moment moment) {
     return kept.moment_number;
 }
 
+pg_noreturn static void refuse_further_identities(void) {
+    ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+            errmsg("the transaction needs the ctids of more than OuroDB's limit of %d rows", IDENTITIES_MAX),
+            errdetail("Beyond that it can only read each table once, and can't find or change rows by their ctids."),
+            errhint("Use several transactions, or the primary key."));
+}
+
 ItemPointerData ctid_keep(Relation table, Row row, Keeping keeping) {
     return ctid_keep_provisionally(table, row, MOMENT_NEW, keeping, (PipelineTurn){0}, &(uint64){0});
 }
@@ -272,10 +289,7 @@ ItemPointerData ctid_keep_provisionally(Relation table, Row row, Moment read_at,
     Write *own = spilled_write_of(row);
     if (own && ItemPointerIsValid(&own->ctid)) return own->ctid;
     note_new_row(version, own ? (PipelineTurn){0} : turn);
-    if (keeping == KEEP_IDENTITY && !is_spilling && ++kept.limited_count > IDENTITIES_MAX)
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("the transaction needs the ctids of more than OuroDB's limit of %d rows", IDENTITIES_MAX),
-                errhint("Use several transactions, or the primary key."));
+    if (keeping == KEEP_IDENTITY && !is_spilling && ++kept.limited_count > IDENTITIES_MAX) refuse_further_identities();
     Bytes key = bytes_from(row.key, SPACE_BYTES);
     Record record = {0, RelationGetRelid(table), key.length, row.value.length, number_of_moment(read_at)};
     bool has_room = kept.memory_bytes < KEPT_BYTES_MAX;
@@ -303,6 +317,22 @@ Keeping keeping_of_changes(Relation table) {
 
 static Identity *identity_of(Row row) {
     return kept.identities ? identities_lookup(kept.identities, row_head(row.value).version) : NULL;
+}
+
+bool ctid_goes_unkept(Relation table, Row row, bool only_reads, uint64 *pass) {
+    foreach_ptr(UnkeptPass, earlier, kept.unkept_passes) {
+        if (earlier->table != RelationGetRelid(table)) continue;
+        /* A second pass would give a row a second ctid, and the statement could take it for two rows. */
+        if (earlier->number != *pass) refuse_further_identities();
+        return !identity_of(row);
+    }
+    if (kept.limited_count < IDENTITIES_MAX || is_spilling || !only_reads || identity_of(row)) return false;
+    MemoryContext caller = MemoryContextSwitchTo(TopTransactionContext);
+    UnkeptPass *first = palloc_object(UnkeptPass);
+    *first = (UnkeptPass){RelationGetRelid(table), *pass = ++unkept_pass_count};
+    kept.unkept_passes = lappend(kept.unkept_passes, first);
+    MemoryContextSwitchTo(caller);
+    return true;
 }
 
 void ctid_note_lock(Row row) {
@@ -353,6 +383,7 @@ static Row borrowed_row(Relation table, uint64 number) {
         if (position < (uint64)borrowed->count && borrowed->table == RelationGetRelid(table))
             return borrowed->rows[position];
     }
+    if (kept.unkept_passes) refuse_further_identities();
     refuse_unknown();
 }
 
@@ -398,27 +429,73 @@ bool ctid_advance(ItemPointer ctid) {
     return is_kept(ctid);
 }
 
-void ctid_check_bound(ItemPointer bound) {
-    BlockNumber block = bound ? ItemPointerGetBlockNumberNoCheck(bound) : 1;
-    if (block != InvalidBlockNumber && (block > 0 || bound->ip_posid > 0))
-        refuse("ranges of ctid", "Divide the table by its primary key.");
+ItemPointerData ctid_of_any_row(void) { return ctid_of(BORROWED | OWN, 0); }
+
+/* Whether a ctid stands for a stored row in this transaction. */
+static bool names_row(ItemPointer ctid) {
+    uint64 place = bits_of(ctid) >> NUMBER_BITS;
+    if (ctid->ip_posid == 0) return false;
+    if (place == (BORROWED | OWN)) return (bits_of(ctid) & NUMBER_MASK) == 0;
+    return place == BORROWED ? kept.unkept_passes && (bits_of(ctid) & NUMBER_MASK) < borrowed_count : is_kept(ctid);
 }
 
-/* Compares two ctids for <, <=, > and >=. Our ctids aren't physical positions, so ranges of them are refused.
- * scan_plan.c catches the bounds that are visible in the plan. A bound that is computed at run time is caught here, as
- * a value that this transaction didn't give out and that is compared with one that it did.
+/* Whether a bound is a row's ctid from another transaction, or is computed from the page of one. No row gets the
+ * highest signed or unsigned page, which clients take for the end of any table.
  */
-static int compare(FunctionCallInfo fcinfo) {
-    ItemPointer left = PG_GETARG_ITEMPOINTER(0);
-    ItemPointer right = PG_GETARG_ITEMPOINTER(1);
-    if (is_kept(left) != is_kept(right)) ctid_check_bound(is_kept(left) ? right : left);
-    return ItemPointerCompare(left, right);
+static bool stems_from_row(ItemPointer bound) {
+    BlockNumber page = ItemPointerGetBlockNumberNoCheck(bound);
+    return page >= 1 << (NUMBER_BITS - OFFSET_BITS) && page != PG_INT32_MAX && page < MaxBlockNumber;
 }
 
-static Datum is_less(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) < 0); }
-static Datum is_at_most(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) <= 0); }
-static Datum is_greater(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) > 0); }
-static Datum is_at_least(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(compare(fcinfo) >= 0); }
+static bool statement_may_delete(void) {
+    const PlannedStmt *plan = current_statement->plan ? current_statement->plan->state->es_plannedstmt : NULL;
+    return plan && may_delete(plan->commandType, plan->hasModifyingCTE);
+}
+
+/* Compares a stored row with a bound. Rows lie on no pages, and pieces of a table may be read in different transactions.
+ * So all rows count as lying at (0,1): of any pieces that tile the pages, exactly one then has each row.
+ *
+ * A client that resumes behind a saved ctid would get no rows, and believe that it has all. So we refuse a bound that
+ * stems from one of our rows, and also a range that begins inside a page, as one behind a row of PostgreSQL does.
+ * And a DELETE that is meant to trim a table's first pages must not empty it.
+ */
+static int compare_with_bound(ItemPointer bound, bool begins_range, bool includes_bound) {
+    BlockNumber page = ItemPointerGetBlockNumberNoCheck(bound);
+    int first_offset = bound->ip_posid + !includes_bound;
+    bool begins_inside_page =
+        begins_range && first_offset > FirstOffsetNumber && first_offset <= MaxHeapTuplesPerPage && page < PG_INT32_MAX;
+    if (stems_from_row(bound) || begins_inside_page)
+        refuse(psprintf("resuming from the saved ctid (%u,%u)", page, bound->ip_posid),
+               "Rows have no lasting order of ctids. Read the table again from (0,0), in whole pages, or resume by its "
+               "primary key.");
+    bool is_at_either_end = (page == 0 && bound->ip_posid == 0) || page >= PG_INT32_MAX;
+    if (!is_at_either_end && statement_may_delete())
+        refuse("deleting by ranges of ctid",
+               "The first range would have all rows. Divide the table by its primary key.");
+    ItemPointerData first;
+    ItemPointerSet(&first, 0, FirstOffsetNumber);
+    return ItemPointerCompare(&first, bound);
+}
+
+/* Whether one ctid precedes another, or with `or_equals` doesn't follow it. */
+static bool precedes(ItemPointer low, ItemPointer high, bool or_equals) {
+    ItemPointerData any = ctid_of_any_row();
+    /* The operand that the planner has left beside "any row" is a bound, even if the transaction has given it out. */
+    bool is_low_row = names_row(low) && ItemPointerCompare(high, &any) != 0;
+    bool is_high_row = names_row(high) && ItemPointerCompare(low, &any) != 0;
+    int order = is_low_row == is_high_row ? ItemPointerCompare(low, high)
+                : is_low_row              ? compare_with_bound(high, false, or_equals)
+                                          : -compare_with_bound(low, true, or_equals);
+    return or_equals ? order <= 0 : order < 0;
+}
+
+#define LEFT PG_GETARG_ITEMPOINTER(0)
+#define RIGHT PG_GETARG_ITEMPOINTER(1)
+
+static Datum is_less(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(precedes(LEFT, RIGHT, false)); }
+static Datum is_at_most(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(precedes(LEFT, RIGHT, true)); }
+static Datum is_greater(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(precedes(RIGHT, LEFT, false)); }
+static Datum is_at_least(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(precedes(RIGHT, LEFT, true)); }
 
 void ctids_init(void) {
     identity_memory = AllocSetContextCreate(TopMemoryContext, "OuroDB ctids", ALLOCSET_DEFAULT_SIZES);

@@ -54,6 +54,12 @@ typedef struct {
 ItemPointerData ctid_keep_provisionally(Relation table, Row row, Moment read_at, Keeping keeping, PipelineTurn turn,
                                         uint64 *mark);
 
+/* Whether a scan that needs KEEP_IDENTITY has to borrow a row, because the transaction keeps as many as it may. That
+ * lets a client copy a table of any size along with its ctids. It is sound for one pass over the table by a plan that
+ * only reads, and any further pass is refused. `pass` is the scan's, and 0 whenever it starts or turns round.
+ */
+bool ctid_goes_unkept(Relation table, Row row, bool only_reads, uint64 *pass);
+
 /* Discards the copies of rows that a pipeline has kept, for their ctids, in one turn (between two of its results).
  * `mark` comes from ctid_keep_provisionally, and names the first to go. The newest go first, and this stops at a row
  * that other code has got or kept.
@@ -70,10 +76,13 @@ bool ctid_was_read_at(ItemPointer ctid, Moment moment);
 void ctid_note_lock(Row row);
 bool ctid_was_locked(Row row);
 
-/* Refuses a bound of a range of ctids; NULL stands for an unknown bound. Only the lowest and the highest ctid pass,
- * since only they mean the same in every transaction.
- */
-void ctid_check_bound(ItemPointer bound);
+/* Returns a value that <, <=, > and >= take for a stored row. All rows compare alike with the bound of a page. */
+ItemPointerData ctid_of_any_row(void);
+
+/* Whether a statement is of a kind that may delete rows, and so gets no ranges of ctid. */
+static inline bool may_delete(CmdType command, bool has_modifying_cte) {
+    return command == CMD_DELETE || command == CMD_MERGE || has_modifying_cte;
+}
 
 /* Returns a ctid's row, without a value if it is another table's. An unknown ctid raises an error. */
 Row ctid_row(Relation table, ItemPointer ctid);
