@@ -10,7 +10,7 @@ REFUSED = {
     "BEGIN; PREPARE TRANSACTION 'a'": "PREPARE TRANSACTION",
     "CREATE TABLESPACE s LOCATION ''": "tablespaces",
     "CREATE SUBSCRIPTION s CONNECTION '' PUBLICATION p WITH (connect = false)": "subscriptions",
-    "SELECT pg_create_logical_replication_slot('s', 'wal2json')": "the output plugin",
+    "SELECT pg_create_logical_replication_slot('s', 'decoderbufs')": "the output plugin",
     "SELECT pg_create_physical_replication_slot('s')": "physical replication slots",
     "SELECT pg_replication_origin_create('o')": "replication origins",
     "SELECT pg_backup_start('b')": "backups of the data folder",

@@ -25,8 +25,6 @@
 #include "utils/lsyscache.h"
 #include "utils/pg_lsn.h"
 
-enum { TRUNCATE_CASCADES = 1, TRUNCATE_RESTARTS = 2 };
-
 /* A reader needs an item, and a little more, in one of PostgreSQL's buffers. Those end at 1 GiB. */
 enum { ITEM_BYTES_MAX = 1023 << 20 };
 

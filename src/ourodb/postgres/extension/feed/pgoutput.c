@@ -9,6 +9,7 @@
 #include "../base/errors.h"
 #include "../base/timeline.h"
 #include "../format/rows.h"
+#include "publications.h"
 #include "reader.h"
 #include "styles.h"
 
@@ -159,6 +160,7 @@ static List *read_relation(Table *table) {
 }
 
 static bool is_wanted(const Output *output, const char *publication) {
+    if (strcmp(publication, PLUGINS_PUBLICATION) == 0) return false;
     foreach_ptr(char, name, output->publications) {
         if (strcmp(name, publication) == 0) return true;
     }

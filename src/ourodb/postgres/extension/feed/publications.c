@@ -2,6 +2,9 @@
 
 #include "publications.h"
 
+#include "definitions.h"
+#include "slots.h"
+
 #include "access/heaptoast.h"
 #include "access/table.h"
 #include "access/tupconvert.h"
@@ -25,6 +28,7 @@
 static MemoryContext memory;
 static HTAB *tables;
 static bool is_current;
+static bool is_for_plugins; /* What slots_want_all_tables said when `tables` was made. */
 
 static void add_name(StringInfo to, const char *name) { pq_sendbytes(to, name, strlen(name) + 1); }
 
@@ -107,21 +111,36 @@ static int actions_of(const Publication *publication, Relation table, int level)
            (on.pubtruncate && level == 0) << ITEM_TRUNCATE;
 }
 
+static void add_entry(PublishedTable *published, const char *name, int level, int actions, StringInfo relation,
+                      ExprState *filter) {
+    StringInfo to = &published->description;
+    add_name(to, name);
+    pq_sendbyte(to, level);
+    pq_sendbyte(to, actions);
+    pq_sendint32(to, relation->len);
+    pq_sendbytes(to, relation->data, relation->len);
+    published->each_actions = lappend_int(published->each_actions, actions);
+    published->actions |= actions;
+    published->filters = lappend(published->filters, filter);
+    if (filter && !published->context) published->context = CreateStandaloneExprContext();
+}
+
+static void add_for_plugins(PublishedTable *published, Relation table) {
+    for (int i = 0; i < RelationGetNumberOfAttributes(table); i++) {
+        Form_pg_attribute column = TupleDescAttr(RelationGetDescr(table), i);
+        if (!column->attisdropped) prepare_output(published, i, column->atttypid);
+    }
+    add_entry(published, PLUGINS_PUBLICATION, 0, ALL_ACTIONS, definition_write(table), NULL);
+}
+
 static void add_publication(PublishedTable *published, Publication *publication, Relation table, List *ancestors) {
     int level = 0;
     if (publication->pubviaroot && publication->alltables) level = list_length(ancestors);
     else if (publication->pubviaroot) GetTopMostAncestorInPublication(publication->oid, ancestors, &level);
     Relation shown = level > 0 ? table_open(list_nth_oid(ancestors, level - 1), AccessShareLock) : table;
-    StringInfo relation = describe_relation(published, publication, shown), to = &published->description;
-    add_name(to, publication->name);
-    pq_sendbyte(to, level);
-    pq_sendbyte(to, actions_of(publication, table, level));
-    pq_sendint32(to, relation->len);
-    pq_sendbytes(to, relation->data, relation->len);
-    published->each_actions = lappend_int(published->each_actions, actions_of(publication, table, level));
-    published->actions |= llast_int(published->each_actions);
-    published->filters = lappend(published->filters, filter_of(publication->oid, table, shown));
-    if (llast(published->filters) && !published->context) published->context = CreateStandaloneExprContext();
+    StringInfo relation = describe_relation(published, publication, shown);
+    ExprState *filter = filter_of(publication->oid, table, shown);
+    add_entry(published, publication->name, level, actions_of(publication, table, level), relation, filter);
     if (level > 0) table_close(shown, AccessShareLock);
 }
 
@@ -144,6 +163,7 @@ static PublishedTable look_up(Relation table) {
         if (SearchSysCacheExists1(PUBLICATIONOID, each))
             add_publication(&published, GetPublication(each), table, ancestors);
     }
+    if (is_for_plugins) add_for_plugins(&published, table);
     return published;
 }
 
@@ -162,10 +182,12 @@ static void forget_tables(void) {
     HASHCTL layout = {.keysize = sizeof(Oid), .entrysize = sizeof(PublishedTable), .hcxt = memory};
     tables = hash_create("published tables", 16, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
     is_current = true;
+    is_for_plugins = slots_want_all_tables();
 }
 
 PublishedTable *published_table(Relation table) {
-    if (!is_current) forget_tables();
+    /* A new slot changes no catalog, so no invalidation tells of it. */
+    if (!is_current || is_for_plugins != slots_want_all_tables()) forget_tables();
     PublishedTable *known = hash_search(tables, &RelationGetRelid(table), HASH_FIND, NULL);
     if (known) return known;
     MemoryContext caller = MemoryContextSwitchTo(memory);

@@ -7,6 +7,9 @@
  *   relation   u32 hash of its constraints | u32 OID | schema | name | u8 replica identity | its columns
  *   column     u16 position in the table's rows | u8 whether it is of the identity | name | u32 type | u32 modifier,
  *              and then schema and name of the base type, unless the type is built in
+ *
+ * The plugins test_decoding and wal2json know no publications, and get all tables. While a database has such a slot, each
+ * of its tables is also in PLUGINS_PUBLICATION, whose `relation` is a definition (definitions.h).
  */
 
 #pragma once
@@ -14,6 +17,9 @@
 #include "records.h"
 
 #include "nodes/execnodes.h"
+
+/* No publication can have this name. */
+#define PLUGINS_PUBLICATION ""
 
 typedef struct {
     Oid oid;

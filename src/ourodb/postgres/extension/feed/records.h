@@ -27,6 +27,10 @@ typedef enum { FEED_PIECE = 'p', FEED_RECORD = 'r', FEED_SLOT = 's', FEED_TRIMME
 
 typedef enum { ITEM_INSERT, ITEM_UPDATE, ITEM_DELETE, ITEM_TRUNCATE, ITEM_TABLE, ITEM_MESSAGE } ItemKind;
 
+enum { ALL_ACTIONS = 1 << ITEM_INSERT | 1 << ITEM_UPDATE | 1 << ITEM_DELETE | 1 << ITEM_TRUNCATE };
+
+enum { TRUNCATE_CASCADES = 1, TRUNCATE_RESTARTS = 2 };
+
 /* Which of a change's rows pass a publication's filter. */
 typedef enum { MATCH_OLD = 1, MATCH_NEW = 2 } Match;
 

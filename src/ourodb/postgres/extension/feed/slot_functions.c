@@ -7,7 +7,7 @@
 #include "../base/process_ids.h"
 #include "../format/rows.h"
 #include "funcapi.h"
-#include "pgoutput.h"
+#include "plugins.h"
 #include "reader.h"
 
 #include "miscadmin.h"
@@ -19,12 +19,10 @@
 #include "utils/guc_tables.h"
 #include "utils/pg_lsn.h"
 
-Slot slot_wanted(const char *name, const char *plugin, bool is_temporary, bool has_two_phases) {
-    if (strcmp(plugin, PLUGIN) != 0)
-        refuse(psprintf("the output plugin \"%s\"", plugin), "Use pgoutput. For Debezium, set plugin.name=pgoutput.");
+Slot slot_wanted(const char *name, Plugin plugin, bool is_temporary, bool has_two_phases) {
     if (has_two_phases) refuse("two-phase replication slots", "Leave the option out: no transaction is prepared.");
     ReplicationSlotValidateName(name, ERROR);
-    Slot slot = {.is_temporary = is_temporary};
+    Slot slot = {.is_temporary = is_temporary, .plugin = plugin};
     namestrcpy(&slot.name, name);
     return slot;
 }
@@ -43,14 +41,17 @@ static Datum name_and_lsn(FunctionCallInfo fcinfo, Datum name, XLogRecPtr lsn) {
 }
 
 static Datum create(PG_FUNCTION_ARGS) {
-    Slot slot = slot_wanted(slot_name(fcinfo), NameStr(*PG_GETARG_NAME(1)), PG_GETARG_BOOL(2), PG_GETARG_BOOL(3));
+    const char *name = slot_name(fcinfo);
+    Slot slot = slot_wanted(name, plugin_named(NameStr(*PG_GETARG_NAME(1))), PG_GETARG_BOOL(2), PG_GETARG_BOOL(3));
     slot.fails_over = PG_GETARG_BOOL(4);
     return name_and_lsn(fcinfo, PG_GETARG_DATUM(0), slot_create(slot, NULL).confirmed);
 }
 
 static Datum copy(PG_FUNCTION_ARGS) {
-    const char *source = slot_name(fcinfo), *plugin = PG_NARGS() > 3 ? NameStr(*PG_GETARG_NAME(3)) : PLUGIN;
-    bool is_temporary = PG_NARGS() > 2 ? PG_GETARG_BOOL(2) : slot_read_active(source).is_temporary;
+    const char *source = slot_name(fcinfo);
+    Slot original = slot_read_active(source);
+    Plugin plugin = PG_NARGS() > 3 ? plugin_named(NameStr(*PG_GETARG_NAME(3))) : original.plugin;
+    bool is_temporary = PG_NARGS() > 2 ? PG_GETARG_BOOL(2) : original.is_temporary;
     Slot slot = slot_wanted(NameStr(*PG_GETARG_NAME(1)), plugin, is_temporary, false);
     return name_and_lsn(fcinfo, PG_GETARG_DATUM(1), slot_create(slot, source).confirmed);
 }
@@ -98,22 +99,31 @@ static List *options_in(FunctionCallInfo fcinfo) {
     return options;
 }
 
+pg_noreturn static void refuse_text(const Slot *slot) {
+    refuse("changes as text",
+           psprintf("The output of %s is binary: use pg_logical_slot_get_binary_changes.", plugin_name(slot->plugin)));
+}
+
 static XLogRecPtr read_changes(const Slot *slot, void *call) {
     FunctionCallInfo fcinfo = call;
     InitMaterializedSRF(fcinfo, 0);
     ReturnSetInfo *result = (ReturnSetInfo *)fcinfo->resultinfo;
-    Output *output = output_open(options_in(fcinfo), add_result, result);
+    Oid function = fcinfo->flinfo->fn_oid;
+    bool wants_text = function == F_PG_LOGICAL_SLOT_GET_CHANGES || function == F_PG_LOGICAL_SLOT_PEEK_CHANGES;
+    if (wants_text && slot->plugin == PLUGIN_PGOUTPUT) refuse_text(slot);
+    PluginOutput output = plugin_open(slot->plugin, options_in(fcinfo), add_result, result);
+    if (wants_text && output.decoder->is_binary) refuse_text(slot);
     FeedReader *reader = reader_open(NameStr(slot->name), time_before(slot->confirmed));
     Moment now = moment_durable();
     reader_aim(reader, PG_ARGISNULL(1) || PG_GETARG_LSN(1) == 0 ? now : Min(now, time_before(PG_GETARG_LSN(1))));
     int64 most = PG_ARGISNULL(2) || PG_GETARG_INT32(2) <= 0 ? PG_INT64_MAX : PG_GETARG_INT32(2);
     scratch_begin();
     for (List *records; tuplestore_tuple_count(result->setResult) < most && (records = reader_next(reader));) {
-        output_send(output, records);
+        plugin_send(output, records);
         MemoryContextReset(CurrentMemoryContext);
     }
     scratch_end();
-    bool consumes = fcinfo->flinfo->fn_oid == F_PG_LOGICAL_SLOT_GET_BINARY_CHANGES;
+    bool consumes = function == F_PG_LOGICAL_SLOT_GET_CHANGES || function == F_PG_LOGICAL_SLOT_GET_BINARY_CHANGES;
     return consumes ? lsn_behind(reader->position) : InvalidXLogRecPtr;
 }
 
@@ -122,15 +132,11 @@ static Datum changes(PG_FUNCTION_ARGS) {
     return 0;
 }
 
-static Datum refuse_text(PG_FUNCTION_ARGS) {
-    refuse("changes as text", "pgoutput is binary: use pg_logical_slot_get_binary_changes.");
-}
-
 /* The text of a column of pg_replication_slots, or NULL. */
 static const char *shown(const Slot *slot, const char *column) {
     const char *const columns[][2] = {
         {"slot_name", NameStr(slot->name)},
-        {"plugin", PLUGIN},
+        {"plugin", plugin_name(slot->plugin)},
         {"slot_type", "logical"},
         {"datoid", psprintf("%u", slot->database)},
         {"temporary", slot->is_temporary ? "t" : "f"},
@@ -182,8 +188,8 @@ void slot_functions_init(void) {
     builtin_replace(F_PG_GET_REPLICATION_SLOTS, list_slots);
     builtin_replace(F_PG_LOGICAL_SLOT_GET_BINARY_CHANGES, changes);
     builtin_replace(F_PG_LOGICAL_SLOT_PEEK_BINARY_CHANGES, changes);
-    builtin_replace(F_PG_LOGICAL_SLOT_GET_CHANGES, refuse_text);
-    builtin_replace(F_PG_LOGICAL_SLOT_PEEK_CHANGES, refuse_text);
+    builtin_replace(F_PG_LOGICAL_SLOT_GET_CHANGES, changes);
+    builtin_replace(F_PG_LOGICAL_SLOT_PEEK_CHANGES, changes);
     builtin_replace(F_PG_CURRENT_WAL_LSN, current_lsn);
     builtin_replace(F_PG_CURRENT_WAL_FLUSH_LSN, current_lsn);
     builtin_replace(F_PG_CURRENT_WAL_INSERT_LSN, current_lsn);

@@ -7,4 +7,4 @@
 void slot_functions_init(void);
 
 /* Describes a slot for slot_create, and refuses options that the feed lacks. */
-Slot slot_wanted(const char *name, const char *plugin, bool is_temporary, bool has_two_phases);
+Slot slot_wanted(const char *name, Plugin plugin, bool is_temporary, bool has_two_phases);

@@ -2,6 +2,7 @@
 
 #include "slots.h"
 
+#include "../base/errors.h"
 #include "../base/process_ids.h"
 #include "../base/release.h"
 #include "../base/servers.h"
@@ -37,6 +38,7 @@ static struct {
     uint64 generation;
     TimestampTz time;
     bool has_slot;
+    bool wants_all_tables;
 } known;
 
 /* The names of the slots that the backend's exit has to free. */
@@ -93,8 +95,12 @@ static void look_for_slots(uint64 generation) {
     /* The new slot's reader may have just added a table to its publication. */
     AcceptInvalidationMessages();
     List *slots = slots_read();
-    known.has_slot = false;
-    foreach_ptr(Slot, slot, slots) known.has_slot |= slot->database == MyDatabaseId && !slot->is_lost;
+    known.has_slot = known.wants_all_tables = false;
+    foreach_ptr(Slot, slot, slots) {
+        if (slot->database != MyDatabaseId || slot->is_lost) continue;
+        known.has_slot = true;
+        known.wants_all_tables |= slot->plugin != PLUGIN_PGOUTPUT;
+    }
     known.generation = generation;
     known.time = GetCurrentStatementStartTimestamp();
     if (slots) start_trimmer();
@@ -111,6 +117,8 @@ bool slots_are_listening(void) {
     if (generation != known.generation || (known.has_slot && is_old)) look_for_slots(generation);
     return known.has_slot;
 }
+
+bool slots_want_all_tables(void) { return known.wants_all_tables; }
 
 void slots_await_writers(Oid database) {
     pg_atomic_fetch_add_u64(&shared->generation, 1);
@@ -215,8 +223,13 @@ static void take(Slot *slot) {
     save(NameStr(slot->name), slot);
 }
 
-static void check_new(void) {
+static void check_new(const Slot *wanted) {
     require_release_5("a replication slot");
+    /* A server of 0.5.0 would take the slot for one of pgoutput, and capture only the published tables. */
+    if (wanted->plugin != PLUGIN_PGOUTPUT && !raise_to_format_4())
+        ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
+                errmsg("this output plugin needs the new release on all nodes, and that upgrade is not finished"),
+                errhint("`ouro upgrade` shows what it waits for."));
     if (TransactionIdIsValid(GetTopTransactionIdIfAny()))
         ereport(ERROR, errcode(ERRCODE_ACTIVE_SQL_TRANSACTION),
                 errmsg("cannot create logical replication slot in transaction that has performed writes"));
@@ -234,6 +247,9 @@ static void start_at_present(Slot *wanted) {
 
 static void start_at_slot(Slot *wanted, const char *source) {
     Slot original = slot_read_active(source);
+    if (original.plugin == PLUGIN_PGOUTPUT && wanted->plugin != PLUGIN_PGOUTPUT)
+        refuse("copying a slot of pgoutput to another plugin",
+               "Only the published changes were kept for that slot. Create a new one.");
     wanted->confirmed = original.confirmed;
     wanted->restart = original.restart;
 }
@@ -251,7 +267,7 @@ static void make_ready(Slot *wanted, const char *source) {
 
 Slot slot_create(Slot wanted, const char *source) {
     const char *name = NameStr(wanted.name);
-    check_new();
+    check_new(&wanted);
     wanted.database = MyDatabaseId;
     wanted.incarnation = gateway_cluster().incarnation;
     if (source) start_at_slot(&wanted, source);

@@ -6,7 +6,8 @@
 
 #include "nodes/pg_list.h"
 
-#define PLUGIN "pgoutput"
+/* Slots store these numbers. */
+typedef enum { PLUGIN_PGOUTPUT, PLUGIN_TEST_DECODING, PLUGIN_WAL2JSON } Plugin;
 
 /* A stored slot, in the byte order of the machine. */
 typedef struct {
@@ -23,7 +24,8 @@ typedef struct {
     bool is_temporary;
     bool is_lost;
     bool fails_over; /* Only shown, since every slot fails over. */
-    char unused[4];
+    uint8 plugin;
+    char unused[3];
 } Slot;
 
 StaticAssertDecl(sizeof(Slot) == 128, "this is a stored format");
@@ -32,6 +34,8 @@ void slots_init(void);
 
 /* Whether this database has a slot that needs the transaction's changes. Without any slot it takes no request. */
 bool slots_are_listening(void);
+/* After that has said yes: whether one of these slots has a plugin without publications, which gets all tables. */
+bool slots_want_all_tables(void);
 /* Has this server's backends look again, and waits for the transactions of a database that may not have. */
 void slots_await_writers(Oid database);
 

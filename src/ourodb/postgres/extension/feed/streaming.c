@@ -4,7 +4,7 @@
 
 #include "../base/workers.h"
 #include "../format/rows.h"
-#include "pgoutput.h"
+#include "plugins.h"
 #include "reader.h"
 
 #include "access/xact.h"
@@ -35,6 +35,7 @@ typedef struct {
     TimestampTz told_at;
     TimestampTz confirmed_at;
     int64 unflushed_bytes;
+    bool is_of_pgoutput;
     bool is_in_transaction;
     bool is_done;
 } Stream;
@@ -157,7 +158,8 @@ static void send_data(void *state, XLogRecPtr lsn, TransactionId xid, Bytes data
     Stream *stream = state;
     attend(stream);
     if (!data.data || stream->is_done) return;
-    if (*data.data == LOGICAL_REP_MSG_RELATION || *data.data == LOGICAL_REP_MSG_TYPE) lsn = InvalidXLogRecPtr;
+    bool is_description = *data.data == LOGICAL_REP_MSG_RELATION || *data.data == LOGICAL_REP_MSG_TYPE;
+    if (stream->is_of_pgoutput && is_description) lsn = InvalidXLogRecPtr;
     StringInfoData message;
     pq_beginmessage(&message, PqMsg_CopyData);
     pq_sendbyte(&message, 'w');
@@ -167,16 +169,18 @@ static void send_data(void *state, XLogRecPtr lsn, TransactionId xid, Bytes data
     pq_sendbytes(&message, data.data, data.length);
     put(stream, &message);
     stream->is_in_transaction = true;
-    if (*data.data == LOGICAL_REP_MSG_COMMIT) stream->last_commit = lsn;
+    bool is_commit =
+        stream->is_of_pgoutput ? *data.data == LOGICAL_REP_MSG_COMMIT : lsn == lsn_behind(time_before(lsn));
+    if (is_commit) stream->last_commit = lsn;
     if (stream->unflushed_bytes > CHUNK_BYTES) flush(stream);
 }
 
 /* Sends the new commits, and returns whether there were any. */
-static bool take_turn(Stream *stream, FeedReader *reader, Output *output) {
+static bool take_turn(Stream *stream, FeedReader *reader, PluginOutput output) {
     bool has_commits = false;
     reader_aim(reader, moment_durable());
     for (List *records; !stream->is_done; MemoryContextReset(CurrentMemoryContext)) {
-        if ((records = reader_next(reader))) output_send(output, records);
+        if ((records = reader_next(reader))) plugin_send(output, records);
         stream->is_in_transaction = false;
         stream->sent = lsn_behind(reader->position);
         attend(stream);
@@ -202,7 +206,8 @@ static XLogRecPtr stream_slot(const Slot *slot, void *command) {
     MemoryContext memory = CurrentMemoryContext;
     StartTransactionCommand();
     MemoryContextSwitchTo(memory);
-    Output *output = output_open(stream.command->options, send_data, &stream);
+    stream.is_of_pgoutput = slot->plugin == PLUGIN_PGOUTPUT;
+    PluginOutput output = plugin_open(slot->plugin, stream.command->options, send_data, &stream);
     CommitTransactionCommand();
     MemoryContextSwitchTo(memory);
     FeedReader *reader = reader_open(NameStr(slot->name), time_before(stream.sent));

@@ -11,6 +11,7 @@
 #include "../base/errors.h"
 #include "../base/oldest_moments.h"
 #include "../transaction/snapshots.h"
+#include "plugins.h"
 #include "slot_functions.h"
 #include "streaming.h"
 
@@ -131,8 +132,8 @@ static bool is_on(List *options, const char *name) {
 
 static void create_slot(CreateReplicationSlotCmd *command) {
     if (command->kind != REPLICATION_KIND_LOGICAL) refuse(PHYSICAL, PHYSICAL_HINT);
-    Slot slot =
-        slot_wanted(command->slotname, command->plugin, command->temporary, is_on(command->options, "two_phase"));
+    Slot slot = slot_wanted(command->slotname, plugin_named(command->plugin), command->temporary,
+                            is_on(command->options, "two_phase"));
     slot.fails_over = is_on(command->options, "failover");
     DefElem *option = option_named(command->options, "snapshot");
     const char *snapshot = option ? defGetString(option) : "export";
@@ -149,11 +150,11 @@ static void create_slot(CreateReplicationSlotCmd *command) {
     send_row((const char *[][2]){{"slot_name", NameStr(slot.name)},
                                  {"consistent_point", lsn_text(slot.confirmed)},
                                  {"snapshot_name", exports ? slot_snapshot_name(&slot) : NULL},
-                                 {"output_plugin", PLUGIN}});
+                                 {"output_plugin", plugin_name(slot.plugin)}});
 }
 
 static void alter_slot(AlterReplicationSlotCmd *command) {
-    slot_wanted(command->slotname, PLUGIN, false, is_on(command->options, "two_phase"));
+    slot_wanted(command->slotname, PLUGIN_PGOUTPUT, false, is_on(command->options, "two_phase"));
     if (option_named(command->options, "failover"))
         slot_set_failover(command->slotname, is_on(command->options, "failover"));
 }
