@@ -34,18 +34,17 @@ UNREAD_PIECES = [
     "SELECT k FROM parts WHERE ctid >= '({a},0)' AND ctid < '({b},0)'",
     "SELECT k FROM seen WHERE place >= '({a},0)' AND place < '({b},0)'",
     "SELECT k FROM t JOIN parts USING (k) WHERE t.ctid >= '({a},0)' AND t.ctid < '({b},0)'",
-    "SELECT k FROM t WHERE ctid >= '({a},0)' AND ctid < '({b},0)' FOR UPDATE",
 ]
 OTHER_PIECES = [
     "SELECT k FROM t WHERE ctid >= (SELECT '({a},0)'::tid) AND ctid < (SELECT '({b},0)'::tid)",
-    "SELECT k FROM t JOIN unnest('{{\"({a},0)\"}}'::tid[]) first ON first <= ctid WHERE ctid < '({b},0)'",
+    "SELECT k FROM t JOIN unnest('{{\"({a},0)\"}}'::tid[]) first ON first <= t.ctid WHERE t.ctid < '({b},0)'",
     "SELECT k FROM (SELECT k, ctid >= '({a},0)' AND ctid < '({b},0)' AS is_in FROM t OFFSET 0) s WHERE is_in",
     """SELECT k FROM generate_series(0, 600) k LEFT JOIN t USING (k)
         WHERE coalesce(t.ctid >= '({a},0)', false) AND coalesce(t.ctid < '({b},0)', false)""",
     """SELECT k FROM (SELECT k, ctid AS c FROM even UNION ALL SELECT k, ctid FROM odd) s
         WHERE c >= '({a},0)' AND c < '({b},0)'""",
     "SELECT k FROM brief WHERE ctid >= '({a},0)' AND ctid < '({b},0)'",
-    "UPDATE parts SET v = NULL WHERE v IS NOT NULL AND ctid >= '({a},0)' AND ctid < '({b},0)' RETURNING k",
+    "INSERT INTO brief SELECT * FROM parts WHERE ctid >= '({a},0)' AND ctid < '({b},0)' RETURNING k",
 ]
 
 
@@ -71,7 +70,7 @@ def test_pieces_that_tile_the_pages_have_each_row_once(either_url, connect):
                 cursor.copy_expert(f"COPY ({piece}) TO STDOUT (FORMAT {form})", io.BytesIO())
                 copied += cursor.rowcount
         assert copied == ROWS
-    assert run(one, "SELECT count(*) FROM brief WHERE ctid > '(0,5)'") == [(ROWS - 5,)]
+    assert run(one, "SELECT count(*) FROM brief WHERE NOT ctid > '(0,5)'") == [(5,)]
     assert run(one, "SELECT count(*) FROM t a, t b WHERE a.ctid < b.ctid AND a.k < 7 AND b.k < 7") == [(15,)]
 
 
@@ -101,11 +100,13 @@ def test_resuming_from_a_saved_ctid_is_refused(url, connect):
     assert outcome(one, f"DELETE FROM t WHERE ctid <= '{saved}'") == "0A000"
 
 
-def test_a_delete_of_the_first_pages_is_refused(url, connect):
+def test_a_change_of_the_first_pages_is_refused(url, connect):
     one = connect(url)
     run(one, TABLES)
     for statement in (
         "DELETE FROM parts WHERE ctid < '(2,0)'",
+        "UPDATE t SET v = NULL WHERE ctid BETWEEN '(2,0)' AND '(3,0)'",
+        "SELECT k FROM parts WHERE ctid < '(2,0)' FOR UPDATE",
         "DELETE FROM t WHERE k IN (SELECT k FROM t WHERE ctid < '(2,0)' OFFSET 0)",
         "WITH gone AS (DELETE FROM t WHERE ctid < '(2,0)' RETURNING k) TABLE gone",
         "MERGE INTO t USING parts ON t.k = parts.k AND parts.ctid < '(2,0)' WHEN MATCHED THEN DELETE",

@@ -14,11 +14,12 @@
 
 #include "access/sysattr.h"
 #include "access/table.h"
+#include "catalog/pg_operator_d.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/plancat.h"
 #include "parser/parse_relation.h"
-#include "utils/fmgroids.h"
+#include "parser/parsetree.h"
 
 static get_relation_info_hook_type next_relation_info;
 
@@ -43,8 +44,9 @@ static void replace_column(ListCell *operand, Node *bound, const RelOptInfo *rel
 }
 
 static bool replace_columns(Node *node, RelOptInfo *relation) {
-    Oid function = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opfuncid : InvalidOid;
-    if (function == F_TIDLT || function == F_TIDLE || function == F_TIDGT || function == F_TIDGE) {
+    Oid test = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opno : InvalidOid;
+    if (test == TIDLessOperator || test == TIDLessEqOperator || test == TIDGreaterOperator ||
+        test == TIDGreaterEqOperator) {
         List *operands = ((OpExpr *)node)->args;
         replace_column(list_head(operands), lsecond(operands), relation);
         replace_column(list_last_cell(operands), linitial(operands), relation);
@@ -60,15 +62,16 @@ static bool names_ctid(PlannerInfo *root, const RelOptInfo *relation) {
 }
 
 /* The planner may evaluate a comparison of constants, and ctids.c could then no longer refuse it for a DELETE. */
-static bool is_part_of_deletion(const PlannerInfo *root) {
-    while (root->parent_root) root = root->parent_root;
-    return may_delete(root->parse->commandType, root->parse->hasModifyingCTE);
+static bool is_part_of_change(const PlannerInfo *root) {
+    const Query *query = root->parse;
+    return changes_stored_rows(query->commandType, query->hasModifyingCTE, query->rowMarks) ||
+           (root->parent_root && is_part_of_change(root->parent_root));
 }
 
 /* By now the planner has pulled views and subqueries up, and has yet to give the conditions to the scans. */
 static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptInfo *relation) {
     if (next_relation_info) next_relation_info(root, oid, is_parent, relation);
-    if (relation->reloptkind != RELOPT_BASEREL || !names_ctid(root, relation) || is_part_of_deletion(root)) return;
+    if (relation->reloptkind != RELOPT_BASEREL || !names_ctid(root, relation) || is_part_of_change(root)) return;
     Relation table = table_open(oid, NoLock);
     bool has_stored_partitions =
         table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE && table->rd_rel->relpersistence != RELPERSISTENCE_TEMP;

@@ -447,9 +447,9 @@ static bool stems_from_row(ItemPointer bound) {
     return page >= 1 << (NUMBER_BITS - OFFSET_BITS) && page != PG_INT32_MAX && page < MaxBlockNumber;
 }
 
-static bool statement_may_delete(void) {
+static bool statement_may_change_rows(void) {
     const PlannedStmt *plan = current_statement->plan ? current_statement->plan->state->es_plannedstmt : NULL;
-    return plan && may_delete(plan->commandType, plan->hasModifyingCTE);
+    return plan && changes_stored_rows(plan->commandType, plan->hasModifyingCTE, plan->rowMarks);
 }
 
 /* Compares a stored row with a bound. Rows lie on no pages, and pieces of a table may be read in different transactions.
@@ -457,7 +457,7 @@ static bool statement_may_delete(void) {
  *
  * A client that resumes behind a saved ctid would get no rows, and believe that it has all. So we refuse a bound that
  * stems from one of our rows, and also a range that begins inside a page, as one behind a row of PostgreSQL does.
- * And a DELETE that is meant to trim a table's first pages must not empty it.
+ * And a DELETE or an UPDATE that is meant for a table's first pages must not take all its rows.
  */
 static int compare_with_bound(ItemPointer bound, bool begins_range, bool includes_bound) {
     BlockNumber page = ItemPointerGetBlockNumberNoCheck(bound);
@@ -469,8 +469,8 @@ static int compare_with_bound(ItemPointer bound, bool begins_range, bool include
                "Rows have no lasting order of ctids. Read the table again from (0,0), in whole pages, or resume by its "
                "primary key.");
     bool is_at_either_end = (page == 0 && bound->ip_posid == 0) || page >= PG_INT32_MAX;
-    if (!is_at_either_end && statement_may_delete())
-        refuse("deleting by ranges of ctid",
+    if (!is_at_either_end && statement_may_change_rows())
+        refuse("changing or locking rows by ranges of ctid",
                "The first range would have all rows. Divide the table by its primary key.");
     ItemPointerData first;
     ItemPointerSet(&first, 0, FirstOffsetNumber);

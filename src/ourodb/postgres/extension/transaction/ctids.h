@@ -79,9 +79,9 @@ bool ctid_was_locked(Row row);
 /* Returns a value that <, <=, > and >= take for a stored row. All rows compare alike with the bound of a page. */
 ItemPointerData ctid_of_any_row(void);
 
-/* Whether a statement is of a kind that may delete rows, and so gets no ranges of ctid. */
-static inline bool may_delete(CmdType command, bool has_modifying_cte) {
-    return command == CMD_DELETE || command == CMD_MERGE || has_modifying_cte;
+/* Whether a statement may change or lock existing rows, and so gets no ranges of ctid. */
+static inline bool changes_stored_rows(CmdType command, bool has_modifying_cte, const List *row_marks) {
+    return (command != CMD_SELECT && command != CMD_INSERT) || has_modifying_cte || row_marks;
 }
 
 /* Returns a ctid's row, without a value if it is another table's. An unknown ctid raises an error. */
