@@ -202,9 +202,13 @@ enum {
     URGENT_CHANGES_MIN = 50, /* A table with so many changes, and one in so many rows, is saved at the next turn. */
     URGENT_CHANGE_PARTS = 100,
     COUNTERS_POLL_MS = 10,
-    COUNTERS_READ_MS = 10 * 1000, /* So long a reader looks for an instant at which no server saves. */
-    LAST_COUNTERS_MS = 2000,      /* So long a stopping server waits for its sessions' last counts. */
-    STATUS_LINGER_MS = 4000,      /* So long it answers status requests while it saves them. */
+    COUNTERS_READ_MS = 10 * 1000,   /* So long a reader looks for an instant at which no server saves. */
+    LAST_COUNTERS_MS = 2000,        /* So long a stopping server waits for its sessions' last counts. */
+    STATUS_LINGER_MS = 4000,        /* So long it answers status requests while it saves them. */
+    SHARES_SAVE_MS = 5 * 60 * 1000, /* A crash loses so much of a server's pg_stat_statements and pg_stat_database. */
+    SHARE_PIECE_BYTES = BOUND(128 << 10, 200),
+    SENT_TEXTS_BYTES_MAX = 16 << 20,  /* The statements' texts in one server's reply, which gateways hold in memory. */
+    STORED_TEXTS_BYTES_MAX = 2 << 20, /* Those in a stored share. A reset may rewrite all shares in one commit. */
 };
 
 /* Samples of blocks. */

@@ -80,6 +80,7 @@
  *   cancels.c              a new process first receives into the buffer that later gets its decrypted bytes
  *   listeners.c            the postmaster has its signal handlers before its libraries, and its sockets after them
  *   session_views.c        the functions about sessions read a private copy, whose entries can be exchanged
+ *   local_statements.c     pg_stat_statements needs the catalog only through five imports, and has the columns of 1.12
  *   outside_calls.c        every wait for a latch or a socket calls epoll_wait
  *   library_imports.c      needs_fmgr_hook runs before a function in C is first called
  *   object_scans.c         large objects are read through the methods; a search is followed by the fetch of its row
@@ -319,6 +320,38 @@ static const struct {
     BUILTIN(F_PG_STAT_GET_LAST_AUTOANALYZE_TIME, pg_stat_get_last_autoanalyze_time),
     BUILTIN(F_PG_STAT_RESET, pg_stat_reset),
     BUILTIN(F_PG_STAT_RESET_SINGLE_TABLE_COUNTERS, pg_stat_reset_single_table_counters),
+    /* database_counters.c: the counters are sums over all servers. */
+    BUILTIN(F_PG_STAT_GET_DB_STAT_RESET_TIME, pg_stat_get_db_stat_reset_time),
+    BUILTIN(F_PG_STAT_GET_DB_XACT_COMMIT, pg_stat_get_db_xact_commit),
+    BUILTIN(F_PG_STAT_GET_DB_XACT_ROLLBACK, pg_stat_get_db_xact_rollback),
+    BUILTIN(F_PG_STAT_GET_DB_BLOCKS_FETCHED, pg_stat_get_db_blocks_fetched),
+    BUILTIN(F_PG_STAT_GET_DB_BLOCKS_HIT, pg_stat_get_db_blocks_hit),
+    BUILTIN(F_PG_STAT_GET_DB_TUPLES_RETURNED, pg_stat_get_db_tuples_returned),
+    BUILTIN(F_PG_STAT_GET_DB_TUPLES_FETCHED, pg_stat_get_db_tuples_fetched),
+    BUILTIN(F_PG_STAT_GET_DB_TUPLES_INSERTED, pg_stat_get_db_tuples_inserted),
+    BUILTIN(F_PG_STAT_GET_DB_TUPLES_UPDATED, pg_stat_get_db_tuples_updated),
+    BUILTIN(F_PG_STAT_GET_DB_TUPLES_DELETED, pg_stat_get_db_tuples_deleted),
+    BUILTIN(F_PG_STAT_GET_DB_CONFLICT_TABLESPACE, pg_stat_get_db_conflict_tablespace),
+    BUILTIN(F_PG_STAT_GET_DB_CONFLICT_LOCK, pg_stat_get_db_conflict_lock),
+    BUILTIN(F_PG_STAT_GET_DB_CONFLICT_SNAPSHOT, pg_stat_get_db_conflict_snapshot),
+    BUILTIN(F_PG_STAT_GET_DB_CONFLICT_LOGICALSLOT, pg_stat_get_db_conflict_logicalslot),
+    BUILTIN(F_PG_STAT_GET_DB_CONFLICT_BUFFERPIN, pg_stat_get_db_conflict_bufferpin),
+    BUILTIN(F_PG_STAT_GET_DB_CONFLICT_STARTUP_DEADLOCK, pg_stat_get_db_conflict_startup_deadlock),
+    BUILTIN(F_PG_STAT_GET_DB_CONFLICT_ALL, pg_stat_get_db_conflict_all),
+    BUILTIN(F_PG_STAT_GET_DB_TEMP_FILES, pg_stat_get_db_temp_files),
+    BUILTIN(F_PG_STAT_GET_DB_TEMP_BYTES, pg_stat_get_db_temp_bytes),
+    BUILTIN(F_PG_STAT_GET_DB_DEADLOCKS, pg_stat_get_db_deadlocks),
+    BUILTIN(F_PG_STAT_GET_DB_BLK_READ_TIME, pg_stat_get_db_blk_read_time),
+    BUILTIN(F_PG_STAT_GET_DB_BLK_WRITE_TIME, pg_stat_get_db_blk_write_time),
+    BUILTIN(F_PG_STAT_GET_DB_SESSIONS, pg_stat_get_db_sessions),
+    BUILTIN(F_PG_STAT_GET_DB_SESSION_TIME, pg_stat_get_db_session_time),
+    BUILTIN(F_PG_STAT_GET_DB_ACTIVE_TIME, pg_stat_get_db_active_time),
+    BUILTIN(F_PG_STAT_GET_DB_IDLE_IN_TRANSACTION_TIME, pg_stat_get_db_idle_in_transaction_time),
+    BUILTIN(F_PG_STAT_GET_DB_SESSIONS_ABANDONED, pg_stat_get_db_sessions_abandoned),
+    BUILTIN(F_PG_STAT_GET_DB_SESSIONS_FATAL, pg_stat_get_db_sessions_fatal),
+    BUILTIN(F_PG_STAT_GET_DB_SESSIONS_KILLED, pg_stat_get_db_sessions_killed),
+    BUILTIN(F_PG_STAT_GET_DB_PARALLEL_WORKERS_TO_LAUNCH, pg_stat_get_db_parallel_workers_to_launch),
+    BUILTIN(F_PG_STAT_GET_DB_PARALLEL_WORKERS_LAUNCHED, pg_stat_get_db_parallel_workers_launched),
     /* ages.c: stored tables need no freezing. */
     BUILTIN(F_AGE_XID, xid_age),
     BUILTIN(F_MXID_AGE, mxid_age),

@@ -1,7 +1,8 @@
 /* Keeps other extensions' functions away from the empty files of stored relations.
  *
  * PostgreSQL calls a hook before each function for which we ask, and that hook may put another in its place. So the
- * handler of an extension's index method passes through index_method.c, like the built-in ones.
+ * handler of an extension's index method passes through index_method.c, like the built-in ones. And the functions of
+ * pg_stat_statements answer for all servers.
  */
 
 #include "extensions.h"
@@ -10,6 +11,7 @@
 #include "../base/errors.h"
 #include "../base/relations.h"
 #include "../format/layouts.h"
+#include "../servers/statement_counters.h"
 #include "estimated_extents.h"
 #include "library_imports.h"
 
@@ -81,9 +83,16 @@ static Datum read_pages(PG_FUNCTION_ARGS) {
     return original_of(function)(fcinfo);
 }
 
+static Datum sum_statements(PG_FUNCTION_ARGS) {
+    HeapTuple function = row_of(fcinfo->flinfo->fn_oid);
+    PGFunction replacement = statement_counters_replacement(text_in(function, Anum_pg_proc_prosrc));
+    return (replacement ? replacement : original_of(function))(fcinfo);
+}
+
 static PGFunction replacement_in_c(HeapTuple function) {
     Form_pg_proc form = (Form_pg_proc)GETSTRUCT(function);
     if (form->prorettype == INDEX_AM_HANDLEROID) return handle_index;
+    if (has_text(function, Anum_pg_proc_probin, "$libdir/pg_stat_statements")) return sum_statements;
     if (first_type(function) != REGCLASSOID && first_type(function) != TEXTOID) return NULL;
     for (size_t i = 0; i < lengthof(PAGE_READERS); i++) {
         if (has_text(function, Anum_pg_proc_probin, PAGE_READERS[i])) return read_pages;

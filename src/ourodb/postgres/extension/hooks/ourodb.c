@@ -48,6 +48,7 @@
 #include "../scan/vector_effort.h"
 #include "../servers/cancels.h"
 #include "../servers/counters_worker.h"
+#include "../servers/database_counters.h"
 #include "../servers/launcher.h"
 #include "../servers/lock_hook.h"
 #include "../servers/lock_views.h"
@@ -55,6 +56,8 @@
 #include "../servers/session_views.h"
 #include "../servers/sessions.h"
 #include "../servers/signals.h"
+#include "../servers/statement_counters.h"
+#include "../servers/stats_shares.h"
 #include "../servers/status_worker.h"
 #include "../servers/table_counters.h"
 #include "../servers/training_launcher.h"
@@ -260,6 +263,9 @@ void _PG_init(void) {
     training_launcher_init();
     counters_worker_init();
     table_counters_init();
+    stats_shares_init();
+    database_counters_init();
+    statement_counters_init();
     if (all_serve) share_sessions();
     if (gateway_is_configured()) activity_init();
 }

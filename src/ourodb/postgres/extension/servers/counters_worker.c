@@ -13,6 +13,7 @@
 #include "../base/status.h"
 #include "../base/workers.h"
 #include "../format/catalog_keys.h"
+#include "stats_shares.h"
 #include "stored_counters.h"
 
 #include "access/transam.h"
@@ -221,6 +222,7 @@ static void steer_autovacuum(Scope one, const ClusterState *cluster) {
 static void take_turn(Extent extent) {
     if (!ShutdownRequestPending) read_row_counts();
     save_counters(extent);
+    stats_shares_save(extent == SAVE_ALL);
     ClusterState cluster = gateway_cluster();
     foreach_ptr(Scope, one, local_counters_list((Scope){0})) steer_autovacuum(*one, &cluster);
 }

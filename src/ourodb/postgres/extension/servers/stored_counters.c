@@ -123,6 +123,12 @@ void stored_counters_commit(uint64 version, const Pair *pairs, int count) {
     gateway_commit(CONNECTION_SIDE, NULL, 0, writes, 1 + count);
 }
 
+void stored_counters_commit_list(uint64 version, List *writes) {
+    Pair *pairs = palloc_array(Pair, list_length(writes));
+    foreach_ptr(Pair, write, writes) pairs[foreach_current_index(write)] = *write;
+    stored_counters_commit(version, pairs, list_length(writes));
+}
+
 static int compare_scopes(const ListCell *one, const ListCell *other) {
     const Scope *left = lfirst(one), *right = lfirst(other);
     int order = pg_cmp_u32(left->database, right->database);

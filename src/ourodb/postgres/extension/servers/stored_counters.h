@@ -66,6 +66,8 @@ Counted stored_counters_decode(Pair pair);
 uint64 stored_counters_lock(void);
 /* Commits ascending pairs with the next version. */
 void stored_counters_commit(uint64 version, const Pair *pairs, int count);
+/* The same for a list of Pair. */
+void stored_counters_commit_list(uint64 version, List *writes);
 
 /* Lists the users' relations that this server has counters of, as Scope, in the order of their keys. */
 List *local_counters_list(Scope scope);

@@ -13,6 +13,7 @@
 #include "../format/rows.h"
 #include "../transaction/server_methods.h"
 #include "counters_worker.h"
+#include "database_counters.h"
 #include "stored_counters.h"
 
 #include "access/xact.h"
@@ -170,12 +171,15 @@ static void reset_everywhere(Oid relation) {
     uint64 version = stored_counters_lock();
     List *stored = stored_counters_read(reset.scope, MOMENT_NEWEST);
     Bytes empty = stored_counters_encode(&(Counted){.rows = reset.recount});
-    Pair *pairs = palloc_array(Pair, list_length(stored));
+    List *of_shares = OidIsValid(relation) ? NIL : database_counters_reset_stored();
+    int count = list_length(stored) + list_length(of_shares);
+    Pair *pairs = palloc_array(Pair, count);
     foreach_ptr(Counted, one, stored) {
         pairs[foreach_current_index(one)] = (Pair){stored_counters_key((Scope){one->database, one->relation}), empty};
     }
+    foreach_ptr(Pair, write, of_shares) pairs[list_length(stored) + foreach_current_index(write)] = *write;
     server_methods->ask_servers(STATUS_RESET_COUNTERS, &reset, sizeof reset);
-    stored_counters_commit(version, pairs, list_length(stored));
+    stored_counters_commit(version, pairs, count);
 }
 
 static Datum reset_database(PG_FUNCTION_ARGS) {
@@ -192,6 +196,7 @@ static Datum reset_relation(PG_FUNCTION_ARGS) {
 void table_counters_clear_snapshot(void) {
     hash_destroy(snapshot.totals);
     snapshot.totals = NULL;
+    database_counters_clear_snapshot();
 }
 
 static Datum clear_snapshot(PG_FUNCTION_ARGS) {

@@ -4,7 +4,7 @@
 
 #include "../transaction/row_counts.h"
 
-/* Forgets the sums, so that the next reader asks the servers again. */
+/* Forgets the sums, also those of databases, so that the next reader asks the servers again. */
 void table_counters_clear_snapshot(void);
 
 void table_counters_init(void);
