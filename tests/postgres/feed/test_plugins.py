@@ -26,6 +26,7 @@ SETUP = r"""
     CREATE TABLE bare (n int, m int); CREATE TABLE child (id int REFERENCES t); CREATE TABLE nothing ();
     CREATE TABLE "odd, one"."a.B*" ("select" int, "Öl" text, twice int GENERATED ALWAYS AS ("select" * 2) STORED);
     CREATE UNLOGGED TABLE unlogged (n int); CREATE TEMP TABLE brief (n int);
+    CREATE TABLE coded (code int NOT NULL UNIQUE, n int);
     CREATE TABLE parts (id int PRIMARY KEY, n text) PARTITION BY RANGE (id);
     CREATE TABLE high PARTITION OF parts DEFAULT;
     CREATE TABLE low (n text, id int NOT NULL); ALTER TABLE parts ATTACH PARTITION low FOR VALUES FROM (0) TO (10);
@@ -39,7 +40,8 @@ SCRIPT = rf"""
     ALTER TABLE t DROP gone; UPDATE t SET note = NULL WHERE id = 1; UPDATE t SET id = 9 WHERE id = 2
     DELETE FROM t WHERE id = 3; UPDATE bare SET m = 3 WHERE n = 2; DELETE FROM bare WHERE n = 2
     ALTER TABLE bare REPLICA IDENTITY FULL; UPDATE bare SET n = 5; DELETE FROM bare
-    ALTER TABLE t REPLICA IDENTITY USING INDEX t_code_key; UPDATE t SET code = 7 WHERE id = 1
+    ALTER TABLE coded REPLICA IDENTITY USING INDEX coded_code_key; INSERT INTO coded VALUES (1, 1)
+    UPDATE coded SET n = 2; UPDATE coded SET code = 7; DELETE FROM coded
     UPDATE t SET note = {LONG} WHERE id = 1
     UPDATE t SET id = 4 WHERE id = 1; DELETE FROM t WHERE id = 9
     ALTER TABLE t REPLICA IDENTITY NOTHING; DELETE FROM t; ALTER TABLE t REPLICA IDENTITY DEFAULT
@@ -49,7 +51,7 @@ SCRIPT = rf"""
     BEGIN; INSERT INTO renamed VALUES (4); ROLLBACK
     ALTER TABLE renamed ALTER n TYPE bigint; COPY renamed (n) FROM PROGRAM 'seq 3'; DROP TABLE renamed
     INSERT INTO "odd, one"."a.B*" VALUES (1, E'a "b" ''c'' \\ \n \t \x01 ß'); CREATE TABLE made AS SELECT 1 AS n
-    INSERT INTO unlogged VALUES (1); INSERT INTO brief VALUES (1)
+    INSERT INTO unlogged VALUES (1); INSERT INTO brief VALUES (1); SELECT lo_from_bytea(0, 'x')
     INSERT INTO parts VALUES (1, 'a'), (11, 'b'); UPDATE parts SET id = 12 WHERE id = 1
     SET LOCAL search_path = other; SET LOCAL DateStyle = German; SET LOCAL quote_all_identifiers = on;
         INSERT INTO public.kinds VALUES (-1, 1e18, 7, 1e-9, pi(), 1.5, true, '101', '\x00ff', 'a', '', 'q',
@@ -157,14 +159,19 @@ def test_the_output_is_that_of_the_real_plugin(plugin, judge, url, tiny_url, con
 
 
 def test_what_the_judge_lacks_or_gets_wrong(url, connect):
-    """wal2json 2.6 added numbers as strings. Its JSON is invalid if a default or a type's name has quotes."""
+    """Debian has wal2json 2.5. That lacks numbers as strings, and omits the primary key of another replica identity.
+    Its JSON is invalid if a default or a type's name has quotes.
+    """
     one = connect(url)
     run(one, """CREATE SCHEMA "A.b"; CREATE DOMAIN "A.b"."C" AS int""")
-    run(one, """CREATE TABLE t (n numeric, f real, j jsonb DEFAULT '{"a": 1}', c "A.b"."C")""")
+    run(one, """CREATE TABLE t (n numeric PRIMARY KEY, f real, j jsonb DEFAULT '{"a": 1}', c "A.b"."C")""")
     create(one, "wal2json")
-    run(one, "INSERT INTO t VALUES (1.50, 'NaN')")
-    [(data,)] = run(one, reading({"numeric-data-types-as-string": "1", "include-default": "1"}))
+    run(one, "ALTER TABLE t REPLICA IDENTITY FULL; INSERT INTO t VALUES (1.50, 'NaN')")
+    [(data,)] = run(
+        one, reading({"numeric-data-types-as-string": "1", "include-default": "1", "include-pk": "1"})
+    )
     [change] = json.loads(data)["change"]
+    assert change["pk"] == {"pknames": ["n"], "pktypes": ["numeric"]}
     assert change["columnvalues"] == ["1.50", "NaN", '{"a": 1}', None]
     assert (change["columndefaults"][2], change["columntypes"][3]) == ("""'{"a": 1}'::jsonb""", '"A.b"."C"')
     with pytest.raises(psycopg2.DataError, match='option "include-nothing" = "1" is unknown'):
