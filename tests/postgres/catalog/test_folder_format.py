@@ -10,7 +10,7 @@ OWN = {"format": 1, "major": 18, "layout": "64-bit little-endian"}
 @pytest.mark.parametrize(
     ("stored", "message"),
     [
-        ({"format": 4}, "has format 4"),
+        ({"format": 5}, "has format 5"),
         (OWN | {"major": 19}, "of PostgreSQL 19.*pg_dumpall"),
         (OWN | {"layout": "64-bit big-endian"}, "big-endian"),
     ],

@@ -44,9 +44,12 @@ def test_large_rows_move_in_and_go_back(moving, monkeypatch):
 def test_the_rehearsal_names_rows_whose_text_is_too_long(moving, monkeypatch):
     """The text of a bytea has twice its size."""
     monkeypatch.setattr(limits, "MOVE_IN_ROW_TEXT_BYTES_MAX", 6 << 20)
-    move = moving(f"{FILES}; INSERT INTO files VALUES (2, 0, NULL, noise(2, 3300000))")
-    assert move.run("--follow", code=1)["rehearsal"]["refusals"] == [
-        "table files: rows of over 6 MiB as text: 1"
+    move = moving(
+        f"{FILES}; INSERT INTO files VALUES (2, 0, NULL, noise(2, 3300000)); CREATE TABLE keyless AS TABLE files"
+    )
+    assert sorted(one.partition(";")[0] for one in move.run("--follow", code=1)["rehearsal"]["refusals"]) == [
+        "table files: rows of over 6 MiB as text: 1",
+        "table keyless: rows of over 3 MiB as text: 2",
     ]
 
 

@@ -97,6 +97,17 @@ def test_a_copy_of_a_table_needs_no_temporary_file(url, connect):
     assert run(session, "SELECT a = noise(1, 52000000) FROM t") == [(True,)]
 
 
+def test_a_loaded_row_gets_its_transactions_global_id(servers):
+    """The commit reads the loaded rows for that, and passes over their chunks."""
+    [(own,)] = run(servers.a, f"{NOISE}; BEGIN; SELECT pg_current_xact_id()::xid")
+    run(
+        servers.a,
+        "CREATE TABLE t AS SELECT noise(1, 1100000) a UNION ALL SELECT md5(generate_series(1, 20000)::text)",
+    )
+    run(servers.a, "COMMIT")
+    assert run(servers.b, "SELECT DISTINCT xmin::text, max(length(a)) OVER () FROM t") == [(own, 1_100_000)]
+
+
 def test_parallel_workers_read_chunks(url, plain_url):
     script = f"{table(300_000)}\nSELECT md5(max(t.a || s.b)), md5(substr(min(s.a), 20000, 5)) FROM t JOIN t s USING (n)"
     assert_same(forced_url(url), plain_url, script)

@@ -25,13 +25,15 @@ _TEXTS: Final = (25, 1043)
 def refusals(scratch: Ends, tables: Sequence[Table], display: Display) -> Iterator[str]:
     """Only tables with many bytes of long values are read, and these values are not fetched."""
     source = scratch.source
-    stored_max, text_max = limits.GATEWAY_VALUE_BYTES_MAX, limits.MOVE_IN_ROW_TEXT_BYTES_MAX
+    stored_max = limits.GATEWAY_VALUE_BYTES_MAX
     long = source.rows(
         f"SELECT oid FROM pg_class WHERE reltoastrelid <> 0 AND pg_relation_size(reltoastrelid) > {stored_max}"
     )
     for table in (one for one in tables if (one.oid,) in long):
         display.show(f"Looking for large rows in {table.name}")
         columns = table.relation.attributes
+        # Without a key, the replay finds a row by all its values, and a literal has half the room of a row.
+        text_max = limits.MOVE_IN_ROW_TEXT_BYTES_MAX // (1 if table.key else 2)
         stored = " + ".join(f"coalesce(pg_column_size({identifier(one)}), 0)::int8" for one in columns)
         text = " + ".join(f"coalesce({_text_bytes(columns[one])}, 0)" for one in table.columns) or "0"
         [(large, unprintable)] = source.rows(
@@ -39,7 +41,8 @@ def refusals(scratch: Ends, tables: Sequence[Table], display: Display) -> Iterat
             f" FROM ONLY {table.sql}"
         )
         if unprintable:
-            yield f"table {table.name}: rows of over {text_max >> 20:,} MiB as text: {unprintable:,}"
+            advice = "" if table.key else "; with a primary key, a row may have twice as much"
+            yield f"table {table.name}: rows of over {text_max >> 20:,} MiB as text: {unprintable:,}{advice}"
         if large and not _stores_large_rows(scratch.target):
             yield (
                 f"table {table.name}: rows of over {stored_max >> 20} MiB, which need a cluster that has finished its"

@@ -157,7 +157,8 @@ static void stamp_buffered_rows(Space *space) {
 
 static void stamp_loaded_rows(Space *space) {
     MemoryContext caller = CurrentMemoryContext;
-    for (Span rest = span_under(space_prefix(space)); !span_is_empty(rest);) {
+    Span rest = {key_after_long_values(space_prefix(space)), span_under(space_prefix(space)).end};
+    while (!span_is_empty(rest)) {
         scratch_begin();
         Row *rows;
         int count = gateway_scan(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &rest, false, PAGE_ROWS_MAX, &rows);
