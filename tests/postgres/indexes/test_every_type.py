@@ -190,3 +190,19 @@ def test_seeded_scripts_give_postgresqls_outcomes(url, english_postgres, seeds):
     for seed in seeds:
         difference = judge.verdict(keys_of(seed)).difference
         assert not difference, f"seed {seed}: {difference}"
+
+
+def test_an_old_snapshot_sorts_huge_values_that_are_gone(url, connect):
+    """PostgreSQL's B-tree refuses such values, but earlier releases took them."""
+    one, reader = connect(url), connect(url)
+    run(
+        one,
+        """CREATE TABLE t (k int[] PRIMARY KEY, v int[] UNIQUE, n int);
+        INSERT INTO t SELECT head || n * 7 % 10, head || -n, n
+        FROM generate_series(0, 9) n, (SELECT array_agg(hashint4(i)) FROM generate_series(1, 20000) i) AS a(head)""",
+    )
+    run(reader, "SET enable_sort = off; BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+    run(one, "DELETE FROM t")
+    for column, order in {"k": [0, 3, 6, 9, 2, 5, 8, 1, 4, 7], "v": range(9, -1, -1)}.items():
+        assert "Sort" not in plan_of(reader, f"SELECT n FROM t ORDER BY {column}")
+        assert run(reader, f"SELECT n FROM t ORDER BY {column}") == [(n,) for n in order]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import io
+
 import pytest
 from tests.postgres.catalog.servers import key_of, new_seat, open_store
 from tests.postgres.differential.keys import ENGLISH
@@ -153,3 +155,32 @@ def test_a_cancelled_rebuild_leaves_nothing_in_the_way(url, connect):
     run(one, "ALTER TABLE t DROP CONSTRAINT t_pkey; ALTER TABLE t ADD PRIMARY KEY (name)")
     assert run(one, "INSERT INTO t VALUES ('Z-1', 'new') ON CONFLICT DO NOTHING") == 1
     assert run(one, "SELECT id FROM t WHERE name = 'new'") == [("Z-1",)]
+
+
+@pytest.mark.parametrize(
+    "rebuild", ["REINDEX TABLE t", "VACUUM FULL t", "CLUSTER t USING t_pkey", "TRUNCATE t"]
+)
+def test_the_past_is_read_by_the_keys_that_it_had(url, connect, rebuild):
+    one = connect(url)
+    run(one, """CREATE TABLE t (id text COLLATE "unicode" PRIMARY KEY); INSERT INTO t VALUES ('a'), ('B')""")
+    [(before,)] = run(one, "SELECT clock_timestamp()")
+    run(one, "INSERT INTO t VALUES ('c')")
+    run(one, rebuild)
+    run(one, "SET enable_sort = off; SET enable_seqscan = off")
+    run(one, f"SET ourodb.as_of = '{before}'")
+    assert run(one, "SELECT id FROM t WHERE id >= 'a' ORDER BY id") == [("a",), ("B",)]
+    assert run(one, "SELECT id FROM t WHERE id = 'B'") == [("B",)]
+
+
+def test_a_large_copy_fills_the_order_entries(tiny_url, connect):
+    one = connect(tiny_url)
+    run(
+        one,
+        'CREATE TABLE t (id text COLLATE "unicode" PRIMARY KEY, name text COLLATE "unicode" UNIQUE, body text)',
+    )
+    ids = [f"{letter}{n}" for letter in "aBc" for n in range(10, 40)]
+    lines = "".join(f"{id}\t{id}\t{'x' * 1500}\n" for id in reversed(ids))
+    one.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(lines))
+    run(one, "SET enable_sort = off")
+    for column in "id", "name":
+        assert run(one, f"SELECT id FROM t ORDER BY {column}") == [(id,) for id in ids]
