@@ -8,7 +8,7 @@ import pytest
 from tests.postgres.catalog.servers import key_of, new_seat, open_store
 from tests.postgres.differential.keys import ENGLISH
 from tests.postgres.indexes.twins import plan_of
-from tests.postgres.tables.sessions import begun, outcome, run
+from tests.postgres.tables.sessions import begun, outcome, requests_of, run
 
 WORDS = "SELECT (ARRAY['a', 'B', 'é'])[n % 3 + 1] || n, 'Z' || -n, n FROM generate_series({}, {}) n"
 CHANGES = (
@@ -184,3 +184,52 @@ def test_a_large_copy_fills_the_order_entries(tiny_url, connect):
     run(one, "SET enable_sort = off")
     for column in "id", "name":
         assert run(one, f"SELECT id FROM t ORDER BY {column}") == [(id,) for id in ids]
+
+
+@pytest.mark.parametrize("collation", ["en_US", "unicode"])
+def test_the_longest_keys_still_fit(url, connect, collation):
+    one = connect(url)
+    run(
+        one,
+        f"""CREATE TABLE t (id text COLLATE "{collation}" PRIMARY KEY, a text, j jsonb, UNIQUE (a, j));
+        INSERT INTO t SELECT repeat('x', 8180) || n, repeat('y', 8100), to_jsonb(repeat('z', 9000) || n)
+        FROM generate_series(1, 3) n; REINDEX TABLE t; SET enable_sort = off; SET enable_seqscan = off""",
+    )
+    second = "repeat('x', 8180) || 2"
+    assert run(one, f"SELECT right(id, 1) FROM t WHERE id >= {second} ORDER BY id DESC") == [("3",), ("2",)]
+    assert run(one, "SELECT count(*) FROM t JOIN t AS u USING (a, j)") == [(3,)]
+    assert run(one, f"DELETE FROM t WHERE id = {second}") == 1
+    assert outcome(one, "INSERT INTO t VALUES (repeat('x', 9000))") == "54000"
+
+
+def test_a_cascade_by_a_unique_key_in_icu_is_batched(url, connect):
+    one = connect(url)
+    run(
+        one,
+        """CREATE TABLE p AS SELECT generate_series(1, 900) id; ALTER TABLE p ADD PRIMARY KEY (id);
+        CREATE TABLE c (p int REFERENCES p ON DELETE CASCADE, name text COLLATE "unicode", UNIQUE (p, name));
+        INSERT INTO c SELECT id, 'a' FROM p; ANALYZE""",
+    )
+    assert requests_of(one, "DELETE FROM p WHERE id <= 300") < 40
+    assert run(one, "SELECT count(*) FROM c") == [(600,)]
+
+
+@pytest.mark.parametrize("was", ["en_US"])
+def test_rows_stay_on_their_side_of_a_split_point(postgres_node, url, connect, was):
+    """A key that was in C has the bytes of one from an earlier release."""
+    one = connect(url)
+    run(
+        one,
+        f'CREATE EXTENSION ourodb; CREATE TABLE t (region text COLLATE "{was}", id int, PRIMARY KEY (region, id))',
+    )
+    run(one, "SELECT ourodb.split('t', 'eu'::text)")
+    for change in (
+        'ALTER TABLE t ALTER region TYPE text COLLATE "en_US"',
+        "ALTER TABLE t ALTER id TYPE bigint",
+        "BEGIN; TRUNCATE t; TRUNCATE t; COMMIT",
+    ):
+        run(one, change)
+        with open_store(postgres_node) as store:
+            [(_, descriptor)] = store.scan(key_of(one, "t_pkey"), key_of(one, "t_pkey") + b"\0")
+        assert descriptor[1] == {"C": 5, "en_US": 4}[was], change
+        assert "'eu'" in str(run(one, "TABLE ourodb.shards"))

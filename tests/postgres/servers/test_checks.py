@@ -13,7 +13,7 @@ from tests.postgres.differential.comparison import MISTYPED
 from tests.postgres.servers.sessions import ended, waiting
 from tests.postgres.tables.sessions import outcome, requests_of, run
 
-EXTENSIONS = "CREATE EXTENSION citext; CREATE EXTENSION btree_gist"
+EXTENSIONS = "CREATE EXTENSION citext; CREATE EXTENSION hstore; CREATE EXTENSION btree_gist"
 NAMES = "CREATE TABLE t (id int PRIMARY KEY, name citext UNIQUE {}, n int CHECK (n > 0))"
 RANGES = """CREATE TABLE t (id int PRIMARY KEY, room int, during int4range,
     EXCLUDE USING gist (room WITH =, during WITH &&) {})"""
@@ -184,7 +184,7 @@ def test_errors_name_the_rows_that_postgresql_names(request, plain_url, connect,
 
 
 RULES = {
-    "citext": ("v citext UNIQUE", "'k' || {}", "23505"),
+    "hashed": ("v hstore UNIQUE", "hstore('k', {}::text)", "23505"),
     "deferrable": ("v int UNIQUE DEFERRABLE", "{}", "23505"),
     "deferred": ("v int UNIQUE INITIALLY DEFERRED", "{}", "23505"),
     "ranges": ("v int4range, EXCLUDE USING gist (v WITH &&)", "int4range({0} * 9, {0} * 9 + 9)", "23P01"),
@@ -216,7 +216,7 @@ def test_a_batch_waits_for_another_server_and_sees_its_outcome(anywhere, rule):
         assert ended(waiter) == [wanted], change
 
 
-@pytest.mark.parametrize("rule", ["citext", "ranges"])
+@pytest.mark.parametrize("rule", ["hashed", "ranges"])
 def test_a_waiting_batch_holds_no_later_row(anywhere, rule):
     a, b = anywhere.a, anywhere.b
     run(a, table(rule))
@@ -229,12 +229,14 @@ def test_a_waiting_batch_holds_no_later_row(anywhere, rule):
 
 def test_an_upsert_waits_for_a_row_without_its_guard(anywhere):
     a, b = anywhere.a, anywhere.b
-    run(a, table("citext"))
-    run(a, insert("citext", [1]))
+    run(a, table("hashed"))
+    run(a, insert("hashed", [1]))
     run(a, "BEGIN; SELECT FROM t FOR UPDATE")
-    waiter = waiting(b, f"{insert('citext', [1])} ON CONFLICT (v) DO UPDATE SET v = 'changed' RETURNING v")
+    waiter = waiting(
+        b, f"{insert('hashed', [1])} ON CONFLICT (v) DO UPDATE SET v = 'k=>changed' RETURNING v -> 'k'"
+    )
     assert outcome(a, "DELETE FROM t; COMMIT") == -1
-    assert ended(waiter) == [[("k1",)]]
+    assert ended(waiter) == [[("1",)]]
 
 
 @pytest.mark.parametrize("rule", RULES)

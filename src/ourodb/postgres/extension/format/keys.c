@@ -4,7 +4,7 @@
  *   row, hidden key  table's space | 04 | id: u64 microseconds, and 6 random bytes of the backend
  *   long value       table's space | 00 | id
  *   entry            index's space | columns | row's key without its space   ->   row's key without its space
- *   order entry      index's space | 06 | columns | row's key without its space   ->   the same
+ *   order entry      index's space | 06 | columns | row's key without its space, unless they are its own   ->   that key
  *   mark of a lapse  index's space | 05   ->   05
  *
  * In a *spread* space, rows and entries have a *bucket* behind the space: 10 plus a hash of all that follows, in four
@@ -22,9 +22,11 @@
 
 #include "../base/gateway.h"
 #include "encoded_values.h"
+#include "weights.h"
 
 #include "catalog/pg_enum.h"
 #include "common/pg_prng.h"
+#include "common/sha2.h"
 #include "libpq/pqformat.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
@@ -134,7 +136,27 @@ Bytes key_with_null(Bytes key, const KeyColumn *column) {
 
 Bytes key_with_any_value(Bytes key) { return finished(continued(key, NOT_NULL)); }
 
-/* Half of the store's bound is for the values, and half for the row's key. */
+/* Half of the store's bound is for the values, and half for the row's key. But an index must still take the values that
+ * fitted while it had no weights and only hashes, so what these columns have gained doesn't count.
+ */
+static int bytes_max_of(const IndexLayout *layout) {
+    bool was_unweighed = layout->is_primary || layout->is_order || layout->info->ii_ExclusionOps;
+    int bytes = KEY_BYTES_MAX / 2 + layout->is_order;
+    for (const KeyColumn *column = layout->columns; column < layout->columns + layout->column_count; column++) {
+        if (column->encoding) bytes += column->cut_bytes + PG_SHA256_DIGEST_LENGTH;
+        else if (column->form == FORM_WEIGHED && was_unweighed) bytes += WEIGHT_BYTES_MAX + 1;
+    }
+    return Min(bytes, VALUES_BYTES_MAX);
+}
+
+static void check_length(const IndexLayout *layout, Bytes key, int bytes_max) {
+    if (key.length <= bytes_max) return;
+    ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
+            errmsg("a key of %d bytes for index \"%s\" is over OuroDB's limit of %d", key.length,
+                   get_rel_name(layout->index), bytes_max),
+            errhint("Use a hash index, or index a digest of the value."));
+}
+
 Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls) {
     Assert(layout->space.length == SPACE_BYTES);
     Bytes key = key_root(layout);
@@ -142,18 +164,15 @@ Bytes key_of_values(IndexLayout *layout, const Datum *values, const bool *nulls)
         KeyColumn *column = &layout->columns[i];
         key = nulls[i] ? key_with_null(key, column) : key_with_value(key, column, column->type, values[i]);
     }
-    if (key.length > KEY_BYTES_MAX / 2)
-        ereport(ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
-                errmsg("a key of %d bytes for index \"%s\" is over OuroDB's limit of %d", key.length,
-                       get_rel_name(layout->index), KEY_BYTES_MAX / 2),
-                errhint("Use a hash index, or index a digest of the value."));
+    if (key.length > KEY_BYTES_MAX / 2) check_length(layout, key, bytes_max_of(layout));
     return layout->is_spread && layout->is_strict && layout_constrains(layout, nulls) ? key_in_bucket(key) : key;
 }
 
 Bytes key_of_entry(const IndexLayout *layout, Bytes of_values, const bool *nulls, Bytes row_key) {
     Assert(of_values.length > SPACE_BYTES && row_key.length > SPACE_BYTES);
     if (layout->is_strict && layout_constrains(layout, nulls)) return of_values;
-    Bytes key = bytes_join(of_values, bytes_from(row_key, SPACE_BYTES));
+    Bytes key = layout->orders_rows ? of_values : bytes_join(of_values, bytes_from(row_key, SPACE_BYTES));
+    check_length(layout, key, KEY_BYTES_MAX);
     return layout->is_spread ? key_in_bucket(key) : key;
 }
 

@@ -6,6 +6,9 @@
 
 enum { BUCKET_COUNT = 16 };
 
+/* No key of values is longer. Half of the store's bound is for the values, and this adds room for their order. */
+enum { VALUES_BYTES_MAX = KEY_BYTES_MAX / 4 * 3 };
+
 /* Returns what precedes the first column: the index's space, and in a spread one the byte of a search key. */
 Bytes key_root(const IndexLayout *layout);
 /* Returns where an index's entries end, and so precedes its order entries. */

@@ -150,6 +150,8 @@ static IndexLayout *describe_order_entries(Relation index, const IndexLayout *of
     Size bytes = offsetof(IndexLayout, columns) + of_keys->column_count * sizeof(KeyColumn);
     IndexLayout *layout = memcpy(palloc(bytes), of_keys, bytes);
     layout->is_order = layout->has_entries = true;
+    layout->orders_rows = of_keys->holds_rows;
+    layout->is_spread = descriptor->is_spread;
     layout->holds_rows = layout->is_strict = layout->is_guarded = false;
     layout->is_invalid = !index->rd_index->indisvalid;
     layout->space = relation_space(index);

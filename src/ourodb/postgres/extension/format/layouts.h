@@ -45,8 +45,9 @@ typedef struct IndexLayout {
     bool may_drift;    /* Its expressions may come to give something else (index_drift.h). */
     bool is_btree;
     bool is_primary;
-    bool is_spread;            /* The keys of its space have buckets (keys.c). */
-    bool is_order;             /* It describes order entries. */
+    bool is_spread;   /* The keys of its space have buckets (keys.c). */
+    bool is_order;    /* It describes order entries. */
+    bool orders_rows; /* These are of a key that holds the rows. Their values are unique, and need no row's key. */
     struct IndexLayout *order; /* The layout of its order entries, or NULL. */
     bool has_other_weights;
     bool may_lapse;       /* It has weights of ICU (lapses.h). */

@@ -11,7 +11,7 @@
 #include "utils/guc.h"
 #include "utils/pg_locale.h"
 
-enum { WEIGHT_BYTES_MAX = 256, USUAL_SORT_KEY_FACTOR = 12 };
+enum { USUAL_SORT_KEY_FACTOR = 12 };
 
 /* The byte with which libc and ICU end each level of a sort key. */
 static const char LEVEL_END[] = "\1";

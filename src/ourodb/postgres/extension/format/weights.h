@@ -8,6 +8,8 @@
 
 #include "../base/bytes.h"
 
+enum { WEIGHT_BYTES_MAX = 256 };
+
 /* Defines ourodb.icu_order. */
 void weights_init(void);
 

@@ -214,7 +214,7 @@ static bool needs_rewrite(Oid oid, bool is_spread) {
         ereport(ERROR, errcode(ERRCODE_FEATURE_NOT_SUPPORTED),
                 errmsg("index \"%s\" cannot be spread", get_rel_name(oid)),
                 errdetail("Only btree indexes can, and none with a deferrable or an exclusion constraint. Nor can a "
-                          "unique one on a type such as jsonb or a range, or under a nondeterministic collation."));
+                          "unique one on a type such as hstore or tsvector, or under a nondeterministic collation."));
     relation_close(relation, NoLock);
     if (gateway_shards(SHARDS_SHOW, &target.space, 1).shard_count > 0)
         ereport(ERROR, errcode(ERRCODE_OBJECT_NOT_IN_PREREQUISITE_STATE),

@@ -86,7 +86,7 @@ static bool add_share(Division *division, Relation table, Relation index, List *
     if (!table_is_stored(table) || !index->rd_index->indisvalid || !index_is_searchable(index) ||
         !index_is_usable(index))
         return false;
-    IndexLayout *layout = layout_of_index(index);
+    IndexLayout *layout = search_layout_for_pins(layout_of_index(index), bms_add_range(NULL, 0, division->width - 1));
     for (int i = 0; i < division->width; i++) {
         KeyColumn *column = &layout->columns[i];
         if (layout->boxes || column->form == FORM_NOTHING || !search_can_pin(column, division->types[i])) return false;

@@ -117,7 +117,7 @@ static bool pin_column(Search *search, KeyColumn *column, ScanKey pin) {
     for (int i = 0; i < search->count; i++) {
         for (int j = 0; j < part_count; j++) {
             Bytes prefix = bytes_join(search->spans[i].first, parts[j]);
-            if (prefix.length <= KEY_BYTES_MAX / 2) spans[count++] = span_under(prefix);
+            if (prefix.length <= VALUES_BYTES_MAX) spans[count++] = span_under(prefix);
         }
     }
     for (int i = 1; i < count; i++) Assert(bytes_compare(spans[i - 1].end, spans[i].first) <= 0);
@@ -130,7 +130,7 @@ void edges_add(List **edges, Edge edge) { *edges = lappend(*edges, memcpy(palloc
 
 void span_narrow(Span *span, Edge edge) {
     /* No key has so long a part, so its beginning divides the keys in the same way. */
-    Span equal = span_under((Bytes){edge.key.data, Min(edge.key.length, KEY_BYTES_MAX / 2)});
+    Span equal = span_under((Bytes){edge.key.data, Min(edge.key.length, VALUES_BYTES_MAX)});
     Bytes bound = edge.keeps_later == edge.includes ? equal.first : equal.end;
     if (edge.keeps_later && bytes_compare(bound, span->first) > 0) span->first = bound;
     if (!edge.keeps_later && bytes_compare(bound, span->end) < 0) span->end = bound;
@@ -258,7 +258,7 @@ Search search_for_column(IndexLayout *layout, int position, ScanKey conditions, 
         values.count = parts_of(column, pin, &parts);
         values.spans = palloc_array(Span, values.count);
         for (int i = 0; i < values.count; i++)
-            values.spans[i] = span_under((Bytes){parts[i].data, Min(parts[i].length, KEY_BYTES_MAX / 2)});
+            values.spans[i] = span_under((Bytes){parts[i].data, Min(parts[i].length, VALUES_BYTES_MAX)});
         met = pin->sk_flags & SK_SEARCHNULL || column->form >= FORM_EXACT;
     } else {
         values = (Search){palloc_object(Span), .count = 1};
@@ -302,6 +302,14 @@ static bool asks_for_order(ScanKey conditions, int count) {
         if (conditions[i].sk_attno == 1 && conditions[i].sk_flags & SK_SEARCHNOTNULL) return true;
     }
     return false;
+}
+
+IndexLayout *search_layout_for_pins(IndexLayout *layout, const Bitmapset *pinned) {
+    if (!layout->order || !layout->has_entries || layout->order->has_other_weights) return layout;
+    for (int i = 0; i < layout->column_count; i++) {
+        if (layout->columns[i].is_beside && !bms_is_member(i, pinned)) return layout->order;
+    }
+    return layout;
 }
 
 IndexLayout *search_layout(IndexLayout *layout, ScanKey conditions, int count) {

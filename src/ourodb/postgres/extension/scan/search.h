@@ -50,6 +50,9 @@ void span_narrow(Span *span, Edge edge);
 
 Search search_under(Bytes prefix);
 
+/* The layout that a search takes if it has equalities just on the columns in `pinned`, by their positions. */
+IndexLayout *search_layout_for_pins(IndexLayout *layout, const Bitmapset *pinned);
+
 /* Chooses between an index's own keys and its order entries, as planner.c expects. */
 IndexLayout *search_layout(IndexLayout *layout, ScanKey conditions, int count);
 

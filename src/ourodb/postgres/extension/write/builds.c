@@ -362,12 +362,12 @@ static void warn_if_unordered(Relation index, const IndexInfo *info) {
         Oid collation = index->rd_indcollation[i];
         ereport(
             WARNING, errcode(ERRCODE_WARNING),
-            errmsg("index \"%s\" gives no order and no ranges for column \"%s\"", RelationGetRelationName(index),
-                   NameStr(TupleDescAttr(RelationGetDescr(index), i)->attname)),
+            errmsg("in OuroDB, index \"%s\" gives no order and no ranges for column \"%s\"",
+                   RelationGetRelationName(index), NameStr(TupleDescAttr(RelationGetDescr(index), i)->attname)),
             OidIsValid(collation) && !get_collation_isdeterministic(collation)
-                ? errdetail("OuroDB's keys can't follow the nondeterministic collation \"%s\".",
+                ? errdetail("Its keys can't follow the nondeterministic collation \"%s\".",
                             get_collation_name(collation))
-                : errdetail("OuroDB's keys can't follow this order of type %s.",
+                : errdetail("Its keys can't follow this order of type %s.",
                             format_type_be(index_column_type(index, i))),
             errhint(
                 "A query that sorts by this column, or bounds it, reads all rows that its other conditions leave."));

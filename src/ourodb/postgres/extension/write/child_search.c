@@ -191,13 +191,25 @@ static Search search_of_keys(const Reference *reference, const AttrNumber *colum
     return search_for(layout, conditions, count);
 }
 
+/* The keys that PostgreSQL's query will read. If order entries have lapsed, this search only misses some children, whose
+ * queries then find them.
+ */
+static IndexLayout *layout_of_query(const Reference *reference, const AttrNumber *columns, Relation index) {
+    IndexLayout *layout = layout_of_index(index);
+    Bitmapset *pinned = NULL;
+    for (int at = 0; at < layout->column_count; at++) {
+        if (position_in_key(reference, columns, layout, at) >= 0) pinned = bms_add_member(pinned, at);
+    }
+    return search_layout_for_pins(layout, pinned);
+}
+
 static bool may_go_on(const ChildSearch *search) {
     return search->rows_left > 0 && search->found.count < PAGE_ROWS_MAX;
 }
 
 static void search_table(ChildSearch *search, Relation table, const AttrNumber *columns, List *keys) {
     Relation index = open_best_index(&search->reference, columns, table);
-    IndexLayout *layout = index ? layout_of_index(index) : NULL;
+    IndexLayout *layout = index ? layout_of_query(&search->reference, columns, index) : NULL;
     Cursor *cursor = cursor_open(table);
     cursor->plan.expected_rows = PAGE_ROWS_MAX;
     Search spans =

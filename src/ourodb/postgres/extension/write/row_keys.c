@@ -98,11 +98,26 @@ RowKeys row_keys_before_build(Relation table, Relation index, bool is_concurrent
     return keys;
 }
 
-/* A table's new storage inherits the borders that a user has set, and these are bytes of the former keys. */
-static bool has_shards(Relation table) {
+/* Whether a border is a text without weights. Only the string's end then has a zero (scalars.c). */
+static bool is_plain_text(Bytes border, bool is_descending) {
+    int start = SPACE_BYTES + 1;
+    const char *zero =
+        border.length > start ? memchr(border.data + start, is_descending ? 0xff : 0, border.length - start) : NULL;
+    return zero && zero + 2 == border.data + border.length;
+}
+
+/* A table's new storage inherits the borders that a user has set, which are bytes of the former keys' first column. Rows
+ * with weights would lie on any side of a border without, and so leave their place.
+ */
+static bool has_borders_without_weights(Relation table, Relation index) {
+    if (table->rd_createSubid != InvalidSubTransactionId) return false;
     Bytes space = relation_space(table);
     if (space_is_private(buffer_space(space))) buffer_place(buffer_space(space), NO_BYTES);
-    return gateway_shards(SHARDS_SHOW, &space, 1).shard_count > 0;
+    Reply ranges = gateway_shards(SHARDS_SHOW, &space, 1);
+    for (int at = 0; ranges.shard_count > 0 && at < ranges.count; at += SHARD_CELLS) {
+        if (is_plain_text(ranges.cells[at], index->rd_indoption[0] & INDOPTION_DESC)) return true;
+    }
+    return false;
 }
 
 static bool has_same_row_keys(Relation index, const SpaceDescriptor *former, const SpaceDescriptor *newest) {
@@ -125,13 +140,17 @@ bool row_keys_describe(Relation table, Relation index, bool is_concurrent, const
         if (stays && is_exact(index, &descriptor) && raise_to_format_3()) descriptor.format = FORMAT_SECONDARY;
     } else if (!has_other_weights(index, former)) {
         bool is_same = has_same_row_keys(index, former, &descriptor);
-        if (is_same || stays || has_shards(table)) {
+        if (is_same || stays) {
             for (int i = 0; i < index->rd_index->indnkeyatts; i++)
                 descriptor.columns[i] = kept_form(former->columns[i], descriptor.columns[i]);
             descriptor.format = is_concurrent ? FORMAT_ROWS : FORMAT_PLAIN;
             needs_move = !is_reindexed();
         }
     }
+    bool weighs_rows = needs_move && index->rd_index->indisprimary && descriptor.format == FORMAT_PLAIN &&
+                       is_exact(index, &descriptor) && descriptor.columns->form == FORM_WEIGHED &&
+                       !descriptor.columns->encoding;
+    if (weighs_rows && has_borders_without_weights(table, index)) descriptor.columns->form = FORM_BESIDE;
     descriptor_give_to_copy(index, &descriptor);
     return needs_move;
 }
