@@ -132,6 +132,9 @@ def test_pieces_by_the_numbers_in_a_ctid_are_refused(url, connect):
         "(ctid, k) >= (format('(%s,0)', 9)::tid, 1)",
     ):
         assert outcome(one, f"SELECT k FROM t WHERE {condition}") == "0A000", condition
+    [(ctid,)] = run(one, "BEGIN; SELECT ctid FROM t WHERE k = 7")
+    for whole in ("ctid::text", "ctid::varchar(30)", "ctid::text::tid"):
+        assert run(one, f"SELECT k FROM t WHERE {whole} = '{ctid}'") == [(7,)], whole
 
 
 def test_a_copy_goes_on_beyond_the_ctids_that_a_transaction_keeps(tiny_url, connect):

@@ -93,14 +93,17 @@ static void check_bound_in_row(Node *column, Node *bound) {
     refuse("a range of ctid in a comparison of rows", PIECES_HINT);
 }
 
-/* Whether an expression takes a ctid apart or hashes it, as `(ctid::text::point)[0]` and `hashtext(ctid::text)` do. */
+/* Whether an expression takes a ctid apart or hashes it, as `(ctid::text::point)[0]` and `hashtext(ctid::text)` do. A
+ * cast to varchar or back to tid leaves it whole.
+ */
 static bool computes_from_ctid(Node *node) {
-    if (IsA(node, CoerceViaIO)) return is_text_of_ctid((Node *)((CoerceViaIO *)node)->arg);
+    if (IsA(node, CoerceViaIO))
+        return ((CoerceViaIO *)node)->resulttype != TIDOID && is_text_of_ctid((Node *)((CoerceViaIO *)node)->arg);
     if (!IsA(node, FuncExpr) || !((FuncExpr *)node)->args) return false;
     FuncExpr *call = (FuncExpr *)node;
-    bool is_hash = call->funcid == F_HASHTID || call->funcid == F_HASHTIDEXTENDED;
-    return is_hash ? is_ctid(linitial(call->args))
-                   : call->funcid < FirstGenbkiObjectId && is_text_of_ctid(linitial(call->args));
+    if (call->funcid == F_HASHTID || call->funcid == F_HASHTIDEXTENDED) return is_ctid(linitial(call->args));
+    bool is_cast = call->funcformat == COERCE_EXPLICIT_CAST || call->funcformat == COERCE_IMPLICIT_CAST;
+    return !is_cast && call->funcid < FirstGenbkiObjectId && is_text_of_ctid(linitial(call->args));
 }
 
 /* A row has another ctid in each transaction. So a client would miss rows if it divided a table by the numbers in its

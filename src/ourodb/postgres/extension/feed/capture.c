@@ -79,7 +79,9 @@ static void require_room(const StringInfoData *item, const PublishedTable *publi
         ERROR, errcode(ERRCODE_PROGRAM_LIMIT_EXCEEDED),
         errmsg("a change of \"%s\" is too large for logical replication", get_rel_name(published->oid)),
         errdetail("Its rows have over %d MiB as text, in which a bytea takes twice its size.", ITEM_BYTES_MAX >> 20),
-        errhint("Leave the table or the column out of the publications, or drop the replication slots."));
+        slots_want_all_tables()
+            ? errhint("Drop the slots of wal2json and test_decoding, which get all tables.")
+            : errhint("Leave the table or the column out of the publications, or drop the replication slots."));
 }
 
 static void add_text(StringInfo item, PublishedTable *published, int position, Datum value) {

@@ -222,9 +222,9 @@ static void steer_autovacuum(Scope one, const ClusterState *cluster) {
 static void take_turn(Extent extent) {
     if (!ShutdownRequestPending) read_row_counts();
     save_counters(extent);
-    stats_shares_save(extent == SAVE_ALL);
     ClusterState cluster = gateway_cluster();
     foreach_ptr(Scope, one, local_counters_list((Scope){0})) steer_autovacuum(*one, &cluster);
+    stats_shares_save(extent == SAVE_ALL);
 }
 
 /* Takes one turn of the worker, and logs an error instead of exiting. No count is lost or doubled by that: a refused

@@ -4,6 +4,7 @@
 
 #include <math.h>
 
+#include "../base/servers.h"
 #include "../transaction/server_methods.h"
 #include "funcapi.h"
 #include "local_statements.h"
@@ -32,6 +33,9 @@ enum { AT_USER = -STATEMENT_KEY_COLUMNS, AT_DATABASE, AT_TOP_LEVEL, AT_QUERY, AT
 
 /* pg_stat_statements.max, for a server that hasn't loaded the library. */
 enum { USUAL_STATEMENTS_MAX = 5000 };
+
+/* That setting may be far higher than what fits a status reply or a commit. Beyond these, the least called are left out. */
+enum { SENT_STATEMENTS_MAX = 100 * 1000, STORED_STATEMENTS_MAX = 10 * 1000 };
 
 /* clang-format off */
 static const char *const COLUMNS[] = {
@@ -97,10 +101,20 @@ static bool has_rows(bool is_for_store) {
            !(is_for_store && strcmp(GetConfigOption("pg_stat_statements.save", false, false), "off") == 0);
 }
 
+static int compare_calls(const ListCell *one, const ListCell *other) {
+    double left = ((StatsRow *)lfirst(one))->values[AT_CALLS], right = ((StatsRow *)lfirst(other))->values[AT_CALLS];
+    return (left < right) - (left > right);
+}
+
+static List *most_called(List *rows, int count) {
+    if (list_length(rows) > count) list_sort(rows, compare_calls);
+    return list_truncate(rows, count);
+}
+
 static List *collect(bool has_texts, bool is_for_store) {
     List *rows = NIL;
     if (has_rows(is_for_store)) local_statements_read(has_texts, add_row, &rows);
-    return rows;
+    return most_called(rows, is_for_store ? STORED_STATEMENTS_MAX : all_serve ? SENT_STATEMENTS_MAX : PG_INT32_MAX);
 }
 
 static Combination combination(int position) {
@@ -108,16 +122,10 @@ static Combination combination(int position) {
     return place_in_phase(position) == AT_MIN || position >= AT_SINCE ? COMBINE_LEAST : COMBINE_SUM;
 }
 
-static int compare_calls(const ListCell *one, const ListCell *other) {
-    double left = ((StatsRow *)lfirst(one))->values[AT_CALLS], right = ((StatsRow *)lfirst(other))->values[AT_CALLS];
-    return (left < right) - (left > right);
-}
-
-static List *most_called(List *rows) {
+static List *prune(List *rows) {
     const char *setting = local_statements_exist() ? GetConfigOption("pg_stat_statements.max", false, false) : NULL;
     int count = setting ? atoi(setting) : USUAL_STATEMENTS_MAX;
-    list_sort(rows, compare_calls);
-    return list_truncate(rows, count);
+    return most_called(rows, Min(count, STORED_STATEMENTS_MAX));
 }
 
 static List *collect_info(bool has_texts, bool is_for_store) {
@@ -258,7 +266,7 @@ PGFunction statement_counters_replacement(const char *symbol) {
 }
 
 void statement_counters_init(void) {
-    share_methods[SHARE_STATEMENTS] = (ShareMethods){collect, combination, most_called};
+    share_methods[SHARE_STATEMENTS] = (ShareMethods){collect, combination, prune};
     share_methods[SHARE_STATEMENTS_INFO] = (ShareMethods){collect_info, combination_of_info, NULL};
     status_handlers[STATUS_RESET_STATEMENTS] = serve_reset;
 }

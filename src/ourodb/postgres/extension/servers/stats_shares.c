@@ -214,8 +214,10 @@ void stats_shares_save(bool is_for_stop) {
     TimestampTz now = GetCurrentTimestamp();
     bool is_due = now < saved_at || TimestampDifferenceExceeds(saved_at, now, SHARES_SAVE_MS);
     if (!(is_due || is_for_stop) || !cluster_has_shares()) return;
-    store_shares(saved_at != 0 || is_for_stop, !is_for_stop);
+    bool saves_own = saved_at != 0 || is_for_stop;
+    /* A save that fails waits for the next period too, since it holds the lock of all counters. */
     if (!is_for_stop) saved_at = now;
+    store_shares(saves_own, !is_for_stop);
 }
 
 void stats_shares_init(void) { status_handlers[STATUS_SHARE] = report_share; }
