@@ -69,6 +69,7 @@ SET enable_nestloop = off;
 SELECT count(*) FROM pg_largeobject a JOIN pg_largeobject b USING (loid);
 RESET ALL;
 SET enable_seqscan = off;
+SELECT count(*), EXISTS (SELECT FROM pg_largeobject) FROM pg_largeobject_metadata;
 BEGIN;
 DECLARE c SCROLL CURSOR FOR SELECT loid, pageno FROM pg_largeobject WHERE loid IN (2, 139, 140) ORDER BY 1, 2;
 FETCH 3 c;

@@ -185,3 +185,25 @@ def test_a_dump_and_vacuumlo_treat_objects_as_in_postgresql(
         run(postgres_programs / "vacuumlo", each)
     assert dump(postgres_programs / "pg_dump", url) == dump(postgres_programs / "pg_dump", plain_url)
     assert value(connect(url), "SELECT count(*) FROM pg_largeobject_metadata") == 30
+
+
+def test_drop_owned_leaves_a_database_without_objects_untouched(postgres_node, url, connect):
+    """Or CREATE DATABASE could no longer give a copy of template1 another locale."""
+    session = connect(url)
+    rows(session, "CREATE ROLE passing; DROP OWNED BY passing; DROP ROLE passing")
+    catalog = prefix_of(session)[:-1]
+    with open_store(postgres_node) as store:
+        assert not list(store.scan(catalog, catalog + b"\xff"))
+
+
+def test_a_read_of_the_past_needs_the_present_right(url, connect):
+    session = connect(url)
+    rows(session, "SELECT lo_from_bytea(n, 'old') FROM generate_series(1, 2) n")
+    rows(session, "GRANT SELECT ON LARGE OBJECT 1, 2 TO PUBLIC")
+    rows(session, "SELECT pg_sleep(0.05)")
+    then = value(session, "SELECT now()::text")
+    rows(session, "SELECT pg_sleep(0.05), lo_put(1, 0, 'new'); REVOKE ALL ON LARGE OBJECT 2 FROM PUBLIC")
+    rows(session, f"SET ourodb.as_of = '{then}'; SET ROLE pg_monitor")
+    assert bytes(value(session, "SELECT lo_get(1)")) == b"old"
+    with pytest.raises(psycopg2.errors.InsufficientPrivilege):
+        rows(session, "SELECT lo_get(2)")

@@ -53,3 +53,20 @@ def test_a_pass_writes_what_differs_in_batches_and_pieces(url, plain_url, monkey
             "SELECT lo_put(4294967295, 12000, 'x'), lo_unlink(50); COMMENT ON LARGE OBJECT 23 IS NULL",
         )
         assert count_commits_of_pass() == 1
+
+
+def test_a_pass_outlasts_the_deletion_of_an_object_that_it_has_listed(url, plain_url, monkeypatch):
+    monkeypatch.setattr(limits, "MOVE_IN_OBJECT_PIECE_BYTES", 5000)
+    sql(plain_url, "SELECT lo_from_bytea(n, repeat('x', 9000)::bytea) FROM generate_series(1, 2) n")
+
+    def commit():
+        sql(plain_url, "SELECT lo_unlink(oid) FROM pg_largeobject_metadata WHERE oid = 2")
+        return transaction(target)
+
+    with (
+        closing(Session(addresses.parse(plain_url))) as source,
+        closing(Session(addresses.parse(url))) as target,
+    ):
+        for _ in range(2):
+            large_objects.copy(source, target, commit, {})
+    assert sql(url, ALL) == sql(plain_url, ALL)

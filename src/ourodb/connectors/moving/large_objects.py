@@ -51,11 +51,15 @@ def _listed(session: Session) -> Iterator[LargeObject]:
 
 
 def _with_further_pieces(session: Session, found: LargeObject) -> LargeObject:
+    """The application may delete the object meanwhile, and the next pass then notices that."""
     size = found.size
-    while size == limits.MOVE_IN_OBJECT_PIECE_BYTES:
-        [(size, checksum)] = session.rows(
-            f"SELECT length(piece), md5('{found.checksum}' || md5(piece)) FROM {_piece(found.oid, found.size)} AS piece"
+    while size == limits.MOVE_IN_OBJECT_PIECE_BYTES and (
+        further := session.rows(
+            f"""SELECT length(piece), md5('{found.checksum}' || md5(piece))
+            FROM pg_largeobject_metadata, {_piece("oid", found.size)} AS piece WHERE oid = '{found.oid}'"""
         )
+    ):
+        [(size, checksum)] = further
         found = found._replace(size=found.size + size, checksum=checksum)
     return found
 

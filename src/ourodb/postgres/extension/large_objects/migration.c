@@ -138,6 +138,11 @@ static void choose_place_of_write(void) {
     has_signature_now();
 }
 
+bool objects_may_exist(void) {
+    bool has_signature = !has_marker && has_signature_now();
+    return has_signature || has_marker;
+}
+
 bool objects_begin_write(void) {
     transaction_begin_moment();
     if (!has_marker && !writes_catalog()) choose_place_of_write();

@@ -12,6 +12,9 @@ void migration_init(void);
 /* Whether a snapshot finds the objects in the store. */
 bool objects_are_stored_for(Snapshot snapshot);
 
+/* Whether the database has ever had a large object. */
+bool objects_may_exist(void);
+
 /* Call this before any change of an object. True: the change goes to the store. False: it goes to the catalog, and no
  * migration begins until the transaction has ended.
  */

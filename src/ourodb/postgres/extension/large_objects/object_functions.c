@@ -15,6 +15,7 @@
 #include "../base/internals.h"
 #include "../format/rows.h"
 #include "../transaction/as_of.h"
+#include "../transaction/transaction.h"
 #include "in_catalog.h"
 #include "migration.h"
 #include "object_rows.h"
@@ -67,6 +68,16 @@ static void end_write(void) {
 
 static Bytes bytes_in(bytea *data) { return (Bytes){VARDATA_ANY(data), VARSIZE_ANY_EXHDR(data)}; }
 
+/* Under ourodb.as_of, PostgreSQL checks the rights of that time. A user must not regain one that was revoked since. */
+static void require_present_right(Oid oid) {
+    if (!is_as_of || !as_of_moment() || superuser() || lo_compat_privileges) return;
+    LargeObject object = object_decode(oid, transaction_get_one(view_newest(), object_key(oid)));
+    if (!OidIsValid(object.owner)) return;
+    Acl *acl = object.acl ? object.acl : acldefault(OBJECT_LARGEOBJECT, object.owner);
+    if (!aclmask(acl, GetUserId(), object.owner, ACL_SELECT, ACLMASK_ANY))
+        ereport(ERROR, errcode(ERRCODE_INSUFFICIENT_PRIVILEGE), errmsg("permission denied for large object %u", oid));
+}
+
 static Datum look_up(PG_FUNCTION_ARGS) {
     catch_up();
     PGFunction original = internals_original(fcinfo->flinfo->fn_oid);
@@ -74,7 +85,13 @@ static Datum look_up(PG_FUNCTION_ARGS) {
     return original(fcinfo);
 }
 
+static Datum read_object(PG_FUNCTION_ARGS) {
+    require_present_right(PG_GETARG_OID(0));
+    return look_up(fcinfo);
+}
+
 static Datum open_object(PG_FUNCTION_ARGS) {
+    require_present_right(PG_GETARG_OID(0));
     catch_up();
     int number = DatumGetInt32(be_lo_open(fcinfo));
     if (number >= descriptor_count) {
@@ -258,9 +275,9 @@ static const struct {
     {F_LO_IMPORT_TEXT, import_any},
     {F_LO_IMPORT_TEXT_OID, import_numbered},
     {F_LO_UNLINK, object_unlink_function},
-    {F_LO_GET_OID, look_up},
-    {F_LO_GET_OID_INT8_INT4, look_up},
-    {F_LO_EXPORT, look_up},
+    {F_LO_GET_OID, read_object},
+    {F_LO_GET_OID_INT8_INT4, read_object},
+    {F_LO_EXPORT, read_object},
     {F_HAS_LARGEOBJECT_PRIVILEGE_OID_TEXT, look_up},
     {F_HAS_LARGEOBJECT_PRIVILEGE_OID_OID_TEXT, look_up},
     {F_HAS_LARGEOBJECT_PRIVILEGE_NAME_OID_TEXT, look_up},

@@ -231,8 +231,9 @@ static bool may_write_objects(Node *statement) {
     case T_AlterOwnerStmt: return ((AlterOwnerStmt *)statement)->objectType == OBJECT_LARGEOBJECT;
     case T_CommentStmt: return ((CommentStmt *)statement)->objtype == OBJECT_LARGEOBJECT;
     case T_SecLabelStmt: return ((SecLabelStmt *)statement)->objtype == OBJECT_LARGEOBJECT;
+    /* Scripts run these in every database. A marker would make template1 count as changed (templates.c). */
     case T_DropOwnedStmt:
-    case T_ReassignOwnedStmt: return true;
+    case T_ReassignOwnedStmt: return objects_may_exist();
     default: return false;
     }
 }

@@ -231,6 +231,9 @@ static void start_search(Reader *reader, IndexScanDesc scan) {
     foreach_oid(oid, listed)
         add_span(reader, catalog, (Bounds){Max(oid, objects.least), Min(oid, objects.greatest)}, pages);
     if (!has_list) add_span(reader, catalog, objects, pages);
+    /* A query that needs no column may get an index-only scan, which demands an entry and never reads it. */
+    if (scan->xs_want_itup)
+        scan->xs_itup = index_form_tuple(RelationGetDescr(scan->indexRelation), (Datum[]){0, 0}, (bool[]){true, true});
     if (has_page_key && !has_list && objects.least != objects.greatest) reader->is_exact = false;
     MemoryContextSwitchTo(caller);
 }
@@ -330,6 +333,7 @@ static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptI
     if (!is_large_object_catalog(oid) || !IsUnderPostmaster) return;
     relation->tuples = Max(gateway_size(CONNECTION_SIDE, space_of(MyDatabaseId, oid), 1) / ROW_BYTES, PLANNED_ROWS_MIN);
     relation->pages = Min(relation->tuples * ROW_BYTES / BLCKSZ, PG_INT32_MAX);
+    relation->allvisfrac = 0;
     relation->rel_parallel_workers = 0;
     foreach_node(IndexOptInfo, index, relation->indexlist) {
         index->amhasgetbitmap = index->amcanmarkpos = false;
