@@ -214,7 +214,7 @@ def test_a_cascade_by_a_unique_key_in_icu_is_batched(url, connect):
     assert run(one, "SELECT count(*) FROM c") == [(600,)]
 
 
-@pytest.mark.parametrize("was", ["en_US"])
+@pytest.mark.parametrize("was", ["C", "en_US"])
 def test_rows_stay_on_their_side_of_a_split_point(postgres_node, url, connect, was):
     """A key that was in C has the bytes of one from an earlier release."""
     one = connect(url)

@@ -12,8 +12,8 @@
 
 #include "../base/relations.h"
 #include "../base/release.h"
+#include "../format/catalog_keys.h"
 #include "../format/weights.h"
-#include "../transaction/buffer.h"
 #include "../transaction/descriptors.h"
 #include "../transaction/statement.h"
 #include "../transaction/transaction.h"
@@ -21,6 +21,7 @@
 #include "access/genam.h"
 #include "catalog/index.h"
 #include "catalog/storage.h"
+#include "miscadmin.h"
 
 static Oid copied_key;
 
@@ -110,9 +111,10 @@ static bool is_plain_text(Bytes border, bool is_descending) {
  * with weights would lie on any side of a border without, and so leave their place.
  */
 static bool has_borders_without_weights(Relation table, Relation index) {
-    if (table->rd_createSubid != InvalidSubTransactionId) return false;
-    Bytes space = relation_space(table);
-    if (space_is_private(buffer_space(space))) buffer_place(buffer_space(space), NO_BYTES);
+    /* New storage gets its ranges only later, so ask for those of the committed one. */
+    HeapTuple row = catalog_stored_row(MyDatabaseId, RelationRelationId, RelationGetRelid(table), MOMENT_NEWEST);
+    if (!row) return false;
+    Bytes space = space_of(MyDatabaseId, ((Form_pg_class)GETSTRUCT(row))->relfilenode);
     Reply ranges = gateway_shards(SHARDS_SHOW, &space, 1);
     for (int at = 0; ranges.shard_count > 0 && at < ranges.count; at += SHARD_CELLS) {
         if (is_plain_text(ranges.cells[at], index->rd_indoption[0] & INDOPTION_DESC)) return true;
