@@ -194,7 +194,7 @@ static void predict_merge(ModifyTableState *node, ResultRelInfo *target, TupleTa
 static RowLock predict_change(ModifyTableState *node, TupleTableSlot *input, ProjectionInfo ***projections) {
     ResultRelInfo *target = target_of(node, input);
     RowLock lock = strongest_lock(node, target, input);
-    if (!row_lock_is_missing(&lock)) return lock;
+    if (!target || !row_lock_is_missing(&lock)) return lock;
     if (node->operation == CMD_MERGE) predict_merge(node, target, input, &lock);
     if (node->operation == CMD_UPDATE && lock.mode == LockTupleExclusive)
         predict_update(node, target, input, projections, &lock);

@@ -242,7 +242,7 @@ static void look_at_table(Look *look, ScanState *node) {
 static Coming look_at(Origin origin, int count_max) {
     int width = list_length(origin.columns);
     ScanState *source = origin.buffer ? NULL : (ScanState *)origin.node;
-    Look look = {{source, 0, palloc_array(NullableDatum *, width), origin.join, true},
+    Look look = {{source, 0, palloc_array(NullableDatum *, width), origin.join, .is_in_order = true},
                  palloc_array(AttrNumber, width),
                  width,
                  count_max};

@@ -74,4 +74,4 @@ static bool has_losing_gather(PlanState *node, const Reader *above) {
     return planstate_tree_walker(node, has_losing_gather, &reader);
 }
 
-bool parallel_costs_favour_leader(PlanState *root) { return has_losing_gather(root, &(Reader){root}); }
+bool parallel_costs_favour_leader(PlanState *root) { return has_losing_gather(root, &(Reader){.root = root}); }

@@ -605,7 +605,7 @@ static const BatchKey *find_in_batch(const Statement *statement, Bytes key) {
 static bool list_keys_for(Upsert *upsert, Relation table, PlanState *root, int count_max) {
     if (list_keys(upsert, root, count_max)) return true;
     if (!upsert->has_unlike_partition || upsert->updates || table == upsert->table) return false;
-    *upsert = (Upsert){upsert->node, table};
+    *upsert = (Upsert){upsert->node, .table = table};
     count_max = count_rows_of_partition(upsert, root, count_max);
     return count_max >= LOCK_AHEAD_ROWS_MIN && list_keys(upsert, root, count_max);
 }

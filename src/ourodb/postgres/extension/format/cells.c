@@ -82,7 +82,7 @@ typedef struct {
 
 static Place place_of_extent(const BoxColumn *column, Datum value) {
     Extent extent;
-    if (!extent_of_value(column, column->type, value, &extent)) return (Place){LEVEL_EMPTY};
+    if (!extent_of_value(column, column->type, value, &extent)) return (Place){.level = LEVEL_EMPTY};
     return (Place){level_of_side(extent.last - extent.first), extent_corner(column, extent),
                    extent_encode(column, extent)};
 }
@@ -102,7 +102,7 @@ static Place place_of_box(BoxColumn *column, Datum value) {
 Pair cells_entry(IndexLayout *layout, const Datum *values, const bool *nulls, Bytes row_key) {
     BoxColumn *column = layout->boxes;
     Datum value = values[column->position];
-    Place place = {LEVEL_NULL};
+    Place place = {.level = LEVEL_NULL};
     if (!nulls[column->position])
         place = class_has_extents(column->class) ? place_of_extent(column, value) : place_of_box(column, value);
     if (place.level >= LEVEL_OUTSIDE)

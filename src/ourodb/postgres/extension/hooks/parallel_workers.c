@@ -101,7 +101,8 @@ static void publish(Leader *leader, QueryDesc *query) {
     Moment *moment = view_of(query->estate->es_snapshot).moment;
     moment_resolve(moment);
     if (moment_is_past(*moment)) as_of_disable_exclusion();
-    *leader = (Leader){*moment, moment_is_past(*moment), scan_plan_calls_users_functions(query->plannedstmt)};
+    *leader = (Leader){*moment, moment_is_past(*moment),
+                       .calls_users_functions = scan_plan_calls_users_functions(query->plannedstmt)};
 }
 
 static void add_counts(Leader *leader) {

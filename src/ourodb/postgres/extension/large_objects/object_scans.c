@@ -160,11 +160,13 @@ IndexScanDesc object_search_begin(IndexScanDesc scan) {
 }
 
 void object_search_reset(IndexScanDesc scan) {
-    if (reader_of_search(scan)) reset(reader_of_search(scan));
+    Reader *reader = reader_of_search(scan);
+    if (reader) reset(reader);
 }
 
 bool object_search_is_stored(IndexScanDesc scan) {
-    return reader_of_search(scan) && reads_store(reader_of_search(scan), scan->xs_snapshot);
+    Reader *reader = reader_of_search(scan);
+    return reader && reads_store(reader, scan->xs_snapshot);
 }
 
 /* The numbers that a column's conditions allow. */
@@ -239,7 +241,7 @@ static void start_search(Reader *reader, IndexScanDesc scan) {
 }
 
 bool object_search_step(IndexScanDesc scan, ScanDirection direction) {
-    Reader *reader = reader_of_search(scan);
+    Reader *reader = &((ObjectSearch *)scan)->reader;
     if (!reader->memory) start_search(reader, scan);
     if (!step(reader, direction)) return false;
     scan->xs_heaptid = object_ctid_of(RelationGetRelid(scan->heapRelation), reader->current->key);
@@ -254,7 +256,7 @@ static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot s
         return heap.index_fetch_tuple(fetch, ctid, snapshot, slot, has_more, is_dead);
     Assert(finder->xs_heapfetch == fetch);
     *has_more = false;
-    object_tuple_show(fetch->rel, *reader_of_search(finder)->current, slot);
+    object_tuple_show(fetch->rel, *((ObjectSearch *)finder)->reader.current, slot);
     /* Only the executor counts its searches. */
     if (!finder->instrument) hide_place(slot);
     return true;
@@ -273,19 +275,22 @@ static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count
         reads_store(&(Reader){0}, snapshot))
         refuse("TABLESAMPLE and ranges of ctid on the catalogs of large objects", "Choose the rows by their OIDs.");
     TableScanDesc scan = heap.scan_begin(table, snapshot, key_count, keys, parallel, flags);
-    if (reader_of_scan(scan)) *reader_of_scan(scan) = palloc0_object(Reader);
+    Reader **reader = reader_of_scan(scan);
+    if (reader) *reader = palloc0_object(Reader);
     return scan;
 }
 
 static void rescan(TableScanDesc scan, ScanKey keys, bool sets_options, bool has_strategy, bool syncs, bool by_page) {
-    if (reader_of_scan(scan)) reset(*reader_of_scan(scan));
+    Reader **reader = reader_of_scan(scan);
+    if (reader) reset(*reader);
     heap.scan_rescan(scan, keys, sets_options, has_strategy, syncs, by_page);
 }
 
 static void end_scan(TableScanDesc scan) {
-    if (reader_of_scan(scan)) {
-        reset(*reader_of_scan(scan));
-        pfree(*reader_of_scan(scan));
+    Reader **reader = reader_of_scan(scan);
+    if (reader) {
+        reset(*reader);
+        pfree(*reader);
     }
     heap.scan_end(scan);
 }

@@ -231,7 +231,7 @@ static void read_runs(CellSearch *search, Rows *kept) {
     Rows *pages = read_pages(search, spans, count, page_rows);
     if (search->query->is_pinned && cache_counts.misses != misses) prefetch_runs(search);
     for (int i = 0; i < count; i++) {
-        CellRun run = {{runs[i].rest.group, spans[i]}, runs[i].depth, page_rows};
+        CellRun run = {{runs[i].rest.group, spans[i]}, runs[i].depth, .page_rows = page_rows};
         bool is_wasteful = 4 * keep_admitted(search->query, pages[i], kept) < pages[i].count;
         if (is_wasteful && !span_is_empty(spans[i])) leave_waste(search, run, pages[i].rows[pages[i].count - 1]);
         else push_run(search, run.rest, spans[i], run.depth, Min(PAGE_GROWTH * page_rows, PAGE_ROWS_MAX));
@@ -263,7 +263,7 @@ static int read_entries(EntrySource *source, int wanted, Pair **entries, Row **r
 
 EntrySource *cell_search_begin(const CellQuery *query, ReadView view) {
     CellSearch *search = palloc_object(CellSearch);
-    *search = (CellSearch){{.read = read_entries}, query, view, CurrentMemoryContext};
+    *search = (CellSearch){{.read = read_entries}, query, view, .memory = CurrentMemoryContext};
     push_scan(search, query->span, GROUP_HEAD_ROWS);
     return &search->source;
 }

@@ -75,7 +75,7 @@ void shared_scan_init(SharedScan *shared) {
 ScanShare *shared_scan_join(SharedScan *shared, Search *search, bool is_ordered) {
     if (search->count == 1 && !search->is_of_points && !search->sorting) {
         ScanShare *share = palloc_object(ScanShare);
-        *share = (ScanShare){shared, *search, is_ordered};
+        *share = (ScanShare){shared, *search, .is_ordered = is_ordered};
         return share;
     }
     SpinLockAcquire(&shared->lock);

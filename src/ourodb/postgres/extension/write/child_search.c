@@ -236,7 +236,7 @@ static void search_partitions(ChildSearch *search, Relation table, const AttrNum
     if (table->rd_rel->relkind != RELKIND_PARTITIONED_TABLE) return;
     const Reference *reference = &search->reference;
     PartitionDesc partitions = RelationGetPartitionDesc(table, true);
-    Division division = {reference->count, reference->parent_types};
+    Division division = {reference->count, .types = reference->parent_types};
     List **lists = division_sort(&division, table, partitions, columns, keys);
     for (int i = 0; i < partitions->nparts && may_go_on(search); i++) {
         Oid oid = partitions->oids[i];

@@ -52,20 +52,21 @@ static Bytes key_of_guard(IndexLayout *layout, const Datum *values, const bool *
 /* Each level costs every writer a lock, so the trees of dates and times span only some thousand years. */
 static TreeShape tree_shape_of(const BoxColumn *column) {
     switch (column->bound_type) {
-    case DATEOID: return (TreeShape){1, 21};
+    case DATEOID: return (TreeShape){1, .bits = 21};
     case INT2OID:
-    case INT4OID: return (TreeShape){1, 32};
+    case INT4OID: return (TreeShape){1, .bits = 32};
     /* Cells begin at quarter hours, so that one meeting's end and the next one's start share none. */
     case TIMEOID:
     case TIMESTAMPOID:
-    case TIMESTAMPTZOID: return (TreeShape){15 * USECS_PER_MINUTE / (FANOUT * FANOUT), 33};
+    case TIMESTAMPTZOID: return (TreeShape){15 * USECS_PER_MINUTE / (FANOUT * FANOUT), .bits = 33};
     /* In the extents of fractional bounds, these widths are 1/64. A start such as -1e30 stands for none. */
     case FLOAT4OID:
     case FLOAT8OID:
     case NUMERICOID:
-        return column->bits == 64 ? (TreeShape){1024, 54} : (TreeShape){FRACTION_UNIT / 64, 57, .negative_bits = 53};
+        return column->bits == 64 ? (TreeShape){1024, .bits = 54}
+                                  : (TreeShape){FRACTION_UNIT / 64, 57, .negative_bits = 53};
     /* A leaf is an integer, an IPv4 address, an IPv6 network of 64 bits, or eight bytes of a string. */
-    default: return (TreeShape){(int128)1 << (column->bits - 64), 64};
+    default: return (TreeShape){(int128)1 << (column->bits - 64), .bits = 64};
     }
 }
 
