@@ -149,7 +149,7 @@ def fetch_programs(extensions: Sequence[str] = (), tell: Callable[[str], None] =
 
 
 def _complete_headers(prefix: Path) -> None:
-    """The fetched headers include a file that glibc has merged into locale.h. Without it no user's extension compiles."""
+    """The fetched headers include a file that glibc has merged into locale.h. No extension compiles without it."""
     header = prefix / "include/xlocale.h"
     if not header.exists():
         with _fetching("PostgreSQL's headers", prefix):
