@@ -25,6 +25,12 @@ FEW, MANY = 200, 2000
 FURTHER_TRIPS_MAX = 10
 TIMESTAMP_LASTS_S = 0.1
 """After so long, the next query of a foreign key's trigger asks for a new timestamp."""
+WITHOUT_AUTOVACUUM = """SET CONSTRAINTS ALL IMMEDIATE; DO $$ DECLARE each regclass; BEGIN
+    FOR each IN SELECT oid FROM pg_class WHERE relnamespace = current_schema::regnamespace AND relkind = 'r' LOOP
+        EXECUTE format('ALTER TABLE %s SET (autovacuum_enabled = off)', each);
+    END LOOP; END $$"""
+"""Each commit to the catalog costs a running statement's triggers a round trip, and autovacuum would commit an ANALYZE
+for every table of the earlier shapes."""
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
 
 
@@ -46,7 +52,8 @@ def sessions(all_serving, plain_postgres) -> Iterator[list[Any]]:
 def creation(shape: Shape, schema: str, count: int) -> str:
     names = shape.tables.split()
     tables = "; ".join(TABLES[name].format(n=count) for name in names)
-    return f"CREATE SCHEMA {schema}; SET search_path = {schema}, public; {tables}; ANALYZE {', '.join(names)}"
+    begin = f"CREATE SCHEMA {schema}; SET search_path = {schema}, public"
+    return f"{begin}; {tables}; {WITHOUT_AUTOVACUUM}; ANALYZE {', '.join(names)}"
 
 
 def execute(session: Any, shape: Shape, count: int) -> Any:
