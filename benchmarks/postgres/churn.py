@@ -67,6 +67,7 @@ ROUNDS: Final = 7
 ROUND_OPERATIONS: Final = 30
 RATIO_MAX: Final = 1.5
 QUIET_S_MAX: Final = 120
+LAYOUT_ATTEMPTS: Final = 4
 SPACES: Final = """
     SELECT '0x' || encode(oidsend(d.oid) || oidsend(pg_relation_filenode(c.oid)), 'hex')
     FROM pg_database d, pg_class c
@@ -208,11 +209,14 @@ def lay_out(ring: Ring, spaces: Sequence[str]) -> None:
 
 
 def costs_in_layout_ms(ring: Ring, connections: Sequence[Connection], spaces: Sequence[str]) -> list[float]:
-    lay_out(ring, spaces)
-    costs = costs_ms(ring, connections)
-    if len(ranges_of(ring)) != 1 + len(spaces):
-        raise BenchError("the nodes have split a range that was being measured; try fewer --changes")
-    return costs
+    """The measurement's own load may make the nodes split a range. Its figures are then those of another layout."""
+    for _ in range(LAYOUT_ATTEMPTS):
+        lay_out(ring, spaces)
+        costs = costs_ms(ring, connections)
+        if len(ranges_of(ring)) == 1 + len(spaces):
+            return costs
+        print("the nodes have split a range that was being measured")
+    raise BenchError("the nodes don't keep the layout of ranges; try fewer --changes")
 
 
 def latency_ms(operation: Callable[[Connection], None], connection: Connection) -> float:

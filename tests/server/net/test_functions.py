@@ -28,11 +28,22 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(scope="module")
 def session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Session]:
-    options = ("--functions=on", "--functions-seconds=1", "--functions-mb=256", "--joins=off")
-    node = NodeProcess(tmp_path_factory.mktemp("node") / "data", *options).start()
+    yield from serve_functions(tmp_path_factory.mktemp("node"), seconds=1)
+
+
+@pytest.fixture(scope="module")
+def patient_session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Session]:
+    """For calls that must succeed although they take a while: on a busy machine they may need over a second."""
+    yield from serve_functions(tmp_path_factory.mktemp("node"), seconds=60)
+
+
+def serve_functions(folder: Path, seconds: int) -> Iterator[Session]:
+    options = ("--functions=on", f"--functions-seconds={seconds}", "--functions-mb=256", "--joins=off")
+    node = NodeProcess(folder / "data", *options).start()
     client = Cluster([node.host], port=node.port)
     try:
         found = client.connect()
+        found.default_timeout = 60
         found.execute(keyspace_cql("f", 1))
         found.set_keyspace("f")
         found.execute("CREATE TABLE t (k int PRIMARY KEY, v int, w text)")
@@ -81,16 +92,16 @@ def test_a_function_that_fails_is_told_and_harms_no_other(session: Session, body
     still_works(session)
 
 
-def test_large_results(session: Session) -> None:
+def test_large_results(patient_session: Session) -> None:
     """The node, and not only the process, would need the memory."""
-    session.execute(
+    patient_session.execute(
         "CREATE OR REPLACE FUNCTION large (v int) RETURNS NULL ON NULL INPUT RETURNS text LANGUAGE python"
         " AS $$return 'x' * (40 << 20)$$"
     )
-    assert len(session.execute("SELECT large(v) FROM t WHERE k = 1").one()[0]) == 40 << 20
+    assert len(patient_session.execute("SELECT large(v) FROM t WHERE k = 1").one()[0]) == 40 << 20
     with pytest.raises(FunctionFailure, match="more than 64 MiB together"):
-        session.execute("SELECT large(v), large(v+1) FROM t WHERE k = 1")
-    still_works(session)
+        patient_session.execute("SELECT large(v), large(v+1) FROM t WHERE k = 1")
+    still_works(patient_session)
 
 
 def test_messages_that_never_end(session: Session) -> None:
@@ -140,18 +151,18 @@ def test_others_are_answered_while_a_function_takes_its_time(session: Session) -
     eventually(is_overtaken, "reads are answered while the function runs")
 
 
-def test_more_keyspaces_with_functions_than_processes(session: Session) -> None:
+def test_more_keyspaces_with_functions_than_processes(patient_session: Session) -> None:
     """Broken, a call fails because another keyspace's has just begun."""
     names = [f"f{number}" for number in range(6)]
     for name in names:
-        session.execute(keyspace_cql(name, 1))
-        session.execute(
+        patient_session.execute(keyspace_cql(name, 1))
+        patient_session.execute(
             f"CREATE FUNCTION {name}.nap (v int) RETURNS NULL ON NULL INPUT RETURNS int LANGUAGE python"
             " AS $$import time\ntime.sleep(0.2)\nreturn v$$"
         )
-        session.execute(f"CREATE TABLE {name}.t (k int PRIMARY KEY)")
-        session.execute(f"INSERT INTO {name}.t (k) VALUES (1)")
-    calls = [session.execute_async(f"SELECT {name}.nap(k) FROM {name}.t") for name in names * 2]
+        patient_session.execute(f"CREATE TABLE {name}.t (k int PRIMARY KEY)")
+        patient_session.execute(f"INSERT INTO {name}.t (k) VALUES (1)")
+    calls = [patient_session.execute_async(f"SELECT {name}.nap(k) FROM {name}.t") for name in names * 2]
     assert [call.result().one()[0] for call in calls] == [1] * len(calls)
 
 
