@@ -153,6 +153,14 @@ TABLES = {
         CREATE TABLE files_0 PARTITION OF files FOR VALUES IN (0); CREATE TABLE files_1 (project bigint, tenant int);
         ALTER TABLE files ATTACH PARTITION files_1 DEFAULT; CREATE INDEX ON files (project);
         INSERT INTO files SELECT i % 2, (i + 1) / 2 FROM {OLD}""",
+    "documents": f"""
+        CREATE TABLE documents (id {SERIAL}, tenant int, author bigint, title text);
+        INSERT INTO documents SELECT i, i % 2, i FROM {OLD};
+        ALTER TABLE documents ENABLE ROW LEVEL SECURITY;
+        CREATE POLICY own ON documents USING (tenant = current_setting('app.tenant')::int)
+            WITH CHECK ((SELECT visits FROM users WHERE id = author) >= 0);
+        DO $$ BEGIN EXECUTE format('GRANT USAGE ON SCHEMA %I TO PUBLIC', current_schema); END $$;
+        GRANT ALL ON users, documents TO PUBLIC""",
     "follows": f"""
         CREATE TABLE follows (topic int, user_id bigint REFERENCES users ON DELETE CASCADE,
             PRIMARY KEY (topic, user_id));
@@ -464,6 +472,31 @@ LOCKS = {
     "partitions": Shape("events", "SELECT * FROM events WHERE id <= {n} FOR KEY SHARE"),
 }
 
+AS_TENANT = "SET LOCAL ROLE pg_monitor; SET LOCAL app.tenant = 1"
+NESTED_LOOPS = "SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off"
+LOOKUPS = {
+    "a join with records from json": Shape(
+        "users",
+        f"""{NESTED_LOOPS}; CREATE TABLE found AS SELECT u.name FROM jsonb_to_recordset('[{{rows}}]') r (n text)
+        JOIN users u ON u.id = replace(r.n, '#', '')::int""",
+        '{{"n": "#{old}"}}',
+    ),
+    "a subquery by a function": Shape(
+        "users staging",
+        """INSERT INTO staging (name) SELECT (SELECT name FROM users WHERE id = greatest(i, 1))
+        FROM unnest(ARRAY[{ids}]) i""",
+    ),
+    "a subquery under a policy": Shape(
+        "users documents",
+        f"""{AS_TENANT}; UPDATE documents SET title = (SELECT name FROM users WHERE id = author)
+        WHERE id <= {{n}}""",
+    ),
+    "a subquery in returning": Shape(
+        "users notes",
+        "DELETE FROM notes WHERE id <= {n} RETURNING (SELECT name FROM users WHERE id = user_id)",
+    ),
+}
+
 KINDS = {
     "insert": INSERTS,
     "copy": COPIES,
@@ -472,5 +505,6 @@ KINDS = {
     "delete": DELETES,
     "merge": MERGES,
     "lock": LOCKS,
+    "lookup": LOOKUPS,
 }
 SHAPES = {f"{kind}: {name}": shape for kind, shapes in KINDS.items() for name, shape in shapes.items()}

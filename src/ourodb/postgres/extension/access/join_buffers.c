@@ -3,13 +3,18 @@
  * look_ahead.c can only guess which rows will pass the filters and joins of that side. A buffer knows, but it changes
  * the order of the plan's work, which run_ahead.c must allow.
  *
- * A Gather gets the same buffer, since no guess can see the rows that are still in its workers.
+ * A Gather gets the same buffer, since no guess can see the rows that are still in its workers. So does the input of a
+ * node with a subquery.
  */
 
 #include "join_buffers.h"
 
 #include "../base/bounds.h"
 #include "run_ahead.h"
+
+#include "nodes/nodeFuncs.h"
+#include "optimizer/optimizer.h"
+#include "utils/rel.h"
 
 typedef struct {
     RowBuffer rows;
@@ -58,6 +63,39 @@ bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count
     if (run_ahead_rows(root, &join->js.ps, fetched_count) != ALL_ROWS || !run_ahead_is_harmless(root, outer))
         return false;
     start(outer, NULL);
+    return true;
+}
+
+bool buffer_would_keep_rejected(PlanState *node, PlanState *input) {
+    if (!node->qual && !IsA(node, NestLoopState) && !IsA(node, HashJoinState)) return false;
+    foreach_node(TargetEntry, column, input->plan->targetlist) {
+        if (exprType((Node *)column->expr) == TIDOID) return true;
+    }
+    return false;
+}
+
+/* A trigger of a partition, or a check, could ask for the sequence's current number. */
+static bool may_notice_numbers(ModifyTableState *insert) {
+    TupleConstr *constraints = RelationGetDescr(insert->rootResultRelInfo->ri_RelationDesc)->constr;
+    for (int i = 0; constraints && i < constraints->num_check; i++) {
+        if (contain_volatile_functions(stringToNode(constraints->check[i].ccbin))) return true;
+    }
+    return insert->mt_partition_tuple_routing != NULL;
+}
+
+/* An INSERT may draw its numbers ahead, as an upsert does. */
+static bool may_run_input_ahead(PlanState *root, PlanState *node, PlanState *input) {
+    if (run_ahead_is_harmless(root, input)) return true;
+    return IsA(node, ModifyTableState) && !may_notice_numbers((ModifyTableState *)node) &&
+           run_ahead_only_draws_numbers(root, input);
+}
+
+bool subquery_buffer_start(PlanState *root, PlanState *node, PlanState *input) {
+    RowBuffer *buffer = row_buffer_of(input);
+    if (buffer && buffer->stand_in != next_buffered) return row_buffer_want(buffer);
+    if (!would_gain(input) || buffer_would_keep_rejected(node, input)) return false;
+    if (wanted_rows(root, input) == 1 || !may_run_input_ahead(root, node, input)) return false;
+    start(input, root);
     return true;
 }
 

@@ -10,6 +10,12 @@
  */
 bool join_buffer_start(PlanState *root, NestLoopState *join, int64 fetched_count);
 
+/* Whether a buffer of a node's input would have to keep rows for their ctids, although the node may reject them. */
+bool buffer_would_keep_rejected(PlanState *node, PlanState *input);
+
+/* Has a running node with a subquery buffer the rows of its input. False: it does so already, or may not. */
+bool subquery_buffer_start(PlanState *root, PlanState *node, PlanState *input);
+
 /* Whether the rows of a Gather or a Gather Merge may have such a buffer, for the joins and subqueries above it.
  * False below a LIMIT that hasn't been computed yet.
  */

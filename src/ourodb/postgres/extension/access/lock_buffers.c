@@ -89,8 +89,8 @@ static bool fill(LockingBuffer *buffer, TupleTableSlot *first) {
     if (buffer->running_ahead == RUNNING_AHEAD_NOTICEABLE &&
         buffer->ended_changes != run_ahead_ended_changes(buffer->root))
         buffer->running_ahead = RUNNING_AHEAD_UNTESTED;
-    if (buffer->running_ahead == RUNNING_AHEAD_NOTICEABLE || !lock_modes_may_need_lock(buffer->locker, first))
-        return false;
+    if (buffer->running_ahead == RUNNING_AHEAD_NOTICEABLE) return false;
+    if (!buffer->rows.is_wanted && !lock_modes_may_need_lock(buffer->locker, first)) return false;
     int count = rows_to_buffer(buffer);
     if (count == 1) return false;
     if (buffer->width == 0) buffer->width = lock_modes_width(buffer->locker);

@@ -2,7 +2,8 @@
  *
  * It advances no node, and runs only what can't be noticed. So the plan does all its work in PostgreSQL's
  * order, and a wrong guess costs only time. The coming rows of an inner scan are those of its coming searches.
- * Where join_buffers.c may run a join's outer side ahead, its rows replace the guess.
+ * Where join_buffers.c may run a join's outer side ahead, its rows replace the guess. And where a statement that locks or
+ * writes can't guess, it computes the exact keys from the rows of the scan's caller (callers.h).
  */
 
 #include "look_ahead.h"
@@ -11,6 +12,8 @@
 #include "../base/relations.h"
 #include "../format/keys.h"
 #include "../transaction/buffer.h"
+#include "../write/unique_checks.h"
+#include "changed_rows.h"
 #include "join_buffers.h"
 #include "methods.h"
 #include "origins.h"
@@ -39,6 +42,8 @@ typedef struct {
     AttrNumber *numbers;
     int width;
     int count_max;
+    ModifyTableState *change; /* As in Origin. */
+    bool is_exact;            /* It takes all coming rows of the source's present run, and no others. */
 } Look;
 
 static Rows fetch_coming(Cursor *cursor, int count, Pace *pace);
@@ -51,8 +56,11 @@ static NullableDatum copy_column(TupleTableSlot *slot, AttrNumber number) {
 }
 
 static void take_slot(Look *look, TupleTableSlot *slot) {
-    for (int i = 0; i < look->width; i++)
-        look->coming.columns[i][look->coming.count] = copy_column(slot, look->numbers[i]);
+    for (int i = 0; i < look->width; i++) {
+        AttrNumber number = look->numbers[i];
+        look->coming.columns[i][look->coming.count] =
+            number > 0 ? copy_column(slot, number) : changed_row_old_value(look->change, slot, -number);
+    }
     look->coming.count++;
 }
 
@@ -105,6 +113,11 @@ static void look_at_recursion(Look *look, WorkTableScanState *node) {
     if (node->rustate) look_at_kept(look, node->rustate->working_table, 0);
 }
 
+/* JSON_TABLE and XMLTABLE also make all their rows before the first. */
+static void look_at_table_function(Look *look, TableFuncScanState *node) {
+    if (node->tupstore && !TTS_EMPTY(node->ss.ss_ScanTupleSlot)) look_at_kept(look, node->tupstore, 0);
+}
+
 /* Peeks at a function scan, which has run its functions to their ends before its first row. */
 static void look_at_functions(Look *look, FunctionScanState *node) {
     if (TTS_EMPTY(node->ss.ss_ScanTupleSlot)) return;
@@ -143,7 +156,8 @@ static void look_at_buffer(Look *look, PlanState *node, const RowBuffer *buffer)
     TupleTableSlot *slot = MakeSingleTupleTableSlot(ExecGetResultType(node), &TTSOpsMinimalTuple);
     MinimalTuple *rows = buffer->rows + buffer->position - 1;
     int count = buffer->count - buffer->position + 1;
-    for (int i = 0; i < Min(count, look->count_max); i++) take_slot(look, ExecStoreMinimalTuple(rows[i], slot, false));
+    for (int i = 0; i < Min(count, look->count_max) && has_room(); i++)
+        take_slot(look, ExecStoreMinimalTuple(rows[i], slot, false));
     ExecDropSingleTupleTableSlot(slot);
 }
 
@@ -202,7 +216,7 @@ static void take_rows(Look *look, Cursor *cursor, Rows rows) {
     ScanState *node = look->coming.source;
     TupleDesc columns = node->ss_ScanTupleSlot->tts_tupleDescriptor;
     TupleTableSlot *slot = MakeSingleTupleTableSlot(columns, cursor->skips_rows ? &TTSOpsVirtual : &TTSOpsHeapTuple);
-    ExprState *filter = harmless_filter(node);
+    ExprState *filter = look->is_exact ? NULL : harmless_filter(node);
     ExprContext *context = CreateStandaloneExprContext();
     context->ecxt_scantuple = slot;
     context->ecxt_param_list_info = node->ps.state->es_param_list_info;
@@ -229,23 +243,26 @@ static void look_at_table(Look *look, ScanState *node) {
     Cursor *cursor =
         is_index_node(node) ? (*index_node_of(node).scan)->opaque : ((TableScan *)node->ss_currentScanDesc)->cursor;
     if (!cursor->view.moment || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return;
+    if (!cursor->current && look->is_exact) return;
     if (!cursor->current) look->count_max = BATCH_KEYS_MAX;
     look->coming.is_in_order = cursor->current != NULL;
     take_rows(look, cursor, cursor_rows_ahead(cursor));
-    if (!is_index_node(node) || look->coming.count == look->count_max) return;
+    if (!is_index_node(node) || look->is_exact || look->coming.count == look->count_max) return;
     /* These come in the order of their keys, so the first are no better than the rest. */
     Rows later = fetch_coming(cursor, look->count_max / Max(1, cursor->count), NULL);
     look->count_max = BATCH_KEYS_MAX;
     take_rows(look, cursor, later);
 }
 
-static Coming look_at(Origin origin, int count_max) {
+static Coming look_at(Origin origin, int count_max, bool is_exact) {
     int width = list_length(origin.columns);
     ScanState *source = origin.buffer ? NULL : (ScanState *)origin.node;
     Look look = {{source, 0, palloc_array(NullableDatum *, width), origin.join, .is_in_order = true},
                  palloc_array(AttrNumber, width),
                  width,
-                 count_max};
+                 count_max,
+                 origin.change,
+                 is_exact};
     for (int i = 0; i < width; i++) {
         look.coming.columns[i] = palloc_array(NullableDatum, BATCH_KEYS_MAX);
         look.numbers[i] = list_nth_int(origin.columns, i);
@@ -253,6 +270,7 @@ static Coming look_at(Origin origin, int count_max) {
     if (!source) look_at_buffer(&look, origin.node, origin.buffer);
     else if (IsA(source, ValuesScanState)) look_at_values(&look, (ValuesScanState *)source);
     else if (IsA(source, FunctionScanState)) look_at_functions(&look, (FunctionScanState *)source);
+    else if (IsA(source, TableFuncScanState)) look_at_table_function(&look, (TableFuncScanState *)source);
     else if (IsA(source, AggState)) look_at_groups(&look, (AggState *)source);
     else if (IsA(source, WorkTableScanState)) look_at_recursion(&look, (WorkTableScanState *)source);
     else if (IsA(source, CteScanState))
@@ -304,6 +322,8 @@ static NullableDatum *compute(Expr *traced, Coming *inputs, const Origin *origin
     int width = list_length(origin->columns);
     if (IsA(traced, RelabelType)) return compute(((RelabelType *)traced)->arg, inputs, origin);
     if (IsA(traced, Param)) return inputs->columns[((Param *)traced)->paramid];
+    /* A function's query would settle the claims of earlier rows, and their duplicate would be dropped as its error. */
+    if (origin->has_calls) claims_settle();
     NullableDatum *results = palloc_array(NullableDatum, inputs->count);
     ExprState *expression = ExecInitExpr(traced, NULL);
     ExprContext *context = CreateStandaloneExprContext();
@@ -317,10 +337,20 @@ static NullableDatum *compute(Expr *traced, Coming *inputs, const Origin *origin
     return results;
 }
 
+static Coming compute_all(List *traced, Coming inputs, const Origin *origin) {
+    NullableDatum **columns = palloc0_array(NullableDatum *, list_length(traced));
+    for (int i = 0; i < list_length(traced); i++) {
+        if (list_nth(traced, i)) columns[i] = compute(list_nth(traced, i), &inputs, origin);
+    }
+    return (Coming){inputs.source,  inputs.count,           columns,         origin->join, inputs.is_in_order,
+                    origin->gather, origin->change != NULL, origin->unfilled};
+}
+
 /* Even a key that is only fetched tells of its row, since the user can find out what the cache has. */
-static bool may_have_hidden_rows(Origin origin) {
-    /* The rows of a buffer have passed their policies. */
-    Relation table = origin.buffer ? NULL : ((ScanState *)origin.node)->ss_currentRelation;
+static bool may_have_hidden_rows(Origin origin, bool is_filtered) {
+    /* The rows of a buffer have passed their policies, and those that come to a change have also passed all views. */
+    if (origin.buffer && origin.change && origin.node == outerPlanState(origin.change)) return false;
+    Relation table = origin.buffer || is_filtered ? NULL : ((ScanState *)origin.node)->ss_currentRelation;
     foreach_node(RTEPermissionInfo, named, origin.node->state->es_rteperminfos) {
         Relation relation = try_relation_open(named->relid, NoLock);
         /* A cursor's own transaction may have dropped a view, which may have been a security barrier. */
@@ -341,24 +371,109 @@ Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count
     Origin origin = {.root = root};
     List *traced = NIL;
     foreach_ptr(Expr, expression, expressions) traced = lappend(traced, origin_trace(&origin, node, expression));
-    if (!origin.node || may_have_hidden_rows(origin)) return (Coming){.join = origin.join, .gather = origin.gather};
-    Coming inputs = look_at(origin, count_max);
-    NullableDatum **columns = palloc0_array(NullableDatum *, list_length(traced));
-    for (int i = 0; i < list_length(traced); i++) {
-        if (list_nth(traced, i)) columns[i] = compute(list_nth(traced, i), &inputs, &origin);
+    if (!origin.node || may_have_hidden_rows(origin, false))
+        return (Coming){.join = origin.join, .gather = origin.gather, .unfilled = origin.unfilled};
+    return compute_all(traced, look_at(origin, count_max, false), &origin);
+}
+
+static void keep_passing_rows(Coming *inputs, Expr *condition, const Origin *origin) {
+    const NullableDatum *verdicts = compute(condition, inputs, origin);
+    int count = 0;
+    for (int row = 0; row < inputs->count; row++) {
+        if (verdicts[row].isnull || !DatumGetBool(verdicts[row].value)) continue;
+        for (int i = 0; i < list_length(origin->columns); i++) inputs->columns[i][count] = inputs->columns[i][row];
+        count++;
     }
-    return (Coming){inputs.source, inputs.count, columns, origin.join, inputs.is_in_order, origin.gather};
+    inputs->count = count;
+}
+
+/* How many rows a caller is sure to get from this origin. A volatile function could change what they compute to. */
+static int64 sure_rows(PlanState *root, const Caller *caller, const Origin *origin) {
+    int64 rows = run_ahead_rows(root, caller->node, run_ahead_fetched_count(root));
+    /* The buffer of a WITH query may be far ahead of one of its scans. */
+    if (origin->buffer)
+        return origin->node == caller->input && (rows == ALL_ROWS || !IsA(caller->node, CteScanState)) ? ALL_ROWS : 0;
+    if (origin->node != caller->node) return 0;
+    return run_ahead_is_harmless(root, caller->node) || run_ahead_only_draws_numbers(root, caller->node) ? rows : 0;
+}
+
+static List *trace_keys(Origin *origin, const Caller *caller, bool are_sure) {
+    List *traced = NIL;
+    foreach_ptr(Expr, key, caller->keys)
+        traced = lappend(traced, origin_trace_in_caller(origin, caller, key, are_sure));
+    return traced;
+}
+
+/* Computes traced keys for just those coming rows that pass a caller's condition. */
+static Coming look_at_passing(const Caller *caller, Origin origin, List *traced, int count_max, bool may_tell_hidden) {
+    Expr *condition = caller->condition ? origin_trace_in_caller(&origin, caller, caller->condition, true) : NULL;
+    if (!condition || !origin.node) return (Coming){0};
+    count_max = Min(count_max, sure_rows(origin.root, caller, &origin));
+    if (count_max <= 1 || (may_tell_hidden && may_have_hidden_rows(origin, caller->follows_filter))) return (Coming){0};
+    Coming inputs = look_at(origin, count_max, true);
+    if (inputs.count < LOCK_AHEAD_ROWS_MIN) return (Coming){0};
+    keep_passing_rows(&inputs, condition, &origin);
+    return compute_all(traced, inputs, &origin);
+}
+
+/* If each run starts the scan, the plan is going to make these very searches, and fetching them tells nothing new of
+ * hidden rows. That doesn't hold if the rows found `feed_guess` for a further scan.
+ */
+static Coming look_exactly(PlanState *root, const Caller *caller, int count_max, bool feed_guess) {
+    Origin origin = {.root = root};
+    List *traced = trace_keys(&origin, caller, caller->starts_scan);
+    return look_at_passing(caller, origin, traced, count_max, !caller->starts_scan || feed_guess);
+}
+
+/* Guesses from the rows that pass the whole filter of a table's scan further down, and so its policies. */
+static Coming look_behind_filter(PlanState *root, const Caller *caller, int count_max) {
+    Origin origin = {.root = root};
+    List *traced = trace_keys(&origin, caller, false);
+    if (!origin.node || origin.buffer || origin.node == caller->node || !((ScanState *)origin.node)->ss_currentRelation)
+        return (Coming){0};
+    Caller scan = caller_of_parent(root, origin.node);
+    return look_at_passing(&scan, origin, traced, count_max, true);
+}
+
+static bool is_of_writer(const ScanPlan *plan) {
+    return plan->fills_table || locks_or_writes(plan->root->state->es_plannedstmt);
+}
+
+/* Whether it has the coming values of all keys that may change from row to row. */
+static bool has_changing_keys(Coming coming, List *keys) {
+    foreach_ptr(Node, key, keys) {
+        if (coming.count == 0 || (!coming.columns[foreach_current_index(key)] && plan_parameters_in(key))) return false;
+    }
+    return coming.is_in_order;
+}
+
+/* Replaces a guess by exact keys, if it can. False: a buffer will have them from the next search on. */
+static bool improve_guess(const Cursor *cursor, List *keys, int count_max, bool feed_guess, Coming *coming) {
+    PlanState *root = cursor->plan.root;
+    bool is_whole = has_changing_keys(*coming, keys);
+    if (is_whole && !cursor->pace.has_guessed_wrong) return true;
+    Caller caller = caller_of(root, &cursor->plan.node->ps, keys);
+    if (!caller.node) return true;
+    if (caller.subquery && caller.input && !feed_guess && subquery_buffer_start(root, caller.node, caller.input))
+        return false;
+    Coming exact = look_exactly(root, &caller, count_max, feed_guess);
+    if (!has_changing_keys(exact, keys)) exact = look_behind_filter(root, &caller, count_max);
+    if (has_changing_keys(exact, keys) && (!is_whole || exact.count > 1)) *coming = exact;
+    return true;
 }
 
 /* A query buffers a join's outer rows if a sort, a hash table or an aggregate reads the whole join. A statement that
  * locks rows would have to keep a copy of each buffered row for its ctid, also if the join rejects it. So such a
  * statement buffers only where it can't guess.
  */
-static bool starts_join_buffer(const ScanPlan *plan, Coming coming, int width) {
-    if (plan->prefers_buffers) return join_buffer_start(plan->root, coming.join, 1);
-    bool has_guess = coming.count > 0 && coming.is_in_order;
+static bool starts_join_buffer(const Cursor *cursor, Coming coming, int width) {
+    const ScanPlan *plan = &cursor->plan;
+    if (plan->prefers_buffers && !plan->fills_table) return join_buffer_start(plan->root, coming.join, 1);
+    bool has_guess = coming.count > 0 && coming.is_in_order && !coming.is_of_change && !plan->prefers_buffers;
+    if (cursor->pace.has_guessed_wrong && !buffer_would_keep_rejected(&coming.join->js.ps, outerPlanState(coming.join)))
+        has_guess = false;
     for (int i = 0; i < width && has_guess; i++) has_guess = coming.columns[i] != NULL;
-    return !has_guess && locks_or_writes(plan->root->state->es_plannedstmt) &&
+    return !has_guess && is_of_writer(plan) &&
            join_buffer_start(plan->root, coming.join, run_ahead_fetched_count(plan->root));
 }
 
@@ -375,8 +490,10 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
     if (!expressions || count == 0 || !layout_has_plain_entries(layout_of_index(node.index))) return (Rows){0};
     Coming coming = look_ahead(cursor->plan.root, &cursor->plan.node->ps, expressions, count);
     /* One more miss costs less than a wrong guess. */
-    if (pace && coming.join && starts_join_buffer(&cursor->plan, coming, list_length(expressions))) return (Rows){0};
+    if (pace && coming.join && starts_join_buffer(cursor, coming, list_length(expressions))) return (Rows){0};
     if (pace && coming.gather && gather_buffer_start(cursor->plan.root, coming.gather)) return (Rows){0};
+    if (pace && coming.unfilled && row_buffer_want(coming.unfilled)) return (Rows){0};
+    if (is_of_writer(&cursor->plan) && !improve_guess(cursor, expressions, count, !pace, &coming)) return (Rows){0};
     ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
     Batch batch = cursor_batch(cursor);
     for (int row = 0; row < coming.count && batch.count < BATCH_KEYS_MAX; row++) {
@@ -417,9 +534,7 @@ void look_ahead_for_search(Cursor *cursor) {
     bool locks = wants_locks(cursor);
     cursor->pace.has_missed |= locks;
     if (!cursor->plan.node) return;
-    /* A statement that holds row locks keeps others waiting. So after its first batch it goes straight to full ones. */
-    if (cursor->pace.searches > 0 && locks_or_writes(cursor->plan.root->state->es_plannedstmt))
-        cursor->pace.searches = BATCH_KEYS_MAX;
+    if (cursor->pace.searches > 0 && is_of_writer(&cursor->plan)) pace_hurry(&cursor->pace);
     int count = pace_next(&cursor->pace);
     if (count == 0) return;
     scratch_begin();

@@ -8,10 +8,12 @@
 typedef struct {
     ScanState *source; /* NULL for the rows of a row buffer. */
     int count;
-    NullableDatum **columns; /* For each expression; NULL if its values are unknown. */
-    NestLoopState *join;     /* The join that gives the expressions their values, or NULL. */
-    bool is_in_order;        /* The rows will come in this order, and not after a sort. */
-    PlanState *gather;       /* The Gather through which the rows come, so that most are out of sight; or NULL. */
+    NullableDatum **columns;    /* For each expression; NULL if its values are unknown. */
+    NestLoopState *join;        /* The join that gives the expressions their values, or NULL. */
+    bool is_in_order;           /* The rows will come in this order, and not after a sort. */
+    PlanState *gather;          /* The Gather through which the rows come, so that most are out of sight; or NULL. */
+    bool is_of_change;          /* The rows are those that a change is going to write, unless it leaves some alone. */
+    struct RowBuffer *unfilled; /* The buffer of such a change, if it would show more when filled; or NULL. */
 } Coming;
 
 static inline bool locks_or_writes(const PlannedStmt *statement) {

@@ -4,6 +4,8 @@
 
 #include "origins.h"
 
+#include "changed_rows.h"
+
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "executor/executor.h"
@@ -18,6 +20,7 @@ typedef struct {
     int parameter;
     PlanState *node;
     Expr *value;
+    SubPlan *subquery; /* NULL for a nested loop. */
 } Setter;
 
 typedef struct {
@@ -40,14 +43,18 @@ static Expr *without_casts(Expr *expression) {
     }
 }
 
+/* Each partition may have a copy of a subquery. The running one counts, and of those in one node the first. */
 static bool find_setter(PlanState *node, Setter *setter) {
+    PlanState *running = IsA(node, AppendState) ? running_child((AppendState *)node) : NULL;
+    if (running && find_setter(running, setter)) return true;
     foreach_node(NestLoopParam, given, IsA(node, NestLoopState) ? ((NestLoop *)node->plan)->nestParams : NIL) {
         if (given->paramno == setter->parameter) setter->value = (Expr *)given->paramval;
     }
     foreach_node(SubPlanState, subquery, node->subPlan) {
         foreach_int(parameter, subquery->subplan->parParam) {
-            if (parameter == setter->parameter)
-                setter->value = list_nth(subquery->subplan->args, foreach_current_index(parameter));
+            if (parameter != setter->parameter || setter->value) continue;
+            setter->value = list_nth(subquery->subplan->args, foreach_current_index(parameter));
+            setter->subquery = subquery->subplan;
         }
     }
     setter->node = node;
@@ -75,16 +82,27 @@ static Expr *trace_in_child(Origin *origin, PlanState *child, const Var *column)
         return take_column(origin, child, column);
     }
     if (!origin->gather && is_gather(child)) origin->gather = child;
+    if (IsA(child, ModifyTableState)) output = changed_row_argument((ModifyTableState *)child, NULL, output);
     return trace_in(origin, child, output);
 }
 
-static PlanState *running_child(AppendState *node) {
-    return node->as_whichplan >= 0 && node->as_whichplan < node->as_nplans ? node->appendplans[node->as_whichplan]
-                                                                           : NULL;
+/* Only a buffer has the ctids of the coming rows. */
+static Expr *take_old_column(Origin *origin, PlanState *input, const Var *column) {
+    RowBuffer *buffer = row_buffer_of(input);
+    if (!buffer || buffer->position == 0) {
+        origin->unfilled = buffer;
+        return NULL;
+    }
+    origin->buffer = buffer;
+    return take_column(origin, input, &(Var){.varattno = -column->varattno, .vartype = column->vartype});
 }
 
 static Expr *trace_column(Origin *origin, PlanState *node, const Var *column) {
     if (column->varattno <= InvalidAttrNumber) return NULL;
+    if (IsA(node, ModifyTableState)) {
+        origin->change = (ModifyTableState *)node;
+        if (column->varno == OLD_ROW_VAR) return take_old_column(origin, outerPlanState(node), column);
+    }
     if (IsA(node, AggState) && ((AggState *)node)->aggstrategy == AGG_HASHED && ((AggState *)node)->table_filled)
         return take_column(origin, node, column);
     if (IsA(node, AppendState)) return trace_in_child(origin, running_child((AppendState *)node), column);
@@ -104,10 +122,16 @@ static Expr *trace_column(Origin *origin, PlanState *node, const Var *column) {
     case T_IndexOnlyScanState:
     case T_IndexScanState:
     case T_SeqScanState:
+    case T_TableFuncScanState:
     case T_ValuesScanState:
     case T_WorkTableScanState: return take_column(origin, node, column);
     default: return NULL;
     }
+}
+
+static Expr *trace_argument(Origin *origin, PlanState *node, const SubPlan *subquery, Expr *argument) {
+    if (IsA(node, ModifyTableState)) argument = changed_row_argument((ModifyTableState *)node, subquery, argument);
+    return trace_in(origin, node, argument);
 }
 
 static Expr *trace_parameter(Origin *origin, PlanState *node, Param *parameter) {
@@ -120,7 +144,7 @@ static Expr *trace_parameter(Origin *origin, PlanState *node, Param *parameter) 
     Setter setter = {.parameter = parameter->paramid};
     if (parameter->paramkind != PARAM_EXEC || !find_setter(origin->root, &setter)) return NULL;
     if (!origin->join && IsA(setter.node, NestLoopState)) origin->join = (NestLoopState *)setter.node;
-    return trace_in(origin, setter.node, setter.value);
+    return trace_argument(origin, setter.node, setter.subquery, setter.value);
 }
 
 /* A function of arrays or records may call a user's. */
@@ -187,6 +211,12 @@ static bool may_run_early(Node *node, Origin *origin) {
     case T_OpExpr:
     case T_RelabelType:
     case T_ScalarArrayOpExpr: break;
+    case T_ArrayCoerceExpr:
+    case T_DistinctExpr:
+    case T_FieldSelect:
+    case T_MinMaxExpr:
+    case T_SQLValueFunction:
+    case T_SubscriptingRef: origin->has_calls = true; break;
     default: return false;
     }
     if ((!IsA(node, FuncExpr) || is_cheap((FuncExpr *)node)) && !check_functions_in_node(node, is_impure, NULL))
@@ -230,6 +260,35 @@ Expr *origin_trace(Origin *origin, PlanState *node, Expr *expression) {
     if (traced) *origin = extended;
     origin->join = extended.join;
     origin->gather = extended.gather;
+    origin->unfilled = extended.unfilled;
+    return traced;
+}
+
+static bool is_interpreted(Oid function, void *context) {
+    HeapTuple row = SearchSysCache1(PROCOID, ObjectIdGetDatum(function));
+    if (!row) return true;
+    Oid language = ((Form_pg_proc)GETSTRUCT(row))->prolang;
+    ReleaseSysCache(row);
+    return language != INTERNALlanguageId && language != ClanguageId;
+}
+
+/* An error in a function in SQL or a procedural language can't be kept for later (error_catch_early). So a coming row
+ * must not be passed to one. A call like current_tenant() is the same for each row.
+ */
+static bool interprets_rows(Node *traced, void *context) {
+    if (!traced) return false;
+    if (check_functions_in_node(traced, is_interpreted, NULL) && plan_parameters_in(traced)) return true;
+    return expression_tree_walker(traced, interprets_rows, context);
+}
+
+Expr *origin_trace_in_caller(Origin *origin, const Caller *caller, Expr *expression, bool is_sure) {
+    Origin extended = *origin;
+    extended.columns = list_copy(origin->columns);
+    extended.has_calls = false;
+    Expr *traced = trace_argument(&extended, caller->node, caller->subquery, expression);
+    if (!traced || (extended.has_calls && (!is_sure || interprets_rows((Node *)traced, NULL)))) return NULL;
+    extended.has_calls |= origin->has_calls;
+    *origin = extended;
     return traced;
 }
 

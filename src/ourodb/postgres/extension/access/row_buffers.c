@@ -47,6 +47,12 @@ void row_buffer_attach(RowBuffer *buffer, ExecProcNodeMtd stand_in) {
 
 void row_buffer_detach(RowBuffer *buffer) { buffer->node->ExecProcNode = buffer->own_function; }
 
+bool row_buffer_want(RowBuffer *buffer) {
+    bool is_news = !buffer->is_wanted && buffer->position == 0;
+    buffer->is_wanted = true;
+    return is_news;
+}
+
 /* At its first call, a node's function installs its successor, and thereby overwrites the stand-in. */
 static TupleTableSlot *run_node(RowBuffer *buffer) {
     TupleTableSlot *row = buffer->own_function(buffer->node);

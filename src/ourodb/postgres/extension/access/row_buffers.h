@@ -21,6 +21,7 @@ typedef struct RowBuffer {
     int count_max;    /* Where the filling ends. An observer may lower it. */
     int position;     /* The position of the next row. */
     bool has_ended;   /* The node has no rows after these. */
+    bool is_wanted;   /* A scan needs the coming rows for its keys, even if the buffer's owner doesn't. */
     ErrorData *error; /* What the node has raised after these rows, or NULL. */
 } RowBuffer;
 
@@ -38,6 +39,9 @@ void row_buffer_attach(RowBuffer *buffer, ExecProcNodeMtd stand_in);
 void row_buffer_detach(RowBuffer *buffer);
 
 static inline bool row_buffer_is_empty(const RowBuffer *buffer) { return buffer->position == buffer->count; }
+
+/* Asks a buffer's owner to fill it, if that is harmless. False: it has rows already, or was asked before. */
+bool row_buffer_want(RowBuffer *buffer);
 
 /* Goes on after the rows of an empty buffer: returns the node's next row, or NULL at its end, or raises its error. */
 TupleTableSlot *row_buffer_pull(RowBuffer *buffer);

@@ -35,6 +35,7 @@ typedef struct {
     bool locks;
     bool skips_locked; /* The parent locks each row that the node returns, with SKIP LOCKED. */
     bool reads_all;
+    bool fills_table;
     bool *needs_moment;
     const CatalogVersion *catalog;
     Agg *aggregate; /* The parent node, if it is an aggregate. */
@@ -203,6 +204,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     const PlannedStmt *statement = node->ps.state->es_plannedstmt;
     plan.only_reads = !locks_or_writes(statement);
     plan.prefers_buffers = descent.plan.keeping == KEEP_NONE && plan.only_reads && !calls_users_functions(statement);
+    plan.fills_table = descent.fills_table;
     plan.is_merged = descent.parent && IsA(descent.parent, MergeAppendState);
     plan.lock_ahead = lock_rows_ahead;
     plan.root = descent.root;
@@ -330,11 +332,18 @@ static void visit(PlanState *node, Descent descent) {
     }
 }
 
+/* The workers of a parallel plan couldn't tell, so its leader reads as they do. */
+static bool fills_table(const QueryDesc *query) {
+    CommandDest receiver = query->dest ? query->dest->mydest : DestNone;
+    return (receiver == DestIntoRel || receiver == DestTransientRel) && !query->plannedstmt->parallelModeNeeded;
+}
+
 bool scan_plan_apply(QueryDesc *query, const CatalogVersion *catalog, bool owns_moment) {
     bool needs_moment = calls_users_functions(query->plannedstmt);
     Descent descent = {query->planstate, .plan.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
     descent.needs_moment = &needs_moment;
     descent.catalog = catalog;
+    descent.fills_table = fills_table(query);
     MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);
     foreach_ptr(PlanState, subplan, query->estate->es_subplanstates) {
         if (subplan) visit(subplan, descent);

@@ -33,6 +33,7 @@ typedef struct {
     bool is_only_read;                 /* Nothing else reads by the statement's moment. */
     bool prefers_buffers;              /* The query only reads, needs no ctids, and calls no user's function. */
     bool only_reads;                   /* The query neither locks nor writes rows. */
+    bool fills_table;                  /* Its rows go into a new table or a materialized view. */
     bool is_merged;                    /* A MergeAppend may take the LIMIT's rows from other scans. */
     bool is_only_counted;              /* The plan reads no column of the rows. */
     uint64 unread_columns; /* A bit for each of the first 64 that nothing reads. Their long values need no handles. */

@@ -27,6 +27,19 @@ int pace_next(Pace *pace) {
     return pace->searches = Min(Max(FIRST_PAGE_ROWS, Min(PAGE_GROWTH * pace->searches, fitting)), BATCH_KEYS_MAX);
 }
 
+/* A statement that holds row locks keeps others waiting. So after its first batch it goes straight to full ones, and a hit
+ * counts as the request that it has saved. Its first wrong guess is forgiven, since it then turns to exact keys.
+ */
+void pace_hurry(Pace *pace) {
+    pace->searches = BATCH_KEYS_MAX;
+    if (!pace->has_missed) {
+        pace->debt = Max(0, pace->debt - REQUEST_KEYS);
+    } else if (pace->debt > REQUEST_KEYS && !pace->has_guessed_wrong) {
+        pace->has_guessed_wrong = true;
+        pace->debt = 0;
+    }
+}
+
 void batch_add(Batch *batch, Search search) {
     search = search_for_batch(search);
     if (!batch->spans) batch->spans = palloc_array(Span, BATCH_KEYS_MAX);

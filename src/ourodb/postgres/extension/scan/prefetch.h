@@ -27,10 +27,11 @@ typedef struct {
 
 /* Tells a scan when a batch is worth its cost. */
 typedef struct {
-    bool has_missed;    /* The cache has missed since the scan last asked. */
-    int debt;           /* What the last batch has read, and the scan hasn't used. */
-    int searches;       /* The searches in the last batch. */
-    int64 search_count; /* All searches so far, and the keys that they have found. */
+    bool has_missed;        /* The cache has missed since the scan last asked. */
+    bool has_guessed_wrong; /* The cache has once missed long before a batch was used up (pace_hurry). */
+    int debt;               /* What the last batch has read, and the scan hasn't used. */
+    int searches;           /* The searches in the last batch. */
+    int64 search_count;     /* All searches so far, and the keys that they have found. */
     int64 key_count;
 } Pace;
 
@@ -64,6 +65,8 @@ bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags);
 
 /* Before a search: how many searches to fetch now, or 0. */
 int pace_next(Pace *pace);
+/* Before pace_next, in a statement that locks or writes, once the scan has had a batch. */
+void pace_hurry(Pace *pace);
 /* Notes that the scan has used so many keys. */
 static inline void pace_note(Pace *pace, int count) {
     pace->debt = Max(0, pace->debt - count);
