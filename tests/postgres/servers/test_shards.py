@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from urllib.parse import urlsplit
 
 import pytest
 from tests.manual.pages import text_of
+from tests.postgres.catalog.servers import open_store
 from tests.postgres.rings import postgres_ring
 from tests.postgres.tables.sessions import outcome, run
 
+from ourodb.postgres.folder import SPACE
 from ourodb.testing.process import until
 
 SECOND = """replicas => '{"datacenter2": 1}'"""
+THIRD = """replicas => '{"datacenter3": 1}'"""
+REGIONS = "VALUES ('eu', 1), ('eu', 2), ('eu', 3), ('us', 1), ('us', 2), ('Zoo', 1)"
 
 
 @pytest.fixture(scope="module")
@@ -94,6 +99,62 @@ def test_a_new_table_keeps_its_place_through_its_migration_and_frees_it_at_a_rol
     assert places(a) == [("t", None, "5", "2"), ("t", "5", None, "2")]
     run(a, "ROLLBACK")
     until(lambda: span_count() == before)
+
+
+def await_order_entries(world, session, index, expected):
+    """Wait until so many of an index's stored order entries lie in each place."""
+    numbers = (
+        f"SELECT oid, pg_relation_filenode('{index}') FROM pg_database WHERE datname = current_database()"
+    )
+    space = SPACE.pack(*run(session, numbers)[0])
+    with open_store(world) as store:
+        keys = [key[len(space) :] for key, _ in store.scan(space + b"\6", space + b"\7")]
+
+    def counts():
+        ranges = [(first or "\\x", place) for name, first, _, place in places(session) if name == index]
+        starts = sorted((bytes.fromhex(first[2:]), place) for first, place in ranges if first[:2] == "\\x")
+        return Counter([place for start, place in starts if start <= key][-1] for key in keys)
+
+    until(lambda: counts() == expected, lambda: f"{counts()} in {places(session)}")
+
+
+def test_order_entries_follow_their_rows(world, sessions):
+    a, b, _ = sessions
+    run(
+        a,
+        f"""CREATE EXTENSION ourodb; SET ourodb.icu_order = off;
+        CREATE TABLE t (region text COLLATE "unicode", id int, PRIMARY KEY (region, id));
+        INSERT INTO t {REGIONS}""",
+    )
+    run(a, f"SELECT ourodb.place('t', 'eu'::text, 'ev', {SECOND})")
+    run(b, "REINDEX INDEX CONCURRENTLY t_pkey")
+    await_order_entries(world, b, "t_pkey", {"2": 3, "123": 3})
+    run(b, f"SELECT ourodb.place('t', 'us'::text, 'ut', {THIRD})")
+    await_order_entries(world, b, "t_pkey", {"2": 3, "3": 2, "123": 1})
+    run(b, 'ALTER TABLE t ALTER region TYPE char(3) COLLATE "en-x-icu"')
+    await_order_entries(world, b, "t_pkey", {"2": 3, "3": 2, "123": 1})
+    assert not b.notices
+    assert run(b, "SELECT rtrim(max(region)), count(*) FROM t WHERE region > 'f'") == [("Zoo", 3)]
+    run(b, "SELECT ourodb.place('t', 'eu'::text, 'ev')")
+    await_order_entries(world, b, "t_pkey", {"3": 2, "123": 4})
+
+
+def test_order_entries_follow_the_keys_of_a_unique_index(world, sessions):
+    a = sessions[0]
+    run(
+        a,
+        f"""CREATE EXTENSION ourodb; CREATE TABLE t (region text COLLATE "unicode", id int);
+        CREATE UNIQUE INDEX by_id ON t (id, region); CREATE UNIQUE INDEX by_region ON t (region DESC, id);
+        INSERT INTO t {REGIONS}""",
+    )
+    run(a, f"SELECT ourodb.place('by_id', 3, NULL, {SECOND})")
+    await_order_entries(world, a, "by_id", {"2": 1, "123": 5})
+    run(a, f"SELECT ourodb.place('by_region', 'eu'::text, 'et', {SECOND})")
+    await_order_entries(world, a, "by_region", {"2": 3, "123": 3})
+    assert not a.notices
+    run(a, f"SELECT ourodb.place('by_region', 'Zoo'::text, 'Zon', {SECOND})")
+    assert "in another order than their bytes" in a.notices.pop()
+    await_order_entries(world, a, "by_region", {"2": 4, "123": 2})
 
 
 def test_wrong_requests_are_named(sessions):

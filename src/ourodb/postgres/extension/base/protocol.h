@@ -65,6 +65,8 @@ enum {
     SHARDS_SPLIT = 1,
     SHARDS_PLACE = 2,
     SHARDS_INHERIT = 3,
+    SHARDS_BORDERS = 4,
+    SHARDS_FOLLOW = 5,
 };
 
 enum {

@@ -28,6 +28,7 @@
 #include "common/pg_prng.h"
 #include "common/sha2.h"
 #include "libpq/pqformat.h"
+#include "mb/pg_wchar.h"
 #include "utils/builtins.h"
 #include "utils/lsyscache.h"
 #include "utils/syscache.h"
@@ -251,6 +252,21 @@ void key_decode(const IndexLayout *layout, Bytes key, Datum *values, bool *nulls
         if (layout->columns[i].form == FORM_WEIGHED) scalar_pass_weights(&reader);
         values[i] = scalar_take(&reader, layout->columns[i].type);
     }
+}
+
+/* New storage inherits its borders as bytes, so a border may be that of a type which the column had before. */
+Bytes key_of_order_border(IndexLayout *layout, Bytes border) {
+    Assert(!layout->is_spread && !layout->order->is_spread && border.length > SPACE_BYTES);
+    KeyColumn *exact = layout->columns, *weighed = layout->order->columns;
+    KeyReader reader = reader_from(border, SPACE_BYTES);
+    if (!exact->is_beside || !enter_column(&reader, exact))
+        return bytes_join(key_root(layout->order), bytes_from(border, SPACE_BYTES));
+    if (exact->encoding || weighed->has_other_weights) return NO_BYTES;
+    reader.ends_at_cut = true;
+    Datum value = scalar_take_string(&reader);
+    Bytes letters = scalar_letters(TEXTOID, value);
+    bool is_text = !reader.is_cut && pg_verifymbstr(letters.data, letters.length, true);
+    return is_text ? key_with_value(key_root(layout->order), weighed, TEXTOID, value) : NO_BYTES;
 }
 
 static void pass_value(KeyReader *key, const KeyColumn *column) {

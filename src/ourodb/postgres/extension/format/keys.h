@@ -15,6 +15,10 @@ Bytes key_root(const IndexLayout *layout);
 Bytes key_after_entries(const IndexLayout *layout);
 /* Whether a key in an index's space is an order entry, or the mark of their lapse. */
 bool key_is_of_order(Bytes key);
+/* Translates a border among a constraint's keys, which ends with their first column, into the border at the same value
+ * among its order entries. NO_BYTES if that value is unknown, or this server can't compute its weights.
+ */
+Bytes key_of_order_border(IndexLayout *layout, Bytes border);
 
 /* These return copies. The first makes a stored key of a whole search key, and the second goes back. */
 Bytes key_in_bucket(Bytes search_key);

@@ -172,6 +172,11 @@ static Bytes bound_in(FunctionCallInfo fcinfo, int argument, Target target, Byte
 
 static bool is_whole(FunctionCallInfo fcinfo) { return PG_ARGISNULL(ARGUMENT_FIRST) && PG_ARGISNULL(ARGUMENT_BEFORE); }
 
+/* Whether the call places keys by value, and these have order entries, which must follow. */
+static bool has_order_entries(FunctionCallInfo fcinfo, Target target) {
+    return !is_whole(fcinfo) && target.order && target.order->order;
+}
+
 /* Long values lie before all rows, and so go only with the whole table. */
 static void place(FunctionCallInfo fcinfo, Target target) {
     Datum *leaders;
@@ -181,7 +186,9 @@ static void place(FunctionCallInfo fcinfo, Target target) {
     Bytes *cells = palloc_array(Bytes, 3 + count);
     cells[0] =
         bound_in(fcinfo, ARGUMENT_FIRST, target, is_whole(fcinfo) ? target.space : key_after_long_values(target.space));
-    cells[1] = bound_in(fcinfo, ARGUMENT_BEFORE, target, span_under(target.space).end);
+    bool precedes_entries = has_order_entries(fcinfo, target) && target.order->has_entries;
+    cells[1] = bound_in(fcinfo, ARGUMENT_BEFORE, target,
+                        precedes_entries ? key_root(target.order->order) : span_under(target.space).end);
     cells[2] = cell_of(PG_ARGISNULL(ARGUMENT_REPLICAS) ? "{}" : text_of(JSONBOID, PG_GETARG_DATUM(ARGUMENT_REPLICAS)));
     for (int i = 0; i < count; i++) cells[3 + i] = cell_of(TextDatumGetCString(leaders[i]));
     if (span_is_empty((Span){cells[0], cells[1]}))
@@ -198,6 +205,10 @@ Datum ourodb_place(PG_FUNCTION_ARGS) {
         Target target = target_to_change(oid);
         place(fcinfo, target);
         spaces = lappend(spaces, (char *)target.space.data);
+        if (has_order_entries(fcinfo, target)) {
+            Bytes of_entries = target_to_change(target.order->index).space;
+            if (placement_follow(target.order)) spaces = lappend(spaces, (char *)of_entries.data);
+        }
         foreach_ptr(IndexLayout, index, is_whole(fcinfo) ? target.indexes : NIL)
             relations = lappend_oid(relations, index->index);
     }

@@ -9,6 +9,7 @@
 #include "access/genam.h"
 #include "catalog/index.h"
 #include "miscadmin.h"
+#include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/relfilenumbermap.h"
 #include "utils/syscache.h"
@@ -74,14 +75,65 @@ static void find_ancestors(Bytes space, Bytes *ancestors) {
     ancestors[0] = last_space_of(OidIsValid(rewritten) ? rewritten : oid);
 }
 
-bool placement_inherit(Bytes space, Bytes template) {
+bool placement_is_used(void) {
     if (!known.has_asked) known.has_shards = gateway_shards(SHARDS_SHOW, NULL, 0).shard_count > 0;
     known.has_asked = true;
-    if (!known.has_shards) return false;
+    return known.has_shards;
+}
+
+bool placement_inherit(Bytes space, Bytes template) {
+    if (!placement_is_used()) return false;
     Bytes cells[] = {space, template.data ? template : NO_SPACE, NO_SPACE};
     if (!template.data) find_ancestors(space, cells + 1);
     if (!gateway_shards(SHARDS_INHERIT, cells, lengthof(cells)).has_changed) return false;
     leave_trace(space);
+    return true;
+}
+
+static Reply borders_of(const IndexLayout *layout) {
+    return gateway_shards(SHARDS_BORDERS, (Bytes[]){layout->space, key_after_entries(layout)}, 2);
+}
+
+bool placement_is_by_value(const IndexLayout *layout) { return !layout->is_spread && borders_of(layout).count > 0; }
+
+static bool warn_of_unplaced(const IndexLayout *layout, const char *cause, const char *remedy) {
+    ereport(
+        WARNING,
+        errmsg("order entries of index \"%s\" may lie in another place than their keys", get_rel_name(layout->index)),
+        errdetail("%s", cause), errhint("%s", remedy));
+    return false;
+}
+
+/* Order entries have copies of the keys, and each write of a key waits for them, so they should lie where their keys do.
+ * But the keys are in the order of their bytes, and the entries in that of the collation. So each border is set again at
+ * the same value among the entries, and its place lasts up to the next border in their order.
+ */
+bool placement_follow(IndexLayout *layout) {
+    IndexLayout *order = layout->order;
+    if (order->is_spread) return warn_of_unplaced(layout, "The index is spread.", "Call ourodb.unspread for it.");
+    if (order->columns->has_other_weights)
+        return warn_of_unplaced(layout, "Another version of the collation has built them.", "Run REINDEX INDEX.");
+    Reply borders = borders_of(layout);
+    Bytes *cells = palloc_array(Bytes, 3 + 2 * borders.count);
+    int count = 0;
+    cells[count++] = span_under(order->space).end;
+    cells[count++] = layout->space;
+    cells[count++] = layout->holds_rows ? order->space : key_root(order);
+    bool keeps_order = true;
+    for (int i = 0; i < borders.count; i++) {
+        Bytes border = bytes_copy(CurrentMemoryContext, borders.cells[i]);
+        Bytes translated = key_of_order_border(layout, border);
+        if (!translated.data)
+            return warn_of_unplaced(layout, "A border of the placement is no plain text.",
+                                    "Partition the table, and place each partition.");
+        keeps_order &= bytes_compare(cells[count - 1], translated) < 0;
+        cells[count++] = border;
+        cells[count++] = translated;
+    }
+    gateway_shards(SHARDS_FOLLOW, cells, count);
+    if (!keeps_order)
+        warn_of_unplaced(layout, "The collation sorts the placement's borders in another order than their bytes do.",
+                         "Partition the table, and place each partition.");
     return true;
 }
 

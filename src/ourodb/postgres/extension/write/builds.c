@@ -19,6 +19,7 @@
 #include "../transaction/descriptors.h"
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/oids.h"
+#include "../transaction/placement.h"
 #include "../transaction/statement.h"
 #include "conflicts.h"
 #include "entries.h"
@@ -353,6 +354,26 @@ static void fill_index(Build *build, bool needs_move) {
     fill_order_entries(*build);
 }
 
+static bool has_order_entries(Relation index) {
+    SpaceDescriptor descriptor = descriptor_of(index);
+    for (int i = 0; i < index->rd_index->indnkeyatts; i++) {
+        if (descriptor.columns[i].form == FORM_BESIDE) return true;
+    }
+    return false;
+}
+
+/* A table may have been placed by value before its key had order entries, or while these had other weights. Inheriting
+ * from the index's former storage wouldn't place them then.
+ */
+static void place_order_entries(IndexLayout *layout) {
+    Space *of_keys = buffer_space(layout->space), *of_entries = buffer_space(layout->order->space);
+    if (space_is_private(of_keys)) buffer_place(of_keys, NO_BYTES);
+    if (!placement_is_by_value(layout)) return;
+    buffer_place(of_entries, NO_BYTES);
+    placement_note(layout->index, layout->order->space);
+    of_entries->is_moving |= placement_follow(layout);
+}
+
 /* Only a new index warns. A rewrite or a REINDEX would repeat what the user can no longer choose. */
 static void warn_if_unordered(Relation index, const IndexInfo *info) {
     bool is_new = info->ii_Concurrent ? statement_is(T_IndexStmt) : index->rd_createSubid != InvalidSubTransactionId;
@@ -402,6 +423,7 @@ IndexBuildResult *build_index(Relation table, Relation index, IndexInfo *info) {
     else if (!space) buffer_make_space(relation_space(index));
     bool needs_move = row_keys_describe(table, index, info->ii_Concurrent, &keys);
     if (index_is_gin(index)) layout_of_index(index); /* Refuses terms without an order, also for an empty table. */
+    if (has_order_entries(index) && placement_is_used()) place_order_entries(layout_of_index(index));
     /* Earlier snapshots may find rows in a table that CLUSTER has found empty, and must not seek them by new keys. */
     bool changes_keys = needs_move && keys.is_replaced && statement_is(T_ClusterStmt);
     if (changes_keys || !is_untouched(buffer_space(relation_space(table)))) fill_index(&build, needs_move);

@@ -10,7 +10,8 @@ import json
 from collections import Counter
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Annotated
+from itertools import pairwise
+from typing import Annotated, Final
 
 import msgspec
 from msgspec import structs
@@ -29,7 +30,9 @@ from ourodb.replication.kv.gateway.spaces import Spaces
 from ourodb.replication.kv.gateway.step_sender import ReplyToClient
 from ourodb.replication.kv.messages.invalidations import end_of
 from ourodb.replication.kv.messages.protocol import (
+    BORDERS,
     FAILED,
+    FOLLOW,
     INHERIT,
     INVALID,
     OK,
@@ -44,6 +47,9 @@ Submit = Callable[[PlaceShards, Callable[[object], None]], None]
 """Hands a command to the metadata log, and calls back with an ``OuroError`` if it wasn't applied."""
 
 Cleared = tuple[tuple[bytes, bytes], ...]
+Place = tuple[tuple[tuple[str, int], ...], tuple[str, ...]]
+"""A shard's replicas and leaders."""
+NO_PLACE: Final[Place] = ((), ())
 _Replicas = dict[str, Annotated[int, msgspec.Meta(ge=1, le=99)]]
 
 
@@ -57,6 +63,26 @@ def _shard_in(cells: Sequence[bytes]) -> Shard:
         ) from None
     names = dict.fromkeys(each.decode(errors="replace") for each in leaders)
     return Shard(first, end, tuple(sorted(counts.items())), tuple(names))
+
+
+def _place_of(shards: Sequence[Shard], key: bytes) -> Place:
+    return next(((each.replicas, each.leaders) for each in shards if each.first <= key < each.end), NO_PLACE)
+
+
+def borders_of_places(shards: Sequence[Shard], first: bytes, end: bytes) -> list[bytes]:
+    """Return the keys between two at which the wanted replicas or leaders change, and so no mere split point."""
+    shards = within(shards, first, end)
+    keys = sorted({first, *(key for each in shards for key in (each.first, each.end))} - {end})
+    return [key for last, key in pairwise(keys) if _place_of(shards, last) != _place_of(shards, key)]
+
+
+def placed_like(shards: Sequence[Shard], followed: dict[bytes, bytes], end: bytes) -> list[Shard]:
+    """Return a shard from each border up to the next, placed like the key that ``followed`` has for the border."""
+    return [
+        Shard(border, following, *place)
+        for border, following in pairwise([*sorted(followed), end])
+        if (place := _place_of(shards, followed[border])) != NO_PLACE
+    ]
 
 
 def _on_metadata_outcome(answer: ReplyToClient, outcome: object) -> None:
@@ -109,6 +135,11 @@ class Shards:
             # Also clear any placement rules already under the new key prefix. After a restore, the prefix may have
             # belonged to a table that the restore has replaced, and whose rules have stayed.
             self._add(self._inherited_shards(*cells), answer, self._spans_inside(cells[:1]))
+        elif task == BORDERS and len(cells) == 2:
+            answer(OK, 0, [*borders_of_places(shards_of(self._view), *cells)])
+        elif task == FOLLOW and len(cells) >= 3 and len(cells) % 2:
+            end, followed = cells[0], dict(zip(cells[2::2], cells[1::2], strict=True))
+            self._add(placed_like(shards_of(self._view), followed, end), answer, ((min(followed), end),))
         elif task != PLACE or len(cells) < 3:
             raise Refused("a request for shards has the wrong cells")
         elif (shard := _shard_in(cells)).replicas or shard.leaders:

@@ -230,6 +230,12 @@ PLACE: Final = ShardTask(2)
 """Cells: the first key, the end, the replicas as JSON, and each data centre of the leaders. With neither, it clears."""
 INHERIT: Final = ShardTask(3)
 """Cells: a new space, the one that it replaces, and that of its table. The last two may be empty."""
+BORDERS: Final = ShardTask(4)
+"""Cells: a first key, and an end. Answers with the keys between them at which the wanted replicas or leaders change."""
+FOLLOW: Final = ShardTask(5)
+"""Places a span like other keys. Cells: its end, and then pairs of such another key and a *border* in the span. From
+each border up to the next greater one, the span gets the other key's replicas and leaders. It begins at the least.
+"""
 
 # Moments
 
