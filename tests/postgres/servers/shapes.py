@@ -75,6 +75,16 @@ TABLES = {
         CREATE FUNCTION plain(name text) RETURNS text IMMUTABLE LANGUAGE plpgsql AS 'BEGIN RETURN lower(name); END';
         CREATE TABLE handles (id {SERIAL}, name text); CREATE UNIQUE INDEX ON handles (plain(name));
         INSERT INTO handles SELECT i, 'H' || i FROM {OLD}""",
+    "phones": f"""
+        CREATE FUNCTION digits(phone text) RETURNS int IMMUTABLE STRICT LANGUAGE sql AS 'SELECT format(phone)::int';
+        CREATE TABLE phones (id {SERIAL}, owner int UNIQUE, phone text); CREATE UNIQUE INDEX ON phones (digits(phone));
+        INSERT INTO phones SELECT i, i, i FROM {OLD}""",
+    "parcels": f"""
+        CREATE TABLE parcels (id int, zone int, note text, code int GENERATED ALWAYS AS (id + 1) STORED,
+            PRIMARY KEY (id, zone), UNIQUE (code, zone)) PARTITION BY LIST (zone);
+        CREATE TABLE parcels_0 PARTITION OF parcels (code GENERATED ALWAYS AS (-id) STORED) FOR VALUES IN (0);
+        CREATE TABLE parcels_1 PARTITION OF parcels DEFAULT;
+        INSERT INTO parcels SELECT i, i % 2 FROM {OLD}""",
     "queues": f"""
         CREATE TABLE queues (name text, id int, key text, PRIMARY KEY (name, id)) PARTITION BY LIST (name);
         CREATE TABLE others PARTITION OF queues DEFAULT;
@@ -82,6 +92,12 @@ TABLES = {
         ALTER TABLE queues ATTACH PARTITION mails FOR VALUES IN ('mail');
         CREATE UNIQUE INDEX ON mails (coalesce(key, '')) WHERE name IN ('mail', 'post');
         INSERT INTO queues SELECT 'mail', i, 'k' || i FROM {OLD}""",
+    "stocks": f"""
+        CREATE TABLE stocks (id int, shop int, sku text, PRIMARY KEY (id, shop)) PARTITION BY LIST (shop);
+        CREATE TABLE stocks_0 PARTITION OF stocks (UNIQUE (sku)) FOR VALUES IN (0);
+        CREATE TABLE stocks_1 PARTITION OF stocks FOR VALUES IN (1); CREATE UNIQUE INDEX ON stocks_1 (upper(sku));
+        CREATE TABLE stocks_2 PARTITION OF stocks DEFAULT;
+        INSERT INTO stocks SELECT i, i % 3, 's' || i FROM {OLD}""",
     "tags": f"""
         CREATE TABLE tags (token uuid PRIMARY KEY DEFAULT uuid_generate_v4(), name text, visits int DEFAULT 0,
             slug text GENERATED ALWAYS AS (replace(name, ' ', '-')) STORED UNIQUE);
@@ -322,6 +338,30 @@ UPSERTS = {
         "queues",
         f"""INSERT INTO queues SELECT CASE WHEN i < 5 * {{n}} / 2 THEN 'mail' ELSE 'sms' END, -i, 'k' || i
         FROM {MIXED} ON CONFLICT DO NOTHING""",
+    ),
+    "partitions with keys of their own, in turns": Shape(
+        "stocks", f"INSERT INTO stocks SELECT -i, i % 3, 's' || i FROM {MIXED} ON CONFLICT DO NOTHING"
+    ),
+    "partitions whose updates lock in two modes": Shape(
+        "stocks",
+        f"""INSERT INTO stocks SELECT i, i % 3, 'new' || i FROM {MIXED}
+        ON CONFLICT (id, shop) DO UPDATE SET sku = excluded.sku""",
+    ),
+    "a generated key of partitions": Shape(
+        "parcels",
+        f"INSERT INTO parcels SELECT i, i % 2 FROM {MIXED} ON CONFLICT (code, zone) DO UPDATE SET note = 'seen'",
+    ),
+    "a function in another key": Shape(
+        "handles",
+        f"INSERT INTO handles SELECT i, 'N' || i FROM {MIXED} ON CONFLICT (id) DO UPDATE SET name = excluded.name",
+    ),
+    "a function in any key": Shape(
+        "handles", f"INSERT INTO handles (name) SELECT 'h' || i FROM {MIXED} ON CONFLICT DO NOTHING"
+    ),
+    "a function that runs a query, and fails for skipped rows": Shape(
+        "phones",
+        f"""INSERT INTO phones (owner, phone) SELECT i, CASE WHEN i % 50 = 0 AND i < 2 * {{n}} THEN '?' ELSE i::text END
+        FROM {MIXED} ON CONFLICT (owner) DO NOTHING""",
     ),
     "a generated key and uuid-ossp": Shape(
         "tags", f"INSERT INTO tags AS t (name) SELECT 'tag-' || i FROM {MIXED} ON CONFLICT (slug) {VISIT}"

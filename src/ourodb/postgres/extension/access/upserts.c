@@ -1,6 +1,7 @@
 /* Claims the free keys of an upsert's coming rows, takes their guards, and locks the rows that it will update.
  *
  * The coming rows lie in a row buffer, where the plan allows one. Otherwise look_ahead.c peeks at a simple source.
+ * new_rows.c finds each row's partition, and computes its keys there.
  *
  * Each row still searches for its conflict by itself, above the transaction's writes (entries.c), so a key may come
  * twice. If another transaction holds any of the keys, the batch takes none, and a shorter one tries again. In the end
@@ -14,13 +15,14 @@
 #include "../format/cells.h"
 #include "../format/index_drift.h"
 #include "../format/keys.h"
-#include "../scan/partitions.h"
+#include "../scan/entry_checks.h"
+#include "../scan/prefetch.h"
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
 #include "../write/conflicts.h"
 #include "../write/unique_checks.h"
-#include "look_ahead.h"
 #include "methods.h"
+#include "new_rows.h"
 #include "row_buffers.h"
 #include "run_ahead.h"
 
@@ -28,37 +30,34 @@
 #include "access/xact.h"
 #include "catalog/partition.h"
 #include "executor/executor.h"
-#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
-#include "optimizer/optimizer.h"
-#include "rewrite/rewriteHandler.h"
 #include "utils/datum.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
-#include "utils/partcache.h"
 #include "utils/snapmgr.h"
 
+/* One index of one table, and the coming rows that have keys in it. */
 typedef struct {
-    Relation index;
+    Share share;
+    int order; /* A row comes to its indexes in this order. */
     bool is_arbiter;
-    int first; /* Its position among the upsert's expressions. Its predicate follows its columns. */
+    LockTupleMode mode; /* In which DO UPDATE locks a row of the table. */
 } UniqueIndex;
 
 /* What the rows with equal values in one index have in common. */
 typedef struct {
-    Pair claimed;   /* The key of a strict index with its stored value, or the guard's key. It may have no key. */
-    bool is_asked;  /* The batch's request had the key. */
-    bool is_taken;  /* A stored row has these values, or one that the transaction has inserted or is about to. */
-    bool is_needed; /* Some row will get as far as this index. */
+    Pair claimed;     /* The key of a strict index with its stored value, or the guard's key. It may have no key. */
+    bool is_asked;    /* The batch's request had the key. */
+    bool is_taken;    /* A stored row has these values, or one that the transaction has inserted or is about to. */
+    bool is_needed;   /* Some row will get as far as this index. */
+    bool is_outdated; /* In an invalid index: the key has an entry, but its row no longer gives it. */
 } Value;
 
 /* One row's search in one index. */
 typedef struct {
     Bytes key; /* From key_of_search. */
     int row;
-    int order; /* The position of its index in Upsert.uniques. */
-    bool is_arbiter;
-    Share *share;
+    const UniqueIndex *unique;
     Probe *probe; /* These two are for a guarded index. */
     Guard guard;
     Value *value;
@@ -73,15 +72,10 @@ typedef struct BatchKey {
 
 typedef struct {
     ModifyTableState *node;
-    Relation table; /* The statement's target, or one of its partitions. */
     bool updates;
-    bool is_unseen;            /* look_ahead couldn't compute the keys of the coming rows. */
-    bool has_unlike_partition; /* Some row goes to a partition with further triggers or constraints. */
-    int constraint_count;
-    List *uniques; /* The indexes whose keys may be taken, in the order in which a row comes to them. */
-    List *expressions;
-    int row_count;
-    List *keys; /* The ComingKeys. Those of one share follow each other. */
+    NewRows rows;
+    List *uniques;
+    List *keys; /* The ComingKeys. Those of one index follow each other. */
     List *values;
 } Upsert;
 
@@ -202,30 +196,6 @@ static bool is_generated(ModifyTableState *node, AttrNumber number) {
     return TupleDescAttr(RelationGetDescr(node->resultRelInfo->ri_RelationDesc), number - 1)->attgenerated;
 }
 
-/* DEFAULT stands in for a value that look_ahead is not to compute. */
-static Node *unknown_value(void) { return (Node *)makeNode(SetToDefault); }
-
-static Node *with_new_values(Node *part, Upsert *upsert);
-
-/* The plan has a null for a generated column, which each partition may compute in its own way. */
-static Node *value_of_column(Upsert *upsert, AttrNumber number) {
-    ModifyTableState *node = upsert->node;
-    Relation target = node->resultRelInfo->ri_RelationDesc;
-    if (upsert->table != target)
-        number = get_attnum(RelationGetRelid(target), get_attname(RelationGetRelid(upsert->table), number, false));
-    if (is_generated(node, number)) {
-        if (node->mt_partition_tuple_routing) return unknown_value();
-        return with_new_values((Node *)expression_planner((Expr *)build_column_default(target, number)), upsert);
-    }
-    Node *input = input_of_column(node, number);
-    return (Node *)makeVar(OUTER_VAR, number, exprType(input), exprTypmod(input), exprCollation(input), 0);
-}
-
-static Node *with_new_values(Node *part, Upsert *upsert) {
-    if (part && IsA(part, Var) && ((Var *)part)->varattno > 0) return value_of_column(upsert, ((Var *)part)->varattno);
-    return expression_tree_mutator(part, with_new_values, upsert);
-}
-
 static bool is_fresh(Node *value) {
     Oid function = IsA(value, FuncExpr) ? ((FuncExpr *)value)->funcid : InvalidOid;
     return IsA(value, NextValueExpr) || function == F_NEXTVAL || function_makes_uuids(function);
@@ -257,67 +227,88 @@ static bool is_among(Relation index, List *arbiters) {
     return list_member_oid(arbiters, oid);
 }
 
-/* An index's expression may fail for the rows that its predicate leaves out. */
-static Node *value_if(Node *predicate, Node *value) {
-    CaseWhen *branch = makeNode(CaseWhen);
-    branch->expr = (Expr *)predicate;
-    branch->result = (Expr *)value;
-    CaseExpr *choice = makeNode(CaseExpr);
-    choice->casetype = exprType(value);
-    choice->casecollid = exprCollation(value);
-    choice->args = list_make1(branch);
-    choice->defresult = (Expr *)makeNullConst(choice->casetype, exprTypmod(value), choice->casecollid);
-    return (Node *)choice;
-}
-
-static void add_index(Upsert *upsert, Relation index) {
-    if (!index->rd_index->indisunique && !index->rd_index->indisexclusion) return;
-    upsert->constraint_count++;
-    List *arbiters = ((ModifyTable *)upsert->node->ps.plan)->arbiterIndexes;
-    bool is_arbiter = !arbiters || is_among(index, arbiters);
-    /* The statement's claims check the keys that are left out here. */
-    if (!is_arbiter && (!upsert->updates || (table_is_stored(upsert->table) && !layout_of_index(index)->is_strict)))
-        return;
-    if (!(is_arbiter && is_buffered(upsert->node)) && gets_fresh_keys(upsert->node, index->rd_index)) return;
-    UniqueIndex *unique = palloc_object(UniqueIndex);
-    *unique = (UniqueIndex){index, is_arbiter, list_length(upsert->expressions)};
-    bool comes_first = is_arbiter && (arbiters || upsert->constraint_count == 1);
-    upsert->uniques = list_insert_nth(upsert->uniques, comes_first ? 0 : list_length(upsert->uniques), unique);
-    IndexInfo *info = index_info_of(index);
-    /* A row with a conflict never comes to a later index. The error of a user's function there couldn't be taken back. */
-    bool may_compute = comes_first || !index_calls_users_code(info);
-    Node *predicate = (Node *)make_ands_explicit(info->ii_Predicate);
+static List *key_expressions(const IndexInfo *info, TupleDesc columns) {
+    List *expressions = NIL;
     for (int i = 0, computed = 0; i < info->ii_NumIndexKeyAttrs; i++) {
         AttrNumber number = info->ii_IndexAttrNumbers[i];
-        Node *value = number != InvalidAttrNumber
-                          ? value_of_column(upsert, number)
-                          : with_new_values(value_if(predicate, list_nth(info->ii_Expressions, computed++)), upsert);
-        upsert->expressions = lappend(upsert->expressions, may_compute ? value : unknown_value());
+        expressions = lappend(expressions, number != InvalidAttrNumber ? column_reference(columns, number)
+                                                                       : list_nth(info->ii_Expressions, computed++));
     }
-    upsert->expressions =
-        lappend(upsert->expressions, may_compute ? with_new_values(predicate, upsert) : unknown_value());
+    return expressions;
 }
 
-/* Returns a coming row's values, or NULL if the index's constraint doesn't apply to the row. */
-static Sought *key_in(NullableDatum **columns, int width, int row, bool has_distinct_nulls) {
-    if (columns[width][row].isnull || !DatumGetBool(columns[width][row].value)) return NULL;
-    Sought *key = sought_create(row, width);
-    for (int i = 0; i < width; i++) {
-        if (columns[i][row].isnull && has_distinct_nulls) return NULL;
-        if (columns[i][row].isnull) key->nulls = bms_add_member(key->nulls, i);
-        key->values[i] = columns[i][row].value;
-    }
-    return key;
+/* A partition may have further unique indexes, and its own generated columns. The executor makes a ResultRelInfo only
+ * with the partition's first row. This one must not stay in the query's memory, since each batch makes another.
+ */
+static LockTupleMode mode_of_updates(ModifyTableState *node, Relation table) {
+    if (table == node->resultRelInfo->ri_RelationDesc) return ExecUpdateLockMode(node->ps.state, node->resultRelInfo);
+    EState state = *node->ps.state;
+    state.es_query_cxt = CurrentMemoryContext;
+    ResultRelInfo *partition = makeNode(ResultRelInfo);
+    InitResultRelInfo(partition, table, 0, node->resultRelInfo, 0);
+    return ExecUpdateLockMode(&state, partition);
 }
 
-/* A partition may have further triggers and constraints. */
-static bool is_like_target(const Upsert *upsert, Oid oid) {
-    Relation table = table_open(oid, NoLock);
-    int count = layout_of_table(table)->primary != NULL;
-    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) count += layout->is_strict || layout->is_guarded;
-    bool is_alike = count <= upsert->constraint_count && !may_change_rows(table);
-    table_close(table, NoLock);
-    return is_alike;
+/* Such a function may run a query or catch errors, and so have the statement settle its claims for each row. That takes
+ * no request if the batch holds all their keys.
+ */
+static bool has_users_functions(Relation table) {
+    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
+        if (layout->may_drift && index_calls_users_code(layout->info)) return true;
+    }
+    return false;
+}
+
+/* Returns NULL if the batch leaves an index out. The statement's claims then check its keys. */
+static UniqueIndex *describe_unique(const Upsert *upsert, Relation table, Relation index, bool wants_all) {
+    Form_pg_index form = index->rd_index;
+    if (!form->indisready || (!form->indisunique && !form->indisexclusion)) return NULL;
+    IndexLayout *layout = layout_of_index(index);
+    List *arbiters = ((ModifyTable *)upsert->node->ps.plan)->arbiterIndexes;
+    bool is_arbiter = !arbiters || is_among(index, arbiters);
+    if (!layout->is_strict && !(is_arbiter && layout->is_guarded)) return NULL;
+    if (!is_arbiter && !upsert->updates && !wants_all) return NULL;
+    bool wants_fresh_keys = (is_arbiter || wants_all) && is_buffered(upsert->node);
+    if (!wants_fresh_keys && gets_fresh_keys(upsert->node, form)) return NULL;
+    UniqueIndex *unique = palloc_object(UniqueIndex);
+    Share share = {layout, RelationGetRelid(table), layout->has_entries ? relation_space(table) : NO_BYTES, NIL};
+    *unique = (UniqueIndex){share, .is_arbiter = is_arbiter};
+    return unique;
+}
+
+/* The executor searches all arbiters before it inserts into any index. */
+static List *describe_uniques(const Upsert *upsert, Relation table) {
+    List *arbiters = NIL;
+    List *others = NIL;
+    bool wants_all = has_users_functions(table);
+    foreach_oid(oid, RelationGetIndexList(table)) {
+        Relation index = index_open(oid, RowExclusiveLock);
+        UniqueIndex *unique = describe_unique(upsert, table, index, wants_all);
+        index_close(index, RowExclusiveLock);
+        if (unique && unique->is_arbiter) arbiters = lappend(arbiters, unique);
+        else if (unique) others = lappend(others, unique);
+    }
+    return list_concat(arbiters, others);
+}
+
+/* Computes the values of some coming rows in the indexes of the table that they go to. */
+static void add_table(Relation table, List *positions, void *context) {
+    Upsert *upsert = context;
+    if (!table_is_stored(table) || may_change_rows(table)) {
+        new_rows_limit(&upsert->rows, linitial_int(positions));
+        return;
+    }
+    List *uniques = describe_uniques(upsert, table);
+    new_rows_limit(&upsert->rows, Max(BATCH_CLAIMS_MAX / Max(list_length(uniques), 1), LOCK_AHEAD_ROWS_MIN));
+    LockTupleMode mode = upsert->updates ? mode_of_updates(upsert->node, table) : LockTupleExclusive;
+    foreach_ptr(UniqueIndex, unique, uniques) {
+        const IndexInfo *info = unique->share.layout->info;
+        unique->order = foreach_current_index(unique);
+        unique->mode = mode;
+        unique->share.sought = new_rows_compute(&upsert->rows, table, positions, info->ii_Predicate,
+                                                key_expressions(info, RelationGetDescr(table)));
+    }
+    upsert->uniques = list_concat(upsert->uniques, uniques);
 }
 
 /* Names a search within its batch. In a guarded index, other values may have the same name. */
@@ -327,59 +318,33 @@ static Bytes key_of_search(IndexLayout *layout, const IndexValues *values) {
     return bytes_join(entry.key, entry.value);
 }
 
-/* Adds the searches in one table's index. False if a key is too long. */
-static bool add_share(Upsert *upsert, const Division *division, Share *share, ComingKey common) {
+/* Adds the searches in one index, for the rows that its constraint applies to. False if a key is too long. */
+static bool add_keys(Upsert *upsert, UniqueIndex *unique) {
+    Share *share = &unique->share;
     IndexLayout *layout = share->layout;
+    foreach_ptr(Sought, sought, share->sought) {
+        if (sought->row >= upsert->rows.count || (sought->nulls && !layout->info->ii_NullsNotDistinct))
+            share->sought = foreach_delete_current(share->sought, sought);
+    }
+    Oid types[INDEX_MAX_KEYS];
+    for (int i = 0; i < layout->column_count; i++) types[i] = layout->columns[i].type;
+    Division division = {.width = layout->column_count, .types = types};
     Probe *probe = layout->is_guarded ? palloc_array(Probe, list_length(share->sought)) : NULL;
     foreach_ptr(Sought, sought, share->sought) {
-        ComingKey *coming = memcpy(palloc_object(ComingKey), &common, sizeof common);
-        coming->row = sought->row;
-        coming->share = share;
-        coming->key = layout->boxes ? NO_BYTES : division_key(division, share, sought);
+        ComingKey *coming = palloc_object(ComingKey);
+        *coming = (ComingKey){.row = sought->row, .unique = unique};
+        coming->key = layout->boxes ? NO_BYTES : division_key(&division, share, sought);
         if (!layout->boxes && !coming->key.data) return false;
         upsert->keys = lappend(upsert->keys, coming);
         if (!probe) continue;
         *probe = (Probe){.last_write = LAST_WRITE};
-        for (int i = 0; i < division->width; i++) {
+        for (int i = 0; i < division.width; i++) {
             probe->wanted.values[i] = sought->values[i];
             probe->wanted.nulls[i] = bms_is_member(i, sought->nulls);
         }
         coming->key = key_of_search(layout, &probe->wanted);
         coming->guard = guard_for(layout, probe->wanted.values, probe->wanted.nulls);
         coming->probe = probe++;
-    }
-    return true;
-}
-
-/* A division has only the indexes that a query can search by keys, but a probe can search any guarded one. */
-static bool divide(Division *division, Relation table, Relation index, List *all) {
-    if (!table_is_stored(table) || !layout_of_index(index)->is_guarded)
-        return division_add(division, table, RelationGetRelid(index), all);
-    Share *share = palloc_object(Share);
-    *share = (Share){layout_of_index(index), RelationGetRelid(table), relation_space(table), all};
-    division->shares = list_make1(share);
-    return index->rd_index->indisvalid;
-}
-
-/* Adds the coming rows' keys in one index. False if they are unknown. */
-static bool add_keys(Upsert *upsert, int order, Coming coming) {
-    const UniqueIndex *unique = list_nth(upsert->uniques, order);
-    Form_pg_index form = unique->index->rd_index;
-    Division division = {form->indnkeyatts, unique->index->rd_opcintype, RowExclusiveLock, NIL};
-    NullableDatum **columns = coming.columns + unique->first;
-    List *all = NIL;
-    for (int row = 0; row < coming.count; row++) {
-        Sought *sought = key_in(columns, division.width, row, !form->indnullsnotdistinct);
-        if (sought) all = lappend(all, sought);
-    }
-    if (!divide(&division, upsert->table, unique->index, all)) return false;
-    foreach_ptr(Share, share, division.shares) {
-        upsert->has_unlike_partition = !is_like_target(upsert, share->table);
-        if (upsert->has_unlike_partition) return false;
-        if (!share->layout->is_strict && !unique->is_arbiter) continue;
-        if (!share->layout->is_strict && !share->layout->is_guarded) return false;
-        if (!add_share(upsert, &division, share, (ComingKey){.order = order, .is_arbiter = unique->is_arbiter}))
-            return false;
     }
     return true;
 }
@@ -391,7 +356,7 @@ static int compare_by_keys(const ListCell *left, const ListCell *right) {
 static int compare_by_rows(const ListCell *left, const ListCell *right) {
     const ComingKey *one = lfirst(left);
     const ComingKey *other = lfirst(right);
-    return one->row != other->row ? one->row - other->row : one->order - other->order;
+    return one->row != other->row ? one->row - other->row : one->unique->order - other->unique->order;
 }
 
 static List *sorted(List *keys, list_sort_comparator compare) {
@@ -410,74 +375,59 @@ static void list_values(Upsert *upsert) {
         }
         coming->value = palloc0_object(Value);
         /* A guard of cells, or one that unequal keys share, can't be given back for one row. */
-        if (!coming->share->layout->boxes) coming->value->claimed.key = coming->key;
+        if (!coming->unique->share.layout->boxes) coming->value->claimed.key = coming->key;
         upsert->values = lappend(upsert->values, coming->value);
         last = coming;
     }
 }
 
-/* Returns how many of the coming rows go to a partition, before the first that doesn't. */
-static int count_rows_of_partition(Upsert *upsert, PlanState *root, int count_max) {
-    Node *bounds = (Node *)make_ands_explicit(RelationGetPartitionQual(upsert->table));
-    Node *condition = with_new_values((Node *)expression_planner((Expr *)bounds), upsert);
-    Coming coming = look_ahead(root, &upsert->node->ps, list_make1(condition), count_max);
-    const NullableDatum *fits = coming.count > 0 ? coming.columns[0] : NULL;
-    int count = 0;
-    while (fits && count < coming.count && !fits[count].isnull && DatumGetBool(fits[count].value)) count++;
-    return count;
-}
-
-static bool list_keys(Upsert *upsert, PlanState *root, int count_max) {
-    List *indexes = NIL;
-    foreach_oid(oid, RelationGetIndexList(upsert->table)) indexes = lappend(indexes, index_open(oid, RowExclusiveLock));
-    foreach_ptr(RelationData, index, indexes) add_index(upsert, index);
-    count_max = Max(Min(count_max, BATCH_CLAIMS_MAX / Max(list_length(upsert->uniques), 1)), LOCK_AHEAD_ROWS_MIN);
-    Coming coming = look_ahead(root, &upsert->node->ps, upsert->expressions, count_max);
-    upsert->row_count = coming.count;
-    upsert->is_unseen = coming.count == 0;
-    for (int i = 0; i < list_length(upsert->expressions) && !upsert->is_unseen; i++)
-        upsert->is_unseen = !coming.columns[i];
-    bool is_known = !upsert->is_unseen && coming.count >= LOCK_AHEAD_ROWS_MIN;
-    for (int order = 0; order < list_length(upsert->uniques) && is_known; order++)
-        is_known = add_keys(upsert, order, coming);
-    foreach_ptr(RelationData, index, indexes) index_close(index, RowExclusiveLock);
-    if (is_known) list_values(upsert);
-    return is_known && upsert->keys;
+/* `searched` is the index in which the present row is searching. */
+static bool list_keys(Upsert *upsert, Relation table, const IndexLayout *searched) {
+    new_rows_look(&upsert->rows, table, key_expressions(searched->info, RelationGetDescr(table)));
+    if (upsert->rows.count >= LOCK_AHEAD_ROWS_MIN) new_rows_route(&upsert->rows, add_table, upsert);
+    if (upsert->rows.count < LOCK_AHEAD_ROWS_MIN) return false;
+    foreach_ptr(UniqueIndex, unique, upsert->uniques) {
+        if (!add_keys(upsert, unique)) return false;
+    }
+    list_values(upsert);
+    return upsert->keys != NIL;
 }
 
 /* Claims the keys that the transaction hasn't written, and locks the guards of cells. Any other guard is such a key.
- * `locked` gets all keys that were asked for.
+ * `locked` gets the keys that were free.
  */
 static bool claim_keys(const Upsert *upsert, Rows *locked) {
     List *asked = NIL;
+    Rows keys = {0};
     foreach_ptr(Value, value, upsert->values) {
         Bytes key = value->claimed.key;
         Write *own = item_write_seen(buffer_find(key), InvalidCommandId);
         value->is_taken = own && own->value.length > 0;
         if (!key.data || own || space_is_private(buffer_space(key))) continue;
-        rows_add(locked, value->claimed);
+        rows_add(&keys, value->claimed);
         value->is_asked = true;
         asked = lappend(asked, value);
     }
     Guard *guards = palloc_array(Guard, list_length(upsert->keys));
     int guard_count = 0;
     foreach_ptr(ComingKey, coming, upsert->keys) {
-        if (coming->share->layout->boxes) guards[guard_count++] = coming->guard;
+        if (coming->unique->share.layout->boxes) guards[guard_count++] = coming->guard;
     }
-    if (!guards_lock_if_free(guards, guard_count, locked->rows, locked->count)) return false;
+    if (!guards_lock_if_free(guards, guard_count, keys.rows, keys.count, FLAG_IF_ABSENT)) return false;
     foreach_ptr(Value, value, asked) {
-        value->claimed = locked->rows[foreach_current_index(value)];
+        value->claimed = keys.rows[foreach_current_index(value)];
         value->is_taken = value->claimed.value.length > 0;
+        if (!value->is_taken) rows_add(locked, value->claimed);
     }
     return true;
 }
 
-/* Searches one share's guarded index. Its probes keep only what the store has, since the buffer will change. */
+/* Searches one guarded index. Its probes keep only what the store has, since the buffer will change. */
 static void search_guarded(const Upsert *upsert, int first) {
     const ComingKey *coming = list_nth(upsert->keys, first);
-    int count = list_length(coming->share->sought);
-    Relation table = table_open(coming->share->table, NoLock);
-    Relation index = index_open(coming->share->layout->index, AccessShareLock);
+    int count = list_length(coming->unique->share.sought);
+    Relation table = table_open(coming->unique->share.table, NoLock);
+    Relation index = index_open(coming->unique->share.layout->index, AccessShareLock);
     ReadView view = space_is_private(buffer_space(coming->key)) ? view_newest() : view_of(SnapshotSelf);
     conflicts_find_stored(table, index, view.moment, coming->probe, count);
     for (int i = 0; i < count; i++) {
@@ -489,22 +439,42 @@ static void search_guarded(const Upsert *upsert, int first) {
     table_close(table, NoLock);
 }
 
-/* Fetches the rows that conflict in one share's strict index. */
+/* Fetches the rows that conflict in one strict index. */
 static void fetch_strict(const Upsert *upsert, int first) {
     const ComingKey *coming = list_nth(upsert->keys, first);
-    Batch taken = {.row_space = coming->share->row_space};
-    for (int i = 0; i < list_length(coming->share->sought); i++) {
+    Batch taken = {.row_space = coming->unique->share.row_space};
+    for (int i = 0; i < list_length(coming->unique->share.sought); i++) {
         Pair claimed = ((ComingKey *)list_nth(upsert->keys, first + i))->value->claimed;
         if (claimed.value.length > 0) batch_add_prefix(&taken, claimed.key, true);
     }
     batch_fetch(taken, view_of(SnapshotSelf).moment, NULL);
 }
 
+/* In an invalid index, an entry takes its key only if its row still gives it. */
+static void find_outdated(const Upsert *upsert, int first) {
+    const Share *share = &((ComingKey *)list_nth(upsert->keys, first))->unique->share;
+    if (!share->layout->is_invalid) return;
+    fetch_strict(upsert, first);
+    Relation table = table_open(share->table, NoLock);
+    ReadView view = view_of(SnapshotSelf);
+    for (int i = 0; i < list_length(share->sought); i++) {
+        Value *value = ((ComingKey *)list_nth(upsert->keys, first + i))->value;
+        if (value->claimed.value.length == 0) continue;
+        scratch_begin();
+        Row row = {.key = bytes_join(share->row_space, value->claimed.value)};
+        row.value = transaction_get_one(view, row.key);
+        if (!entry_is_of_row(table, share->layout, value->claimed.key, row))
+            *value = (Value){.claimed.key = value->claimed.key, .is_outdated = true};
+        scratch_end();
+    }
+    table_close(table, NoLock);
+}
+
 static void for_arbiters(const Upsert *upsert, bool are_guarded, void (*read)(const Upsert *, int)) {
     for (int first = 0; first < list_length(upsert->keys);) {
         const ComingKey *coming = list_nth(upsert->keys, first);
-        if (coming->is_arbiter && coming->share->layout->is_guarded == are_guarded) read(upsert, first);
-        first += list_length(coming->share->sought);
+        if (coming->unique->is_arbiter && coming->unique->share.layout->is_guarded == are_guarded) read(upsert, first);
+        first += list_length(coming->unique->share.sought);
     }
 }
 
@@ -512,14 +482,20 @@ static Row stored_conflict(const ComingKey *coming) {
     if (coming->probe) return coming->probe->conflict;
     Pair claimed = coming->value->claimed;
     if (claimed.value.length == 0) return (Row){0};
-    return coming->share->row_space.data ? row_of_entry(coming->share->row_space, claimed) : claimed;
+    return coming->unique->share.row_space.data ? row_of_entry(coming->unique->share.row_space, claimed) : claimed;
 }
+
+/* The stored rows that DO UPDATE will lock. Partitions may differ in the mode. */
+typedef struct {
+    Rows without_keys;
+    Rows with_keys;
+} Conflicts;
 
 /* Plays the rows through, and returns the stored rows that conflict. A new row goes no further than its first conflict,
  * and one without a conflict takes its keys from the later rows.
  */
-static Rows find_conflicts(const Upsert *upsert) {
-    Rows rows = {0};
+static Conflicts find_conflicts(const Upsert *upsert) {
+    Conflicts conflicts = {0};
     List *keys = sorted(upsert->keys, compare_by_rows);
     for (int first = 0, end = 0; first < list_length(keys); first = end) {
         int row = ((ComingKey *)list_nth(keys, first))->row;
@@ -528,12 +504,13 @@ static Rows find_conflicts(const Upsert *upsert) {
             const ComingKey *coming = list_nth(keys, end);
             if (is_refused) continue;
             coming->value->is_needed = true;
-            is_refused = coming->is_arbiter && coming->value->is_taken;
-            if (is_refused && stored_conflict(coming).value.data) rows_add(&rows, stored_conflict(coming));
+            is_refused = coming->unique->is_arbiter && coming->value->is_taken;
+            Rows *rows = coming->unique->mode == LockTupleExclusive ? &conflicts.with_keys : &conflicts.without_keys;
+            if (is_refused && stored_conflict(coming).value.data) rows_add(rows, stored_conflict(coming));
         }
         for (int i = first; i < end && !is_refused; i++) ((ComingKey *)list_nth(keys, i))->value->is_taken = true;
     }
-    return rows;
+    return conflicts;
 }
 
 static void give_back_needless(const Upsert *upsert) {
@@ -544,19 +521,40 @@ static void give_back_needless(const Upsert *upsert) {
     transaction_give_back(needless.rows, needless.count);
 }
 
+/* Each of the next two follows the request that has `claimed` some keys. If it is refused, it gives these back too. */
+static bool lock_conflicts(Conflicts conflicts, Rows claimed) {
+    Rows first = conflicts.without_keys;
+    if (first.count > 0 && !rows_lock_if_free(first, LockTupleNoKeyExclusive, FLAG_IF_PRESENT)) {
+        transaction_give_back(claimed.rows, claimed.count);
+        return false;
+    }
+    if (conflicts.with_keys.count == 0 || rows_lock_if_free(conflicts.with_keys, LockTupleExclusive, FLAG_IF_PRESENT))
+        return true;
+    transaction_give_back(first.rows, first.count);
+    (first.count > 0 ? transaction_give_back_earlier : transaction_give_back)(claimed.rows, claimed.count);
+    return false;
+}
+
+static bool lock_outdated(const Upsert *upsert, Rows claimed) {
+    Rows keys = {0};
+    foreach_ptr(Value, value, upsert->values) {
+        if (value->is_outdated && value->is_needed) rows_add(&keys, value->claimed);
+    }
+    if (keys.count == 0 || rows_lock_if_free(keys, LockTupleExclusive, 0)) return true;
+    transaction_give_back(claimed.rows, claimed.count);
+    return false;
+}
+
 /* The claims tell which keys are taken. An earlier read could miss a row, whose wait would then be out of order. */
 static bool lock_batch(const Upsert *upsert) {
     Rows locked = {0};
     if (!claim_keys(upsert, &locked)) return false;
+    for_arbiters(upsert, false, find_outdated);
     for_arbiters(upsert, true, search_guarded);
-    Rows rows = find_conflicts(upsert);
+    Conflicts conflicts = find_conflicts(upsert);
     give_back_needless(upsert);
-    ModifyTableState *node = upsert->node;
-    if (upsert->updates &&
-        !rows_lock_if_free(rows, ExecUpdateLockMode(node->ps.state, node->resultRelInfo), FLAG_IF_PRESENT)) {
-        transaction_give_back(locked.rows, locked.count);
-        return false;
-    }
+    /* Only an upsert without a conflict target searches invalid indexes, unless its plan is older than their state. */
+    if (upsert->updates ? !lock_conflicts(conflicts, locked) : !lock_outdated(upsert, locked)) return false;
     /* A lock brings its row, but not that of the transaction's moment. */
     if (!upsert->updates || IsolationUsesXactSnapshot()) for_arbiters(upsert, false, fetch_strict);
     return true;
@@ -584,8 +582,8 @@ static void keep_keys(Statement *statement, const Upsert *upsert) {
     foreach_ptr(ComingKey, coming, upsert->keys) {
         kept->key = bytes_copy(CurrentMemoryContext, coming->key);
         bool is_locked = statement->is_batch_locked && coming->value->is_needed;
-        if (is_locked && coming->probe) kept->probe = copy_probe(coming->share->layout, coming->probe);
-        else if (is_locked && upsert->updates && coming->share->row_space.data)
+        if (is_locked && coming->probe) kept->probe = copy_probe(coming->unique->share.layout, coming->probe);
+        else if (is_locked && upsert->updates && coming->unique->share.row_space.data)
             kept->entry = bytes_copy(CurrentMemoryContext, coming->value->claimed.value);
         kept++;
     }
@@ -599,37 +597,29 @@ static const BatchKey *find_in_batch(const Statement *statement, Bytes key) {
     return bsearch(&key, statement->batch_keys, statement->batch_key_count, sizeof(BatchKey), compare_first_keys);
 }
 
-/* Lists the keys in the target. A partition with constraints of its own gets a batch of the rows that come for it without
- * a break. DO UPDATE gets none there, since such a constraint may change the mode of its locks.
- */
-static bool list_keys_for(Upsert *upsert, Relation table, PlanState *root, int count_max) {
-    if (list_keys(upsert, root, count_max)) return true;
-    if (!upsert->has_unlike_partition || upsert->updates || table == upsert->table) return false;
-    *upsert = (Upsert){upsert->node, .table = table};
-    count_max = count_rows_of_partition(upsert, root, count_max);
-    return count_max >= LOCK_AHEAD_ROWS_MIN && list_keys(upsert, root, count_max);
-}
-
-/* The buffer may then fill after all, from the next row on. */
-static void note_vain_peek(ModifyTableState *node) {
+/* The buffer may then fill after all, from the next row on. False: it has had that chance. */
+static bool note_vain_peek(ModifyTableState *node) {
     UpsertBuffer *buffer = (UpsertBuffer *)row_buffer_of(outerPlanState(node));
-    if (!buffer || buffer->has_peeked_in_vain) return;
+    if (!buffer || buffer->has_peeked_in_vain) return false;
     buffer->has_peeked_in_vain = true;
     buffer->is_tested = false;
+    return true;
 }
 
-static void begin_batch(Statement *statement, ModifyTableState *node, Relation table) {
+static void begin_batch(Statement *statement, ModifyTableState *node, Relation table, const IndexLayout *searched) {
     bool updates = ((ModifyTable *)node->ps.plan)->onConflictAction == ONCONFLICT_UPDATE;
+    /* Only the buffer has the keys that come from a sequence. */
+    if (!is_buffered(node) && has_users_functions(table) && note_vain_peek(node)) return;
     for (int count_max = BATCH_KEYS_MAX; count_max > 0;) {
         scratch_begin();
-        Upsert upsert = {node, node->resultRelInfo->ri_RelationDesc, .updates = updates};
-        bool is_known = list_keys_for(&upsert, table, statement->plan, count_max);
-        if (upsert.is_unseen && !is_buffered(node)) note_vain_peek(node);
+        Upsert upsert = {node, updates, .rows = {statement->plan, node, .count = count_max}};
+        bool is_known = list_keys(&upsert, table, searched);
+        if (upsert.rows.is_unseen && !is_buffered(node)) note_vain_peek(node);
         /* A unique key of an earlier row may have to wait, which PostgreSQL does before it comes to later rows. */
         if (is_known) claims_settle();
         bool is_locked = is_known && lock_batch(&upsert);
-        bool may_shrink = is_known && !is_locked && upsert.row_count >= BATCH_SHRINKAGE * LOCK_AHEAD_ROWS_MIN;
-        count_max = may_shrink ? Min(count_max, upsert.row_count) / BATCH_SHRINKAGE : 0;
+        bool may_shrink = is_known && !is_locked && upsert.rows.count >= BATCH_SHRINKAGE * LOCK_AHEAD_ROWS_MIN;
+        count_max = may_shrink ? upsert.rows.count / BATCH_SHRINKAGE : 0;
         if (is_known && count_max < LOCK_AHEAD_ROWS_MIN) {
             statement->is_batch_locked = is_locked;
             keep_keys(statement, &upsert);
@@ -674,7 +664,7 @@ void upserts_lock_ahead(Relation table, Relation index, const IndexValues *value
     const BatchKey *known = find_in_batch(statement, key);
     bool is_foreseen = is_buffered(node) || !gets_fresh_keys(node, index->rd_index);
     if (!known && is_foreseen && statement->unbatched_left-- == 0) {
-        begin_batch(statement, node, table);
+        begin_batch(statement, node, table, layout);
         known = find_in_batch(statement, key);
         statement->unbatched_left = known ? 0 : FIRST_PAGE_ROWS;
     }

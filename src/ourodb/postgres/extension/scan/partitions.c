@@ -16,8 +16,10 @@
 
 enum { NO_PARTITION = -1, ANY_PARTITION = -2 };
 
-static int partition_of_values(PartitionKey key, PartitionBoundInfo bounds, Datum *values) {
+static int partition_of_values(PartitionKey key, PartitionBoundInfo bounds, Datum *values,
+                               const Bitmapset *null_positions) {
     bool is_equal = false;
+    if (null_positions && key->strategy != PARTITION_STRATEGY_HASH) return bounds->null_index;
     if (key->strategy == PARTITION_STRATEGY_LIST) {
         int at = partition_list_bsearch(key->partsupfunc, key->partcollation, bounds, values[0], &is_equal);
         return at >= 0 && is_equal ? bounds->indexes[at] : NO_PARTITION;
@@ -27,9 +29,16 @@ static int partition_of_values(PartitionKey key, PartitionBoundInfo bounds, Datu
                                                &is_equal);
         return bounds->indexes[at + 1];
     }
-    bool nulls[PARTITION_MAX_KEYS] = {false};
+    bool nulls[PARTITION_MAX_KEYS];
+    for (int i = 0; i < key->partnatts; i++) nulls[i] = bms_is_member(i, null_positions);
     uint64 hash = compute_partition_hash_value(key->partnatts, key->partsupfunc, key->partcollation, values, nulls);
     return bounds->indexes[hash % bounds->nindexes];
+}
+
+int partition_of_row(Relation table, PartitionDesc partitions, Sought *key) {
+    if (partitions->nparts == 0) return NO_PARTITION;
+    int position = partition_of_values(RelationGetPartitionKey(table), partitions->boundinfo, key->values, key->nulls);
+    return position == NO_PARTITION ? partitions->boundinfo->default_index : position;
 }
 
 /* Integers of all sizes have the same Datum. */
@@ -48,7 +57,7 @@ static int partition_of(const Division *division, const AttrNumber *columns, Par
         if (bms_is_member(at, sought->nulls)) return NO_PARTITION;
         values[i] = sought->values[at];
     }
-    int position = partition_of_values(key, bounds, values);
+    int position = partition_of_values(key, bounds, values, NULL);
     return position == NO_PARTITION ? bounds->default_index : position;
 }
 

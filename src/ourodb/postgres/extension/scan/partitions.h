@@ -35,6 +35,9 @@ static inline Sought *sought_create(int row, int width) {
     return sought;
 }
 
+/* Returns the position of the partition that takes a row with this whole partition key, or -1. */
+int partition_of_row(Relation table, PartitionDesc partitions, Sought *key);
+
 /* Returns a list for each of a table's partitions, with the values of these columns that it may have, in their order. */
 List **division_sort(const Division *division, Relation table, PartitionDesc partitions, const AttrNumber *columns,
                      List *all);

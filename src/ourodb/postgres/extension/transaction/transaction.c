@@ -310,15 +310,21 @@ bool transaction_lock_first_free(Pair *pairs, int count, LockTupleMode mode, int
     return lock_stored(pairs, count, mode, FLAG_FIRST_FREE | FLAG_NO_WAIT | FLAG_IF_PRESENT, free_count);
 }
 
-void transaction_give_back(Pair *pairs, int count) {
+static void give_back_of_call(Pair *pairs, int count, uint32 call) {
     int taken = 0;
     for (int i = 0; i < count; i++) {
         BufferItem *item = buffer_find(pairs[i].key);
-        if (!item || !item->grant || item->grant->call != transaction.lock_calls) continue;
+        if (!item || !item->grant || item->grant->call != call) continue;
         buffer_revoke(item);
         pairs[taken++] = pairs[i];
     }
     if (taken > 0) gateway_give_back(pairs, taken);
+}
+
+void transaction_give_back(Pair *pairs, int count) { give_back_of_call(pairs, count, transaction.lock_calls); }
+
+void transaction_give_back_earlier(Pair *pairs, int count) {
+    give_back_of_call(pairs, count, transaction.lock_calls - 1);
 }
 
 bool transaction_lock_rows(Row *rows, int count, LockTupleMode mode, int flags) {

@@ -58,6 +58,11 @@ bool transaction_lock_rows(Pair *rows, int count, LockTupleMode mode, int flags)
 /* Undoes what the last successful transaction_lock_stored took of these keys. It overwrites `pairs`. */
 void transaction_give_back(Pair *pairs, int count);
 
+/* The same for the call before that one, once all of the last call's locks have been given back. The two calls must have
+ * no key in common.
+ */
+void transaction_give_back_earlier(Pair *pairs, int count);
+
 /* Copies a write into the buffer; NO_BYTES deletes. The commit locks the key if the transaction has not. */
 void transaction_put(Bytes key, Bytes value);
 

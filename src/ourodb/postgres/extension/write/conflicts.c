@@ -340,9 +340,22 @@ void conflict_find_own(Relation table, Relation index, Probe *probe) {
     scratch_end();
 }
 
+static void find_owners(Relation table, Relation index, Moment *moment, Probe *probes, int count) {
+    List *candidates = NIL;
+    for (Probe *probe = probes; probe < probes + count; probe++) {
+        Row owner = {.key = bytes_join(relation_space(table), probe->former)};
+        candidates = add_candidate(candidates, probe, NO_BYTES, owner);
+    }
+    judge(table, index, candidates, moment, CurrentMemoryContext);
+}
+
 void conflicts_find(Relation table, Relation index, Probe *probes, int count, bool is_alone) {
     bool has_no_writers = is_alone || space_is_private(buffer_space(layout_of_index(index)->space));
     ReadView view = has_no_writers ? view_newest() : view_of(SnapshotSelf);
+    if (layout_of_index(index)->is_strict) {
+        find_owners(table, index, view.moment, probes, count);
+        return;
+    }
     conflicts_find_stored(table, index, view.moment, probes, count);
     for (int i = 0; i < count; i++) conflict_find_own(table, index, &probes[i]);
 }

@@ -4,8 +4,8 @@
  * conflict have entries under one prefix. A transaction locks its guard (guards.c) before it adds or deletes one of
  * them, and then compares the rows themselves (conflicts.c). Both steps join the statement's claims, where they can.
  *
- * In a strict index that is invalid, a key may be another row's, or no row's any more. There a transaction locks each
- * key at once, and looks at its owner.
+ * In a strict index that is invalid, a key may be another row's, or no row's any more, so a claim also looks at the key's
+ * owner. Keys with nulls are claimed there too, since the index's validation relies on the lock of each entry.
  */
 
 #include "entries.h"
@@ -77,10 +77,24 @@ static Bytes claim(Bytes key) {
     return pair.value.length > 0 ? pair.value : NO_BYTES;
 }
 
+/* Like claim_or_find in an invalid index. An outdated entry leaves its key free, but only once the key is locked. */
+static Row claim_or_find_owner(Relation table, IndexLayout *layout, Bytes key) {
+    BufferItem *item = buffer_find(key);
+    /* A pending deletion may yet bring another row's entry back. */
+    if (item && item->write && !item->grant) claims_settle();
+    bool is_held = item_is_held(item, LockTupleExclusive);
+    Bytes value = item && item->write ? item->write->value : claim(key);
+    if (value.length == 0) return (Row){0};
+    Row row = {.key = bytes_join(relation_space(table), value)};
+    row.value = transaction_get_one(view_of(SnapshotSelf), row.key);
+    if (entry_is_of_row(table, layout, key, row)) return row;
+    return is_held ? (Row){0} : entry_owner(table, layout, lock_entry(key));
+}
+
 /* Returns the row that has a key of a strict index, or else holds the key. */
 static Row claim_or_find(Relation table, IndexLayout *layout, Bytes key) {
     Assert(layout->is_strict);
-    if (layout->is_invalid) return entry_owner(table, layout, lock_entry(key));
+    if (layout->is_invalid) return claim_or_find_owner(table, layout, key);
     for (;;) {
         Write *write = item_write_seen(buffer_find(key), InvalidCommandId);
         /* A pending deletion may yet bring another row's entry back. */
@@ -241,13 +255,10 @@ static void put_entry(Relation table, IndexLayout *layout, const Datum *values, 
     } else if (layout->has_entries) {
         Pair entry = entry_of_values(layout, values, nulls, row.key);
         if (!entry.key.data) return;
-        Row owner = layout->is_strict && layout->is_invalid ? claim_or_find(table, layout, entry.key) : (Row){0};
-        if (owner.value.data && !bytes_equal(owner.key, row.key))
-            report_duplicate(table, layout->index, values, nulls, false);
         item = buffer_put(entry.key, entry.value, write->seen_from);
     }
     if (layout->holds_rows) claim_row(table, layout, item, write);
-    else if (layout->is_strict && !layout->is_invalid && layout_constrains(layout, nulls))
+    else if (layout->is_strict && (layout->is_invalid || layout_constrains(layout, nulls)))
         claim_written(table, layout, item, write);
     if (layout->order) put_entry(table, layout->order, values, nulls, row);
 }
@@ -308,12 +319,15 @@ bool entry_insert(Relation table, Relation index, const Datum *values, const boo
 /* Deletes the key of a strict index that may be another row's. */
 static void delete_if_own(const IndexLayout *layout, Bytes key, Row row, CommandId command) {
     BufferItem *item = buffer_find(key);
-    bool may_batch = !layout->is_invalid && !space_is_private(buffer_space(key));
+    bool may_batch = !space_is_private(buffer_space(key));
     if (may_batch && (!item || (!item->write && !item->grant))) {
         claim_deleted_if_own(buffer_put(key, NO_BYTES, command + 1), buffer_find(row.key));
         return;
     }
-    Bytes owner = may_batch && item->grant ? transaction_lock(key, LockTupleExclusive, 0) : lock_entry(key).value;
+    Bytes owner;
+    /* In an invalid index a pending claim can wait, since it will see the rows as they were before this change. */
+    if (layout->is_invalid && item && item->write && item->write->value.length > 0) owner = item->write->value;
+    else owner = may_batch && item->grant ? transaction_lock(key, LockTupleExclusive, 0) : lock_entry(key).value;
     if (bytes_equal(owner, bytes_from(row.key, SPACE_BYTES))) buffer_put(key, NO_BYTES, command + 1);
 }
 
@@ -356,7 +370,9 @@ void entries_before_change(Relation table, Row row) {
         /* An index that the transaction hasn't written has no claims, and its functions needn't run. */
         if (!layout->may_drift || !layout->is_strict || !buffer_space(layout->space)) continue;
         BufferItem *item = buffer_find(entry_of_slot(layout, row_slot(table, row.value), row.key).key);
-        if (item && item->write && !item->grant) claims_settle();
+        if (!item || !item->write || item->grant) continue;
+        /* A claim in an invalid index sees the row as it was. But the index may have been valid a moment ago. */
+        if (!layout->is_invalid || claim_is_of_valid_index(item)) claims_settle();
     }
 }
 

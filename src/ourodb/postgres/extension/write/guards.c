@@ -197,7 +197,7 @@ void guards_lock(const Guard *guards, int count) {
 }
 
 /* A guard never has a value, so a request that locks only absent keys takes it beside the claims. */
-static bool lock_all_or_none(List *locks, Pair *claimed, int claimed_count) {
+static bool lock_all_or_none(List *locks, Pair *claimed, int claimed_count, int flags) {
     Rows shared = {0};
     Rows exclusive = {0};
     for (int i = 0; i < claimed_count; i++) rows_add(&exclusive, claimed[i]);
@@ -206,7 +206,7 @@ static bool lock_all_or_none(List *locks, Pair *claimed, int claimed_count) {
     if (shared.count > 0 && !transaction_lock_stored(shared.rows, shared.count, LockTupleShare, FLAG_NO_WAIT))
         return false;
     if (exclusive.count > 0 &&
-        !transaction_lock_stored(exclusive.rows, exclusive.count, LockTupleExclusive, FLAG_IF_ABSENT | FLAG_NO_WAIT)) {
+        !transaction_lock_stored(exclusive.rows, exclusive.count, LockTupleExclusive, flags | FLAG_NO_WAIT)) {
         transaction_give_back(shared.rows, shared.count);
         return false;
     }
@@ -214,14 +214,14 @@ static bool lock_all_or_none(List *locks, Pair *claimed, int claimed_count) {
     return true;
 }
 
-bool guards_lock_if_free(const Guard *guards, int count, Pair *claimed, int claimed_count) {
+bool guards_lock_if_free(const Guard *guards, int count, Pair *claimed, int claimed_count, int flags) {
     List *locks = missing_locks(guards, count, false);
     int cell_count = count_cells(guards, count, locks);
     if (cell_count > 0 && *cell_lock_count() + cell_count > CELL_LOCKS_MAX) {
-        if (lock_all_or_none(missing_locks(guards, count, true), claimed, claimed_count)) return true;
+        if (lock_all_or_none(missing_locks(guards, count, true), claimed, claimed_count, flags)) return true;
         if (cell_count > CELL_LOCKS_MAX) return false;
     }
-    if (!lock_all_or_none(locks, claimed, claimed_count)) return false;
+    if (!lock_all_or_none(locks, claimed, claimed_count, flags)) return false;
     *cell_lock_count() += cell_count;
     return true;
 }

@@ -20,6 +20,7 @@ Guard guard_for(IndexLayout *layout, const Datum *values, const bool *nulls);
 void guards_lock(const Guard *guards, int count);
 
 /* Locks guards without waiting, and claims distinct keys in the same request, which gives them their stored values.
- * False: another transaction holds one of all these, and nothing was locked.
+ * With FLAG_IF_ABSENT, a key with a value stays unlocked. False: another transaction holds one of all these, and nothing
+ * was locked.
  */
-bool guards_lock_if_free(const Guard *guards, int count, Pair *claimed, int claimed_count);
+bool guards_lock_if_free(const Guard *guards, int count, Pair *claimed, int claimed_count, int flags);

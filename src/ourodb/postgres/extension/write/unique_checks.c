@@ -9,6 +9,9 @@
  *
  * A batch first takes all its locks, and then judges its claims in the executor's order.
  *
+ * While CONCURRENTLY builds or drops an index, a key's entry may be outdated. So a claim there locks its key even if that
+ * has a value, and then looks at the entry's row, as it was when PostgreSQL would have checked the claim.
+ *
  * COPY settles late while it may still load an empty table, for which it needs no locks on rows (copying.c).
  *
  * The claims under a new parent (new_parents.h) are *put off*, and share one request before the commit.
@@ -47,11 +50,12 @@ typedef struct Claim {
     Kind kind;
     Oid table;
     Oid index;
-    uint32 last_write; /* For GUARDED_ROW: the last write before PostgreSQL would have checked it. */
+    bool is_invalid;   /* For NEW_KEY: the index was invalid. That can change before the claim is settled. */
+    uint32 last_write; /* Then, and for GUARDED_ROW: the last write before PostgreSQL would have checked it. */
     uint64 line;       /* The line of COPY's input. */
     BufferItem *item;  /* The key; for GUARDED_ROW, that of the row. */
     Write *row;        /* The new row, if any. */
-    Write *entry;      /* The key's write, in an index that drifts; else NULL. */
+    Write *entry;      /* The key's write, in an index that drifts or is invalid; else NULL. */
     union {
         BufferItem *owner; /* For DELETED_KEY with an `entry`: the row that has gone. */
         Guard *guards;     /* One, or for GUARDS two. The second may have no key. */
@@ -141,7 +145,7 @@ static void queue_recheck(Relation table, const Claim *claim) {
     SetUserIdAndSecContext(user, security_context);
 }
 
-static void judge_guarded(Claim *claim, const Probe *probe) {
+static void judge_probe(Claim *claim, const Probe *probe) {
     if (!probe->conflict.value.data) return;
     Relation table = table_open(claim->table, NoLock);
     Relation index = index_open(claim->index, AccessShareLock);
@@ -172,7 +176,7 @@ static void check_free_at_moment(Pair *pairs, List *claims) {
         at += rewrites_get_some(view.moment, pairs + at, list_length(claims) - at);
     foreach_ptr(Claim, claim, claims) {
         Bytes before = pairs[foreach_current_index(claim)].value;
-        if (!before.data || is_left_over(claim, view, before)) continue;
+        if (!before.data || claim->is_invalid || is_left_over(claim, view, before)) continue;
         ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
                 errmsg("could not serialize access due to concurrent delete"));
     }
@@ -226,7 +230,6 @@ static void read_newest(Pair *pairs, int count, Span *empty) {
 typedef struct {
     Pair *pairs;
     List *claims;
-    int judged_count;
 } Keys;
 
 static Keys keys_of(Claim *claims, int count, Way way, Oid locked_table) {
@@ -245,7 +248,10 @@ static Keys keys_of(Claim *claims, int count, Way way, Oid locked_table) {
 static bool lock_batch(const Claim *claims, int count, Oid locked_table, Keys deleted, Keys new) {
     Guard *guards = palloc_array(Guard, 2 * count);
     int guard_count = 0;
+    /* In the valid indexes, a key with a value mostly fails the statement, and so its lock does no harm. */
+    int claim_flags = FLAG_IF_ABSENT;
     for (const Claim *claim = claims; claim < claims + count; claim++) {
+        if (claim->is_invalid) claim_flags = 0;
         if (way_of(claim, locked_table) != BY_SEARCHING || claim->table == locked_table) continue;
         guards[guard_count++] = claim->guards[0];
         if (claim->kind == GUARDS) guards[guard_count++] = claim->guards[1];
@@ -254,23 +260,37 @@ static bool lock_batch(const Claim *claims, int count, Oid locked_table, Keys de
     if (deleted.claims &&
         !transaction_lock_stored(deleted.pairs, list_length(deleted.claims), LockTupleExclusive, flags))
         return false;
-    if (count > 1) return guards_lock_if_free(guards, guard_count, new.pairs, list_length(new.claims));
+    if (count > 1) return guards_lock_if_free(guards, guard_count, new.pairs, list_length(new.claims), claim_flags);
     guards_lock(guards, guard_count);
-    return !new.claims || transaction_lock_stored(new.pairs, 1, LockTupleExclusive, FLAG_IF_ABSENT);
+    return !new.claims || transaction_lock_stored(new.pairs, 1, LockTupleExclusive, claim_flags);
 }
 
-/* Searches for the conflicts of all rows in the index of the first claim, and notes each row's probe in `found`. */
-static void search_index(const Claim *claims, int count, Oid locked_table, Probe **found) {
+/* What a batch has found out for one claim. */
+typedef struct {
+    Pair before; /* A new key, with the value that it had. */
+    Probe *probe;
+} Finding;
+
+/* Whether only other rows' values can decide a claim. The primary key judges a former entry of the claim's own row. */
+static bool needs_probe(const Claim *claim, const Finding *finding) {
+    if (!claim->is_invalid) return claim->kind == GUARDED_ROW;
+    return finding->before.value.length > 0 && !bytes_equal(finding->before.value, claim->entry->value);
+}
+
+/* Searches for the conflicts of all rows in the index of the first claim, and notes each row's probe. */
+static void search_index(const Claim *claims, int count, Oid locked_table, Finding *findings) {
     Relation table = table_open(claims->table, NoLock);
     Relation index = index_open(claims->index, AccessShareLock);
     int probe_count = 0;
-    for (int i = 0; i < count; i++) probe_count += claims[i].kind == GUARDED_ROW && claims[i].index == claims->index;
+    for (int i = 0; i < count; i++)
+        probe_count += claims[i].index == claims->index && needs_probe(&claims[i], &findings[i]);
     Probe *probes = palloc_array(Probe, probe_count);
     probe_count = 0;
     for (int i = 0; i < count; i++) {
-        if (claims[i].kind != GUARDED_ROW || claims[i].index != claims->index) continue;
-        Probe *probe = found[i] = &probes[probe_count];
-        *probe = (Probe){.row_key = claims[i].item->key, .last_write = claims[i].last_write};
+        if (claims[i].index != claims->index || !needs_probe(&claims[i], &findings[i])) continue;
+        Probe *probe = findings[i].probe = &probes[probe_count];
+        *probe = (Probe){.last_write = claims[i].last_write, .former = findings[i].before.value};
+        if (claims[i].kind == GUARDED_ROW) probe->row_key = claims[i].item->key;
         IndexLayout *layout = layout_of_index(index);
         if (!layout_values(layout, row_slot(table, claims[i].row->value), &probe->wanted) ||
             !layout_constrains(layout, probe->wanted.nulls))
@@ -286,8 +306,20 @@ static void judge_key(Claim *claim, Way way, Pair *pair) {
     /* A claim keeps no lock on a key with a value, and this one may be left over. */
     if (way == BY_CLAIMING && claim->entry && pair->value.data) transaction_lock_stored(pair, 1, LockTupleExclusive, 0);
     if (way == BY_CLAIMING && IsolationIsSerializable() && pair->value.length > 0) check_seen_absent(claim);
-    if (way != BY_LOCKING) judge(claim, pair->value);
-    else if (claim->entry) restore_if_foreign(claim, pair->value);
+    judge(claim, pair->value);
+}
+
+/* Gives the new keys their former values. A deletion that brings an entry back comes before the claims of that key. */
+static Finding *list_findings(const Claim *claims, int count, Oid locked_table, const Keys *keys) {
+    Finding *findings = palloc0_array(Finding, count);
+    int positions[BY_LOCKING + 1] = {0};
+    for (int i = 0; i < count; i++) {
+        Way way = way_of(&claims[i], locked_table);
+        if (way <= BY_LOCKING) findings[i].before = keys[way].pairs[positions[way]++];
+        if (way == BY_LOCKING && claims[i].entry) restore_if_foreign(&claims[i], findings[i].before.value);
+        if (way == FROM_BUFFER) findings[i].before = (Pair){claims[i].item->key, claims[i].entry->older->value};
+    }
+    return findings;
 }
 
 /* Settles claims together. False if there are several, and another transaction holds one of their keys. */
@@ -296,14 +328,14 @@ static bool settle_batch(Claim *claims, int count, Oid locked_table, Span *empty
     for (int way = BY_READING; way <= BY_LOCKING; way++) keys[way] = keys_of(claims, count, way, locked_table);
     if (!lock_batch(claims, count, locked_table, keys[BY_LOCKING], keys[BY_CLAIMING])) return false;
     read_newest(keys[BY_READING].pairs, list_length(keys[BY_READING].claims), empty);
-    Probe **probes = palloc0_array(Probe *, count);
+    Finding *findings = list_findings(claims, count, locked_table, keys);
     for (int i = 0; i < count; i++) {
         Claim *claim = &claims[i];
-        Way way = way_of(claim, locked_table);
-        if (claim->kind == GUARDED_ROW && !probes[i]) search_index(claim, count - i, locked_table, probes + i);
-        if (claim->kind == GUARDED_ROW) judge_guarded(claim, probes[i]);
-        else if (way == FROM_BUFFER) judge(claim, claim->entry->older->value);
-        else if (way != BY_SEARCHING) judge_key(claim, way, &keys[way].pairs[keys[way].judged_count++]);
+        Finding *finding = &findings[i];
+        if (needs_probe(claim, finding) && !finding->probe) search_index(claim, count - i, locked_table, finding);
+        if (finding->probe) judge_probe(claim, finding->probe);
+        else if (claim->kind == NEW_KEY && !claim->is_invalid)
+            judge_key(claim, way_of(claim, locked_table), &finding->before);
     }
     if (IsolationUsesXactSnapshot() && keys[BY_CLAIMING].claims)
         check_free_at_moment(keys[BY_CLAIMING].pairs, keys[BY_CLAIMING].claims);
@@ -476,12 +508,19 @@ static void add(Claim claim) {
 }
 
 void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write *row) {
-    Assert(layout->is_strict && !layout->is_invalid);
+    Assert(layout->is_strict);
     Assert(item->write && row->value.length > 0);
     Write *older = layout->holds_rows ? row->older : item->write->older;
     if (!older && !space_may_store(buffer_space(item->key), item->key)) return;
     Claim claim = {NEW_KEY, RelationGetRelid(table), layout->index, .line = copying_line(), .item = item, .row = row};
-    if (layout->may_drift) claim.entry = item->write;
+    if (layout->may_drift || layout->is_invalid) claim.entry = item->write;
+    if (layout->is_invalid) {
+        claim.is_invalid = true;
+        /* COPY writes many rows before their entries. */
+        claim.last_write = claim.line > 0 ? row->number : buffer_last_write();
+        add(claim);
+        return;
+    }
     /* An earlier row's duplicate comes first. */
     if (older && older->value.length > 0) claims_settle();
     /* A pending deletion may yet bring another row's entry back. */
@@ -511,6 +550,14 @@ void claim_check(Relation table, const IndexLayout *layout, Guard guard, BufferI
     Assert(current_statement->defers_claims);
     add((Claim){GUARDED_ROW, RelationGetRelid(table), layout->index, .last_write = buffer_last_write(),
                 .line = copying_line(), .item = item, .row = row, .guards = &guard});
+}
+
+bool claim_is_of_valid_index(const BufferItem *item) {
+    for (int i = 0; i < current_statement->claim_count; i++) {
+        const Claim *claim = &current_statement->claims->claims[i];
+        if (claim->kind == NEW_KEY && claim->item == item && !claim->is_invalid) return true;
+    }
+    return false;
 }
 
 /* PL/pgSQL has no handler without its keyword. A procedure runs only in a CALL, which is a statement. */

@@ -11,13 +11,13 @@
 
 void claims_init(void);
 
-/* Claims the key of a written row or entry. The row is a duplicate if the key had one before. */
+/* Claims the key of a written row or entry. The row is a duplicate if the key had a current one before. */
 void claim_written(Relation table, IndexLayout *layout, BufferItem *item, Write *row);
 
 /* Notes that the item's newest write has deleted its key, which must be locked. */
 void claim_deleted(BufferItem *item);
 
-/* The same in an index that drifts, where the stored entry may turn out to be another row's than `owner`'s. */
+/* The same in an index that drifts or is invalid, where the stored entry may turn out to be another row's than `owner`'s. */
 void claim_deleted_if_own(BufferItem *item, BufferItem *owner);
 
 /* Notes the guard of an entry that goes. `new` is that of its successor, and may have no key. */
@@ -25,6 +25,9 @@ void claim_guards(Relation table, const IndexLayout *layout, Guard old, Guard ne
 
 /* Notes the guard of a row's new entry, and the search for conflicts that follows its lock. */
 void claim_check(Relation table, const IndexLayout *layout, Guard guard, BufferItem *item, Write *row);
+
+/* Whether a pending claim of this key was made while its index was valid. */
+bool claim_is_of_valid_index(const BufferItem *item);
 
 /* Settles the current statement's claims, and returns whether it had any. */
 bool claims_settle(void);
