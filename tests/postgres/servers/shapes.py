@@ -263,6 +263,7 @@ INSERTS = {
     ),
 }
 COPIES = {
+    "a function that runs a query": Shape("phones", "COPY phones FROM STDIN", "{new}\t{new}\t{new}"),
     "plain keys": Shape("users", "COPY users (email, name) FROM STDIN", "u{new}@example.com\tx"),
     "citext": Shape("accounts", "COPY accounts (email) FROM STDIN", "u{new}@example.com"),
     "a deferred key and a random uuid": Shape("seats", "COPY seats (number) FROM STDIN", "{new}"),
@@ -362,6 +363,10 @@ UPSERTS = {
         "phones",
         f"""INSERT INTO phones (owner, phone) SELECT i, CASE WHEN i % 50 = 0 AND i < 2 * {{n}} THEN '?' ELSE i::text END
         FROM {MIXED} ON CONFLICT (owner) DO NOTHING""",
+    ),
+    "a key that changes, from a function that runs a query": Shape(
+        "phones",
+        f"""INSERT INTO phones SELECT i, i, -i FROM {MIXED} ON CONFLICT (id) DO UPDATE SET phone = excluded.phone""",
     ),
     "a generated key and uuid-ossp": Shape(
         "tags", f"INSERT INTO tags AS t (name) SELECT 'tag-' || i FROM {MIXED} ON CONFLICT (slug) {VISIT}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 from tests.postgres.differential.comparison import assert_same
+from tests.postgres.servers.test_checks import report
 from tests.postgres.tables.sessions import outcome, requests_of, run
 
 STOCKS = """CREATE TABLE t (id int, shop int, sku text, n int, twice int GENERATED ALWAYS AS (2 * id) STORED,
@@ -97,6 +98,31 @@ def test_rows_are_routed_by_expressions_and_nulls_and_keyed_as_a_whole(url, plai
     run(plain, upsert.format(600))
     rows = "SELECT tableoid::regclass::text, * FROM t ORDER BY id"
     assert run(ours, rows) == run(plain, rows)
+
+
+INNER_FUNCTIONS = {
+    "fails": "RETURN 10 / (4 - n)",
+    "catches errors": "RETURN n + (SELECT 0); EXCEPTION WHEN unique_violation THEN RETURN 0",
+    "reads the table": "RETURN n + public.written()",
+}
+
+
+@pytest.mark.parametrize("name", INNER_FUNCTIONS)
+def test_a_duplicate_is_reported_through_a_query_without_tables(url, plain_url, connect, name):
+    """Such a query leaves the earlier rows' keys unchecked, but the functions that it calls must not notice."""
+    schema = f"""CREATE TABLE t (id int PRIMARY KEY, n int); INSERT INTO t VALUES (2, 0);
+        CREATE FUNCTION written() RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+        RAISE NOTICE '%', (SELECT array_agg(id ORDER BY id) FROM public.t); RETURN 0; END $$;
+        CREATE FUNCTION nested(n int) RETURNS int STABLE LANGUAGE plpgsql AS $$ BEGIN {INNER_FUNCTIONS[name]}; END $$;
+        CREATE FUNCTION direct(n int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT public.nested(n)';
+        CREATE INDEX ON t (direct(id)) WHERE n > 0"""
+    reports = []
+    for session in (connect(url), connect(plain_url)):
+        run(session, schema)
+        insert = report(session, "INSERT INTO t SELECT i, 1 FROM generate_series(1, 5) i")
+        reports.append((insert, report(session, "COPY t FROM STDIN\n1\t1\n2\t1\n4\t1"), session.notices))
+    assert reports[0] == reports[1]
+    assert reports[0][0][0] == "23505"
 
 
 def test_a_cancel_in_a_function_that_runs_ahead_ends_the_statement(url, connect):

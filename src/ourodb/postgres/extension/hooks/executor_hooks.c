@@ -48,9 +48,18 @@ static bool is_opening_cursor(void) {
 /* Whether a query that begins now is that of a foreign key's trigger, and takes over the outer statement's claims. */
 static bool borrows_claims(void) { return current_statement->lends_claims && InNoForceRLSOperation(); }
 
+/* An index may call a function in SQL for each row, and a settlement before each call would take a request. That is
+ * needless if the function's query names no table. Only a function that isn't volatile shares its caller's snapshot.
+ */
+static bool leaves_claims(const QueryDesc *query) {
+    const Statement *outer = current_statement;
+    if (!outer->leaves_claims && !(outer->defers_claims && outer->claim_count > 0)) return false;
+    return query->operation == CMD_SELECT && !query->plannedstmt->relationOids && query->snapshot == outer->snapshot;
+}
+
 static void settle_outer_claims(void) {
     if (borrows_claims()) return;
-    claims_settle();
+    claims_settle_all();
 }
 
 static void pass_claims(Statement *from, Statement *to) {
@@ -66,7 +75,7 @@ static void on_start(QueryDesc *query, int flags) {
         return;
     }
     /* A claim may wait for a commit, which this plan then has to see. */
-    settle_outer_claims();
+    if (!leaves_claims(query)) settle_outer_claims();
     CatalogVersion catalog = catalog_version_of(query->plannedstmt);
     bool begins_transaction = transaction_begin_moment();
     next_start(query, flags);
@@ -103,11 +112,15 @@ static bool has_rules(QueryDesc *query) {
 
 static Statement statement_of(QueryDesc *query) {
     Snapshot of_rules = has_rules(query) ? query->estate->es_snapshot : NULL;
-    return (Statement){.memory = query->estate->es_query_cxt, .keeping = KEEP_IDENTITY, .of_rules = of_rules};
+    return (Statement){.memory = query->estate->es_query_cxt,
+                       .keeping = KEEP_IDENTITY,
+                       .of_rules = of_rules,
+                       .leaves_claims = leaves_claims(query)};
 }
 
 static void enter(Statement *statement) {
-    settle_outer_claims();
+    if (!statement->leaves_claims) settle_outer_claims();
+    statement->snapshot = ActiveSnapshotSet() ? GetActiveSnapshot() : NULL;
     statement->borrows_claims = borrows_claims();
     if (statement->borrows_claims) pass_claims(current_statement, statement);
     statement->outer = current_statement;

@@ -25,9 +25,11 @@ typedef struct Statement {
     uint64 sought_version;  /* The row that the plan has found by one value of its primary key. */
     uint64 spared_version;  /* The row that a delete has just found outdated. */
     Snapshot of_rules;      /* The snapshot that it, or an outer statement, shares with a rule's later actions. */
+    Snapshot snapshot;      /* The active one at its start, or NULL. Only for comparisons. */
     bool defers_claims;
     bool lends_claims;     /* It fires AFTER triggers, and gathers the claims of their foreign keys' queries. */
     bool borrows_claims;   /* It is such a query, and has the outer statement's claims while it runs. */
+    bool leaves_claims;    /* It reads no table, so the claims of the outer statement are still pending. */
     bool locks_one_by_one; /* It tries no further batch of strong locks (lock_batches.c). */
     struct ClaimList *claims;
     int claim_count;

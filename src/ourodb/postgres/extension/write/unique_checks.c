@@ -2,7 +2,8 @@
  *
  * Until its claim is settled, a new row may hide a stored one, whose entries then lead to the new row. So nothing may
  * read in between: a statement settles before any other runs inside it. It also settles before a function that can
- * catch errors, since the duplicate is not that function's error. Only the innermost statement thus has claims.
+ * catch errors, since the duplicate is not that function's error. Only the innermost statement thus has claims, apart
+ * from queries that read no table, such as that of an index's function in SQL.
  *
  * A cascade runs one query for each parent. These queries pass the claims on from one to the next (executor_hooks.c), so
  * they may read a hiding row. That is harmless: the statement then fails with the duplicate's error in any case.
@@ -390,6 +391,22 @@ bool claims_settle(void) {
     return true;
 }
 
+void claims_settle_all(void) {
+    Statement *inner = current_statement;
+    claims_settle();
+    if (!inner->leaves_claims) return;
+    current_statement = inner->outer;
+    PG_TRY();
+    {
+        claims_settle_all();
+    }
+    PG_FINALLY();
+    {
+        current_statement = inner;
+    }
+    PG_END_TRY();
+}
+
 /* The row's holder may be deleting it, and locks the guard only when it settles its claims. */
 static void give_back_spare_guard(void) {
     Pair guard = {.key = current_statement->spare_guard};
@@ -582,7 +599,7 @@ static bool needs_hook(Oid oid) {
 }
 
 static void on_call(FmgrHookEventType event, FmgrInfo *function, Datum *state) {
-    if (event == FHET_START) claims_settle();
+    if (event == FHET_START) claims_settle_all();
     if (next_call) next_call(event, function, state);
 }
 

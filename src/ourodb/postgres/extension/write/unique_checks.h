@@ -32,6 +32,9 @@ bool claim_is_of_valid_index(const BufferItem *item);
 /* Settles the current statement's claims, and returns whether it had any. */
 bool claims_settle(void);
 
+/* Before code that may read a table or catch errors: also settles the claims that an outer statement has left pending. */
+void claims_settle_all(void);
+
 /* Settles the deferred claims, before a commit or a utility statement. */
 void claims_settle_put_off(void);
 void claims_end(void);
