@@ -3,8 +3,9 @@
     PYTHONPATH=build/compiled python -m benchmarks large_objects --objects 1000000
 
 The load has a transaction for each thousand objects, whose owner is an ordinary role. The benchmark prints an object of
-JSON for each step. For the load it has the medians of the first and of the last twenty transactions. The command fails
-if the dump lacks an object, or if the move from a plain PostgreSQL ends with other objects.
+JSON for each step. For the load it has the medians of the first and of the last twenty transactions. The first meet a
+node that has just started, so a further step lets the full database and an empty one take turns. The command fails if
+the dump lacks an object, or if the move from a plain PostgreSQL ends with other objects.
 """
 
 from __future__ import annotations
@@ -29,10 +30,12 @@ from ourodb.connectors import addresses
 from ourodb.connectors.moving import large_objects
 from ourodb.connectors.moving.ledger import transaction
 from ourodb.connectors.postgresql.session import Session
+from ourodb.testing.ring import Ring
 
 BATCH: Final = 1_000
 COMPARED_BATCHES: Final = 20
 LOAD: Final = f"SELECT count(lo_from_bytea(0, 'event ' || int4send(n))) FROM generate_series(1, {BATCH}) n"
+STARTS: Final = 5
 STEPS: Final = ("load", "dump", "move")
 
 
@@ -43,7 +46,7 @@ def seconds_of(work: Callable[[], object]) -> float:
 
 
 def report(step: str, **figures: float) -> None:
-    print(json.dumps({"step": step} | {name: round(figure, 3) for name, figure in figures.items()}))
+    print(json.dumps({"step": step} | {name: round(figure, 4) for name, figure in figures.items()}))
 
 
 def session_at(url: str) -> closing[Session]:
@@ -55,6 +58,23 @@ def load(url: str, objects: int) -> list[float]:
     with session_at(url) as session:
         session.rows("CREATE ROLE app; SET ROLE app")
         return [seconds_of(partial(session.rows, LOAD)) for _ in range(objects // BATCH)]
+
+
+def compare_with_empty(ring: Ring) -> None:
+    """Load into the full database and into a new one in turns, and take the further objects out again."""
+    with ring.postgres_database() as url, session_at(url) as empty, session_at(ring.postgres_url()) as full:
+        [(last,)] = full.rows("SELECT max(oid) FROM pg_largeobject_metadata")
+        turns = [
+            [seconds_of(partial(session.rows, f"SET ROLE app; {LOAD}")) for session in (empty, full)]
+            for _ in range(COMPARED_BATCHES)
+        ]
+        full.rows(f"SELECT count(lo_unlink(oid)) FROM pg_largeobject_metadata WHERE oid > '{last}'")
+    empty_s, full_s = map(median, zip(*turns, strict=True))
+    report("in turns", thousand_in_empty_s=empty_s, thousand_in_full_s=full_s)
+
+
+def start_s(ring: Ring) -> float:
+    return median(seconds_of(partial(new_seat, ring)) for _ in range(STARTS))
 
 
 def dump(url: str, objects: int) -> None:
@@ -85,11 +105,12 @@ def main(parser: argparse.ArgumentParser) -> None:
     objects = options.objects // BATCH * BATCH
     with postgres_ring() as ring:
         if {"load", "dump"} & {*options.steps}:
-            empty_s = seconds_of(partial(new_seat, ring))
+            empty_s = start_s(ring)
             batches_s = load(ring.postgres_url(), objects)
             first, last = median(batches_s[:COMPARED_BATCHES]), median(batches_s[-COMPARED_BATCHES:])
             report("load", seconds=sum(batches_s), first_thousand_s=first, last_thousand_s=last)
-            report("start", without_objects_s=empty_s, with_objects_s=seconds_of(partial(new_seat, ring)))
+            compare_with_empty(ring)
+            report("start", without_objects_s=empty_s, with_objects_s=start_s(ring))
         if "dump" in options.steps:
             report("dump", seconds=seconds_of(partial(dump, ring.postgres_url(), objects)))
         if "move" in options.steps:
