@@ -3,7 +3,6 @@
 #include "decoding.h"
 
 #include "../base/timeline.h"
-#include "../format/rows.h"
 #include "publications.h"
 #include "reader.h"
 #include "styles.h"
@@ -121,13 +120,14 @@ static void take_message(Decoder *decoder, StringInfo item, bool is_alone) {
     decoder->methods->message(decoder, &message);
 }
 
-static void take_item(Decoder *decoder, StringInfoData item, bool is_alone) {
-    ItemKind kind = pq_getmsgbyte(&item);
-    if (kind == ITEM_TABLE) take_table(decoder, &item);
-    else if (kind == ITEM_TRUNCATE) take_truncation(decoder, &item);
-    else if (kind == ITEM_MESSAGE) take_message(decoder, &item, is_alone);
-    else if (kind <= ITEM_DELETE) take_change(decoder, kind, &item);
-    else elog(ERROR, "a record of the feed has an item of the unknown kind %d", kind);
+static void take_item(void *state, FeedItem *item) {
+    Decoder *decoder = state;
+    decoder->lsn = item->is_last ? lsn_of_commit(decoder->time) - 1 : item->lsn;
+    if (item->kind == ITEM_TABLE) take_table(decoder, &item->body);
+    else if (item->kind == ITEM_TRUNCATE) take_truncation(decoder, &item->body);
+    else if (item->kind == ITEM_MESSAGE) take_message(decoder, &item->body, item->is_alone);
+    else take_change(decoder, item->kind, &item->body);
+    if (item->asks_keepalive) decoder->sink(decoder->state, decoder->lsn, decoder->xid, NO_BYTES);
 }
 
 void decoder_send(Decoder *decoder, List *records) {
@@ -136,18 +136,7 @@ void decoder_send(Decoder *decoder, List *records) {
     decoder->xid = first->head.xid;
     decoder->time = first->time;
     decoder->has_begun = false;
-    uint64 left = 0;
-    foreach_ptr(FeedRecord, record, records) left += record->head.item_count;
-    foreach_ptr(FeedRecord, record, records) {
-        ItemWalk walk = item_walk(record);
-        for (uint64 i = 0; i < record->head.item_count; i++, left--) {
-            scratch_begin();
-            decoder->lsn = left > 1 ? lsn_of_commit(first->time - left) + 1 : lsn_of_commit(first->time) - 1;
-            take_item(decoder, item_walk_next(&walk), list_length(records) == 1);
-            if (left % FEED_PAGE_RECORDS == 0) decoder->sink(decoder->state, decoder->lsn, decoder->xid, NO_BYTES);
-            scratch_end();
-        }
-    }
+    reader_visit_items(records, take_item, decoder);
     decoder->lsn = lsn_behind(first->time);
     if (decoder->has_begun) decoder->methods->commit(decoder);
 }

@@ -8,7 +8,6 @@
 
 #include "../base/errors.h"
 #include "../base/timeline.h"
-#include "../format/rows.h"
 #include "publications.h"
 #include "reader.h"
 #include "styles.h"
@@ -291,13 +290,14 @@ static void take_message(Output *output, StringInfo item, bool is_alone) {
     else hold(output, message);
 }
 
-static void take_item(Output *output, StringInfoData item, bool is_alone) {
-    ItemKind kind = pq_getmsgbyte(&item);
-    if (kind == ITEM_TABLE) take_table(output, &item);
-    else if (kind == ITEM_TRUNCATE) take_truncation(output, &item);
-    else if (kind <= ITEM_DELETE) take_change(output, kind, &item);
-    else if (kind != ITEM_MESSAGE) elog(ERROR, "a record of the feed has an item of the unknown kind %d", kind);
-    else if (output->has_messages) take_message(output, &item, is_alone);
+static void take_item(void *state, FeedItem *item) {
+    Output *output = state;
+    output->lsn = item->lsn;
+    if (item->kind == ITEM_TABLE) take_table(output, &item->body);
+    else if (item->kind == ITEM_TRUNCATE) take_truncation(output, &item->body);
+    else if (item->kind != ITEM_MESSAGE) take_change(output, item->kind, &item->body);
+    else if (output->has_messages) take_message(output, &item->body, item->is_alone);
+    if (item->asks_keepalive) output->sink(output->state, output->lsn, InvalidTransactionId, NO_BYTES);
 }
 
 void output_send(Output *output, List *records) {
@@ -307,18 +307,7 @@ void output_send(Output *output, List *records) {
                                              .end_lsn = lsn_behind(time),
                                              .xact_time.commit_time = time_of_moment(time)};
     output->has_begun = false;
-    uint64 left = 0;
-    foreach_ptr(FeedRecord, record, records) left += record->head.item_count;
-    foreach_ptr(FeedRecord, record, records) {
-        ItemWalk walk = item_walk(record);
-        for (uint64 i = 0; i < record->head.item_count; i++, left--) {
-            scratch_begin();
-            output->lsn = lsn_of_commit(time - left) + 1;
-            take_item(output, item_walk_next(&walk), list_length(records) == 1);
-            if (left % FEED_PAGE_RECORDS == 0) output->sink(output->state, output->lsn, InvalidTransactionId, NO_BYTES);
-            scratch_end();
-        }
-    }
+    reader_visit_items(records, take_item, output);
     send_held(output, lsn_of_commit(time) - 1);
     if (!output->has_begun) return;
     StringInfo commit = makeStringInfo();

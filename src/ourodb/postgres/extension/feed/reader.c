@@ -158,7 +158,14 @@ List *reader_next(FeedReader *reader) {
     return records;
 }
 
-ItemWalk item_walk(const FeedRecord *record) {
+/* Walks over a record's items. */
+typedef struct {
+    const FeedRecord *record;
+    uint32 next_piece;
+    StringInfoData bytes;
+} ItemWalk;
+
+static ItemWalk item_walk(const FeedRecord *record) {
     ItemWalk walk = {.record = record};
     initStringInfo(&walk.bytes);
     appendBinaryStringInfo(&walk.bytes, record->list.data, record->list.length);
@@ -182,11 +189,33 @@ static void require_bytes(ItemWalk *walk, int count) {
     }
 }
 
-StringInfoData item_walk_next(ItemWalk *walk) {
+/* Returns the next item's kind and body, which last until the next call. */
+static StringInfoData item_walk_next(ItemWalk *walk) {
     require_bytes(walk, sizeof(uint32));
     int length = pq_getmsgint(&walk->bytes, sizeof(uint32));
     require_bytes(walk, length);
     StringInfoData item;
     initReadOnlyStringInfo(&item, (char *)pq_getmsgbytes(&walk->bytes, length), length);
     return item;
+}
+
+void reader_visit_items(List *records, void (*visit)(void *state, FeedItem *item), void *state) {
+    uint64 left = 0;
+    foreach_ptr(FeedRecord, record, records) left += record->head.item_count;
+    foreach_ptr(FeedRecord, record, records) {
+        ItemWalk walk = item_walk(record);
+        for (uint64 i = 0; i < record->head.item_count; i++, left--) {
+            scratch_begin();
+            FeedItem item = {.body = item_walk_next(&walk),
+                             .lsn = lsn_of_commit(record->time - left) + 1,
+                             .is_last = left == 1,
+                             .is_alone = list_length(records) == 1,
+                             .asks_keepalive = left % FEED_PAGE_RECORDS == 0};
+            item.kind = pq_getmsgbyte(&item.body);
+            if (item.kind > ITEM_MESSAGE)
+                elog(ERROR, "a record of the feed has an item of the unknown kind %d", item.kind);
+            visit(state, &item);
+            scratch_end();
+        }
+    }
 }

@@ -25,13 +25,16 @@ void reader_aim(FeedReader *reader, Moment goal);
 /* The FeedRecords of the next time, or NIL at the end of the turn. */
 List *reader_next(FeedReader *reader);
 
-/* Walks over a record's items. */
+/* One item of a transaction. */
 typedef struct {
-    const FeedRecord *record;
-    uint32 next_piece;
-    StringInfoData bytes;
-} ItemWalk;
+    ItemKind kind;
+    StringInfoData body;
+    XLogRecPtr lsn;
+    bool is_last;
+    bool is_alone; /* Its record has its time to itself. */
+    bool
+        asks_keepalive; /* Now and then, lest a long transaction with nothing for the client look like a dead server. */
+} FeedItem;
 
-ItemWalk item_walk(const FeedRecord *record);
-/* Returns the next item's kind and body, which last until the next call. */
-StringInfoData item_walk_next(ItemWalk *walk);
+/* Calls `visit` for each item of the records of one time. The item and the current memory context end with the call. */
+void reader_visit_items(List *records, void (*visit)(void *state, FeedItem *item), void *state);
