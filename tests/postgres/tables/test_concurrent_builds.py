@@ -172,13 +172,3 @@ def test_a_duplicate_that_leaves_its_entry_as_it_was_fails_the_build(either_url,
     assert build.future.result(TIMEOUT_S) == "23505"
     run(build.writer, "DELETE FROM t WHERE id > 9")
     assert outcome(build.writer, "REINDEX INDEX CONCURRENTLY i") == -1
-
-
-@pytest.mark.parametrize(("scope", "expected"), [("TABLE t", -1), ("INDEX t_u_key", "0A000")])
-def test_reindex_leaves_a_deferrable_index_to_its_readers(url, connect, scope, expected):
-    one = connect(url)
-    run(one, "CREATE TABLE t (u int UNIQUE DEFERRABLE)")
-    before = run(one, "SELECT 't_u_key'::regclass::oid")
-    assert outcome(one, f"REINDEX (CONCURRENTLY) {scope}") == expected
-    assert ("deferrable" in "".join(one.notices)) == (expected == -1)
-    assert run(one, "SELECT 't_u_key'::regclass::oid") == before

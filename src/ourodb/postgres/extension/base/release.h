@@ -24,6 +24,7 @@ typedef enum {
     CAN_STORE_CHUNKS = RELEASE_7,
     CAN_STORE_LARGE_OBJECTS = RELEASE_7,
     CAN_SUM_STATISTICS = RELEASE_7,
+    CAN_SWAP_DEFERRABLE_INDEXES = RELEASE_7,
 } Ability;
 
 /* Whether all nodes have an ability. Each call asks the node. */

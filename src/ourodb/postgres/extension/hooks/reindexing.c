@@ -4,13 +4,16 @@
  * has nothing to build but order entries, and its copy must know that it is one (row_keys.c). So PostgreSQL gets a
  * statement for each index that has work.
  *
- * The swap also marks an old deferrable index as immediate, and its readers would then search for other keys.
+ * The swap also marks a deferrable original as immediate, and early releases of PostgreSQL 18 create its copy so. An
+ * immediate index would refuse a duplicate that is gone by the check. Here it also has other keys, so its readers would
+ * miss their rows. So each of the statement's transactions marks both indexes as deferrable again before it commits.
  */
 
 #include "reindexing.h"
 
 #include "../base/errors.h"
 #include "../base/relations.h"
+#include "../base/release.h"
 #include "../format/layouts.h"
 #include "../write/row_keys.h"
 #include "executor_hooks.h"
@@ -19,6 +22,7 @@
 #include "access/relation.h"
 #include "access/xact.h"
 #include "catalog/index.h"
+#include "catalog/indexing.h"
 #include "catalog/namespace.h"
 #include "catalog/pg_authid.h"
 #include "catalog/pg_database.h"
@@ -34,6 +38,13 @@
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
 #include "utils/snapmgr.h"
+#include "utils/syscache.h"
+
+/* The rebuild of a deferrable index. The statement's lock lets nobody else add an index, so a new one is the copy. */
+typedef struct {
+    Oid table;
+    List *other_indexes;
+} Rebuild;
 
 static bool is_concurrent(const ReindexStmt *statement) {
     bool is_on = false;
@@ -123,11 +134,45 @@ static bool is_skipped(Relation index, const ReindexStmt *statement) {
     return true;
 }
 
-static void pass_over_deferrable(Relation index, const ReindexStmt *statement) {
+/* A server of 0.5.0 could lose a recheck during the swap (rechecks.c). */
+static bool awaits_upgrade(Relation index, const ReindexStmt *statement) {
+    if (!is_deferrable(index) || cluster_can(CAN_SWAP_DEFERRABLE_INDEXES)) return false;
     char *what = psprintf("REINDEX CONCURRENTLY of the deferrable index \"%s\"", RelationGetRelationName(index));
-    const char *hint = "Run REINDEX INDEX without CONCURRENTLY.";
+    const char *hint = "Run it once the cluster's upgrade is finished, or run REINDEX INDEX without CONCURRENTLY.";
     if (statement->kind == REINDEX_OBJECT_INDEX) refuse(what, hint);
     ereport(WARNING, errcode(ERRCODE_FEATURE_NOT_SUPPORTED), errmsg("OuroDB skips %s", what), errhint("%s", hint));
+    return true;
+}
+
+static List *live_indexes_of(Oid oid) {
+    Relation table = RelationIdGetRelation(oid);
+    List *indexes = RelationGetIndexList(table);
+    RelationClose(table);
+    return indexes;
+}
+
+static void mark_deferrable(Oid index) {
+    HeapTuple row = SearchSysCacheCopy1(INDEXRELID, ObjectIdGetDatum(index));
+    if (!row) elog(ERROR, "could not find the row of index %u", index);
+    Form_pg_index form = (Form_pg_index)GETSTRUCT(row);
+    if (!form->indimmediate) return;
+    form->indimmediate = false;
+    PushActiveSnapshot(GetTransactionSnapshot());
+    Relation catalog = relation_open(IndexRelationId, RowExclusiveLock);
+    CatalogTupleUpdate(catalog, &row->t_self, row);
+    relation_close(catalog, RowExclusiveLock);
+    PopActiveSnapshot();
+    CommandCounterIncrement();
+}
+
+/* PostgreSQL calls the latest callback first, so this precedes the one that stores the catalog's changes. */
+static void keep_deferrable(XactEvent event, void *argument) {
+    if (event != XACT_EVENT_PRE_COMMIT) return;
+    const Rebuild *rebuild = argument;
+    CommandCounterIncrement();
+    foreach_oid(index, live_indexes_of(rebuild->table)) {
+        if (!list_member_oid(rebuild->other_indexes, index)) mark_deferrable(index);
+    }
 }
 
 /* The locks keep the index from being renamed, or made primary. */
@@ -138,10 +183,9 @@ static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     LockRelationOid(table, ShareUpdateExclusiveLock);
     Relation index = try_relation_open(oid, ShareUpdateExclusiveLock);
     if (!index) return;
-    if (is_deferrable(index)) pass_over_deferrable(index, &statement);
-    bool has_rows = holds_rows(index);
-    bool has_work =
-        has_rows ? row_keys_need_order_entries(index) : !is_deferrable(index) && !is_skipped(index, &statement);
+    bool has_rows = holds_rows(index), must_stay_deferrable = is_deferrable(index);
+    bool has_work = has_rows ? row_keys_need_order_entries(index)
+                             : !is_skipped(index, &statement) && !awaits_upgrade(index, &statement);
     relation_close(index, NoLock);
     if (!has_work) return;
     /* The statement spans transactions, and so must its memory. */
@@ -149,6 +193,8 @@ static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     statement.kind = REINDEX_OBJECT_INDEX;
     statement.relation = makeRangeVar(get_namespace_name(get_rel_namespace(oid)), get_rel_name(oid), -1);
     planned.utilityStmt = (Node *)&statement;
+    Rebuild rebuild = {table, list_delete_oid(live_indexes_of(table), oid)};
+    if (must_stay_deferrable) RegisterXactCallback(keep_deferrable, &rebuild);
     row_keys_expect_copy(has_rows ? oid : InvalidOid);
     PG_TRY();
     {
@@ -157,6 +203,7 @@ static void reindex(Oid oid, PlannedStmt planned, const char *text) {
     PG_FINALLY();
     {
         row_keys_expect_copy(InvalidOid);
+        UnregisterXactCallback(keep_deferrable, &rebuild);
     }
     PG_END_TRY();
 }

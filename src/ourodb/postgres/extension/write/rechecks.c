@@ -82,19 +82,40 @@ bool recheck_may_come_late(Relation table) {
     return true;
 }
 
-void recheck_queue(Relation table, Oid index, Row row, uint32 number) {
+/* Returns the indexes whose triggers recheck a conflict in an index: usually just that one.
+ *
+ * REINDEX CONCURRENTLY moves the trigger from the original to its copy. If that news arrives between a row's claims in the
+ * two, each may lack the trigger in its turn, and a duplicate would commit. So an index without a trigger uses those of the
+ * indexes on its columns. A needless recheck is harmless, since it judges by its own index.
+ */
+static List *rechecked_indexes(Relation table, const IndexLayout *conflicting) {
+    for (int i = 0; table->trigdesc && i < table->trigdesc->numtriggers; i++) {
+        const Trigger *trigger = &table->trigdesc->triggers[i];
+        if (trigger->tgfoid == F_UNIQUE_KEY_RECHECK && trigger->tgconstrindid == conflicting->index)
+            return list_make1_oid(conflicting->index);
+    }
+    List *indexes = NIL;
+    foreach_ptr(IndexLayout, layout, layout_of_table(table)->indexes) {
+        if (bms_equal(layout->inputs, conflicting->inputs)) indexes = lappend_oid(indexes, layout->index);
+    }
+    return indexes;
+}
+
+void recheck_queue(Relation table, Relation index, Row row, uint32 number) {
+    List *indexes = rechecked_indexes(table, layout_of_index(index));
     for (int i = 0; table->trigdesc && i < table->trigdesc->numtriggers; i++) {
         Trigger trigger = table->trigdesc->triggers[i];
-        if (trigger.tgfoid != F_UNIQUE_KEY_RECHECK || trigger.tgconstrindid != index) continue;
+        if (trigger.tgfoid != F_UNIQUE_KEY_RECHECK || !list_member_oid(indexes, trigger.tgconstrindid)) continue;
         /* The row's other triggers have their events already, so PostgreSQL gets to see only this one. */
         TriggerDesc only = {.triggers = &trigger, .numtriggers = 1, .trig_insert_after_row = true};
         ResultRelInfo target = {.type = T_ResultRelInfo, .ri_RelationDesc = table, .ri_TrigDesc = &only};
         TupleTableSlot *slot = row_slot(table, row.value);
         slot->tts_tid = ctid_keep(table, row, KEEP_FOR_TRIGGERS);
         EState *executor = CreateExecutorState();
-        ExecARInsertTriggers(executor, &target, slot, list_make1_oid(index), NULL);
+        ExecARInsertTriggers(executor, &target, slot, indexes, NULL);
         FreeExecutorState(executor);
-        note_late((LateRecheck){RelationGetRelid(table), index, slot->tts_tid, number, trigger.tginitdeferred});
+        note_late((LateRecheck){RelationGetRelid(table), trigger.tgconstrindid, slot->tts_tid, number,
+                                trigger.tginitdeferred});
     }
 }
 

@@ -13,7 +13,7 @@ bool recheck_may_come_late(Relation table);
 /* Queues the recheck of the row that the write with this number has made. A statement must be collecting its AFTER
  * triggers.
  */
-void recheck_queue(Relation table, Oid index, Row row, uint32 number);
+void recheck_queue(Relation table, Relation index, Row row, uint32 number);
 
 /* Whether the transaction has queued any. */
 bool rechecks_are_late(void);

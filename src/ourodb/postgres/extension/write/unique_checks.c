@@ -137,12 +137,12 @@ static void restore_if_foreign(const Claim *claim, Bytes stored) {
 }
 
 /* PostgreSQL notes the role with which it will run a deferred trigger. */
-static void queue_recheck(Relation table, const Claim *claim) {
+static void queue_recheck(Relation table, Relation index, const Claim *claim) {
     Oid user;
     int security_context;
     GetUserIdAndSecContext(&user, &security_context);
     SetUserIdAndSecContext(current_statement->user, current_statement->security_context);
-    recheck_queue(table, claim->index, (Row){claim->item->key, claim->row->value}, claim->row->number);
+    recheck_queue(table, index, (Row){claim->item->key, claim->row->value}, claim->row->number);
     SetUserIdAndSecContext(user, security_context);
 }
 
@@ -154,7 +154,7 @@ static void judge_probe(Claim *claim, const Probe *probe) {
         return_to_row(claim);
         report_conflict(table, index, probe);
     }
-    queue_recheck(table, claim);
+    queue_recheck(table, index, claim);
     index_close(index, AccessShareLock);
     table_close(table, NoLock);
 }
