@@ -25,7 +25,7 @@ typedef struct {
     pg_funcptr_t replacement;
 } Import;
 
-enum { IMPORTS_MAX = 16 };
+enum { IMPORTS_MAX = 32 };
 
 static Import imports[IMPORTS_MAX];
 static int import_count;
@@ -42,7 +42,7 @@ void library_imports_init(void) {
     library_imports_add("nextval_internal", (pg_funcptr_t)sequence_next);
     library_imports_add("setval_oid", (pg_funcptr_t)sequence_setval);
     library_imports_add("setval3_oid", (pg_funcptr_t)sequence_setval);
-    library_imports_add("be_lo_unlink", (pg_funcptr_t)object_unlink_function);
+    object_functions_list_imports(library_imports_add);
 }
 
 static Library *load(const char *name, HeapTuple function) {

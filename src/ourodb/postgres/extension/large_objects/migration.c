@@ -162,8 +162,9 @@ void migration_prepare_commit(List *catalogs) {
         has_signature_now();
     }
     if (has_marker)
-        refuse("writing large objects through an extension's calls of PostgreSQL's C functions, or with ON CONFLICT",
-               "Use the SQL functions, such as lo_put().");
+        refuse(
+            "C code that writes the catalogs of large objects directly",
+            "Use the SQL functions, such as lo_put(), or inv_create() and inv_write() in an extension's SQL function.");
     catalog_objects_prepare_commit();
 }
 

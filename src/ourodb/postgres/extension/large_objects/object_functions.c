@@ -3,6 +3,9 @@
  * PostgreSQL writes its catalogs past any access method, so the functions that write are replaced. Those that open, read
  * and seek stay PostgreSQL's own, and object_scans.c gives them the store's rows. So PostgreSQL also checks the rights,
  * and keeps each descriptor's snapshot and position. It doesn't tell a descriptor's object, which this file notes.
+ *
+ * An extension in C calls these functions by their symbols, or those of inv_api.c below them. So its library gets the
+ * replacements too (library_imports.c).
  */
 
 #include "object_functions.h"
@@ -21,6 +24,7 @@
 #include "object_rows.h"
 
 #include "access/xact.h"
+#include "libpq/be-fsstubs.h"
 #include "libpq/libpq-fs.h"
 #include "miscadmin.h"
 #include "storage/fd.h"
@@ -116,15 +120,20 @@ static Oid object_to_write(int number) {
     return is_writable && writes_store() ? descriptors[number].object : InvalidOid;
 }
 
-static Datum write_descriptor(PG_FUNCTION_ARGS) {
-    Oid oid = object_to_write(PG_GETARG_INT32(0));
-    if (!OidIsValid(oid)) return be_lowrite(fcinfo);
+static int write_bytes(int number, const char *data, int length) {
+    Oid oid = object_to_write(number);
+    if (!OidIsValid(oid) || length < 0) return lo_write(number, data, length);
     scratch_begin();
-    Bytes bytes = bytes_in(PG_GETARG_BYTEA_PP(1));
-    object_write(oid, DatumGetInt64(DirectFunctionCall1(be_lo_tell64, PG_GETARG_DATUM(0))), bytes);
-    DirectFunctionCall3(be_lo_lseek64, PG_GETARG_DATUM(0), Int64GetDatum(bytes.length), Int32GetDatum(SEEK_CUR));
+    object_write(oid, DatumGetInt64(DirectFunctionCall1(be_lo_tell64, Int32GetDatum(number))), (Bytes){data, length});
+    DirectFunctionCall3(be_lo_lseek64, Int32GetDatum(number), Int64GetDatum(length), Int32GetDatum(SEEK_CUR));
     end_write();
-    PG_RETURN_INT32(bytes.length);
+    return length;
+}
+
+static Datum write_descriptor(PG_FUNCTION_ARGS) {
+    if (!OidIsValid(object_to_write(PG_GETARG_INT32(0)))) return be_lowrite(fcinfo);
+    Bytes bytes = bytes_in(PG_GETARG_BYTEA_PP(1));
+    PG_RETURN_INT32(write_bytes(PG_GETARG_INT32(0), bytes.data, bytes.length));
 }
 
 static Datum truncate_to(int64 length, PGFunction original, FunctionCallInfo fcinfo) {
@@ -225,7 +234,7 @@ static void require_owner(Oid oid) {
 }
 
 /* The check comes first, so that nobody locks another's object. It is repeated, since the lock may wait for a new owner. */
-Datum object_unlink_function(PG_FUNCTION_ARGS) {
+static Datum unlink_object(PG_FUNCTION_ARGS) {
     Oid oid = PG_GETARG_OID(0);
     if (!writes_store()) {
         catch_up();
@@ -244,6 +253,57 @@ Datum object_unlink_function(PG_FUNCTION_ARGS) {
     object_drop(object);
     end_write();
     PG_RETURN_INT32(1);
+}
+
+static Oid create_for_library(Oid oid) { return writes_store() ? create_object(oid) : inv_create(oid); }
+
+/* PostgreSQL's function refuses a descriptor that isn't open for writing. */
+static bool writes_store_by(const LargeObjectDesc *opened) { return opened->flags & IFS_WRLOCK && writes_store(); }
+
+static int write_for_library(LargeObjectDesc *opened, const char *data, int length) {
+    if (length <= 0 || !writes_store_by(opened)) return inv_write(opened, data, length);
+    fill(opened->id, opened->offset, (Bytes){data, length});
+    opened->offset += length;
+    return length;
+}
+
+static void truncate_for_library(LargeObjectDesc *opened, int64 length) {
+    if (!writes_store_by(opened)) {
+        inv_truncate(opened, length);
+        return;
+    }
+    scratch_begin();
+    object_truncate(opened->id, length);
+    end_write();
+}
+
+/* As in PostgreSQL, the caller checks the rights. */
+static int drop_for_library(Oid oid) {
+    if (!writes_store()) return inv_drop(oid);
+    scratch_begin();
+    object_drop(object_lock(oid, LockTupleExclusive));
+    end_write();
+    return 1;
+}
+
+void object_functions_list_imports(void (*add)(const char *symbol, pg_funcptr_t replacement)) {
+    add("inv_create", (pg_funcptr_t)create_for_library);
+    add("inv_write", (pg_funcptr_t)write_for_library);
+    add("inv_truncate", (pg_funcptr_t)truncate_for_library);
+    add("inv_drop", (pg_funcptr_t)drop_for_library);
+    add("lo_write", (pg_funcptr_t)write_bytes);
+    add("be_lo_open", (pg_funcptr_t)open_object);
+    add("be_lo_close", (pg_funcptr_t)close_object);
+    add("be_lowrite", (pg_funcptr_t)write_descriptor);
+    add("be_lo_truncate", (pg_funcptr_t)truncate_32);
+    add("be_lo_truncate64", (pg_funcptr_t)truncate_64);
+    add("be_lo_put", (pg_funcptr_t)put_bytes);
+    add("be_lo_creat", (pg_funcptr_t)create_any);
+    add("be_lo_create", (pg_funcptr_t)create_numbered);
+    add("be_lo_from_bytea", (pg_funcptr_t)create_from_bytes);
+    add("be_lo_import", (pg_funcptr_t)import_any);
+    add("be_lo_import_with_oid", (pg_funcptr_t)import_numbered);
+    add("be_lo_unlink", (pg_funcptr_t)unlink_object);
 }
 
 static void on_transaction(XactEvent event, void *argument) {
@@ -274,7 +334,7 @@ static const struct {
     {F_LO_FROM_BYTEA, create_from_bytes},
     {F_LO_IMPORT_TEXT, import_any},
     {F_LO_IMPORT_TEXT_OID, import_numbered},
-    {F_LO_UNLINK, object_unlink_function},
+    {F_LO_UNLINK, unlink_object},
     {F_LO_GET_OID, read_object},
     {F_LO_GET_OID_INT8_INT4, read_object},
     {F_LO_EXPORT, read_object},

@@ -11,5 +11,5 @@ void object_functions_init(void);
 /* Called before a plan reads its first row. */
 void object_functions_prepare_query(QueryDesc *query);
 
-/* Stands for be_lo_unlink, which the trigger of the extension lo calls by its symbol. */
-Datum object_unlink_function(PG_FUNCTION_ARGS);
+/* Names the functions that an extension's library must call in place of PostgreSQL's. */
+void object_functions_list_imports(void (*add)(const char *symbol, pg_funcptr_t replacement));

@@ -14,6 +14,7 @@
 #include "../base/servers.h"
 #include "../transaction/transaction.h"
 #include "migration.h"
+#include "object_samples.h"
 #include "object_tuples.h"
 
 #include "access/tableam.h"
@@ -48,6 +49,8 @@ typedef struct {
     int position;
     int wanted;
     const Pair *current;
+
+    ObjectSample *sample; /* For TABLESAMPLE, which needs no spans. */
 } Reader;
 
 typedef struct {
@@ -265,15 +268,16 @@ static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot s
 /* The heap keeps pointers to its scan, which therefore can't grow. But only bitmap and TID scans use this field. */
 static Reader **reader_of_scan(TableScanDesc scan) {
     StaticAssertStmt(sizeof scan->st >= sizeof(Reader *), "the field holds a pointer");
-    bool is_ours = is_large_object_catalog(RelationGetRelid(scan->rs_rd)) && scan->rs_flags & SO_TYPE_SEQSCAN;
+    bool is_ours = is_large_object_catalog(RelationGetRelid(scan->rs_rd)) &&
+                   scan->rs_flags & (SO_TYPE_SEQSCAN | SO_TYPE_SAMPLESCAN);
     return is_ours ? (Reader **)&scan->st : NULL;
 }
 
 static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count, ScanKey keys,
                                 ParallelTableScanDesc parallel, uint32 flags) {
-    if (is_large_object_catalog(RelationGetRelid(table)) && flags & (SO_TYPE_SAMPLESCAN | SO_TYPE_TIDRANGESCAN) &&
+    if (is_large_object_catalog(RelationGetRelid(table)) && flags & SO_TYPE_TIDRANGESCAN &&
         reads_store(&(Reader){0}, snapshot))
-        refuse("TABLESAMPLE and ranges of ctid on the catalogs of large objects", "Choose the rows by their OIDs.");
+        refuse("ranges of ctid on the catalogs of large objects", "Choose the rows by their OIDs.");
     TableScanDesc scan = heap.scan_begin(table, snapshot, key_count, keys, parallel, flags);
     Reader **reader = reader_of_scan(scan);
     if (reader) *reader = palloc0_object(Reader);
@@ -321,6 +325,24 @@ static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot
     return heap.scan_getnextslot(scan, direction, slot);
 }
 
+static bool next_sampled_block(TableScanDesc scan, SampleScanState *node) {
+    Reader **place = reader_of_scan(scan);
+    if (!place || !reads_store(*place, scan->rs_snapshot)) return heap.scan_sample_next_block(scan, node);
+    Reader *reader = *place;
+    if (!reader->memory) {
+        MemoryContext caller = start(reader, scan, scan->rs_snapshot);
+        reader->sample = object_sample_begin(scan->rs_rd, reader->view);
+        MemoryContextSwitchTo(caller);
+    }
+    return object_sample_next_block(reader->sample, node);
+}
+
+static bool next_sampled_row(TableScanDesc scan, SampleScanState *node, TupleTableSlot *slot) {
+    Reader **reader = reader_of_scan(scan);
+    if (reader && (*reader)->sample) return object_sample_next_row((*reader)->sample, node, slot);
+    return heap.scan_sample_next_tuple(scan, node, slot);
+}
+
 /* There are no statistics. The rows lie in the index's order, so a search by objects never costs more than a scan. */
 static void estimate_search(PlannerInfo *root, IndexPath *path, double loops, Cost *startup, Cost *total,
                             Selectivity *selectivity, double *correlation, double *pages) {
@@ -354,6 +376,8 @@ void object_scans_init(void) {
     builtin_replace_entry(&method->scan_rescan, (pg_funcptr_t)rescan);
     builtin_replace_entry(&method->scan_end, (pg_funcptr_t)end_scan);
     builtin_replace_entry(&method->scan_getnextslot, (pg_funcptr_t)next_row);
+    builtin_replace_entry(&method->scan_sample_next_block, (pg_funcptr_t)next_sampled_block);
+    builtin_replace_entry(&method->scan_sample_next_tuple, (pg_funcptr_t)next_sampled_row);
     builtin_replace_entry(&method->index_fetch_tuple, (pg_funcptr_t)fetch_found);
     next_relation_info = get_relation_info_hook;
     get_relation_info_hook = on_relation_info;
