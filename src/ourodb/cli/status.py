@@ -125,7 +125,7 @@ def rendered(
         [sentence(text) for text in format_rising_keys(report)],
         [
             sentence(text)
-            for text in format_old_tables(report) + format_old_indexes(report) + format_unordered(report)
+            for text in format_old_indexes(report) + format_unordered(report) + format_old_objects(report)
         ],
         [sentence(text) for text in going_on if text],
         [sentence(text) for text in format_locations(report)],
@@ -241,18 +241,6 @@ def format_rising_keys(report: Mapping[str, Any]) -> list[str]:
     return lines
 
 
-def format_old_tables(report: Mapping[str, Any]) -> list[str]:
-    """Name PostgreSQL's tables in the old format, and the statement that rewrites one."""
-    old = report.get("postgres", {}).get("old_format")
-    if not old or not old["tables"]:
-        return []
-    listed, advice = _listed_with_remedy(old["tables"], old["statement"], old["awaits_upgrade"])
-    return [
-        f"Tables in the old format, which is slower for values over 2 kB: {listed}",
-        f"{advice} rewrites one, and locks it meanwhile",
-    ]
-
-
 def format_old_indexes(report: Mapping[str, Any]) -> list[str]:
     """Name the indexes that older releases left unused or slow, by their kinds, and the statement that mends one."""
     old = report.get("postgres", {}).get("old_format") or {}
@@ -298,6 +286,24 @@ def format_unordered(report: Mapping[str, Any]) -> list[str]:
     return lines
 
 
+def format_old_objects(report: Mapping[str, Any]) -> list[str]:
+    """Name the databases whose large objects are still in the catalog, and what starts their migration."""
+    databases = (report.get("postgres", {}).get("old_format") or {}).get("large_objects")
+    if not databases:
+        return []
+    listed = _first_few([quoted(one["database"]) for one in databases])
+    when = "Once the upgrade is finished, connect" if databases[0]["awaits_upgrade"] else "Connect"
+    return [
+        f"Databases with large objects in the old format, which each server copies at its start: {listed}",
+        f"{when} to each; that migrates its objects while the application goes on",
+    ]
+
+
+def _first_few(names: Sequence[str]) -> str:
+    more = len(names) - OLD_TABLES_SHOWN
+    return ", ".join(names[:OLD_TABLES_SHOWN]) + (f", and {more} more (--json lists all)" if more > 0 else "")
+
+
 def _conversion(advice: str, statement: str) -> str:
     if statement.endswith("CONCURRENTLY"):
         return f"{advice} converts one while the application goes on"
@@ -307,9 +313,7 @@ def _conversion(advice: str, statement: str) -> str:
 def _listed_with_remedy(
     relations: Sequence[Mapping[str, Any]], statement: str, awaits_upgrade: bool
 ) -> tuple[str, str]:
-    listed = ", ".join(map(full_name, relations[:OLD_TABLES_SHOWN]))
-    if len(relations) > OLD_TABLES_SHOWN:
-        listed += f", and {len(relations) - OLD_TABLES_SHOWN} more (--json lists all)"
+    listed = _first_few([full_name(one) for one in relations])
     database, schema, name = (quoted(relations[0][part]) for part in ("database", "schema", "name"))
     when = "Once the upgrade is finished, in" if awaits_upgrade else "In"
     return listed, f"{when} database {database}, `{statement} {schema}.{name}`"

@@ -18,7 +18,13 @@ from ourodb.base import limits
 from ourodb.base.time_slices import SlicedWork
 from ourodb.node.member import Member
 from ourodb.postgres.mode import mode_of
-from ourodb.postgres.stored_names import Relation, read_databases, read_relations, read_types
+from ourodb.postgres.stored_names import (
+    Relation,
+    has_objects_in_catalog,
+    read_databases,
+    read_relations,
+    read_types,
+)
 from ourodb.replication.consistency import quorum
 from ourodb.replication.kv.gateway.clock import SeatClock
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
@@ -61,10 +67,12 @@ class Relations:
 
     Attributes:
         databases: the relations of each database, by its name.
+        with_old_objects: the names of the databases whose large objects await their migration.
     """
 
     def __init__(self, node: Member, *, weighs: bool = True) -> None:
         self.databases: dict[str, list[Measured]] = {}
+        self.with_old_objects: list[str] = []
         self._node = node
         self._weighs = weighs
         self._scales = Scales(node.peers.now_ms)
@@ -193,18 +201,23 @@ class Relations:
 
     def _list(self, ranges: SeatRanges, scan: Scanner) -> SlicedWork[None]:
         found: dict[str, list[Measured]] = {}
+        with_old_objects = []
         for oid, name in (yield from read_databases(scan)).items():
             former = self.databases.get(name, [])
             try:
                 relations = yield from read_relations(scan, oid, name)
+                has_old_objects = yield from has_objects_in_catalog(scan, oid)
             except Refused as refusal:
                 self._problem, relations = str(refusal), [one.relation for one in former]
+                has_old_objects = name in self.with_old_objects
+            if has_old_objects:
+                with_old_objects.append(name)
             sizes, found[name] = {one.relation.space: one.sizes for one in former}, []
             for relation in relations:
                 numbers = _numbers_of(ranges, parts_of(ranges, relation.space))
                 found[name].append(Measured(relation, numbers, sizes.get(relation.space, {})))
                 yield 1
-        self.databases = found
+        self.databases, self.with_old_objects = found, sorted(with_old_objects)
 
     def _weigh(self, ranges: SeatRanges, scan: Scanner) -> SlicedWork[None]:
         for each in self.databases.values():

@@ -1,6 +1,6 @@
 """Reads the names of tables and indexes from the stored catalog (``catalog_keys.h``), without a server.
 
-It needs only the first columns of seven catalogs, which have fixed places in PostgreSQL 18's heap tuples. The scans are
+It needs only the first columns of eight catalogs, which have fixed places in PostgreSQL 18's heap tuples. The scans are
 of no single moment, so it leaves out a relation whose schema or table it hasn't seen.
 """
 
@@ -37,6 +37,7 @@ from ourodb.storage.records.catalog_rows import (
     PG_INDEX,
     PG_NAMESPACE,
     PG_OPCLASS,
+    PG_RANGE,
     PG_TYPE,
     ROW_DELETED,
     SETTINGS_PREFIX,
@@ -55,6 +56,10 @@ TYPE: Final = struct.Struct("=132xI")
 """The column typbasetype in a row of pg_type. It is 0 unless the type is a domain."""
 TYPE_KIND: Final = struct.Struct("=4x64s11xc12xI36xI")
 """The columns typname, typtype, typelem and typbasetype in a row of pg_type."""
+RANGE: Final = struct.Struct("=5I")
+"""The columns rngtypid, rngsubtype, rngmultitypid, rngcollation and rngsubopc in a row of pg_range."""
+SIGNATURE: Final = struct.Struct("=q")
+"""The count of rows with which the signature of large objects begins (``in_catalog.c``)."""
 
 FORMAT_APART: Final = 3
 """The first byte of a table's descriptor (``descriptors.h``), if long values are stored apart from its rows."""
@@ -137,8 +142,7 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
                 and method == BTREE_METHOD
                 and (yield from _gains_order(scan, prefix, oid, descriptor))
             ):
-                *_, is_immediate = indexes[oid]
-                ordering = "REINDEX INDEX" + " CONCURRENTLY" * (is_immediate and not is_exclusion)
+                ordering = statement
             found.append(
                 Relation(
                     *names, called, of_table, space, is_old, oid, is_secondary, unused, can_spread, ordering
@@ -146,6 +150,13 @@ def read_relations(scan: Scanner, database: int, database_name: str) -> SlicedWo
             )
         yield 1
     return found
+
+
+def has_objects_in_catalog(scan: Scanner, database: int) -> SlicedWork[bool]:
+    """Whether a database has large objects that await their migration."""
+    key = database.to_bytes(4) + bytes(4) + b"l" + bytes(4)
+    signatures = yield from _values(scan, key, SIGNATURE.unpack_from, {})
+    return any(row_count > 0 for (row_count,) in signatures.values())
 
 
 def _can_spread(method: int, index: tuple[Any, ...], descriptor: bytes) -> bool:
@@ -184,22 +195,37 @@ def _gains_order(scan: Scanner, prefix: bytes, index: int, descriptor: bytes) ->
         collations = struct.unpack_from(f"={keys}I", row, at - VECTOR_HEAD_BYTES - 4 * keys)
         for form, collation, (oid,) in zip(forms or [1] * keys, collations, types.values(), strict=False):
             if may_gain_order(form, collation) and (
-                form == FORM_EXACT or (yield from _has_encoding(scan, prefix + PG_TYPE.to_bytes(4), oid))
+                form == FORM_EXACT or (yield from _has_encoding(scan, prefix, oid))
             ):
                 return True
     return False
 
 
 def _has_encoding(scan: Scanner, prefix: bytes, oid: int) -> SlicedWork[bool]:
-    """Looks through domains and arrays. Users' own ranges count as unordered, since pg_range isn't read."""
+    """Looks through domains, arrays and ranges."""
     is_element = False
     while oid >= FIRST_USER_OID:
-        rows = yield from _rows(scan, prefix + oid.to_bytes(4), TYPE_KIND, {})
+        rows = yield from _rows(scan, prefix + PG_TYPE.to_bytes(4) + oid.to_bytes(4), TYPE_KIND, {})
         name, kind, element, base = rows.get(0, (b"\0", b"b", 0, 0))
+        if kind in b"rm":
+            element = yield from _ordered_bounds(scan, prefix, oid)
+            if not element:
+                return False
         if not base and not element:
             return is_element if kind == b"e" else decode_name(name) in ORDERED_OF_EXTENSIONS
         oid, is_element = base or element, is_element or not base
     return has_encoding(oid, is_element=is_element)
+
+
+def _ordered_bounds(scan: Scanner, prefix: bytes, oid: int) -> SlicedWork[int]:
+    """The type of the bounds of a user's range or multirange; 0 if they have a collation, or an order of the user's."""
+    ranges = yield from _rows(scan, prefix + PG_RANGE.to_bytes(4), RANGE, {})
+    for single, bounds, multiple, collation, operator_class in ranges.values():
+        if oid in (single, multiple) and not collation:
+            # Only an extension's type needs a class that isn't built in.
+            base = yield from _base_type(scan, prefix + PG_TYPE.to_bytes(4), bounds)
+            return base if operator_class < FIRST_USER_OID or base >= FIRST_USER_OID else 0
+    return 0
 
 
 def read_types(scan: Scanner, index: Relation) -> SlicedWork[list[int]]:

@@ -14,6 +14,7 @@ from tests.harness.released import RELEASE_6
 from tests.postgres.catalog.servers import open_store, prefix_of, rows, value
 from tests.postgres.stored.released import released_cluster
 
+from ourodb.cli.status import format_old_objects
 from ourodb.testing.process import until
 
 OBJECTS = """
@@ -36,6 +37,12 @@ def restart(ring, node, *, is_released):
     node.extra_options = () if is_released else ("--upgrade=hold",)
     node.start()
     ring.wait_until_all_up()
+
+
+def advice(ring):
+    """What ``ouro status`` says of large objects; None while the node's list may be outdated."""
+    old = ring.nodes[0].status("/old-tables")
+    return None if old["problem"] else format_old_objects({"postgres": {"old_format": old}})
 
 
 def write_events(session, over):
@@ -70,6 +77,9 @@ def test_objects_work_through_the_upgrade_and_move_under_writers(plain_url, conn
         assert rows(session(1), ALL) == expected
         for node in ring.nodes[1:]:
             restart(ring, node, is_released=False)
+        listed, remedy = until(lambda: advice(ring), pause_s=0.2)
+        assert listed.endswith(": postgres")
+        assert remedy.startswith("Once the upgrade is finished, connect")
         reader, last, over = session(2), session(2), threading.Event()
         with pytest.raises(psycopg2.errors.ProgramLimitExceeded, match="limit of 128 MiB"):
             rows(last, OVERFLOW)
@@ -82,6 +92,7 @@ def test_objects_work_through_the_upgrade_and_move_under_writers(plain_url, conn
                 until(lambda: value(last, SHARED_ROWS) == 0, ring.nodes[0].last_words, pause_s=0.2)
             finally:
                 over.set()
+        until(lambda: advice(ring) == [], pause_s=0.2)
         written = sum(writer.result() for writer in writers)
         assert value(last, "SELECT count(*) FROM events WHERE lo_get(body) = 'event'") == written
         assert [rows(session(node), ALL) for node in range(3)] == [expected] * 3

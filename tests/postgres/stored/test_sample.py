@@ -10,7 +10,6 @@ from tests.backup.commands import answer, home, ouro_here
 from tests.harness.released import unpack
 from tests.postgres.stored.sample import ARCHIVE, KEYS, table_of
 
-from ourodb.cli.status import format_old_tables
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring, RingError
 
@@ -102,26 +101,11 @@ def test_an_old_table_takes_a_large_value_and_keeps_it_under_new_keys(psql):
     )
 
 
-def test_status_lists_old_tables_until_their_rewrite(ring, psql):
-    def old_tables():
-        def is_current():
-            report.update(answer(ouro_here("status", *home(ring), "--json")))
-            return not report["postgres"]["old_format"]["problem"]
+def test_an_old_table_needs_no_rewrite(ring, psql):
+    def current():
+        report = answer(ouro_here("status", *home(ring), "--json"))["postgres"]["old_format"]
+        return not report["problem"] and report
 
-        until(is_current)
-        return {one["name"] for one in report["postgres"]["old_format"]["tables"]}
-
-    report = {}
     read = "SELECT pg_column_toast_chunk_id(story) IS NULL, story = repeat('long ', 90000) FROM customers WHERE id = 2"
-    assert (
-        psql(
-            "CREATE TABLE young ()", "UPDATE customers SET story = repeat('long ', 90000) WHERE id = 2", read
-        )
-        == "f|t"
-    )
-    before = old_tables()
-    assert before & {"customers", "orders", "young", "customers_pkey"} == {"customers", "orders"}
-    listed, advice = format_old_tables(report)
-    assert 'shop.public."by bigint", ' in listed
-    assert psql(advice.split("`")[1], "VACUUM FULL customers", read) == "f|t"
-    assert old_tables() == before - {"by bigint", "customers"}
+    assert psql("UPDATE customers SET story = repeat('long ', 90000) WHERE id = 2", read) == "f|t"
+    assert until(current)["tables"] == []

@@ -25,6 +25,18 @@ REBUILDS = (
     "CLUSTER {0} USING {0}_pkey",
 )
 TABLES = {f"{name}{way}": (*key, REBUILDS[way]) for name, key in KEYS.items() for way in range(len(REBUILDS))}
+DEFERRED = {f"{name}_deferred": (*key, REBUILDS[0]) for name, key in KEYS.items()}
+TABLES |= DEFERRED
+RANGES = """
+    CREATE TYPE hosts AS RANGE (subtype = inet, multirange_type_name = host_sets);
+    CREATE TYPE phases AS RANGE (subtype = phase); CREATE TYPE words AS RANGE (subtype = text);
+    CREATE OPERATOR CLASS by_size FOR TYPE int USING btree AS OPERATOR 1 <, OPERATOR 2 <=, OPERATOR 3 =, OPERATOR 4 >=,
+        OPERATOR 5 >, FUNCTION 1 compare(int, int);
+    CREATE TYPE sizes AS RANGE (subtype = int, subtype_opclass = by_size);
+    CREATE TABLE ranges (hosts hosts UNIQUE, sets host_sets UNIQUE, lists hosts[] UNIQUE, phases phases UNIQUE,
+        words words UNIQUE, sizes sizes UNIQUE)
+"""
+ORDERED_RANGES = {"hosts", "sets", "lists", "phases"}
 
 
 def fill(table, first, last):
@@ -54,22 +66,31 @@ def test_stored_keys_work_and_each_rebuild_gives_them_order(postgres_programs, c
             session,
             "CREATE TABLE jobs (p phase PRIMARY KEY, words tsvector UNIQUE); INSERT INTO jobs VALUES ('done'), ('new')",
         )
+        run(
+            session,
+            f"CREATE FUNCTION compare(a int, b int) RETURNS int IMMUTABLE RETURN btint4cmp(a, b); {RANGES}",
+        )
         for table, (kind, _, _) in TABLES.items():
-            run(
-                session, f"CREATE TABLE {table} (k {kind} PRIMARY KEY, v {kind} UNIQUE); {fill(table, 1, 20)}"
-            )
+            mode = "DEFERRABLE" * (table in DEFERRED)
+            run(session, f"CREATE TABLE {table} (k {kind} PRIMARY KEY {mode}, v {kind} UNIQUE {mode})")
+            run(session, fill(table, 1, 20))
         ring.nodes[0].stop()
-        upgrade(ring)
+        upgrade(ring, "--upgrade=hold")
         session = connect(ring.postgres_url())
+        assert outcome(session, "REINDEX INDEX CONCURRENTLY libc_deferred_pkey") == "0A000"
+        until(lambda: ring.nodes[0].status("/upgrade")["held_by"])
+        assert ring.nodes[0].status("/upgrade", {"finish": True})["is_finished"]
         run(session, "SET enable_sort = off; SET enable_seqscan = off")
         probe = "DROP TABLE IF EXISTS probe; CREATE TABLE probe (k inet PRIMARY KEY, v int UNIQUE)"
         until(lambda: run(session, probe) and has_order(session, "probe"), seconds=TIMEOUT_S)
         assert run(session, "SELECT p FROM jobs ORDER BY p") == [("new",), ("done",)]
         assert "Sort" not in plan_of(session, "TABLE jobs ORDER BY p")
         unique = {f"{table}_v_key" for table in TABLES if not table.startswith("libc")}
+        unique |= {f"ranges_{column}_key" for column in ORDERED_RANGES}
         listed, advice = lacking_order(ring)
         assert listed == unique | {f"{table}_pkey" for table in TABLES}
         assert "In database postgres, `REINDEX INDEX CONCURRENTLY public.icu0_" in advice
+        assert "locks" not in advice
         for table, (_, _, rebuild) in TABLES.items():
             run(session, fill(table, 21, 30))
             check(session, table, 30)
@@ -78,6 +99,11 @@ def test_stored_keys_work_and_each_rebuild_gives_them_order(postgres_programs, c
             run(session, fill(table, 31, 40))
             check(session, table, 40)
             assert has_order(session, table)
+        run(session, "REINDEX TABLE CONCURRENTLY ranges")
+        for column in (*ORDERED_RANGES, "words", "sizes"):
+            assert ("Sort" not in plan_of(session, f"TABLE ranges ORDER BY {column}")) == (
+                column in ORDERED_RANGES
+            )
         until(lambda: lacking_order(ring) == (set(), ""), seconds=TIMEOUT_S)
 
 

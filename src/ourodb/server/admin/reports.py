@@ -102,7 +102,11 @@ class Reports:
         return report | {"relations": relations, "relations_problem": problem}
 
     async def old_tables(self) -> Report:
-        """PostgreSQL's tables and indexes that would gain by a newer format. ``/status`` waits for no range."""
+        """PostgreSQL's indexes and large objects that would gain by a newer format. ``/status`` waits for no range.
+
+        No table needs a conversion, since its rows take the newest format as they are written. Older commands still
+        read ``tables`` and ``statement``.
+        """
         problem = None
         if POSTGRES_KEYSPACE in self._node.view.schema.keyspaces:
             problem = await self._names.refresh(limits.POSTGRES_PAGE_SECONDS_MAX)
@@ -119,10 +123,13 @@ class Reports:
                 awaits_upgrade = not view.supports(features.POSTGRES_FORMAT_4)
                 remedy = {"statement": one.ordering_statement, "awaits_upgrade": awaits_upgrade}
                 old["unordered"].append({**names, **remedy})
-            elif one.has_old_format:
-                old["tables"].append(names)
+        objects_await_upgrade = not view.supports(features.POSTGRES_FORMAT_4)
         return {
             **old,
+            "large_objects": [
+                {"database": name, "awaits_upgrade": objects_await_upgrade}
+                for name in self._names.with_old_objects
+            ],
             "statement": "VACUUM FULL",
             "awaits_upgrade": not view.supports(features.POSTGRES_FORMAT_2),
             "problem": problem,

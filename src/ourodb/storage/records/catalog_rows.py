@@ -14,6 +14,7 @@ PG_DATABASE: Final = 1262
 PG_INDEX: Final = 2610
 PG_NAMESPACE: Final = 2615
 PG_OPCLASS: Final = 2616
+PG_RANGE: Final = 3541
 PG_TYPE: Final = 1247
 
 SETTINGS_PREFIX: Final = (1).to_bytes(8) + b"setting/"
