@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 import pytest
-from tests.postgres.tables.sessions import TIMEOUT_S, begun, blocked, outcome, run, wait_until_blocked
+from tests.postgres.tables.sessions import TIMEOUT_S, begun, outcome, run, wait_until_blocked
 
 from ourodb.testing.process import until
 
@@ -88,7 +88,9 @@ def test_a_cancelled_rebuild_leaves_the_key_and_the_other_indexes_as_they_were(u
     run(builder, TABLE.format("UNIQUE") + "; CREATE UNIQUE INDEX other ON t (id)")
     other = ("other", True, True, True)
     run(holder, "BEGIN; LOCK t IN ACCESS SHARE MODE")
-    rebuilt = blocked(builder, "REINDEX INDEX CONCURRENTLY k", holder)
+    rebuilt = begun(builder, "REINDEX INDEX CONCURRENTLY k")
+    await_states(connect(url), [*SWAPPED, other])
+    wait_until_blocked(builder, rebuilt, holder)
     builder.cancel()
     assert rebuilt.result(TIMEOUT_S) == "57014"
     run(holder, "COMMIT")
