@@ -123,11 +123,36 @@ FAILURES = f"""
     INSERT INTO m SELECT -k, 1, k FROM generate_series(9, 19) k
     UPDATE s SET v = {DIVIDED} RETURNING *
 """
+LONG = "(SELECT string_agg(md5(i::text), '') FROM generate_series(1, 900) i)"
+CROSSINGS = f"""
+    ALTER TABLE t ADD pad text, ADD later int DEFAULT 3, ADD twice int GENERATED ALWAYS AS (2 * k) STORED;
+        UPDATE t SET pad = 'c' || k || ',' || {LONG} WHERE id > 2;
+        CREATE TEMP TABLE child (extra int) INHERITS (t); INSERT INTO child (id, k) SELECT -id, id FROM p
+    UPDATE t SET v = 1 RETURNING id, (SELECT n FROM p WHERE code = split_part(pad, ',', 1))
+    UPDATE t SET k = 15 - k RETURNING id, (SELECT n FROM p WHERE id = twice + later)
+    UPDATE t SET v = (SELECT n FROM p WHERE code = replace(left(pad, 3), ',', '')) WHERE id > 0 RETURNING id, v
+    UPDATE q SET id = id + 100, k = 15 - k RETURNING id, {ANY_ROW}, (SELECT n FROM p WHERE id = old.k)
+    MERGE INTO q USING generate_series(105, 125) i ON id = i WHEN MATCHED AND {ANY_ROW} < 3 THEN DELETE
+        WHEN MATCHED THEN UPDATE SET k = k + 1 WHEN NOT MATCHED THEN INSERT (id, k) VALUES (i, i - 112)
+        WHEN NOT MATCHED BY SOURCE THEN UPDATE SET v = {ANY_ROW} RETURNING merge_action(), q.*, {ANY_ROW}
+    BEGIN; SAVEPOINT a; DELETE FROM p WHERE id > 9; DELETE FROM q WHERE k > 4 RETURNING {ANY_ROW}
+    ROLLBACK TO a; DECLARE c CURSOR FOR SELECT id, {BY_CALL} FROM s ORDER BY id FOR UPDATE; FETCH 5 c
+    B> SELECT id FROM s FOR UPDATE SKIP LOCKED
+    UPDATE s SET v = 9 WHERE CURRENT OF c RETURNING id
+    ROLLBACK
+    B> BEGIN; UPDATE s SET k = 1 WHERE id = 9; DELETE FROM s WHERE id = 11
+    UPDATE s SET v = {BY_CALL} RETURNING *, {ANY_ROW}
+    B> SELECT id FROM s FOR UPDATE SKIP LOCKED
+    B> COMMIT
+    CREATE MATERIALIZED VIEW x AS SELECT id, {BY_CALL} FROM s; REFRESH MATERIALIZED VIEW x; TABLE x
+    DROP TABLE child
+"""
+SCRIPTS = {"results": RESULTS, "failures": FAILURES, "crossings": CROSSINGS}
 
 
-@pytest.mark.parametrize("steps", [RESULTS, FAILURES], ids=["results", "failures"])
-def test_lookups_answer_as_postgresql_does(tiny_url, plain_url, steps):
-    assert_same(tiny_url, plain_url, f"{tables(14)}; {LOOPS}\n{dedent(steps).strip()}\nRESET ROLE")
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_lookups_answer_as_postgresql_does(tiny_url, plain_url, name):
+    assert_same(tiny_url, plain_url, f"{tables(14)}; {LOOPS}\n{dedent(SCRIPTS[name]).strip()}\nRESET ROLE")
 
 
 HIDING = {
