@@ -7,7 +7,6 @@ second, which runs the statement, has none of their rows in its cache. The third
 from __future__ import annotations
 
 import io
-import time
 import uuid
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
@@ -23,14 +22,12 @@ from ourodb.testing.ring import RingNode
 
 FEW, MANY = 200, 2000
 FURTHER_TRIPS_MAX = 10
-TIMESTAMP_LASTS_S = 0.1
-"""After so long, the next query of a foreign key's trigger asks for a new timestamp."""
 WITHOUT_AUTOVACUUM = """SET CONSTRAINTS ALL IMMEDIATE; DO $$ DECLARE each regclass; BEGIN
     FOR each IN SELECT oid FROM pg_class WHERE relnamespace = current_schema::regnamespace AND relkind = 'r' LOOP
         EXECUTE format('ALTER TABLE %s SET (autovacuum_enabled = off)', each);
     END LOOP; END $$"""
-"""Each commit to the catalog costs a running statement's triggers a round trip, and autovacuum would commit an ANALYZE
-for every table of the earlier shapes."""
+"""Autovacuum would analyze every table of the earlier shapes. Each table lock that it releases on the other servers
+ends a running statement's block of sequence numbers, and its reads could bring a shape's rows into the cache."""
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
 
 
@@ -85,22 +82,19 @@ def further_trips(sessions: list[Any], node: RingNode, shape: Shape) -> int:
     schemas = {count: f"shape_{uuid.uuid4().hex}" for count in (FEW, MANY)}
     for session in (maker, plain):
         run(session, "; ".join(creation(shape, schema, count) for count, schema in schemas.items()))
-    trips, took_s = {}, {}
+    trips = {}
     for count, schema in schemas.items():
         for session in (writer, plain):
             run(session, f"SET search_path = {schema}, public")
-        before, began = count_waits(node), time.monotonic()
+        before = count_waits(node)
         result = execute(writer, shape, count)
-        took_s[count] = time.monotonic() - began
         trips[count] = count_waits(node) - before
         assert result
         assert trips[count] > 0
         assert result == execute(plain, shape, count)
         assert contents(reader, shape, schema) == contents(plain, shape, schema)
-    has_triggers = any("REFERENCES" in TABLES[table] for table in shape.tables.split())
-    renewals = int(took_s[MANY] / TIMESTAMP_LASTS_S) if has_triggers else 0
-    print(f"round trips by rows: {trips}, of which up to {renewals} renew a timestamp")
-    return trips[MANY] - renewals - trips[FEW]
+    print(f"round trips by rows: {trips}")
+    return trips[MANY] - trips[FEW]
 
 
 @pytest.mark.parametrize("name", SHAPES)

@@ -20,7 +20,9 @@
 #include "timestamp_requests.h"
 
 #include "access/xact.h"
+#include "miscadmin.h"
 #include "port/atomics.h"
+#include "storage/proc.h"
 #include "utils/timestamp.h"
 
 enum { CONFIRMED_US = 100 * 1000 };
@@ -40,6 +42,14 @@ static struct {
     TimestampTz statement;
     TimestampTz time;
 } confirmed;
+
+/* The running series of foreign keys' queries, and the state at its first query. */
+static struct {
+    LocalTransactionId transaction; /* Invalid if there is none. */
+    TimestampTz time;
+    Moment last_commit;
+    const Moment *of_plan; /* The moment of the query that has started, and not ended; or NULL. */
+} series;
 
 void moments_init(void) {
     last_heard = shared_memory(sizeof *last_heard);
@@ -115,14 +125,48 @@ void moments_note_read(Moment *moment, Moment answered, TimestampTz sent) {
     moments_close(moment, answered);
 }
 
+void moments_begin_series(void) {
+    series.transaction = MyProc->vxid.lxid;
+    series.time = GetCurrentTimestamp();
+    series.last_commit = moment_methods->last_commit();
+}
+
+void moments_end_series(void) { series.transaction = InvalidLocalTransactionId; }
+
+bool moments_has_series(void) { return series.transaction == MyProc->vxid.lxid; }
+
+void moments_note_plan_of_series(const Moment *moment) { series.of_plan = moment; }
+
+/* PostgreSQL is in this mode only while it prepares or runs a foreign key's query. But a running one may call a user's
+ * function, which may read a large object without any statement. Such a read has another moment than the plan.
+ */
+static bool is_of_series(const Moment *moment) {
+    return InNoForceRLSOperation() && moments_has_series() && (!series.of_plan || series.of_plan == moment);
+}
+
+Moment moments_needed_commit(const Moment *moment) {
+    return is_of_series(moment) ? series.last_commit : moment_methods->last_commit();
+}
+
 /* A function may run thousands of queries, and a request for each would dominate its time. So they share a
  * confirmation. That ends with the client's statement, and after CONFIRMED_US, so that a long statement notices a
  * deposed server too. A function that can hear of commits from outside gets no such sharing (outside_calls.c).
+ *
+ * A series judges the age by the clock at its start. Its queries show the client no rows, and the gateway refuses a
+ * deposed server's next lock and its commit.
  */
-bool moments_is_confirmed(Moment moment) {
+bool moments_is_confirmed(const Moment *moment) {
     if (outside_call_count > 0) return false;
-    return confirmed.statement == GetCurrentStatementStartTimestamp() && moment_time(moment) >= confirmed.moment &&
-           i64abs(GetCurrentTimestamp() - confirmed.time) < CONFIRMED_US;
+    if (confirmed.statement != GetCurrentStatementStartTimestamp() || moment_time(*moment) < confirmed.moment)
+        return false;
+    if (is_of_series(moment) && confirmed.time != 0 && series.time - confirmed.time < CONFIRMED_US) return true;
+    return i64abs(GetCurrentTimestamp() - confirmed.time) < CONFIRMED_US;
+}
+
+void moments_await_catalog(void (*await)(void)) {
+    TimestampTz time = confirmed.time;
+    await();
+    confirmed.time = time;
 }
 
 void gateway_expire_timestamp(void) {

@@ -85,6 +85,24 @@ uint64 gateway_observation_count(void);
 /* While all nodes serve and this is set, a lock that has to wait first closes that moment. */
 extern Moment *gateway_moment_of_wait;
 
+/* Runs a wait for DDL that has committed already. Unlike other sleeps, this one keeps the statement's timestamp: with a
+ * quicker applier or committer there would have been no wait, so the backend learns nothing from it.
+ */
+void moments_await_catalog(void (*await)(void));
+
+/* A *series* is a run of PostgreSQL's queries for foreign keys, with no other statement between them. There is one such
+ * query for each row. If each had to see what others have committed meanwhile, a slow or busy server would ask for a
+ * timestamp every few rows. So they need only a moment that would have served the first, until the timestamp expires.
+ *
+ * That misses nothing which a check has to see. A child's writer holds the parent until it commits, so it has ended
+ * before this backend got its own lock on the parent, and each granted lock expires the timestamp.
+ */
+void moments_begin_series(void);
+void moments_end_series(void);
+bool moments_has_series(void);
+/* Names the moment of the series' query that starts; NULL once a query ends. */
+void moments_note_plan_of_series(const Moment *moment);
+
 /* What follows is for the gateway's client alone. */
 void moments_init(void);
 /* Advances gateway_last_heard. */
@@ -96,5 +114,7 @@ void moments_note_read(Moment *moment, Moment answered, TimestampTz sent);
 void moments_close(Moment *moment, Moment answered);
 /* Records that the gateway has just confirmed the seat, and asks whether that still serves for a moment. */
 void moments_note_confirmed(Moment moment);
-bool moments_is_confirmed(Moment moment);
+bool moments_is_confirmed(const Moment *moment);
+/* A time that an open moment has to reach, so that it has this server's commits. */
+Moment moments_needed_commit(const Moment *moment);
 extern uint64 observation_count;

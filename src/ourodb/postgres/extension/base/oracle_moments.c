@@ -80,7 +80,7 @@ void moment_refresh(void) {
 
 static void catch_up_to(Moment time) {
     if (time > gateway_last_heard()) ask_for_invalidations(&time);
-    servers_await_head();
+    moments_await_catalog(servers_await_head);
 }
 
 /* Other servers never hear of a proposal, and could commit below it. So the moment is always an answer of the oracle.
@@ -88,11 +88,11 @@ static void catch_up_to(Moment time) {
  */
 static void take_last_moment(Moment *moment) {
     static Moment former;
-    if (moments_is_confirmed(MOMENT_NEWEST)) catch_up_to(servers_last_commit());
+    if (moments_is_confirmed(moment)) catch_up_to(moments_needed_commit(moment));
     else moment_refresh();
     Moment last = gateway_last_heard();
     /* Another backend may have just brought a later moment, with DDL that this server has yet to adopt. */
-    servers_await_head();
+    moments_await_catalog(servers_await_head);
     *moment = last;
     oldest_moment_note(last);
     observation_count += last != former;

@@ -42,7 +42,7 @@ static Moment as_heard(const Moment *moment) {
 }
 
 static void confirm_proposal(Moment *moment) {
-    if (moments_is_confirmed(*moment)) {
+    if (moments_is_confirmed(moment)) {
         *moment = as_heard(moment);
         return;
     }

@@ -68,12 +68,31 @@ static void pass_claims(Statement *from, Statement *to) {
     from->claim_count = 0;
 }
 
+/* Adds a foreign key's query to the series (moments.h). The series' moment may lack the latest commits. So if one of
+ * these has changed the query's tables, as by a new index, the query begins another series.
+ */
+static void join_series(const CatalogVersion *catalog, EState *state, const Moment *moment) {
+    static CatalogVersion first;
+    if (!moments_has_series() || !catalog_version_has_tables(&first, state)) {
+        first = *catalog;
+        moments_begin_series();
+    }
+    moments_note_plan_of_series(moment);
+}
+
+/* A series lasts only while one statement fires its triggers, and these run nothing but the foreign keys' queries. */
+static void end_series_unless_of_foreign_key(void) {
+    if (!statement_is_of_foreign_key()) moments_end_series();
+}
+
 /* The moment follows ExecutorStart, which takes the plan's last locks. */
 static void on_start(QueryDesc *query, int flags) {
     if (parallel_worker_has_plan(query)) {
         parallel_worker_start(next_start, query, flags);
         return;
     }
+    bool is_of_foreign_key = statement_starts_query_of_foreign_key();
+    if (!is_of_foreign_key) moments_end_series();
     /* A claim may wait for a commit, which this plan then has to see. */
     if (!leaves_claims(query)) settle_outer_claims();
     CatalogVersion catalog = catalog_version_of(query->plannedstmt);
@@ -81,6 +100,7 @@ static void on_start(QueryDesc *query, int flags) {
     next_start(query, flags);
     if (flags & EXEC_FLAG_EXPLAIN_ONLY) return;
     ReadView view = view_of(query->estate->es_snapshot);
+    if (is_of_foreign_key) join_series(&catalog, query->estate, view.moment);
     bool owns_moment = view_begin(view);
     bool needs_moment = scan_plan_apply(query, &catalog, owns_moment && !is_opening_cursor());
     /* At REPEATABLE READ, a foreign key's check must find the row whose deletion it has waited for, and then fail. */
@@ -95,6 +115,7 @@ static void on_start(QueryDesc *query, int flags) {
 
 static void on_end(QueryDesc *query) {
     next_end(query);
+    moments_note_plan_of_series(NULL);
     if (parallel_worker_has_plan(query)) parallel_worker_end();
     catalog_version_expire();
 }
@@ -132,12 +153,14 @@ static void enter(Statement *statement) {
     statement->earlier_hits = cache_counts.hits;
     GetUserIdAndSecContext(&statement->user, &statement->security_context);
     current_statement = statement;
+    end_series_unless_of_foreign_key();
 }
 
 /* Only the outermost statement has no outer one with memory. */
 static void leave(Statement *statement) {
     if (statement->borrows_claims) pass_claims(statement, statement->outer);
     Assert(current_statement == statement && statement->claim_count == 0);
+    end_series_unless_of_foreign_key();
     current_statement = statement->outer;
     if (!current_statement->memory) counters_end_statement();
     lock_broadcasts_release();
@@ -145,6 +168,7 @@ static void leave(Statement *statement) {
 
 pg_noreturn static void leave_with_error(Statement *statement) {
     Assert(current_statement == statement);
+    moments_end_series();
     PG_TRY();
     {
         claims_rethrow();
@@ -238,6 +262,7 @@ static void on_finish(QueryDesc *query) {
     }
     PG_END_TRY();
     if (statement.borrows_claims) pass_claims(&statement, statement.outer);
+    end_series_unless_of_foreign_key();
     current_statement = statement.outer;
     if (!current_statement->memory) counters_end_statement();
 }

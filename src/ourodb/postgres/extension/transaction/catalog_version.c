@@ -89,7 +89,7 @@ void catalog_version_note_commit(Moment time, bool had_barrier) {
  * journal before it sends its invalidation messages, and releases the lock on its xid afterwards, so wait for that lock
  * first. Only the last MaxBackends items are checked, since each backend has at most one unfinished commit.
  */
-static void accept_commits(void) {
+static void await_commits(void) {
     int64 count = journal_count(commits);
     for (int64 number = Max(refreshed.commits, count - MaxBackends); number < count; number++) {
         DdlCommit commit;
@@ -101,6 +101,8 @@ static void accept_commits(void) {
     AcceptInvalidationMessages();
     refreshed.commits = count;
 }
+
+static void accept_commits(void) { moments_await_catalog(await_commits); }
 
 /* Makes the next use of the catalog check for newly committed DDL. It does nothing during planning: the planner may run
  * functions for its estimates, and their statements must not reset the catalog version of the statement being planned.
@@ -205,6 +207,15 @@ static bool uses_later_space(EState *state, Moment moment) {
         }
     }
     return is_later;
+}
+
+bool catalog_version_has_tables(const CatalogVersion *version, EState *state) {
+    foreach_oid(relation, state->es_plannedstmt->relationOids) {
+        if (has_changed(relation, version)) return false;
+    }
+    /* REINDEX invalidates only the index. */
+    Moment heard = gateway_last_heard();
+    return !rewrites_exist_after(heard) || !uses_later_space(state, heard);
 }
 
 /* Raises 40001 if DDL since the catalog `version` may have made the plan wrong. The plan's table locks keep most DDL

@@ -45,6 +45,9 @@ CatalogVersion catalog_version_of(const PlannedStmt *plan);
  */
 bool catalog_version_is_current(const CatalogVersion *version);
 
+/* Whether a started plan's tables are still as in an earlier version, with storage from before the last time heard. */
+bool catalog_version_has_tables(const CatalogVersion *version, EState *state);
+
 /* Moves the snapshot timestamp that a started plan has just taken back to before all DDL that the plan's catalog
  * version lacks.
  */

@@ -8,10 +8,13 @@
 static Statement no_statement;
 Statement *current_statement = &no_statement;
 
-bool statement_is_of_foreign_key(void) {
-    const Statement *outer = current_statement->outer;
+static bool is_foreign_key_query_under(const Statement *outer) {
     return InNoForceRLSOperation() && !(outer && outer->security_context & SECURITY_NOFORCE_RLS);
 }
+
+bool statement_is_of_foreign_key(void) { return is_foreign_key_query_under(current_statement->outer); }
+
+bool statement_starts_query_of_foreign_key(void) { return is_foreign_key_query_under(current_statement); }
 
 /* Returns the state of the running COPY FROM, or NULL. PostgreSQL doesn't pass that state to access methods. But it is
  * the argument of COPY's error context callback, so take it from there if that callback is the innermost.

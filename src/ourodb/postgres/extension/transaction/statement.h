@@ -66,6 +66,8 @@ static inline bool statement_is(NodeTag kind) { return current_statement->kind =
 
 /* Whether this is PostgreSQL's own query for a foreign key, and not a statement of a trigger that it fires. */
 bool statement_is_of_foreign_key(void);
+/* The same for a plan in ExecutorStart, which isn't the current statement yet. */
+bool statement_starts_query_of_foreign_key(void);
 
 /* The line of input that COPY FROM is storing, or 0 if the current statement is doing something else. */
 uint64 copying_line(void);
