@@ -61,6 +61,26 @@ TABLES = {
             FOREIGN KEY (product, PERIOD valid) REFERENCES rates);
         CREATE INDEX ON offers (product);
         INSERT INTO offers SELECT i, i, '[2030-02-01,2030-03-01)' FROM generate_series(1, {{n}}) i""",
+    "tariffs": f"""
+        CREATE TABLE tariffs (product bigint, valid daterange, PRIMARY KEY (product, valid WITHOUT OVERLAPS))
+            PARTITION BY HASH (product);
+        CREATE TABLE tariffs_0 PARTITION OF tariffs FOR VALUES WITH (MODULUS 2, REMAINDER 0);
+        CREATE TABLE tariffs_1 (valid daterange NOT NULL, product bigint NOT NULL);
+        ALTER TABLE tariffs ATTACH PARTITION tariffs_1 FOR VALUES WITH (MODULUS 2, REMAINDER 1);
+        INSERT INTO tariffs SELECT i, '[2030-01-01,2031-01-01)' FROM {OLD}""",
+    "quotes": """
+        CREATE TABLE quotes (product int, valid daterange, FOREIGN KEY (product, PERIOD valid) REFERENCES tariffs)""",
+    "discounts": f"""
+        CREATE TABLE discounts (product int, valid daterange, PRIMARY KEY (product, valid WITHOUT OVERLAPS),
+            FOREIGN KEY (product, PERIOD valid) REFERENCES rates);
+        INSERT INTO discounts SELECT i, '[2030-02-01,2030-03-01)' FROM {OLD}""",
+    "parts": f"""
+        CREATE TABLE parts (tenant int, kit int, number numeric, PRIMARY KEY (tenant, kit, number));
+        INSERT INTO parts SELECT i, i, i FROM {OLD}""",
+    "repairs": """
+        CREATE TABLE repairs (tenant int, kit int, part int,
+            FOREIGN KEY (tenant, kit, part) REFERENCES parts ON DELETE CASCADE);
+        CREATE INDEX ON repairs (tenant, kit); INSERT INTO repairs SELECT i, i, i FROM generate_series(1, {n}) i""",
     "jobs": f"""
         CREATE TABLE jobs (id {SERIAL}, state text, priority int, created date);
         CREATE INDEX ON jobs (state, priority); CREATE INDEX ON jobs (created);
@@ -202,6 +222,7 @@ class Shape:
 EMAIL = "'u' || i || '@example.com'"
 VISIT = "DO UPDATE SET visits = t.visits + 1"
 DROP_PROJECTS = "DELETE FROM projects WHERE tenant = 1"
+SHORTEN_RATES = "UPDATE rates SET valid = '[2030-01-01,2030-07-01)' WHERE cents <= {n}"
 
 INSERTS = {
     "values with an identity": Shape(
@@ -249,6 +270,12 @@ INSERTS = {
         "rates offers",
         "INSERT INTO offers (product, valid) VALUES {rows}",
         "({old}, '[2030-05-01,2030-06-01)')",
+    ),
+    "partitioned parents by a period and another type": Shape(
+        "tariffs quotes", "INSERT INTO quotes VALUES {rows}", "({old}, '[2030-05-01,2030-06-01)')"
+    ),
+    "parents by a cast": Shape(
+        "parts repairs", "INSERT INTO repairs SELECT i, i, i FROM generate_series({n} + 1, 2 * {n}) i"
     ),
     "a parent by citext": Shape(
         "accounts subscriptions", "INSERT INTO subscriptions (email) VALUES {rows}", "('u{old}@example.com')"
@@ -432,6 +459,8 @@ UPDATES = {
     ),
     "keys whose children get nulls": Shape("users posts", "UPDATE users SET id = -id WHERE id <= {n}"),
     "keys of one tenant": Shape("projects boards", "UPDATE projects SET id = -id WHERE tenant = 1"),
+    "shortened periods with children": Shape("rates offers", SHORTEN_RATES),
+    "shortened periods with children in a temporal key": Shape("rates discounts", SHORTEN_RATES),
     "keys without children": Shape("users profiles", "UPDATE users SET id = -id WHERE id > {n}"),
     "claimed jobs": Shape(
         "jobs",
@@ -473,6 +502,7 @@ DELETES = {
     "children that get defaults": Shape("users tickets", "DELETE FROM users WHERE id <= {n}"),
     "children by an index without the tenant": Shape("projects boards", DROP_PROJECTS),
     "children by an index with a column in between": Shape("projects issues", DROP_PROJECTS),
+    "children of many tenants by a cast": Shape("parts repairs", "DELETE FROM parts WHERE tenant <= {n}"),
     "children by the tenant alone": Shape("projects labels", DROP_PROJECTS),
     "children of other tenants only": Shape("projects invoices", DROP_PROJECTS),
     "children in the tenant's partition": Shape("projects files", DROP_PROJECTS),

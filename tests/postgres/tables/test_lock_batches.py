@@ -127,6 +127,44 @@ PERIODS = """CREATE TABLE rate (id int, item int4range, days int4range, PRIMARY 
     ],
     shown=("rate",),
 )
+PARTITIONED_PERIODS = """CREATE TABLE rate (id int, item int4range, days int4range,
+            PRIMARY KEY (item, days WITHOUT OVERLAPS)) PARTITION BY RANGE (item);
+        CREATE TABLE early PARTITION OF rate FOR VALUES FROM (MINVALUE) TO ('[5,6)');
+        CREATE TABLE late (days int4range NOT NULL, item int4range NOT NULL, id int);
+        ALTER TABLE rate ATTACH PARTITION late DEFAULT;
+        INSERT INTO rate SELECT i, int4range(i / 4, i / 4 + 1), int4range(i % 4 * 10, i % 4 * 10 + 10)
+        FROM generate_series(0, 39) i;
+        CREATE TABLE offer (id int, days int4range, item int4range, FOREIGN KEY (item, PERIOD days) REFERENCES rate);
+        CREATE INDEX ON offer USING gist (days, item);
+        INSERT INTO offer SELECT i, int4range(2, 4 + i / 9 * 4), int4range(i, i + 1) FROM generate_series(0, 9) i
+    """ + each_alone(
+    *[
+        f"INSERT INTO offer SELECT -i, {days}, int4range(i, i + 1) FROM generate_series(2, 8) i"
+        for days in ("int4range(i, 4 * i)", "int4range(i, 6 * i)", "int4range(i, 8)")
+    ],
+    *[f"UPDATE rate SET days = '[0,5)' WHERE id % 4 = 0 AND id < {end}" for end in (36, 40)],
+    "DELETE FROM rate WHERE id % 4 > 0",
+    shown=("rate", "offer"),
+)
+CASTS = """CREATE EXTENSION btree_gist;
+        CREATE TABLE price (id numeric PRIMARY KEY); INSERT INTO price SELECT i / 2.0 FROM generate_series(1, 30) i;
+        CREATE TABLE sale (id int REFERENCES price ON DELETE CASCADE); CREATE INDEX ON sale (id);
+        INSERT INTO sale SELECT generate_series(1, 12);
+        CREATE TABLE shift (id int, day timestamp, hours int4range, PRIMARY KEY (day, hours WITHOUT OVERLAPS));
+        INSERT INTO shift SELECT i, date '2030-01-01' + i / 2, int4range(i % 2 * 12, i % 2 * 12 + 12)
+        FROM generate_series(0, 19) i;
+        CREATE TABLE visit (day date, hours int4range, FOREIGN KEY (day, PERIOD hours) REFERENCES shift)
+    """ + each_alone(
+    "INSERT INTO sale SELECT generate_series(3, 9)",
+    "INSERT INTO sale SELECT generate_series(9, 16)",
+    "DELETE FROM price WHERE id BETWEEN 2 AND 9",
+    *[
+        f"""INSERT INTO visit SELECT date '2030-01-01' + i + i / 8 * {beyond}, int4range(i, {end} * i)
+        FROM generate_series(2, 8) i"""
+        for beyond, end in ((0, 3), (200_000_000, 3), (200_000_000, 4))
+    ],
+    shown=("price", "sale", "shift"),
+)
 DRAWN = "(SELECT nextval('q') FROM u WHERE id = k)"
 NUMBERS_IN_SUBQUERIES = "CREATE SEQUENCE q\n    " + each_alone(
     f"{MERGE} WHEN MATCHED AND {DRAWN} % 2 = 0 THEN UPDATE SET n = 1",
@@ -210,6 +248,8 @@ SCRIPTS = {
     "partly indexed children": PARTLY_INDEXED,
     "numbers in subqueries": NUMBERS_IN_SUBQUERIES,
     "periods": PERIODS,
+    "partitioned periods": PARTITIONED_PERIODS,
+    "casts": CASTS,
     "waits": WAITS,
     "errors": ERRORS,
     "old ctids": OLD_CTIDS,

@@ -32,6 +32,7 @@ enum {
     PREFILTER_CREDIT_MAX = BOUND(32, 2),
     PREFILTER_REST_ROWS = BOUND(1024, 3),
     LOCK_AHEAD_ROWS_MIN = BOUND(4, 2),
+    SAVED_REQUEST_ROWS = 1000,              /* A batch may read so many rows for each request that it saves. */
     NOTED_PARENTS_MAX = BOUND(1 << 26, 40), /* The triggers of a table's further changed rows go one by one. */
     PREFETCH_BYTES_MAX = BOUND(8 << 20, 64 << 10),
     ROW_BUFFER_BYTES = PREFETCH_BYTES_MAX / 8,

@@ -10,6 +10,7 @@
 #include "../base/relations.h"
 #include "../scan/cursor.h"
 #include "../scan/partitions.h"
+#include "key_casts.h"
 
 #include "access/table.h"
 #include "catalog/pg_statistic.h"
@@ -25,11 +26,9 @@
 #include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
-/* A request costs about as much as a scan of so many rows. A search saves one for each parent. */
-enum { REQUEST_ROWS = 1000 };
-
 /* How one column of a parent's key is compared with a child's. The hashes have no address if the operator has none. */
 typedef struct {
+    KeyCast cast;
     FmgrInfo equality;
     FmgrInfo parent_hash;
     FmgrInfo child_hash;
@@ -43,7 +42,7 @@ typedef struct {
     Rows found;
 } ChildSearch;
 
-/* False if an operator needs a cast. */
+/* False if an operator needs a cast that a batch can't foresee. */
 static bool prepare_comparisons(ChildSearch *search, Relation children) {
     const Reference *reference = &search->reference;
     search->comparisons = palloc0_array(Comparison, reference->count);
@@ -52,7 +51,9 @@ static bool prepare_comparisons(ChildSearch *search, Relation children) {
         Form_pg_attribute column = TupleDescAttr(RelationGetDescr(children), reference->child_columns[i] - 1);
         Oid of_parent, of_child;
         op_input_types(reference->equalities[i], &of_parent, &of_child);
-        if (!IsBinaryCoercible(reference->parent_types[i], of_parent) || !IsBinaryCoercible(column->atttypid, of_child))
+        comparison->cast =
+            key_cast_of(reference->equalities[i], reference->parent_types[i], getBaseType(column->atttypid));
+        if (!IsBinaryCoercible(reference->parent_types[i], of_parent) || !OidIsValid(comparison->cast.type))
             return false;
         comparison->collation = column->attcollation;
         fmgr_info(get_opcode(reference->equalities[i]), &comparison->equality);
@@ -106,7 +107,7 @@ static bool is_child(const ChildSearch *search, const AttrNumber *columns, Tuple
     for (int i = 0; i < search->reference.count; i++) {
         bool is_null;
         values[i] = slot_getattr(row, columns[i], &is_null);
-        if (is_null) return false;
+        if (is_null || !key_cast_apply(search->comparisons[i].cast, &values[i])) return false;
     }
     int hash = hash_of(search, values, false);
     for (int at = count_lower_hashes(keys, hash); at < list_length(keys); at++) {
@@ -140,7 +141,7 @@ static double count_distinct(Relation table, AttrNumber number) {
  * skip repeats the rest for each of its values. Among equals the key's later columns win, since the tenant comes first.
  */
 static double gain_of_index(const Reference *reference, const AttrNumber *columns, Relation table, Relation index) {
-    if (!index_has_all_references(index) || !index_is_usable(index)) return 0;
+    if (!index_is_searchable(index) || !index_has_all_references(index) || !index_is_usable(index)) return 0;
     const IndexLayout *layout = layout_of_index(index);
     if (!layout_has_plain_entries(layout)) return 0;
     double gain = 1, best = 0, preference = 1;
@@ -170,12 +171,14 @@ static Relation open_best_index(const Reference *reference, const AttrNumber *co
     return best;
 }
 
-/* Searches for all parents' values in each column that the index has of the key. */
-static Search search_of_keys(const Reference *reference, const AttrNumber *columns, IndexLayout *layout, List *keys) {
-    ScanKey conditions = palloc_array(ScanKeyData, layout->column_count);
+/* Adds a condition with all parents' values for each column of the key that the index has from a position on. Returns
+ * the count of all conditions.
+ */
+static int add_lists(const Reference *reference, const AttrNumber *columns, const IndexLayout *layout, List *keys,
+                     ScanKey conditions, int first) {
     Datum *values = palloc_array(Datum, list_length(keys));
-    int count = 0;
-    for (int at = 0; at < layout->column_count; at++) {
+    int count = first;
+    for (int at = first; at < layout->column_count; at++) {
         int position = position_in_key(reference, columns, layout, at);
         if (position < 0) continue;
         foreach_ptr(Sought, key, keys) values[foreach_current_index(key)] = key->values[position];
@@ -188,7 +191,35 @@ static Search search_of_keys(const Reference *reference, const AttrNumber *colum
         conditions[count++] =
             (ScanKeyData){SK_SEARCHARRAY, at + 1, BTEqualStrategyNumber, type, .sk_argument = PointerGetDatum(array)};
     }
-    return search_for(layout, conditions, count);
+    return count;
+}
+
+/* The index's first columns give each parent a span. A list for each of these columns would pair every parent's tenant
+ * with every other's number, and so pass far more rows than PostgreSQL's queries. Later columns only filter, by lists.
+ */
+static Search search_of_keys(const Reference *reference, const AttrNumber *columns, IndexLayout *layout, List *keys) {
+    int positions[INDEX_MAX_KEYS];
+    int width = 0;
+    while (width < layout->column_count && (positions[width] = position_in_key(reference, columns, layout, width)) >= 0)
+        width++;
+    ScanKey conditions = palloc_array(ScanKeyData, layout->column_count);
+    int count = add_lists(reference, columns, layout, keys, conditions, width);
+    Span *spans = palloc_array(Span, list_length(keys));
+    Search all = {0};
+    foreach_ptr(Sought, key, keys) {
+        for (int at = 0; at < width; at++)
+            conditions[at] = (ScanKeyData){0, at + 1, BTEqualStrategyNumber, reference->parent_types[positions[at]],
+                                           .sk_argument = key->values[positions[at]]};
+        Search own = search_for(layout, conditions, all.count == 0 ? count : width);
+        if (own.count == 0) continue;
+        Assert(own.count == 1);
+        if (all.count == 0) all = own;
+        else all.count++;
+        spans[all.count - 1] = own.spans[0];
+    }
+    all.spans = spans;
+    if (all.count > 0) all.count = spans_join_overlaps(spans, all.count);
+    return all;
 }
 
 /* The keys that PostgreSQL's query will read. If order entries have lapsed, this search only misses some children, whose
@@ -215,6 +246,9 @@ static void search_table(ChildSearch *search, Relation table, const AttrNumber *
     Search spans =
         index ? search_of_keys(&search->reference, columns, layout, keys) : search_under(relation_space(table));
     cursor_start(cursor, view_of(SnapshotSelf), spans, index && layout->has_entries);
+    /* A skip scan would take a request to seek to each parent, even if it passes only a hundred entries with that. */
+    if (spans.skip_scan && !spans.is_spread)
+        spans_prefetch_rows(cursor->view.moment, spans.spans, spans.count, search->rows_left);
     /* The cursor would begin with small batches of spans. */
     Batch batch = cursor_batch(cursor);
     if (spans.count > 1) batch_add(&batch, spans);
@@ -251,7 +285,7 @@ static void search_partitions(ChildSearch *search, Relation table, const AttrNum
 }
 
 bool index_has_all_references(Relation index) {
-    if (!index->rd_index->indisvalid || !index_is_searchable(index)) return false;
+    if (!index->rd_index->indisvalid) return false;
     /* An index on an optional reference often leaves out the nulls. */
     foreach_ptr(Node, condition, RelationGetIndexPredicate(index)) {
         if (!IsA(condition, NullTest) || ((NullTest *)condition)->nulltesttype != IS_NOT_NULL) return false;
@@ -260,7 +294,7 @@ bool index_has_all_references(Relation index) {
 }
 
 Rows child_search(Relation children, Reference reference, List *keys) {
-    ChildSearch search = {reference, .rows_left = (int64)REQUEST_ROWS * list_length(keys)};
+    ChildSearch search = {reference, .rows_left = (int64)SAVED_REQUEST_ROWS * list_length(keys)};
     if (!keys || !prepare_comparisons(&search, children)) return (Rows){0};
     foreach_ptr(Sought, key, keys) key->row = hash_of(&search, key->values, true);
     list_sort(keys, compare_hashes);

@@ -12,7 +12,7 @@ typedef struct {
     const Oid *equalities; /* Each compares a parent's value with a child's. */
 } Reference;
 
-/* Whether an index can be searched, and its predicate is one that a query for a parent's children may imply. */
+/* Whether an index is valid, and its predicate is one that a query for a parent's children may imply. */
 bool index_has_all_references(Relation index);
 
 /* `keys` has a Sought for each parent. Returns the keys of their children, at most PAGE_ROWS_MAX, and leaves in the cache

@@ -21,6 +21,7 @@
 #include "../transaction/statement.h"
 #include "child_search.h"
 #include "entries.h"
+#include "key_casts.h"
 #include "period_parents.h"
 #include "rechecks.h"
 #include "unique_checks.h"
@@ -49,13 +50,17 @@ enum { ROUND_SHRINKAGE = 4 };
 /* How the rows of a trigger's table lead to keys of an index on the other table. */
 typedef struct {
     int count;
-    bool has_period; /* Its last column is a PERIOD. */
+    Bitmapset *key;  /* All of the trigger table's columns in the foreign key. */
+    bool has_period; /* The last of these is a PERIOD. */
     AttrNumber own[INDEX_MAX_KEYS];
     AttrNumber other[INDEX_MAX_KEYS];
-    Oid equalities[INDEX_MAX_KEYS];     /* Each compares a parent's value with a child's. */
-    Oid index;                          /* The constraint names only the parents'. */
+    Oid equalities[INDEX_MAX_KEYS]; /* Each compares a parent's value with a child's. */
+    Oid parents_index;
+    Oid index;                          /* The one that the batch searches. */
     AttrNumber columns[INDEX_MAX_KEYS]; /* The trigger table's columns, in the index's order. */
-    Oid types[INDEX_MAX_KEYS];
+    Oid operators[INDEX_MAX_KEYS];      /* Their equalities, in that order. */
+    Oid types[INDEX_MAX_KEYS];          /* The types of their values, after these casts. */
+    KeyCast casts[INDEX_MAX_KEYS];
 } Link;
 
 /* The coming rows of a trigger, and their parents or children. */
@@ -67,7 +72,7 @@ typedef struct {
     Rows others;
     bool
         changes_keys; /* The children's columns lie in unique indexes, so an update of them takes the strongest lock. */
-    bool is_overfull; /* The parents have more children than a batch fetches. */
+    bool is_overfull; /* The other table has more of their rows than a batch fetches. */
 } Round;
 
 /* The old versions of one table's parents, in the order in which the transaction has deleted or changed them. */
@@ -161,6 +166,12 @@ static int list_coming(const TriggerData *event, ItemPointerData *ctids, int che
     return count;
 }
 
+static Bitmapset *set_of_columns(const AttrNumber *numbers, int count) {
+    Bitmapset *columns = NULL;
+    for (int i = 0; i < count; i++) columns = bms_add_member(columns, numbers[i] - FirstLowInvalidHeapAttributeNumber);
+    return columns;
+}
+
 /* Returns the other table, or InvalidOid. */
 static Oid read_constraint(const Round *round, Oid constraint, Link *link) {
     HeapTuple row = SearchSysCache1(CONSTROID, ObjectIdGetDatum(constraint));
@@ -171,12 +182,11 @@ static Oid read_constraint(const Round *round, Oid constraint, Link *link) {
     if (form->contype == CONSTRAINT_FOREIGN &&
         (is_parent ? form->confrelid : form->conrelid) == RelationGetRelid(round->event->tg_relation)) {
         other = is_parent ? form->conrelid : form->confrelid;
-        link->index = is_parent ? InvalidOid : form->conindid;
+        link->parents_index = form->conindid;
         DeconstructFkConstraintRow(row, &link->count, is_parent ? link->other : link->own,
                                    is_parent ? link->own : link->other, link->equalities, NULL, NULL, NULL, NULL);
         link->has_period = form->conperiod;
-        /* A parent's trigger then only reads, so it may as well fetch the children of all periods. */
-        if (is_parent && link->has_period) link->count--;
+        link->key = set_of_columns(link->own, link->count);
     }
     ReleaseSysCache(row);
     return other;
@@ -187,32 +197,50 @@ static Oid type_of_column(Relation table, AttrNumber number) {
     return type == VARCHAROID ? TEXTOID : type;
 }
 
-static Bitmapset *set_of_columns(const AttrNumber *numbers, int count) {
-    Bitmapset *columns = NULL;
-    for (int i = 0; i < count; i++) columns = bms_add_member(columns, numbers[i] - FirstLowInvalidHeapAttributeNumber);
-    return columns;
+/* Lets the keys have the foreign key's column `at` in a position. Returns whether an index of the other table can find
+ * these values. That isn't so if the query casts the index's column, or if a batch can't foresee the cast of a value.
+ */
+static bool place_column(const Round *round, Link *link, Relation other, int position, int at) {
+    Oid own_type = type_of_column(round->event->tg_relation, link->own[at]);
+    Oid other_type = type_of_column(other, link->other[at]);
+    KeyCast cast = round->is_of_parents ? key_cast_of(link->equalities[at], own_type, other_type)
+                                        : key_cast_of(link->equalities[at], other_type, own_type);
+    link->columns[position] = link->own[at];
+    link->operators[position] = link->equalities[at];
+    link->casts[position] = round->is_of_parents ? (KeyCast){.type = own_type} : cast;
+    link->types[position] = link->casts[position].type;
+    return round->is_of_parents ? cast.type == other_type : OidIsValid(cast.type);
 }
 
-/* Whether the index begins with the key's columns. */
-static bool fits_index(Link *link, Relation own, Relation index) {
-    if (index->rd_index->indnkeyatts < link->count || !index_has_all_references(index)) return false;
+/* Whether the index begins with the key's columns. If so, the link takes their order. */
+static bool fits_index(const Round *round, Link *link, Relation other, Relation index) {
+    if (index->rd_index->indnkeyatts < link->count) return false;
     Bitmapset *used = NULL;
     for (int i = 0; i < link->count; i++) {
         int at = 0;
         while (at < link->count && link->other[at] != index->rd_index->indkey.values[i]) at++;
-        if (at == link->count || bms_is_member(at, used)) return false;
+        if (at == link->count || bms_is_member(at, used) || !place_column(round, link, other, i, at)) return false;
         used = bms_add_member(used, at);
-        link->columns[i] = link->own[at];
-        link->types[i] = type_of_column(own, link->own[at]);
     }
     return true;
 }
 
-static bool find_index(Link *link, Relation own, Relation other) {
-    foreach_oid(oid, OidIsValid(link->index) ? list_make1_oid(link->index) : RelationGetIndexList(other)) {
+/* Whether PostgreSQL's query can search an index by all of its columns, the period too. */
+static bool has_periods(const Link *link, Relation other, Relation index) {
+    if (!index_is_gist(index) || index->rd_index->indnkeyatts != link->count) return false;
+    for (int i = 0; i < link->count; i++) {
+        if (link->types[i] != type_of_column(other, index->rd_index->indkey.values[i])) return false;
+    }
+    return true;
+}
+
+/* Looks for a fitting one among some indexes of the other table. */
+static bool find_index(const Round *round, Link *link, Relation other, List *indexes) {
+    foreach_oid(oid, indexes) {
         Relation index = ConditionalLockRelationOid(oid, AccessShareLock) ? try_index_open(oid, NoLock) : NULL;
         if (!index) return false;
-        bool fits = fits_index(link, own, index);
+        bool fits = index_has_all_references(index) && fits_index(round, link, other, index) &&
+                    (link->has_period ? has_periods(link, other, index) : index_is_searchable(index));
         index_close(index, AccessShareLock);
         link->index = oid;
         if (fits) return true;
@@ -226,7 +254,7 @@ static bool needs_check(Relation table, const Link *link, Row row, TupleTableSlo
     if (!item || !item->write) return false;
     if (item->write->older) return row_lives_in(row, item->write->older->value);
     if (!item->grant || !row_lives_in(row, item->grant->stored)) return false;
-    return columns_differ(set_of_columns(link->own, link->count), row_slot(table, item->grant->stored), slot);
+    return columns_differ(link->key, row_slot(table, item->grant->stored), slot);
 }
 
 /* Whether a parent has lost this key in the way that fires the trigger: by a delete, or by an update. A rollback to a
@@ -238,10 +266,10 @@ static bool has_lost_key(const TriggerData *event, const Link *link, Row row, Tu
     Bytes next = end->moved_to ? end->moved_to->value : end->value;
     if (TRIGGER_FIRED_BY_DELETE(event->tg_event) || next.length == 0)
         return TRIGGER_FIRED_BY_DELETE(event->tg_event) && next.length == 0;
-    return columns_differ(set_of_columns(link->own, link->count), slot, row_slot(event->tg_relation, next));
+    return columns_differ(link->key, slot, row_slot(event->tg_relation, next));
 }
 
-/* Returns a row's foreign key, or NULL if one of its values is null. */
+/* Returns a row's foreign key, or NULL if one of its values is null, or fails its cast. */
 static Sought *key_in(const Link *link, TupleTableSlot *row) {
     Sought *key = sought_create(0, link->count);
     for (int i = 0; i < link->count; i++) {
@@ -250,6 +278,7 @@ static Sought *key_in(const Link *link, TupleTableSlot *row) {
         Datum value = slot_getattr(row, link->columns[i], &is_null);
         if (is_null) return NULL;
         key->values[i] = datumCopy(value, column->attbyval, column->attlen);
+        if (!key_cast_apply(link->casts[i], &key->values[i])) return NULL;
     }
     return key;
 }
@@ -293,31 +322,59 @@ static void find_rows(Round *round, const Division *division, const Share *share
 
 /* Finds the children in a table where no index fits. Returns their parents' keys. */
 static List *search_children(Round *round, Link *link, Relation children) {
-    for (int i = 0; i < link->count; i++) {
-        link->columns[i] = link->own[i];
-        link->types[i] = type_of_column(round->event->tg_relation, link->own[i]);
-    }
+    for (int i = 0; i < link->count; i++) place_column(round, link, children, i, i);
     List *keys = list_keys(round, link);
     round->others = child_search(children, (Reference){link->count, link->types, link->other, link->equalities}, keys);
     round->is_overfull = round->others.count >= PAGE_ROWS_MAX;
     return keys;
 }
 
-/* Finds the parents by a key with a PERIOD. Returns the children's keys, or NIL if their types aren't the index's. */
-static List *search_periods(Round *round, Link *link, Relation parents) {
-    Relation index =
-        ConditionalLockRelationOid(link->index, AccessShareLock) ? try_index_open(link->index, NoLock) : NULL;
-    if (!index) return NIL;
-    bool fits = true;
-    for (int i = 0; i < link->count; i++) {
-        link->columns[i] = link->own[i];
-        fits &= index->rd_index->indkey.values[i] == link->other[i] &&
-                type_of_column(round->event->tg_relation, link->own[i]) == type_of_column(parents, link->other[i]);
-    }
-    List *keys = fits ? list_keys(round, link) : NIL;
-    if (keys) period_parents_add(&round->others, parents, index, keys);
-    index_close(index, AccessShareLock);
-    return keys;
+/* What a round has looked for in the other table. */
+typedef struct {
+    List *keys;
+    bool is_by_index;
+} Lookup;
+
+static List *indexes_to_try(const Round *round, const Link *link, Relation other) {
+    return round->is_of_parents ? RelationGetIndexList(other) : list_make1_oid(link->parents_index);
+}
+
+static Lookup look_up_values(Round *round, Link *link, Relation other) {
+    bool has_index = find_index(round, link, other, indexes_to_try(round, link, other));
+    List *keys = has_index ? list_keys(round, link) : NIL;
+    Division division = {link->count, link->types, RowShareLock, NIL};
+    bool is_by_index = has_index && division_add(&division, other, link->index, keys);
+    foreach_ptr(Share, share, is_by_index ? division.shares : NIL) find_rows(round, &division, share);
+    if (!has_index && round->is_of_parents) keys = search_children(round, link, other);
+    return (Lookup){keys, is_by_index};
+}
+
+/* Searches a GiST index by a key with a PERIOD, and returns how many rows it has read. */
+static int fetch_periods(Round *round, Link *link, Relation other, List *indexes, Lookup *lookup) {
+    if (!find_index(round, link, other, indexes)) return 0;
+    *lookup = (Lookup){list_keys(round, link), .is_by_index = true};
+    PeriodIndex index = {link->index, link->types, link->operators};
+    int count = period_rows_fetch(other, index, lookup->keys, round->is_of_parents ? NULL : &round->others);
+    round->is_overfull |= count >= PAGE_ROWS_MAX;
+    return count;
+}
+
+/* A parent's trigger only reads if its key has a PERIOD: it looks for a child in the lost period, and if there is one,
+ * for the parents that now cover that. Without a GiST index, the batch fetches the children of all periods.
+ */
+static Lookup look_up_periods(Round *round, Link *link, Relation other) {
+    Lookup lookup = {0};
+    int count = fetch_periods(round, link, other, indexes_to_try(round, link, other), &lookup);
+    if (!round->is_of_parents) return lookup;
+    Link without_period = *link;
+    without_period.count--;
+    without_period.has_period = false;
+    if (!lookup.is_by_index) lookup = look_up_values(round, &without_period, other);
+    if (count + round->others.count == 0 || round->is_overfull) return lookup;
+    Link to_itself = *link;
+    memcpy(to_itself.other, link->own, sizeof link->own);
+    fetch_periods(round, &to_itself, round->event->tg_relation, list_make1_oid(link->parents_index), &(Lookup){0});
+    return lookup;
 }
 
 static bool changes_children(Oid function) {
@@ -333,21 +390,14 @@ static int follow(Round *round, Oid constraint) {
     Relation other =
         OidIsValid(oid) && ConditionalLockRelationOid(oid, RowShareLock) ? try_table_open(oid, NoLock) : NULL;
     if (!other) return -1;
-    bool is_by_period = link.has_period && !round->is_of_parents;
-    bool has_index = !is_by_period && find_index(&link, round->event->tg_relation, other);
-    List *keys = has_index ? list_keys(round, &link) : NIL;
-    Division division = {link.count, link.types, RowShareLock, NIL};
-    bool is_known = has_index && division_add(&division, other, link.index, keys);
-    foreach_ptr(Share, share, is_known ? division.shares : NIL) find_rows(round, &division, share);
-    if (is_by_period) keys = search_periods(round, &link, other);
-    if (!has_index && round->is_of_parents) keys = search_children(round, &link, other);
+    Lookup lookup = (link.has_period ? look_up_periods : look_up_values)(round, &link, other);
     if (changes_children(round->event->tg_trigger->tgfoid)) {
         round->changes_keys = bms_is_subset(set_of_columns(link.other, link.count),
                                             RelationGetIndexAttrBitmap(other, INDEX_ATTR_BITMAP_KEY));
     }
     /* For keys with nulls PostgreSQL leaves the other table alone. */
-    table_close(other, keys ? NoLock : RowShareLock);
-    return is_known || (is_by_period && keys) ? list_length(keys) : -1;
+    table_close(other, lookup.keys ? NoLock : RowShareLock);
+    return lookup.is_by_index ? list_length(lookup.keys) : -1;
 }
 
 /* The checks of a row that run one after the other. SET CONSTRAINTS can part those that are deferrable. */
@@ -366,7 +416,7 @@ static List *checks_beside(const TriggerData *event) {
 }
 
 /* Locks the parents for all checks of a round's rows, or for none. Returns how many events the round covers, or -1 if
- * another transaction holds a parent.
+ * another transaction holds a parent, or the rows have more periods than a batch fetches.
  */
 static int lock_parents(Round round, List *checks) {
     const Trigger *own = round.event->tg_trigger;
@@ -374,6 +424,7 @@ static int lock_parents(Round round, List *checks) {
     foreach_oid(check, checks) {
         if (key_count < 0 || (check != own->tgconstraint && follow(&round, check) < 0)) return round.count;
     }
+    if (round.is_overfull && round.count >= ROUND_SHRINKAGE * LOCK_AHEAD_ROWS_MIN) return -1;
     if (!rows_lock_if_free(round.others, LockTupleKeyShare, FLAG_IF_PRESENT)) return -1;
     /* An update has events only for the keys that need a check. */
     return own->tgfoid == F_RI_FKEY_CHECK_UPD && key_count > 0 ? key_count : round.count;

@@ -1,10 +1,18 @@
-/* Finds the parents of many children by a foreign key with a PERIOD. */
+/* Finds the rows on the other side of a foreign key with a PERIOD, for many keys at once. */
 
 #pragma once
 
 #include "../scan/prefetch.h"
 
-/* `keys` has a Sought for each child, in the index's order and with its types. Adds the keys of the stored parents that
- * overlap any of them, perhaps not all, and leaves in the cache what PostgreSQL's query for each child will read.
+/* A GiST index on just the columns of such a foreign key. The arrays have the index's order. */
+typedef struct {
+    Oid index;
+    const Oid *types;
+    const Oid *operators; /* The constraint's: equalities, and the overlap for the period. */
+} PeriodIndex;
+
+/* `keys` has Soughts in the index's order, and with its types. Brings the rows that overlap them into the cache, with the
+ * entries that PostgreSQL's query for each key will read. Returns the count of these rows, and stops at PAGE_ROWS_MAX.
+ * If the index is the parents' key, `parents` may be given, and gets the keys of just those rows that do overlap.
  */
-void period_parents_add(Rows *found, Relation parents, Relation index, List *keys);
+int period_rows_fetch(Relation table, PeriodIndex index, List *keys, Rows *parents);
