@@ -48,7 +48,7 @@ static struct {
     LocalTransactionId transaction; /* Invalid if there is none. */
     TimestampTz time;
     Moment last_commit;
-    const Moment *of_plan; /* The moment of the query that has started, and not ended; or NULL. */
+    const Moment *reader; /* The moment of its running query or batch; or NULL. */
 } series;
 
 void moments_init(void) {
@@ -133,15 +133,17 @@ void moments_begin_series(void) {
 
 void moments_end_series(void) { series.transaction = InvalidLocalTransactionId; }
 
-bool moments_has_series(void) { return series.transaction == MyProc->vxid.lxid; }
+bool moments_has_series(void) {
+    return LocalTransactionIdIsValid(series.transaction) && series.transaction == MyProc->vxid.lxid;
+}
 
-void moments_note_plan_of_series(const Moment *moment) { series.of_plan = moment; }
+void moments_note_reader_of_series(const Moment *moment) { series.reader = moment; }
 
-/* PostgreSQL is in this mode only while it prepares or runs a foreign key's query. But a running one may call a user's
- * function, which may read a large object without any statement. Such a read has another moment than the plan.
+/* A query may call a user's function, which may read a large object without any statement. So while one runs, only its
+ * own moment belongs to the series. Before that, the security mode tells that PostgreSQL is preparing such a query.
  */
 static bool is_of_series(const Moment *moment) {
-    return InNoForceRLSOperation() && moments_has_series() && (!series.of_plan || series.of_plan == moment);
+    return moments_has_series() && (series.reader ? series.reader == moment : InNoForceRLSOperation());
 }
 
 Moment moments_needed_commit(const Moment *moment) {

@@ -100,8 +100,8 @@ void moments_await_catalog(void (*await)(void));
 void moments_begin_series(void);
 void moments_end_series(void);
 bool moments_has_series(void);
-/* Names the moment of the series' query that starts; NULL once a query ends. */
-void moments_note_plan_of_series(const Moment *moment);
+/* Names the moment of the series' query that starts, or of the batch that reads ahead for it; NULL once that ends. */
+void moments_note_reader_of_series(const Moment *moment);
 
 /* What follows is for the gateway's client alone. */
 void moments_init(void);

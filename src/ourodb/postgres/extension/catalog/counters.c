@@ -24,7 +24,10 @@
 #include "utils/syscache.h"
 #include "utils/timestamp.h"
 
-enum { BLOCK_MS = 100 };
+/* A block ends after a while, lest a slow statement use numbers far below those of other sessions. But a large one must
+ * last long enough to be used up, also on a busy machine. Otherwise the requests would grow with the time.
+ */
+enum { BLOCK_MS_MIN = 100, NUMBER_MS = 2 };
 
 typedef struct {
     Oid sequence;
@@ -89,8 +92,9 @@ NextNumber counter_take(Relation sequence) {
     Block *block = block_of(sequence);
     uint64 observations = gateway_observation_count();
     bool is_of_statement = block->statement == GetCurrentStatementStartTimestamp();
+    int lasts_ms = Max(BLOCK_MS_MIN, NUMBER_MS * block->size);
     bool is_valid = is_of_statement && block->observations == observations &&
-                    !TimestampDifferenceExceeds(block->time, GetCurrentTimestamp(), BLOCK_MS);
+                    !TimestampDifferenceExceeds(block->time, GetCurrentTimestamp(), lasts_ms);
     if (block->left > 0 && (is_valid || is_cached(block))) {
         block->left--;
         block->last += block->options.seqincrement;

@@ -72,12 +72,12 @@ static void pass_claims(Statement *from, Statement *to) {
  * these has changed the query's tables, as by a new index, the query begins another series.
  */
 static void join_series(const CatalogVersion *catalog, EState *state, const Moment *moment) {
-    static CatalogVersion first;
+    static CatalogVersion first; /* It is older than a series that a batch has begun, which only shows more changes. */
     if (!moments_has_series() || !catalog_version_has_tables(&first, state)) {
         first = *catalog;
         moments_begin_series();
     }
-    moments_note_plan_of_series(moment);
+    moments_note_reader_of_series(moment);
 }
 
 /* A series lasts only while one statement fires its triggers, and these run nothing but the foreign keys' queries. */
@@ -115,7 +115,7 @@ static void on_start(QueryDesc *query, int flags) {
 
 static void on_end(QueryDesc *query) {
     next_end(query);
-    moments_note_plan_of_series(NULL);
+    moments_note_reader_of_series(NULL);
     if (parallel_worker_has_plan(query)) parallel_worker_end();
     catalog_version_expire();
 }

@@ -143,21 +143,23 @@ int spans_prefetch(Moment *moment, const Span *spans, int count) {
     return done;
 }
 
-bool spans_prefetch_rows(Moment *moment, const Span *spans, int count, int64 rows_max) {
-    if (count == 0 || !is_cached(*moment, spans->first)) return false;
+int spans_prefetch_rows(Moment *moment, const Span *spans, int count, int64 rows_max) {
+    if (count == 0 || !is_cached(*moment, spans->first)) return -1;
     cached_reads_renew_share();
     MemoryContext caller = CurrentMemoryContext;
     Span *rest = memcpy(palloc_array(Span, count), spans, count * sizeof(Span));
-    while (count > 0 && rows_max > 0) {
+    int done = 0;
+    while (done < count && rows_max > 0) {
         CHECK_FOR_INTERRUPTS();
         scratch_begin();
-        Scanned page = cached_scan_spans(moment, rest, Min(count, BATCH_KEYS_MAX), false, Min(rows_max, PAGE_ROWS_MAX));
-        for (; count > 0 && bytes_compare(rest->end, page.reached) <= 0; count--) rest++;
-        if (count > 0 && span_has(*rest, page.reached)) rest->first = bytes_copy(caller, page.reached);
+        Scanned page = cached_scan_spans(moment, rest + done, Min(count - done, BATCH_KEYS_MAX), false,
+                                         Min(rows_max, PAGE_ROWS_MAX));
+        while (done < count && bytes_compare(rest[done].end, page.reached) <= 0) done++;
+        if (done < count && span_has(rest[done], page.reached)) rest[done].first = bytes_copy(caller, page.reached);
         rows_max -= Max(page.count, 1);
         scratch_end();
     }
-    return true;
+    return done;
 }
 
 static void add_named_rows(Rows *rows, const TableSearch *table, const Pair *entries, int count) {

@@ -56,8 +56,8 @@ void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key);
 Rows batch_fetch(Batch batch, Moment *moment, Pace *pace);
 /* Brings ascending spans of one space into the cache, as far as a batch may. Returns how many it has finished. */
 int spans_prefetch(Moment *moment, const Span *spans, int count);
-/* The same with a limit on the rows in place of the bytes. False: the cache doesn't serve these spans. */
-bool spans_prefetch_rows(Moment *moment, const Span *spans, int count, int64 rows_max);
+/* The same with a limit on the rows in place of the bytes. Returns -1 if the cache doesn't serve the spans. */
+int spans_prefetch_rows(Moment *moment, const Span *spans, int count, int64 rows_max);
 /* Brings the first rows in each span of each TableSearch into the cache. */
 void table_searches_fetch(List *searches, Moment moment, bool is_backward, int rows_each);
 /* Locks the keys that the transaction hasn't written, and gives only these values. False: one is held; it

@@ -10,6 +10,7 @@
 #include "../base/relations.h"
 #include "../scan/cursor.h"
 #include "../scan/partitions.h"
+#include "../scan/skip_scans.h"
 #include "key_casts.h"
 
 #include "access/table.h"
@@ -23,7 +24,6 @@
 #include "utils/array.h"
 #include "utils/lsyscache.h"
 #include "utils/selfuncs.h"
-#include "utils/snapmgr.h"
 #include "utils/syscache.h"
 
 /* How one column of a parent's key is compared with a child's. The hashes have no address if the operator has none. */
@@ -37,6 +37,7 @@ typedef struct {
 
 typedef struct {
     Reference reference;
+    ReadView view;
     Comparison *comparisons;
     int64 rows_left; /* How many more rows the search may read. */
     Rows found;
@@ -238,6 +239,35 @@ static bool may_go_on(const ChildSearch *search) {
     return search->rows_left > 0 && search->found.count < PAGE_ROWS_MAX;
 }
 
+/* A skip scan seeks to each parent that lies a hundred entries after the last, and then takes a request for these entries,
+ * and another for their rows. Reading all entries of the spans costs less, as long as the search may pass so many.
+ */
+static void prefetch_skip_scan(const ChildSearch *search, const Cursor *cursor) {
+    const Search *spans = &cursor->search;
+    int finished = spans_prefetch_rows(search->view.moment, spans->spans, spans->count, search->rows_left);
+    MemoryContext caller = CurrentMemoryContext;
+    Rows rows = {0};
+    for (int i = 0; i < finished && cursor->row_space.data; i++) {
+        for (Span rest = spans->spans[i]; !span_is_empty(rest) && rows.count < PAGE_ROWS_MAX;) {
+            CHECK_FOR_INTERRUPTS();
+            scratch_begin();
+            Pair *entries;
+            int count = skip_scan_read(spans, search->view, &rest, false, PAGE_ROWS_MAX - rows.count, &entries);
+            MemoryContext scratch = MemoryContextSwitchTo(caller);
+            rest = span_copy(caller, rest);
+            for (int at = 0; at < count; at++)
+                rows_add(&rows, (Row){.key = bytes_join(cursor->row_space, entries[at].value)});
+            MemoryContextSwitchTo(scratch);
+            scratch_end();
+        }
+    }
+    for (int filled = 0; filled < rows.count;) {
+        scratch_begin();
+        filled += transaction_get_some(search->view, rows.rows + filled, rows.count - filled);
+        scratch_end();
+    }
+}
+
 static void search_table(ChildSearch *search, Relation table, const AttrNumber *columns, List *keys) {
     Relation index = open_best_index(&search->reference, columns, table);
     IndexLayout *layout = index ? layout_of_query(&search->reference, columns, index) : NULL;
@@ -245,14 +275,15 @@ static void search_table(ChildSearch *search, Relation table, const AttrNumber *
     cursor->plan.expected_rows = PAGE_ROWS_MAX;
     Search spans =
         index ? search_of_keys(&search->reference, columns, layout, keys) : search_under(relation_space(table));
-    cursor_start(cursor, view_of(SnapshotSelf), spans, index && layout->has_entries);
-    /* A skip scan would take a request to seek to each parent, even if it passes only a hundred entries with that. */
-    if (spans.skip_scan && !spans.is_spread)
-        spans_prefetch_rows(cursor->view.moment, spans.spans, spans.count, search->rows_left);
-    /* The cursor would begin with small batches of spans. */
-    Batch batch = cursor_batch(cursor);
-    if (spans.count > 1) batch_add(&batch, spans);
-    batch_fetch(batch, cursor->view.moment, NULL);
+    cursor_start(cursor, search->view, spans, index && layout->has_entries);
+    if (spans.skip_scan && !spans.is_spread) {
+        prefetch_skip_scan(search, cursor);
+    } else if (spans.count > 1) {
+        /* The cursor would begin with small batches of spans. */
+        Batch batch = cursor_batch(cursor);
+        batch_add(&batch, spans);
+        batch_fetch(batch, search->view.moment, NULL);
+    }
     for (const Row *row; may_go_on(search) && (row = cursor_step(cursor, ForwardScanDirection)); search->rows_left--) {
         CHECK_FOR_INTERRUPTS();
         scratch_begin();
@@ -293,8 +324,8 @@ bool index_has_all_references(Relation index) {
     return true;
 }
 
-Rows child_search(Relation children, Reference reference, List *keys) {
-    ChildSearch search = {reference, .rows_left = (int64)SAVED_REQUEST_ROWS * list_length(keys)};
+Rows child_search(Relation children, ReadView view, Reference reference, List *keys) {
+    ChildSearch search = {reference, view, .rows_left = (int64)SAVED_REQUEST_ROWS * list_length(keys)};
     if (!keys || !prepare_comparisons(&search, children)) return (Rows){0};
     foreach_ptr(Sought, key, keys) key->row = hash_of(&search, key->values, true);
     list_sort(keys, compare_hashes);

@@ -69,6 +69,7 @@ typedef struct {
     bool is_of_parents; /* The trigger's rows are parents. */
     const ItemPointerData *ctids;
     int count;
+    ReadView view;
     Rows others;
     bool
         changes_keys; /* The children's columns lie in unique indexes, so an update of them takes the strongest lock. */
@@ -315,7 +316,7 @@ static void find_rows(Round *round, const Division *division, const Share *share
         if (needs_read) batch_add_prefix(&batch, key, is_whole);
         else rows_add(&round->others, (Row){.key = key});
     }
-    Rows found = batch_fetch(batch, view_of(SnapshotSelf).moment, NULL);
+    Rows found = batch_fetch(batch, round->view.moment, NULL);
     for (int i = 0; i < found.count; i++) rows_add(&round->others, found.rows[i]);
     round->is_overfull |= found.count >= PAGE_ROWS_MAX;
 }
@@ -324,7 +325,8 @@ static void find_rows(Round *round, const Division *division, const Share *share
 static List *search_children(Round *round, Link *link, Relation children) {
     for (int i = 0; i < link->count; i++) place_column(round, link, children, i, i);
     List *keys = list_keys(round, link);
-    round->others = child_search(children, (Reference){link->count, link->types, link->other, link->equalities}, keys);
+    round->others =
+        child_search(children, round->view, (Reference){link->count, link->types, link->other, link->equalities}, keys);
     round->is_overfull = round->others.count >= PAGE_ROWS_MAX;
     return keys;
 }
@@ -354,7 +356,8 @@ static int fetch_periods(Round *round, Link *link, Relation other, List *indexes
     if (!find_index(round, link, other, indexes)) return 0;
     *lookup = (Lookup){list_keys(round, link), .is_by_index = true};
     PeriodIndex index = {link->index, link->types, link->operators};
-    int count = period_rows_fetch(other, index, lookup->keys, round->is_of_parents ? NULL : &round->others);
+    int count =
+        period_rows_fetch(other, round->view, index, lookup->keys, round->is_of_parents ? NULL : &round->others);
     round->is_overfull |= count >= PAGE_ROWS_MAX;
     return count;
 }
@@ -390,7 +393,12 @@ static int follow(Round *round, Oid constraint) {
     Relation other =
         OidIsValid(oid) && ConditionalLockRelationOid(oid, RowShareLock) ? try_table_open(oid, NoLock) : NULL;
     if (!other) return -1;
+    /* The batch reads for the series of PostgreSQL's queries, so their timestamp will do. */
+    if (!moments_has_series()) moments_begin_series();
+    round->view = view_of(SnapshotSelf);
+    moments_note_reader_of_series(round->view.moment);
     Lookup lookup = (link.has_period ? look_up_periods : look_up_values)(round, &link, other);
+    moments_note_reader_of_series(NULL);
     if (changes_children(round->event->tg_trigger->tgfoid)) {
         round->changes_keys = bms_is_subset(set_of_columns(link.other, link.count),
                                             RelationGetIndexAttrBitmap(other, INDEX_ATTR_BITMAP_KEY));

@@ -17,10 +17,10 @@
 #include "partitioning/partdesc.h"
 #include "storage/lmgr.h"
 #include "utils/lsyscache.h"
-#include "utils/snapmgr.h"
 
 typedef struct {
     PeriodIndex index;
+    ReadView view;
     Rows *parents; /* Gets the rows that overlap a key; or NULL. */
     int row_count; /* The rows that the search has read, in all partitions. */
 } PeriodSearch;
@@ -53,7 +53,8 @@ static List *fetch_entries(const PeriodSearch *search, Relation index, List *key
         if (!span_is_empty(query->span)) spans[count++] = query->span;
     }
     if (count > 0) count = spans_join_overlaps(spans, count);
-    return spans_prefetch_rows(moment, spans, count, (int64)SAVED_REQUEST_ROWS * list_length(keys)) ? queries : NIL;
+    int64 rows_max = (int64)SAVED_REQUEST_ROWS * list_length(keys);
+    return spans_prefetch_rows(moment, spans, count, rows_max) < 0 ? NIL : queries;
 }
 
 /* Adds the keys of the rows that a query's entries name, until there are `count_max`. */
@@ -73,7 +74,7 @@ static void add_candidates(Rows *candidates, int count_max, Relation table, cons
 
 static void search_table(PeriodSearch *search, Relation table, Relation index, List *keys) {
     if (!index->rd_index->indisvalid || !index_is_usable(index) || !layout_of_index(index)->boxes) return;
-    ReadView view = view_of(SnapshotSelf);
+    ReadView view = search->view;
     Rows candidates = {0};
     List *askers = NIL;
     foreach_ptr(CellQuery, query, fetch_entries(search, index, keys, view.moment)) {
@@ -119,8 +120,8 @@ static void search_index(PeriodSearch *search, Relation table, Oid oid, List *ke
     index_close(index, AccessShareLock);
 }
 
-int period_rows_fetch(Relation table, PeriodIndex index, List *keys, Rows *parents) {
-    PeriodSearch search = {index, .parents = parents};
+int period_rows_fetch(Relation table, ReadView view, PeriodIndex index, List *keys, Rows *parents) {
+    PeriodSearch search = {index, view, .parents = parents};
     search_index(&search, table, index.index, keys);
     return search.row_count;
 }

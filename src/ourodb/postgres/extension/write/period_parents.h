@@ -15,4 +15,4 @@ typedef struct {
  * entries that PostgreSQL's query for each key will read. Returns the count of these rows, and stops at PAGE_ROWS_MAX.
  * If the index is the parents' key, `parents` may be given, and gets the keys of just those rows that do overlap.
  */
-int period_rows_fetch(Relation table, PeriodIndex index, List *keys, Rows *parents);
+int period_rows_fetch(Relation table, ReadView view, PeriodIndex index, List *keys, Rows *parents);
