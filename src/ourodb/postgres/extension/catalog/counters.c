@@ -102,9 +102,11 @@ NextNumber counter_take(Relation sequence) {
     }
     /* After an early end, the next block will hardly last longer. Nor will it be needed less: a statement of many rows
      * pauses for each batch of checks, and must not begin again with single numbers. Such a pause may come just after a
-     * block has begun, so the size falls at most by half.
+     * block has begun, so the size falls at most by half. A block that was nearly used up grows as usual, or each batch
+     * would go on needing two.
      */
-    int64 size = is_valid ? 2 * block->size : is_of_statement ? Max(block->size - block->left, block->size / 2) : 1;
+    bool grows = is_valid || (is_of_statement && block->left > 0 && 8 * block->left < block->size);
+    int64 size = grows ? 2 * block->size : is_of_statement ? Max(block->size - block->left, block->size / 2) : 1;
     block->size = Max(1, Min(size, COUNTED_NUMBERS_MAX));
     Counted counted = ask(block, is_cached(block) ? block->options.seqcache : block->size);
     block->last = counted.value.last_value;
