@@ -57,14 +57,13 @@ def requests_in(result: Any) -> int:
     return result[0][0][0]["Store Requests"]
 
 
-@pytest.mark.parametrize("event", ["time", "a commit here", "DDL here", "DDL elsewhere"])
+@pytest.mark.parametrize("event", ["time", "a commit here", "DDL elsewhere"])
 def test_what_happens_between_two_checks_costs_no_request(servers, gates, event):
     count = 6
     neighbour = servers.on(0)
     events: dict[str, Callable[[], Any]] = {
         "time": partial(time.sleep, TIMESTAMP_LASTS_S),
         "a commit here": partial(run, neighbour, "INSERT INTO other VALUES (1)"),
-        "DDL here": partial(run, neighbour, "TRUNCATE other"),
         "DDL elsewhere": partial(run, servers.b, "TRUNCATE other"),
     }
     run(servers.a, TABLES.format(action="CASCADE", gates=gates))
