@@ -391,20 +391,25 @@ static bool read_by_lock(Cursor *cursor) {
     const ScanPlan *plan = &cursor->plan;
     const Search *search = &cursor->search;
     Moment *moment = cursor->view.moment;
-    if (!moment_is_open(*moment) || gateway_propose_moment() > *moment + UNNOTICED_US) return false;
-    if (!cursor_seeks_one_row(cursor) || !search->is_exact) return false;
+    if (!moment_is_open(*moment) || !cursor_seeks_one_row(cursor) || !search->is_exact) return false;
     Row row = {.key = search->spans[0].first};
     BufferItem *item = buffer_find(row.key);
     if (space_is_private(buffer_space(row.key)) || (item && item->write)) return false;
     /* The value of an earlier KEY SHARE may be old in all but its keys, which is all that a foreign key reads. */
     bool checks_foreign_key =
         statement_is_of_foreign_key() && plan->locker->ps.state->es_top_eflags & EXEC_FLAG_SKIP_TRIGGERS;
+    /* A parent that a batch has locked already is there at any moment, so a pause or DDL can't change the check. A busy
+     * machine often pauses a backend, and each time the check would otherwise fetch its parent.
+     */
+    bool has_parent = checks_foreign_key && plan->mode == LockTupleKeyShare && item_is_held(item, plan->mode);
+    if (!has_parent && gateway_propose_moment() > *moment + UNNOTICED_US) return false;
     if (item && item->grant && plan->mode == LockTupleKeyShare && !checks_foreign_key) return false;
     uint64 wait_count = gateway_wait_count();
     lock_before_moment(cursor, &row);
     /* KEY SHARE lets others delete long values, so only a moment keeps them. */
     bool needs_moment = plan->mode == LockTupleKeyShare && !checks_foreign_key && row_long_count(row.value) > 0;
-    if (gateway_wait_count() == wait_count && !needs_moment && catalog_version_is_current(&plan->catalog)) {
+    if (has_parent ||
+        (gateway_wait_count() == wait_count && !needs_moment && catalog_version_is_current(&plan->catalog))) {
         *moment = gateway_propose_moment();
     } else {
         Row locked = row;
