@@ -556,6 +556,17 @@ LOOKUPS = {
         JOIN users u ON u.id = replace(r.n, '#', '')::int""",
         '{{"n": "#{old}"}}',
     ),
+    "a join by a unique text column": Shape(
+        "users",
+        f"""{NESTED_LOOPS}; CREATE TABLE found AS SELECT u.name FROM jsonb_to_recordset('[{{rows}}]') r (email text)
+        JOIN users u ON u.email = lower(r.email)""",
+        '{{"email": "U{old}@example.com"}}',
+    ),
+    "a subquery by a unique text column": Shape(
+        "users staging",
+        """INSERT INTO staging (name) SELECT (SELECT name FROM users WHERE email = 'u' || i || '@example.com')
+        FROM unnest(ARRAY[{ids}]) i""",
+    ),
     "a subquery by a function": Shape(
         "users staging",
         """INSERT INTO staging (name) SELECT (SELECT name FROM users WHERE id = greatest(i, 1))
