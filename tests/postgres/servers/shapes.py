@@ -162,7 +162,7 @@ TABLES = {
     "subscriptions": f"""
         CREATE TABLE subscriptions (id {SERIAL}, email citext REFERENCES accounts (email))""",
     "comments": f"""
-        CREATE TABLE comments (id {SERIAL}, parent bigint REFERENCES comments ON DELETE CASCADE);
+        CREATE TABLE comments (id {SERIAL}, parent bigint REFERENCES comments ON DELETE CASCADE, replies int);
         CREATE INDEX ON comments (parent);
         INSERT INTO comments SELECT i, CASE WHEN i > {{n}} THEN i - {{n}} END FROM {OLD}""",
     "projects": f"""
@@ -466,6 +466,26 @@ UPDATES = {
         "jobs",
         """WITH next AS (SELECT id FROM jobs WHERE state = 'ready' ORDER BY priority LIMIT {n} FOR UPDATE SKIP LOCKED)
         UPDATE jobs SET state = 'running' FROM next WHERE jobs.id = next.id RETURNING jobs.id""",
+    ),
+    "the parents of deleted rows": Shape(
+        "comments",
+        """WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING parent)
+        UPDATE comments SET replies = 0 FROM gone WHERE id = gone.parent""",
+    ),
+    "the parents of inserted rows": Shape(
+        "comments",
+        """WITH made AS (INSERT INTO comments (parent) SELECT generate_series(1, {n}) RETURNING parent)
+        UPDATE comments SET replies = 2 FROM made WHERE id = made.parent""",
+    ),
+    "the parents of locked rows": Shape(
+        "comments",
+        """UPDATE comments SET replies = 0 FROM (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
+        WHERE id = locked.parent""",
+    ),
+    "rows that a join has locked": Shape(
+        "users orders",
+        """UPDATE users SET email = 'old.' || email FROM (SELECT u.id FROM users u JOIN orders o ON o.user_id = u.id
+        WHERE o.id <= {n} FOR NO KEY UPDATE OF u) locked WHERE users.id = locked.id""",
     ),
 }
 DELETES = {

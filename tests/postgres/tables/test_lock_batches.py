@@ -100,6 +100,52 @@ STRONGER_LOCKS = each_alone(
     """WITH c AS (SELECT id FROM generate_series(2, 40) k JOIN t ON id = (k / 2)::text::int LIMIT 12 FOR SHARE)
         DELETE FROM t USING c WHERE t.id = c.id""",
 )
+LATER = "t.id = (c.id + c.id % 3)::text::int"
+"""Joins a result to its own row, or to one that the subquery has yet to reach."""
+MARKED = "WITH c AS (UPDATE t SET n = n + 1 WHERE id % 5 > 0 RETURNING id)"
+REMOVED = "WITH c AS (DELETE FROM t WHERE id % 5 > 0 RETURNING id)"
+CHANGED_TWICE = each_alone(
+    f"{MARKED} UPDATE t SET n = n + 10 FROM c WHERE {LATER} RETURNING t.id, c.id",
+    f"{MARKED} DELETE FROM t USING c WHERE {LATER} RETURNING t.id, c.id",
+    f"{REMOVED} DELETE FROM t USING c WHERE {LATER} RETURNING t.id, c.id",
+    f"{MARKED} UPDATE t SET n = n + 10 FROM c WHERE {LATER} RETURNING t.id, (SELECT count(*) FROM c)",
+    f"""{MARKED}, d AS (UPDATE t SET n = n + 10 FROM c WHERE {LATER} RETURNING t.id)
+        (TABLE d LIMIT 2) UNION ALL TABLE c""",
+    f"""WITH c AS (INSERT INTO t SELECT -k, -k, k FROM {ROWS} RETURNING rank AS id)
+        UPDATE t SET n = c.id FROM c WHERE {LATER}""",
+    f"""WITH c AS (INSERT INTO t SELECT -k, k - 1, k FROM {ROWS} RETURNING rank AS id)
+        DELETE FROM t USING c WHERE t.id = c.id""",
+    f"{REMOVED} UPDATE t SET code = c.id + 2 FROM c WHERE t.id = (c.id + 1)::text::int AND c.id % 5 = 4",
+    f"""WITH c AS ({MERGE} WHEN MATCHED THEN UPDATE SET n = 1 RETURNING id)
+        UPDATE t SET n = 2 FROM c WHERE {LATER}""",
+    f"""WITH c AS (INSERT INTO t SELECT k FROM {ROWS} ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING id)
+        UPDATE t SET n = 2 FROM c WHERE {LATER}""",
+    f"""UPDATE t SET n = n + 1 FROM (SELECT t.id FROM {ROWS} JOIN t ON id = (k / 2)::text::int LIMIT 9
+        FOR NO KEY UPDATE OF t) c WHERE {LATER} RETURNING t.id, c.id""",
+    f"DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR KEY SHARE) c WHERE {LATER} RETURNING t.id, c.id",
+    f"""CREATE TEMP TABLE t AS TABLE t; CREATE INDEX ON t (id);
+        {MARKED} UPDATE t SET n = n + 10 FROM c WHERE {LATER} RETURNING t.id, c.id""",
+    f"""CREATE SEQUENCE q; CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql
+        AS $$BEGIN UPDATE u SET n = nextval('q') WHERE id = NEW.id; RETURN NULL; END$$;
+        CREATE TRIGGER stamp AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION stamp();
+        {MARKED} UPDATE t SET n = n + 10 FROM c WHERE {LATER}""",
+    shown=("t", "u"),
+)
+# The outer change would wait for row 3, and then meet newer versions of rows that the WITH has yet to reach.
+CHANGED_BY_OTHERS = "\n    ".join(
+    f"""B> BEGIN; UPDATE t SET n = 5 WHERE id IN (3, 8, 14); UPDATE t SET n = 1 WHERE id = 11; DELETE FROM t WHERE id = 17
+    BEGIN ISOLATION LEVEL {level}; {statement} AND (t.n < 5 OR c.id = 13) RETURNING t.id, c.id
+    B> COMMIT
+    {free()}
+    TABLE t
+    ROLLBACK; INSERT INTO t VALUES (17, 17, -17, 0); UPDATE t SET n = 0"""
+    for level in ("READ COMMITTED", "REPEATABLE READ")
+    for statement in (
+        f"""WITH c AS (UPDATE t SET n = n + 1 FROM {ROWS} WHERE id = k RETURNING id)
+        UPDATE t SET n = n + 10 FROM c WHERE {LATER}""",
+        f"DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR SHARE) c WHERE {LATER}",
+    )
+)
 CHILDREN = """CREATE TABLE parent (tenant int, id int, PRIMARY KEY (tenant, id));
         INSERT INTO parent SELECT i % 2, i / 2 FROM generate_series(0, 19) i;
         CREATE TABLE child (id int PRIMARY KEY, tenant int, state int, parent bigint,
@@ -245,6 +291,8 @@ SCRIPTS = {
     "early ends": EARLY_ENDS,
     "own changes": OWN_CHANGES,
     "stronger locks": STRONGER_LOCKS,
+    "changed twice": CHANGED_TWICE,
+    "changed twice, and by others": CHANGED_BY_OTHERS,
     "partly indexed children": PARTLY_INDEXED,
     "numbers in subqueries": NUMBERS_IN_SUBQUERIES,
     "periods": PERIODS,

@@ -9,8 +9,10 @@
 
 #include "lock_buffers.h"
 
+#include "../transaction/statement.h"
 #include "../write/unique_checks.h"
 #include "lock_modes.h"
+#include "pending_changes.h"
 #include "run_ahead.h"
 
 #include "access/xact.h"
@@ -32,14 +34,20 @@ struct LockingBuffer {
     int released;   /* The node may get the rows before this position without a further round of locks. */
     Contention contention;
     ProjectionInfo **projections;
+    PendingChanges pending;
     LockingBuffer *followed; /* The buffer of the node from run_ahead_follows, or NULL. */
     bool is_followed;        /* Then `last_key` has the key of the last row that the node has got. */
     Bytes last_key;
 };
 
+static bool locks_rows(PlanState *node) {
+    if (IsA(node, LockRowsState)) return ((LockRowsState *)node)->lr_arowMarks != NIL;
+    return IsA(node, ModifyTableState) && ((ModifyTableState *)node)->operation != CMD_INSERT;
+}
+
 static RunningAhead test_running_ahead(LockingBuffer *buffer) {
     buffer->ended_changes = run_ahead_ended_changes(buffer->root);
-    if (run_ahead_is_harmless(buffer->root, buffer->rows.node)) return RUNNING_AHEAD_HARMLESS;
+    if (run_ahead_may_put_off_changes(buffer->root, buffer->rows.node)) return RUNNING_AHEAD_HARMLESS;
     PlanState *locker = run_ahead_follows(buffer->root, buffer->rows.node);
     if (!locker || lock_modes_width(locker) != 1) return RUNNING_AHEAD_NOTICEABLE;
     buffer->followed = (LockingBuffer *)row_buffer_of(outerPlanState(locker));
@@ -63,6 +71,23 @@ int lock_buffer_wanted_rows(LockingBuffer *buffer) {
     return lock_buffer_is_filling(buffer) ? buffer->filling_count - buffer->rows.count : rows_to_buffer(buffer);
 }
 
+static bool updates_or_deletes(PlanState *node) {
+    return IsA(node, ModifyTableState) && ((ModifyTableState *)node)->operation != CMD_MERGE;
+}
+
+static bool is_ended_by_change(PlanState *node, Relation table, Row row) {
+    LockingBuffer *buffer = locks_rows(node) ? (LockingBuffer *)row_buffer_of(outerPlanState(node)) : NULL;
+    return buffer && pending_changes_end(&buffer->pending, table, row);
+}
+
+static bool is_ended_by_pending_change(Relation table, Row row) {
+    PlanState *root = current_statement->plan;
+    foreach_ptr(PlanState, change, root->state->es_auxmodifytables) {
+        if (is_ended_by_change(change, table, row)) return true;
+    }
+    return is_ended_by_change(root, table, row);
+}
+
 static void predict_locks(RowBuffer *rows, TupleTableSlot *row) {
     LockingBuffer *buffer = (LockingBuffer *)rows;
     if (rows->count == 0) {
@@ -75,6 +100,9 @@ static void predict_locks(RowBuffer *rows, TupleTableSlot *row) {
     }
     RowLock *locks = buffer->locks + rows->count * buffer->width;
     lock_modes_predict(buffer->locker, row, &buffer->projections, locks);
+    if (updates_or_deletes(buffer->locker))
+        buffer->pending =
+            (PendingChanges){(ModifyTableState *)buffer->locker, rows->rows, buffer->locks, rows->count + 1};
     /* The subquery may yet come to any other row, and must then find it changed. */
     if (buffer->followed && !(locks->row.value.data && bytes_equal(locks->row.key, buffer->followed->last_key)))
         rows->count_max = 0;
@@ -95,8 +123,11 @@ static bool fill(LockingBuffer *buffer, TupleTableSlot *first) {
     if (count == 1) return false;
     if (buffer->width == 0) buffer->width = lock_modes_width(buffer->locker);
     buffer->filling_count = count;
+    bool is_nested = current_statement->is_ended_by_pending_change != NULL;
+    if (updates_or_deletes(buffer->locker)) current_statement->is_ended_by_pending_change = is_ended_by_pending_change;
     row_buffer_fill(&buffer->rows, first, count, predict_locks);
-    buffer->filling_count = buffer->released = 0;
+    if (!is_nested) current_statement->is_ended_by_pending_change = NULL;
+    buffer->filling_count = buffer->released = buffer->pending.count = 0;
     return true;
 }
 
@@ -159,11 +190,6 @@ static TupleTableSlot *next_locked(PlanState *input) {
     TupleTableSlot *row = next_row(buffer);
     if (row && buffer->is_followed) note_last_key(buffer, row);
     return row;
-}
-
-static bool locks_rows(PlanState *node) {
-    if (IsA(node, LockRowsState)) return ((LockRowsState *)node)->lr_arowMarks != NIL;
-    return IsA(node, ModifyTableState) && ((ModifyTableState *)node)->operation != CMD_INSERT;
 }
 
 LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node) {

@@ -62,8 +62,7 @@ static RowLock lock_of_mark(const ExecAuxRowMark *mark, TupleTableSlot *input) {
     return lock_of(mark->rowmark->relation, input, mark->ctidAttNo, mode_of_mark(mark->rowmark));
 }
 
-/* Returns the table or partition whose row the input names. NULL: a MERGE has found no row for its source. */
-static ResultRelInfo *target_of(ModifyTableState *node, TupleTableSlot *input) {
+ResultRelInfo *lock_modes_target(ModifyTableState *node, TupleTableSlot *input) {
     if (!AttributeNumberIsValid(node->mt_resultOidAttno)) return node->resultRelInfo;
     bool is_null;
     Datum table = ExecGetJunkAttribute(input, node->mt_resultOidAttno, &is_null);
@@ -88,7 +87,7 @@ static RowLock strongest_lock(ModifyTableState *node, ResultRelInfo *target, Tup
 static bool may_need_lock(PlanState *locker, TupleTableSlot *input) {
     if (IsA(locker, ModifyTableState)) {
         ModifyTableState *node = (ModifyTableState *)locker;
-        RowLock lock = strongest_lock(node, target_of(node, input), input);
+        RowLock lock = strongest_lock(node, lock_modes_target(node, input), input);
         return row_lock_is_missing(&lock);
     }
     foreach_ptr(ExecAuxRowMark, mark, ((LockRowsState *)locker)->lr_arowMarks) {
@@ -192,7 +191,7 @@ static void predict_merge(ModifyTableState *node, ResultRelInfo *target, TupleTa
 }
 
 static RowLock predict_change(ModifyTableState *node, TupleTableSlot *input, ProjectionInfo ***projections) {
-    ResultRelInfo *target = target_of(node, input);
+    ResultRelInfo *target = lock_modes_target(node, input);
     RowLock lock = strongest_lock(node, target, input);
     if (!target || !row_lock_is_missing(&lock)) return lock;
     if (node->operation == CMD_MERGE) predict_merge(node, target, input, &lock);

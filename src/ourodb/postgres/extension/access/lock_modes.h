@@ -12,6 +12,9 @@ int lock_modes_width(PlanState *locker);
 /* Whether the node skips the rows that others hold, in each of its tables. */
 bool lock_modes_skips_held(PlanState *locker);
 
+/* Returns the table or partition whose row the input names. NULL: a MERGE has found no row for its source. */
+ResultRelInfo *lock_modes_target(ModifyTableState *node, TupleTableSlot *input);
+
 /* Whether the transaction may lack a lock that the node needs for this input. It evaluates no expression. */
 bool lock_modes_may_need_lock(PlanState *locker, TupleTableSlot *input);
 

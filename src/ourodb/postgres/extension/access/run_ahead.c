@@ -9,7 +9,9 @@
 
 #include "run_ahead.h"
 
+#include "../base/relations.h"
 #include "../transaction/statement.h"
+#include "change_order.h"
 
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
@@ -142,6 +144,8 @@ typedef struct {
     bool is_streamed;     /* And the rows that it sees there come one by one, between the rest of the plan's work. */
     bool is_inserted;     /* The search is below an INSERT, and not in the input that would run ahead of that INSERT. */
     bool runs_once;       /* The search is in a node that the plan never restarts. */
+    bool is_in_subquery;  /* The search is in the subquery of an expression, within the node that would run ahead. */
+    bool shows_pending;   /* The node's buffer shows its pending changes. */
     PlanState **followed; /* Gets the node for run_ahead_follows. NULL: no node is excused. */
 } Search;
 
@@ -327,6 +331,55 @@ static bool may_follow(const Search *search, PlanState *node, PlanState *change)
            !may_repeat_rows(outerPlanState(node), NULL);
 }
 
+/* A search for a way to a node that doesn't lead through `avoided`. */
+typedef struct {
+    PlanState *sought;
+    PlanState *avoided;
+    PlanState *parent;
+} Detour;
+
+static bool finds_detour(PlanState *node, Detour *above) {
+    check_stack_depth();
+    SubPlan *subquery = above->parent ? subquery_of(above->parent, node) : NULL;
+    if (node == above->avoided || (subquery && subquery->subLinkType == CTE_SUBLINK)) return false;
+    Detour detour = {above->sought, above->avoided, node};
+    if (IsA(node, CteScanState) &&
+        finds_detour(((CteScanState *)node)->cteplanstate, &(Detour){.sought = above->sought, above->avoided}))
+        return true;
+    return node == above->sought || planstate_tree_walker(node, finds_detour, &detour);
+}
+
+/* Whether some part of the statement may run a node while the buffer doesn't fill, as a second scan of a WITH does. */
+static bool has_other_reader(const Search *search, PlanState *node) {
+    foreach_ptr(PlanState, top, lappend(list_copy(search->root->state->es_auxmodifytables), search->root)) {
+        if (!runs_node(search->ahead, top) && finds_detour(top, &(Detour){.sought = node, search->ahead})) return true;
+    }
+    return false;
+}
+
+/* Whether two tests of a row's newer version could differ. The results of `top` are only the row's new values. */
+static bool has_volatile_conditions(PlanState *node, PlanState *top) {
+    check_stack_depth();
+    List *expressions = expressions_of(node->plan);
+    return contain_volatile_functions((Node *)(node == top ? list_delete_first(expressions) : expressions)) ||
+           planstate_tree_walker(node, has_volatile_conditions, top);
+}
+
+/* Whether a node can notice a pending change only by coming to its row, which the table method then reports as changed.
+ * An upsert finds its rows by a search of its own, and a temporary table has PostgreSQL's methods.
+ */
+static bool sees_pending_changes(const Search *search, PlanState *node, ModifyTableState *change) {
+    if (!search->shows_pending || outerPlanState(change) != search->ahead || change->operation == CMD_MERGE ||
+        change->operation == CMD_INSERT)
+        return false;
+    for (int i = 0; i < change->mt_nrels; i++) {
+        if (!table_is_stored(change->resultRelInfo[i].ri_RelationDesc)) return false;
+    }
+    if (has_other_reader(search, node) || has_volatile_conditions(search->ahead, search->ahead)) return false;
+    return !IsA(node, ModifyTableState) || (((ModifyTable *)node->plan)->onConflictAction != ONCONFLICT_UPDATE &&
+                                            changes_commute((ModifyTableState *)node, change));
+}
+
 /* A node that locks or changes rows skips those that its own statement has changed already. So if another node changes
  * the same table, the order of the two decides the result. That order stays if the change runs ahead too.
  */
@@ -338,6 +391,7 @@ static bool meets_other_change(const Search *search, PlanState *node) {
         if (other == node || !IsA(other, ModifyTableState) || has_ended(other)) continue;
         foreach_oid(table, tables_locked_by(other)) {
             if (!list_member_oid(tables, table) || runs_node(search->ahead, other)) continue;
+            if (sees_pending_changes(search, node, (ModifyTableState *)other)) break;
             if (!may_follow(search, node, other)) return true;
             *search->followed = node;
         }
@@ -363,6 +417,7 @@ static bool child_has_effects(PlanState *child, Search *above) {
     Search search = *above;
     SubPlan *subquery = subquery_of(above->parent, child);
     search.runs_once &= !subquery && (child == outerPlanState(above->parent) || IsA(above->parent, SubqueryScanState));
+    search.is_in_subquery |= subquery && search.is_inside;
     /* Such a subquery runs once, and the plan waits for its end. */
     if (subquery && (subquery->setParam || subquery->useHashTable) && !subquery->parParam) search.is_streamed = false;
     return plan_has_effects(child, &search);
@@ -385,6 +440,8 @@ static bool plan_has_effects(PlanState *node, Search *above) {
     if (search.is_inside && IsA(node, CteScanState)) {
         PlanState *query = ((CteScanState *)node)->cteplanstate;
         Search within = search;
+        /* The early test of a newer version would read the WITH while that is at work. */
+        within.shows_pending &= !search.is_in_subquery;
         within.runs_once = bms_is_empty(query->plan->extParam);
         if (plan_has_effects(query, &within)) return true;
     }
@@ -394,6 +451,13 @@ static bool plan_has_effects(PlanState *node, Search *above) {
 bool run_ahead_is_harmless(PlanState *root, PlanState *node) {
     scratch_begin();
     bool is_harmless = !plan_has_effects(root, &(Search){.root = root, .ahead = node});
+    scratch_end();
+    return is_harmless;
+}
+
+bool run_ahead_may_put_off_changes(PlanState *root, PlanState *node) {
+    scratch_begin();
+    bool is_harmless = !plan_has_effects(root, &(Search){root, node, .shows_pending = true});
     scratch_end();
     return is_harmless;
 }

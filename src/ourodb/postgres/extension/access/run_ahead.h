@@ -28,6 +28,9 @@ bool expression_is_repeatable(EState *state, Node *expression);
 /* Whether the rest of the plan can neither notice that the node has given its rows early, nor change these rows. */
 bool run_ahead_is_harmless(PlanState *root, PlanState *node);
 
+/* The same for the input of a node with a lock buffer, whose pending changes the rest of the plan sees (pending_changes.h). */
+bool run_ahead_may_put_off_changes(PlanState *root, PlanState *node);
+
 /* Counts the changes in WITH that have run to their ends. Each may turn that answer to true. */
 int run_ahead_ended_changes(PlanState *root);
 

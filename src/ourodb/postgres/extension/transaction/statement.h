@@ -46,6 +46,9 @@ typedef struct Statement {
     bool is_target_empty;       /* COPY has found no stored row in any partition of its table. */
     List *truncated;            /* The tables that TRUNCATE is about to empty. */
 
+    /* While a lock buffer fills: whether a change in it is going to end this version (pending_changes.h). Else NULL. */
+    bool (*is_ended_by_pending_change)(Relation table, Row row);
+
     struct BatchKey *batch_keys; /* The keys of an upsert's batch (upserts.c), ascending. */
     int batch_key_count;
     int unbatched_left; /* Searches for conflicts before the next try. */

@@ -108,6 +108,11 @@ static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
 /* Locks a version, and answers as a heap would: the executor has a different course for each result. */
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
     Row row = attempt->row;
+    if (current_statement->is_ended_by_pending_change &&
+        current_statement->is_ended_by_pending_change(attempt->table, row)) {
+        *failure = (TM_FailureData){.ctid = *ctid, .xmax = GetCurrentTransactionId(), .cmax = attempt->command};
+        return TM_SelfModified;
+    }
     entries_before_change(attempt->table, row);
     *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
     BufferItem *item = buffer_find(row.key);
