@@ -482,6 +482,10 @@ UPDATES = {
         """UPDATE comments SET replies = 0 FROM (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
         WHERE id = locked.parent""",
     ),
+    "where a locked row exists": Shape(
+        "users orders",
+        "UPDATE orders o SET cents = 0 WHERE id <= {n} AND EXISTS (SELECT FROM users WHERE id = o.user_id FOR UPDATE)",
+    ),
     "rows that a join has locked": Shape(
         "users orders",
         """UPDATE users SET email = 'old.' || email FROM (SELECT u.id FROM users u JOIN orders o ON o.user_id = u.id
@@ -565,6 +569,20 @@ LOCKS = {
         "jobs", "SELECT id FROM jobs WHERE state = 'ready' ORDER BY priority LIMIT {n} FOR UPDATE SKIP LOCKED"
     ),
     "partitions": Shape("events", "SELECT * FROM events WHERE id <= {n} FOR KEY SHARE"),
+    "a correlated subquery": Shape(
+        "users staging", "SELECT id, (SELECT name FROM users WHERE email = s.email FOR SHARE) FROM staging s"
+    ),
+    "a free row for each": Shape(
+        "users orders",
+        """SELECT o.id FROM users u, LATERAL (SELECT id FROM orders WHERE user_id = u.id ORDER BY cents LIMIT 1
+        FOR UPDATE SKIP LOCKED) o WHERE u.id <= {n}""",
+    ),
+    "the inner side of a semi-join": Shape(
+        "users",
+        """SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_hashagg = off;
+        SET LOCAL enable_sort = off;
+        SELECT k FROM generate_series(1, {n}) k WHERE k IN (SELECT id FROM users ORDER BY id FOR UPDATE)""",
+    ),
 }
 
 AS_TENANT = "SET LOCAL ROLE pg_monitor; SET LOCAL app.tenant = 1"

@@ -120,20 +120,20 @@ CHANGED_TWICE = each_alone(
         UPDATE t SET n = 2 FROM c WHERE {LATER}""",
     f"""WITH c AS (INSERT INTO t SELECT k FROM {ROWS} ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING id)
         UPDATE t SET n = 2 FROM c WHERE {LATER}""",
-    f"""UPDATE t SET n = n + 1 FROM (SELECT t.id FROM {ROWS} JOIN t ON id = (k / 2)::text::int LIMIT 9
-        FOR NO KEY UPDATE OF t) c WHERE {LATER} RETURNING t.id, c.id""",
+    f"""WITH c AS (SELECT t.id FROM {ROWS} JOIN t ON id = (k / 2)::text::int LIMIT 9 FOR NO KEY UPDATE OF t)
+        UPDATE t SET n = n + 1 FROM c WHERE {LATER} RETURNING t.id, c.id""",
     f"DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR KEY SHARE) c WHERE {LATER} RETURNING t.id, c.id",
     f"""CREATE TEMP TABLE t AS TABLE t; CREATE INDEX ON t (id);
         {MARKED} UPDATE t SET n = n + 10 FROM c WHERE {LATER} RETURNING t.id, c.id""",
     f"""CREATE SEQUENCE q; CREATE FUNCTION stamp() RETURNS trigger LANGUAGE plpgsql
         AS $$BEGIN UPDATE u SET n = nextval('q') WHERE id = NEW.id; RETURN NULL; END$$;
         CREATE TRIGGER stamp AFTER UPDATE ON t FOR EACH ROW EXECUTE FUNCTION stamp();
-        {MARKED} UPDATE t SET n = n + 10 FROM c WHERE {LATER}""",
-    shown=("t", "u"),
+        {MARKED} UPDATE t SET n = n + 10 FROM c WHERE {LATER}; TABLE u""",
 )
-# The outer change would wait for row 3, and then meet newer versions of rows that the WITH has yet to reach.
+# The outer change meets newer versions of rows that the subquery has yet to reach.
 CHANGED_BY_OTHERS = "\n    ".join(
-    f"""B> BEGIN; UPDATE t SET n = 5 WHERE id IN (3, 8, 14); UPDATE t SET n = 1 WHERE id = 11; DELETE FROM t WHERE id = 17
+    f"""B> BEGIN; UPDATE t SET n = 5 WHERE id IN (3, 8, 14); UPDATE t SET n = 1 WHERE id = 11;
+        DELETE FROM t WHERE id = 17
     BEGIN ISOLATION LEVEL {level}; {statement} AND (t.n < 5 OR c.id = 13) RETURNING t.id, c.id
     B> COMMIT
     {free()}
@@ -144,6 +144,74 @@ CHANGED_BY_OTHERS = "\n    ".join(
         f"""WITH c AS (UPDATE t SET n = n + 1 FROM {ROWS} WHERE id = k RETURNING id)
         UPDATE t SET n = n + 10 FROM c WHERE {LATER}""",
         f"DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR SHARE) c WHERE {LATER}",
+    )
+)
+OF_S = "FROM t WHERE id = s.k"
+AFTER_S = "FROM t WHERE id > s.k ORDER BY id"
+IN_TURN = "SELECT id FROM t ORDER BY id"
+EVEN = f"(SELECT k FROM {ROWS} WHERE k % 2 = 0) even"
+"""The planner expects one row, and so searches the joined table for each."""
+CORRELATED = each_alone(
+    f"UPDATE s SET v = 7 WHERE v > 0 AND EXISTS (SELECT {OF_S} FOR UPDATE)",
+    f"SELECT k FROM s WHERE k % 3 = 0 AND NOT EXISTS (SELECT {AFTER_S} FOR SHARE)",
+    f"SELECT k FROM s WHERE v = 0 OR EXISTS (SELECT {OF_S} FOR UPDATE) LIMIT 9",
+    f"SELECT CASE WHEN v = 1 THEN (SELECT n {OF_S} FOR KEY SHARE) END FROM s",
+    f"SELECT k FROM s WHERE EXISTS (SELECT FROM u WHERE id = 2 * k FOR SHARE) AND EXISTS (SELECT {OF_S} FOR UPDATE)",
+    f"SELECT k, k + v + 1 IN (SELECT id {AFTER_S} FOR UPDATE) FROM s WHERE k % 4 = 0 AND k < 17",
+    f"SELECT k, k + v + 1 > ALL (SELECT id {AFTER_S} FOR UPDATE) FROM s WHERE k % 4 = 0",
+    f"SELECT k FROM s WHERE k % 4 = 0 AND k < 17 AND k + v IN (SELECT id - 1 {AFTER_S} FOR UPDATE)",
+    f"SELECT * FROM s, LATERAL (SELECT id {AFTER_S} LIMIT 1 OFFSET 1 FOR UPDATE) l WHERE k % 4 = 0",
+    f"SELECT * FROM s, LATERAL (SELECT id {AFTER_S} LIMIT v FOR UPDATE) l WHERE k % 4 = 0",
+    f"SELECT * FROM s, LATERAL (SELECT id {OF_S} FOR UPDATE) l LIMIT 7",
+    f"SELECT * FROM s, LATERAL (SELECT id {OF_S} AND s.v > 0 FOR UPDATE) l",
+    f"SELECT * FROM s, LATERAL (SELECT id {OF_S} AND n < (SELECT s.v) FOR UPDATE) l",
+    "SELECT * FROM s, LATERAL (SELECT id FROM t WHERE id - k IN (0, 1) ORDER BY -id LIMIT 1 FOR UPDATE) l WHERE v = 1",
+    "SELECT k FROM s WHERE EXISTS (SELECT FROM u JOIN t ON t.id = u.id / 2 WHERE u.id = k + v FOR UPDATE)",
+    f"SELECT k FROM s WHERE k % 5 = 0 AND k IN (SELECT id - v - 1 {AFTER_S} FOR UPDATE)",
+    "UPDATE t SET n = 1 WHERE EXISTS (SELECT FROM t before WHERE id = t.id - 1 FOR UPDATE) OR id % 5 = 0",
+    "DELETE FROM t WHERE EXISTS (SELECT FROM t before WHERE id = t.id - 1 FOR UPDATE) RETURNING id",
+    f"DECLARE c CURSOR FOR SELECT (SELECT id {OF_S} FOR UPDATE) FROM s; FETCH 6 c",
+    f"UPDATE t SET n = 1 WHERE id = 1; SELECT (SELECT id {OF_S} AND 1 / (id - 9) < 2 FOR UPDATE) FROM s",
+    "UPDATE u SET n = (SELECT 1 / (u.id - 5) FROM t WHERE id = u.id AND sqrt(9 - id) >= 0 FOR UPDATE)",
+    f"""UPDATE u SET n = 1 FROM {EVEN} WHERE id = k AND id % 3 > 0
+        AND EXISTS (SELECT FROM t WHERE id = u.id - 1 FOR UPDATE)""",
+    f"UPDATE u SET n = 1 FROM {EVEN} WHERE id = k AND EXISTS (SELECT FROM t WHERE id = u.id - k / 2 FOR UPDATE)",
+    "UPDATE t SET n = 1 WHERE EXISTS (SELECT FROM t before WHERE id < t.id ORDER BY id FOR SHARE) RETURNING id",
+)
+SEMI_JOIN = "SET LOCAL enable_sort = off; SET LOCAL enable_hashagg = off; SET LOCAL enable_material = {}; {}"
+SEMI_JOINS = each_alone(
+    *[
+        SEMI_JOIN.format(keeps_rows, statement)
+        for keeps_rows in ("on", "off")
+        for statement in (
+            f"SELECT k FROM s WHERE k < 15 AND k - v IN ({IN_TURN} FOR UPDATE)",
+            f"SELECT k FROM s WHERE k IN ({IN_TURN} LIMIT 12 FOR UPDATE SKIP LOCKED)",
+            f"SELECT k FROM s WHERE k IN ({IN_TURN} FOR UPDATE) LIMIT 7",
+            f"SELECT k FROM s WHERE k < 12 AND NOT EXISTS (SELECT FROM ({IN_TURN} FOR SHARE) l WHERE id = k + v)",
+            f"DELETE FROM t WHERE id < 17 AND id IN ({IN_TURN} LIMIT 5 FOR UPDATE) RETURNING id",
+            f"UPDATE t SET n = 1 WHERE id BETWEEN 2 AND 12 AND id - 1 IN ({IN_TURN} FOR UPDATE) RETURNING id",
+        )
+    ]
+)
+SUBQUERIES_WAIT = "\n    ".join(
+    f"""B> BEGIN; UPDATE t SET n = 14 WHERE id = 8; DELETE FROM t WHERE id = 12
+    D> UPDATE t SET n = 0 WHERE id = 5; BEGIN; SELECT FROM t WHERE id = 13 FOR SHARE
+    BEGIN; {SEMI_JOIN.format("on", statement)}
+    {free()}
+    B> UPDATE t SET n = 17 WHERE id = 10; COMMIT
+    {free()}
+    D> COMMIT
+    {free()}
+    ROLLBACK; INSERT INTO t VALUES (12, 12, -12, 0); UPDATE t SET n = 0"""
+    for statement in (
+        f"SELECT k FROM s WHERE EXISTS (SELECT {OF_S} AND n = 0 FOR UPDATE)",
+        "SELECT k FROM s WHERE v = 0 AND EXISTS (SELECT FROM t WHERE id > k AND n = 0 ORDER BY id FOR UPDATE)",
+        """SELECT k, 17 IN (SELECT n + 17 * (id = s.k + 2)::int FROM t WHERE id >= s.k ORDER BY id FOR UPDATE)
+        FROM s WHERE k IN (1, 2, 4, 10, 17)""",
+        """SELECT k FROM s WHERE k IN (1, 2, 3, 11, 14, 17)
+        AND k IN (SELECT greatest(id, n) FROM t ORDER BY id FOR UPDATE)""",
+        f"SELECT * FROM s, LATERAL (SELECT id {AFTER_S} LIMIT 2 FOR UPDATE SKIP LOCKED) l WHERE v = 1",
+        f"SELECT k FROM s WHERE k IN ({IN_TURN} LIMIT 14 FOR UPDATE SKIP LOCKED)",
     )
 )
 CHILDREN = """CREATE TABLE parent (tenant int, id int, PRIMARY KEY (tenant, id));
@@ -293,6 +361,9 @@ SCRIPTS = {
     "stronger locks": STRONGER_LOCKS,
     "changed twice": CHANGED_TWICE,
     "changed twice, and by others": CHANGED_BY_OTHERS,
+    "correlated subqueries": CORRELATED,
+    "semi-joins": SEMI_JOINS,
+    "subqueries that wait": SUBQUERIES_WAIT,
     "partly indexed children": PARTLY_INDEXED,
     "numbers in subqueries": NUMBERS_IN_SUBQUERIES,
     "periods": PERIODS,
@@ -332,6 +403,16 @@ STATEMENTS = {
     "stronger lock": "DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR SHARE) c WHERE t.id = c.id",
     "ended change": """WITH c AS (INSERT INTO u VALUES (1, 1), (0, 1) ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING id)
         DELETE FROM u WHERE NOT EXISTS (SELECT FROM c WHERE c.id = u.id)""",
+    "changed twice": """WITH c AS (UPDATE t SET n = 1 RETURNING id)
+        UPDATE t SET n = 2 FROM c WHERE t.id = c.id + 1""",
+    "locked and changed": "DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR SHARE) c WHERE t.id = c.id + 1",
+    "exists": "UPDATE u SET n = 1 WHERE EXISTS (SELECT FROM t WHERE rank = -u.id FOR UPDATE)",
+    "exists in a join": f"""UPDATE u SET n = 1 FROM {SERIES}
+        WHERE k % 1 = 0 AND id = k AND EXISTS (SELECT FROM t WHERE id = u.id FOR UPDATE)""",
+    "exists in one table": "DELETE FROM t WHERE EXISTS (SELECT FROM t after WHERE id = t.id + 1 FOR UPDATE)",
+    "lateral": "SELECT FROM s, LATERAL (SELECT FROM t WHERE id = k FOR UPDATE) l",
+    "semi-join": f"""SET LOCAL enable_sort = off; SET LOCAL enable_hashagg = off;
+        SELECT FROM {SERIES} WHERE k IN (SELECT id FROM t ORDER BY id FOR UPDATE)""",
     "two marks": "SELECT FROM t JOIN u USING (id) FOR UPDATE OF t FOR SHARE OF u NOWAIT",
     "partitions": "SELECT FROM p ORDER BY id FOR KEY SHARE",
     "copy of locked rows": "INSERT INTO u SELECT -id FROM t FOR SHARE",

@@ -237,6 +237,7 @@ static int lock_many_free(Cursor *cursor, Row *rows, int count, int wanted) {
 
 int lock_first_free(Cursor *cursor, Row *rows, int count) {
     if (IsolationUsesXactSnapshot() || cursor->source || space_is_private(buffer_space(rows->key))) return count;
+    if (lock_buffer_is_exploring(cursor->plan.lock_buffer)) return count;
     int wanted = lock_buffer_wanted_rows(cursor->plan.lock_buffer);
     bool is_single = wanted == 1 && !lock_buffer_is_filling(cursor->plan.lock_buffer);
     return is_single ? lock_one_free(cursor, rows, count) : lock_many_free(cursor, rows, count, wanted);

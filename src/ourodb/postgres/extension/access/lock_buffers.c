@@ -11,9 +11,11 @@
 
 #include "../transaction/statement.h"
 #include "../write/unique_checks.h"
+#include "correlated_locks.h"
 #include "lock_modes.h"
 #include "pending_changes.h"
 #include "run_ahead.h"
+#include "semi_join_locks.h"
 
 #include "access/xact.h"
 #include "executor/executor.h"
@@ -38,6 +40,12 @@ struct LockingBuffer {
     LockingBuffer *followed; /* The buffer of the node from run_ahead_follows, or NULL. */
     bool is_followed;        /* Then `last_key` has the key of the last row that the node has got. */
     Bytes last_key;
+    /* A LockRows node that the plan may restart has at most one of these two. */
+    CorrelatedLocks *correlated;
+    SemiJoinLocks *semi_join;
+    bool is_in_run;               /* It has asked for a row since its last restart. */
+    int wanted_count;             /* The semi-join is sure to ask for so many of the buffer's rows. */
+    ExecProcNodeMtd next_of_node; /* The node's own function, if the semi-join has to see its results. */
 };
 
 static bool locks_rows(PlanState *node) {
@@ -65,6 +73,11 @@ static int rows_to_buffer(LockingBuffer *buffer) {
 }
 
 bool lock_buffer_is_filling(const LockingBuffer *buffer) { return buffer && buffer->filling_count > 0; }
+
+bool lock_buffer_is_exploring(const LockingBuffer *buffer) {
+    return buffer &&
+           (correlated_locks_are_reading(buffer->correlated) || (buffer->semi_join && lock_buffer_is_filling(buffer)));
+}
 
 int lock_buffer_wanted_rows(LockingBuffer *buffer) {
     if (!buffer) return 1;
@@ -103,6 +116,8 @@ static void predict_locks(RowBuffer *rows, TupleTableSlot *row) {
     if (updates_or_deletes(buffer->locker))
         buffer->pending =
             (PendingChanges){(ModifyTableState *)buffer->locker, rows->rows, buffer->locks, rows->count + 1};
+    locks->steers = buffer->semi_join != NULL;
+    if (buffer->semi_join && !semi_join_locks_want_more(buffer->semi_join, row)) rows->count_max = 0;
     /* The subquery may yet come to any other row, and must then find it changed. */
     if (buffer->followed && !(locks->row.value.data && bytes_equal(locks->row.key, buffer->followed->last_key)))
         rows->count_max = 0;
@@ -119,7 +134,7 @@ static bool fill(LockingBuffer *buffer, TupleTableSlot *first) {
         buffer->running_ahead = RUNNING_AHEAD_UNTESTED;
     if (buffer->running_ahead == RUNNING_AHEAD_NOTICEABLE) return false;
     if (!buffer->rows.is_wanted && !lock_modes_may_need_lock(buffer->locker, first)) return false;
-    int count = rows_to_buffer(buffer);
+    int count = buffer->semi_join ? semi_join_locks_begin_batch(buffer->semi_join) : rows_to_buffer(buffer);
     if (count == 1) return false;
     if (buffer->width == 0) buffer->width = lock_modes_width(buffer->locker);
     buffer->filling_count = count;
@@ -128,18 +143,32 @@ static bool fill(LockingBuffer *buffer, TupleTableSlot *first) {
     row_buffer_fill(&buffer->rows, first, count, predict_locks);
     if (!is_nested) current_statement->is_ended_by_pending_change = NULL;
     buffer->filling_count = buffer->released = buffer->pending.count = 0;
+    buffer->wanted_count = buffer->rows.count;
     return true;
+}
+
+/* A newer version of a row may match other outer rows than the one that was read. */
+static int lock_for_semi_join(LockingBuffer *buffer, ComingLocks coming) {
+    int position = buffer->rows.position;
+    if (position == buffer->wanted_count ||
+        (position > 0 && row_locks_have_changed(coming.locks - coming.width, coming.width)))
+        buffer->wanted_count =
+            position + semi_join_locks_count_wanted(buffer->semi_join, buffer->rows.rows + position, coming.count);
+    coming.count = buffer->wanted_count - position;
+    coming.drops_lost = true;
+    return lock_round_until_changed(coming, &buffer->contention, lock_modes_skips_held(buffer->locker));
 }
 
 static void lock_next_rows(LockingBuffer *buffer) {
     int position = buffer->rows.position;
     ComingLocks coming = {buffer->locks + position * buffer->width, buffer->width, buffer->rows.count - position,
-                          IsA(buffer->locker, ModifyTableState)};
+                          .is_changed = IsA(buffer->locker, ModifyTableState)};
     /* A unique key of an earlier row may have to wait, which PostgreSQL does before it locks later rows. */
     claims_settle();
     /* After a refusal for lack of room, the smaller rounds must finish before this is tried again. */
     bool may_skip = buffer->contention.suspect_count == 0 && lock_modes_skips_held(buffer->locker);
-    if (may_skip && lock_round_skipping_held(coming)) buffer->released = buffer->rows.count;
+    if (buffer->semi_join) buffer->released = position + lock_for_semi_join(buffer, coming);
+    else if (may_skip && lock_round_skipping_held(coming)) buffer->released = buffer->rows.count;
     else buffer->released = position + lock_round_until_held(coming, &buffer->contention);
 }
 
@@ -166,6 +195,7 @@ static TupleTableSlot *next_row(LockingBuffer *buffer) {
     for (;;) {
         if (row_buffer_is_empty(rows)) {
             TupleTableSlot *first = row_buffer_pull(rows);
+            if (first && buffer->correlated) correlated_locks_reach(buffer->correlated, first);
             if (!first || !fill(buffer, first)) return first;
         }
         if (rows->position == buffer->released) lock_next_rows(buffer);
@@ -184,12 +214,50 @@ static void note_last_key(LockingBuffer *buffer, TupleTableSlot *row) {
     scratch_end();
 }
 
+/* A semi-join may restart the node while the buffer has rows for its coming outer rows. */
+static void end_run(Datum argument) {
+    LockingBuffer *buffer = (LockingBuffer *)DatumGetPointer(argument);
+    buffer->is_in_run = false;
+    if (!buffer->semi_join) return;
+    semi_join_locks_restart(buffer->semi_join);
+    row_buffer_discard(&buffer->rows);
+}
+
+/* PostgreSQL calls the callbacks of a node's context once, when it restarts the node or ends the plan. */
+static void begin_run(LockingBuffer *buffer) {
+    buffer->is_in_run = true;
+    PlanState *node = buffer->locker;
+    if (!node->ps_ExprContext) ExecAssignExprContext(node->state, node);
+    RegisterExprContextCallback(node->ps_ExprContext, end_run, PointerGetDatum(buffer));
+    if (buffer->correlated) correlated_locks_begin_run(buffer->correlated);
+}
+
 static TupleTableSlot *next_locked(PlanState *input) {
     LockingBuffer *buffer = (LockingBuffer *)row_buffer_of(input);
     if (!buffer) elog(ERROR, "a node that locks rows has lost its buffer");
+    if (correlated_locks_are_reading(buffer->correlated)) return row_buffer_pull(&buffer->rows);
+    if (!buffer->is_in_run && (buffer->correlated || buffer->semi_join)) begin_run(buffer);
     TupleTableSlot *row = next_row(buffer);
     if (row && buffer->is_followed) note_last_key(buffer, row);
     return row;
+}
+
+static TupleTableSlot *next_for_semi_join(PlanState *node) {
+    LockingBuffer *buffer = (LockingBuffer *)row_buffer_of(outerPlanState(node));
+    if (!buffer) elog(ERROR, "a node that locks rows has lost its buffer");
+    TupleTableSlot *row = buffer->next_of_node(node);
+    if (!TupIsNull(row)) semi_join_locks_note_result(buffer->semi_join, row);
+    return row;
+}
+
+static void expect_runs(LockingBuffer *buffer, LockRowsState *node) {
+    buffer->semi_join = semi_join_locks_create(buffer->root, node);
+    if (buffer->semi_join) {
+        buffer->next_of_node = node->ps.ExecProcNodeReal;
+        node->ps.ExecProcNodeReal = next_for_semi_join;
+    } else if (node->ps.plan->extParam) {
+        buffer->correlated = correlated_locks_create(buffer->root, node);
+    }
 }
 
 LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node) {
@@ -200,5 +268,6 @@ LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node) {
     buffer->locker = node;
     buffer->expects_one_row = input->plan->plan_rows <= 1;
     row_buffer_attach(&buffer->rows, next_locked);
+    if (IsA(node, LockRowsState) && node != root) expect_runs(buffer, (LockRowsState *)node);
     return buffer;
 }

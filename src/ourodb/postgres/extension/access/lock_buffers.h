@@ -14,5 +14,8 @@ LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node);
  */
 bool lock_buffer_is_filling(const LockingBuffer *buffer);
 
+/* For the same scan: whether it is read before anybody knows how many of its rows will be locked. */
+bool lock_buffer_is_exploring(const LockingBuffer *buffer);
+
 /* For the same scan: how many of its next rows the plan is sure to try to lock, at least 1. */
 int lock_buffer_wanted_rows(LockingBuffer *buffer);

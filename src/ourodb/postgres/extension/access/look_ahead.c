@@ -254,7 +254,7 @@ static void look_at_table(Look *look, ScanState *node) {
     take_rows(look, cursor, later);
 }
 
-static Coming look_at(Origin origin, int count_max, bool is_exact) {
+static Look begin_look(Origin origin, int count_max, bool is_exact) {
     int width = list_length(origin.columns);
     ScanState *source = origin.buffer ? NULL : (ScanState *)origin.node;
     Look look = {{source, 0, palloc_array(NullableDatum *, width), origin.join, .is_in_order = true},
@@ -267,6 +267,12 @@ static Coming look_at(Origin origin, int count_max, bool is_exact) {
         look.coming.columns[i] = palloc_array(NullableDatum, BATCH_KEYS_MAX);
         look.numbers[i] = list_nth_int(origin.columns, i);
     }
+    return look;
+}
+
+static Coming look_at(Origin origin, int count_max, bool is_exact) {
+    Look look = begin_look(origin, count_max, is_exact);
+    ScanState *source = look.coming.source;
     if (!source) look_at_buffer(&look, origin.node, origin.buffer);
     else if (IsA(source, ValuesScanState)) look_at_values(&look, (ValuesScanState *)source);
     else if (IsA(source, FunctionScanState)) look_at_functions(&look, (FunctionScanState *)source);
@@ -394,7 +400,8 @@ static int64 sure_rows(PlanState *root, const Caller *caller, const Origin *orig
     if (origin->buffer)
         return origin->node == caller->input && (rows == ALL_ROWS || !IsA(caller->node, CteScanState)) ? ALL_ROWS : 0;
     if (origin->node != caller->node) return 0;
-    return run_ahead_is_harmless(root, caller->node) || run_ahead_only_draws_numbers(root, caller->node) ? rows : 0;
+    bool is_harmless = run_ahead_may_put_off_changes(root, caller->node);
+    return is_harmless || run_ahead_only_draws_numbers(root, caller->node) ? rows : 0;
 }
 
 static List *trace_keys(Origin *origin, const Caller *caller, bool are_sure) {
@@ -423,6 +430,83 @@ static Coming look_exactly(PlanState *root, const Caller *caller, int count_max,
     Origin origin = {.root = root};
     List *traced = trace_keys(&origin, caller, caller->starts_scan);
     return look_at_passing(caller, origin, traced, count_max, !caller->starts_scan || feed_guess);
+}
+
+/* Gives one of a scan's computed keys a coming value, in a copy of its keys. */
+static void set_key(IndexNode node, ScanKey keys, int computed, NullableDatum value) {
+    ScanKey key = &keys[node.computed[computed].scan_key - node.keys];
+    key->sk_argument = value.value;
+    key->sk_flags = (key->sk_flags & ~SK_ISNULL) | (value.isnull ? SK_ISNULL : 0);
+}
+
+/* Whether a caller's filter, results or subquery read the outer row of a join. */
+static bool reads_outer_row(const Caller *caller, NestLoop *join) {
+    Plan *plan = caller->node->plan;
+    Plan *subquery = exec_subplan_get_plan(caller->node->state->es_plannedstmt, caller->subquery);
+    Bitmapset *read =
+        bms_union(plan_parameters_in((Node *)list_make2(plan->qual, plan->targetlist)), subquery->extParam);
+    foreach_node(NestLoopParam, given, join->nestParams) {
+        if (bms_is_member(given->paramno, read)) return true;
+    }
+    return false;
+}
+
+/* For a caller that is the inner side of a nested loop, and finds one row by its primary key: returns the rows that it is
+ * sure to find for the join's present and coming outer rows. Some may have no value.
+ */
+static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const Cursor *cursor, bool may_repeat) {
+    IndexNode node = index_node_of((ScanState *)caller->node);
+    List *expressions = NIL;
+    for (int i = 0; i < node.computed_count; i++) {
+        if (node.computed[i].scan_key->sk_flags & SK_ROW_MEMBER) return (Rows){0};
+        expressions = lappend(expressions, node.computed[i].key_expr->expr);
+    }
+    Caller join = caller_of(root, caller->node, expressions);
+    if (!join.node || join.subquery || reads_outer_row(caller, (NestLoop *)join.node->plan)) return (Rows){0};
+    PlanState *inner = innerPlanState(join.node);
+    if (caller->node != (IsA(inner, MemoizeState) && may_repeat ? outerPlanState(inner) : inner)) return (Rows){0};
+    Coming outer = look_ahead_surely(root, &join, may_repeat);
+    ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
+    Rows rows = {0};
+    for (int row = 0; row < outer.count; row++) {
+        for (int i = 0; i < node.computed_count; i++) set_key(node, keys, i, outer.columns[i][row]);
+        Search search = search_for(searched_layout(node), keys, node.key_count);
+        if (search.count == 0) continue;
+        if (search.count > 1 || !search.is_of_points || !search.is_exact || search.is_spread) break;
+        rows_add(&rows, (Row){.key = search.spans->first});
+    }
+    if (rows.count > 0) rows.count = transaction_get_some(cursor->view, rows.rows, rows.count);
+    return rows;
+}
+
+static Coming look_at_coming_searches(PlanState *root, const Caller *caller, Cursor *cursor, bool may_repeat) {
+    Origin origin = {.root = root};
+    List *traced = trace_keys(&origin, caller, caller->starts_scan);
+    Expr *condition = caller->condition ? origin_trace_in_caller(&origin, caller, caller->condition, true) : NULL;
+    if (!condition || origin.node != caller->node || origin.buffer) return (Coming){0};
+    Look look = begin_look(origin, BATCH_KEYS_MAX, true);
+    take_rows(&look, cursor, cursor_expect(cursor, rows_of_coming_searches(root, caller, cursor, may_repeat)));
+    keep_passing_rows(&look.coming, condition, &origin);
+    return compute_all(traced, look.coming, &origin);
+}
+
+/* Returns the cursor of a running scan if it searches for one row by its primary key, and else NULL. */
+static Cursor *seeker_of_one_row(PlanState *node) {
+    if (!IsA(node, IndexScanState) || !table_is_stored(((ScanState *)node)->ss_currentRelation)) return NULL;
+    Cursor *cursor = ((IndexScanState *)node)->iss_ScanDesc->opaque;
+    return cursor_seeks_one_row(cursor) && cursor->search.is_exact ? cursor : NULL;
+}
+
+Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat) {
+    if (!caller->subquery) join_buffer_start(root, (NestLoopState *)caller->node, run_ahead_fetched_count(root));
+    else if (caller->input && caller->condition) subquery_buffer_start(root, caller->node, caller->input);
+    Cursor *seeker = seeker_of_one_row(caller->node);
+    Coming coming = seeker ? look_at_coming_searches(root, caller, seeker, may_repeat)
+                           : look_exactly(root, caller, BATCH_KEYS_MAX, false);
+    for (int i = 0; i < list_length(caller->keys) && coming.count > 0; i++) {
+        if (!coming.columns[i]) coming.count = 0;
+    }
+    return coming;
 }
 
 /* Guesses from the rows that pass the whole filter of a table's scan further down, and so its policies. */
@@ -500,10 +584,7 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
         for (int i = 0; i < node.computed_count; i++) {
             if (!coming.columns[i] && !pace) return (Rows){0};
             if (!coming.columns[i]) continue;
-            NullableDatum value = coming.columns[i][row];
-            ScanKey key = &keys[node.computed[i].scan_key - node.keys];
-            key->sk_argument = value.value;
-            key->sk_flags = (key->sk_flags & ~SK_ISNULL) | (value.isnull ? SK_ISNULL : 0);
+            set_key(node, keys, i, coming.columns[i][row]);
         }
         batch_add(&batch, search_for(searched_layout(node), keys, node.key_count));
     }

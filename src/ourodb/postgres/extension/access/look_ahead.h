@@ -3,6 +3,7 @@
 #pragma once
 
 #include "../scan/cursor.h"
+#include "callers.h"
 
 /* The values of some expressions for the coming rows of one node, from its current row on. */
 typedef struct {
@@ -24,5 +25,10 @@ static inline bool locks_or_writes(const PlannedStmt *statement) {
 void look_ahead_init(void);
 
 Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count_max);
+/* The caller's keys for just those coming rows for which it is sure to run its subquery or inner side; perhaps none. It may
+ * start a buffer, which then shows more from the caller's next row on. `may_repeat`: it may also include rows that
+ * the caller has had before, and that a Memoize above it will spare it.
+ */
+Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat);
 /* Before the search of a join's inner scan or of a subquery: fetches the rows of its next searches too, if it misses. */
 void look_ahead_for_search(Cursor *cursor);

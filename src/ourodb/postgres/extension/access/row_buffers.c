@@ -143,6 +143,12 @@ void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, Ro
     PG_END_TRY();
 }
 
+void row_buffer_discard(RowBuffer *buffer) {
+    buffer->position = buffer->count = 0;
+    buffer->has_ended = false;
+    buffer->error = NULL;
+}
+
 TupleTableSlot *row_buffer_take(RowBuffer *buffer) {
     Assert(!row_buffer_is_empty(buffer));
     ExecForceStoreMinimalTuple(buffer->rows[buffer->position++], buffer->slot, false);

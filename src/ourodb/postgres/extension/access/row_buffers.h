@@ -49,6 +49,9 @@ TupleTableSlot *row_buffer_pull(RowBuffer *buffer);
 /* Fills an empty buffer with the row that was just pulled, and with the next ones. `observe` may be NULL. */
 void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, RowObserver observe);
 
+/* Forgets the rows and the error of a node that is going to restart. */
+void row_buffer_discard(RowBuffer *buffer);
+
 /* Takes the next row from a buffer that isn't empty. */
 TupleTableSlot *row_buffer_take(RowBuffer *buffer);
 

@@ -41,7 +41,7 @@ static int64 rows_of_limit(const LimitState *limit, int64 rows) {
     return rows > ALL_ROWS - skipped ? ALL_ROWS : Max(1, rows + skipped);
 }
 
-static bool reads_all_before_its_first_row(PlanState *node) {
+bool reads_all_before_its_first_row(PlanState *node) {
     AggStrategy strategy = IsA(node, AggState) ? ((AggState *)node)->aggstrategy : AGG_SORTED;
     return IsA(node, HashState) || IsA(node, SortState) || strategy == AGG_PLAIN || strategy == AGG_HASHED;
 }
@@ -252,6 +252,10 @@ bool expression_is_repeatable(EState *state, Node *expression) {
     return !holds_deeply(expression, &(DeepTest){state, contain_volatile_functions});
 }
 
+bool plan_is_repeatable(PlanState *node) {
+    return !holds_in_plan(node, &(DeepTest){node->state, contain_volatile_functions});
+}
+
 static bool trigger_is_enabled(const Trigger *trigger) {
     bool is_replica = SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA;
     return trigger->tgenabled == TRIGGER_FIRES_ALWAYS ||
@@ -289,7 +293,7 @@ int run_ahead_ended_changes(PlanState *root) {
     return count;
 }
 
-static List *tables_locked_by(PlanState *node) {
+List *tables_locked_by(PlanState *node) {
     List *tables = NIL;
     if (IsA(node, LockRowsState)) {
         foreach_ptr(ExecAuxRowMark, mark, ((LockRowsState *)node)->lr_arowMarks)

@@ -13,6 +13,9 @@
  */
 int64 run_ahead_rows(PlanState *root, PlanState *node, int64 fetched_count);
 
+/* Whether a node reads its whole input before it gives a row. */
+bool reads_all_before_its_first_row(PlanState *node);
+
 /* How many more rows the caller of a running plan is going to fetch, the present one included. */
 int64 run_ahead_fetched_count(PlanState *root);
 
@@ -24,6 +27,12 @@ bool expression_may_run_again(EState *state, Node *expression);
 
 /* Whether the two results are also the same. */
 bool expression_is_repeatable(EState *state, Node *expression);
+
+/* The same for a part of a plan. */
+bool plan_is_repeatable(PlanState *node);
+
+/* Returns the OIDs of the tables whose rows a node locks or changes. */
+List *tables_locked_by(PlanState *node);
 
 /* Whether the rest of the plan can neither notice that the node has given its rows early, nor change these rows. */
 bool run_ahead_is_harmless(PlanState *root, PlanState *node);

@@ -207,3 +207,44 @@ bool lock_round_skipping_held(ComingLocks coming) {
     scratch_end();
     return is_done;
 }
+
+bool row_locks_have_changed(const RowLock *result, int width) {
+    for (int i = 0; i < width; i++) {
+        BufferItem *item = result[i].row.value.data ? buffer_find(result[i].row.key) : NULL;
+        if (item_is_held(item, LockTupleKeyShare) && !row_is_version(result[i].row, item->grant->stored)) return true;
+    }
+    return false;
+}
+
+static bool changes_course(ComingLocks coming, const RowLock *result) {
+    for (int i = 0; i < coming.width && !coming.drops_lost; i++) {
+        if (result->steers && result[i].verdict != ROW_IS_UNJUDGED) return true;
+    }
+    return result->steers && row_locks_have_changed(result, coming.width);
+}
+
+/* Gives back the keys of sorted locks that no lock before `end` has. */
+static void give_back_from(List *locks, const RowLock *end) {
+    Rows later = {0};
+    const RowLock *last = NULL;
+    foreach_ptr(RowLock, lock, locks) {
+        if (lock >= end && !(last && bytes_equal(last->row.key, lock->row.key))) rows_add(&later, lock->row);
+        last = lock;
+    }
+    transaction_give_back(later.rows, later.count);
+}
+
+int lock_round_until_changed(ComingLocks coming, Contention *contention, bool skips_held) {
+    scratch_begin();
+    List *missing = missing_locks(coming.locks, coming.count * coming.width, 1);
+    bool has_skipped = skips_held && contention->suspect_count == 0 && lock_round_skipping_held(coming);
+    int count = has_skipped ? coming.count : lock_round_until_held(coming, contention);
+    int kept = 1;
+    while (kept < count && !changes_course(coming, &coming.locks[(kept - 1) * coming.width])) kept++;
+    if (kept < count) {
+        give_back_from(missing, &coming.locks[kept * coming.width]);
+        *contention = (Contention){.count_max = ROUND_GROWTH};
+    }
+    scratch_end();
+    return kept;
+}

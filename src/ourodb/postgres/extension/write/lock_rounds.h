@@ -17,6 +17,7 @@ typedef struct {
     LockTupleMode mode;
     bool is_uncertain;        /* Only the executor can tell whether it locks the row, or in which mode. */
     bool is_for_this_version; /* For a newer version, the executor may take a weaker lock. */
+    bool steers;              /* In a result's first lock: which rows come later depends on the result's versions. */
     RowVerdict verdict;
 } RowLock;
 
@@ -26,6 +27,7 @@ typedef struct {
     int width;
     int count;       /* The number of results. */
     bool is_changed; /* The plan changes each row, so a row's later results take no lock. */
+    bool drops_lost; /* The plan passes a result whose row is deleted or skipped, and still comes to all later ones. */
 } ComingLocks;
 
 /* What a plan's requests have shown about the rows that others hold. It begins zeroed. */
@@ -46,3 +48,11 @@ int lock_round_until_held(ComingLocks coming, Contention *contention);
  * now, so the caller has to use lock_round_until_held.
  */
 bool lock_round_skipping_held(ComingLocks coming);
+
+/* Like either of these, for results of one mode that the plan reaches only if those that steer are as it has read them.
+ * The round ends with the first that isn't, and keeps no lock of a later one.
+ */
+int lock_round_until_changed(ComingLocks coming, Contention *contention, bool skips_held);
+
+/* Whether the transaction holds one of a result's rows in a newer version than the plan has read. */
+bool row_locks_have_changed(const RowLock *result, int width);

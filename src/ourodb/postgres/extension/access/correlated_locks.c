@@ -1,0 +1,306 @@
+/* Locks the rows of a subquery's coming runs, such as those of EXISTS (SELECT FROM b WHERE b.id = a.b FOR UPDATE).
+ *
+ * A lock buffer sees only one run, which often has one row. So this takes the parameters of the coming runs from the
+ * subquery's caller, and reads the input of the LockRows node for each, as far as that run is sure to (locking_runs.h).
+ * Nothing above that node runs early. The executor then makes each run as usual, and finds its rows locked.
+ */
+
+#include "correlated_locks.h"
+
+#include "../write/unique_checks.h"
+#include "lock_modes.h"
+#include "locking_runs.h"
+#include "look_ahead.h"
+#include "row_buffers.h"
+#include "run_ahead.h"
+
+#include "access/relscan.h"
+#include "executor/executor.h"
+#include "nodes/nodeFuncs.h"
+#include "utils/datum.h"
+#include "utils/lsyscache.h"
+#include "utils/memutils.h"
+
+enum {
+    /* Each run is read twice. Beyond so many rows, that costs more than the request that it saves. */
+    RUN_ROWS_MAX = 10000,
+    /* After a look that has found fewer rows, the next comes only after a pause, which doubles up to so many runs. */
+    PAYING_ROWS_MIN = BOUND(8, 2),
+    PAUSE_RUNS_MAX = 64,
+    /* The input's scan misses the cache once, and then fetches the rows of its coming searches. */
+    FETCHING_RUNS = 2,
+};
+
+struct CorrelatedLocks {
+    PlanState *root;
+    LockRowsState *node;
+    bool is_reading;
+    bool has_failed; /* A coming run is going to raise an error. */
+    int runs_left;   /* Until the next look at the coming runs. */
+    int pause_runs;
+    MemoryContext memory;
+    ComingLocks coming; /* For the rows of those runs. */
+    int position;       /* The row that the node has last got. */
+    int released;       /* The rows before this position need no further round of locks. */
+    Contention contention;
+};
+
+/* The coming runs. The columns have the parameters' values, and then those for the run's match. */
+typedef struct {
+    LockingRun each;
+    List *numbers; /* Of the parameters. */
+    Bitmapset *parameters;
+    Coming values;
+} ComingRuns;
+
+CorrelatedLocks *correlated_locks_create(PlanState *root, LockRowsState *node) {
+    CorrelatedLocks *locks = palloc_object(CorrelatedLocks);
+    /* A statement of one row is spared the tests of its plan. */
+    *locks = (CorrelatedLocks){root, node, .runs_left = 1};
+    return locks;
+}
+
+bool correlated_locks_are_reading(const CorrelatedLocks *locks) { return locks && locks->is_reading; }
+
+static Oid type_of_parameter(EState *state, int number) {
+    return list_nth_oid(state->es_plannedstmt->paramExecTypes, number);
+}
+
+/* The others only tell nodes to restart. */
+static List *parameters_with_values(PlanState *node) {
+    List *parameters = NIL;
+    for (int number = -1; (number = bms_next_member(node->plan->extParam, number)) >= 0;) {
+        Oid type = type_of_parameter(node->state, number);
+        if (!OidIsValid(type)) continue;
+        Param *parameter = makeNode(Param);
+        parameter->paramkind = PARAM_EXEC;
+        parameter->paramid = number;
+        parameter->paramtype = type;
+        parameter->paramtypmod = -1;
+        parameters = lappend(parameters, parameter);
+    }
+    return parameters;
+}
+
+static bool reads_many_rows(PlanState *node, void *context) {
+    if (IsA(node, SeqScanState)) return ((ScanState *)node)->ss_currentRelation->rd_rel->reltuples > RUN_ROWS_MAX;
+    if (IsA(node, SortState) && outerPlan(node->plan)->plan_rows > RUN_ROWS_MAX) return true;
+    return planstate_tree_walker(node, reads_many_rows, context);
+}
+
+/* The locks have to keep the order of the runs. */
+static bool begins_with_present_run(const ComingRuns *runs, EState *state) {
+    foreach_int(number, runs->numbers) {
+        const ParamExecData *present = &state->es_param_exec_vals[number];
+        NullableDatum first = runs->values.columns[foreach_current_index(number)][0];
+        Oid type = type_of_parameter(state, number);
+        if (first.isnull != present->isnull) return false;
+        if (!first.isnull && !datum_image_eq(first.value, present->value, get_typbyval(type), get_typlen(type)))
+            return false;
+    }
+    return true;
+}
+
+static bool find_runs(CorrelatedLocks *locks, ComingRuns *runs) {
+    PlanState *node = &locks->node->ps;
+    List *parameters = parameters_with_values(node);
+    Caller caller = caller_of(locks->root, node, parameters);
+    if (!caller.node || !locking_run_describe(&caller, locks->node, &runs->each)) return false;
+    /* Memoize answers a second run without the node, which so never asks again for a row that it has skipped. */
+    if (runs->each.keeps_rows && lock_modes_skips_held(node)) return false;
+    List *keys = NIL;
+    foreach_ptr(Node, key, caller.keys) {
+        Param *parameter = list_nth(parameters, foreach_current_index(key));
+        if (IsA(key, Const)) continue;
+        keys = lappend(keys, key);
+        runs->numbers = lappend_int(runs->numbers, parameter->paramid);
+        runs->parameters = bms_add_member(runs->parameters, parameter->paramid);
+    }
+    if (!keys || !locking_input_is_plain(locks->node, runs->parameters) || reads_many_rows(node, NULL) ||
+        !locking_early_is_exact(locks->root, locks->node))
+        return false;
+    caller.keys = list_concat(keys, runs->each.columns);
+    runs->values = look_ahead_surely(locks->root, &caller, !lock_modes_skips_held(node));
+    return runs->values.count > 1 && begins_with_present_run(runs, node->state);
+}
+
+/* A join in the input may have run ahead. */
+static bool discard_rows(PlanState *node, void *context) {
+    RowBuffer *buffer = row_buffer_of(node);
+    if (buffer) row_buffer_discard(buffer);
+    return planstate_tree_walker(node, discard_rows, context);
+}
+
+static void restart(PlanState *input, Bitmapset *parameters) {
+    discard_rows(input, NULL);
+    /* The set of changed parameters belongs to the node. */
+    MemoryContext caller = MemoryContextSwitchTo(input->state->es_query_cxt);
+    UpdateChangedParamSet(input, parameters);
+    ExecReScan(input);
+    MemoryContextSwitchTo(caller);
+}
+
+/* Nodes take their memory from the current context, as it is in the executor. */
+static TupleTableSlot *next_input(PlanState *input) {
+    MemoryContext caller = MemoryContextSwitchTo(input->state->es_query_cxt);
+    TupleTableSlot *row = ExecProcNode(input);
+    MemoryContextSwitchTo(caller);
+    return TupIsNull(row) ? NULL : row;
+}
+
+/* Whether a run has no other row to go on with, if this one turns out changed. */
+static bool is_only_row(PlanState *input) {
+    if (!IsA(input, IndexScanState)) return false;
+    const Search *search = &((Cursor *)((IndexScanState *)input)->iss_ScanDesc->opaque)->search;
+    return search->is_of_points && search->count == 1;
+}
+
+/* False: there is no room for the whole run. */
+static bool read_run(CorrelatedLocks *locks, const ComingRuns *runs, int run, RunMatcher matcher) {
+    PlanState *input = outerPlanState(locks->node);
+    ComingLocks *coming = &locks->coming;
+    foreach_int(number, runs->numbers) {
+        NullableDatum value = runs->values.columns[foreach_current_index(number)][run];
+        input->state->es_param_exec_vals[number] = (ParamExecData){NULL, value.value, value.isnull};
+    }
+    restart(input, runs->parameters);
+    bool may_wait = !lock_modes_skips_held(&locks->node->ps);
+    for (int64 count = 0; count < runs->each.rows_max; count++) {
+        if (coming->count == BATCH_KEYS_MAX) return false;
+        TupleTableSlot *row = next_input(input);
+        if (!row) break;
+        RowLock *lock = &coming->locks[coming->count * coming->width];
+        MemoryContext caller = MemoryContextSwitchTo(locks->memory);
+        lock_modes_predict(&locks->node->ps, row, NULL, lock);
+        MemoryContextSwitchTo(caller);
+        coming->count++;
+        /* If the row has changed, the run may end sooner. Or it may wait for another, and must not hold later runs' then. */
+        bool may_go_on = may_wait && runs->each.rows_max != ALL_ROWS && row_lock_is_missing(lock);
+        lock->steers = (runs->each.match || may_go_on) && !is_only_row(input);
+        if (runs->each.match && run_matcher_test(matcher, runs->values.columns + list_length(runs->numbers), run, row))
+            break;
+    }
+    return true;
+}
+
+/* A scan fetches for the searches that follow the caller's present row. So it can't help a later run that misses. */
+static void read_runs(CorrelatedLocks *locks, const ComingRuns *runs) {
+    RunMatcher matcher = run_matcher_create(&runs->each, locks->node->ps.state);
+    for (int run = 0; run < runs->values.count; run++) {
+        uint32 requests = gateway_request_count();
+        if (!read_run(locks, runs, run, matcher)) return;
+        locks->runs_left = run;
+        if (run >= FETCHING_RUNS && gateway_request_count() != requests) return;
+    }
+}
+
+typedef struct {
+    PlanState *node;
+    Instrumentation counts;
+} SavedCounts;
+
+static bool save_counts(PlanState *node, List **saved) {
+    if (node->instrument) {
+        SavedCounts *one = palloc_object(SavedCounts);
+        *one = (SavedCounts){node, *node->instrument};
+        *saved = lappend(*saved, one);
+    }
+    return planstate_tree_walker(node, save_counts, saved);
+}
+
+/* Leaves the input as it was, also for EXPLAIN. The run that meets an error here raises it in its turn. */
+static void read_early(CorrelatedLocks *locks, const ComingRuns *runs) {
+    PlanState *input = outerPlanState(locks->node);
+    ParamExecData *values = input->state->es_param_exec_vals;
+    ParamExecData *present = palloc_array(ParamExecData, list_length(runs->numbers));
+    foreach_int(number, runs->numbers) present[foreach_current_index(number)] = values[number];
+    List *saved = NIL;
+    save_counts(input, &saved);
+    MemoryContext caller = CurrentMemoryContext;
+    locks->is_reading = true;
+    PG_TRY();
+    {
+        read_runs(locks, runs);
+    }
+    PG_CATCH();
+    {
+        error_catch_early(caller);
+        locks->has_failed = true;
+    }
+    PG_END_TRY();
+    locks->is_reading = false;
+    ctids_confirm();
+    foreach_int(number, runs->numbers) values[number] = present[foreach_current_index(number)];
+    foreach_ptr(SavedCounts, one, saved) *one->node->instrument = one->counts;
+    restart(input, runs->parameters);
+}
+
+static void lock_next_rows(CorrelatedLocks *locks) {
+    ComingLocks rest = locks->coming;
+    rest.locks += locks->position * rest.width;
+    rest.count -= locks->position;
+    claims_settle();
+    locks->released =
+        locks->position + lock_round_until_changed(rest, &locks->contention, lock_modes_skips_held(&locks->node->ps));
+}
+
+static void look_at_runs(CorrelatedLocks *locks) {
+    ComingRuns runs = {.numbers = NIL};
+    locks->coming.count = locks->position = locks->released = 0;
+    /* An error that is dropped here must not be the duplicate of an earlier row. */
+    claims_settle();
+    if (!find_runs(locks, &runs)) return;
+    if (!locks->memory)
+        locks->memory =
+            AllocSetContextCreate(locks->node->ps.state->es_query_cxt, "OuroDB coming runs", ALLOCSET_DEFAULT_SIZES);
+    MemoryContextReset(locks->memory);
+    locks->coming.width = lock_modes_width(&locks->node->ps);
+    locks->coming.locks = MemoryContextAllocZero(locks->memory, BATCH_KEYS_MAX * locks->coming.width * sizeof(RowLock));
+    locks->contention.suspect_count = 0;
+    read_early(locks, &runs);
+    if (locks->coming.count > 0) lock_next_rows(locks);
+}
+
+void correlated_locks_begin_run(CorrelatedLocks *locks) {
+    if (locks->has_failed) return;
+    if (locks->runs_left > 0) {
+        locks->runs_left--;
+        return;
+    }
+    scratch_begin();
+    look_at_runs(locks);
+    scratch_end();
+    if (locks->coming.count >= PAYING_ROWS_MIN) {
+        locks->pause_runs = 0;
+    } else {
+        locks->runs_left = Max(locks->runs_left, locks->pause_runs);
+        locks->pause_runs = Min(2 * locks->pause_runs + 1, PAUSE_RUNS_MAX);
+    }
+}
+
+/* Returns the position of the next foreseen row that has the same keys as this one, or -1. */
+static int position_of(const CorrelatedLocks *locks, TupleTableSlot *row) {
+    int width = locks->coming.width;
+    RowLock *sought = palloc0_array(RowLock, width);
+    lock_modes_predict(&locks->node->ps, row, NULL, sought);
+    for (int position = locks->position; position < locks->coming.count; position++) {
+        const RowLock *foreseen = &locks->coming.locks[position * width];
+        int same = 0;
+        while (same < width && bytes_equal(foreseen[same].row.key, sought[same].row.key)) same++;
+        if (same == width) return position;
+    }
+    return -1;
+}
+
+void correlated_locks_reach(CorrelatedLocks *locks, TupleTableSlot *row) {
+    if (locks->coming.count == 0 || !lock_modes_may_need_lock(&locks->node->ps, row)) return;
+    scratch_begin();
+    int position = position_of(locks, row);
+    scratch_end();
+    if (position >= 0) locks->position = position;
+    if (position >= locks->released) lock_next_rows(locks);
+    /* Memoize spares the node some of the runs that were counted. */
+    if (position < 0 && locks->released == locks->coming.count && locks->pause_runs == 0 &&
+        !lock_modes_skips_held(&locks->node->ps))
+        locks->runs_left = 0;
+}
