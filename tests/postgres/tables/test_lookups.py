@@ -88,6 +88,8 @@ def statements(count: int) -> dict[str, str]:
             WHEN NOT MATCHED THEN INSERT (id, k) VALUES (i, i - {count} / 2) RETURNING {ANY_ROW}""",
         "merge action": f"{merge} WHEN MATCHED THEN UPDATE SET v = {ANY_ROW}",
         "moved rows": f"WITH x AS (DELETE FROM t RETURNING k) {into} {BY_CALL} FROM x",
+        "returning moved rows": """WITH x AS (DELETE FROM t RETURNING k)
+            INSERT INTO w (k, v) SELECT k, 0 FROM x RETURNING (SELECT n FROM p WHERE id = k + v)""",
     }
 
 

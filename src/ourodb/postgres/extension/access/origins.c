@@ -100,7 +100,8 @@ static Expr *take_old_column(Origin *origin, PlanState *input, const Var *column
 static Expr *trace_column(Origin *origin, PlanState *node, const Var *column) {
     if (column->varattno <= InvalidAttrNumber) return NULL;
     if (IsA(node, ModifyTableState)) {
-        origin->change = (ModifyTableState *)node;
+        /* A later trace may end at a constant in an outer change, which has no ctids for the columns taken so far. */
+        if (!origin->node) origin->change = (ModifyTableState *)node;
         if (column->varno == OLD_ROW_VAR) return take_old_column(origin, outerPlanState(node), column);
     }
     if (IsA(node, AggState) && ((AggState *)node)->aggstrategy == AGG_HASHED && ((AggState *)node)->table_filled)
