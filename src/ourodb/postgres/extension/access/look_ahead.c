@@ -8,6 +8,7 @@
 
 #include "look_ahead.h"
 
+#include "../base/activity.h"
 #include "../base/internals.h"
 #include "../base/relations.h"
 #include "../format/keys.h"
@@ -580,7 +581,8 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
     if (is_of_writer(&cursor->plan) && !improve_guess(cursor, expressions, count, !pace, &coming)) return (Rows){0};
     ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
     Batch batch = cursor_batch(cursor);
-    for (int row = 0; row < coming.count && batch.count < BATCH_KEYS_MAX; row++) {
+    int row = 0;
+    for (; row < coming.count && batch.count < BATCH_KEYS_MAX; row++) {
         for (int i = 0; i < node.computed_count; i++) {
             if (!coming.columns[i] && !pace) return (Rows){0};
             if (!coming.columns[i]) continue;
@@ -588,7 +590,10 @@ static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
         }
         batch_add(&batch, search_for(searched_layout(node), keys, node.key_count));
     }
-    return cursor_expect(cursor, batch_fetch(batch, cursor->view.moment, pace));
+    uint64 misses = cache_counts.misses;
+    Rows found = batch_fetch(batch, cursor->view.moment, pace);
+    if (pace) pace->searches_left = cache_counts.misses > misses ? row : 0;
+    return cursor_expect(cursor, found);
 }
 
 static bool locks_joined_rows;

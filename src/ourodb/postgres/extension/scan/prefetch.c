@@ -29,7 +29,9 @@ int pace_next(Pace *pace) {
 }
 
 /* A statement that holds row locks keeps others waiting. So after its first batch it goes straight to full ones, and a hit
- * counts as the request that it has saved. Its first wrong guess is forgiven, since it then turns to exact keys.
+ * counts as the request that it has saved. Its first wrong guess is forgiven, since it then turns to exact keys. If it
+ * has used up a batch that the cache lacked, it fetches the next without waiting for a miss, which would cost as many
+ * round trips as the batch.
  */
 void pace_hurry(Pace *pace) {
     pace->searches = BATCH_KEYS_MAX;
@@ -39,6 +41,7 @@ void pace_hurry(Pace *pace) {
         pace->has_guessed_wrong = true;
         pace->debt = 0;
     }
+    if (pace->searches_left > 0 && --pace->searches_left == 0) pace->has_missed = true;
 }
 
 void batch_add(Batch *batch, Search search) {

@@ -31,6 +31,7 @@ typedef struct {
     bool has_guessed_wrong; /* The cache has once missed long before a batch was used up (pace_hurry). */
     int debt;               /* What the last batch has read, and the scan hasn't used. */
     int searches;           /* The searches in the last batch. */
+    int searches_left;      /* Those that are yet to come, if that batch has needed a request (pace_hurry). */
     int64 search_count;     /* All searches so far, and the keys that they have found. */
     int64 key_count;
 } Pace;
