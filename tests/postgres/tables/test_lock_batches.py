@@ -171,6 +171,8 @@ CORRELATED = each_alone(
     "UPDATE t SET n = 1 WHERE EXISTS (SELECT FROM t before WHERE id = t.id - 1 FOR UPDATE) OR id % 5 = 0",
     "DELETE FROM t WHERE EXISTS (SELECT FROM t before WHERE id = t.id - 1 FOR UPDATE) RETURNING id",
     f"DECLARE c CURSOR FOR SELECT (SELECT id {OF_S} FOR UPDATE) FROM s; FETCH 6 c",
+    f"""DECLARE c SCROLL CURSOR FOR SELECT (SELECT id FROM t WHERE id = k FOR UPDATE) FROM {ROWS};
+        SAVEPOINT moved; MOVE 12 c; ROLLBACK TO moved; FETCH BACKWARD 9 c""",
     f"UPDATE t SET n = 1 WHERE id = 1; SELECT (SELECT id {OF_S} AND 1 / (id - 9) < 2 FOR UPDATE) FROM s",
     "UPDATE u SET n = (SELECT 1 / (u.id - 5) FROM t WHERE id = u.id AND sqrt(9 - id) >= 0 FOR UPDATE)",
     f"""UPDATE u SET n = 1 FROM {EVEN} WHERE id = k AND id % 3 > 0

@@ -103,6 +103,8 @@ static bool begins_with_present_run(const ComingRuns *runs, EState *state) {
 
 static bool find_runs(CorrelatedLocks *locks, ComingRuns *runs) {
     PlanState *node = &locks->node->ps;
+    /* A scrollable cursor may be going backward, and then never comes to the caller's later rows. */
+    if (node->state->es_top_eflags & EXEC_FLAG_BACKWARD) return false;
     List *parameters = parameters_with_values(node);
     Caller caller = caller_of(locks->root, node, parameters);
     if (!caller.node || !locking_run_describe(&caller, locks->node, &runs->each)) return false;
