@@ -22,6 +22,7 @@ from ourodb.testing.ring import RingNode
 
 FEW, MANY = 200, 2000
 FURTHER_TRIPS_MAX = 10
+RUNS_MAX = 3
 WITHOUT_AUTOVACUUM = """SET CONSTRAINTS ALL IMMEDIATE; DO $$ DECLARE each regclass; BEGIN
     FOR each IN SELECT oid FROM pg_class WHERE relnamespace = current_schema::regnamespace AND relkind = 'r' LOOP
         EXECUTE format('ALTER TABLE %s SET (autovacuum_enabled = off)', each);
@@ -76,8 +77,8 @@ def count_waits(node: RingNode) -> int:
     return int(sum(count for name, count in metrics(node).items() if name.startswith("waits_total")))
 
 
-def further_trips(sessions: list[Any], node: RingNode, shape: Shape) -> int:
-    """Compare a shape's outcomes with PostgreSQL's, and return how many more round trips the larger run takes."""
+def count_trips(sessions: list[Any], node: RingNode, shape: Shape) -> dict[int, int]:
+    """Compare a shape's outcomes with PostgreSQL's, and return its round trips for each number of rows."""
     maker, writer, reader, plain = sessions
     schemas = {count: f"shape_{uuid.uuid4().hex}" for count in (FEW, MANY)}
     for session in (maker, plain):
@@ -94,9 +95,16 @@ def further_trips(sessions: list[Any], node: RingNode, shape: Shape) -> int:
         assert result == execute(plain, shape, count)
         assert contents(reader, shape, schema) == contents(plain, shape, schema)
     print(f"round trips by rows: {trips}")
-    return trips[MANY] - trips[FEW]
+    return trips
 
 
 @pytest.mark.parametrize("name", SHAPES)
 def test_ten_times_the_rows_take_at_most_ten_more_round_trips(all_serving, sessions, name):
-    assert further_trips(sessions, all_serving.nodes[1], SHAPES[name]) <= FURTHER_TRIPS_MAX
+    """The count is the whole server's, and other work can add to it. So each size's lowest count decides."""
+    runs = []
+    for _ in range(RUNS_MAX):
+        runs.append(count_trips(sessions, all_serving.nodes[1], SHAPES[name]))
+        further = min(trips[MANY] for trips in runs) - min(trips[FEW] for trips in runs)
+        if further <= FURTHER_TRIPS_MAX:
+            break
+    assert further <= FURTHER_TRIPS_MAX, runs
