@@ -277,8 +277,8 @@ MISTAKES = (
         "confirmation_outlasts_statement",
         schedules.seat_may_be_deposed,
         MOMENTS,
-        "confirmed.statement == GetCurrentStatementStartTimestamp()",
-        ALWAYS,
+        "confirmed.statement != GetCurrentStatementStartTimestamp()",
+        NEVER,
     ),
     Mistake(
         "confirmation_never_ages",

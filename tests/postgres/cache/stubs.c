@@ -21,6 +21,7 @@ uint32 *my_wait_event_info = &(uint32){0};
 bool is_spilling;
 int max_parallel_workers_per_gather;
 CacheCounts cache_counts;
+PGPROC *MyProc;
 
 void *palloc(Size bytes) { return malloc(bytes); }
 void *palloc_mul(Size bytes, Size count) { return malloc(bytes * count); }
@@ -51,6 +52,7 @@ void pg_qsort(void *items, Size count, Size bytes,
 TimestampTz GetCurrentTimestamp(void) { return wall_time; }
 TimestampTz GetCurrentStatementStartTimestamp(void) { return statement_time; }
 bool IsInParallelMode(void) { return false; }
+bool InNoForceRLSOperation(void) { return false; }
 TimestampTz time_t_to_timestamptz(pg_time_t time) { return 0; }
 const char *GetConfigOption(const char *name, bool may_lack,
                             bool is_restricted) {

@@ -41,7 +41,7 @@ MISTAKES = (
         "nested_statement_precedes_claims",
         185,
         "hooks/executor_hooks.c",
-        "\n    claims_settle();",
+        "\n    claims_settle_all();",
         "\nif (!PLANTED) @",
     ),
     Mistake(
