@@ -6,7 +6,7 @@ Three nodes serve. The queue always has 100 jobs, and the table 1,000 sessions u
 and deletes the oldest, and batches make so many in each table. Clients then take turns among the servers. The table of
 results has the processor time of all nodes and servers for one operation, in ms, as the median of several rounds.
 
-A commit across ranges costs more than one within a range, and the nodes split ranges while the batches run. So the
+A commit across ranges costs more than one within a range, and the nodes split busy ranges while the batches run. So the
 tables are measured in two fixed layouts, all in one range and each table and index in its own, and as they were left:
 
     early       after 10,000 changes
@@ -68,6 +68,8 @@ ROUND_OPERATIONS: Final = 30
 RATIO_MAX: Final = 1.5
 QUIET_S_MAX: Final = 120
 LAYOUT_ATTEMPTS: Final = 4
+RANGE_MB: Final = 4096
+"""The history of a million changes can pass the default size of a range. The nodes would refuse the layout with one range."""
 SPACES: Final = """
     SELECT '0x' || encode(oidsend(d.oid) || oidsend(pg_relation_filenode(c.oid)), 'hex')
     FROM pg_database d, pg_class c
@@ -227,7 +229,7 @@ def latency_ms(operation: Callable[[Connection], None], connection: Connection) 
 
 def measure_operations(changes: int) -> list[str]:
     """Print the table, and return what has missed its target."""
-    with production_ring() as ring:
+    with production_ring(f"--range-mb={RANGE_MB}") as ring:
         ring.let_all_serve()
         with connected(ring) as connections:
             connections[0].execute(SCHEMA)
