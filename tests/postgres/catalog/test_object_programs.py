@@ -5,7 +5,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
-from tests.postgres.tables.sessions import outcome, run
+from tests.postgres.tables.sessions import blocked, outcome, run
 
 from ourodb.postgres import library
 
@@ -14,6 +14,16 @@ FUNCTIONS = {
     "make": "(oid) RETURNS oid",
     "discard": "(oid) RETURNS int",
     "make_by_descriptor": "(oid, bytea) RETURNS oid",
+}
+CATALOG_FUNCTIONS = {
+    "create_row": "(oid) RETURNS bool",
+    "drop_rows": "(oid) RETURNS bool",
+    "drop_by_address": "(oid) RETURNS bool",
+    "insert_object": "(oid, regrole) RETURNS oid",
+    "insert_page": "(oid, int, bytea) RETURNS bool",
+    "update_owner": "(oid, regrole, text = 'SELECT') RETURNS bool",
+    "delete_pages": "(oid) RETURNS int",
+    "give_and_grant": "(oid, regrole) RETURNS bool",
 }
 ALL = (
     "SELECT oid, md5(lo_get(oid)), lomowner = 'pg_monitor'::regrole FROM pg_largeobject_metadata ORDER BY oid"
@@ -29,6 +39,34 @@ IN_C = (
     "SELECT obj_description(2, 'pg_largeobject')",
     "SELECT discard(2)",
 )
+CONTENTS = """SELECT oid, lomowner = 'pg_monitor'::regrole, (SELECT count(*) FROM aclexplode(lomacl)), pageno, md5(data)
+    FROM pg_largeobject_metadata FULL JOIN pg_largeobject ON loid = oid ORDER BY oid, pageno"""
+IN_CATALOGS = (
+    "SELECT create_row(1), create_row(2), insert_object(3, 'pg_monitor'), drop_rows(insert_object(0, 'pg_monitor'))",
+    "SELECT create_row(1)",
+    "SELECT insert_object(1, 'pg_monitor')",
+    "SELECT insert_page(1, n, 'page') FROM unnest('{0, 1, 5000, 40000}'::int[]) n",
+    "SELECT insert_page(1, 1, 'again')",
+    "SELECT lo_put(2, 0, repeat('x', 5000)::bytea), insert_page(3, 0, 'three'), md5(lo_get(3))",
+    "SELECT create_row(4), delete_pages(1), drop_rows(2); SELECT 1 / 0",
+    "SELECT update_owner(1, 'pg_monitor'), give_and_grant(2, 'pg_monitor')",
+    "SET TRANSACTION READ ONLY; SELECT create_row(5), insert_page(5, 0, 'read only')",
+    "SELECT delete_pages(1), delete_pages(1)",
+    "COMMENT ON LARGE OBJECT 3 IS 'three'; SELECT drop_by_address(3), drop_rows(2)",
+    "SELECT obj_description(3, 'pg_largeobject')",
+    "SELECT drop_rows(2)",
+    "SELECT drop_by_address(2)",
+    "CREATE ROLE maker; SET LOCAL ROLE maker; SELECT create_row(6), insert_object(7, 'maker'), create_row(8)",
+    "DROP ROLE maker",
+    "SELECT drop_rows(6), update_owner(7, 'pg_monitor'), lo_unlink(8); DROP ROLE maker",
+)
+# Objects at both ends of the OIDs, and one with pages whose ctids only a session knows.
+SPREAD = """
+    SELECT lo_from_bytea(n, 'x') FROM generate_series(1, 700) n;
+    SELECT lo_from_bytea(4294967295, 'last'), lo_put(1, 0, repeat('x', 9000)::bytea), lo_put(2, 2048 * 3583, 'near')
+"""
+FAR = "SELECT lo_put(3, 2048 * 3584, 'far'), lo_put(3, 2048 * 70000, 'farther')"
+KEYS = {"pg_largeobject": "loid, pageno", "pg_largeobject_metadata": "oid"}
 COUNT = "SELECT count(*), count(DISTINCT {1}) FROM {0} TABLESAMPLE {2}"
 SAMPLES = (
     "CREATE EXTENSION tsm_system_rows",
@@ -46,29 +84,150 @@ SAMPLES = (
 
 
 @pytest.fixture
-def functions(postgres_programs):
-    """The statements that create the extension's functions."""
-    with TemporaryDirectory() as name:
-        folder, source = Path(name), Path(__file__).with_name("object_writers.c")
+def build(postgres_programs):
+    """``build(name)`` compiles a library of this folder, and returns its path."""
+
+    def built(name):
+        source, path = Path(__file__).with_name(f"{name}.c"), folder / f"{name}.so"
+        options = ["-shared", "-fPIC", "-D_GNU_SOURCE", f'-DOWN_PATH="{path}"', *headers]
+        subprocess.run(["cc", *options, source, "-o", path], check=True)
+        path.chmod(0o755)
+        return path
+
+    with TemporaryDirectory() as temporary:
+        folder = Path(temporary)
+        folder.chmod(0o755)
         # conda-forge's headers ask for this one, which newer C libraries lack.
         (folder / "xlocale.h").touch()
         headers = [f"-I{each}" for each in (*library.header_folders(postgres_programs), folder)]
-        built = folder / "object_writers.so"
-        subprocess.run(["cc", "-shared", "-fPIC", "-D_GNU_SOURCE", *headers, source, "-o", built], check=True)
-        for path in (folder, built):
-            path.chmod(0o755)
-        yield ";".join(
-            f"CREATE FUNCTION {name}{rest} AS '{built}' LANGUAGE c" for name, rest in FUNCTIONS.items()
-        )
+        yield built
 
 
-def test_an_extension_writes_objects_in_c(url, plain_url, connect, functions):
+def definitions(functions, path):
+    return ";".join(
+        f"CREATE FUNCTION {name}{rest} AS '{path}' LANGUAGE c" for name, rest in functions.items()
+    )
+
+
+def test_an_extension_writes_objects_in_c(url, plain_url, connect, build):
     sessions = connect(url), connect(plain_url)
+    functions = definitions(FUNCTIONS, build("object_writers"))
     for session in sessions:
         run(session, functions)
     for statement in (*IN_C, ALL):
         assert outcome(sessions[0], statement) == outcome(sessions[1], statement), statement
     assert [oid for oid, *_ in run(connect(url), ALL)] == [1, 4, 5]
+
+
+def test_an_extension_writes_the_catalogs_in_c(url, plain_url, connect, build):
+    sessions = connect(url), connect(plain_url)
+    functions = definitions(CATALOG_FUNCTIONS, build("object_catalogs"))
+    for session in sessions:
+        run(session, functions)
+    for statement in IN_CATALOGS:
+        assert outcome(sessions[0], statement) == outcome(sessions[1], statement), statement
+        assert run(sessions[0], CONTENTS) == run(sessions[1], CONTENTS), statement
+    assert [oid for oid, *_ in run(connect(url), CONTENTS)] == [1, 5, 7]
+
+    # The function must not undo a grant that commits between its read and its write.
+    for session, other in zip(sessions, (connect(url), connect(plain_url)), strict=True):
+        run(other, "SELECT pg_advisory_lock(1)")
+        pause = "SELECT pg_advisory_xact_lock(1); SELECT lo_get(5)"
+        update = blocked(session, f"SELECT update_owner(5, 'pg_monitor', '{pause}')", other)
+        run(other, "GRANT SELECT ON LARGE OBJECT 5 TO PUBLIC")
+        run(other, "SELECT pg_advisory_unlock(1)")
+        assert update.result() == "XX000"
+    assert run(sessions[0], CONTENTS) == run(sessions[1], CONTENTS)
+
+
+def test_a_library_without_sql_functions_writes_objects(anywhere, build):
+    run(anywhere.a, f"LOAD '{build('object_hooks')}'")
+    run(anywhere.a, "SELECT lo_create(10), lo_create(11), lo_unlink(10)")
+    contents = "SELECT encode(lo_get(oid), 'escape') FROM pg_largeobject_metadata ORDER BY oid"
+    assert run(anywhere.b, contents) == [("worker",), ("loading",), ("+10+11-10",), ("",)]
+
+
+@pytest.mark.parametrize("plans", ["force_custom_plan", "force_generic_plan"])
+def test_pieces_by_ctid_return_each_row_once(either_url, connect, plans):
+    sessions = connect(either_url), connect(either_url)
+    run(sessions[0], f"{SPREAD}; {FAR}")
+    for catalog, key in KEYS.items():
+        select = f"SELECT {key} FROM {catalog}"
+        whole = sorted(run(sessions[0], select))
+        [(pages,)] = run(sessions[0], f"SELECT pg_relation_size('{catalog}') / 8192 + 2")
+        for condition, bounds in (
+            ("ctid >= $1 AND ctid < $2", [(f"({n},0)", f"({n + 1},0)") for n in range(pages)]),
+            ("ctid BETWEEN $1 AND $2", [(f"({n},1)", f"({n},65535)") for n in range(pages)]),
+            ("ctid > $1 AND ctid <= $2", [("(0,0)", "(2,0)"), ("(2,0)", "(4294967295,0)")]),
+        ):
+            for session in sessions:
+                run(session, f"SET plan_cache_mode = {plans}; DEALLOCATE ALL")
+                run(session, f"PREPARE piece (tid, tid) AS {select} WHERE {condition}")
+            pieces = [run(sessions[n % 2], f"EXECUTE piece{bound}") for n, bound in enumerate(bounds)]
+            assert sorted(row for piece in pieces for row in piece) == whole, (catalog, condition)
+        joined = f"""{select}, generate_series(0, {pages}) n
+            WHERE ctid >= format('(%s,0)', n)::tid AND ctid < format('(%s,0)', n + 1)::tid"""
+        assert sorted(run(sessions[0], joined)) == whole
+
+
+@pytest.mark.parametrize(
+    ("objects", "session_count"), [(SPREAD, 2), (f"{SPREAD}; {FAR}", 1)], ids=["near", "far"]
+)
+def test_a_client_resumes_behind_a_saved_ctid(either_url, connect, objects, session_count):
+    sessions = [connect(either_url) for _ in range(session_count)]
+    run(sessions[0], objects)
+    for catalog, key in KEYS.items():
+        found, last = [], "(0,0)"
+        page = f"SELECT ctid, {key} FROM {catalog} WHERE ctid > '{{}}' ORDER BY ctid LIMIT 101"
+        while batch := run(sessions[len(found) % session_count], page.format(last)):
+            found += [row[1:] for row in batch]
+            last = batch[-1][0]
+        assert sorted(found) == sorted(run(sessions[0], f"SELECT {key} FROM {catalog}"))
+    tenth = "(SELECT ctid FROM pg_largeobject ORDER BY ctid OFFSET 9 LIMIT 1)"
+    assert run(sessions[0], f"DELETE FROM pg_largeobject WHERE ctid <= {tenth}") == 10
+
+
+def test_ranges_that_would_miss_or_destroy_rows_are_refused(url, connect):
+    session, other = connect(url), connect(url)
+    run(session, f"{SPREAD}; {FAR}")
+    [(far,)] = run(other, "SELECT max(ctid) FROM pg_largeobject")
+    for statement in (
+        "DELETE FROM pg_largeobject WHERE ctid < '(1,0)'",
+        "SELECT FROM pg_largeobject WHERE ctid > '(1,5)'",
+        "SELECT FROM pg_largeobject WHERE (ctid::text::point)[0] < 100",
+        f"SELECT FROM pg_largeobject WHERE ctid > '{far}'",
+        f"DELETE FROM pg_largeobject WHERE ctid = '{far}'",
+    ):
+        assert outcome(session, statement) == "0A000", statement
+    plan = run(session, "EXPLAIN (COSTS OFF) SELECT FROM pg_largeobject WHERE ctid >= '(1,0)'")
+    assert "One-Time Filter" in str(plan)
+
+
+def test_a_tool_that_locks_buffers_survives_the_catalogs(url, connect):
+    session = connect(url)
+    run(session, "SELECT lo_from_bytea(1, 'x'); CREATE EXTENSION pgrowlocks")
+    assert run(session, "SELECT * FROM pgrowlocks('pg_largeobject')") == []
+
+
+def test_an_event_trigger_sees_the_objects_that_drop_owned_takes(either_url, connect):
+    session = connect(either_url)
+    run(
+        session,
+        """
+        CREATE TABLE dropped (type text, identity text, is_original bool);
+        CREATE FUNCTION note() RETURNS event_trigger LANGUAGE plpgsql AS 'BEGIN
+            INSERT INTO dropped SELECT object_type, object_identity, original FROM pg_event_trigger_dropped_objects();
+        END';
+        CREATE EVENT TRIGGER note ON sql_drop EXECUTE FUNCTION note();
+        CREATE ROLE leaver;
+        SELECT lo_create(1), lo_create(2);
+        ALTER LARGE OBJECT 1 OWNER TO leaver;
+        GRANT SELECT ON LARGE OBJECT 2 TO leaver;
+        CREATE SCHEMA own AUTHORIZATION leaver
+        """,
+    )
+    run(session, "DROP OWNED BY leaver; DROP ROLE leaver")
+    assert run(session, "TABLE dropped ORDER BY 1") == [("large object", "1", True), ("schema", "own", True)]
 
 
 def test_samples_of_the_catalogs_answer_as_in_postgresql(url, plain_url, connect):

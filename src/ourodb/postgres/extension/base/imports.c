@@ -100,6 +100,8 @@ static bool fill_slots(Program program, const char *name, pg_funcptr_t replaceme
 
 bool import_exists(const char *name) { return fill_slots(program_with(NULL), name, NULL); }
 
+bool import_exists_in_library(const void *code, const char *name) { return fill_slots(program_with(code), name, NULL); }
+
 void import_replace(const char *name, pg_funcptr_t replacement) {
     Assert(replacement && import_exists(name));
     fill_slots(program_with(NULL), name, replacement);

@@ -82,7 +82,7 @@
  *   session_views.c        the functions about sessions read a private copy, whose entries can be exchanged
  *   local_statements.c     pg_stat_statements needs the catalog only through five imports, and has the columns of 1.12
  *   outside_calls.c        every wait for a latch or a socket calls epoll_wait
- *   library_imports.c      needs_fmgr_hook runs before a function in C is first called
+ *   library_imports.c      the server loads each library with dlopen, and binds its imports at once
  *   object_scans.c         large objects are read through the methods; a search is followed by the fetch of its row
  *   object_rights.c        a GRANT on all objects in no schema is checked, and changes nothing
  *   termination.c          a backend lives on without its client
@@ -361,9 +361,9 @@ static const struct {
     BUILTIN(F_PG_CREATE_PHYSICAL_REPLICATION_SLOT, pg_create_physical_replication_slot),
 };
 
-/* The functions of the C library that are replaced by cancels.c, listeners.c, outside_calls.c and locales.c. */
+/* The functions of the C library that are replaced by cancels.c, listeners.c, outside_calls.c, library_imports.c and locales.c. */
 static const char *const IMPORTS[] = {
-    "recv",      "listen",    "epoll_wait",           "pclose",
+    "recv",      "listen",    "epoll_wait",           "pclose", "dlopen",
 #ifdef __GLIBC__
     "setlocale", "newlocale", "gnu_get_libc_version",
 #endif

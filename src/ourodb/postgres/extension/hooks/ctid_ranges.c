@@ -9,17 +9,22 @@
 
 #include "ctid_ranges.h"
 
+#include "../base/errors.h"
 #include "../base/relations.h"
+#include "../large_objects/migration.h"
+#include "../large_objects/object_tuples.h"
 #include "../transaction/ctids.h"
 
 #include "access/sysattr.h"
 #include "access/table.h"
 #include "catalog/pg_operator_d.h"
+#include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/plancat.h"
 #include "parser/parse_relation.h"
 #include "parser/parsetree.h"
+#include "utils/snapmgr.h"
 
 static get_relation_info_hook_type next_relation_info;
 
@@ -33,25 +38,56 @@ static bool may_give_ctid_of_row(Node *node, void *context) {
     return check_functions_in_node(node, is_users, NULL) || expression_tree_walker(node, may_give_ctid_of_row, NULL);
 }
 
+/* The ctids of large objects outlast their transaction, so any bound but a constant one may be a row's. */
+static bool is_bound_of_pages(Node *bound) {
+    const Const *constant = IsA(bound, Const) ? (Const *)bound : NULL;
+    return constant && !constant->constisnull && !object_ctid_names_row(DatumGetItemPointer(constant->constvalue));
+}
+
+typedef struct {
+    Index number; /* In the range table. */
+    bool has_large_objects;
+} Table;
+
+static bool is_ctid_of(const Node *node, const Table *table) {
+    const Var *column = (const Var *)node;
+    return IsA(node, Var) && column->varattno == SelfItemPointerAttributeNumber && column->varno == (int)table->number;
+}
+
 /* Above an outer join the column may be null, and so isn't the same for every row. */
-static void replace_column(ListCell *operand, Node *bound, const RelOptInfo *relation) {
-    Var *column = lfirst(operand);
-    if (!IsA(column, Var) || column->varattno != SelfItemPointerAttributeNumber) return;
-    if (column->varno != (int)relation->relid || column->varnullingrels || may_give_ctid_of_row(bound, NULL)) return;
+static void replace_column(ListCell *operand, Node *bound, const Table *table) {
+    if (!is_ctid_of(lfirst(operand), table) || lfirst_node(Var, operand)->varnullingrels) return;
+    if (may_give_ctid_of_row(bound, NULL)) return;
+    if (table->has_large_objects && !is_bound_of_pages(bound)) return;
     ItemPointer any = palloc_object(ItemPointerData);
     *any = ctid_of_any_row();
     lfirst(operand) = makeConst(TIDOID, -1, InvalidOid, sizeof *any, PointerGetDatum(any), false, false);
 }
 
-static bool replace_columns(Node *node, RelOptInfo *relation) {
+static Node *input_of_cast(Node *node) {
+    return node && IsA(node, CoerceViaIO) ? (Node *)((CoerceViaIO *)node)->arg : NULL;
+}
+
+/* `(ctid::text::point)[0]` gives a page far beyond the table's size, so pieces by that number would miss all rows. For a
+ * stored table, scan_plan.c refuses this.
+ */
+static void refuse_page_number(Node *node, const Table *table) {
+    Node *column = input_of_cast(input_of_cast(node));
+    if (column && exprType(node) == POINTOID && is_ctid_of(column, table))
+        refuse("choosing rows by the numbers in their ctids",
+               "Compare the ctid itself with the bounds of pages, or choose the large objects by their OIDs.");
+}
+
+static bool replace_columns(Node *node, Table *table) {
+    if (table->has_large_objects) refuse_page_number(node, table);
     Oid test = node && IsA(node, OpExpr) ? ((OpExpr *)node)->opno : InvalidOid;
     if (test == TIDLessOperator || test == TIDLessEqOperator || test == TIDGreaterOperator ||
         test == TIDGreaterEqOperator) {
         List *operands = ((OpExpr *)node)->args;
-        replace_column(list_head(operands), lsecond(operands), relation);
-        replace_column(list_last_cell(operands), linitial(operands), relation);
+        replace_column(list_head(operands), lsecond(operands), table);
+        replace_column(list_last_cell(operands), linitial(operands), table);
     }
-    return expression_tree_walker(node, replace_columns, relation);
+    return expression_tree_walker(node, replace_columns, table);
 }
 
 static bool names_ctid(PlannerInfo *root, const RelOptInfo *relation) {
@@ -75,7 +111,10 @@ static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptI
     Relation table = table_open(oid, NoLock);
     bool has_stored_partitions =
         table->rd_rel->relkind == RELKIND_PARTITIONED_TABLE && table->rd_rel->relpersistence != RELPERSISTENCE_TEMP;
-    if (table_is_stored(table) || has_stored_partitions) replace_columns((Node *)root->parse->jointree, relation);
+    bool has_large_objects = is_large_object_catalog(oid) && IsUnderPostmaster && ActiveSnapshotSet() &&
+                             objects_are_stored_for(GetActiveSnapshot());
+    if (table_is_stored(table) || has_stored_partitions || has_large_objects)
+        replace_columns((Node *)root->parse->jointree, &(Table){relation->relid, has_large_objects});
     table_close(table, NoLock);
 }
 

@@ -13,7 +13,6 @@
 #include "../format/layouts.h"
 #include "../servers/statement_counters.h"
 #include "estimated_extents.h"
-#include "library_imports.h"
 
 #include "access/htup_details.h"
 #include "access/relation.h"
@@ -107,7 +106,6 @@ static PGFunction replacement_of(Oid function) {
     HeapTuple row = function >= FirstNormalObjectId ? SearchSysCache1(PROCOID, ObjectIdGetDatum(function)) : NULL;
     if (!row) return NULL;
     bool is_in_c = ((Form_pg_proc)GETSTRUCT(row))->prolang == ClanguageId;
-    if (is_in_c) library_prepare(row);
     PGFunction replacement = is_in_c ? replacement_in_c(row) : NULL;
     ReleaseSysCache(row);
     return replacement;

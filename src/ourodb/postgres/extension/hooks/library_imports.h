@@ -1,4 +1,4 @@
-/* Leads other extensions' direct calls of nextval, setval and NOTIFY to our versions. */
+/* Leads other extensions' direct calls of nextval, setval, NOTIFY and the functions of large objects to our versions. */
 
 #pragma once
 
@@ -11,8 +11,5 @@ void library_imports_init(void);
 /* At the server's start, names a further function of PostgreSQL that libraries are to find replaced. */
 void library_imports_add(const char *name, pg_funcptr_t replacement);
 
-/* Loads the library of a function in C, given its row of pg_proc, and replaces these imports of it. */
-void library_prepare(HeapTuple function);
-
-/* Whether the library of a function in C is a client of PostgreSQL, as that of dblink is. */
+/* Whether the library of a function in C, given its row of pg_proc, is a client of PostgreSQL, as that of dblink is. */
 bool library_uses_libpq(HeapTuple function);

@@ -43,6 +43,7 @@
 #include "../large_objects/object_changes.h"
 #include "../large_objects/object_functions.h"
 #include "../large_objects/object_scans.h"
+#include "../large_objects/object_tuples.h"
 #include "../scan/centres.h"
 #include "../scan/cursor.h"
 #include "../scan/vector_effort.h"
@@ -210,7 +211,7 @@ void _PG_init(void) {
     xids_init();
     commits_init();
     rewrites_init();
-    ctids_init();
+    ctids_init(object_ctid_names_row);
     cursor_init();
     taken_rows_init();
     handles_init();

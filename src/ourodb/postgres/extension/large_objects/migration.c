@@ -28,6 +28,7 @@
 #include "object_tuples.h"
 
 #include "access/genam.h"
+#include "access/parallel.h"
 #include "access/table.h"
 #include "access/xact.h"
 #include "catalog/indexing.h"
@@ -144,6 +145,8 @@ bool objects_may_exist(void) {
 }
 
 bool objects_begin_write(void) {
+    /* An extension's worker has had no login, and would take the migration's lock and those of roles on one server. */
+    if (AmBackgroundWorkerProcess() && !IsParallelWorker()) server_methods->prepare_worker();
     transaction_begin_moment();
     if (!has_marker && !writes_catalog()) choose_place_of_write();
     if (!has_marker) return false;
@@ -162,9 +165,8 @@ void migration_prepare_commit(List *catalogs) {
         has_signature_now();
     }
     if (has_marker)
-        refuse(
-            "C code that writes the catalogs of large objects directly",
-            "Use the SQL functions, such as lo_put(), or inv_create() and inv_write() in an extension's SQL function.");
+        refuse("C code that writes the heap of pg_largeobject or pg_largeobject_metadata directly",
+               "Use the SQL functions, such as lo_put(), or inv_write() or CatalogTupleInsert().");
     catalog_objects_prepare_commit();
 }
 

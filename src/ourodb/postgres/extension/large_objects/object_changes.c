@@ -185,6 +185,39 @@ static TM_Result update_row(Relation table, ItemPointer ctid, TupleTableSlot *sl
     return result;
 }
 
+static Pair pair_of(Relation catalog, HeapTuple tuple) {
+    Datum values[Natts_pg_largeobject];
+    bool nulls[Natts_pg_largeobject];
+    heap_deform_tuple(tuple, RelationGetDescr(catalog), values, nulls);
+    return object_tuple_pair(RelationGetRelid(catalog), values, nulls);
+}
+
+/* Returns the newest version of a row, and raises the errors of PostgreSQL's simple_heap_update. */
+static Pair lock_existing(Relation catalog, Bytes key, LockTupleMode mode, CommandId command) {
+    Pair row = {.key = key};
+    lock_pair(catalog, &row, mode, 0);
+    Write *own = item_write_seen(buffer_find(key), InvalidCommandId);
+    if (own && own->seen_from > command) elog(ERROR, "tuple already updated by self");
+    if (!row.value.data) elog(ERROR, "tuple concurrently deleted");
+    return row;
+}
+
+void object_change_row(Relation catalog, ItemPointer ctid, HeapTuple tuple) {
+    scratch_begin();
+    CommandId command = GetCurrentCommandId(true);
+    Bytes key = ctid ? object_ctid_key(RelationGetRelid(catalog), ctid) : NO_BYTES;
+    Pair new = tuple ? pair_of(catalog, tuple) : (Pair){0};
+    bool keeps_key = ctid && tuple && bytes_equal(key, new.key);
+    if (ctid) {
+        Pair row = lock_existing(catalog, key, keeps_key ? LockTupleNoKeyExclusive : LockTupleExclusive, command);
+        if (tuple && object_tuple_is_outdated(tuple, ctid, row.value)) elog(ERROR, "tuple concurrently updated");
+        replace(catalog, row, keeps_key ? new.value : NO_BYTES, command);
+    }
+    if (tuple && !keeps_key) add(catalog, new, command);
+    if (tuple) object_tuple_mark(RelationGetRelid(catalog), new, tuple);
+    scratch_end();
+}
+
 void object_changes_init(void) {
     const TableAmRoutine *method = GetHeapamTableAmRoutine();
     heap = *method;

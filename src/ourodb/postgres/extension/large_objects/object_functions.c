@@ -24,6 +24,7 @@
 #include "object_rows.h"
 
 #include "access/xact.h"
+#include "catalog/objectaccess.h"
 #include "libpq/be-fsstubs.h"
 #include "libpq/libpq-fs.h"
 #include "miscadmin.h"
@@ -164,6 +165,7 @@ static Datum put_bytes(PG_FUNCTION_ARGS) {
 static Oid create_object(Oid oid) {
     scratch_begin();
     oid = object_create(oid);
+    InvokeObjectPostCreateHook(LargeObjectRelationId, oid, 0);
     end_write();
     return oid;
 }
@@ -255,10 +257,18 @@ static Datum unlink_object(PG_FUNCTION_ARGS) {
     PG_RETURN_INT32(1);
 }
 
-static Oid create_for_library(Oid oid) { return writes_store() ? create_object(oid) : inv_create(oid); }
+/* PostgreSQL lets C code write even in a read-only transaction. */
+bool objects_begin_library_write(void) {
+    as_of_begin_statement();
+    return !(is_as_of && XactReadOnly) && objects_begin_write();
+}
+
+static Oid create_for_library(Oid oid) { return objects_begin_library_write() ? create_object(oid) : inv_create(oid); }
 
 /* PostgreSQL's function refuses a descriptor that isn't open for writing. */
-static bool writes_store_by(const LargeObjectDesc *opened) { return opened->flags & IFS_WRLOCK && writes_store(); }
+static bool writes_store_by(const LargeObjectDesc *opened) {
+    return opened->flags & IFS_WRLOCK && objects_begin_library_write();
+}
 
 static int write_for_library(LargeObjectDesc *opened, const char *data, int length) {
     if (length <= 0 || !writes_store_by(opened)) return inv_write(opened, data, length);
@@ -279,7 +289,7 @@ static void truncate_for_library(LargeObjectDesc *opened, int64 length) {
 
 /* As in PostgreSQL, the caller checks the rights. */
 static int drop_for_library(Oid oid) {
-    if (!writes_store()) return inv_drop(oid);
+    if (!objects_begin_library_write()) return inv_drop(oid);
     scratch_begin();
     object_drop(object_lock(oid, LockTupleExclusive));
     end_write();

@@ -90,6 +90,8 @@ static void change_owner(LargeObject object, Oid owner) {
     object_replace(object, (LargeObject){object.oid, owner, acl});
 }
 
+void object_rights_give(Oid oid, Oid owner) { change_owner(object_lock(oid, LockTupleNoKeyExclusive), owner); }
+
 /* A dump has this statement for each object, and PostgreSQL's own would lock each on all servers. So nothing of it runs,
  * and the event triggers fire here.
  */
@@ -99,7 +101,7 @@ static void run_alter_owner(AlterOwnerStmt *statement) {
     {
         EventTriggerDDLCommandStart((Node *)statement);
         Oid owner = get_rolespec_oid(statement->newowner, false), oid = oidparse(statement->object);
-        change_owner(object_lock(oid, LockTupleNoKeyExclusive), owner);
+        object_rights_give(oid, owner);
         CommandCounterIncrement();
         EventTriggerCollectSimpleCommand((ObjectAddress){LargeObjectRelationId, oid, 0}, InvalidObjectAddress,
                                          (Node *)statement);
@@ -131,11 +133,31 @@ static void drop_entry(Pair entry, void *context) {
     bool was_owner = *entry.value.data == SHARED_DEPENDENCY_OWNER;
     LargeObject object = object_try_lock(oid, was_owner ? LockTupleExclusive : LockTupleNoKeyExclusive);
     Grant revoke = {.is_for_all = true, ACL_ALL_RIGHTS_LARGEOBJECT, list_make1_oid(role), DROP_CASCADE};
-    if (object.owner == role) object_drop(object_lock(oid, LockTupleExclusive));
-    else if (object.acl) apply_grant(&revoke, object);
+    if (object.owner == role) {
+        object = object_lock(oid, LockTupleExclusive);
+        EventTriggerSQLDropAddObject(&(ObjectAddress){LargeObjectRelationId, oid, 0}, true, false);
+        object_drop(object);
+    } else if (object.acl) {
+        apply_grant(&revoke, object);
+    }
 }
 
 void object_rights_drop(Oid role) { object_visit_pairs(entries_of(MyDatabaseId, role), drop_entry, NULL); }
+
+/* PostgreSQL has already fired the triggers on sql_drop for the roles' other objects, so they fire again for these. */
+static void run_drop_owned(DropOwnedStmt *statement) {
+    bool has_triggers = EventTriggerBeginCompleteQuery();
+    PG_TRY();
+    {
+        foreach_node(RoleSpec, role, statement->roles) object_rights_drop(get_rolespec_oid(role, false));
+        EventTriggerSQLDrop((Node *)statement);
+    }
+    PG_FINALLY();
+    {
+        if (has_triggers) EventTriggerEndCompleteQuery();
+    }
+    PG_END_TRY();
+}
 
 /* Returns the first pairs of a span, up to a count. */
 static List *first_pairs(Span span, int count_max) {
@@ -266,8 +288,7 @@ void object_rights_finish(RightsWork work) {
     } else if (IsA(work.statement, DropRoleStmt)) {
         foreach_oid(role, work.oids) require_no_entries(role, list_nth(work.names, foreach_current_index(role)));
     } else if (IsA(work.statement, DropOwnedStmt)) {
-        foreach_node(RoleSpec, role, ((DropOwnedStmt *)work.statement)->roles)
-            object_rights_drop(get_rolespec_oid(role, false));
+        run_drop_owned((DropOwnedStmt *)work.statement);
     } else {
         ReassignOwnedStmt *reassign = castNode(ReassignOwnedStmt, work.statement);
         foreach_node(RoleSpec, role, reassign->roles)

@@ -23,6 +23,9 @@ void object_rights_finish(RightsWork work);
 List *object_rights_roles(void);
 bool object_rights_is_owner(Oid role);
 
+/* Changes an object's owner, if the user may. */
+void object_rights_give(Oid oid, Oid owner);
+
 /* The counterparts of shdepReassignOwned and shdepDropOwned. */
 void object_rights_reassign(Oid role, Oid successor);
 void object_rights_drop(Oid role);

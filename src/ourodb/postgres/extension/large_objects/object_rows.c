@@ -17,6 +17,7 @@
 #include "access/transam.h"
 #include "access/xact.h"
 #include "catalog/catalog.h"
+#include "catalog/objectaccess.h"
 #include "catalog/pg_authid.h"
 #include "commands/comment.h"
 #include "commands/seclabel.h"
@@ -85,7 +86,7 @@ static bool is_claimed(const BufferItem *item) {
     return item && item->grant && item->grant->mode == LockTupleExclusive && item->grant->stored.length == 0;
 }
 
-static Oid draw_oid(void) {
+Oid object_draw_oid(void) {
     if (drawn.transaction != MyProc->vxid.lxid) drawn.earlier_count = drawn.count = drawn.next = 0;
     drawn.transaction = MyProc->vxid.lxid;
     for (Oid oid = InvalidOid;;) {
@@ -103,7 +104,7 @@ static Oid draw_oid(void) {
 }
 
 static Oid claim_oid(Oid oid) {
-    if (!OidIsValid(oid)) return draw_oid();
+    if (!OidIsValid(oid)) return object_draw_oid();
     if (transaction_lock(object_key(oid), LockTupleExclusive, FLAG_IF_ABSENT).data)
         object_report_duplicate(LargeObjectMetadataRelationId, object_key(oid));
     return oid;
@@ -227,9 +228,14 @@ void object_truncate(Oid oid, int64 length) {
     delete_pages(oid, length / LOBLKSIZE + 1);
 }
 
-void object_drop(LargeObject object) {
+void object_delete_rows(LargeObject object) {
     object_replace(object, (LargeObject){.oid = object.oid});
     delete_pages(object.oid, 0);
+}
+
+void object_drop(LargeObject object) {
+    InvokeObjectDropHook(LargeObjectRelationId, object.oid, 0);
+    object_delete_rows(object);
     /* The lock's last holder may have committed a comment, which the local catalog has yet to get. */
     catalog_version_expire();
     catalog_version_refresh();

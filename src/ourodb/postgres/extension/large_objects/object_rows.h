@@ -25,6 +25,9 @@ void object_replace_roles(LargeObject before, LargeObject after);
 /* Writes or deletes one key of a locked object. */
 void object_put(Bytes key, Bytes value);
 
+/* Returns an OID that no object has, and locks its key. */
+Oid object_draw_oid(void);
+
 /* The counterparts of PostgreSQL's inv_create, inv_write and inv_truncate. */
 Oid object_create(Oid oid);
 void object_write(Oid oid, int64 offset, Bytes bytes);
@@ -32,6 +35,8 @@ void object_truncate(Oid oid, int64 length);
 
 /* Deletes an object that the caller has locked exclusively, with its pages, its comment and its labels. */
 void object_drop(LargeObject object);
+/* The same, but leaves the comment and the labels. */
+void object_delete_rows(LargeObject object);
 
 /* Calls `visit` for each pair of a span, with the newest values and the transaction's writes. */
 void object_visit_pairs(Span span, void (*visit)(Pair pair, void *context), void *context);

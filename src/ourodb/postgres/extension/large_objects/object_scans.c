@@ -10,13 +10,13 @@
 #include "object_scans.h"
 
 #include "../base/builtins.h"
-#include "../base/errors.h"
 #include "../base/servers.h"
 #include "../transaction/transaction.h"
 #include "migration.h"
 #include "object_samples.h"
 #include "object_tuples.h"
 
+#include "access/heapam.h"
 #include "access/tableam.h"
 #include "access/valid.h"
 #include "miscadmin.h"
@@ -51,6 +51,7 @@ typedef struct {
     const Pair *current;
 
     ObjectSample *sample; /* For TABLESAMPLE, which needs no spans. */
+    HeapTuple tuple;      /* What next_tuple has returned last. */
 } Reader;
 
 typedef struct {
@@ -143,13 +144,6 @@ static bool step(Reader *reader, ScanDirection direction) {
     }
     reader->current = &reader->batch[reader->position++];
     return true;
-}
-
-/* PostgreSQL's own code may pass a row that it has found to heap_update or heap_delete, if an extension calls that code
- * directly. With this block number they fail, and can't hit a local page.
- */
-static void hide_place(TupleTableSlot *slot) {
-    ItemPointerSetBlockNumber(&((HeapTupleTableSlot *)slot)->tuple->t_self, MaxBlockNumber);
 }
 
 static Reader *reader_of_search(IndexScanDesc scan) {
@@ -260,8 +254,6 @@ static bool fetch_found(IndexFetchTableData *fetch, ItemPointer ctid, Snapshot s
     Assert(finder->xs_heapfetch == fetch);
     *has_more = false;
     object_tuple_show(fetch->rel, *((ObjectSearch *)finder)->reader.current, slot);
-    /* Only the executor counts its searches. */
-    if (!finder->instrument) hide_place(slot);
     return true;
 }
 
@@ -275,9 +267,6 @@ static Reader **reader_of_scan(TableScanDesc scan) {
 
 static TableScanDesc begin_scan(Relation table, Snapshot snapshot, int key_count, ScanKey keys,
                                 ParallelTableScanDesc parallel, uint32 flags) {
-    if (is_large_object_catalog(RelationGetRelid(table)) && flags & SO_TYPE_TIDRANGESCAN &&
-        reads_store(&(Reader){0}, snapshot))
-        refuse("ranges of ctid on the catalogs of large objects", "Choose the rows by their OIDs.");
     TableScanDesc scan = heap.scan_begin(table, snapshot, key_count, keys, parallel, flags);
     Reader **reader = reader_of_scan(scan);
     if (reader) *reader = palloc0_object(Reader);
@@ -309,9 +298,8 @@ static pg_noinline bool next_stored_row(Reader *reader, TableScanDesc scan, Scan
     }
     while (step(reader, direction)) {
         object_tuple_show(scan->rs_rd, *reader->current, slot);
-        /* Only PostgreSQL's own code has keys, under ignore_system_indexes. */
+        /* Only C code has keys, such as PostgreSQL's own under ignore_system_indexes. */
         if (scan->rs_nkeys == 0) return true;
-        hide_place(slot);
         HeapTuple row = ((HeapTupleTableSlot *)slot)->tuple;
         if (HeapKeyTest(row, RelationGetDescr(scan->rs_rd), scan->rs_nkeys, scan->rs_key)) return true;
     }
@@ -323,6 +311,29 @@ static bool next_row(TableScanDesc scan, ScanDirection direction, TupleTableSlot
     Reader **reader = reader_of_scan(scan);
     if (reader && reads_store(*reader, scan->rs_snapshot)) return next_stored_row(*reader, scan, direction, slot);
     return heap.scan_getnextslot(scan, direction, slot);
+}
+
+/* An extension's heap_getnext() would pass the table's method, and find the local heap empty. */
+static HeapTuple next_tuple(TableScanDesc scan, ScanDirection direction) {
+    Reader **place = reader_of_scan(scan);
+    if (!place || !reads_store(*place, scan->rs_snapshot)) return heap_getnext(scan, direction);
+    Reader *reader = *place;
+    TupleTableSlot *slot = MakeSingleTupleTableSlot(RelationGetDescr(scan->rs_rd), &TTSOpsHeapTuple);
+    bool is_found = next_stored_row(reader, scan, direction, slot);
+    MemoryContext caller = MemoryContextSwitchTo(reader->memory);
+    if (reader->tuple) heap_freetuple(reader->tuple);
+    reader->tuple = is_found ? ExecCopySlotHeapTuple(slot) : NULL;
+    MemoryContextSwitchTo(caller);
+    ExecDropSingleTupleTableSlot(slot);
+    return reader->tuple;
+}
+
+void object_scans_list_imports(void (*add)(const char *symbol, pg_funcptr_t replacement)) {
+    add("heap_beginscan", (pg_funcptr_t)begin_scan);
+    add("heap_rescan", (pg_funcptr_t)rescan);
+    add("heap_endscan", (pg_funcptr_t)end_scan);
+    add("heap_getnextslot", (pg_funcptr_t)next_row);
+    add("heap_getnext", (pg_funcptr_t)next_tuple);
 }
 
 static bool next_sampled_block(TableScanDesc scan, SampleScanState *node) {
@@ -362,6 +373,7 @@ static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptI
     relation->pages = Min(relation->tuples * ROW_BYTES / BLCKSZ, PG_INT32_MAX);
     relation->allvisfrac = 0;
     relation->rel_parallel_workers = 0;
+    relation->amflags &= ~AMFLAG_HAS_TID_RANGE;
     foreach_node(IndexOptInfo, index, relation->indexlist) {
         index->amhasgetbitmap = index->amcanmarkpos = false;
         memset(index->canreturn, false, index->ncolumns * sizeof(bool));

@@ -8,6 +8,9 @@
 
 void object_scans_init(void);
 
+/* Names the functions that an extension's library must call in place of the heap's. */
+void object_scans_list_imports(void (*add)(const char *symbol, pg_funcptr_t replacement));
+
 /* index_method.c calls these for each scan of a local index. They do nothing unless it belongs to these catalogs. */
 IndexScanDesc object_search_begin(IndexScanDesc scan);
 void object_search_reset(IndexScanDesc scan);

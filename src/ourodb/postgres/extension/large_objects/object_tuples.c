@@ -1,21 +1,30 @@
 /* Turns the pairs of large objects into tuples and back, and gives each a ctid from which its key follows.
  *
- * The block number of a ctid is the object's OID, and the offset counts its pages. That has no room for the pages beyond
- * 64 MiB. The backend numbers the *segments* of these as it meets them, and the block number is then the segment's.
+ * These ctids lie in pages that no heap has, so ctids.c can tell them from the bounds of a client's ranges. Sixteen
+ * objects share a page, and each has offsets for its first 7 MiB. Those ctids are the same in all sessions, and in the
+ * order of the keys. There is no room for an object's later pages. The backend numbers the *segments* of these as it
+ * meets them, and gives each a page behind the shared ones. It starts at random, so that it can refuse another's ctid.
  */
 
 #include "object_tuples.h"
 
 #include "../base/errors.h"
+#include "../transaction/ctids.h"
 
 #include "access/htup_details.h"
+#include "common/pg_prng.h"
 #include "fmgr.h"
+#include "port/pg_crc32c.h"
 #include "storage/large_object.h"
 #include "utils/memutils.h"
 #include "utils/rel.h"
 
-enum { FIRST_OFFSET = 2 * MaxOffsetNumber, NEAR_PAGES = 1 << 15, SEGMENT_PAGES = 1 << 14 };
-StaticAssertDecl(FIRST_OFFSET + NEAR_PAGES + SEGMENT_PAGES < MovedPartitionsOffsetNumber, "an offset has 16 bits");
+enum { FIRST_OFFSET = 2 * MaxOffsetNumber, OBJECTS_IN_BLOCK = 16, NEAR_PAGES = 3584, SEGMENT_PAGES = 1 << 15 };
+enum {
+    END_OFFSET = FIRST_OFFSET + OBJECTS_IN_BLOCK * NEAR_PAGES,
+    SHARED_BLOCKS = PG_UINT32_MAX / OBJECTS_IN_BLOCK + 1
+};
+StaticAssertDecl(END_OFFSET < MovedPartitionsOffsetNumber, "an offset has 16 bits");
 
 typedef struct {
     Oid object;
@@ -23,39 +32,80 @@ typedef struct {
 } Segment;
 
 static List *segments;
+static BlockNumber first_segment_block;
 
-static BlockNumber number_of(Segment wanted) {
+static BlockNumber block_of(Segment wanted) {
     for (int i = list_length(segments) - 1; i >= 0; i--) {
-        if (memcmp(list_nth(segments, i), &wanted, sizeof wanted) == 0) return i;
+        if (memcmp(list_nth(segments, i), &wanted, sizeof wanted) == 0) return first_segment_block + i;
+    }
+    if (!segments) {
+        uint32 skipped = pg_prng_uint32(&pg_global_prng_state) % (SHARED_BLOCKS / 2);
+        first_segment_block = OBJECT_CTIDS_FIRST_PAGE + SHARED_BLOCKS + skipped;
     }
     MemoryContext caller = MemoryContextSwitchTo(TopMemoryContext);
     segments = lappend(segments, memcpy(palloc_object(Segment), &wanted, sizeof wanted));
     MemoryContextSwitchTo(caller);
-    return list_length(segments) - 1;
+    return first_segment_block + list_length(segments) - 1;
 }
+
+static bool is_shared(BlockNumber block) { return block - OBJECT_CTIDS_FIRST_PAGE < SHARED_BLOCKS; }
 
 bool object_ctid_is_stored(Relation table, ItemPointer ctid) {
     return is_large_object_catalog(RelationGetRelid(table)) && ctid->ip_posid >= FIRST_OFFSET;
+}
+
+bool object_ctid_names_row(ItemPointer ctid) {
+    BlockNumber block = ItemPointerGetBlockNumberNoCheck(ctid);
+    if (ctid->ip_posid < FIRST_OFFSET || ctid->ip_posid >= END_OFFSET) return false;
+    return is_shared(block) || block - first_segment_block < (BlockNumber)list_length(segments);
 }
 
 ItemPointerData object_ctid_of(Oid catalog, Bytes key) {
     Oid object = object_key_first(key);
     uint32 page = catalog == LargeObjectRelationId ? object_key_second(key) : 0, rest = page % SEGMENT_PAGES;
     ItemPointerData ctid;
-    if (page < NEAR_PAGES) ItemPointerSet(&ctid, object, FIRST_OFFSET + page);
-    else ItemPointerSet(&ctid, number_of((Segment){object, page - rest}), FIRST_OFFSET + NEAR_PAGES + rest);
+    if (page < NEAR_PAGES)
+        ItemPointerSet(&ctid, OBJECT_CTIDS_FIRST_PAGE + object / OBJECTS_IN_BLOCK,
+                       FIRST_OFFSET + object % OBJECTS_IN_BLOCK * NEAR_PAGES + page);
+    else ItemPointerSet(&ctid, block_of((Segment){object, page - rest}), FIRST_OFFSET + rest);
     return ctid;
 }
 
 Bytes object_ctid_key(Oid catalog, ItemPointer ctid) {
     BlockNumber block = ItemPointerGetBlockNumberNoCheck(ctid);
-    uint32 page = ctid->ip_posid - FIRST_OFFSET;
-    if (catalog == LargeObjectMetadataRelationId && page == 0) return object_key(block);
-    if (catalog == LargeObjectRelationId && page < NEAR_PAGES) return object_page_key(block, page);
-    if (catalog != LargeObjectRelationId || block >= (BlockNumber)list_length(segments))
+    uint32 number = ctid->ip_posid - FIRST_OFFSET;
+    bool is_known = object_ctid_names_row(ctid);
+    if (is_known && is_shared(block)) {
+        Oid object = (block - OBJECT_CTIDS_FIRST_PAGE) * OBJECTS_IN_BLOCK + number / NEAR_PAGES;
+        if (catalog == LargeObjectRelationId) return object_page_key(object, number % NEAR_PAGES);
+        if (number % NEAR_PAGES == 0) return object_key(object);
+    }
+    if (!is_known || catalog != LargeObjectRelationId)
         refuse("a ctid from outside the session", "Find the row by its primary key.");
-    const Segment *segment = list_nth(segments, block);
-    return object_page_key(segment->object, segment->first_page + page - NEAR_PAGES);
+    const Segment *segment = list_nth(segments, block - first_segment_block);
+    return object_page_key(segment->object, segment->first_page + number);
+}
+
+static ItemPointerData version_of(Bytes value) {
+    pg_crc32c checksum;
+    INIT_CRC32C(checksum);
+    COMP_CRC32C(checksum, value.data, value.length);
+    ItemPointerData version;
+    ItemPointerSet(&version, checksum, END_OFFSET);
+    return version;
+}
+
+/* heap_copytuple and heap_modify_tuple keep t_ctid, and no query shows it. */
+void object_tuple_mark(Oid catalog, Pair pair, HeapTuple tuple) {
+    tuple->t_tableOid = catalog;
+    tuple->t_self = object_ctid_of(catalog, pair.key);
+    tuple->t_data->t_ctid = version_of(pair.value);
+}
+
+bool object_tuple_is_outdated(HeapTuple tuple, ItemPointer ctid, Bytes newest) {
+    ItemPointerData version = version_of(newest);
+    bool stems_from_row = tuple->t_data->t_ctid.ip_posid == END_OFFSET && ItemPointerCompare(&tuple->t_self, ctid) == 0;
+    return stems_from_row && ItemPointerCompare(&tuple->t_data->t_ctid, &version) != 0;
 }
 
 void object_tuple_show(Relation catalog, Pair pair, TupleTableSlot *slot) {
@@ -79,8 +129,9 @@ void object_tuple_show(Relation catalog, Pair pair, TupleTableSlot *slot) {
     HeapTuple tuple = heap_form_tuple(RelationGetDescr(catalog), values, nulls);
     if (last) pfree(last);
     tuple->t_data->t_choice.t_heap = (HeapTupleFields){.t_xmin = FrozenTransactionId};
-    slot->tts_tableOid = tuple->t_tableOid = RelationGetRelid(catalog);
-    ItemPointerData ctid = tuple->t_self = object_ctid_of(RelationGetRelid(catalog), pair.key);
+    object_tuple_mark(RelationGetRelid(catalog), pair, tuple);
+    slot->tts_tableOid = RelationGetRelid(catalog);
+    ItemPointerData ctid = tuple->t_self;
     ExecForceStoreHeapTuple(tuple, slot, true);
     slot->tts_tid = ctid;
 }

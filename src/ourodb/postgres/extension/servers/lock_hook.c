@@ -20,6 +20,8 @@
 #include "../base/servers.h"
 #include "../catalog/counted_sequences.h"
 #include "../catalog/temporary.h"
+#include "../large_objects/migration.h"
+#include "../large_objects/object_keys.h"
 #include "../transaction/global_locks.h"
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/statement.h"
@@ -262,6 +264,8 @@ static void on_object_access(ObjectAccessType access, Oid catalog, Oid oid, int 
     if (next_access_hook) next_access_hook(access, catalog, oid, column, argument);
     if (catalog == RelationRelationId && changes_class_row(access, column)) lock_changed_row(oid);
     if (access != OAT_POST_CREATE || column != 0) return;
+    /* A transaction may store millions of large objects, and PostgreSQL locks none of these. */
+    if (catalog == LargeObjectRelationId && objects_begin_write()) return;
     HASHCTL layout = {.keysize = sizeof(Object), .entrysize = sizeof(Object), .hcxt = TopTransactionContext};
     if (!new_objects) new_objects = hash_create("new objects", 16, &layout, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
     hash_search(new_objects, &(Object){catalog, oid}, HASH_ENTER, NULL);

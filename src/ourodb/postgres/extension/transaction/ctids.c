@@ -26,6 +26,8 @@ typedef enum { IN_MEMORY = 1, IN_FILE, BORROWED, OWN } Place;
 
 enum { OFFSET_BITS = 15, NUMBER_BITS = 44 };
 
+StaticAssertDecl((uint64)OWN << (NUMBER_BITS - OFFSET_BITS) == OBJECT_CTIDS_FIRST_PAGE, "no row has OWN alone");
+
 #define NUMBER_MASK ((UINT64CONST(1) << NUMBER_BITS) - 1)
 
 /* The key follows without its space, which a COPY may change, and then the value. */
@@ -96,6 +98,7 @@ static dlist_head all_borrowed = DLIST_STATIC_INIT(all_borrowed);
 static uint64 borrowed_count;
 static uint64 unkept_pass_count;
 static MemoryContext identity_memory;
+static bool (*names_object_row)(ItemPointer ctid);
 
 /* Allocates the buckets of the hash table from row versions to ctids: in the memory-mapped spill file if the
  * transaction spills and the array is large, and otherwise in memory. The table only grows, so it never returns from
@@ -435,6 +438,7 @@ ItemPointerData ctid_of_any_row(void) { return ctid_of(BORROWED | OWN, 0); }
 static bool names_row(ItemPointer ctid) {
     uint64 place = bits_of(ctid) >> NUMBER_BITS;
     if (ctid->ip_posid == 0) return false;
+    if (place == OWN) return names_object_row(ctid);
     if (place == (BORROWED | OWN)) return (bits_of(ctid) & NUMBER_MASK) == 0;
     return place == BORROWED ? kept.unkept_passes && (bits_of(ctid) & NUMBER_MASK) < borrowed_count : is_kept(ctid);
 }
@@ -497,7 +501,8 @@ static Datum is_at_most(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(precedes(LEFT, RIGHT,
 static Datum is_greater(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(precedes(RIGHT, LEFT, false)); }
 static Datum is_at_least(PG_FUNCTION_ARGS) { PG_RETURN_BOOL(precedes(RIGHT, LEFT, true)); }
 
-void ctids_init(void) {
+void ctids_init(bool (*object_test)(ItemPointer ctid)) {
+    names_object_row = object_test;
     identity_memory = AllocSetContextCreate(TopMemoryContext, "OuroDB ctids", ALLOCSET_DEFAULT_SIZES);
     builtin_replace(F_TIDLT, is_less);
     builtin_replace(F_TIDLE, is_at_most);

@@ -20,7 +20,11 @@ typedef struct {
     MemoryContextCallback on_free;
 } BorrowedRows;
 
-void ctids_init(void);
+/* The 2^29 pages from this one on are left to the rows of large objects (object_tuples.c). */
+#define OBJECT_CTIDS_FIRST_PAGE (1U << 31)
+
+/* `object_test` tells whether a ctid in those pages stands for a row. */
+void ctids_init(bool (*object_test)(ItemPointer ctid));
 
 /* Returns how to keep the rows that a statement changes. A user's row trigger can compare OLD.ctid or NEW.ctid with
  * those of a scan, so with such a trigger each version must always get the same ctid.
