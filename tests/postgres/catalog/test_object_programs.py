@@ -67,6 +67,26 @@ SPREAD = """
 """
 FAR = "SELECT lo_put(3, 2048 * 3584, 'far'), lo_put(3, 2048 * 70000, 'farther')"
 KEYS = {"pg_largeobject": "loid, pageno", "pg_largeobject_metadata": "oid"}
+HERE = "(SELECT oid FROM pg_database WHERE datname = current_database())"
+DEPENDENCIES = (
+    f"""SELECT classid::regclass::text, objsubid, refclassid, refobjid::regrole::text, deptype, dbid = {HERE}, count(*),
+        tableoid FROM pg_shdepend WHERE refobjid::regrole::text IN ('holder', 'guest') GROUP BY 1, 2, 3, 4, 5, 6, 8
+        ORDER BY 1, 4, 5, 6""",
+    f"SELECT objid, deptype FROM pg_shdepend WHERE refobjid = 'guest'::regrole AND dbid = {HERE} ORDER BY 1",
+    "SELECT count(*) FROM pg_shdepend WHERE refobjid = 'holder'::regrole AND classid = 'pg_namespace'::regclass",
+    """SELECT rolname, (SELECT count(*) FROM pg_shdepend WHERE refobjid = r.oid AND classid = 2613) FROM pg_roles r
+        WHERE rolname IN ('holder', 'guest') ORDER BY 1""",
+    f"""SELECT m.oid, d.deptype FROM pg_largeobject_metadata m LEFT JOIN pg_shdepend d
+        ON (d.dbid, d.classid, d.objid) = ({HERE}, 2613, m.oid) WHERE m.oid < 4 OR m.oid = 9999 ORDER BY 1, 2""",
+    """SELECT n, count(d.*), max(shown) FROM generate_series(1, 2) n LEFT JOIN LATERAL (SELECT n AS shown, deptype
+        FROM pg_shdepend WHERE objid = n::oid AND refobjid = 'guest'::regrole) d ON true GROUP BY n ORDER BY n""",
+    """DECLARE c SCROLL CURSOR FOR SELECT deptype FROM pg_shdepend WHERE refobjid = 'guest'::regrole AND objid = 2;
+        MOVE ALL c; FETCH BACKWARD ALL c""",
+    """CREATE TABLE kept AS SELECT 2::oid AS body;
+        DELETE FROM kept USING pg_shdepend WHERE objid = body AND refobjid = 'guest'::regrole""",
+    f"""SELECT lo_unlink(objid) FROM pg_shdepend WHERE refobjid = 'guest'::regrole AND dbid = {HERE};
+        SELECT count(*) FROM pg_shdepend WHERE refobjid = 'guest'::regrole""",
+)
 COUNT = "SELECT count(*), count(DISTINCT {1}) FROM {0} TABLESAMPLE {2}"
 SAMPLES = (
     "CREATE EXTENSION tsm_system_rows",
@@ -228,6 +248,28 @@ def test_an_event_trigger_sees_the_objects_that_drop_owned_takes(either_url, con
     )
     run(session, "DROP OWNED BY leaver; DROP ROLE leaver")
     assert run(session, "TABLE dropped ORDER BY 1") == [("large object", "1", True), ("schema", "own", True)]
+
+
+def test_pg_shdepend_has_the_roles_of_objects_in_all_databases(
+    postgres_node, plain_postgres, url, plain_url, connect
+):
+    with postgres_node.postgres_database() as other_url:
+        sessions = connect(url), connect(plain_url)
+        others = connect(other_url), connect(plain_postgres.url(plain_postgres.new_database()))
+        for session, other in zip(sessions, others, strict=True):
+            run(session, "CREATE ROLE holder; CREATE ROLE guest; CREATE SCHEMA own AUTHORIZATION holder")
+            run(
+                session,
+                "SELECT lo_create(9999); SET ROLE holder; SELECT lo_create(n) FROM generate_series(1, 2500) n",
+            )
+            run(session, "GRANT SELECT ON LARGE OBJECT 2, 3 TO guest; RESET ROLE")
+            run(other, "SET ROLE guest; SELECT lo_create(1); RESET ROLE")
+        for statement in DEPENDENCIES:
+            assert run(sessions[0], statement) == run(sessions[1], statement), statement
+        for session in (*others, *sessions):
+            run(session, "DROP OWNED BY holder, guest")
+        for session in sessions:
+            run(session, "DROP ROLE holder, guest")
 
 
 def test_samples_of_the_catalogs_answer_as_in_postgresql(url, plain_url, connect):

@@ -28,7 +28,10 @@ CHANGES = (
 ALL = """SELECT oid, md5(lo_get(oid)), lomowner::regrole::text, lomacl::text, obj_description(oid, 'pg_largeobject')
     FROM pg_largeobject_metadata WHERE oid NOT IN (SELECT body FROM events) ORDER BY oid"""
 OVERFLOW = "SELECT count(lo_create(0)) FROM generate_series(1, 65536)"
-SHARED_ROWS = "SELECT count(*) FROM pg_shdepend WHERE classid = 'pg_largeobject'::regclass"
+# A sample has only the rows of the local catalog.
+SHARED_ROWS = (
+    "SELECT count(*) FROM pg_shdepend TABLESAMPLE SYSTEM (100) WHERE classid = 'pg_largeobject'::regclass"
+)
 
 
 def restart(ring, node, *, is_released):

@@ -84,6 +84,7 @@
  *   outside_calls.c        every wait for a latch or a socket calls epoll_wait
  *   library_imports.c      the server loads each library with dlopen, and binds its imports at once
  *   object_scans.c         large objects are read through the methods; a search is followed by the fetch of its row
+ *   object_calls.c         CatalogTupleDelete is simple_heap_delete; heap_modify_tuple keeps t_ctid
  *   object_rights.c        a GRANT on all objects in no schema is checked, and changes nothing
  *   termination.c          a backend lives on without its client
  *   adoption.c             catalog rows and empty files make a relation

@@ -41,6 +41,7 @@
 #include "../large_objects/in_catalog.h"
 #include "../large_objects/migration.h"
 #include "../large_objects/object_changes.h"
+#include "../large_objects/object_dependencies.h"
 #include "../large_objects/object_functions.h"
 #include "../large_objects/object_scans.h"
 #include "../large_objects/object_tuples.h"
@@ -169,6 +170,7 @@ static void store_large_objects(void) {
     object_scans_init();
     object_changes_init();
     object_functions_init();
+    object_dependencies_init();
 }
 
 static void share_sessions(void) {
