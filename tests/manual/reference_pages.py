@@ -57,6 +57,7 @@ SET_BY = {
     "PGC_USERSET": "`SET`, by any role",
     "PGC_SUSET": "`SET`, by a superuser",
     "PGC_SIGHUP": "`ALTER SYSTEM` and a reload",
+    "PGC_INTERNAL": "read-only",
 }
 DEFAULTS = {"true": "on", "false": "off", "SECS_PER_DAY": "1d"}
 

@@ -8,28 +8,35 @@ from __future__ import annotations
 
 import io
 import uuid
-from collections.abc import Iterator
-from contextlib import ExitStack, closing
-from typing import Any
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from typing import Any, NamedTuple
 
 import psycopg2
 import pytest
 from tests.postgres.servers.shapes import SHAPES, TABLES, Shape
 from tests.postgres.tables.sessions import run
-from tests.postgres.test_reports import metrics
 
-from ourodb.testing.ring import RingNode
+from ourodb.testing.process import until
 
 FEW, MANY = 200, 2000
 FURTHER_TRIPS_MAX = 10
-RUNS_MAX = 3
-WITHOUT_AUTOVACUUM = """SET CONSTRAINTS ALL IMMEDIATE; DO $$ DECLARE each regclass; BEGIN
-    FOR each IN SELECT oid FROM pg_class WHERE relnamespace = current_schema::regnamespace AND relkind = 'r' LOOP
-        EXECUTE format('ALTER TABLE %s SET (autovacuum_enabled = off)', each);
-    END LOOP; END $$"""
-"""Autovacuum would analyze every table of the earlier shapes. Each table lock that it releases on the other servers
-ends a running statement's block of sequence numbers, and its reads could bring a shape's rows into the cache."""
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
+
+
+@contextmanager
+def without_autovacuum(session: Any) -> Iterator[None]:
+    """Autovacuum would analyze the catalog and the earlier shapes' tables. Each table lock that it releases on the
+    other servers ends a running statement's block of sequence numbers, and its reads could bring a shape's rows into
+    the cache.
+    """
+    run(session, "ALTER SYSTEM SET autovacuum = off")
+    run(session, "SELECT pg_reload_conf()")
+    try:
+        yield
+    finally:
+        run(session, "ALTER SYSTEM RESET autovacuum")
+        run(session, "SELECT pg_reload_conf()")
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +51,8 @@ def sessions(all_serving, plain_postgres) -> Iterator[list[Any]]:
             session.autocommit = True
         for session in (opened[0], opened[-1]):
             run(session, EXTENSIONS)
+        stack.enter_context(without_autovacuum(opened[0]))
+        until(lambda: all(run(session, "SHOW autovacuum") == [("off",)] for session in opened))
         yield opened
 
 
@@ -51,7 +60,7 @@ def creation(shape: Shape, schema: str, count: int) -> str:
     names = shape.tables.split()
     tables = "; ".join(TABLES[name].format(n=count) for name in names)
     begin = f"CREATE SCHEMA {schema}; SET search_path = {schema}, public"
-    return f"{begin}; {tables}; {WITHOUT_AUTOVACUUM}; ANALYZE {', '.join(names)}"
+    return f"{begin}; {tables}; ANALYZE {', '.join(names)}"
 
 
 def execute(session: Any, shape: Shape, count: int) -> Any:
@@ -72,39 +81,58 @@ def contents(session: Any, shape: Shape, schema: str) -> dict[str, list[Any]]:
     return {name: sorted(run(session, query.format(schema, name))) for name in shape.tables.split()}
 
 
-def count_waits(node: RingNode) -> int:
-    """How often the sessions of a server have waited for an answer. Unlike EXPLAIN, this includes commits."""
-    return int(sum(count for name, count in metrics(node).items() if name.startswith("waits_total")))
+def count_waits(session: Any) -> int:
+    """How often a session has waited for an answer of its node. Unlike EXPLAIN, this includes commits."""
+    return int(run(session, "SHOW ourodb.session_waits")[0][0])
 
 
-def count_trips(sessions: list[Any], node: RingNode, shape: Shape) -> dict[int, int]:
-    """Compare a shape's outcomes with PostgreSQL's, and return its round trips for each number of rows."""
-    maker, writer, reader, plain = sessions
-    schemas = {count: f"shape_{uuid.uuid4().hex}" for count in (FEW, MANY)}
-    for session in (maker, plain):
+class Outcome(NamedTuple):
+    result: Any
+    tables: dict[str, list[Any]]
+
+
+def create(sessions: list[Any], shape: Shape, counts: Iterable[int]) -> dict[int, str]:
+    """Make the shape's tables here and on PostgreSQL, and return a schema for each number of rows."""
+    schemas = {count: f"shape_{uuid.uuid4().hex}" for count in counts}
+    for session in (sessions[0], sessions[-1]):
         run(session, "; ".join(creation(shape, schema, count) for count, schema in schemas.items()))
-    trips = {}
-    for count, schema in schemas.items():
-        for session in (writer, plain):
-            run(session, f"SET search_path = {schema}, public")
-        before = count_waits(node)
-        result = execute(writer, shape, count)
-        trips[count] = count_waits(node) - before
-        assert result
-        assert trips[count] > 0
-        assert result == execute(plain, shape, count)
-        assert contents(reader, shape, schema) == contents(plain, shape, schema)
-    print(f"round trips by rows: {trips}")
+    return schemas
+
+
+def play(writer: Any, reader: Any, shape: Shape, schema: str, count: int) -> Outcome:
+    run(writer, f"SET search_path = {schema}, public")
+    return Outcome(execute(writer, shape, count), contents(reader, shape, schema))
+
+
+def has_skipped_numbers(ours: Any, plain: Any, schema: str) -> bool:
+    query = f"SELECT coalesce(sum(last_value), 0) FROM pg_sequences WHERE schemaname = '{schema}'"
+    return run(ours, query) > run(plain, query)
+
+
+def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> int:
+    """Return the statement's round trips, and compare its outcome with PostgreSQL's.
+
+    A request for a sequence's numbers is sent again if its answer is late or its range moves, and the first answer's
+    numbers are skipped. So if the ids differ for that reason, new tables must give PostgreSQL's outcome exactly. A
+    mistake that skips numbers would do so there too. The round trips are those of the first run in any case.
+    """
+    _, writer, reader, plain = sessions
+    before = count_waits(writer)
+    ours = play(writer, reader, shape, schema, count)
+    trips = count_waits(writer) - before
+    expected = play(plain, plain, shape, schema, count)
+    if ours != expected and has_skipped_numbers(reader, plain, schema):
+        ours = play(writer, reader, shape, create(sessions, shape, [count])[count], count)
+    assert expected.result
+    assert ours.result == expected.result
+    assert ours.tables == expected.tables
     return trips
 
 
 @pytest.mark.parametrize("name", SHAPES)
-def test_ten_times_the_rows_take_at_most_ten_more_round_trips(all_serving, sessions, name):
-    """The count is the whole server's, and other work can add to it. So each size's lowest count decides."""
-    runs = []
-    for _ in range(RUNS_MAX):
-        runs.append(count_trips(sessions, all_serving.nodes[1], SHAPES[name]))
-        further = min(trips[MANY] for trips in runs) - min(trips[FEW] for trips in runs)
-        if further <= FURTHER_TRIPS_MAX:
-            break
-    assert further <= FURTHER_TRIPS_MAX, runs
+def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, name):
+    schemas = create(sessions, SHAPES[name], (FEW, MANY))
+    trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
+    print(f"round trips by rows: {trips}")
+    assert trips[FEW] > 0
+    assert 0 < trips[MANY] <= trips[FEW] + FURTHER_TRIPS_MAX

@@ -34,10 +34,10 @@ def count_entries(node):
 
 def cost_of_insert(node, session, table, rows):
     keys = f"SELECT 'k' || md5(n || '{uuid.uuid4()}') FROM generate_series(1, {rows}) n"
-    trips, entries = count_waits(node), count_entries(node)
+    trips, entries = count_waits(session), count_entries(node)
     asked = requests(session, f"INSERT INTO {table} {keys}")
     entries = count_entries(node) - entries
-    return Cost(asked, count_waits(node) - trips, entries)
+    return Cost(asked, count_waits(session) - trips, entries)
 
 
 def least_cost(node, session, table, rows, goal):

@@ -98,16 +98,16 @@ REFUSED = [
 class Writer:
     """Runs statements here and on a plain PostgreSQL, and counts what they wait for here."""
 
-    def __init__(self, node: Any, sessions: list[Any]) -> None:
-        self.node, self.sessions = node, sessions
+    def __init__(self, sessions: list[Any]) -> None:
+        self.sessions = sessions
         for session in sessions:
             run(session, f"{TABLE}; {IN_ORDER}")
 
     def write(self, statements: list[str]) -> None:
         for statement in statements:
-            before = count_waits(self.node)
+            before = count_waits(self.sessions[0])
             ours, plain = (report(session, statement) for session in self.sessions)
-            waits = count_waits(self.node) - before
+            waits = count_waits(self.sessions[0]) - before
             print(f"{waits} round trips: {statement[:100]!r}")
             assert waits < ROWS / 10, statement[:100]
             assert ours == plain, statement[:100]
@@ -117,10 +117,8 @@ class Writer:
 
 
 @pytest.mark.parametrize(("definition", "key"), [("(u)", "u"), ("(abs(u)) WHERE u > 0", "abs(u)")])
-def test_writes_go_in_batches_in_each_phase_of_a_build(
-    postgres_node, url, plain_url, connect, definition, key
-):
-    writer = Writer(postgres_node.nodes[0], [connect(url), connect(plain_url)])
+def test_writes_go_in_batches_in_each_phase_of_a_build(url, plain_url, connect, definition, key):
+    writer = Writer([connect(url), connect(plain_url)])
     builds = [
         hold(each, connect, CREATE.format("CONCURRENTLY", definition), MEANWHILE) for each in (url, plain_url)
     ]
@@ -130,8 +128,8 @@ def test_writes_go_in_batches_in_each_phase_of_a_build(
     check_index(writer.sessions[0], key)
 
 
-def test_writes_go_in_batches_beside_reindex_and_drop(postgres_node, url, plain_url, connect):
-    writer = Writer(postgres_node.nodes[0], [connect(url), connect(plain_url)])
+def test_writes_go_in_batches_beside_reindex_and_drop(url, plain_url, connect):
+    writer = Writer([connect(url), connect(plain_url)])
     for session in writer.sessions:
         run(session, CREATE.format("", "(u)"))
     builds = [hold(each, connect, "REINDEX INDEX CONCURRENTLY i", MEANWHILE) for each in (url, plain_url)]

@@ -238,6 +238,18 @@ def test_no_client_joins_a_request_that_has_left(many: Serving) -> None:
     assert counted(client, first)[0] < seen < counted(late, number)[0]
 
 
+def test_a_request_whose_answer_is_lost_skips_only_its_own_numbers(many: Serving) -> None:
+    """The leader has given 2 and 3, and can't know that nobody got them."""
+    client, other = two_clients(many)
+    next_value(client)
+    befall(many, HOLD, lambda each: each.verb == Verb.RANGE_WRITE and each.is_reply and each.receiver == 0)
+    number = ask_count(client, 2)
+    many.until(lambda: many.held)
+    many.fate = everything_passes
+    assert counted(client, number)[:2] == (4, 2)
+    assert next_value(other) == 6
+
+
 def test_only_the_last_of_shared_blocks_can_go_back(many: Serving) -> None:
     two_clients(many)
     clients = [many.connect() for _ in range(3)]

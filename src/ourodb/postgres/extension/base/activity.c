@@ -35,6 +35,7 @@
 #include "storage/ipc.h"
 #include "storage/lock.h"
 #include "tcop/tcopprot.h"
+#include "utils/builtins.h"
 #include "utils/guc.h"
 #include "utils/rel.h"
 #include "utils/timestamp.h"
@@ -121,6 +122,7 @@ static bool has_client;
 static TimestampTz timed_until;
 static Wait wait_cause = WAIT_NONE;
 static TimestampTz wait_since;
+static uint64 session_waits;
 static PQcommMethods methods;
 static const PQcommMethods *next_methods;
 static emit_log_hook_type next_log_hook;
@@ -148,6 +150,7 @@ uint32 activity_wait_event(void) {
 void activity_end_wait(void) {
     if (wait_cause == WAIT_NONE) return;
     if (wait_cause == WAIT_TRANSACTION) add(&shared->blocked, -1);
+    session_waits++;
     add(&shared->waits[wait_cause], 1);
     add(&shared->waits_us[wait_cause], TimestampDifferenceMicroseconds(wait_since, GetCurrentTimestamp()));
     wait_cause = WAIT_NONE;
@@ -306,7 +309,17 @@ static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTrans
     activity_end_wait();
 }
 
+static const char *show_session_waits(void) {
+    static char digits[MAXINT8LEN + 1];
+    snprintf(digits, sizeof digits, UINT64_FORMAT, session_waits);
+    return digits;
+}
+
 void activity_init(void) {
+    static char *unused;
+    DefineCustomStringVariable("ourodb.session_waits",
+                               "Shows how often this session has waited for an answer of its node, also in commits.",
+                               NULL, &unused, "0", PGC_INTERNAL, GUC_NO_SHOW_ALL, NULL, NULL, show_session_waits);
     if (!IsPostmasterEnvironment) return;
     int file = open(psprintf("%s.activity", GetConfigOption("ourodb.socket", false, false)), O_RDWR);
     /* Only a server without a node has no such file. */
