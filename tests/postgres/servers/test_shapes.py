@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import io
 import uuid
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from typing import Any, NamedTuple
 
@@ -21,6 +21,7 @@ from ourodb.testing.process import until
 
 FEW, MANY = 200, 2000
 FURTHER_TRIPS_MAX = 10
+SHAPES_AT_ONCE = 8
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
 
 
@@ -91,12 +92,36 @@ class Outcome(NamedTuple):
     tables: dict[str, list[Any]]
 
 
-def create(sessions: list[Any], shape: Shape, counts: Iterable[int]) -> dict[int, str]:
-    """Make the shape's tables here and on PostgreSQL, and return a schema for each number of rows."""
-    schemas = {count: f"shape_{uuid.uuid4().hex}" for count in counts}
+def create(sessions: list[Any], shapes: list[Shape], counts: Sequence[int]) -> list[dict[int, str]]:
+    """Make the tables here and on PostgreSQL. Returns each shape's schemas, by their numbers of rows."""
+    schemas = [{count: f"shape_{uuid.uuid4().hex}" for count in counts} for _ in shapes]
+    pairs = zip(shapes, schemas, strict=True)
+    script = "; ".join(creation(shape, own[count], count) for shape, own in pairs for count in counts)
     for session in (sessions[0], sessions[-1]):
-        run(session, "; ".join(creation(shape, schema, count) for count, schema in schemas.items()))
+        run(session, script)
     return schemas
+
+
+@pytest.fixture(scope="module")
+def made() -> dict[str, dict[int, str]]:
+    """The schemas of the shapes that have yet to run."""
+    return {}
+
+
+@pytest.fixture
+def schemas(request, sessions, made, name) -> dict[int, str]:
+    """One transaction makes the tables of the next few shapes. That is large enough to load its rows in bulk, which
+    costs the nodes less than an ordinary commit.
+    """
+    if name not in made:
+        selected = [
+            item.callspec.params["name"] for item in request.session.items if item.path == request.path
+        ]
+        coming = [each for each in selected[selected.index(name) :] if each not in made][:SHAPES_AT_ONCE]
+        made.update(
+            zip(coming, create(sessions, [SHAPES[each] for each in coming], (FEW, MANY)), strict=True)
+        )
+    return made.pop(name)
 
 
 def play(writer: Any, reader: Any, shape: Shape, schema: str, count: int) -> Outcome:
@@ -122,7 +147,7 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
     trips = count_waits(writer) - before
     expected = play(plain, plain, shape, schema, count)
     if ours != expected and has_skipped_numbers(reader, plain, schema):
-        ours = play(writer, reader, shape, create(sessions, shape, [count])[count], count)
+        ours = play(writer, reader, shape, create(sessions, [shape], [count])[0][count], count)
     assert expected.result
     assert ours.result == expected.result
     assert ours.tables == expected.tables
@@ -130,8 +155,7 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
 
 
 @pytest.mark.parametrize("name", SHAPES)
-def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, name):
-    schemas = create(sessions, SHAPES[name], (FEW, MANY))
+def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas, name):
     trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
     print(f"round trips by rows: {trips}")
     assert trips[FEW] > 0
