@@ -165,3 +165,29 @@ def test_two_batches_do_not_both_take_an_outdated_key(either_url, connect, confl
         run(one, "COMMIT")
         assert waiter.result(TIMEOUT_S) == (9 if conflict else "23505")
     check_index(one, "u")
+
+
+TRIPLETS = f"UPDATE t SET u = ({ROWS} + 1) + (id - 1) % {ROWS} / 3 WHERE NOT {part(1)}"
+"""Three earlier and three later rows get the key of a row in the middle part, which keeps its entry."""
+
+
+@pytest.mark.parametrize(
+    "statement",
+    [
+        f"DELETE FROM t WHERE NOT {part(1)}",
+        f"DELETE FROM t WHERE NOT {part(1)} OR id % 2 = 0",
+        f"UPDATE t SET u = id + 3000 WHERE NOT {part(1)}",
+    ],
+    ids=["without the owners", "with some owners", "by an update"],
+)
+def test_duplicates_go_in_batches_and_leave_the_entries_of_other_rows(url, plain_url, connect, statement):
+    writer = Writer([connect(url), connect(plain_url)])
+    builds = [
+        hold(each, connect, CREATE.format("CONCURRENTLY", "(u)"), TRIPLETS) for each in (url, plain_url)
+    ]
+    for phase, _ in enumerate(zip(*builds, strict=True)):
+        if phase > 0:
+            continue
+        # Until the validation, only the entries that the deletions have left can refuse these keys.
+        writer.write([statement, f"{new_rows(10_000, f'{ROWS} + i')} ON CONFLICT DO NOTHING"])
+    check_index(writer.sessions[0], "u")

@@ -320,7 +320,8 @@ bool entry_insert(Relation table, Relation index, const Datum *values, const boo
 static void delete_if_own(const IndexLayout *layout, Bytes key, Row row, CommandId command) {
     BufferItem *item = buffer_find(key);
     bool may_batch = !space_is_private(buffer_space(key));
-    if (may_batch && (!item || (!item->write && !item->grant))) {
+    bool is_untouched = !item || (!item->write && !item->grant);
+    if (may_batch && (is_untouched || (layout->is_invalid && claim_may_delete_again(item)))) {
         claim_deleted_if_own(buffer_put(key, NO_BYTES, command + 1), buffer_find(row.key));
         return;
     }

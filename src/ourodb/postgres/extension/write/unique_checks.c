@@ -163,7 +163,7 @@ static void judge_probe(Claim *claim, const Probe *probe) {
 typedef enum { BY_READING, BY_CLAIMING, BY_LOCKING, FROM_BUFFER, BY_SEARCHING } Way;
 
 static Way way_of(const Claim *claim, Oid locked_table) {
-    if (claim->kind == DELETED_KEY) return BY_LOCKING;
+    if (claim->kind == DELETED_KEY) return claim->entry && claim->entry->older ? FROM_BUFFER : BY_LOCKING;
     if (claim->kind != NEW_KEY) return BY_SEARCHING;
     if (claim->entry && claim->entry->older) return FROM_BUFFER;
     return claim->table == locked_table || space_is_private(buffer_space(claim->item->key)) ? BY_READING : BY_CLAIMING;
@@ -317,8 +317,8 @@ static Finding *list_findings(const Claim *claims, int count, Oid locked_table, 
     for (int i = 0; i < count; i++) {
         Way way = way_of(&claims[i], locked_table);
         if (way <= BY_LOCKING) findings[i].before = keys[way].pairs[positions[way]++];
-        if (way == BY_LOCKING && claims[i].entry) restore_if_foreign(&claims[i], findings[i].before.value);
         if (way == FROM_BUFFER) findings[i].before = (Pair){claims[i].item->key, claims[i].entry->older->value};
+        if (claims[i].kind == DELETED_KEY && claims[i].entry) restore_if_foreign(&claims[i], findings[i].before.value);
     }
     return findings;
 }
@@ -552,8 +552,17 @@ void claim_deleted(BufferItem *item) {
     if (!item->write->older && !space_is_private(buffer_space(item->key))) add((Claim){DELETED_KEY, .item = item});
 }
 
+/* Writers take a key that has a grant for settled. So the second deletion must not come to wait in a later batch than the
+ * first, whose lock is the grant.
+ */
+bool claim_may_delete_again(const BufferItem *item) {
+    const Statement *statement = current_statement;
+    if (!item->write || item->write->value.length > 0 || item->grant) return false;
+    return statement->defers_claims && statement->claim_count > 0 && has_room(statement, &(Claim){.kind = DELETED_KEY});
+}
+
 void claim_deleted_if_own(BufferItem *item, BufferItem *owner) {
-    Assert(item->write && item->write->value.length == 0 && !item->write->older && owner);
+    Assert(item->write && item->write->value.length == 0 && owner);
     add((Claim){DELETED_KEY, .item = item, .entry = item->write, .owner = owner});
 }
 

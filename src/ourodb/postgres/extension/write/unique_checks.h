@@ -20,6 +20,9 @@ void claim_deleted(BufferItem *item);
 /* The same in an index that drifts or is invalid, where the stored entry may turn out to be another row's than `owner`'s. */
 void claim_deleted_if_own(BufferItem *item, BufferItem *owner);
 
+/* Whether a duplicate's deletion of a key may join the pending one. It then gets the entry that the earlier has left. */
+bool claim_may_delete_again(const BufferItem *item);
+
 /* Notes the guard of an entry that goes. `new` is that of its successor, and may have no key. */
 void claim_guards(Relation table, const IndexLayout *layout, Guard old, Guard new);
 
