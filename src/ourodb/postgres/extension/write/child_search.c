@@ -1,4 +1,4 @@
-/* Finds children by an index that has only some columns of their foreign key, or else by a scan of their table.
+/* Finds children by an index that has only some columns of their foreign key, or is spread, or else by a table scan.
  *
  * A key (tenant, parent) may have just an index on (parent), on (tenant, id), or on (tenant, other, parent). A search
  * there also finds the children of other parents, which the caller must not lock. So each row is compared with the
@@ -8,6 +8,7 @@
 #include "child_search.h"
 
 #include "../base/relations.h"
+#include "../format/keys.h"
 #include "../scan/cursor.h"
 #include "../scan/partitions.h"
 #include "../scan/skip_scans.h"
@@ -239,12 +240,40 @@ static bool may_go_on(const ChildSearch *search) {
     return search->rows_left > 0 && search->found.count < PAGE_ROWS_MAX;
 }
 
-/* A skip scan seeks to each parent that lies a hundred entries after the last, and then takes a request for these entries,
- * and another for their rows. Reading all entries of the spans costs less, as long as the search may pass so many.
+/* Brings spans of search keys into the cache, in all buckets. False if it stops early. */
+static bool prefetch_in_buckets(Moment *moment, const Span *spans, int count, int64 rows_max) {
+    int stored_count = BUCKET_COUNT * count;
+    Span *stored = palloc_array(Span, stored_count);
+    for (int i = 0; i < stored_count; i++) stored[i] = span_in_bucket(spans[i % count], i / count);
+    return spans_prefetch_rows(moment, stored, stored_count, rows_max) == stored_count;
+}
+
+/* Returns how many of the spans have all their entries in the cache.
+ *
+ * In a spread index each parent has a span in each bucket, so a thousand parents fill sixteen requests. But parents that go
+ * together are mostly neighbours. So first try one span from the first to the last, and give that up once it has passed an
+ * entry for each seek that it would save.
  */
-static void prefetch_skip_scan(const ChildSearch *search, const Cursor *cursor) {
+static int prefetch_entries(const ChildSearch *search, const Search *spans) {
+    Moment *moment = search->view.moment;
+    int count = spans->count;
+    if (!spans->is_spread) return spans_prefetch_rows(moment, spans->spans, count, search->rows_left);
+    int seek_count = BUCKET_COUNT * count;
+    if (seek_count > BATCH_KEYS_MAX &&
+        prefetch_in_buckets(moment, &(Span){spans->spans[0].first, spans->spans[count - 1].end}, 1, seek_count))
+        return count;
+    return prefetch_in_buckets(moment, spans->spans, count, search->rows_left) ? count : 0;
+}
+
+/* A skip scan seeks to each parent that lies a hundred entries after the last, and a spread index merges its buckets for
+ * each parent. Both take a request for the parent's entries, and another for their rows. Reading all entries of the spans
+ * first costs less, as long as the search may pass so many.
+ */
+static void prefetch_children(ChildSearch *search, const Cursor *cursor) {
     const Search *spans = &cursor->search;
-    int finished = spans_prefetch_rows(search->view.moment, spans->spans, spans->count, search->rows_left);
+    int finished = prefetch_entries(search, spans);
+    /* Without the cache, the search would only add its own request for each parent to that of PostgreSQL's query. */
+    if (spans->is_spread && finished < spans->count) search->rows_left = 0;
     MemoryContext caller = CurrentMemoryContext;
     Rows rows = {0};
     for (int i = 0; i < finished && cursor->row_space.data; i++) {
@@ -276,8 +305,8 @@ static void search_table(ChildSearch *search, Relation table, const AttrNumber *
     Search spans =
         index ? search_of_keys(&search->reference, columns, layout, keys) : search_under(relation_space(table));
     cursor_start(cursor, search->view, spans, index && layout->has_entries);
-    if (spans.skip_scan && !spans.is_spread) {
-        prefetch_skip_scan(search, cursor);
+    if (spans.skip_scan || (spans.is_spread && !spans.is_of_points)) {
+        prefetch_children(search, cursor);
     } else if (spans.count > 1) {
         /* The cursor would begin with small batches of spans. */
         Batch batch = cursor_batch(cursor);

@@ -1,4 +1,6 @@
-/* Finds the children of many parents in a table that has no index with their whole foreign key at its front. */
+/* Finds the children of many parents in a table that has no index with their whole foreign key at its front, or only a
+ * spread one.
+ */
 
 #pragma once
 

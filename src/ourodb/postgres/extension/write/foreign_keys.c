@@ -305,8 +305,20 @@ static List *list_keys(const Round *round, const Link *link) {
     return keys;
 }
 
+static bool has_whole_keys(const Division *division, const Share *share) {
+    return share->layout->is_strict && share->layout->column_count == division->width;
+}
+
+/* In a spread index only a whole key has a bucket. The entries under a prefix lie in all of them. */
+static bool needs_all_buckets(const Division *division) {
+    foreach_ptr(Share, share, division->shares) {
+        if (share->layout->is_spread && !has_whole_keys(division, share)) return true;
+    }
+    return false;
+}
+
 static void find_rows(Round *round, const Division *division, const Share *share) {
-    bool is_whole = share->layout->is_strict && share->layout->column_count == division->width;
+    bool is_whole = has_whole_keys(division, share);
     /* The lock of a primary key brings its row. */
     bool needs_read = round->is_of_parents || share->row_space.data || IsolationUsesXactSnapshot();
     Batch batch = {.row_space = share->row_space};
@@ -321,7 +333,7 @@ static void find_rows(Round *round, const Division *division, const Share *share
     round->is_overfull |= found.count >= PAGE_ROWS_MAX;
 }
 
-/* Finds the children in a table where no index fits. Returns their parents' keys. */
+/* Finds the children in a table where no index fits, or only a spread one. Returns their parents' keys. */
 static List *search_children(Round *round, Link *link, Relation children) {
     for (int i = 0; i < link->count; i++) place_column(round, link, children, i, i);
     List *keys = list_keys(round, link);
@@ -346,8 +358,9 @@ static Lookup look_up_values(Round *round, Link *link, Relation other) {
     List *keys = has_index ? list_keys(round, link) : NIL;
     Division division = {link->count, link->types, RowShareLock, NIL};
     bool is_by_index = has_index && division_add(&division, other, link->index, keys);
+    if (round->is_of_parents && (!has_index || needs_all_buckets(&division)))
+        return (Lookup){.keys = search_children(round, link, other)};
     foreach_ptr(Share, share, is_by_index ? division.shares : NIL) find_rows(round, &division, share);
-    if (!has_index && round->is_of_parents) keys = search_children(round, link, other);
     return (Lookup){keys, is_by_index};
 }
 
@@ -358,7 +371,7 @@ static int fetch_periods(Round *round, Link *link, Relation other, List *indexes
     PeriodIndex index = {link->index, link->types, link->operators};
     int count =
         period_rows_fetch(other, round->view, index, lookup->keys, round->is_of_parents ? NULL : &round->others);
-    round->is_overfull |= count >= PAGE_ROWS_MAX;
+    round->is_overfull |= count >= BATCH_CLAIMS_MAX;
     return count;
 }
 

@@ -63,7 +63,7 @@ static void add_candidates(Rows *candidates, int count_max, Relation table, cons
     scratch_begin();
     EntrySource *source = cell_search_begin(query, view);
     Pair *entries;
-    int wanted = count_max - candidates->count;
+    int wanted = Min(count_max - candidates->count, PAGE_ROWS_MAX);
     int count = source->read(source, wanted, &entries, &(Row *){NULL});
     MemoryContext scratch = MemoryContextSwitchTo(caller);
     for (int i = 0; i < Min(count, wanted); i++)
@@ -78,7 +78,7 @@ static void search_table(PeriodSearch *search, Relation table, Relation index, L
     Rows candidates = {0};
     List *askers = NIL;
     foreach_ptr(CellQuery, query, fetch_entries(search, index, keys, view.moment)) {
-        add_candidates(&candidates, PAGE_ROWS_MAX - search->row_count, table, query, view);
+        add_candidates(&candidates, BATCH_CLAIMS_MAX - search->row_count, table, query, view);
         while (list_length(askers) < candidates.count)
             askers = lappend(askers, list_nth(keys, foreach_current_index(query)));
     }

@@ -12,7 +12,7 @@ typedef struct {
 } PeriodIndex;
 
 /* `keys` has Soughts in the index's order, and with its types. Brings the rows that overlap them into the cache, with the
- * entries that PostgreSQL's query for each key will read. Returns the count of these rows, and stops at PAGE_ROWS_MAX.
+ * entries that PostgreSQL's query for each key will read. Returns the count of these rows, and stops at BATCH_CLAIMS_MAX.
  * If the index is the parents' key, `parents` may be given, and gets the keys of just those rows that do overlap.
  */
 int period_rows_fetch(Relation table, ReadView view, PeriodIndex index, List *keys, Rows *parents);
