@@ -250,9 +250,9 @@ static bool prefetch_in_buckets(Moment *moment, const Span *spans, int count, in
 
 /* Returns how many of the spans have all their entries in the cache.
  *
- * In a spread index each parent has a span in each bucket, so a thousand parents fill sixteen requests. But parents that go
- * together are mostly neighbours. So first try one span from the first to the last, and give that up once it has passed an
- * entry for each seek that it would save.
+ * In a spread index each parent has a span in each bucket, so a thousand parents fill sixteen requests. But parents that
+ * go together are mostly neighbours. So first try one span from the first to the last, and give that up once it has
+ * passed an entry for each seek that it would save.
  */
 static int prefetch_entries(const ChildSearch *search, const Search *spans) {
     Moment *moment = search->view.moment;
@@ -265,9 +265,9 @@ static int prefetch_entries(const ChildSearch *search, const Search *spans) {
     return prefetch_in_buckets(moment, spans->spans, count, search->rows_left) ? count : 0;
 }
 
-/* A skip scan seeks to each parent that lies a hundred entries after the last, and a spread index merges its buckets for
- * each parent. Both take a request for the parent's entries, and another for their rows. Reading all entries of the spans
- * first costs less, as long as the search may pass so many.
+/* A skip scan seeks to each parent that lies a hundred entries after the last, and a spread index merges its buckets
+ * for each parent. Both take a request for the parent's entries, and another for their rows. Reading all entries of the
+ * spans first costs less, as long as the search may pass so many.
  */
 static void prefetch_children(ChildSearch *search, const Cursor *cursor) {
     const Search *spans = &cursor->search;

@@ -552,8 +552,8 @@ void claim_deleted(BufferItem *item) {
     if (!item->write->older && !space_is_private(buffer_space(item->key))) add((Claim){DELETED_KEY, .item = item});
 }
 
-/* Writers take a key that has a grant for settled. So the second deletion must not come to wait in a later batch than the
- * first, whose lock is the grant.
+/* Writers assume that a key with a grant has no pending deletion. If the second deletion waited for a later batch than
+ * the first, it would be pending under the first one's grant. So it joins only a batch that has room.
  */
 bool claim_may_delete_again(const BufferItem *item) {
     const Statement *statement = current_statement;
