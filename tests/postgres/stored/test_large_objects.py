@@ -28,6 +28,10 @@ CHANGES = (
 ALL = """SELECT oid, md5(lo_get(oid)), lomowner::regrole::text, lomacl::text, obj_description(oid, 'pg_largeobject')
     FROM pg_largeobject_metadata WHERE oid NOT IN (SELECT body FROM events) ORDER BY oid"""
 OVERFLOW = "SELECT count(lo_create(0)) FROM generate_series(1, 65536)"
+PIECES = """SELECT loid, pageno FROM pg_largeobject, generate_series(0, 99) n
+    WHERE loid NOT IN (SELECT body FROM events)
+    AND ctid >= format('(%s,0)', n)::tid AND ctid < format('(%s,0)', n + 1)::tid ORDER BY 1, 2"""
+KEPT = "SELECT objid, deptype FROM pg_shdepend WHERE refobjid = 'keeper'::regrole ORDER BY 1"
 # A sample has only the rows of the local catalog.
 SHARED_ROWS = (
     "SELECT count(*) FROM pg_shdepend TABLESAMPLE SYSTEM (100) WHERE classid = 'pg_largeobject'::regclass"
@@ -76,7 +80,8 @@ def test_objects_work_through_the_upgrade_and_move_under_writers(plain_url, conn
         restart(ring, ring.nodes[0], is_released=False)
         for each in (plain, session(0)):
             rows(each, CHANGES)
-        expected = rows(plain, ALL)
+        expected, pieces, kept = rows(plain, ALL), rows(plain, PIECES), rows(plain, KEPT)
+        assert [rows(session(0), query) for query in (PIECES, KEPT)] == [pieces, kept]
         assert rows(session(1), ALL) == expected
         for node in ring.nodes[1:]:
             restart(ring, node, is_released=False)
@@ -99,6 +104,7 @@ def test_objects_work_through_the_upgrade_and_move_under_writers(plain_url, conn
         written = sum(writer.result() for writer in writers)
         assert value(last, "SELECT count(*) FROM events WHERE lo_get(body) = 'event'") == written
         assert [rows(session(node), ALL) for node in range(3)] == [expected] * 3
+        assert [rows(last, query) for query in (PIECES, KEPT)] == [pieces, kept]
         assert bytes(value(reader, "SELECT loread(0, 5)")) == b"lnewl"
         with pytest.raises(psycopg2.errors.SerializationFailure, match="migrated"):
             rows(reader, "SELECT lo_create(0)")
