@@ -237,6 +237,8 @@ class Shape:
 EMAIL = "'u' || i || '@example.com'"
 VISIT = "DO UPDATE SET visits = t.visits + 1"
 DROP_PROJECTS = "DELETE FROM projects WHERE tenant = 1"
+FAIR_SHARES = """SELECT o.id FROM users u, LATERAL (SELECT id FROM orders WHERE user_id = u.id AND cents % 4 > 0
+    ORDER BY cents LIMIT 5 FOR UPDATE SKIP LOCKED) o LIMIT {n}"""
 SHORTEN_RATES = "UPDATE rates SET valid = '[2030-01-01,2030-07-01)' WHERE cents <= {n}"
 
 INSERTS = {
@@ -495,6 +497,23 @@ UPDATES = {
         """WITH made AS (INSERT INTO comments (parent) SELECT generate_series(1, {n}) RETURNING parent)
         UPDATE comments SET replies = 2 FROM made WHERE id = made.parent""",
     ),
+    "fairly claimed jobs": Shape(
+        "users orders",
+        f"""SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; WITH next AS ({FAIR_SHARES})
+        UPDATE orders SET cents = 0 FROM next WHERE orders.id = next.id RETURNING orders.id""",
+    ),
+    "the parents of upserted rows": Shape(
+        "comments",
+        f"""WITH made AS (INSERT INTO comments SELECT i, i - 3 * {{n}} / 2 FROM {MIXED}
+            ON CONFLICT (id) DO UPDATE SET parent = excluded.parent RETURNING parent)
+        UPDATE comments SET replies = 2 FROM made WHERE id = made.parent""",
+    ),
+    "the parents of archived rows": Shape(
+        "comments staging",
+        """WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING id, parent),
+        archived AS (INSERT INTO staging SELECT id FROM gone)
+        UPDATE comments SET replies = 0 FROM gone WHERE comments.id = gone.parent""",
+    ),
     "the parents of locked rows": Shape(
         "comments",
         """UPDATE comments SET replies = 0 FROM (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
@@ -570,6 +589,17 @@ MERGES = {
         WHEN MATCHED THEN UPDATE SET visits = visits + 1 WHEN NOT MATCHED THEN INSERT VALUES (v.id, v.email)""",
         "({mixed}, 'u{mixed}@example.com')",
     ),
+    "the parents of deleted rows": Shape(
+        "comments",
+        """SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off;
+        WITH gone AS (DELETE FROM comments WHERE id > {n} RETURNING parent)
+        MERGE INTO comments USING gone ON id = gone.parent WHEN MATCHED THEN UPDATE SET replies = 0""",
+    ),
+    "the parents of locked rows": Shape(
+        "comments",
+        """MERGE INTO comments USING (SELECT parent FROM comments WHERE id > {n} FOR UPDATE) locked
+        ON id = locked.parent WHEN MATCHED THEN UPDATE SET replies = 0 WHEN NOT MATCHED THEN INSERT DEFAULT VALUES""",
+    ),
     "a key and a clock": Shape(
         "users staging",
         """MERGE INTO users u USING staging s ON u.id = s.id
@@ -596,6 +626,33 @@ LOCKS = {
         "users orders",
         """SELECT o.id FROM users u, LATERAL (SELECT id FROM orders WHERE user_id = u.id ORDER BY cents LIMIT 1
         FOR UPDATE SKIP LOCKED) o WHERE u.id <= {n}""",
+    ),
+    "free rows for each, up to a limit": Shape("users orders", FAIR_SHARES),
+    "a semi-join up to a limit": Shape(
+        "users",
+        """SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_hashagg = off;
+        SET LOCAL enable_sort = off; SELECT k FROM generate_series(1, 2 * {n}) k
+        WHERE k IN (SELECT id FROM users ORDER BY id FOR UPDATE SKIP LOCKED) LIMIT {n}""",
+    ),
+    "a subquery in the results of a join": Shape(
+        "users orders staging",
+        """SELECT id, (SELECT name FROM users WHERE id = o.user_id AND email = s.email FOR UPDATE)
+        FROM staging s LEFT JOIN orders o USING (id)""",
+    ),
+    "a subquery for the children in a join": Shape(
+        "users orders staging",
+        """SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SELECT s.id, o.number FROM staging s
+        LEFT JOIN orders o ON o.user_id = s.id AND EXISTS (SELECT FROM users WHERE id = o.cents FOR UPDATE)""",
+    ),
+    "a subquery with two modes": Shape(
+        "users orders staging",
+        """SELECT id FROM staging s WHERE EXISTS (SELECT FROM orders o JOIN users u ON u.id = o.user_id
+        WHERE o.id = s.id FOR UPDATE OF o FOR SHARE OF u)""",
+    ),
+    "a subquery that skips in two tables": Shape(
+        "users orders staging",
+        """SELECT id FROM staging s WHERE EXISTS (SELECT FROM orders o JOIN users u ON u.id = o.user_id
+        WHERE o.id = s.id FOR UPDATE SKIP LOCKED)""",
     ),
     "the inner side of a semi-join": Shape(
         "users",

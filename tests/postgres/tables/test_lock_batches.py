@@ -146,6 +146,83 @@ CHANGED_BY_OTHERS = "\n    ".join(
         f"DELETE FROM t USING (SELECT id FROM t ORDER BY id FOR SHARE) c WHERE {LATER}",
     )
 )
+KEYED = f"""CREATE TABLE q (id int, part int, n int, PRIMARY KEY (id, part)) PARTITION BY LIST (part);
+        CREATE TABLE q0 PARTITION OF q FOR VALUES IN (0); CREATE TABLE q1 PARTITION OF q DEFAULT;
+        INSERT INTO q SELECT k, 0, 0 FROM {ROWS}"""
+TWICE = "unnest('{1,2,8,3,8,4}'::int[]) k"
+NEXT = "q.id = (c.id + 1)::text::int AND c.id % 2 = 1"
+MOVED_BY_NEXT = f"UPDATE q SET part = n FROM c WHERE {NEXT} RETURNING q.id, c.id"
+UPDATED = f"WITH c AS (UPDATE q SET n = n + 10 FROM {ROWS} WHERE id = k RETURNING id)"
+MET_AGAIN = (
+    f"UPDATE q SET part = n FROM {TWICE} WHERE id = k",
+    f"UPDATE q SET id = -id FROM {TWICE} WHERE id = k",
+    f"MERGE INTO q USING {TWICE} ON id = k WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT VALUES (k, 0, 7)",
+    f"{UPDATED} {MOVED_BY_NEXT}",
+    f"{UPDATED} MERGE INTO q USING c ON {NEXT} WHEN MATCHED THEN UPDATE SET part = n RETURNING q.id, c.id",
+    "WITH c AS (UPDATE q SET part = n WHERE id < 9 RETURNING id) DELETE FROM q WHERE id = 8 AND 8 IN (TABLE c)",
+    f"""WITH c AS (MERGE INTO q USING {ROWS} ON id = k WHEN MATCHED THEN UPDATE SET n = 5 RETURNING id)
+        DELETE FROM q USING c WHERE q.id = (c.id + 1)::text::int AND c.id = 7""",
+    *[
+        f"WITH c AS (SELECT id FROM q0 ORDER BY id FOR {mode}) {MOVED_BY_NEXT}"
+        for mode in ("SHARE", "KEY SHARE")
+    ],
+    """WITH c AS (SELECT id FROM q0 ORDER BY id FOR KEY SHARE)
+        DELETE FROM q USING c WHERE q.id = (c.id + 1)::text::int AND c.id > 6 RETURNING c.id""",
+    f"""WITH c AS (UPDATE q SET part = 1 FROM {ROWS} WHERE id = k RETURNING id)
+        UPDATE q SET n = 3 FROM c WHERE {NEXT} AND q.n = 0""",
+    """WITH gone AS (DELETE FROM q WHERE id = 8 RETURNING id)
+        SELECT * FROM q WHERE id > (SELECT min(id) - 2 FROM gone) FOR KEY SHARE""",
+)
+# Session A's snapshot is older than B's commit, since it waits for the first row.
+ENDED_AFTER_OTHERS = f"{KEYED}\n    " + "\n    ".join(
+    f"""B> BEGIN; SELECT FROM q WHERE id = 1 FOR UPDATE; UPDATE q SET {change} WHERE id = 8
+    BEGIN; {statement}
+    B> COMMIT
+    TABLE q
+    ROLLBACK; UPDATE q SET n = 0, part = 0 WHERE id = 8"""
+    for change, statements in (("n = 1", MET_AGAIN), ("n = 0", MET_AGAIN[3:4]), ("part = 1", MET_AGAIN[3:5]))
+    for statement in statements
+)
+MERGED_NEXT = "MERGE INTO t USING c ON t.id = (c.id + 1)::text::int AND c.id % 3 > 0 AND t.n < 9"
+ACTIONS = """WHEN MATCHED AND t.n = 0 AND c.id % 4 = 1 THEN DELETE WHEN MATCHED AND t.n < 5 AND c.id % 4 > 1
+        THEN UPDATE SET n = t.n + 10 RETURNING t.id, c.id"""
+UPSERTED = f"""WITH c AS (INSERT INTO t SELECT k FROM {ROWS} WHERE k % 2 = 1
+        ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING id)"""
+CHANGED_BY_D = f"""WITH c AS (UPDATE t SET n = n + 1 FROM {ROWS} WHERE id = k RETURNING id),
+        d AS (UPDATE t SET n = n + 10 FROM c WHERE t.id = (c.id + 1)::text::int RETURNING t.id)"""
+OTHER_CHANGES = (
+    f"WITH c AS (SELECT id FROM t ORDER BY id FOR NO KEY UPDATE) {MERGED_NEXT} {ACTIONS}",
+    f"WITH c AS (UPDATE t SET n = n + 1 FROM {ROWS} WHERE id = k RETURNING id) {MERGED_NEXT} {ACTIONS}",
+    f"""WITH c AS (SELECT id FROM t ORDER BY id LIMIT 16 FOR SHARE) {MERGED_NEXT}
+        WHEN NOT MATCHED THEN INSERT VALUES (-c.id) WHEN MATCHED THEN UPDATE SET n = 10""",
+    f"""WITH c AS (UPDATE t SET n = n + 1 FROM {ROWS} WHERE id = k RETURNING id) {MERGED_NEXT}
+        WHEN NOT MATCHED THEN INSERT VALUES (-c.id) WHEN MATCHED AND t.n < 5 THEN UPDATE SET n = 10""",
+    f"{UPSERTED} UPDATE t SET n = n + 10 FROM c WHERE t.id = (c.id + 1)::text::int",
+    f"{UPSERTED} UPDATE t SET n = n + 10 FROM c WHERE t.id = (c.id + 2)::text::int AND c.id = 9",
+    f"{UPSERTED} UPDATE t SET n = n + 10 FROM c WHERE t.id = (c.id + 2)::text::int AND c.id = 1 AND t.n < 5",
+    f"{CHANGED_BY_D} SELECT (SELECT array_agg(id) FROM d), (SELECT array_agg(id) FROM c)",
+)
+MERGES_AND_UPSERTS = each_alone(
+    *OTHER_CHANGES,
+    f"SELECT FROM t FOR UPDATE; {OTHER_CHANGES[1]}",
+    f"{MARKED} MERGE INTO t USING c ON {LATER} WHEN MATCHED THEN UPDATE SET n = 2",
+    f"{REMOVED} {MERGED_NEXT} WHEN MATCHED THEN DELETE RETURNING t.id",
+    f"{REMOVED} {MERGED_NEXT} WHEN NOT MATCHED THEN INSERT VALUES (-c.id, c.id + 1)",
+    f"{CHANGED_BY_D} TABLE d UNION ALL TABLE c",
+    f"{CHANGED_BY_D} SELECT id, (SELECT count(*) FROM c) FROM d",
+    f"{CHANGED_BY_D}, e AS (INSERT INTO s SELECT id FROM d RETURNING k) (TABLE e LIMIT 2) UNION ALL TABLE c",
+    f"{CHANGED_BY_D}, e AS (INSERT INTO u SELECT -id FROM c) SELECT count(*) FROM d",
+)
+MERGES_AFTER_OTHERS = "\n    ".join(
+    f"""B> BEGIN; SELECT FROM t WHERE id = 1 FOR UPDATE; UPDATE t SET n = 5 WHERE id IN (3, 8);
+        UPDATE t SET n = 1 WHERE id IN (6, 11); UPDATE t SET n = 9 WHERE id = 15; DELETE FROM t WHERE id = 12
+    BEGIN; {statement}
+    B> COMMIT
+    {free()}
+    TABLE t
+    ROLLBACK; INSERT INTO t VALUES (12, 12, -12, 0); UPDATE t SET n = 0"""
+    for statement in OTHER_CHANGES
+)
 OF_S = "FROM t WHERE id = s.k"
 AFTER_S = "FROM t WHERE id > s.k ORDER BY id"
 IN_TURN = "SELECT id FROM t ORDER BY id"
@@ -215,6 +292,75 @@ SUBQUERIES_WAIT = "\n    ".join(
         f"SELECT * FROM s, LATERAL (SELECT id {AFTER_S} LIMIT 2 FOR UPDATE SKIP LOCKED) l WHERE v = 1",
         f"SELECT k FROM s WHERE k IN ({IN_TURN} LIMIT 14 FOR UPDATE SKIP LOCKED)",
     )
+)
+SOME = "FROM t WHERE id > 2 * k AND id <= 2 * k + k % 3 ORDER BY id"
+"""Has no row, one or two."""
+SORTED = "(SELECT k FROM s ORDER BY -k) s"
+FAIR = f"SELECT id FROM s, LATERAL (SELECT id {SOME} LIMIT 2 FOR UPDATE SKIP LOCKED) l"
+LIMITED_JOINS = each_alone(
+    *[
+        f"SELECT k, l FROM {outer} {join} {end}"
+        for outer, end in (("s", "LIMIT 5"), (SORTED, "LIMIT 3 OFFSET 2"))
+        for join in (
+            f", LATERAL (SELECT id {SOME} FOR UPDATE) l",
+            f"LEFT JOIN LATERAL (SELECT id {SOME} LIMIT 2 FOR UPDATE SKIP LOCKED) l ON true",
+            f", LATERAL (SELECT count(*) FROM (SELECT {SOME} FOR UPDATE) each) l",
+            ", LATERAL (SELECT id FROM t WHERE id > k / 2 * 3 - 12 ORDER BY id LIMIT 2 OFFSET 1 FOR SHARE) l",
+        )
+    ],
+    f"SELECT id FROM s, LATERAL (SELECT id {SOME} LIMIT 3 - v FOR UPDATE) l LIMIT 5",
+    f"SELECT id FROM s, LATERAL (SELECT id {SOME} FOR UPDATE) l WHERE 1 / (6 - k) >= 0 AND k > 1 LIMIT 4",
+    f"""SELECT id FROM (SELECT k, 1 / (5 - k) FROM {ROWS} OFFSET 0) s (k, x),
+        LATERAL (SELECT id {AFTER_S} LIMIT 2 FOR UPDATE) l WHERE x >= 0 LIMIT 7""",
+    f"SELECT k FROM {ROWS} WHERE 2 * k + 2 IN (SELECT id {SOME} FOR UPDATE) LIMIT 2",
+    f"SELECT u.id FROM ({FAIR}) l JOIN u USING (id) LIMIT 5 FOR UPDATE OF u",
+    f"SELECT l.id FROM ({ALL_LOCKED}) l JOIN u ON u.id = (3 * l.id)::text::int LIMIT 4",
+    f"SELECT ARRAY({FAIR} LIMIT m) FROM unnest('{{3,1,4}}'::int[]) m",
+    f"DECLARE c CURSOR FOR {FAIR}; FETCH 3 c; FETCH 2 c",
+    f"WITH c AS ({FAIR} LIMIT 6) UPDATE t SET n = 1 FROM c WHERE t.id = c.id RETURNING t.id",
+    f"WITH c AS ({FAIR} LIMIT 6) UPDATE t SET n = 1 FROM c WHERE t.id = c.id + 2 RETURNING t.id",
+    f"UPDATE t SET n = 1 WHERE id = ANY (ARRAY({FAIR} LIMIT 6)) RETURNING id",
+    f"""UPDATE t SET n = 1 FROM {ROWS}, LATERAL (SELECT id FROM t WHERE id > k / 3 * 4 ORDER BY id LIMIT 1
+        FOR UPDATE) c WHERE t.id = c.id AND k % 1 = 0 AND k < 9 RETURNING k, t.id""",
+    shown=("t", "u"),
+)
+PAIRS = "SELECT t.id + t.n FROM t JOIN u USING (id) WHERE id >= s.k ORDER BY id"
+TWO_REQUESTS = (
+    f"SELECT k FROM s WHERE v = 1 AND EXISTS ({PAIRS} FOR UPDATE OF t FOR SHARE OF u)",
+    f"SELECT k FROM s WHERE v = 1 AND EXISTS ({PAIRS} FOR UPDATE SKIP LOCKED)",
+    f"SELECT k FROM s WHERE v = 1 AND EXISTS ({PAIRS} FOR UPDATE OF t SKIP LOCKED FOR SHARE OF u)",
+    f"SELECT k, k + 2 IN ({PAIRS} FOR UPDATE OF t FOR SHARE OF u) FROM s WHERE k IN (1, 2, 6, 10, 15)",
+    f"SELECT k, k + 2 IN ({PAIRS} FOR UPDATE SKIP LOCKED) FROM s WHERE k IN (1, 2, 6, 10, 15)",
+)
+IN_RESULTS = "(SELECT t.n + a.k FROM t WHERE id = a.k + u.n FOR UPDATE)"
+JOIN_RESULTS = (
+    f"SELECT a.k, {IN_RESULTS}, u FROM s a JOIN u ON u.id = 2 * a.k AND u.id + a.v > 5",
+    f"SELECT a.k, {IN_RESULTS} FROM s a LEFT JOIN u ON u.id = a.k * a.v WHERE a.k > (SELECT 2) LIMIT 9",
+    f"UPDATE u SET n = {IN_RESULTS} FROM s a WHERE u.id = a.k AND a.v > 0 RETURNING u.*",
+    "UPDATE u SET (n) = (SELECT t.n + v FROM t WHERE id = k + u.n FOR SHARE) FROM s WHERE u.id = k RETURNING u.*",
+)
+RANKED = "t.rank BETWEEN -4 * k AND 2 - 4 * k AND (SELECT id FROM u WHERE id = -t.rank FOR UPDATE) % 3 > 0"
+INNER_SEARCHES = "SET enable_bitmapscan = off; SET enable_material = off\n    " + each_alone(
+    f"SELECT k, t.n FROM {ROWS} JOIN t ON {RANKED} WHERE k % 1 = 0",
+    f"SELECT k FROM {ROWS} LEFT JOIN t ON {RANKED} AND t.rank < -3",
+    f"SELECT k FROM {ROWS} LEFT JOIN t ON {RANKED} LIMIT 5",
+    f"SELECT k FROM {ROWS} WHERE EXISTS (SELECT FROM t WHERE {RANKED})",
+    f"UPDATE t SET n = 1 FROM {EVEN} WHERE code = k AND EXISTS (SELECT FROM u WHERE id = t.id - 1 FOR UPDATE)",
+    shown=("u",),
+)
+JOINED_RUNS = "\n    ".join(
+    f"""B> BEGIN; SELECT FROM s WHERE k = 1 FOR UPDATE; UPDATE t SET n = 2 WHERE id = 6;
+        UPDATE u SET n = 1 WHERE id = 13; DELETE FROM u WHERE id = 10
+    D> BEGIN; SELECT FROM u WHERE id = {held} FOR UPDATE
+    BEGIN; WITH c AS MATERIALIZED ({statement})
+        SELECT c::text FROM c WHERE EXISTS (SELECT FROM s WHERE k = 1 FOR SHARE)
+    B> COMMIT
+    {free("t", "u")}
+    D> COMMIT
+    {free("t", "u")}
+    ROLLBACK; INSERT INTO u VALUES (10, 0); UPDATE t SET n = 0; UPDATE u SET n = 0"""
+    for held, statements in ((16, TWO_REQUESTS), (20, JOIN_RESULTS))
+    for statement in statements
 )
 CHILDREN = """CREATE TABLE parent (tenant int, id int, PRIMARY KEY (tenant, id));
         INSERT INTO parent SELECT i % 2, i / 2 FROM generate_series(0, 19) i;
@@ -351,6 +497,7 @@ SKIPPING = each_alone(
     "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT id FROM t ORDER BY id LIMIT 5 FOR UPDATE SKIP LOCKED",
     shown=("t", "u"),
 )
+FAIR_SKIPPING = each_alone(f"{FAIR} LIMIT 5", f"{FAIR.replace('FROM s', f'FROM {SORTED}')} LIMIT 5")
 OUTDATED = """BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE u
     B> COMMIT; UPDATE t SET n = 1 WHERE id = 4
     B> BEGIN; SELECT FROM t WHERE id = 4 FOR UPDATE
@@ -366,6 +513,8 @@ SCRIPTS = {
     "correlated subqueries": CORRELATED,
     "semi-joins": SEMI_JOINS,
     "subqueries that wait": SUBQUERIES_WAIT,
+    "joins below a limit": LIMITED_JOINS,
+    "subqueries of inner searches": INNER_SEARCHES,
     "partly indexed children": PARTLY_INDEXED,
     "numbers in subqueries": NUMBERS_IN_SUBQUERIES,
     "periods": PERIODS,
@@ -375,19 +524,31 @@ SCRIPTS = {
     "errors": ERRORS,
     "old ctids": OLD_CTIDS,
     "functions and triggers": NOTICED,
-    "skipping": f"{HOLD_SOME}\n    {SKIPPING}\n    {OUTDATED}",
+    "skipping": f"{HOLD_SOME}\n    {SKIPPING}\n    {FAIR_SKIPPING}\n    {OUTDATED}",
 }
+WHOLE_BATCHES = {
+    "ended after another's update": ENDED_AFTER_OTHERS,
+    "merges, upserts and second readers": MERGES_AND_UPSERTS,
+    "merges and upserts after others": MERGES_AFTER_OTHERS,
+    "subqueries with joins, and in joins": JOINED_RUNS,
+}
+"""These are about rows that meet in one batch, which tiny bounds would part."""
+CASES = [(bounds, name) for bounds in ("url", "tiny_url") for name in SCRIPTS] + [
+    ("url", name) for name in WHOLE_BATCHES
+]
 
 
-@pytest.mark.parametrize("name", SCRIPTS)
-@pytest.mark.parametrize("bounds", ["url", "tiny_url"])
+@pytest.mark.parametrize(("bounds", "name"), CASES)
 def test_batches_hold_wait_and_fail_as_postgresql_does(request, plain_url, bounds, name):
-    script = f"\n    {tables(20)}; {LOOPS}\n    {SCRIPTS[name]}"
+    script = f"\n    {tables(20)}; {LOOPS}\n    {(SCRIPTS | WHOLE_BATCHES)[name]}"
     assert_same(request.getfixturevalue(bounds), plain_url, script)
 
 
 COUNT = 600
 SERIES = f"generate_series(1, {COUNT}) k"
+FAIR_BY_RANK = (
+    f"SELECT id FROM {SERIES}, LATERAL (SELECT id FROM t WHERE rank = -k FOR UPDATE SKIP LOCKED) l LIMIT 500"
+)
 STATEMENTS = {
     "join": f"UPDATE t SET n = 1 FROM {SERIES} WHERE id = k",
     "sorted source": "UPDATE t SET n = 1 FROM (SELECT DISTINCT k FROM s ORDER BY k) s WHERE id = k",
@@ -413,6 +574,10 @@ STATEMENTS = {
         WHERE k % 1 = 0 AND id = k AND EXISTS (SELECT FROM t WHERE id = u.id FOR UPDATE)""",
     "exists in one table": "DELETE FROM t WHERE EXISTS (SELECT FROM t after WHERE id = t.id + 1 FOR UPDATE)",
     "lateral": "SELECT FROM s, LATERAL (SELECT FROM t WHERE id = k FOR UPDATE) l",
+    "sorted tenants": f"""SELECT FROM {SORTED},
+        LATERAL (SELECT FROM t WHERE rank = -k LIMIT 1 FOR UPDATE SKIP LOCKED) l LIMIT 500""",
+    "fair claim": f"SET LOCAL enable_hashjoin = on; UPDATE t SET n = 1 WHERE id IN ({FAIR_BY_RANK})",
+    "fair list": f"UPDATE t SET n = 1 WHERE rank = ANY (ARRAY({FAIR_BY_RANK}))",
     "semi-join": f"""SET LOCAL enable_sort = off; SET LOCAL enable_hashagg = off;
         SELECT FROM {SERIES} WHERE k IN (SELECT id FROM t ORDER BY id FOR UPDATE)""",
     "two marks": "SELECT FROM t JOIN u USING (id) FOR UPDATE OF t FOR SHARE OF u NOWAIT",

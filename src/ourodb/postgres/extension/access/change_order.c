@@ -48,8 +48,13 @@ static bool has_acting_triggers(const ResultRelInfo *target, int event) {
     return false;
 }
 
+static bool only_does(const ModifyTableState *change, CmdType operation) {
+    if (change->operation != CMD_MERGE) return change->operation == operation;
+    return change->mt_merge_subcommands == (operation == CMD_UPDATE ? MERGE_UPDATE : MERGE_DELETE);
+}
+
 static bool is_plain_update(ModifyTableState *change) {
-    if (change->operation != CMD_UPDATE || ((ModifyTable *)change->ps.plan)->partColsUpdated) return false;
+    if (!only_does(change, CMD_UPDATE) || ((ModifyTable *)change->ps.plan)->partColsUpdated) return false;
     for (int i = 0; i < change->mt_nrels; i++) {
         ResultRelInfo *target = &change->resultRelInfo[i];
         Bitmapset *keys = columns_of_keys(target->ri_RelationDesc);
@@ -61,7 +66,7 @@ static bool is_plain_update(ModifyTableState *change) {
 }
 
 static bool is_plain_delete(ModifyTableState *change) {
-    if (change->operation != CMD_DELETE) return false;
+    if (!only_does(change, CMD_DELETE)) return false;
     for (int i = 0; i < change->mt_nrels; i++) {
         if (has_acting_triggers(&change->resultRelInfo[i], TRIGGER_TYPE_DELETE)) return false;
     }

@@ -51,6 +51,11 @@ typedef struct {
     List *numbers; /* Of the parameters. */
     Bitmapset *parameters;
     Coming values;
+    bool meets_changes;
+    /* Below a LIMIT, a join is sure to be asked for so many results. Else ALL_ROWS, and each run is made in full. */
+    int64 wanted_results;
+    int64 results_max;   /* Of one run. */
+    bool gives_a_result; /* A run may do so even without a row. */
 } ComingRuns;
 
 CorrelatedLocks *correlated_locks_create(PlanState *root, LockRowsState *node) {
@@ -101,6 +106,12 @@ static bool begins_with_present_run(const ComingRuns *runs, EState *state) {
     return true;
 }
 
+static void expect_results(PlanState *root, NestLoopState *join, ComingRuns *runs) {
+    runs->wanted_results = run_ahead_rows(root, &join->js.ps, run_ahead_fetched_count(root));
+    runs->results_max = results_of_outer_row_max(join);
+    runs->gives_a_result = join->js.jointype != JOIN_INNER && join->js.jointype != JOIN_SEMI;
+}
+
 static bool find_runs(CorrelatedLocks *locks, ComingRuns *runs) {
     PlanState *node = &locks->node->ps;
     /* A scrollable cursor may be going backward, and then never comes to the caller's later rows. */
@@ -109,7 +120,7 @@ static bool find_runs(CorrelatedLocks *locks, ComingRuns *runs) {
     Caller caller = caller_of(locks->root, node, parameters);
     if (!caller.node || !locking_run_describe(&caller, locks->node, &runs->each)) return false;
     /* Memoize answers a second run without the node, which so never asks again for a row that it has skipped. */
-    if (runs->each.keeps_rows && lock_modes_skips_held(node)) return false;
+    if (runs->each.keeps_rows && lock_modes_may_skip(locks->node)) return false;
     List *keys = NIL;
     foreach_ptr(Node, key, caller.keys) {
         Param *parameter = list_nth(parameters, foreach_current_index(key));
@@ -119,10 +130,15 @@ static bool find_runs(CorrelatedLocks *locks, ComingRuns *runs) {
         runs->parameters = bms_add_member(runs->parameters, parameter->paramid);
     }
     if (!keys || !locking_input_is_plain(locks->node, runs->parameters) || reads_many_rows(node, NULL) ||
-        !locking_early_is_exact(locks->root, locks->node))
+        !locking_early_is_exact(locks->root, &caller, locks->node, &runs->each))
         return false;
     caller.keys = list_concat(keys, runs->each.columns);
-    runs->values = look_ahead_surely(locks->root, &caller, !lock_modes_skips_held(node));
+    runs->meets_changes = locking_meets_changes(locks->root, locks->node);
+    if (!caller.subquery) expect_results(locks->root, (NestLoopState *)caller.node, runs);
+    if (runs->wanted_results == 1) return false;
+    if (runs->wanted_results != ALL_ROWS) runs->values = look_ahead_in_turn(locks->root, &caller);
+    if (runs->values.count == 0)
+        runs->values = look_ahead_surely(locks->root, &caller, !lock_modes_may_skip(locks->node));
     return runs->values.count > 1 && begins_with_present_run(runs, node->state);
 }
 
@@ -157,8 +173,17 @@ static bool is_only_row(PlanState *input) {
     return search->is_of_points && search->count == 1;
 }
 
-/* False: there is no room for the whole run. */
-static bool read_run(CorrelatedLocks *locks, const ComingRuns *runs, int run, RunMatcher matcher) {
+/* Whether the statement may have changed the last row by its run's turn, since it holds that row by then. */
+static bool repeats_row(const ComingLocks *coming) {
+    const RowLock *last = &coming->locks[coming->count - 1];
+    for (const RowLock *lock = coming->locks; lock < last; lock++) {
+        if (bytes_equal(lock->row.key, last->row.key)) return true;
+    }
+    return !row_lock_is_missing(last);
+}
+
+/* Reads at most `rows_max` rows. False: no later run may be locked now. */
+static bool read_run(CorrelatedLocks *locks, const ComingRuns *runs, int run, RunMatcher matcher, int64 rows_max) {
     PlanState *input = outerPlanState(locks->node);
     ComingLocks *coming = &locks->coming;
     foreach_int(number, runs->numbers) {
@@ -167,7 +192,7 @@ static bool read_run(CorrelatedLocks *locks, const ComingRuns *runs, int run, Ru
     }
     restart(input, runs->parameters);
     bool may_wait = !lock_modes_skips_held(&locks->node->ps);
-    for (int64 count = 0; count < runs->each.rows_max; count++) {
+    for (int64 count = 0; count < rows_max; count++) {
         if (coming->count == BATCH_KEYS_MAX) return false;
         TupleTableSlot *row = next_input(input);
         if (!row) break;
@@ -179,19 +204,34 @@ static bool read_run(CorrelatedLocks *locks, const ComingRuns *runs, int run, Ru
         /* If the row has changed, the run may end sooner. Or it may wait for another, and must not hold later runs' then. */
         bool may_go_on = may_wait && runs->each.rows_max != ALL_ROWS && row_lock_is_missing(lock);
         lock->steers = (runs->each.match || may_go_on) && !is_only_row(input);
+        /* The same holds if the run skips a row that its own statement has changed. */
+        if (may_wait && runs->meets_changes && runs->each.rows_max != ALL_ROWS && !is_only_row(input) &&
+            repeats_row(coming))
+            return false;
         if (runs->each.match && run_matcher_test(matcher, runs->values.columns + list_length(runs->numbers), run, row))
             break;
     }
     return true;
 }
 
+/* The most results of a run for which so many rows were read. A row that turns out held or changed only lowers the count,
+ * since the run either has no further row, or is bounded by its own LIMIT.
+ */
+static int64 results_of_run_max(const ComingRuns *runs, int row_count) {
+    return runs->each.aggregates ? runs->results_max : Min(runs->results_max, Max(row_count, runs->gives_a_result));
+}
+
 /* A scan fetches for the searches that follow the caller's present row. So it can't help a later run that misses. */
 static void read_runs(CorrelatedLocks *locks, const ComingRuns *runs) {
     RunMatcher matcher = run_matcher_create(&runs->each, locks->node->ps.state);
-    for (int run = 0; run < runs->values.count; run++) {
+    int64 wanted = runs->wanted_results;
+    for (int run = 0; run < runs->values.count && wanted > 0; run++) {
         uint32 requests = gateway_request_count();
-        if (!read_run(locks, runs, run, matcher)) return;
+        int earlier_count = locks->coming.count;
+        int64 rows_max = wanted >= runs->results_max ? runs->each.rows_max : Min(runs->each.rows_max, wanted);
+        if (!read_run(locks, runs, run, matcher, rows_max)) return;
         locks->runs_left = run;
+        if (wanted != ALL_ROWS) wanted -= results_of_run_max(runs, locks->coming.count - earlier_count);
         if (run >= FETCHING_RUNS && gateway_request_count() != requests) return;
     }
 }
@@ -247,7 +287,7 @@ static void lock_next_rows(CorrelatedLocks *locks) {
 }
 
 static void look_at_runs(CorrelatedLocks *locks) {
-    ComingRuns runs = {.numbers = NIL};
+    ComingRuns runs = {.wanted_results = ALL_ROWS};
     locks->coming.count = locks->position = locks->released = 0;
     /* An error that is dropped here must not be the duplicate of an earlier row. */
     claims_settle();
@@ -303,6 +343,6 @@ void correlated_locks_reach(CorrelatedLocks *locks, TupleTableSlot *row) {
     if (position >= locks->released) lock_next_rows(locks);
     /* Memoize spares the node some of the runs that were counted. */
     if (position < 0 && locks->released == locks->coming.count && locks->pause_runs == 0 &&
-        !lock_modes_skips_held(&locks->node->ps))
+        !lock_modes_may_skip(locks->node))
         locks->runs_left = 0;
 }

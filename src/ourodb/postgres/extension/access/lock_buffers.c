@@ -44,6 +44,7 @@ struct LockingBuffer {
     CorrelatedLocks *correlated;
     SemiJoinLocks *semi_join;
     bool is_in_run;               /* It has asked for a row since its last restart. */
+    bool expects_batch;           /* The semi-join may want more than the row that the input is being asked for. */
     int wanted_count;             /* The semi-join is sure to ask for so many of the buffer's rows. */
     ExecProcNodeMtd next_of_node; /* The node's own function, if the semi-join has to see its results. */
 };
@@ -75,8 +76,9 @@ static int rows_to_buffer(LockingBuffer *buffer) {
 bool lock_buffer_is_filling(const LockingBuffer *buffer) { return buffer && buffer->filling_count > 0; }
 
 bool lock_buffer_is_exploring(const LockingBuffer *buffer) {
-    return buffer &&
-           (correlated_locks_are_reading(buffer->correlated) || (buffer->semi_join && lock_buffer_is_filling(buffer)));
+    if (!buffer) return false;
+    if (buffer->semi_join) return buffer->expects_batch || lock_buffer_is_filling(buffer);
+    return correlated_locks_are_reading(buffer->correlated);
 }
 
 int lock_buffer_wanted_rows(LockingBuffer *buffer) {
@@ -84,21 +86,14 @@ int lock_buffer_wanted_rows(LockingBuffer *buffer) {
     return lock_buffer_is_filling(buffer) ? buffer->filling_count - buffer->rows.count : rows_to_buffer(buffer);
 }
 
-static bool updates_or_deletes(PlanState *node) {
-    return IsA(node, ModifyTableState) && ((ModifyTableState *)node)->operation != CMD_MERGE;
-}
-
-static bool is_ended_by_change(PlanState *node, Relation table, Row row) {
-    LockingBuffer *buffer = locks_rows(node) ? (LockingBuffer *)row_buffer_of(outerPlanState(node)) : NULL;
-    return buffer && pending_changes_end(&buffer->pending, table, row);
-}
-
-static bool is_ended_by_pending_change(Relation table, Row row) {
+static TM_Result meet_pending_changes(Relation table, Row row, LockTupleMode mode) {
     PlanState *root = current_statement->plan;
-    foreach_ptr(PlanState, change, root->state->es_auxmodifytables) {
-        if (is_ended_by_change(change, table, row)) return true;
+    foreach_ptr(PlanState, node, lappend(list_copy(root->state->es_auxmodifytables), root)) {
+        LockingBuffer *buffer = locks_rows(node) ? (LockingBuffer *)row_buffer_of(outerPlanState(node)) : NULL;
+        TM_Result result = buffer ? pending_changes_meet(&buffer->pending, table, row, mode) : TM_Ok;
+        if (result != TM_Ok) return result;
     }
-    return is_ended_by_change(root, table, row);
+    return TM_Ok;
 }
 
 static void predict_locks(RowBuffer *rows, TupleTableSlot *row) {
@@ -113,9 +108,9 @@ static void predict_locks(RowBuffer *rows, TupleTableSlot *row) {
     }
     RowLock *locks = buffer->locks + rows->count * buffer->width;
     lock_modes_predict(buffer->locker, row, &buffer->projections, locks);
-    if (updates_or_deletes(buffer->locker))
-        buffer->pending =
-            (PendingChanges){(ModifyTableState *)buffer->locker, rows->rows, buffer->locks, rows->count + 1};
+    if (IsA(buffer->locker, ModifyTableState))
+        buffer->pending = (PendingChanges){(ModifyTableState *)buffer->locker, rows->rows, buffer->locks,
+                                           rows->count + 1, &buffer->projections};
     locks->steers = buffer->semi_join != NULL;
     if (buffer->semi_join && !semi_join_locks_want_more(buffer->semi_join, row)) rows->count_max = 0;
     /* The subquery may yet come to any other row, and must then find it changed. */
@@ -138,10 +133,10 @@ static bool fill(LockingBuffer *buffer, TupleTableSlot *first) {
     if (count == 1) return false;
     if (buffer->width == 0) buffer->width = lock_modes_width(buffer->locker);
     buffer->filling_count = count;
-    bool is_nested = current_statement->is_ended_by_pending_change != NULL;
-    if (updates_or_deletes(buffer->locker)) current_statement->is_ended_by_pending_change = is_ended_by_pending_change;
+    bool is_nested = current_statement->meet_pending_changes != NULL;
+    if (IsA(buffer->locker, ModifyTableState)) current_statement->meet_pending_changes = meet_pending_changes;
     row_buffer_fill(&buffer->rows, first, count, predict_locks);
-    if (!is_nested) current_statement->is_ended_by_pending_change = NULL;
+    if (!is_nested) current_statement->meet_pending_changes = NULL;
     buffer->filling_count = buffer->released = buffer->pending.count = 0;
     buffer->wanted_count = buffer->rows.count;
     return true;
@@ -194,6 +189,10 @@ static TupleTableSlot *next_row(LockingBuffer *buffer) {
     RowBuffer *rows = &buffer->rows;
     for (;;) {
         if (row_buffer_is_empty(rows)) {
+            /* With SKIP LOCKED, a scan would lock each row by itself, and the buffer would never fill. */
+            buffer->expects_batch = buffer->semi_join && !buffer->expects_one_row &&
+                                    lock_modes_skips_held(buffer->locker) &&
+                                    semi_join_locks_begin_batch(buffer->semi_join) > 1;
             TupleTableSlot *first = row_buffer_pull(rows);
             if (first && buffer->correlated) correlated_locks_reach(buffer->correlated, first);
             if (!first || !fill(buffer, first)) return first;

@@ -33,6 +33,13 @@ bool lock_modes_skips_held(PlanState *locker) {
     return true;
 }
 
+bool lock_modes_may_skip(LockRowsState *node) {
+    foreach_ptr(ExecAuxRowMark, mark, node->lr_arowMarks) {
+        if (mark->rowmark->waitPolicy == LockWaitSkip) return true;
+    }
+    return false;
+}
+
 static LockTupleMode mode_of_mark(const ExecRowMark *mark) {
     switch (mark->markType) {
     case ROW_MARK_EXCLUSIVE: return LockTupleExclusive;
@@ -134,13 +141,18 @@ static ProjectionInfo *projection_of(ModifyTableState *node, ResultRelInfo *targ
     return *projection;
 }
 
-static void predict_update(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
-                           ProjectionInfo ***projections, RowLock *lock) {
+static TupleTableSlot *updated_row(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
+                                   TupleTableSlot *old, ProjectionInfo ***projections) {
     ProjectionInfo *projection = projection_of(node, target, projections);
-    TupleTableSlot *old = row_slot(target->ri_RelationDesc, lock->row.value);
     projection->pi_exprContext->ecxt_outertuple = input;
     projection->pi_exprContext->ecxt_scantuple = old;
-    choose_mode_of_update(node, target, old, ExecProject(projection), lock);
+    return ExecProject(projection);
+}
+
+static void predict_update(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
+                           ProjectionInfo ***projections, RowLock *lock) {
+    TupleTableSlot *old = row_slot(target->ri_RelationDesc, lock->row.value);
+    choose_mode_of_update(node, target, old, updated_row(node, target, input, old, projections), lock);
 }
 
 /* Whether computing an action's new row early goes unnoticed, and gives the keys that the executor will get. */
@@ -156,9 +168,7 @@ static bool may_foresee_keys(ModifyTableState *node, ResultRelInfo *target, cons
 
 static void predict_action(ModifyTableState *node, ResultRelInfo *target, MergeActionState *action, RowLock *lock) {
     MergeAction *planned = action->mas_action;
-    if (planned->commandType == CMD_NOTHING) {
-        *lock = (RowLock){0};
-    } else if (planned->commandType == CMD_DELETE) {
+    if (planned->commandType == CMD_DELETE) {
         lock->is_for_this_version = true;
     } else if (!may_move_rows(node, target) && ExecUpdateLockMode(node->ps.state, target) != LockTupleExclusive) {
         lock->mode = LockTupleNoKeyExclusive;
@@ -170,24 +180,76 @@ static void predict_action(ModifyTableState *node, ResultRelInfo *target, MergeA
     }
 }
 
-/* Chooses the action as ExecMergeMatched does. */
-static void predict_merge(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input, RowLock *lock) {
+/* What a MERGE does with a version of a row. */
+typedef struct {
+    MergeActionState *action; /* NULL: nothing, or only the executor can tell. */
+    bool is_uncertain;
+    bool is_matched;
+} Choice;
+
+/* Chooses the action as ExecMergeMatched does, and leaves the rows in the node's context. */
+static Choice choose_action(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input, Row row,
+                            bool may_match) {
     ExprContext *context = node->ps.ps_ExprContext;
-    context->ecxt_scantuple = row_slot(target->ri_RelationDesc, lock->row.value);
+    context->ecxt_scantuple = row_slot(target->ri_RelationDesc, row.value);
     context->ecxt_innertuple = input;
     context->ecxt_outertuple = NULL;
     ExprState *join = target->ri_MergeJoinCondition;
-    lock->is_uncertain = join && !expression_is_repeatable(node->ps.state, (Node *)join->expr);
-    if (lock->is_uncertain) return;
-    MergeMatchKind kind = ExecQual(join, context) ? MERGE_WHEN_MATCHED : MERGE_WHEN_NOT_MATCHED_BY_SOURCE;
+    if (join && !expression_is_repeatable(node->ps.state, (Node *)join->expr)) return (Choice){.is_uncertain = true};
+    Choice choice = {.is_matched = may_match && ExecQual(join, context)};
+    MergeMatchKind kind = choice.is_matched ? MERGE_WHEN_MATCHED : MERGE_WHEN_NOT_MATCHED_BY_SOURCE;
     foreach_node(MergeActionState, action, target->ri_MergeActions[kind]) {
-        lock->is_uncertain = !expression_is_repeatable(node->ps.state, action->mas_action->qual);
-        if (lock->is_uncertain) return;
+        if (!expression_is_repeatable(node->ps.state, action->mas_action->qual)) return (Choice){.is_uncertain = true};
         if (!ExecQual(action->mas_whenqual, context)) continue;
-        predict_action(node, target, action, lock);
-        return;
+        if (action->mas_action->commandType != CMD_NOTHING) choice.action = action;
+        break;
     }
-    *lock = (RowLock){0};
+    return choice;
+}
+
+static void predict_merge(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input, RowLock *lock) {
+    Choice choice = choose_action(node, target, input, lock->row, true);
+    if (choice.action) predict_action(node, target, choice.action, lock);
+    else if (choice.is_uncertain) lock->is_uncertain = true;
+    else *lock = (RowLock){0};
+}
+
+static MergeActionState *first_action(ModifyTableState *node, TupleTableSlot *input) {
+    ResultRelInfo *target = lock_modes_target(node, input);
+    return choose_action(node, target, input, strongest_lock(node, target, input).row, true).action;
+}
+
+bool lock_modes_has_action(ModifyTableState *node, TupleTableSlot *input) {
+    return node->operation != CMD_MERGE || first_action(node, input);
+}
+
+/* A row that had no source gets none by a newer version. One that had a source keeps that source's values. */
+static RowEffect effect_of_merge(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input, Row newer,
+                                 TupleTableSlot *result) {
+    MergeActionState *first = first_action(node, input);
+    bool was_matched = first && first->mas_action->matchKind == MERGE_WHEN_MATCHED;
+    if (was_matched && TupIsNull(result)) return EFFECT_NONE;
+    bool may_match = was_matched && !slot_attisnull(result, target->ri_RowIdAttNo);
+    Choice choice = choose_action(node, target, input, newer, may_match);
+    MergeActionState *action = choice.action;
+    if (choice.is_uncertain) return EFFECT_UNKNOWN;
+    if (!action) return was_matched && !choice.is_matched ? EFFECT_UNMATCHES : EFFECT_NONE;
+    if (action->mas_action->commandType == CMD_DELETE) return EFFECT_DELETES;
+    if (!may_move_rows(node, target) || !may_foresee_keys(node, target, action->mas_action)) return EFFECT_CHANGES;
+    return ExecPartitionCheck(target, ExecProject(action->mas_proj), node->ps.state, false) ? EFFECT_CHANGES
+                                                                                            : EFFECT_MOVES;
+}
+
+RowEffect lock_modes_effect_on_newer(ModifyTableState *node, TupleTableSlot *input, Row newer, TupleTableSlot *result,
+                                     ProjectionInfo ***projections) {
+    ResultRelInfo *target = lock_modes_target(node, input);
+    if (node->operation == CMD_MERGE) return effect_of_merge(node, target, input, newer, result);
+    if (TupIsNull(result)) return EFFECT_NONE;
+    if (node->operation == CMD_DELETE) return EFFECT_DELETES;
+    if (!may_move_rows(node, target)) return EFFECT_CHANGES;
+    TupleTableSlot *new =
+        updated_row(node, target, result, row_slot(target->ri_RelationDesc, newer.value), projections);
+    return ExecPartitionCheck(target, new, node->ps.state, false) ? EFFECT_CHANGES : EFFECT_MOVES;
 }
 
 static RowLock predict_change(ModifyTableState *node, TupleTableSlot *input, ProjectionInfo ***projections) {

@@ -6,6 +6,8 @@
 
 #include "../base/relations.h"
 #include "lock_modes.h"
+#include "locked_targets.h"
+#include "row_buffers.h"
 #include "run_ahead.h"
 
 #include "executor/executor.h"
@@ -108,7 +110,8 @@ static bool pass_node(PlanState *node, Rewrite *rewrite) {
     /* The sort below decides. */
     if (IsA(node, UniqueState) && IsA(outerPlanState(node), SortState)) return true;
     if (reads_all_before_its_first_row(node)) {
-        *run = (LockingRun){.rows_max = ALL_ROWS, .keeps_rows = run->keeps_rows};
+        *run = (LockingRun){
+            .rows_max = ALL_ROWS, .keeps_rows = run->keeps_rows, .aggregates = run->aggregates || IsA(node, AggState)};
         return true;
     }
     switch (nodeTag(node)) {
@@ -182,34 +185,60 @@ bool locking_input_is_plain(LockRowsState *node, const Bitmapset *parameters) {
     return !keeps_state(rest, parameters) && plan_is_repeatable(input);
 }
 
+/* Returns the changes that may yet update or delete rows of the node's tables. */
+static List *changes_beside(PlanState *root, LockRowsState *node) {
+    List *changes = NIL;
+    foreach_ptr(PlanState, other, lappend(list_copy(root->state->es_auxmodifytables), root)) {
+        if (!IsA(other, ModifyTableState) || ((ModifyTableState *)other)->mt_done) continue;
+        ModifyTable *plan = (ModifyTable *)other->plan;
+        if (plan->operation == CMD_INSERT && plan->onConflictAction != ONCONFLICT_UPDATE) continue;
+        List *changed = tables_locked_by(other);
+        foreach_oid(table, tables_locked_by(&node->ps)) {
+            if (list_member_oid(changed, table)) changes = list_append_unique_ptr(changes, other);
+        }
+    }
+    return changes;
+}
+
+bool locking_meets_changes(PlanState *root, LockRowsState *node) { return changes_beside(root, node) != NIL; }
+
 /* The node skips a row that the statement has changed by then. Such a row has only the lock of that change, and the node
  * leaves the rows of its further tables free.
  */
-static bool may_lock_more(LockRowsState *node, ModifyTableState *change) {
-    if (change->mt_done) return false;
-    List *changed = tables_locked_by(&change->ps);
-    foreach_ptr(ExecAuxRowMark, mark, node->lr_arowMarks) {
-        if (!list_member_oid(changed, mark->rowmark->relid)) continue;
-        if (change->operation == CMD_INSERT && ((ModifyTable *)change->ps.plan)->onConflictAction != ONCONFLICT_UPDATE)
-            continue;
-        if (lock_modes_width(&node->ps) > 1) return true;
-        if (change->operation != CMD_DELETE && mark->rowmark->markType == ROW_MARK_EXCLUSIVE) return true;
-    }
-    return false;
+static bool may_lock_more(PlanState *root, const Caller *caller, LockRowsState *node, ModifyTableState *change) {
+    if (lock_modes_width(&node->ps) > 1) return true;
+    const ExecRowMark *mark = ((ExecAuxRowMark *)linitial(node->lr_arowMarks))->rowmark;
+    if (change->operation == CMD_DELETE || mark->markType != ROW_MARK_EXCLUSIVE) return false;
+    if (changes_only_locked_rows(change, node)) return false;
+    const RowBuffer *pending = row_buffer_of(outerPlanState(change));
+    return (pending && !row_buffer_is_empty(pending)) || plan_may_take_turns(root, caller->node, &change->ps, NULL);
 }
 
-bool locking_early_is_exact(PlanState *root, LockRowsState *node) {
-    /* Only the locks of one request can be given back, and a request has one mode. SKIP LOCKED goes table by table. */
-    if (lock_modes_skips_held(&node->ps) && lock_modes_width(&node->ps) > 1) return false;
+/* A round takes a request for each mode, and with SKIP LOCKED for each table. If a row turns out to change the run's course,
+ * the later locks must be given back. That works for two requests, if they have no row in common.
+ */
+static bool may_keep_later_rows(LockRowsState *node, const LockingRun *run) {
+    int width = lock_modes_width(&node->ps);
+    bool skips_held = lock_modes_skips_held(&node->ps);
+    if (width == 1 || (skips_held && !run->match)) return false;
     const ExecRowMark *first = ((ExecAuxRowMark *)linitial(node->lr_arowMarks))->rowmark;
+    bool has_one_mode = true;
+    List *tables = NIL;
     foreach_ptr(ExecAuxRowMark, mark, node->lr_arowMarks) {
-        const ExecRowMark *other = mark->rowmark;
-        if (!table_is_stored(other->relation) || other->markType != first->markType ||
-            other->waitPolicy != first->waitPolicy)
-            return false;
+        has_one_mode &= mark->rowmark->markType == first->markType;
+        tables = list_append_unique_oid(tables, mark->rowmark->relid);
     }
-    foreach_ptr(PlanState, change, lappend(list_copy(root->state->es_auxmodifytables), root)) {
-        if (IsA(change, ModifyTableState) && may_lock_more(node, (ModifyTableState *)change)) return false;
+    if (has_one_mode && !skips_held) return false;
+    return width > 2 || list_length(tables) < list_length(node->lr_arowMarks);
+}
+
+bool locking_early_is_exact(PlanState *root, const Caller *caller, LockRowsState *node, const LockingRun *run) {
+    if (may_keep_later_rows(node, run)) return false;
+    foreach_ptr(ExecAuxRowMark, mark, node->lr_arowMarks) {
+        if (!table_is_stored(mark->rowmark->relation)) return false;
+    }
+    foreach_ptr(ModifyTableState, change, changes_beside(root, node)) {
+        if (may_lock_more(root, caller, node, change)) return false;
     }
     return run_ahead_is_harmless(root, outerPlanState(node));
 }

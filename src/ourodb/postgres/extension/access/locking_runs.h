@@ -9,6 +9,7 @@ typedef struct {
     List *match;     /* It also ends with the first row that passes these conditions, unless they are NIL. */
     List *columns;   /* The caller's columns that they read as their inner side. Their outer side is the node's row. */
     bool keeps_rows; /* A Materialize or Memoize may answer a run without the node. */
+    bool aggregates; /* So it may give more results than the node has rows. */
 } LockingRun;
 
 /* Describes a run that has begun. False: something else may end it, or keep it from starting the node. */
@@ -22,7 +23,10 @@ bool locking_input_is_plain(LockRowsState *node, const Bitmapset *parameters);
 /* Whether the rest of the plan can't notice that the node's rows are locked for its coming runs, and each of them gets
  * the lock that it would get in its turn.
  */
-bool locking_early_is_exact(PlanState *root, LockRowsState *node);
+bool locking_early_is_exact(PlanState *root, const Caller *caller, LockRowsState *node, const LockingRun *run);
+
+/* Whether the statement has yet to finish a change of rows that the node might lock. */
+bool locking_meets_changes(PlanState *root, LockRowsState *node);
 
 /* Tests rows of the node for a run's match, each with the values of one row of the caller. */
 typedef struct {

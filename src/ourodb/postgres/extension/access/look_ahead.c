@@ -12,6 +12,7 @@
 #include "../base/internals.h"
 #include "../base/relations.h"
 #include "../format/keys.h"
+#include "../scan/entry_checks.h"
 #include "../transaction/buffer.h"
 #include "../write/unique_checks.h"
 #include "changed_rows.h"
@@ -452,8 +453,28 @@ static bool reads_outer_row(const Caller *caller, NestLoop *join) {
     return false;
 }
 
-/* For a caller that is the inner side of a nested loop, and finds one row by its primary key: returns the rows that it is
- * sure to find for the join's present and coming outer rows. Some may have no value.
+/* Copies the rows of a search like the cursor's, from the key `first` on if that is given. False: it has more than
+ * `count_max`, or wasn't in the cache, which the scan itself fills in batches.
+ */
+static bool add_found_rows(Rows *rows, const Cursor *cursor, Search search, Bytes first, int count_max) {
+    uint32 requests = gateway_request_count();
+    Cursor *early = cursor_open(cursor->table);
+    cursor_start(early, cursor->view, search, cursor->row_space.data != NULL);
+    early->skips_rows = cursor->skips_rows;
+    const Row *row;
+    while ((row = cursor_step(early, cursor->direction))) {
+        if (early->row_space.data && !early->skips_rows && entry_is_skipped(early, search.layout)) continue;
+        if (first.data && !bytes_equal(first, early->page[early->position - 1].key)) continue;
+        first = NO_BYTES;
+        if (count_max-- == 0 || !has_room()) break;
+        rows_add(rows, (Row){bytes_copy(CurrentMemoryContext, row->key), bytes_copy(CurrentMemoryContext, row->value)});
+    }
+    cursor_close(early);
+    return !row && !first.data && gateway_request_count() == requests;
+}
+
+/* For a caller that is the inner side of a nested loop: returns the rows that it is sure to find for the join's present
+ * and coming outer rows, from its present row on. Some may have no value.
  */
 static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const Cursor *cursor, bool may_repeat) {
     IndexNode node = index_node_of((ScanState *)caller->node);
@@ -468,15 +489,24 @@ static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const
     if (caller->node != (IsA(inner, MemoizeState) && may_repeat ? outerPlanState(inner) : inner)) return (Rows){0};
     Coming outer = look_ahead_surely(root, &join, may_repeat);
     ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
+    bool seeks_one_row = cursor_seeks_one_row(cursor);
+    /* A semi-join may be content with a search's first row. */
+    bool reads_all = run_ahead_rows(root, inner, run_ahead_fetched_count(root)) == ALL_ROWS;
     Rows rows = {0};
-    for (int row = 0; row < outer.count; row++) {
+    for (int row = 0; row < outer.count && rows.count < BATCH_KEYS_MAX; row++) {
         for (int i = 0; i < node.computed_count; i++) set_key(node, keys, i, outer.columns[i][row]);
         Search search = search_for(searched_layout(node), keys, node.key_count);
         if (search.count == 0) continue;
-        if (search.count > 1 || !search.is_of_points || !search.is_exact || search.is_spread) break;
-        rows_add(&rows, (Row){.key = search.spans->first});
+        if (!search.is_exact) break;
+        if (seeks_one_row) {
+            if (search.count > 1 || !search.is_of_points || search.is_spread) break;
+            rows_add(&rows, (Row){.key = search.spans->first});
+        } else {
+            Bytes first = row == 0 ? cursor->page[cursor->position - 1].key : NO_BYTES;
+            if (!add_found_rows(&rows, cursor, search, first, reads_all ? BATCH_KEYS_MAX - rows.count : 1)) break;
+        }
     }
-    if (rows.count > 0) rows.count = transaction_get_some(cursor->view, rows.rows, rows.count);
+    if (seeks_one_row && rows.count > 0) rows.count = transaction_get_some(cursor->view, rows.rows, rows.count);
     return rows;
 }
 
@@ -491,23 +521,51 @@ static Coming look_at_coming_searches(PlanState *root, const Caller *caller, Cur
     return compute_all(traced, look.coming, &origin);
 }
 
-/* Returns the cursor of a running scan if it searches for one row by its primary key, and else NULL. */
-static Cursor *seeker_of_one_row(PlanState *node) {
-    if (!IsA(node, IndexScanState) || !table_is_stored(((ScanState *)node)->ss_currentRelation)) return NULL;
-    Cursor *cursor = ((IndexScanState *)node)->iss_ScanDesc->opaque;
-    return cursor_seeks_one_row(cursor) && cursor->search.is_exact ? cursor : NULL;
+/* Returns the cursor of a running scan whose search is plain and short enough to be read again, and else NULL. */
+static Cursor *short_searcher(PlanState *node) {
+    if (!is_index_node(node) || !table_is_stored(((ScanState *)node)->ss_currentRelation)) return NULL;
+    Cursor *cursor = (*index_node_of((ScanState *)node).scan)->opaque;
+    if (!cursor->search.is_exact || cursor->source || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return NULL;
+    if (cursor_seeks_one_row(cursor)) return cursor->skips_rows ? NULL : cursor;
+    bool is_plain =
+        cursor->current && layout_has_plain_entries(layout_of_index(index_node_of((ScanState *)node).index));
+    return is_plain && cursor->found_count < BATCH_KEYS_MAX ? cursor : NULL;
 }
 
-Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat) {
-    if (!caller->subquery) join_buffer_start(root, (NestLoopState *)caller->node, run_ahead_fetched_count(root));
-    else if (caller->input && caller->condition) subquery_buffer_start(root, caller->node, caller->input);
-    Cursor *seeker = seeker_of_one_row(caller->node);
-    Coming coming = seeker ? look_at_coming_searches(root, caller, seeker, may_repeat)
-                           : look_exactly(root, caller, BATCH_KEYS_MAX, false);
+static Coming if_complete(Coming coming, const Caller *caller) {
     for (int i = 0; i < list_length(caller->keys) && coming.count > 0; i++) {
         if (!coming.columns[i]) coming.count = 0;
     }
     return coming;
+}
+
+Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat) {
+    int64 fetched_count = run_ahead_fetched_count(root);
+    if (!caller->subquery && run_ahead_rows(root, caller->node, fetched_count) == ALL_ROWS)
+        join_buffer_start(root, (NestLoopState *)caller->node, fetched_count);
+    else if (caller->input && caller->condition) subquery_buffer_start(root, caller->node, caller->input);
+    Cursor *searcher = short_searcher(caller->node);
+    Coming coming = searcher ? look_at_coming_searches(root, caller, searcher, may_repeat) : (Coming){0};
+    return if_complete(coming.count > 1 ? coming : look_exactly(root, caller, BATCH_KEYS_MAX, false), caller);
+}
+
+/* Whether a look at a node begins with its present row, and leaves none out. */
+static bool shows_rows_in_turn(PlanState *node) {
+    return IsA(node, SeqScanState) || is_index_node(node) || IsA(node, BitmapHeapScanState) ||
+           IsA(node, FunctionScanState) || IsA(node, ValuesScanState);
+}
+
+/* The plan may stop before these rows, so only cheap functions see them. */
+Coming look_ahead_in_turn(PlanState *root, const Caller *join) {
+    if (!shows_rows_in_turn(join->input)) return (Coming){0};
+    Origin origin = {.root = root};
+    List *traced = trace_keys(&origin, join, false);
+    Caller scan = caller_of_parent(root, join->input);
+    Expr *condition = scan.node ? origin_trace_in_caller(&origin, &scan, scan.condition, false) : NULL;
+    if (!condition || origin.node != join->input || origin.buffer) return (Coming){0};
+    Coming inputs = look_at(origin, BATCH_KEYS_MAX, true);
+    keep_passing_rows(&inputs, condition, &origin);
+    return if_complete(compute_all(traced, inputs, &origin), join);
 }
 
 /* Guesses from the rows that pass the whole filter of a table's scan further down, and so its policies. */

@@ -1,5 +1,5 @@
-/* While the lock buffer of an UPDATE or a DELETE fills, its rows are *pending changes*: PostgreSQL would have made them
- * before it asked the input for more.
+/* While the lock buffer of an UPDATE, a DELETE or a MERGE fills, its rows are *pending changes*: PostgreSQL would have
+ * made them before it asked the input for more.
  */
 
 #pragma once
@@ -7,12 +7,17 @@
 #include "../write/lock_rounds.h"
 #include "row_buffers.h"
 
+#include "access/tableam.h"
+
 typedef struct {
     ModifyTableState *node;
     MinimalTuple *rows; /* The node's coming input. */
     RowLock *locks;     /* One for each row. */
     int count;
+    ProjectionInfo ***projections; /* As for lock_modes_predict. */
 } PendingChanges;
 
-/* Whether one of the changes is going to end this version of a row. It may wait for the row, as that change would. */
-bool pending_changes_end(PendingChanges *changes, Relation table, Row row);
+/* Answers a request to lock a version of a row as a heap would after the changes. TM_Ok: they aren't in its way. It may
+ * wait for the row, as its change would.
+ */
+TM_Result pending_changes_meet(PendingChanges *changes, Relation table, Row row, LockTupleMode mode);

@@ -12,6 +12,7 @@
 #include "../base/relations.h"
 #include "../transaction/statement.h"
 #include "change_order.h"
+#include "row_buffers.h"
 
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
@@ -67,6 +68,35 @@ static bool reads_to_the_end(PlanState *node, PlanState *child) {
     }
 }
 
+static bool varies_by_run(Node *node, void *context) {
+    if (node && (IsA(node, SubPlan) || (IsA(node, Param) && ((Param *)node)->paramkind != PARAM_EXTERN))) return true;
+    return expression_tree_walker(node, varies_by_run, context);
+}
+
+/* A LIMIT knows its count only from its first run on. */
+static int64 rows_of_run_max(PlanState *node) {
+    if (!node) return ALL_ROWS;
+    switch (nodeTag(node)) {
+    case T_LimitState: {
+        LimitState *limit = (LimitState *)node;
+        Node *count = ((Limit *)node->plan)->limitCount;
+        bool is_fixed = limit->count > 0 && !limit->noCount && limit->limitOption != LIMIT_OPTION_WITH_TIES &&
+                        !varies_by_run(count, NULL) && !contain_mutable_functions(count);
+        return is_fixed ? limit->count : ALL_ROWS;
+    }
+    case T_AggState: return ((Agg *)node->plan)->numCols == 0 && !((Agg *)node->plan)->groupingSets ? 1 : ALL_ROWS;
+    case T_SubqueryScanState: return rows_of_run_max(((SubqueryScanState *)node)->subplan);
+    case T_MaterialState:
+    case T_MemoizeState:
+    case T_ResultState: return rows_of_run_max(outerPlanState(node));
+    default: return ALL_ROWS;
+    }
+}
+
+int64 results_of_outer_row_max(NestLoopState *join) {
+    return join->js.single_match || join->js.jointype == JOIN_ANTI ? 1 : rows_of_run_max(innerPlanState(join));
+}
+
 static int64 rows_of_child(const Readers *readers, PlanState *node, PlanState *child) {
     if (reads_all_before_its_first_row(node)) return ALL_ROWS;
     /* A change runs to its end even if nobody reads its rows. Only SPI can stop it, by a count of returned rows. */
@@ -82,6 +112,10 @@ static int64 rows_of_child(const Readers *readers, PlanState *node, PlanState *c
     case T_MaterialState:
     case T_ResultState:
     case T_SubqueryScanState: return rows;
+    case T_NestLoopState:
+        if (rows != ALL_ROWS && child == outerPlanState(node))
+            return (rows - 1) / results_of_outer_row_max((NestLoopState *)node) + 1;
+        return rows == ALL_ROWS && reads_to_the_end(node, child) ? ALL_ROWS : 1;
     default: return rows == ALL_ROWS && reads_to_the_end(node, child) ? ALL_ROWS : 1;
     }
 }
@@ -124,6 +158,9 @@ int64 run_ahead_rows(PlanState *root, PlanState *node, int64 fetched_count) {
     check_stack_depth();
     Readers readers = {root, fetched_count, .sought = node};
     find_readers(root, &readers);
+    /* The readers haven't got the rows in the node's own buffer yet, and so still count them as wanted. */
+    const RowBuffer *buffer = readers.rows == ALL_ROWS ? NULL : row_buffer_of(node);
+    if (buffer) readers.rows -= buffer->count - buffer->position;
     return Max(1, readers.rows);
 }
 
@@ -353,10 +390,49 @@ static bool finds_detour(PlanState *node, Detour *above) {
     return node == above->sought || planstate_tree_walker(node, finds_detour, &detour);
 }
 
-/* Whether some part of the statement may run a node while the buffer doesn't fill, as a second scan of a WITH does. */
-static bool has_other_reader(const Search *search, PlanState *node) {
-    foreach_ptr(PlanState, top, lappend(list_copy(search->root->state->es_auxmodifytables), search->root)) {
-        if (!runs_node(search->ahead, top) && finds_detour(top, &(Detour){.sought = node, search->ahead})) return true;
+/* A search for a part of the statement that runs `other` between two rows of `node`. */
+typedef struct {
+    PlanState *root;
+    PlanState *node;
+    Detour other;
+    PlanState *parent;
+    PlanState *reader; /* The lowest node on the way down whose rows are read without a pause. NULL: there is none. */
+} Turns;
+
+/* The plan's root, and each change in WITH, which runs at the statement's end even if nobody reads it. */
+static List *tops_of(PlanState *root) { return lappend(list_copy(root->state->es_auxmodifytables), root); }
+
+static bool runs_anywhere(const Turns *turns) {
+    foreach_ptr(PlanState, top, tops_of(turns->root)) {
+        if (turns->other.avoided && runs_node(turns->other.avoided, top)) continue;
+        if (finds_detour(top, &(Detour){.sought = turns->other.sought, turns->other.avoided})) return true;
+    }
+    return false;
+}
+
+static bool finds_turn(PlanState *node, Turns *above) {
+    check_stack_depth();
+    Turns turns = *above;
+    PlanState *parent = above->parent;
+    SubPlan *subquery = parent ? subquery_of(parent, node) : NULL;
+    if (subquery && subquery->subLinkType == CTE_SUBLINK) return false;
+    if (subquery ||
+        (parent && (reads_all_before_its_first_row(parent) || (parent == above->reader && IsA(parent, AppendState)))))
+        turns.reader = node;
+    if (node == turns.node) return turns.reader ? finds_detour(turns.reader, &turns.other) : runs_anywhere(&turns);
+    if (IsA(node, CteScanState)) {
+        /* If this scan may stop early, any part of the statement may run before the WITH goes on. */
+        bool reads_all = run_ahead_rows(turns.root, node, run_ahead_fetched_count(turns.root)) == ALL_ROWS;
+        Turns within = {turns.root, turns.node, turns.other, .reader = reads_all ? turns.reader : NULL};
+        if (finds_turn(((CteScanState *)node)->cteplanstate, &within)) return true;
+    }
+    turns.parent = node;
+    return planstate_tree_walker(node, finds_turn, &turns);
+}
+
+bool plan_may_take_turns(PlanState *root, PlanState *node, PlanState *other, PlanState *avoided) {
+    foreach_ptr(PlanState, top, tops_of(root)) {
+        if (finds_turn(top, &(Turns){root, node, {.sought = other, avoided}, .reader = top})) return true;
     }
     return false;
 }
@@ -369,19 +445,30 @@ static bool has_volatile_conditions(PlanState *node, PlanState *top) {
            planstate_tree_walker(node, has_volatile_conditions, top);
 }
 
+/* Whether an early choice of a MERGE's action is the executor's. */
+static bool has_repeatable_actions(ModifyTableState *change) {
+    ModifyTable *plan = (ModifyTable *)change->ps.plan;
+    foreach_ptr(List, actions, plan->mergeActionLists) {
+        foreach_node(MergeAction, action, actions) {
+            if (!expression_is_repeatable(change->ps.state, action->qual)) return false;
+        }
+    }
+    return expression_is_repeatable(change->ps.state, (Node *)plan->mergeJoinConditions);
+}
+
 /* Whether a node can notice a pending change only by coming to its row, which the table method then reports as changed.
- * An upsert finds its rows by a search of its own, and a temporary table has PostgreSQL's methods.
+ * A temporary table has PostgreSQL's methods. And a second scan of a WITH may run the node while the buffer doesn't fill.
  */
 static bool sees_pending_changes(const Search *search, PlanState *node, ModifyTableState *change) {
-    if (!search->shows_pending || outerPlanState(change) != search->ahead || change->operation == CMD_MERGE ||
-        change->operation == CMD_INSERT)
+    if (!search->shows_pending || outerPlanState(change) != search->ahead || change->operation == CMD_INSERT)
         return false;
     for (int i = 0; i < change->mt_nrels; i++) {
         if (!table_is_stored(change->resultRelInfo[i].ri_RelationDesc)) return false;
     }
-    if (has_other_reader(search, node) || has_volatile_conditions(search->ahead, search->ahead)) return false;
-    return !IsA(node, ModifyTableState) || (((ModifyTable *)node->plan)->onConflictAction != ONCONFLICT_UPDATE &&
-                                            changes_commute((ModifyTableState *)node, change));
+    if (plan_may_take_turns(search->root, &change->ps, node, search->ahead) ||
+        has_volatile_conditions(search->ahead, search->ahead) || !has_repeatable_actions(change))
+        return false;
+    return !IsA(node, ModifyTableState) || changes_commute((ModifyTableState *)node, change);
 }
 
 /* A node that locks or changes rows skips those that its own statement has changed already. So if another node changes
@@ -391,7 +478,7 @@ static bool meets_other_change(const Search *search, PlanState *node) {
     PlanState *root = search->root;
     List *tables = tables_locked_by(node);
     if (!tables) return false;
-    foreach_ptr(PlanState, other, lappend(list_copy(root->state->es_auxmodifytables), root)) {
+    foreach_ptr(PlanState, other, tops_of(root)) {
         if (other == node || !IsA(other, ModifyTableState) || has_ended(other)) continue;
         foreach_oid(table, tables_locked_by(other)) {
             if (!list_member_oid(tables, table) || runs_node(search->ahead, other)) continue;

@@ -13,6 +13,9 @@
  */
 int64 run_ahead_rows(PlanState *root, PlanState *node, int64 fetched_count);
 
+/* The most results that a nested loop gives for one outer row: at least 1, and ALL_ROWS if that is unknown. */
+int64 results_of_outer_row_max(NestLoopState *join);
+
 /* Whether a node reads its whole input before it gives a row. */
 bool reads_all_before_its_first_row(PlanState *node);
 
@@ -33,6 +36,9 @@ bool plan_is_repeatable(PlanState *node);
 
 /* Returns the OIDs of the tables whose rows a node locks or changes. */
 List *tables_locked_by(PlanState *node);
+
+/* Whether the plan may run `other` between two rows of `node`, apart from the ways that lead through `avoided`. */
+bool plan_may_take_turns(PlanState *root, PlanState *node, PlanState *other, PlanState *avoided);
 
 /* Whether the rest of the plan can neither notice that the node has given its rows early, nor change these rows. */
 bool run_ahead_is_harmless(PlanState *root, PlanState *node);

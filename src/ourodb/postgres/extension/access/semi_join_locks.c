@@ -90,7 +90,7 @@ void semi_join_locks_note_result(SemiJoinLocks *locks, TupleTableSlot *row) {
  */
 static void take_outer_rows(SemiJoinLocks *locks, Caller *caller) {
     caller->keys = locks->run.columns;
-    bool may_differ = !locks->run.keeps_rows && lock_modes_skips_held(&locks->node->ps);
+    bool may_differ = !locks->run.keeps_rows && lock_modes_may_skip(locks->node);
     Coming coming = may_differ ? (Coming){.count = 0} : look_ahead_surely(locks->root, caller, false);
     locks->unmatched = palloc_array(NullableDatum *, list_length(caller->keys));
     foreach_node(Var, column, caller->keys) {
@@ -120,7 +120,8 @@ static bool find_unmatched_rows(SemiJoinLocks *locks) {
     Caller caller = {join, .input = outerPlanState(join), .condition = (Expr *)makeBoolConst(true, false)};
     caller.starts_scan = true;
     if (!locking_run_describe(&caller, locks->node, &locks->run) || contain_leaked_vars((Node *)locks->run.match) ||
-        !locking_input_is_plain(locks->node, NULL) || !locking_early_is_exact(locks->root, locks->node))
+        !locking_input_is_plain(locks->node, NULL) ||
+        !locking_early_is_exact(locks->root, &caller, locks->node, &locks->run))
         return false;
     locks->matcher = run_matcher_create(&locks->run, join->state);
     take_outer_rows(locks, &caller);

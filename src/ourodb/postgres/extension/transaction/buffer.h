@@ -11,10 +11,11 @@
 
 typedef struct Write {
     Bytes value;
-    CommandId seen_from;      /* The first command that sees it. */
-    bool has_own_entries : 1; /* The transaction has written all entries of this row, so no stored one is its own. */
-    bool is_claimed : 1;      /* The row needs no further claim of its key (unique_checks.c). */
-    bool is_locked;           /* While the transaction spills, ctids.c notes these two here. */
+    CommandId seen_from;       /* The first command that sees it. */
+    bool has_own_entries : 1;  /* The transaction has written all entries of this row, so no stored one is its own. */
+    bool is_claimed : 1;       /* The row needs no further claim of its key (unique_checks.c). */
+    bool leaves_partition : 1; /* With VALUE_MOVED: an update has taken the row to another partition. */
+    bool is_locked;            /* While the transaction spills, ctids.c notes these two here. */
     ItemPointerData ctid;
     uint32 number; /* Counts the transaction's writes, and so orders those of one command. */
     struct Write *older;

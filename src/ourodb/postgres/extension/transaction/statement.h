@@ -4,6 +4,7 @@
 
 #include "../format/rows.h"
 
+#include "access/tableam.h"
 #include "utils/snapshot.h"
 
 /* How long the ctids of a scan's rows stay valid (ctids.h). */
@@ -46,8 +47,8 @@ typedef struct Statement {
     bool is_target_empty;       /* COPY has found no stored row in any partition of its table. */
     List *truncated;            /* The tables that TRUNCATE is about to empty. */
 
-    /* While a lock buffer fills: whether a change in it is going to end this version (pending_changes.h). Else NULL. */
-    bool (*is_ended_by_pending_change)(Relation table, Row row);
+    /* While a lock buffer fills: what its changes make of a request for this version (pending_changes.h). Else NULL. */
+    TM_Result (*meet_pending_changes)(Relation table, Row row, LockTupleMode mode);
 
     struct BatchKey *batch_keys; /* The keys of an upsert's batch (upserts.c), ascending. */
     int batch_key_count;

@@ -11,6 +11,7 @@
 #include "../base/release.h"
 #include "../scan/prefetch.h"
 #include "../transaction/buffer.h"
+#include "../transaction/flushes.h"
 
 #include "access/xact.h"
 #include "utils/snapmgr.h"
@@ -130,6 +131,7 @@ static bool lock_all(ComingLocks coming, List *modes) {
         List *locks = with_mode(missing, mode);
         Rows rows = rows_of(locks);
         if (rows.count == 0) continue;
+        if (coming.may_be_undone && earlier.count > 0) flushes_put_off();
         if (!transaction_lock_stored(rows.rows, rows.count, mode, FLAG_NO_WAIT | FLAG_IF_PRESENT)) {
             transaction_give_back(earlier.rows, earlier.count);
             return false;
@@ -175,7 +177,7 @@ static void keep_outdated(List *skipped) {
 }
 
 /* Locks the free ones among the rows of one table of the plan. The answer doesn't tell held rows from deleted ones. */
-static bool lock_free_rows(ComingLocks coming, int place) {
+static bool lock_free_rows(ComingLocks coming, int place, bool keeps_last_request) {
     List *locks = NIL;
     foreach_ptr(RowLock, lock, missing_locks(coming.locks + place, coming.count, coming.width)) {
         if (!follows_lost_row(coming, lock)) locks = lappend(locks, lock);
@@ -184,6 +186,7 @@ static bool lock_free_rows(ComingLocks coming, int place) {
     LockTupleMode mode = ((RowLock *)linitial(locks))->mode;
     locks = with_mode(locks, mode);
     Rows rows = rows_of(locks);
+    if (keeps_last_request) flushes_put_off();
     if (!transaction_lock_first_free(rows.rows, rows.count, mode, rows.count)) return false;
     judge_answer(coming, locks, rows);
     List *skipped = NIL;
@@ -203,7 +206,9 @@ bool lock_round_skipping_held(ComingLocks coming) {
     if (!release_allows(CAN_LOCK_FIRST_FREE_BATCHES)) return false;
     scratch_begin();
     bool is_done = true;
-    for (int place = 0; place < coming.width && is_done; place++) is_done = lock_free_rows(coming, place);
+    uint32 calls = transaction_lock_calls();
+    for (int place = 0; place < coming.width && is_done; place++)
+        is_done = lock_free_rows(coming, place, coming.may_be_undone && transaction_lock_calls() != calls);
     scratch_end();
     return is_done;
 }
@@ -234,17 +239,38 @@ static void give_back_from(List *locks, const RowLock *end) {
     transaction_give_back(later.rows, later.count);
 }
 
+/* The earlier of two requests can be given back only after the whole of the later one. */
+static void give_back_both(List *locks) {
+    Rows rows = rows_of(locks);
+    transaction_give_back(rows.rows, rows.count);
+    rows = rows_of(locks);
+    transaction_give_back_earlier(rows.rows, rows.count);
+}
+
+static bool any_steers(ComingLocks coming) {
+    for (int i = 0; i < coming.count; i++) {
+        if (coming.locks[i * coming.width].steers) return true;
+    }
+    return false;
+}
+
 int lock_round_until_changed(ComingLocks coming, Contention *contention, bool skips_held) {
     scratch_begin();
+    coming.may_be_undone = any_steers(coming);
     List *missing = missing_locks(coming.locks, coming.count * coming.width, 1);
+    uint32 calls = transaction_lock_calls();
     bool has_skipped = skips_held && contention->suspect_count == 0 && lock_round_skipping_held(coming);
     int count = has_skipped ? coming.count : lock_round_until_held(coming, contention);
     int kept = 1;
     while (kept < count && !changes_course(coming, &coming.locks[(kept - 1) * coming.width])) kept++;
-    if (kept < count) {
-        give_back_from(missing, &coming.locks[kept * coming.width]);
-        *contention = (Contention){.count_max = ROUND_GROWTH};
-    }
+    bool starts_again = kept < count && coming.width > 1 && transaction_lock_calls() - calls > 1;
+    if (starts_again) give_back_both(missing);
+    else if (kept < count) give_back_from(missing, &coming.locks[kept * coming.width]);
     scratch_end();
+    if (starts_again) {
+        coming.count = kept;
+        kept = lock_round_until_changed(coming, &(Contention){.count_max = 0}, skips_held);
+    }
+    if (kept < count) *contention = (Contention){.count_max = ROUND_GROWTH};
     return kept;
 }

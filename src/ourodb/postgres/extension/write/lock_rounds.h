@@ -28,6 +28,7 @@ typedef struct {
     int count;       /* The number of results. */
     bool is_changed; /* The plan changes each row, so a row's later results take no lock. */
     bool drops_lost; /* The plan passes a result whose row is deleted or skipped, and still comes to all later ones. */
+    bool may_be_undone; /* Both requests of a round may have to be given back. */
 } ComingLocks;
 
 /* What a plan's requests have shown about the rows that others hold. It begins zeroed. */
@@ -49,8 +50,9 @@ int lock_round_until_held(ComingLocks coming, Contention *contention);
  */
 bool lock_round_skipping_held(ComingLocks coming);
 
-/* Like either of these, for results of one mode that the plan reaches only if those that steer are as it has read them.
- * The round ends with the first that isn't, and keeps no lock of a later one.
+/* Like either of these, for results that the plan reaches only if those that steer are as it has read them.
+ * The round ends with the first that isn't, and keeps no lock of a later one. If any steers, the round may
+ * take at most two requests, with no row in common.
  */
 int lock_round_until_changed(ComingLocks coming, Contention *contention, bool skips_held);
 

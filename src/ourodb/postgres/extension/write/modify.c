@@ -51,9 +51,7 @@ bool row_is_visible(Row row, Snapshot snapshot) {
 static TM_Result judge_absence(Relation table, Row row, Bytes stored) {
     Departure departure = move_departure_of(table, row, stored);
     if (departure == ROW_WAS_DELETED) return TM_Deleted;
-    if (departure == ROW_CHANGED_PARTITION)
-        ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
-                errmsg("tuple to be locked was already moved to another partition due to concurrent update"));
+    if (departure == ROW_CHANGED_PARTITION) move_refuse_to_follow();
     /* Under another key the row can't meet the statement's condition. */
     if (!IsolationUsesXactSnapshot() && row_head(row.value).version == current_statement->sought_version)
         return TM_Deleted;
@@ -108,10 +106,12 @@ static TM_Result take_own(const Attempt *attempt, const BufferItem *item) {
 /* Locks a version, and answers as a heap would: the executor has a different course for each result. */
 static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *failure) {
     Row row = attempt->row;
-    if (current_statement->is_ended_by_pending_change &&
-        current_statement->is_ended_by_pending_change(attempt->table, row)) {
+    TM_Result result = TM_Ok;
+    if (current_statement->meet_pending_changes)
+        result = current_statement->meet_pending_changes(attempt->table, row, attempt->mode);
+    if (result != TM_Ok) {
         *failure = (TM_FailureData){.ctid = *ctid, .xmax = GetCurrentTransactionId(), .cmax = attempt->command};
-        return TM_SelfModified;
+        return result;
     }
     entries_before_change(attempt->table, row);
     *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
@@ -120,12 +120,15 @@ static TM_Result take(const Attempt *attempt, ItemPointer ctid, TM_FailureData *
     Write *successor = NULL;
     for (; own && !row_is_version(row, own->value); own = own->older) successor = own;
     if (own && own->seen_from > attempt->command) return TM_Invisible;
-    TM_Result result = TM_Ok;
     /* The plan skips a version that the transaction has ended, so its lock stays as weak as it is. */
     Attempt needed = *attempt;
     if (successor) needed.mode = LockTupleKeyShare;
     if (own) result = take_own(&needed, item);
     else if (!space_is_private(buffer_space(row.key))) result = take_stored(&needed, successor != NULL, failure);
+    /* KEY SHARE takes a version that another transaction has updated, whatever this one has done to the newer one. */
+    if (result == TM_Updated && successor && attempt->mode == LockTupleKeyShare &&
+        row_head(item->grant->stored).keyed == row_head(row.value).keyed)
+        return TM_Ok;
     if (result != TM_Ok) return result;
     if (successor) {
         failure->xmax = GetCurrentTransactionId();
@@ -344,6 +347,16 @@ static bool is_outdated(Row row, LockTupleMode mode) {
     return mode == LockTupleKeyShare ? row_head(now).keyed != row_head(row.value).keyed : !row_is_version(row, now);
 }
 
+/* Once a heap follows another transaction's update, it goes on through this transaction's changes to the row's end. */
+static TM_Result follow_own_changes(Row row, TM_FailureData *failure) {
+    const Write *last = move_last_write(row);
+    if (last->leaves_partition) move_refuse_to_follow();
+    if (last->value.length == 0) return TM_Deleted;
+    /* A later command than the executor's own is an error. */
+    failure->cmax = last->seen_from - 1;
+    return TM_SelfModified;
+}
+
 TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
@@ -365,11 +378,15 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
         attempt.row = ctid_row(table, ctid);
         result = take(&attempt, ctid, failure);
         failure->traversed = true;
-        /* The executor wants the last command that changed the row: a later one than its own is an error. */
-        if (result == TM_SelfModified) failure->cmax = buffer_find(attempt.row.key)->write->seen_from - 1;
+        if (result == TM_SelfModified) result = follow_own_changes(attempt.row, failure);
     }
     if (result == TM_Ok) ctid_note_lock(attempt.row);
     row_show(RelationGetRelid(table), attempt.row.value, ctid, slot);
+    /* An upsert, which passes no flags, would have found the version that the pending change is going to write. */
+    if (result == TM_SelfModified && flags == 0 && current_statement->meet_pending_changes) {
+        stamp(table, slot, *ctid, command, false);
+        result = TM_Invisible;
+    }
     scratch_end();
     return result;
 }

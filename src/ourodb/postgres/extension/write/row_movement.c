@@ -29,6 +29,7 @@ void move_away(Relation table, Row row, Departure departure, Row next, CommandId
     Assert((departure == ROW_CHANGED_KEY) == (next.value.data != NULL));
     bool leaves_mark = departure != ROW_WAS_DELETED || has_mark(row.value);
     BufferItem *item = buffer_put(row.key, leaves_mark ? VALUE_MOVED : NO_BYTES, command + 1);
+    item->write->leaves_partition = departure == ROW_CHANGED_PARTITION;
     if (departure == ROW_CHANGED_KEY) {
         item->write->moved_to = buffer_allocate(buffer_space(row.key), sizeof(Row));
         *item->write->moved_to = next;
@@ -61,4 +62,16 @@ Bytes move_follow(Row row, CommandId command) {
         if (!write || !write->moved_to) return row.key;
         row.key = write->moved_to->key;
     }
+}
+
+const Write *move_last_write(Row row) {
+    const Write *write = buffer_find(move_follow(row, InvalidCommandId))->write;
+    const Write *successor = NULL;
+    for (; write && !row_lives_in(row, write->value); write = write->older) successor = write;
+    return successor ? successor : write;
+}
+
+void move_refuse_to_follow(void) {
+    ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+            errmsg("tuple to be locked was already moved to another partition due to concurrent update"));
 }

@@ -14,3 +14,9 @@ Departure move_departure_of(Relation table, Row row, Bytes stored);
 
 /* The key that this transaction's commands before `command` have given a row. */
 Bytes move_follow(Row row, CommandId command);
+
+/* For a row that this transaction has changed: the write of its newest version, or the one that took it from the table. */
+const struct Write *move_last_write(Row row);
+
+/* Raises PostgreSQL's error for a chain of updates that leads to another partition. */
+pg_noreturn void move_refuse_to_follow(void);
