@@ -698,6 +698,39 @@ LOOKUPS = {
     ),
 }
 
+READ_AHEAD = "SET LOCAL ourodb.read_ahead = on"
+NAME_OF = """CREATE FUNCTION name_of(wanted bigint) RETURNS text STABLE LANGUAGE plpgsql
+    AS 'BEGIN RETURN (SELECT name FROM users WHERE id = wanted); END'"""
+UNBATCHED_LOOKUPS = {
+    "a function's query": Shape(
+        "users staging",
+        f"""{READ_AHEAD}; {NAME_OF};
+        INSERT INTO staging (name) SELECT name_of(i * 7919 % (2 * {{n}})) FROM generate_series(1, {{n}}) i""",
+    ),
+    "two subqueries for a protected row": Shape(
+        "users orders documents",
+        f"""{READ_AHEAD}; GRANT ALL ON orders TO PUBLIC; {AS_TENANT};
+        UPDATE documents SET title = (SELECT number FROM orders WHERE id = author)
+        WHERE (SELECT visits FROM users WHERE id = author) >= 0""",
+    ),
+    "inside an aggregate": Shape(
+        "users staging",
+        f"""{READ_AHEAD}; INSERT INTO staging (name)
+        SELECT max((SELECT name FROM users WHERE id = format('%s', i)::int))
+        FROM unnest(ARRAY[{{ids}}]) i""",
+    ),
+    "a join below a limit": Shape(
+        "users staging",
+        f"""{READ_AHEAD}; {NESTED_LOOPS}; INSERT INTO staging (name) SELECT name
+        FROM generate_series(2 * {{n}}, 1, -1) i JOIN users ON id = format('%s', i)::int LIMIT {{n}}""",
+    ),
+    "a generated column in returning": Shape(
+        "users parcels",
+        f"""{READ_AHEAD}; UPDATE parcels SET note = 'sent' WHERE id <= {{n}}
+        RETURNING id, (SELECT name FROM users WHERE id = width_bucket(abs(code), 0, 9000, 9000))""",
+    ),
+}
+
 KINDS = {
     "insert": INSERTS,
     "copy": COPIES,
@@ -707,5 +740,6 @@ KINDS = {
     "merge": MERGES,
     "lock": LOCKS,
     "lookup": LOOKUPS,
+    "read-ahead": UNBATCHED_LOOKUPS,
 }
 SHAPES = {f"{kind}: {name}": shape for kind, shapes in KINDS.items() for name, shape in shapes.items()}

@@ -14,13 +14,16 @@ from typing import Any, NamedTuple
 
 import psycopg2
 import pytest
-from tests.postgres.servers.shapes import SHAPES, TABLES, Shape
+from tests.postgres.servers.shapes import READ_AHEAD, SHAPES, TABLES, Shape
 from tests.postgres.tables.sessions import run
 
 from ourodb.testing.process import until
 
 FEW, MANY = 200, 2000
 FURTHER_TRIPS_MAX = 10
+READ_AHEAD_TRIPS_MAX = 80
+"""Read-ahead begins after 32 misses in each table. Another table's credit for neighbours may spare a run these
+misses, so the smaller run is no measure for the larger."""
 SHAPES_AT_ONCE = 8
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
 
@@ -54,6 +57,8 @@ def sessions(all_serving, plain_postgres) -> Iterator[list[Any]]:
             run(session, EXTENSIONS)
         stack.enter_context(without_autovacuum(opened[0]))
         until(lambda: all(run(session, "SHOW autovacuum") == [("off",)] for session in opened))
+        # The shapes' keys lie close together, so read-ahead would hide the loss of a batch that scattered keys need.
+        run(opened[1], "SET ourodb.read_ahead = off")
         yield opened
 
 
@@ -142,6 +147,9 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
     mistake that skips numbers would do so there too. The round trips are those of the first run in any case.
     """
     _, writer, reader, plain = sessions
+    if READ_AHEAD in shape.statement:
+        # Read-ahead gives up at the maker's intents, and this waits until they are resolved.
+        contents(reader, shape, schema)
     before = count_waits(writer)
     ours = play(writer, reader, shape, schema, count)
     trips = count_waits(writer) - before
@@ -159,4 +167,7 @@ def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas,
     trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
     print(f"round trips by rows: {trips}")
     assert trips[FEW] > 0
-    assert 0 < trips[MANY] <= trips[FEW] + FURTHER_TRIPS_MAX
+    if READ_AHEAD in SHAPES[name].statement:
+        assert trips[MANY] <= READ_AHEAD_TRIPS_MAX, trips
+    else:
+        assert 0 < trips[MANY] <= trips[FEW] + FURTHER_TRIPS_MAX

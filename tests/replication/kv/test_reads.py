@@ -26,6 +26,7 @@ from ourodb.replication.kv.messages.protocol import (
     NEWEST,
     NO_WAIT,
     OK,
+    PATIENT,
     SCAN,
 )
 
@@ -206,6 +207,22 @@ def test_a_scan_with_no_wait_gives_up_on_a_silent_range_and_drops_its_late_answe
     ring.run_for(0.1)
     ring.let_all_pass()
     assert client.wait(number).cells == [None]
+
+
+@pytest.mark.slow
+def test_a_patient_scan_outwaits_a_slow_range_but_not_a_silent_one() -> None:
+    ring = Seated(4)
+    ring.move(key(1), 1, 2, 3)
+    client = ring.connect()
+    moment = client.commit({key(1): b"value"})
+    assert client.get(key(1)) == [b"value"]
+    ring.fate = lambda message: HOLD if message.verb == Verb.SEAT_READ else PASS
+    number = client.send(SCAN, [key(0), key(9)], moment=moment, flags=NO_WAIT | PATIENT)
+    ring.run_for(0.1)
+    ring.let_all_pass()
+    assert client.wait(number).cells == [key(1), b"value"]
+    ring.fate = lambda message: HOLD if message.verb == Verb.SEAT_READ else PASS
+    assert client.ask(SCAN, [key(0), key(9)], moment=moment, flags=NO_WAIT | PATIENT).status == BUSY
 
 
 def test_a_range_whose_time_a_backup_has_lifted_hides_no_commit() -> None:

@@ -75,6 +75,9 @@ GATEWAY_READ_MS_MAX: Final = 30_000
 GATEWAY_OPTIONAL_READ_MS_MAX: Final = 20
 """How long a client waits for rows that it can do without."""
 
+GATEWAY_PATIENT_READ_MS_MAX: Final = 500
+"""The same for rows that would save it many requests. A busy leader in another zone must have time to read them."""
+
 GATEWAY_RETRY_TIMEOUT_MS: Final = 1_000
 """After so long without an answer, a request turns to a new leader, and a confirmation to another range."""
 

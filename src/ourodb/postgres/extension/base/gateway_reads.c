@@ -97,17 +97,19 @@ Scanned gateway_scan_timed(const Span *spans, int count, bool is_backward, int c
     return scan_spans(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, spans, count, flags, count_max);
 }
 
-Scanned gateway_try_scan(Moment moment, Span span, int count_max) {
+Scanned gateway_try_scan(Moment moment, Span span, int flags, int count_max) {
     Line *line = connection_line(CONNECTION_MAIN);
-    Request request = {.verb = VERB_SCAN, .flags = FLAG_NO_WAIT, .rows_max = count_max, .moment = moment};
+    Request request = {.verb = VERB_SCAN, .flags = FLAG_NO_WAIT | flags, .rows_max = count_max, .moment = moment};
     line_add_request(line, request, (Pair[]){{.key = span.first}, {.key = span.end}}, 2);
     Answer answer = line_await(line);
-    return answer.status != ANSWER_OK ? (Scanned){0} : take_scanned(answer, false, count_max, span.end);
+    bool is_backward = flags & FLAG_BACKWARD;
+    Bytes end = is_backward ? span.first : span.end;
+    return answer.status != ANSWER_OK ? (Scanned){0} : take_scanned(answer, is_backward, count_max, end);
 }
 
 /* An extra gateway refuses the moments from before its start, and only an answer tells when that was. */
 void gateway_choose_for(Moment moment, Span span) {
-    if (connection_open(CONNECTION_MAIN)->is_extra && !gateway_try_scan(moment, span, 1).reached.data)
+    if (connection_open(CONNECTION_MAIN)->is_extra && !gateway_try_scan(moment, span, 0, 1).reached.data)
         connection_leave_extra();
 }
 

@@ -34,8 +34,10 @@ Scanned *gateway_scan_each(Moment moment, const Span *spans, int count, bool is_
 /* Scans the newest values, each with the time of its commit (u64) behind it. */
 Scanned gateway_scan_timed(const Span *spans, int count, bool is_backward, int count_max);
 
-/* Scans rows that no statement needs. In place of a long wait or a refusal, the result has no bound. */
-Scanned gateway_try_scan(Moment moment, Span span, int count_max);
+/* Scans rows that no statement needs. In place of a long wait or a refusal, the result has no bound. It takes
+ * FLAG_BACKWARD and FLAG_PATIENT.
+ */
+Scanned gateway_try_scan(Moment moment, Span span, int flags, int count_max);
 
 /* Before a process's first read: connects it to a gateway that serves another process's moment. `span` is for a trial. */
 void gateway_choose_for(Moment moment, Span span);

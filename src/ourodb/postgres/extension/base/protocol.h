@@ -84,6 +84,7 @@ enum {
     FLAG_FIRST_FREE = 2048,
     FLAG_EACH = 8192,
     FLAG_EARLY = 16384,
+    FLAG_PATIENT = 32768,
 };
 
 enum {

@@ -47,6 +47,7 @@
 #include "../large_objects/object_tuples.h"
 #include "../scan/centres.h"
 #include "../scan/cursor.h"
+#include "../scan/read_ahead.h"
 #include "../scan/vector_effort.h"
 #include "../servers/cancels.h"
 #include "../servers/counters_worker.h"
@@ -253,6 +254,7 @@ void _PG_init(void) {
     descriptors_init();
     index_method_init();
     look_ahead_init();
+    read_ahead_init();
     sizes_init();
     row_counts_init();
     ages_init();

@@ -12,6 +12,7 @@
 #include "../transaction/buffer.h"
 #include "../transaction/cached_reads.h"
 #include "../transaction/long_handles.h"
+#include "read_ahead.h"
 #include "skip_scans.h"
 #include "sorted_fetch.h"
 
@@ -289,21 +290,38 @@ static void read_source(Cursor *cursor) {
     cursor->fetched = cursor->count;
 }
 
+/* Tells read_ahead.c of a plan's small read, given the cache's counts from before it. */
+static void note_lookup(const Cursor *cursor, const Pair *pairs, int count, uint64 misses, uint64 hits) {
+    if (!cursor->plan.node || count == 0 || count > FIRST_PAGE_ROWS) return;
+    if (cache_counts.misses != misses) read_ahead_after_miss(*cursor->view.moment, pairs, count);
+    else if (cache_counts.hits != hits) read_ahead_after_hit(pairs->key);
+}
+
+/* A span without any key counts as a lookup of its start, unless it lies in all buckets. */
+static void note_first_page(const Cursor *cursor, Span span, uint64 misses, uint64 hits) {
+    if (cursor->count > 0) note_lookup(cursor, cursor->page, cursor->count, misses, hits);
+    else if (!cursor->search.is_spread) note_lookup(cursor, &(Pair){.key = span.first}, 1, misses, hits);
+}
+
 static void read_page(Cursor *cursor) {
     CHECK_FOR_INTERRUPTS();
     if (cursor->source) {
         read_source(cursor);
         return;
     }
-    bool begins_span = cursor->rest.first.data == cursor->search.spans[cursor->span].first.data;
+    Span span = cursor->search.spans[cursor->span];
+    bool begins_span = cursor->rest.first.data == span.first.data;
     if (!cursor->search.is_of_points && !cursor->search.is_spread && begins_span) prefetch_spans(cursor);
     uint64 misses = cache_counts.misses;
+    uint64 hits = cache_counts.hits;
     if (cursor->search.is_of_points) take_points(cursor);
     else if (cursor->search.sorting) scan_runs(cursor);
     else if (cursor->share) scan_share(cursor);
     else scan_rest(cursor);
     if (!cursor->search.is_of_points) name_buckets(cursor);
     cursor->pace.has_missed |= cache_counts.misses != misses;
+    if (cursor->search.is_of_points || (begins_span && !cursor->search.sorting && !cursor->share))
+        note_first_page(cursor, span, misses, hits);
     pace_note(&cursor->pace, cursor->count);
     cursor->found_count += cursor->count;
     cursor->page_rows = Min(PAGE_GROWTH * cursor->page_rows, PAGE_ROWS_MAX);
@@ -329,6 +347,7 @@ static void fetch_rows(Cursor *cursor) {
         count = transaction_get_some(cursor->view, rows, count);
     cursor->pace.has_missed |= cache_counts.misses != misses;
     cursor->cache_hits += cache_counts.hits - hits;
+    if (cursor->count <= FIRST_PAGE_ROWS) note_lookup(cursor, rows, count, misses, hits);
     cursor->kept_from = cursor->fetched;
     cursor->fetched += count;
     activity_count_rows(cursor->table, ROWS_READ, count);

@@ -78,7 +78,7 @@ int spans_join_overlaps(Span *spans, int count) {
     return last + 1 - spans;
 }
 
-static bool is_cached(Moment moment, Bytes key) {
+bool prefetch_is_possible(Moment moment, Bytes key) {
     return cached_reads_serve(moment, key) && !space_is_private(buffer_space(key)) && !rewrites_is_later(key, moment);
 }
 
@@ -119,8 +119,8 @@ static Rows read_spans(Batch batch, Moment *moment) {
 
 Rows batch_fetch(Batch batch, Moment *moment, Pace *pace) {
     if (pace) pace->debt = batch.count > 0 ? batch.count : pace->searches;
-    if (batch.count == 0 || !is_cached(*moment, batch.spans->first)) return (Rows){0};
-    if (batch.row_space.data && !is_cached(*moment, batch.row_space)) return (Rows){0};
+    if (batch.count == 0 || !prefetch_is_possible(*moment, batch.spans->first)) return (Rows){0};
+    if (batch.row_space.data && !prefetch_is_possible(*moment, batch.row_space)) return (Rows){0};
     cached_reads_renew_share();
     batch.count = spans_join_overlaps(batch.spans, batch.count);
     Rows found = read_spans(batch, moment);
@@ -131,7 +131,7 @@ Rows batch_fetch(Batch batch, Moment *moment, Pace *pace) {
 }
 
 int spans_prefetch(Moment *moment, const Span *spans, int count) {
-    if (count == 0 || !is_cached(*moment, spans->first)) return count;
+    if (count == 0 || !prefetch_is_possible(*moment, spans->first)) return count;
     count = Min(count, BATCH_KEYS_MAX);
     cached_reads_renew_share();
     scratch_begin();
@@ -147,7 +147,7 @@ int spans_prefetch(Moment *moment, const Span *spans, int count) {
 }
 
 int spans_prefetch_rows(Moment *moment, const Span *spans, int count, int64 rows_max) {
-    if (count == 0 || !is_cached(*moment, spans->first)) return -1;
+    if (count == 0 || !prefetch_is_possible(*moment, spans->first)) return -1;
     cached_reads_renew_share();
     MemoryContext caller = CurrentMemoryContext;
     Span *rest = memcpy(palloc_array(Span, count), spans, count * sizeof(Span));
@@ -188,8 +188,8 @@ void table_searches_fetch(List *searches, Moment moment, bool is_backward, int r
     foreach_ptr(TableSearch, table, searches) {
         Search stored = search_for_batch(table->search);
         const Search *search = &stored;
-        if (search->count == 0 || !is_cached(moment, search->spans->first)) continue;
-        if (table->row_space.data && !is_cached(moment, table->row_space)) continue;
+        if (search->count == 0 || !prefetch_is_possible(moment, search->spans->first)) continue;
+        if (table->row_space.data && !prefetch_is_possible(moment, table->row_space)) continue;
         for (int i = 0; i < search->count; i++) {
             if (search->is_of_points) {
                 rows_add(&points, (Row){.key = search->spans[i].first});

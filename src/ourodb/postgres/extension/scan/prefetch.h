@@ -50,6 +50,9 @@ int compare_first_keys(const void *left, const void *right);
 /* Sorts one or more spans, joins those that overlap, and returns how many are left. */
 int spans_join_overlaps(Span *spans, int count);
 
+/* Whether the transaction's reads of a key's space at this moment would find what a prefetch has put into the cache. */
+bool prefetch_is_possible(Moment moment, Bytes key);
+
 /* Copies as many of the spans as there is room for. */
 void batch_add(Batch *batch, Search search);
 void batch_add_prefix(Batch *batch, Bytes prefix, bool is_whole_key);

@@ -32,6 +32,11 @@ bool cached_reads_serve(Moment moment, Bytes key) {
     return uses_cache && moment != MOMENT_NEWEST && !moment_is_past(moment) && cache_covers(key);
 }
 
+/* The processes of a parallel plan divide their statement's share. */
+Size cached_reads_share(void) {
+    return cache_bytes() / SHARES / (IsInParallelMode() ? 1 + max_parallel_workers_per_gather : 1);
+}
+
 void cached_reads_renew_share(void) { filled_bytes = 0; }
 
 /* Whether these fetched pairs may enter the server's shared row cache; if so, counts their bytes. One client statement
@@ -41,9 +46,7 @@ void cached_reads_renew_share(void) { filled_bytes = 0; }
 static bool may_fill(const Pair *pairs, int count) {
     if (filling_statement != GetCurrentStatementStartTimestamp()) filled_bytes = 0;
     filling_statement = GetCurrentStatementStartTimestamp();
-    /* The processes of a parallel plan divide their statement's share. */
-    Size share = cache_bytes() / SHARES / (IsInParallelMode() ? 1 + max_parallel_workers_per_gather : 1);
-    if (filled_bytes >= share || (is_spilling && filled_bytes >= PREFETCH_BYTES_MAX)) return false;
+    if (filled_bytes >= cached_reads_share() || (is_spilling && filled_bytes >= PREFETCH_BYTES_MAX)) return false;
     for (int i = 0; i < count; i++) filled_bytes += sizeof(Pair) + pairs[i].key.length + pairs[i].value.length;
     return true;
 }
@@ -111,15 +114,18 @@ static int take_before(Scanned *from, Bytes bound, bool is_backward, Pair *into)
     return count;
 }
 
-static void fill_hole(Moment moment, Span hole, const Pair *pairs, int count, bool is_backward) {
-    cache_counts.misses++;
-    if (span_is_empty(hole) || !may_fill(pairs, count)) return;
+void cached_reads_fill(Moment moment, Span hole, const Pair *pairs, int count, bool is_backward) {
     if (is_backward) {
         Pair *ascending = palloc_array(Pair, count);
         for (int i = 0; i < count; i++) ascending[i] = pairs[count - 1 - i];
         pairs = ascending;
     }
     cache_fill_span(moment, hole, pairs, count);
+}
+
+static void fill_hole(Moment moment, Span hole, const Pair *pairs, int count, bool is_backward) {
+    cache_counts.misses++;
+    if (!span_is_empty(hole) && may_fill(pairs, count)) cached_reads_fill(moment, hole, pairs, count, is_backward);
 }
 
 /* Completes a scan that the cache could answer only in part. Fetches the holes (the key spans that the cache lacks) in

@@ -8,8 +8,12 @@
 void cached_reads_init(void);
 /* Whether a read of this key at this snapshot timestamp goes through the server's row cache. */
 bool cached_reads_serve(Moment moment, Bytes key);
+/* The bytes of the cache that a statement may fill. */
+Size cached_reads_share(void);
 /* Lets the statement fill its share of the cache once more, for rows that it will read again at once. */
 void cached_reads_renew_share(void);
+/* Fills a hole with all its pairs, which a scan in this direction has given. The caller minds the share. */
+void cached_reads_fill(Moment moment, Span hole, const Pair *pairs, int count, bool is_backward);
 
 /* Like gateway_get_some, gateway_scan and gateway_scan_spans. The last needs the cache, and gives no row outside the
  * spans.

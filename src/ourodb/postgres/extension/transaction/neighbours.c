@@ -33,7 +33,7 @@ Size neighbours_fetch(Moment moment, Bytes key, int hole_count) {
     Span span = cache_holes_near(moment, key);
     if (!span.first.data) return 0;
     earn(credit, -rows_max);
-    Scanned found = gateway_try_scan(moment, span, rows_max);
+    Scanned found = gateway_try_scan(moment, span, 0, rows_max);
     if (!found.reached.data) return 0;
     Size bytes = 0;
     for (int i = 0; i < found.count; i++)

@@ -265,8 +265,11 @@ class EachSpanRead:
 class OptionalRead:
     """A SCAN with ``NO_WAIT``. Once it has answered ``BUSY``, its ranges' answers go nowhere."""
 
-    def __init__(self, read: Read) -> None:
+    def __init__(self, read: Read, is_patient: bool) -> None:
         self._read = read
+        self._timeout_ms = (
+            limits.GATEWAY_PATIENT_READ_MS_MAX if is_patient else limits.GATEWAY_OPTIONAL_READ_MS_MAX
+        )
         self._is_answered = False
 
     def start(self, bounds: list[bytes], rows_max: int, is_backward: bool) -> None:
@@ -275,7 +278,7 @@ class OptionalRead:
         read.is_optional = True
         SpanRead(read, bounds, rows_max, is_backward).start()
         if not self._is_answered:
-            ranges.client.scheduler.after(limits.GATEWAY_OPTIONAL_READ_MS_MAX, self._give_up)
+            ranges.client.scheduler.after(self._timeout_ms, self._give_up)
 
     def _give_up(self) -> None:
         self._answer(BUSY, [], 0)

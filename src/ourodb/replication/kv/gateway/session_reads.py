@@ -32,6 +32,7 @@ from ourodb.replication.kv.messages.protocol import (
     NO_WAIT,
     OK,
     PAST,
+    PATIENT,
     PROPOSED,
     SPACE_BYTES,
     WITH_TIMES,
@@ -205,7 +206,7 @@ class ClientRead:
         if flags & EACH:
             EachSpanRead(read, bounds[: 2 * len(firsts)]).start(rows_max, is_backward)
         elif flags & NO_WAIT:
-            OptionalRead(read).start(bounds, rows_max, is_backward)
+            OptionalRead(read, bool(flags & PATIENT)).start(bounds, rows_max, is_backward)
         else:
             SpanRead(read, bounds, rows_max, is_backward, bool(flags & WITH_TIMES)).start()
 

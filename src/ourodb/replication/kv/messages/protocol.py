@@ -306,6 +306,8 @@ EARLY: Final = 16384
 """On a ``READ_SET`` that takes long to check: check it now, and answer, so that the commit's own check is short. A
 later ``READ_SET`` must have at least these keys. The next request cancels it.
 """
+PATIENT: Final = 32768
+"""On a ``SCAN`` with ``NO_WAIT``: its rows would save many requests, so its ranges have longer to answer."""
 
 # Flags of answers
 
