@@ -69,7 +69,7 @@ RATIO_MAX: Final = 1.5
 QUIET_S_MAX: Final = 120
 LAYOUT_ATTEMPTS: Final = 4
 RANGE_MB: Final = 4096
-"""The history of a million changes can pass the default size of a range. The nodes would refuse the layout with one range."""
+"""The history of a million changes can pass a range's default size, and the nodes then refuse to merge its ranges."""
 SPACES: Final = """
     SELECT '0x' || encode(oidsend(d.oid) || oidsend(pg_relation_filenode(c.oid)), 'hex')
     FROM pg_database d, pg_class c
