@@ -5,6 +5,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import pytest
+from tests.postgres.differential.comparison import assert_same
 from tests.postgres.tables.sessions import blocked, outcome, run
 
 from ourodb.postgres import library
@@ -270,6 +271,26 @@ def test_pg_shdepend_has_the_roles_of_objects_in_all_databases(
             run(session, "DROP OWNED BY holder, guest")
         for session in sessions:
             run(session, "DROP ROLE holder, guest")
+
+
+JOINED_TO_OWNERS = (
+    "UPDATE files SET n = n + 1 FROM pg_shdepend WHERE objid = content AND classid = 2613 RETURNING n, deptype",
+    "SELECT n, deptype FROM files LEFT JOIN pg_shdepend ON objid = content AND classid = 2613 FOR UPDATE OF files",
+    """SELECT n, deptype FROM files, pg_shdepend WHERE objid = 'files'::regclass
+        AND refobjid = '$schema'::regrole FOR SHARE OF files""",
+    "DELETE FROM files WHERE content IN (SELECT objid FROM pg_shdepend WHERE refobjid = '$schema'::regrole)",
+)
+
+
+def test_a_join_with_pg_shdepend_follows_a_concurrent_update(url, plain_url):
+    steps = [
+        "CREATE ROLE $schema; CREATE TABLE files (content oid PRIMARY KEY, n int); ALTER TABLE files OWNER TO $schema",
+        "INSERT INTO files VALUES (lo_create(1), 0), (lo_create(2), 0); ALTER LARGE OBJECT 1 OWNER TO $schema",
+    ]
+    for statement in JOINED_TO_OWNERS:
+        steps += ["B> BEGIN; UPDATE files SET n = n + 10", statement, "B> COMMIT"]
+    outcomes = assert_same(url, plain_url, "\n".join(steps))
+    assert all(each.has_waited and not each.error for each in outcomes[3::3])
 
 
 def test_samples_of_the_catalogs_answer_as_in_postgresql(url, plain_url, connect):

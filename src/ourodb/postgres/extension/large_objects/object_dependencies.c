@@ -19,12 +19,15 @@
 #include "executor/executor.h"
 #include "miscadmin.h"
 #include "nodes/extensible.h"
+#include "nodes/makefuncs.h"
 #include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
 #include "optimizer/pathnode.h"
 #include "optimizer/paths.h"
+#include "optimizer/plancat.h"
 #include "optimizer/prep.h"
 #include "optimizer/restrictinfo.h"
+#include "parser/parsetree.h"
 #include "utils/fmgroids.h"
 #include "utils/lsyscache.h"
 #include "utils/memutils.h"
@@ -50,6 +53,7 @@ typedef struct {
 } EntryScan;
 
 static set_rel_pathlist_hook_type next_paths;
+static get_relation_info_hook_type next_relation_info;
 
 /* Returns the expression that a column has to equal throughout one pass, or NULL. */
 static Node *value_required(const RelOptInfo *relation, AttrNumber column) {
@@ -239,8 +243,27 @@ static void on_paths(PlannerInfo *root, RelOptInfo *relation, Index index, Range
         list_make1(create_append_path(root, relation, list_make2(local, stored), NIL, NIL, outer, 0, false, -1));
 }
 
+/* If a statement joins the catalog to a row that another transaction has updated, it tests the join again, and would fetch
+ * the catalog's row by its ctid. An entry has none. So the plan carries a copy of the row, as it does for a function's.
+ */
+static void on_relation_info(PlannerInfo *root, Oid oid, bool is_parent, RelOptInfo *relation) {
+    if (next_relation_info) next_relation_info(root, oid, is_parent, relation);
+    PlanRowMark *mark = oid == SharedDependRelationId ? get_plan_rowmark(root->rowMarks, relation->relid) : NULL;
+    if (!mark || mark->markType != ROW_MARK_REFERENCE) return;
+    char *name = psprintf("ctid%u", mark->rowmarkId);
+    foreach_node(TargetEntry, column, root->processed_tlist) {
+        if (!column->resjunk || !column->resname || strcmp(column->resname, name) != 0) continue;
+        column->expr = (Expr *)makeWholeRowVar(planner_rt_fetch(mark->rti, root), mark->rti, 0, false);
+        column->resname = psprintf("wholerow%u", mark->rowmarkId);
+        mark->markType = ROW_MARK_COPY;
+        mark->allMarkTypes = 1 << ROW_MARK_COPY;
+    }
+}
+
 void object_dependencies_init(void) {
     RegisterCustomScanMethods(&SCAN_METHODS);
     next_paths = set_rel_pathlist_hook;
     set_rel_pathlist_hook = on_paths;
+    next_relation_info = get_relation_info_hook;
+    get_relation_info_hook = on_relation_info;
 }
