@@ -45,7 +45,8 @@ FLAGS: Final = (
     "-D_GNU_SOURCE", "-fwrapv", "-fno-strict-aliasing",
 )  # fmt: skip
 ERROR_LINES: Final = 20
-INCLUDE: Final = re.compile(rb'^\s*#\s*include\s*"([^"]+)"', re.MULTILINE)
+INCLUDE: Final = re.compile(rb'#\s*include\s*"([^"]+)"')
+"""Not anchored to a line's start, which would slow the search: a match in a comment only adds a file to a hash."""
 
 Progress = Callable[[int, int], None]
 """Gets the finished steps of a build, and their total."""
@@ -170,7 +171,7 @@ def _source_digests(sources: Path, common: str) -> list[tuple[Path, str]]:
     files = {os.path.normpath(path): path for path in sorted(sources.rglob("*.[ch]"))}
     digests = {name: _digest(common, path) for name, path in files.items()}
     includes = {
-        name: {os.path.normpath(path.parent / one.decode()) for one in INCLUDE.findall(path.read_bytes())}
+        name: {os.path.normpath(f"{name}/../{one.decode()}") for one in INCLUDE.findall(path.read_bytes())}
         for name, path in files.items()
     }
 
