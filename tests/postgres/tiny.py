@@ -14,6 +14,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from tests.postgres.builds import SANITIZERS, checking_compiler
+from tests.postgres.rings import unstarted_ring
 
 from ourodb import cli
 from ourodb.base import limits
@@ -66,7 +67,7 @@ def tiny_cluster(
     # A node's start times out too soon for a build on a busy machine.
     with patch.dict(os.environ, _compiler()), patch.object(library, "SOURCES", sources):
         library.find_library(find_programs())
-    with closing(Ring(nodes, options=options, postgres=True)) as ring:
+    with closing(unstarted_ring(*options, nodes=nodes)) as ring:
         ring.nodes = [TinyNode(ring, node.number, node.plan) for node in ring.nodes]
         for node in ring.nodes:
             node.sources = sources

@@ -349,7 +349,8 @@ def test_all_processes_show_the_same_transactions_as_open(servers):
     ("query", "workers"),
     [
         ("SELECT id, (SELECT n FROM t WHERE id = o.n) FROM o LIMIT 900", 0),
-        ("SELECT sum((SELECT n FROM t WHERE id = o.n)), sum(volatile_n()) FROM o", 0),
+        # Each call of the function starts workers for its own query, so only a few rows call it.
+        ("SELECT sum((SELECT n FROM t WHERE id = o.n)), sum(volatile_n()) FILTER (WHERE id < 4) FROM o", 0),
         ("SELECT * FROM o LEFT JOIN LATERAL (SELECT n FROM t WHERE id = o.n LIMIT 1) x ON true LIMIT 900", 0),
         ("SELECT id, (SELECT n FROM t WHERE id = o.n) FROM o WHERE id = 5 LIMIT 900", 2),
         ("SELECT id, (SELECT max(i) FROM generate_series(1, o.n % 3) i) FROM o LIMIT 900", 2),
