@@ -120,13 +120,13 @@ THE_REST = $(PYTEST) --tier test-all --no-skips
 UNSHARE := unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' -
 OWN_NETWORK := $(if $(shell $(UNSHARE) echo works 2>/dev/null),$(UNSHARE))
 
-# What the tests leave of the processors goes to the compiler, and then to the simulator.
+# What the tests leave of the processors goes to the compiler, and then to the simulator and the analyser.
 test-all:
 	@$(ALL_OF) --jobs 4 setup
 	@failed=; \
 	$(ALL_OF) --jobs 2 tests-of-sources compiled || failed=yes; \
-	$(ALL_OF) --jobs 2 wheel-tried oldest-tried analyse || failed=yes; \
-	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled tests-planted || failed=yes; \
+	$(ALL_OF) --jobs 2 wheel-tried oldest-tried || failed=yes; \
+	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled tests-planted analyse || failed=yes; \
 	[ -z "$$failed" ] && echo "make test-all: all tests passed" || { echo "make test-all: something failed; see above"; exit 1; }
 
 thorough: test-all
