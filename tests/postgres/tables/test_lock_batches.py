@@ -324,6 +324,18 @@ LIMITED_JOINS = each_alone(
         FOR UPDATE) c WHERE t.id = c.id AND k % 1 = 0 AND k < 9 RETURNING k, t.id""",
     shown=("t", "u"),
 )
+HALF = "SELECT id FROM t WHERE id = k / 2 + 1 FOR NO KEY UPDATE"
+"""Two runs come to each row, and the second must find it changed."""
+FEW_OF_MANY = """INSERT INTO t SELECT -i, -i, i, 0 FROM generate_series(100, 3000) i; ANALYZE t;
+        SET enable_bitmapscan = off; SET enable_material = off; SET enable_memoize = off"""
+"""Both servers then search t for each row of a WITH."""
+RUNS_OF_AGGREGATES = f"{FEW_OF_MANY}\n    " + "\n    ".join(
+    f"""BEGIN; WITH c AS (SELECT l.id FROM (SELECT id k FROM u WHERE id % 3 > 0 ORDER BY id DESC) s,
+        LATERAL ({inner}) l, LATERAL (SELECT FROM u WHERE id >= l.id ORDER BY id LIMIT 2 FOR UPDATE SKIP LOCKED) m
+        LIMIT 7) DELETE FROM t USING c WHERE t.id = c.id RETURNING t.id
+    ROLLBACK"""
+    for inner in (f"SELECT max(id) id FROM ({HALF}) one", f"SELECT id FROM ({HALF}) one ORDER BY -id LIMIT 1")
+)
 PAIRS = "SELECT t.id + t.n FROM t JOIN u USING (id) WHERE id >= s.k ORDER BY id"
 TWO_REQUESTS = (
     f"SELECT k FROM s WHERE v = 1 AND EXISTS ({PAIRS} FOR UPDATE OF t FOR SHARE OF u)",
@@ -531,6 +543,7 @@ WHOLE_BATCHES = {
     "merges, upserts and second readers": MERGES_AND_UPSERTS,
     "merges and upserts after others": MERGES_AFTER_OTHERS,
     "subqueries with joins, and in joins": JOINED_RUNS,
+    "aggregates that run for each row": RUNS_OF_AGGREGATES,
 }
 """These are about rows that meet in one batch, which tiny bounds would part."""
 CASES = [(bounds, name) for bounds in ("url", "tiny_url") for name in SCRIPTS] + [

@@ -184,6 +184,7 @@ typedef struct {
     bool is_in_subquery;  /* The search is in the subquery of an expression, within the node that would run ahead. */
     bool shows_pending;   /* The node's buffer shows its pending changes. */
     PlanState **followed; /* Gets the node for run_ahead_follows. NULL: no node is excused. */
+    Bitmapset *varying;   /* The parameters that get new values between two rows of the node that runs ahead. */
 } Search;
 
 /* Older schemas take their UUIDs from uuid-ossp or pgcrypto, whose functions have no fixed OIDs. */
@@ -504,13 +505,31 @@ static bool node_has_effects(PlanState *node, Search *search) {
 
 static bool plan_has_effects(PlanState *node, Search *above);
 
+/* Adds the parameters that a node sets for each run of its child or subquery. */
+static Bitmapset *with_given_parameters(const Bitmapset *parameters, PlanState *node, const SubPlan *subquery) {
+    Bitmapset *all = bms_copy(parameters);
+    foreach_int(number, subquery ? subquery->parParam : NIL) all = bms_add_member(all, number);
+    foreach_node(NestLoopParam, given, IsA(node, NestLoopState) ? ((NestLoop *)node->plan)->nestParams : NIL)
+        all = bms_add_member(all, given->paramno);
+    return all;
+}
+
+/* Whether a node that reads all before its first row may do so again later. A plain aggregate never keeps its result. */
+static bool reads_again(PlanState *node, const Search *search) {
+    if (IsA(node, AggState) && ((AggState *)node)->aggstrategy == AGG_PLAIN && !search->runs_once) return true;
+    return bms_overlap(node->plan->extParam, search->varying);
+}
+
 static bool child_has_effects(PlanState *child, Search *above) {
     Search search = *above;
     SubPlan *subquery = subquery_of(above->parent, child);
     search.runs_once &= !subquery && (child == outerPlanState(above->parent) || IsA(above->parent, SubqueryScanState));
     search.is_in_subquery |= subquery && search.is_inside;
+    if (search.is_inside) search.varying = with_given_parameters(search.varying, above->parent, subquery);
     /* Such a subquery runs once, and the plan waits for its end. */
-    if (subquery && (subquery->setParam || subquery->useHashTable) && !subquery->parParam) search.is_streamed = false;
+    if (subquery && (subquery->setParam || subquery->useHashTable) && !subquery->parParam &&
+        !bms_overlap(child->plan->extParam, search.varying))
+        search.is_streamed = false;
     return plan_has_effects(child, &search);
 }
 
@@ -526,7 +545,7 @@ static bool plan_has_effects(PlanState *node, Search *above) {
     }
     if (node_has_effects(node, &search)) return true;
     if (IsA(node, ModifyTableState)) search.is_inserted = ((ModifyTableState *)node)->operation == CMD_INSERT;
-    if (reads_all_before_its_first_row(node)) search.is_streamed = false;
+    if (reads_all_before_its_first_row(node) && !reads_again(node, &search)) search.is_streamed = false;
     /* The query of a WITH may hang on a node outside, but it runs when its scan does. */
     if (search.is_inside && IsA(node, CteScanState)) {
         PlanState *query = ((CteScanState *)node)->cteplanstate;
