@@ -182,3 +182,5 @@ CANCELLED_MOVES: Final = RELEASE_7
 """The command ``CancelMove``."""
 POSTGRES_FORMAT_4: Final = RELEASE_7
 """PostgreSQL's data may have format 4, as ``raise_to_format_4`` in the extension gives it."""
+CHANGE_LOG: Final = RELEASE_7
+"""Leaders answer change scans, and the cleaner marks the spaces that it has cleared, for continuous backup."""
