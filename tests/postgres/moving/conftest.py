@@ -1,4 +1,8 @@
-"""``moving(statements)`` makes a source database, to be moved into three nodes that all serve."""
+"""``moving(statements)`` makes a source database, to be moved into two nodes that both serve.
+
+A move's sessions then meet on different servers. Each further server would only adopt the same DDL again, so only
+a few tests take ``three_servers``.
+"""
 
 import itertools
 
@@ -15,6 +19,13 @@ NUMBERS = itertools.count()
 
 @pytest.fixture(scope="session")
 def destination(postgres_programs):
+    with serving_ring(nodes=2) as ring:
+        yield ring
+
+
+@pytest.fixture
+def three_servers(postgres_programs):
+    """A test names it before ``moving``, so that it outlasts the move."""
     with serving_ring() as ring:
         yield ring
 

@@ -63,8 +63,8 @@ def kill():
     raise ImportProblem("killed")
 
 
-def test_copy_and_verification_resume_at_their_chunks_on_all_servers(moving, monkeypatch):
-    move, read, servers = moving(LARGE), Counter(), set()
+def test_copy_and_verification_resume_at_their_chunks_on_all_servers(three_servers, moving, monkeypatch):
+    move, read, servers = moving(LARGE, cluster=three_servers), Counter(), set()
     unload, total, align = rows.unload, rows.total, Move.align
     kills = {("copy", "keyless"): 100, ("copy", "pairs"): 600, ("verify", "pairs"): 600}
 
