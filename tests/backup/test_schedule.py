@@ -248,17 +248,17 @@ def test_the_schedule_goes_on_if_only_one_node_comes_from_a_snapshot() -> None:
 
 
 def test_the_log_refuses_a_scheduled_run_that_a_stale_leader_begins() -> None:
-    backups = scheduled(Backups(), ScheduleBackups(TARGET, 60))
+    backups = scheduled(Backups(), ScheduleBackups(TARGET, 60), 1)
     begin = BeginBackup(TARGET, 1, 1, is_scheduled=True)
     with pytest.raises(InvalidRequest, match="under way"):
         begun(begun(backups, BeginBackup(TARGET, 1, 2), 5), begin, 6)
     with pytest.raises(InvalidRequest, match="has changed"):
-        begun(scheduled(backups, ScheduleBackups("file:///other", 60)), begin, 6)
+        begun(scheduled(backups, ScheduleBackups("file:///other", 60), 1), begin, 6)
 
 
 def test_a_run_survives_a_new_interval_but_not_a_new_retention() -> None:
-    backups = scheduled(Backups(), ScheduleBackups(TARGET, 60, 3600))
+    backups = scheduled(Backups(), ScheduleBackups(TARGET, 60, 3600), 1)
     backups = begun(backups, BeginBackup(TARGET, 1, 1, is_scheduled=True), 5)
-    assert scheduled(backups, ScheduleBackups(TARGET, 120, 3600)).run == backups.run
+    assert scheduled(backups, ScheduleBackups(TARGET, 120, 3600), 1).run == backups.run
     with pytest.raises(InvalidRequest):
-        ended(scheduled(backups, ScheduleBackups(TARGET, 60, 86_400)), EndBackup(5, 2, "000001-ab", 2))
+        ended(scheduled(backups, ScheduleBackups(TARGET, 60, 86_400), 1), EndBackup(5, 2, "000001-ab", 2))

@@ -150,12 +150,18 @@ def test_a_full_state_has_room_for_the_last_word() -> None:
 def test_all_declared_fields_fit_after_any_start(is_set: tuple[bool, ...]) -> None:
     """A new field must take the place of another. Else a node's last one raises, perhaps that of its full disk."""
     names = {value for name, value in vars(declared).items() if name.isupper() and isinstance(value, str)}
-    wanted = [*compress(SET_AT_START, is_set), *ANNOUNCED, *sorted(names - {*SET_AT_START})]
+    wanted = [
+        *compress(SET_AT_START, is_set),
+        *ANNOUNCED,
+        *sorted(names - {*SET_AT_START, declared.CHANGE_LOG}),
+    ]
     own = NodeState.of_new_process(1)
     for name in wanted:
         own.change({name: 1})
     released_fields_max = 32
     assert len(own.fields) == min(len(wanted), released_fields_max)
+    # No node of a release before 0.6.0 gets this one.
+    assert own.change({declared.CHANGE_LOG: 1})
     assert {*wanted} - own.fields.keys() <= LEFT_OUT_FROM.keys()
 
 

@@ -64,6 +64,12 @@ def stored_size(file: File) -> int:
     return KEY_BYTES + _message_size(file.size) + CHECKSUM_BYTES if is_encrypted(file.object) else file.size
 
 
+def plain_size(stored: int) -> int:
+    """The size of the file whose encrypted object has so many bytes; the inverse of ``stored_size``."""
+    chunks_bytes = max(stored - KEY_BYTES - CHECKSUM_BYTES - _message_size(0), 0)
+    return chunks_bytes - chunks_bytes // (_CHUNK_BYTES + _TAG_BYTES) * _TAG_BYTES
+
+
 def _message_size(size: int) -> int:
     return _HEADER_BYTES + size + (size // _CHUNK_BYTES + 1) * _TAG_BYTES
 

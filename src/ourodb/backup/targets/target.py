@@ -7,6 +7,7 @@
     damaged/PATH                        ``verification`` found the file at PATH damaged
     retired/MICROSECONDS.json           the objects that ``retention`` is going to delete
     owner/NUMBERS                       which copy of the cluster writes here (``ownership``)
+    log/TIMELINE/HOUR/MINUTE/SEGMENT    the change log (``backup.log.segments``)
     backups/000000-00.json              the target has only encrypted backups (``encryption``)
 
 A file appears whole or not at all. A backup holds all rows and the hashes of passwords, so only the owner may read the

@@ -170,3 +170,32 @@ BACKUP_PROBE_SECONDS_MAX: Final = 120
 """How long a node may take to prove that it reads and writes a target."""
 
 assert BACKUP_COMMAND_SILENT_SECONDS >= 5 * BACKUP_HEARTBEAT_SECONDS
+
+
+# The change log
+
+LOG_SEGMENT_SECONDS: Final = 0.5
+"""The archiver begins a segment this often."""
+
+LOG_SEGMENT_BYTES_MAX: Final = 64 << 30
+"""A larger segment ends its timeline, and a backup takes its place."""
+
+LOG_CHECK_SECONDS: Final = 60
+"""How often the archiver checks that the target is still this cluster's, and has the segments that it wrote."""
+
+LOG_RETRY_SECONDS_MAX: Final = 5
+"""The longest pause after the archiver has failed to write a segment."""
+
+LOG_LOOK_MS: Final = 500
+"""How often the archiver's node looks at its job, and announces its progress."""
+
+LOG_BEGIN_SECONDS: Final = 10
+"""How long a continuous schedule's first backup waits for the first timeline."""
+
+LOG_BARREN_PAUSE_SECONDS: Final = 30
+"""A timeline without a segment ends only after this long, since each new one costs a backup."""
+
+LOG_OVERLAP_SECONDS_MAX: Final = 30
+"""For how long after an archiver's start its predecessor may still begin segments."""
+
+assert LOG_SEGMENT_BYTES_MAX < 9_000 * TARGET_PART_BYTES

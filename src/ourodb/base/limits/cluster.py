@@ -328,7 +328,7 @@ GOSSIP_STATE_BYTES_MAX: Final = 4 * KIB
 """One node's encoded state."""
 
 GOSSIP_FIELDS_MAX: Final = 32
-"""Fields in one node's state. Released nodes refuse more, so this can't rise."""
+"""Fields in one node's state. Released nodes refuse more, so this can't rise; see ``state.CHANGE_LOG``."""
 
 GOSSIP_NAME_LENGTH_MAX: Final = 32
 """Characters of a field's name."""

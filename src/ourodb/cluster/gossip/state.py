@@ -89,6 +89,9 @@ POSTGRES_OPTIONS: Final = "postgres_options"
 """A fingerprint of its --postgres-password, and a warning (``postgres.status_options``)."""
 SAFE_POINT: Final = "safe_point"
 """The second before which its PostgreSQL reads nothing, and the session that holds it back (``snapshot_holder``)."""
+CHANGE_LOG: Final = "change_log"
+"""Its archiver's timeline, position and error (``backup.log.state``). It is sent only once all nodes have RELEASE_7,
+and those accept it beside ``GOSSIP_FIELDS_MAX`` others."""
 SET_AT_START: Final = (HELD_LEVEL, RESTORED, FROM_SNAPSHOT)
 """Rare fields, which a process has from its start or never."""
 LEFT_OUT_FROM: Final = {BYTES_LEFT: 2, COMPILED: 3}
@@ -105,7 +108,7 @@ FieldValue = (
     Annotated[int, msgspec.Meta(ge=-(1 << 63), le=(1 << 63) - 1)]
     | Annotated[str, msgspec.Meta(max_length=GOSSIP_TEXT_LENGTH_MAX)]
 )
-Fields = Annotated[dict[Name, tuple[Number, FieldValue]], msgspec.Meta(max_length=GOSSIP_FIELDS_MAX)]
+Fields = Annotated[dict[Name, tuple[Number, FieldValue]], msgspec.Meta(max_length=GOSSIP_FIELDS_MAX + 1)]
 
 
 class OversizedState(OuroError):
@@ -204,6 +207,8 @@ class NodeState:
             return False
         version = self.version + 1
         fields = self.fields | {name: (version, value) for name, value in news.items()}
+        if len(fields) - (CHANGE_LOG in fields) > GOSSIP_FIELDS_MAX:
+            raise OversizedState(f"gossip doesn't carry more than {GOSSIP_FIELDS_MAX} fields")
         try:
             msgspec.convert(fields, Fields)
         except msgspec.ValidationError as error:

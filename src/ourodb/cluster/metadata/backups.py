@@ -44,6 +44,29 @@ class Run(msgspec.Struct, frozen=True, omit_defaults=True):
     is_scheduled: bool = False
 
 
+class ChangeLog(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The change log of a continuous schedule. ``change_log`` has its rules.
+
+    Attributes:
+        origin: the index and the time of the entry that set the schedule, or last ended a timeline.
+        timeline: the last one that has begun since then; it may be over (``backup.log.timelines``).
+        begun: the index of the entry that began it.
+        since_us: the timestamp after which its first segment begins.
+        archived_us: the archiver has found its segments in the target up to this timestamp; 0: none yet.
+        has_backup: a scheduled run that began within it has succeeded.
+        ended, ended_us: why and when the timeline before it ended.
+    """
+
+    origin: tuple[int, int]
+    timeline: str = ""
+    begun: int = 0
+    since_us: int = 0
+    archived_us: int = 0
+    has_backup: bool = False
+    ended: str = ""
+    ended_us: int = 0
+
+
 class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
     """The backups that the cluster takes by itself.
 
@@ -57,6 +80,7 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
         last_us: when its last successful run began; 0: none has succeeded.
         failed, failures: the last of its runs that have failed since, and their number.
         recipients: the public keys to encrypt to. Only from RELEASE_5 on.
+        log: with ``--continuous``. Only from RELEASE_7 on.
     """
 
     target: str
@@ -71,14 +95,26 @@ class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):
     failed: Run | None = None
     failures: int = 0
     recipients: tuple[str, ...] = ()
+    log: ChangeLog | None = None
+
+    @property
+    def is_continuous(self) -> bool:
+        return self.log is not None
 
     @property
     def next_run(self) -> tuple[int, int]:
         """The next run is due so long after a moment: (the moment in microseconds, seconds)."""
-        if self.failed is None:
-            return (self.last_us, self.every_s) if self.last_us else (self.since_us, 0)
-        backoff_s = limits.BACKUP_RETRY_SECONDS << min(self.failures - 1, limits.BACKUP_RETRY_DOUBLINGS_MAX)
-        return self.failed.ended_us, min(backoff_s, self.every_s)
+        if self.failed is not None:
+            doublings = min(self.failures - 1, limits.BACKUP_RETRY_DOUBLINGS_MAX)
+            return self.failed.ended_us, min(limits.BACKUP_RETRY_SECONDS << doublings, self.every_s)
+        log = self.log
+        if log is not None and log.timeline and not log.has_backup:
+            # Segments restore nothing until a backup lies in their timeline.
+            return self.last_us or self.since_us, 0
+        if self.last_us:
+            return self.last_us, self.every_s
+        # A backup from before the first timeline would have to be taken again.
+        return self.since_us, limits.LOG_BEGIN_SECONDS if log is not None and not log.timeline else 0
 
 
 class Backups(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -120,6 +156,8 @@ def ended(backups: Backups, command: EndBackup) -> Backups:
         return replace(backups, schedule=schedule, run=None, failed=run)
     if run.is_scheduled and schedule is not None:
         schedule = replace(schedule, last_us=run.began_us, failed=None, failures=0)
+        if schedule.log is not None and schedule.log.timeline and run.id > schedule.log.begun:
+            schedule = replace(schedule, log=replace(schedule.log, has_backup=True))
     run = replace(run, name=command.name, moment_us=command.moment_us, bytes=command.bytes)
     return replace(backups, schedule=schedule, run=None, last=run, failed=None)
 
@@ -131,8 +169,8 @@ def why_over(backups: Backups, run: int) -> str:
     return "a newer backup has taken the place of this one"
 
 
-def scheduled(backups: Backups, command: ScheduleBackups) -> Backups:
-    """Set the schedule, with a run that is due at once; or remove it."""
+def scheduled(backups: Backups, command: ScheduleBackups, index: int) -> Backups:
+    """Set the schedule with the entry ``index``, and with a run that is due at once; or remove it."""
     old, run, failed = backups.schedule, backups.run, backups.failed
     new = Schedule(
         command.target,
@@ -142,12 +180,23 @@ def scheduled(backups: Backups, command: ScheduleBackups) -> Backups:
         command.rate,
         command.at_us,
         recipients=command.recipients,
+        log=_log_after(old, command, index),
     )
     if run is not None and run.is_scheduled and (old is None or _work(old) != _work(new)):
         run = None
     if failed is not None and failed.is_scheduled:
         failed = None
     return replace(backups, schedule=new if new.every_s else None, run=run, failed=failed)
+
+
+def _log_after(old: Schedule | None, command: ScheduleBackups, index: int) -> ChangeLog | None:
+    """The change log goes on if its segments still go to the same place, for the same keys."""
+    if not command.is_continuous:
+        return None
+    if old is None or old.log is None or old.is_paused:
+        return ChangeLog((index, command.at_us))
+    is_same = (old.target, old.recipients) == (command.target, command.recipients)
+    return old.log if is_same else ChangeLog((index, command.at_us))
 
 
 def _work(schedule: Schedule) -> tuple[object, ...]:

@@ -336,6 +336,7 @@ class ScheduleBackups(_Command, frozen=True, tag="schedule_backups"):
 
     Attributes:
         recipients: only from RELEASE_5 on.
+        is_continuous: only from RELEASE_7 on.
     """
 
     target: str = ""
@@ -345,6 +346,30 @@ class ScheduleBackups(_Command, frozen=True, tag="schedule_backups"):
     rate: int = 0
     at_us: int = 0
     recipients: tuple[str, ...] = ()
+    is_continuous: bool = False
+
+
+class BeginTimeline(_Command, frozen=True, tag="begin_timeline"):
+    """Begins a timeline of the change log after the timestamp ``since_us``. Only from RELEASE_7 on."""
+
+    timeline: str
+    since_us: int
+    at_us: int
+
+
+class LogArchived(_Command, frozen=True, tag="log_archived"):
+    """Notes that the target has a timeline's segments up to a timestamp. Only from RELEASE_7 on."""
+
+    timeline: str
+    archived_us: int
+
+
+class EndTimeline(_Command, frozen=True, tag="end_timeline"):
+    """Ends a timeline that the archiver can't continue. Only from RELEASE_7 on."""
+
+    timeline: str
+    reason: str
+    at_us: int
 
 
 class StepClock(_Command, frozen=True, tag="step_clock"):
@@ -481,6 +506,9 @@ Command: TypeAlias = (
     | BeginBackup
     | EndBackup
     | ScheduleBackups
+    | BeginTimeline
+    | LogArchived
+    | EndTimeline
     | StepClock
     | BeginRestore
     | NodeLoaded
@@ -561,6 +589,8 @@ def summary(command: Command) -> str:
         return f"{tag} step {command.step}"
     if isinstance(command, BeginBackup | ScheduleBackups):
         return f"{tag} {command.target or 'off'}"
+    if isinstance(command, BeginTimeline | LogArchived | EndTimeline):
+        return f"{tag} {command.timeline}"
     if isinstance(command, StepClock):
         return f"{tag} by {command.step.by_us / 1e6:+.1f} s"
     if isinstance(command, EndBackup):
