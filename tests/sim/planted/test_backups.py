@@ -45,8 +45,8 @@ def purges_between_copies(patch: pytest.MonkeyPatch) -> None:
 
 def restores_only_one_copy(patch: pytest.MonkeyPatch) -> None:
     """A replica that was cut off lacks rows that a quorum has acknowledged."""
-    side_by_side = merging._side_by_side
-    patch.setattr(merging, "_side_by_side", lambda replicas: side_by_side(replicas[:1]))
+    side_by_side = merging.side_by_side
+    patch.setattr(merging, "side_by_side", lambda replicas: side_by_side(replicas[:1]))
 
 
 def where_intents_last(patch: pytest.MonkeyPatch) -> None:

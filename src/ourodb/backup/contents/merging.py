@@ -85,7 +85,8 @@ def merged(runs: Iterable[Sequence[Iterator[Chunk]]], keys: TableKeys) -> Iterat
     """
     ranges = _Ranges(keys)
     for replicas in runs:
-        for parts in _side_by_side(replicas):
+        for sides in side_by_side(replicas):
+            parts = [part for part in sides if part]
             # A fragment that all replicas have overlaps no other.
             if parts.count(parts[0]) == len(replicas) and not ranges.fragments:
                 yield parts[0]
@@ -95,13 +96,13 @@ def merged(runs: Iterable[Sequence[Iterator[Chunk]]], keys: TableKeys) -> Iterat
         yield chunk
 
 
-def _side_by_side(replicas: Sequence[Iterator[Chunk]]) -> Iterator[list[Chunk]]:
-    """For one run of keys after the other, the records of each replica that has any."""
+def side_by_side(replicas: Sequence[Iterator[Chunk]]) -> Iterator[list[Chunk]]:
+    """For one run of keys after the other, the records of each replica; at least one has some."""
     heads: list[Chunk] = [[] for _ in replicas]
     while any(heads := [head or next(replica, []) for head, replica in zip(heads, replicas, strict=True)]):
         last = min(head[-1][0] for head in heads if head)
         cuts = [(head, bisect_right(head, last, key=_key)) for head in heads]
-        yield [head[:at] for head, at in cuts if at]
+        yield [head[:at] for head, at in cuts]
         heads = [head[at:] for head, at in cuts]
 
 

@@ -140,6 +140,24 @@ def last_with(backups: Iterable[Backup], keyspace: str, tables: Collection[str])
     raise InvalidRequest(f"no backup has {names}{' at one moment' if len(tables) > 1 else ''}")
 
 
+def last_before(backups: Iterable[Backup], keyspace: str, at_us: int) -> SavedKeyspace | None:
+    """Return a keyspace with leaders as of its last backup before a moment; None if a backup has that very moment."""
+    having = [one for one in _in_order(backups) if one.has_leaders(keyspace)]
+    if any(one.since_us[keyspace] <= at_us <= one.moment_us for one in having):
+        return None
+    before = next((one for one in reversed(having) if one.moment_us < at_us), None)
+    return None if before is None else before.choice(keyspace, before.moment_us)
+
+
+def first_after(backups: Iterable[Backup], keyspace: str, at_us: int) -> SavedKeyspace | None:
+    """Return a keyspace with leaders as of the first moment after a given one that a backup has, if there is one."""
+    later = [
+        one for one in _in_order(backups) if one.has_leaders(keyspace) and one.since_us[keyspace] > at_us
+    ]
+    first = min(later, key=lambda one: one.since_us[keyspace], default=None)
+    return None if first is None else first.choice(keyspace, first.since_us[keyspace])
+
+
 def moments_of(backups: Iterable[Backup]) -> dict[str, dict[str, int]]:
     """By the name of a backup, the earliest time of each keyspace with leaders; the latest is the backup's own."""
     return {

@@ -8,6 +8,8 @@ two windows. Plain objects in a folder are read in place.
 The engine knows nothing of the files that were left out, so the reader is the guard. It reads a copy only within the
 spans that the manifest names for it, and only with all files that overlap the window. Anything else is an error, never
 "no rows".
+
+For a moment after the backup's, it lays the change log over PostgreSQL's table (``overlay``).
 """
 
 from __future__ import annotations
@@ -26,6 +28,8 @@ from typing import Final, Self
 
 from ourodb.backup.contents.files import holding, keys_in, past_of, run_of
 from ourodb.backup.contents.merging import Chunk, chunks_of, merged
+from ourodb.backup.contents.overlay import Overlay
+from ourodb.backup.contents.replay import Replay
 from ourodb.backup.manifest import Backup, Copy, File
 from ourodb.backup.stores import ReadOnlyStore
 from ourodb.backup.taking.replica_selection import holders
@@ -37,6 +41,7 @@ from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.model import Table
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import InvalidRequest, StoreDamaged, StoreError
+from ourodb.replication.kv.messages.change_pages import changes_in
 from ourodb.storage.records.keys import Slice, TableKeys, intersect, union
 from ourodb.storage.spans import without
 
@@ -62,6 +67,9 @@ class BackupReader:
         if backup.is_outline:
             raise KeyNeeded(target, backup)
         self.backup = backup
+        self._target = target
+        self._overlay: tuple[str, int, Overlay] | None = None
+        """The changes that were sorted last, with their timeline and their end."""
         self.view = decode_view(backup.cut.view)
         self._keyspace_at = cache(partial(keyspace_at, self.view))
         try:
@@ -87,6 +95,7 @@ class BackupReader:
         for copy in self._copies:
             copy.close()
         self._objects.close()
+        self._drop_overlay()
         self._folder.cleanup()
 
     def table(self, keyspace: str, name: str, at_us: int) -> Table:
@@ -117,6 +126,33 @@ class BackupReader:
         """
         runs = self._runs(keyspace, table, spans, at_us or self.backup.cut.moment_us)
         return merged(runs, TableKeys(table))
+
+    def replayed_chunks(self, table: Table, spans: Spans, timeline: str, at_us: int) -> Iterator[Chunk]:
+        """As ``chunks``, for PostgreSQL's table as of the end of a segment in the change log.
+
+        The first call reads the log. Later ones read it again only if they ask for further spans.
+        """
+        known = self._overlay
+        if known is None or known[:2] != (timeline, at_us) or not known[2].covers(spans):
+            self._drop_overlay()
+            known = self._overlay = timeline, at_us, self._sorted_log(spans, timeline, at_us)
+        return known[2].over(self.chunks(POSTGRES_KEYSPACE, table, spans), spans)
+
+    def _sorted_log(self, spans: Spans, timeline: str, at_us: int) -> Overlay:
+        replay = Replay(self._target, self.backup, timeline)
+        chain = replay.exactly_to(at_us)
+        overlay = Overlay(Path(self._folder.name) / "log", spans, self.backup.cut.moment_us, at_us)
+        try:
+            replay.read(chain, lambda page: overlay.add(changes_in(page)))
+        except BaseException:
+            overlay.close()
+            raise
+        return overlay
+
+    def _drop_overlay(self) -> None:
+        if self._overlay is not None:
+            self._overlay[2].close()
+            self._overlay = None
 
     def middle(self, table: Table, spans: Spans, size_min: int) -> bytes | None:
         """A position that halves the data files of some spans of a table; None if they are smaller than this."""

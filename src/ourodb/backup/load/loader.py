@@ -279,7 +279,10 @@ class _Backups:
         for missing in work.tables:
             reader = self._reader(work.target, missing.backup)
             table = reader.table(missing.keyspace, missing.table, missing.at_us)
-            chunks = reader.chunks(missing.keyspace, table, missing.spans, missing.at_us)
+            if missing.timeline:
+                chunks = reader.replayed_chunks(table, missing.spans, missing.timeline, missing.at_us)
+            else:
+                chunks = reader.chunks(missing.keyspace, table, missing.spans, missing.at_us)
             yield from pieces(chunks, table, missing.incarnation, missing.spans, new_file)
 
     def middles(self, work: Work) -> dict[int, bytes]:

@@ -14,6 +14,7 @@
 
 from __future__ import annotations
 
+from typing import Final
 from uuid import UUID
 
 import msgspec
@@ -24,6 +25,11 @@ from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.auth.model import Role
 from ourodb.cql.schema.cql_text import alterable_options
 
+CANT_REPLAY: Final = (
+    "the change log can only be replayed once all nodes run this version of OuroDB and the upgrade is finished; see"
+    " ouro upgrade, or restore a backup without the log by naming it with --backup"
+)
+
 
 class Wanted(msgspec.Struct, frozen=True):
     """A keyspace to restore, or some of its tables; the other attributes are those of ``Source``.
@@ -32,7 +38,7 @@ class Wanted(msgspec.Struct, frozen=True):
         definition: as it was, with the names that it gets here (``cql.schema.definitions.definition_of``).
         replication: replaces the definition's if the keyspace is new; includes ``class``.
         tables: the names in the backup of the tables that have others here.
-        seat: the number of the backup's seat.
+        seat: the number of the backup's seat, or of the latest one in the replayed log.
         cluster_id: of the cluster that took the backup; None from a command before 0.5.0.
         ended_us: when the backup was complete; 0 from a command before 0.6.0.
     """
@@ -47,6 +53,8 @@ class Wanted(msgspec.Struct, frozen=True):
     seat: int = 0
     cluster_id: UUID | None = None
     ended_us: int = 0
+    timeline: str = ""
+    is_log_end: bool = False
 
 
 class Begin(msgspec.Struct, frozen=True):
@@ -73,6 +81,7 @@ class Begun(msgspec.Struct, frozen=True):
         is_joined: it was under way already.
         created: the keyspaces that were missing.
         dropped: the tables that it will replace or drop, as ``keyspace.table``.
+        can_replay: in the response to a check. A node before 0.6.0 ignores ``Wanted.timeline``, and doesn't set this.
     """
 
     restore: int
@@ -80,6 +89,7 @@ class Begun(msgspec.Struct, frozen=True):
     created: tuple[str, ...] = ()
     dropped: tuple[str, ...] = ()
     warnings: tuple[str, ...] = ()
+    can_replay: bool = False
 
 
 class Running(msgspec.Struct, frozen=True):
@@ -153,6 +163,7 @@ class Missing(msgspec.Struct, frozen=True):
         keyspace, table: their names in the backup.
         incarnation: the table's, here.
         spans: positions [start, end), ascending; an end of None is the end of all.
+        timeline: as of ``Source``.
     """
 
     backup: str
@@ -161,6 +172,7 @@ class Missing(msgspec.Struct, frozen=True):
     table: str
     incarnation: int
     spans: tuple[tuple[bytes, bytes | None], ...]
+    timeline: str = ""
 
 
 class Work(msgspec.Struct, frozen=True):

@@ -90,7 +90,7 @@ class Restorer:
         for incarnation, (source, name) in run.tables():
             if spans := self._node.loaded.missing(incarnation, mine.get(source.keyspace, ())):
                 where = source.backup, source.at_us, source.source, source.tables[name]
-                found.append(Missing(*where, incarnation, tuple(spans)))
+                found.append(Missing(*where, incarnation, tuple(spans), source.timeline))
         return found
 
     def take(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from ourodb.backup.load.messages import Begin, Begun, Roles, Wanted
+from ourodb.backup.load.messages import CANT_REPLAY, Begin, Begun, Roles, Wanted
 from ourodb.backup.plan.locations import creation_of, options_of_backup, shards_of_backup
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
@@ -64,14 +64,27 @@ def begin(node: Member, asked: Begin, done: Callable[[Begun | OuroError], None])
         done(InvalidRequest("the restore ended as it began, and another one has taken its place"))
 
     if asked.check_only:
-        done(Begun(0, False, created, planned.dropped, tuple(warnings)))
+        done(
+            Begun(
+                0, False, created, planned.dropped, tuple(warnings), node.view.supports(features.CHANGE_LOG)
+            )
+        )
     else:
         node.metadata.submit_member(command, applied)
 
 
 def _source(wanted: Wanted, keyspace: Keyspace) -> Source:
     tables = {name: wanted.tables.get(name, name) for name in sorted(keyspace.tables)}
-    return Source(keyspace.name, wanted.source, wanted.backup, wanted.at_us, tables, wanted.is_whole)
+    return Source(
+        keyspace.name,
+        wanted.source,
+        wanted.backup,
+        wanted.at_us,
+        tables,
+        wanted.is_whole,
+        wanted.timeline,
+        wanted.is_log_end,
+    )
 
 
 def _joined(run: Restore, asked: Begin, sources: tuple[Source, ...]) -> Begun:
@@ -96,6 +109,8 @@ def _check(node: Member, sources: tuple[Source, ...]) -> None:
         )
     if not sources:
         raise InvalidRequest("there is no keyspace to restore")
+    if any(source.timeline for source in sources) and not node.view.supports(features.CHANGE_LOG):
+        raise InvalidRequest(CANT_REPLAY)
     name, count = Counter(source.keyspace for source in sources).most_common(1)[0]
     if count > 1:
         raise InvalidRequest(f"two keyspaces would be restored as {name}")

@@ -1,9 +1,9 @@
 """The operator's side of a load: begins it in the metadata log, or joins it, and follows it to its end.
 
-A command that finds its restore under way joins it: it then looks at the target as it was, so that a newer backup
-doesn't make it another restore. If the restore has ended while no command ran, the next one only says so: it mustn't
-replace what clients have written since. If only this machine has the backup or its private key, the command runs the
-nodes' loaders.
+A command that finds its restore under way joins it: it then looks at the target as it was, so that a newer backup or a
+longer change log doesn't make it another restore. If the restore has ended while no command ran, the next one only says
+so: it mustn't replace what clients have written since. If only this machine has the backup or its private key, the
+command runs the nodes' loaders.
 
 The cluster knows all that a restore needs, and ends it by itself. So the command and its loaders may die at any time.
 A node that is down is waited for as long as it takes. The command gives up only if the loader of a node that is up
@@ -22,7 +22,17 @@ import msgspec
 
 from ourodb.backup.clients import answering, upload_client
 from ourodb.backup.jobs import Job
-from ourodb.backup.load.messages import Begin, Begun, NodeState, Roles, Running, Settings, State, Wanted
+from ourodb.backup.load.messages import (
+    CANT_REPLAY,
+    Begin,
+    Begun,
+    NodeState,
+    Roles,
+    Running,
+    Settings,
+    State,
+    Wanted,
+)
 from ourodb.backup.plan.options import Progress, RestoreError, RestoreOptions
 from ourodb.backup.plan.precheck import precheck
 from ourodb.backup.plan.search import RestorePoint, find, newest_of
@@ -82,9 +92,13 @@ class Supervisor:
         wanted = tuple(_wanted(one, replication) for one in found)
         is_encrypted = target.identities is not None
         request = Begin(target.address, wanted, is_encrypted or not target.has_scheme, options.replace)
-        if is_encrypted:
+        replays = any(one.log is not None for one in found)
+        if is_encrypted or replays:
             # A refusal shouldn't have to wait until all is read.
-            self._ask("/restore/begin", msgspec.structs.replace(request, check_only=True))
+            checked = self._ask("/restore/begin", msgspec.structs.replace(request, check_only=True))
+            if replays and not msgspec.convert(checked, Begun).can_replay:
+                raise RestoreError(CANT_REPLAY)
+        if is_encrypted:
             precheck(target, found, progress)
         return found, msgspec.convert(self._ask("/restore/begin", request), Begun), 0
 
@@ -185,10 +199,10 @@ def _same_as(
     if (earlier.target, earlier.replaces) != (target.address, options.replace):
         return []
     its_warnings: list[str] = []
+    newest = in_order(source.backup for source in earlier.keyspaces)[-1]
+    log_end_us = next((source.at_us for source in earlier.keyspaces if source.is_log_end), None)
     try:
-        found = find(
-            options, target, its_warnings, in_order(source.backup for source in earlier.keyspaces)[-1]
-        )
+        found = find(options, target, its_warnings, newest, log_end_us)
     except (RestoreError, RequestError):
         return []
     if tuple(map(_source, found)) != earlier.keyspaces:
@@ -200,9 +214,10 @@ def _same_as(
 def _source(one: RestorePoint) -> Source:
     choice = one.choice
     tables = {name: choice.saved_name(name) for name in one.keyspace.tables}
-    return Source(
-        choice.name, choice.source, one.saved.backup.name, one.saved.at_us, tables, not choice.tables
-    )
+    source = Source(choice.name, choice.source, one.saved.backup.name, one.at_us, tables, not choice.tables)
+    if one.log is None:
+        return source
+    return msgspec.structs.replace(source, timeline=one.log.replay.timeline, is_log_end=one.log.is_latest)
 
 
 def _wanted(one: RestorePoint, replication: dict[str, str] | None) -> Wanted:
@@ -216,9 +231,11 @@ def _wanted(one: RestorePoint, replication: dict[str, str] | None) -> Wanted:
         source.is_whole,
         replication,
         renamed,
-        one.saved.view.seat.number,
+        max(one.saved.view.seat.number, 0 if one.log is None else one.log.head.seat),
         one.saved.view.cluster_id,
         one.saved.backup.ended_us,
+        source.timeline,
+        source.is_log_end,
     )
 
 

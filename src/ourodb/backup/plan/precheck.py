@@ -1,4 +1,4 @@
-"""Decrypts all objects that a restore of an encrypted backup needs, before the restore changes anything.
+"""Decrypts all objects and segments that a restore of an encrypted backup needs, before it changes anything.
 
 A reader refuses a damaged object, too. But by then a load has created keyspaces and roles, or a merge written rows.
 """
@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 
 from ourodb.backup.contents.files import holding, past_of, run_of
 from ourodb.backup.manifest import File
+from ourodb.backup.plan.log_end import LogEnd
 from ourodb.backup.plan.options import Progress
 from ourodb.backup.plan.search import RestorePoint
 from ourodb.backup.targets.checksums import checked
@@ -35,6 +36,13 @@ def precheck(target: Target, found: Sequence[RestorePoint], progress: Progress) 
         progress("checking", shown - before, total)
 
     in_parallel(read, files.values(), TARGET_FILES_AT_A_TIME, meter.stop, show)
+    for log in (one.log for one in found if one.log is not None):
+        _check_log(log, progress)
+
+
+def _check_log(log: LogEnd, progress: Progress) -> None:
+    progress("checking the log", 0, sum(segment.size for segment in log.chain))
+    log.replay.read(log.chain, lambda page: None, lambda segment: progress("checking the log", segment.size))
 
 
 def _needed(one: RestorePoint) -> Iterator[File]:

@@ -3,6 +3,9 @@
 Without ``--at`` that is the last moment that has what is named. So a table that was dropped comes back as it was just
 before, or as the last backup with it has it. Only a name that the newest backup lacks makes the command read the older
 manifests. After a change of keys, the search ends at the first backup that the operator's keys don't open.
+
+PostgreSQL's keyspace goes on from its backup through the change log (``log_end``), unless the operator names a backup,
+or a backup has the moment of ``--at``. The log has no other keyspace, so these stay at that backup's moment.
 """
 
 from __future__ import annotations
@@ -16,15 +19,17 @@ from typing import Any
 from ourodb.backup.contents import moments
 from ourodb.backup.contents.moments import moment_text
 from ourodb.backup.manifest import FORCED, Backup
+from ourodb.backup.plan import log_end
+from ourodb.backup.plan.log_end import LogEnd
 from ourodb.backup.plan.options import RestoreError, RestoreOptions
 from ourodb.backup.plan.selection import NotThereError, Selection, choose
 from ourodb.backup.targets.target import KeyNeeded, Target, manifest_path, number_of
 from ourodb.cluster.metadata.history import kept_tables
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.model import Keyspace
-from ourodb.cql.schema.names import qualified
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE, qualified
 from ourodb.cql.types.civil import parse_timestamp
-from ourodb.errors import InvalidRequest
+from ourodb.errors import InvalidRequest, StoreDamaged
 
 MOMENT_US_MAX = 253_402_300_799_999_999
 """The end of the year 9999."""
@@ -39,11 +44,22 @@ class RestorePoint:
 
     Attributes:
         note: tells the operator why this moment is read, if it is neither the newest nor the one that ``--at`` names.
+        log: the segments of the change log that lead on from ``saved``.
     """
 
     choice: Selection
     saved: moments.SavedKeyspace
     note: str = ""
+    log: LogEnd | None = None
+
+    @property
+    def at_us(self) -> int:
+        """The moment that is restored."""
+        return self.saved.at_us if self.log is None else self.log.at_us
+
+    @property
+    def time_us(self) -> int:
+        return self.saved.time_us if self.log is None else self.log.time_us
 
     @property
     def keyspace(self) -> Keyspace:
@@ -59,18 +75,24 @@ class RestorePoint:
         return {
             "from": self.choice.source,
             "backup": self.saved.backup.name,
-            "at": moment_text(self.saved.time_us),
-            "at_us": self.saved.at_us,
+            "at": moment_text(self.time_us),
+            "at_us": self.at_us,
+            **({} if self.log is None else {"segments": len(self.log.chain)}),
         }
 
 
 def find(
-    options: RestoreOptions, target: Target, warnings: list[str], newest: str | None = None
+    options: RestoreOptions,
+    target: Target,
+    warnings: list[str],
+    newest: str | None = None,
+    log_end_us: int | None = None,
 ) -> list[RestorePoint]:
     """Return what the options name.
 
     Args:
         newest: leave out the backups after this one.
+        log_end_us: without ``--at``, take this for the end of the change log.
     Raises:
         RestoreError, OuroError: no backup has it.
     """
@@ -108,9 +130,12 @@ def find(
     try:
         if at_us is None:
             found = [_last(choice, backups, unread) for choice in _choices(options, unread, what)]
+            found = _to_log_end(options, target, found, log_end_us)
         else:
             time_us, at_us = at_us, moments.moment_named([*unread], at_us)
-            found = _as_of(options, backups, at_us, what)
+            found = _from_log(options, target, backups, time_us, at_us) or _as_of(
+                options, backups, at_us, what
+            )
             for one in found:
                 moments.check_named_alike(one.saved, backups[0], time_us, at_us)
     except (RestoreError, InvalidRequest) as error:
@@ -128,6 +153,9 @@ def find(
     ]
     whole = {one.choice.source: one.saved for one in found if not one.choice.tables}
     warnings += _omissions(options, target, whole, at_us)
+    for one in found if at_us is None and _may_replay(options) else ():
+        if one.choice.source == POSTGRES_KEYSPACE:
+            warnings += log_end.omissions(target, one.saved, one.log)
     if not found:
         raise RestoreError(f"backup {backups[0].name} has no keyspace; name another one with --backup")
     return found
@@ -234,6 +262,56 @@ def _as_of(options: RestoreOptions, backups: Sequence[Backup], at_us: int, what:
     return [
         RestorePoint(choice, saved[choice.source], "" if saved[choice.source].at_us == at_us else note)
         for choice in choose(options, keyspaces, f"as of {time}, {what}")
+    ]
+
+
+def _may_replay(options: RestoreOptions) -> bool:
+    """A merge leaves PostgreSQL's keyspace out, so a fault in the log mustn't stop it."""
+    return options.backup is None and not options.merge and options.as_keyspace is None
+
+
+def _to_log_end(
+    options: RestoreOptions, target: Target, found: list[RestorePoint], pinned_us: int | None
+) -> list[RestorePoint]:
+    """Take PostgreSQL's keyspace on to the end of the change log, if one follows its backup."""
+    saved = next((one.saved for one in found if one.choice.source == POSTGRES_KEYSPACE), None)
+    log = log_end.latest(target, saved, pinned_us) if saved is not None and _may_replay(options) else None
+    return found if log is None else _with_log(found, log, "")
+
+
+def _from_log(
+    options: RestoreOptions, target: Target, backups: Sequence[Backup], time_us: int, at_us: int
+) -> list[RestorePoint]:
+    """What the options name, if only the change log can have PostgreSQL's keyspace as of a time; else nothing."""
+    saved = moments.last_before(backups, POSTGRES_KEYSPACE, at_us) if _may_replay(options) else None
+    if saved is None:
+        return []
+    if not options.is_everything and all(
+        choice.source != POSTGRES_KEYSPACE for choice in _choices(options, backups, target.address)
+    ):
+        return []
+    try:
+        has_log, log = log_end.at_time(target, saved, time_us)
+    except (RestoreError, StoreDamaged) as error:
+        # The log is pruned sooner than the backups, so the nearest moment may be that of a later backup.
+        later = moments.first_after(backups, POSTGRES_KEYSPACE, at_us)
+        hint = "" if later is None else f", and a later backup has --at '{moment_text(later.time_us)}'"
+        raise RestoreError(f"{error}{hint}") from error
+    if not has_log:
+        return []
+    found = _as_of(options, backups, saved.at_us, target.address)
+    is_exact = log is not None and log.time_us == time_us
+    return _with_log(
+        found, log, "" if is_exact else f"the change log's last moment before {moment_text(time_us)}"
+    )
+
+
+def _with_log(found: Sequence[RestorePoint], log: LogEnd | None, note: str) -> list[RestorePoint]:
+    return [
+        replace(one, log=log, note=note)
+        if one.choice.source == POSTGRES_KEYSPACE
+        else replace(one, note=one.note or "the change log has no keyspaces of CQL")
+        for one in found
     ]
 
 

@@ -92,6 +92,15 @@ READ_CACHE_BYTES: Final = 2 << 30
 READ_FILES_OPEN_MAX: Final = 32
 """Data files of one copy that a reader keeps open between its scans."""
 
+REPLAY_BUFFER_BYTES: Final = 32 << 20
+"""A loader sorts the change log on disk, with at most two buffers of this size in memory."""
+
+REPLAY_SEGMENTS_AT_A_TIME: Final = 8
+"""Segments of the change log that a restore fetches at once from a remote target."""
+
+REPLAY_ROUNDING_SECONDS_MAX: Final = 5
+"""How far ``--at`` may round down to the end of a segment. After an outage, one segment may span hours."""
+
 LOAD_BATCH_RECORDS: Final = 192
 LOAD_BATCH_BYTES: Final = 64 << 10
 """Records of a restore that a node writes in one pass of its loop; a batch ends with the record that reaches either."""

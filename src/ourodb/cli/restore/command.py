@@ -81,7 +81,7 @@ def restore(
         str | None,
         typer.Option(
             metavar="NAME",
-            help="This backup, by its name or number in ouro backup list.",
+            help="This backup, by its name or number in ouro backup list, without the change log.",
             show_default="the newest that has what is named",
             rich_help_panel=BACKUPS,
         ),
@@ -92,6 +92,7 @@ def restore(
             metavar="MOMENT",
             help="Point in time to restore, such as '2026-12-18 10:00:00'; UTC by default. A ring keyspace"
             " gets the last backup before it.",
+            show_default="the end of the change log, or the newest backup",
             rich_help_panel=BACKUPS,
         ),
     ] = None,
@@ -128,6 +129,8 @@ def restore(
     json: AsJson = False,
 ) -> int:
     """Restore a backup or snapshots into a running cluster, or one snapshot into an empty data directory.
+
+    If the target has a change log, PostgreSQL's data are restored to its end. CQL keyspaces stay at the backup.
 
     Tables from a backup appear once they are complete. If the command is interrupted, run it again to resume.
 

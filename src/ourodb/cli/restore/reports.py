@@ -135,7 +135,9 @@ def _moments(found: Sequence[RestorePoint], doing: str) -> list[str]:
     """A line for each moment that is read."""
     names: dict[str, list[str]] = {}
     for one in found:
-        text = f"as of {moment_text(one.saved.time_us)}, from backup {one.saved.backup.name}"
+        text = f"as of {moment_text(one.time_us)}, from backup {one.saved.backup.name}"
+        if one.log is not None:
+            text += " and the change log" + " up to its end" * one.log.is_latest
         names.setdefault(f"{text} ({one.note})" if one.note else text, []).extend(one.names)
     return [f"{doing} {listed(its)} {text}" for text, its in names.items()]
 

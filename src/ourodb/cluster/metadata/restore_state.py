@@ -19,6 +19,9 @@ class Source(msgspec.Struct, frozen=True, omit_defaults=True):
         at_us: the moment that is read.
         tables: the name in the backup of each table, by its name here.
         is_whole: these are all the tables that it had.
+        timeline: of the change log that leads from the backup to ``at_us``; empty: the backup has that moment. Only
+            with ``features.CHANGE_LOG``.
+        is_log_end: the operator has named no moment, and that log ended at ``at_us`` when the restore began.
     """
 
     keyspace: str
@@ -27,6 +30,8 @@ class Source(msgspec.Struct, frozen=True, omit_defaults=True):
     at_us: int
     tables: dict[str, str]
     is_whole: bool = False
+    timeline: str = ""
+    is_log_end: bool = False
 
 
 class Restore(msgspec.Struct, frozen=True, omit_defaults=True):
