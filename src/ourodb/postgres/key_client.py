@@ -77,6 +77,23 @@ class KeyClient:
                 assert value is not None
                 yield key, value
 
+    def lasting_moment(self) -> int:
+        """A new moment, which no later server's commits can precede. On a full disk it may repeat an earlier one."""
+        return self.ask(protocol.MOMENT, flags=protocol.LASTING).moment
+
+    def changes(self, after_us: int, at_us: int) -> Iterator[bytes]:
+        """The pages (``change_pages``) with the changes after one time and up to a lasting moment; none is empty.
+
+        They are complete only if the iterator ends without an error. ``HISTORY_GONE`` says that they never will be.
+        """
+        number, flags = 0, protocol.MORE
+        while flags & protocol.MORE:
+            start = [after_us.to_bytes(8, "big")]
+            _, flags, _, (page,) = self.ask(protocol.CHANGES, start, count=number, moment=at_us)
+            number += 1
+            if page:
+                yield page
+
     def commit(self, writes: Mapping[bytes, bytes | None]) -> int:
         """Write all or none; return the commit's time."""
         return self.ask(protocol.COMMIT, [cell for pair in sorted(writes.items()) for cell in pair]).moment

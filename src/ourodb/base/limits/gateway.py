@@ -196,3 +196,12 @@ HOT_NAMES_KEPT_MS: Final = 15_000
 """How long that report may show a table's former name."""
 
 RELATIONS_ON_PAGE_MAX: Final = 300
+
+CHANGE_SCAN_RANGES_MAX: Final = 16
+"""Ranges that one change scan asks at a time."""
+
+IDLE_RANGES_WAIT_MS: Final = 250
+"""How long a change scan waits for a node to name its idle ranges. It then asks that node's ranges one by one."""
+
+CHANGE_HOLD_MS: Final = 900_000
+"""A node keeps the log entries for the next change scan until none has come for one to two such periods."""

@@ -157,7 +157,7 @@ class RangeStore:
         self.timeline_for_names: Callable[[int], Timeline] = lambda heard_us: self._view.timeline
         self.safe_point = SafePoint(ports)
         self.on_locks_adopted: Callable[[RowLocks], None] = lambda table: None
-        self._logs = logs
+        self.logs = logs
         self._truncated = truncated
         self._is_shortening = False
         self._ticks = 0
@@ -615,7 +615,7 @@ class RangeStore:
     def _shorten(self) -> None:
         self._is_shortening = False
         for replica in sorted(self.replicas.values(), key=lambda replica: replica.log_bytes, reverse=True):
-            if not self._logs.is_full:
+            if not self.logs.is_full:
                 break
             replica.shorten()
 
@@ -652,7 +652,7 @@ class RangeStore:
                 replica.step(node, message)
         elif replica is not None or epoch > self._view.epoch:
             self._early[number] = [*self._early.get(number, [])[-8:], (node, forced, message)]
-        window = self._logs.windows.get(node)
+        window = self.logs.windows.get(node)
         if window is not None and window.waiting:
             window.give_turns(self._replicate)
 

@@ -16,6 +16,7 @@ from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import MICROS
 from ourodb.base.time_slices import SlicedWork, drive, waiting
+from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.history import retention_s
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.read_requests import SeatRanges, within
@@ -23,7 +24,7 @@ from ourodb.replication.kv.gateway.shards import Shards, Submit
 from ourodb.replication.kv.gateway.spaces import ABANDONED, DEAD, Spaces, state_key
 from ourodb.replication.kv.gateway.transaction import Transactions
 from ourodb.replication.kv.messages.invalidations import end_of
-from ourodb.replication.kv.messages.protocol import OK
+from ourodb.replication.kv.messages.protocol import MOVED, OK
 from ourodb.replication.kv.messages.read_messages import DONE, Advance, ReadReply
 from ourodb.storage.records.pieces import position_of
 
@@ -113,14 +114,17 @@ class Cleaner:
         """Remove what is left of tables and indexes whose rows are deleted: placement rules (shards), then state keys.
 
         The state keys go last. If this gateway dies in between, they tell its successor to finish the cleanup.
+        A space that goes live loses its state key too. So that a change scan can tell the two apart, the key of a
+        cleared one gets the other kind of tombstone (``change_pages.cleared_prefix``).
         """
+        mark = MOVED if self._ranges.supports(features.CHANGE_LOG) else None
         is_done = False
         while not is_done:
             if self.shards.has_any_in(spaces):
                 is_removed: bool = yield from waiting(partial(self.shards.remove, spaces))
                 yield from self._rest(has_succeeded=is_removed)
                 continue
-            at_us: int | None = yield from waiting(partial(self._commit_states, spaces, None))
+            at_us: int | None = yield from waiting(partial(self._commit_states, spaces, mark))
             is_done = at_us is not None
             if is_done:
                 for space in spaces:
@@ -143,7 +147,7 @@ class Cleaner:
     def _commit_states(
         self, spaces: list[bytes], state: bytes | None, done: Callable[[int | None], None]
     ) -> None:
-        """Set the spaces' state keys to ``state`` (None deletes them), in a transaction of the cleaner's own.
+        """Set the spaces' state keys to ``state``, which may be a deletion, in a transaction of the cleaner's own.
 
         Call ``done`` with the commit timestamp, or with None if the commit has failed.
         """

@@ -27,6 +27,7 @@ from ourodb.replication.kv.messages.read_messages import (
     HIDDEN,
     LEFT,
     Advance,
+    Changes,
     Get,
     Item,
     OnReadReply,
@@ -221,7 +222,7 @@ class SeatRequest:
         self._client = ranges.client
         self._range = range_
         self._item = item
-        self._is_read = isinstance(item, (Get, Scan))
+        self._is_read = isinstance(item, (Get, Scan, Changes))
         self._within_ms = within_ms
         self._until_ms = 0
         self._done = done

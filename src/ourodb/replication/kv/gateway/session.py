@@ -1,7 +1,7 @@
 """One client's session at the gateway: begins its requests in their order, by a table of verbs (``protocol``).
 
 The ``connection`` holds the requests and sends the answers. The verbs are carried out by ``session_reads``,
-``session_writes`` and, while all nodes serve, ``session_calls``.
+``session_writes``, ``change_scan`` and, while all nodes serve, ``session_calls``.
 
 A request with wrong cells gets an error. Bytes that are no request, and a wrong greeting, close the connection. The
 session stops reading while many requests wait, and only unlocks while the client doesn't take its answers.
@@ -14,6 +14,7 @@ from typing import Final
 
 from ourodb.base import limits
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
+from ourodb.replication.kv.gateway.change_scan import SessionChanges
 from ourodb.replication.kv.gateway.connection import IDLE, Connection
 from ourodb.replication.kv.gateway.context import SessionContext
 from ourodb.replication.kv.gateway.loading import Loader
@@ -45,6 +46,7 @@ class Session:
         loader = Loader(context.ranges, context.transactions, context.spaces, context.serving)
         reads = SessionReads(context, connection, loader.building)
         self._writes = writes = SessionWrites(context, connection, loader)
+        self._changes = SessionChanges(context, connection)
         self._calls: SessionCalls | None = None
         self._methods: dict[ClientVerb, Callable[[Request], None]] = {
             protocol.HELLO: self._greet,
@@ -55,6 +57,7 @@ class Session:
             protocol.SCAN: reads.scan,
             protocol.SIZE: reads.measure,
             protocol.SAMPLE: reads.sample,
+            protocol.CHANGES: self._changes.take_page,
             protocol.LOCK: writes.lock,
             protocol.UNLOCK: writes.unlock,
             protocol.READ_SET: writes.note_reads,
@@ -99,6 +102,7 @@ class Session:
         if self._calls is not None:
             self._calls.close()
         self._writes.close()
+        self._changes.close()
         # The bound methods and ``_calls`` refer back to this session. Break these reference cycles, since the node
         # rarely runs the cycle collector on old objects (``server.net.garbage``), and the memory would linger.
         self._methods.clear()

@@ -198,6 +198,11 @@ It gets an answer for each new lock request, whose number is the answer's ``mome
 last list, and each further cell a lock. With ``NO_WAIT`` the proxy doesn't wait for the new locks. After ``BUSY`` it is
 to exit.
 """
+CHANGES: Final = ClientVerb(29)
+"""Takes a page of a change scan (``change_pages``): the keys that changed after the time in the cell (u64), and up to
+``moment``, which is no later than some ``LASTING`` moment. ``count`` is the page's number, and 0 begins a scan. Answers
+with the page as its cell, and with ``MORE`` unless that is the last. It needs the ability ``CHANGE_LOG``.
+"""
 
 CALLS: Final = (
     BROADCAST_LOCKS,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Callable
 from typing import Final, NewType
 
@@ -132,6 +133,45 @@ class Advance(msgspec.Struct, array_like=True, gc=False, tag=3):
     cleared: list[tuple[bytes, bytes, int]]
 
 
+class Changes(msgspec.Struct, array_like=True, gc=False, tag=7):
+    """Asks for a page of the changes in (after_us, at_us] at the positions [start, end). Only from ``RELEASE_7`` on.
+
+    The answer has the page (``change_pages``) in ``cells``. A scan of the rows goes on after its ``last_key``, and a
+    scan of the log with the cursor in ``values``. A page from the log may have any of the range's keys.
+
+    Attributes:
+        forced: ``Range.forced``, as the gateway knows it. A recovery that it hasn't heard of may have lost changes.
+        cursor: a ``LOG_CURSOR``, which holds at all replicas while the range keeps its bounds; empty at first.
+        is_by_rows: the earlier pages came from the rows.
+    """
+
+    after_us: int
+    at_us: int
+    start: bytes
+    end: bytes
+    forced: int
+    cursor: bytes = b""
+    is_by_rows: bool = False
+
+
+LOG_CURSOR: Final = struct.Struct(">QQ")
+"""The indexes of the next entry to read, and of the last."""
+
+
+class IdleRanges(msgspec.Struct, array_like=True, gc=False, tag=8):
+    """Asks a node which of the ranges that it leads have no change in (after_us, at_us]. Only from ``RELEASE_7`` on.
+
+    The answer has an ``IDLE_RANGE`` for each in ``cells``. The node's logs keep their entries after ``after_us``.
+    """
+
+    after_us: int
+    at_us: int
+
+
+IDLE_RANGE: Final = struct.Struct(">QQQ")
+"""A range's ``id``, ``since`` and ``forced``."""
+
+
 class Question(msgspec.Struct, array_like=True, gc=False):
     """The body of SEAT_READ.
 
@@ -149,7 +189,7 @@ class Question(msgspec.Struct, array_like=True, gc=False):
     since: int
     index: int
     term: int
-    item: Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest
+    item: Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest | Changes | IdleRanges
     era: int = 0
     applied: int = 0
     is_overdue: bool = False
@@ -212,7 +252,7 @@ class ReadReply(msgspec.Struct, array_like=True, gc=False):
     is_range_clear: bool = False
 
 
-Item = Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest
+Item = Get | Scan | Confirm | Advance | TimestampRequest | Sample | TermRequest | Changes | IdleRanges
 OnReadReply = Callable[[ReadReply], None]
 
 encode = msgspec.msgpack.Encoder().encode

@@ -31,10 +31,13 @@ from ourodb.replication.kv.messages.read_messages import (
     ELSEWHERE,
     FORWARD,
     HIDDEN,
+    IDLE_RANGE,
     LEFT,
     NOT_KEPT,
     Advance,
+    Changes,
     Get,
+    IdleRanges,
     OnReadReply,
     Question,
     ReadReply,
@@ -46,6 +49,7 @@ from ourodb.replication.kv.messages.read_messages import (
     encode,
 )
 from ourodb.replication.kv.messages.steps import TransactionStatus
+from ourodb.replication.kv.replica.change_server import ChangeServer
 from ourodb.replication.kv.replica.flushed_reads import (
     Met,
     has_run_of_new_rows,
@@ -104,6 +108,7 @@ class SeatReadServer:
         self._ports = ports
         self._oracle_host = oracle_host
         self._checks_alarm = Alarm(ports.scheduler, limits.CHECKS_TICK_MS, self._age_checks)
+        self.changes = ChangeServer(lock_server, store.logs, ports)
         self.keys_read = 0
         self.forward: Callable[[int, TimestampRequest, OnReadReply], None] = _refuse_to_forward
 
@@ -142,11 +147,13 @@ class SeatReadServer:
         elif isinstance(item, TermRequest):
             self._store.loads.other_requests += 1
             done(ReadReply(DONE, term=self.term_in(question.range, question.since, item.forced)))
+        elif isinstance(item, IdleRanges):
+            done(self._idle_ranges(question, item))
         elif replica is None or not self._has_range(replica, question.since):
             self._send_elsewhere(question, done)
         elif not self._may_answer(replica, question, confirmed_term):
             self._serve_as_leader(replica, question, done)
-        elif isinstance(item, Scan) and self._ports.store.is_held_up and not has_turn:
+        elif isinstance(item, (Scan, Changes)) and self._ports.store.is_held_up and not has_turn:
             self._slicer.put_off(
                 self._serve_in_turn(question, done, confirmed_term), partial(_reply_broken, done)
             )
@@ -154,10 +161,25 @@ class SeatReadServer:
             self._read(replica, question, item, done)
         elif isinstance(item, TimestampRequest):
             self._ask_oracle(replica, question, item, done)
+        elif isinstance(item, Changes):
+            self.changes.serve(replica, self._table(), item, done, partial(self.serve, question, done))
         elif isinstance(item, Sample):
             done(self._sample(replica, item))
         else:
             done(_answer_of(replica))
+
+    def _idle_ranges(self, question: Question, item: IdleRanges) -> ReadReply:
+        """Name the unchanged ranges whose leaders here are confirmed in the question's era. It wakes none."""
+        self.changes.hold_logs(item.after_us)
+        idle = [
+            IDLE_RANGE.pack(replica.range.id, replica.range.since, replica.range.forced)
+            for replica in self._store.replicas.values()
+            if replica.has_pieces
+            and self._has_range(replica, replica.range.since)
+            and self._may_answer(replica, question, 0)
+            and self.changes.is_idle(replica, item.after_us, item.at_us)
+        ]
+        return ReadReply(DONE, cells=b"".join(idle))
 
     def term_in(self, number: int, since: int, forced: int) -> int:
         """Return the Raft term of this node's replica of a range, by which a gateway confirms the range's leader.

@@ -194,9 +194,9 @@ class Versions:
                 keys_left -= key_cost
                 is_changed = self._is_newer(record)
                 if is_changed:
-                    work = self._history_work()
+                    work = self.history_work()
                     record = self._old_record(stored_key, record, item.is_backward) or b""
-                    keys_left -= self._history_work() - work
+                    keys_left -= self.history_work() - work
                 if value := value_of(record):
                     key = key_of(stored_key)
                     if has_times:
@@ -253,6 +253,10 @@ class Versions:
         for first, last in item.spans or [(item.start, item.end)]:
             yield from dead_spans.around(prefix + first, prefix + last, at_us, item.is_backward)
 
+    def record_of(self, stored_key: bytes, present: bytes) -> bytes | None:
+        """Return a key's record as of the snapshot, which may be a tombstone, given a later one or the same."""
+        return self._old_record(stored_key, present) if self._is_newer(present) else present
+
     def _is_newer(self, record: bytes) -> bool:
         return self._may_be_newer and greatest_timestamp(record) > self._at_us
 
@@ -264,7 +268,8 @@ class Versions:
             self._old = OldRecords(self._rows.store, past, self._at_us, is_backward)
         return self._old.find(stored_key, present)
 
-    def _history_work(self) -> int:
+    def history_work(self) -> int:
+        """Return what the old versions have cost so far, in keys of a scan."""
         return 0 if self._old is None else self._old.work
 
     def _group_work(self) -> int:

@@ -7,6 +7,9 @@ there. Followers keep them too, since each may lead next.
 
 The oldest entries go once all replicas have them, past the bounds of ``LogBudget``, and when the disk is full. The
 archive is never needed for safety: where an entry is missing or can't be read, the leader offers a snapshot.
+
+A change scan reads the log too, so while such scans come, PostgreSQL's ranges also keep the entries that the next one
+needs. That is only advice: the bounds, a full disk and a merge override it, and the scan then reads the rows.
 """
 
 from __future__ import annotations
@@ -21,8 +24,9 @@ from ourodb.base.ports import Ports, Store, Write, value_of
 from ourodb.cluster.metadata.entries import EntryLog, decode_entry
 from ourodb.cluster.raft.effects import Persist
 from ourodb.cluster.raft.log import ENTRY_BYTES
-from ourodb.cluster.raft.messages import Entry
+from ourodb.cluster.raft.messages import Entry, EntryKind
 from ourodb.errors import OuroError
+from ourodb.replication.ranges.replica.entries import head_of
 from ourodb.replication.ranges.replica.log_retention import LogBudget
 from ourodb.storage.engine.families import LOG, METADATA
 
@@ -74,11 +78,15 @@ class LogArchive:
 
     Attributes:
         floor: all replicas have had the entries up to this index. A new leader that hasn't heard one doesn't lower it.
+        released: the entries up to this index must go, even if a change scan needs them.
     """
 
-    def __init__(self, log: EntryLog, budget: LogBudget, ports: Ports) -> None:
+    def __init__(self, log: EntryLog, budget: LogBudget, ports: Ports, is_scanned: bool = False) -> None:
         self.extent = Extent()
-        self.floor = 0
+        self.floor = self.released = 0
+        self._is_scanned = is_scanned
+        self._scanned = (0, 0)
+        """The last ``LogBudget.scanned_us``, and the index up to which a scan from then on needs no entry."""
         self._log = log
         self._budget = budget
         self._store = ports.store
@@ -97,7 +105,19 @@ class LogArchive:
         """Leave the entries on disk, for the next ``open``."""
         self._next_trim.cancel()
         self._set(Extent())
-        self.floor = 0
+        self.floor = self.released = 0
+        self._scanned = (0, 0)
+
+    def _needless(self) -> int:
+        """Return the index up to which neither a replica nor a change scan needs the entries."""
+        scanned_us = self._budget.scanned_us
+        if not scanned_us or not self._is_scanned:
+            return self.floor
+        if self._scanned[0] != scanned_us:
+            # The entry itself stays, as the proof that the log reaches back far enough.
+            entry = self.last_entry_up_to(scanned_us, self._log.last_index)
+            self._scanned = scanned_us, 0 if entry is None else entry.index - 1
+        return min(self.floor, max(self._scanned[1], self.released))
 
     def write_compaction(self, persist: Persist) -> None:
         """Write a new snapshot, and keep the entries before it that a replica may lack. Raises the store's errors."""
@@ -105,7 +125,7 @@ class LogArchive:
         assert persist.snapshot is not None
         assert log.snapshot is not None
         if not extent.size:
-            base = min(max(self.floor, log.snapshot.index), persist.snapshot.index)
+            base = min(max(self._needless(), log.snapshot.index), persist.snapshot.index)
             extent = Extent(base, log.term_at(base) or 0, base)
         added = list(log.between(extent.last, persist.snapshot.index))
         grown = extent._replace(last=persist.snapshot.index, size=extent.size + _size_of(added))
@@ -116,10 +136,11 @@ class LogArchive:
         """Delete a slice of the oldest entries that are needless or too many, and come back for the next."""
         extent = self.extent
         excess = extent.size if self._store.read_only else self._budget.archive_excess(extent.size)
-        if not extent.size or (excess <= 0 and self.floor <= extent.base):
+        needless = self._needless() if extent.size else 0
+        if not extent.size or (excess <= 0 and needless <= extent.base):
             return
-        if self.floor > extent.base:
-            entries = self.read(extent.base + 1, min(self.floor, extent.last), limits.ARCHIVE_TRIM_BYTES)
+        if needless > extent.base:
+            entries = self.read(extent.base + 1, min(needless, extent.last), limits.ARCHIVE_TRIM_BYTES)
         else:
             entries = self.read(extent.base + 1, extent.last, min(excess, limits.ARCHIVE_TRIM_BYTES))
         # If the store refuses, the replica's next tick tries again.
@@ -153,6 +174,51 @@ class LogArchive:
                     break
                 entries.append(decode_entry(index, encoded))
         return entries
+
+    def entries(self, first: int, last: int, room: int) -> list[Entry]:
+        """As ``read``, but from the log in memory if that has the first entry. Empty if neither has it."""
+        start = self._start()
+        if first <= start:
+            is_archived = self.extent.size and first > self.extent.base
+            return self.read(first, min(last, self.extent.last), room) if is_archived else []
+        entries: list[Entry] = []
+        for entry in self._log.between(first - 1, min(last, first + room // ENTRY_BYTES)):
+            room -= len(entry.payload) + ENTRY_BYTES
+            if entries and room < 0:
+                break
+            entries.append(entry)
+        return entries
+
+    def last_entry_up_to(self, at_us: int, last: int) -> Entry | None:
+        """Find the last command up to an index whose stamp isn't after a time, on disk or in memory; None: gone."""
+        start = self._start()
+        found = self._search(at_us, start + 1, last)
+        if found is None and self.extent.size:
+            return self._search(at_us, self.extent.base + 1, min(start, last))
+        return found
+
+    def _search(self, at_us: int, low: int, high: int) -> Entry | None:
+        """Search by halves, since stamps never fall. Other entries have no stamp, and count as the next command."""
+        found = None
+        while low <= high:
+            middle = (low + high) // 2
+            entry = self._next_command(middle, high)
+            if entry is not None and head_of(entry).stamp <= at_us:
+                found, low = entry, entry.index + 1
+            else:
+                high = middle - 1
+        return found
+
+    def _next_command(self, first: int, last: int) -> Entry | None:
+        for index in range(first, last + 1):
+            entries = self.entries(index, index, 0)
+            if not entries or entries[0].kind is EntryKind.COMMAND:
+                return entries[0] if entries else None
+        return None
+
+    def _start(self) -> int:
+        assert self._log.snapshot is not None
+        return self._log.snapshot.index
 
     def _delete(self, oldest: list[Entry]) -> None:
         size = _size_of(oldest)

@@ -50,6 +50,7 @@ class LogBudget:
         bytes: their current total.
         archive_bytes_max, archives_bytes_max: what one log, and all, keep on disk beyond that.
         archives, archived_bytes: how many logs do so now, and their total.
+        scanned_us: the start of the last change scan, whose later entries PostgreSQL's archives keep; 0: none.
         crowded: called when the total exceeds its limit; set by ``RangeStore``.
         windows: the bytes of all logs that are in flight to each follower.
         winners: the followers that the thrifty leaders ask.
@@ -63,6 +64,7 @@ class LogBudget:
     archives_bytes_max: int = limits.ANY_BYTES
     archives: int = 0
     archived_bytes: int = 0
+    scanned_us: int = 0
     crowded: Callable[[], None] = field(default=lambda: None)
     windows: dict[NodeId, Window] = field(default_factory=dict)
     winners: Winners = field(default_factory=dict)

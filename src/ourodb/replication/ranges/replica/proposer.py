@@ -44,6 +44,8 @@ class Proposer:
         self.reads = Confirmations()
         self.stamp = 0
         """The timestamp of the last change in the log."""
+        self.scanned_us = 0
+        """The end of the latest change scan here. The next scan begins there, so new changes get later timestamps."""
         self.epoch_noted = 0
         """The newest metadata epoch that an entry names. No later entry names an older one."""
         self.frozen_term = 0
@@ -106,7 +108,7 @@ class Proposer:
         self._locks.await_freed(self._ports.scheduler, self._arm)
         if chosen:
             now_us = self._past.timeline.timestamp_at(self._ports.clock.wall_us())
-            stamp = max(now_us, self.stamp + 1, self._past.schema_us + 1)
+            stamp = max(now_us, self.stamp + 1, self._past.schema_us + 1, self.scanned_us + 1)
             payload, stamp, made = entry_of(chosen, Head(raft.least_match, stamp, self._epoch()))
             index, output = raft.propose(self._driver.now_ms, payload)
             if index is None:

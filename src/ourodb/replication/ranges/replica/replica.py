@@ -101,7 +101,7 @@ class RangeReplica:
         self.began_ms = 0
         self._log = EntryLog(ports.store, range_.id)
         self._retention = LogRetention(self._log, logs)
-        self.archive = LogArchive(self._log, logs, ports)
+        self.archive = LogArchive(self._log, logs, ports, range_.keyspace == POSTGRES_KEYSPACE)
         self.timing = Timing(round_trips=peers.round_trips)
         self.driver = Driver(
             ports,
@@ -612,6 +612,7 @@ class RangeReplica:
         raft = self._raft
         if raft is not None and index <= self.applied and (not self.leads or raft.least_match >= index):
             self.archive.floor = max(self.archive.floor, index)
+            self.archive.released = max(self.archive.released, index)
             self._compact_up_to(raft, index)
             self.archive.trim()
         is_archived = bool(self.archive.extent.size) and self.archive.extent.base < index
