@@ -149,6 +149,23 @@ groups:
           summary: '{{ $value }} scheduled backups have failed in a row'
           description: The cluster keeps trying. ouro status says why the last one failed.
 
+      # A node that is cut off hears nothing of the log, so the youngest age counts.
+      - alert: OuroChangeLogStopped
+        expr: min by (job) (ouro_backup_log_age_seconds > 0) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The change log lacks the commits of the last {{ $value | humanizeDuration }}'
+          description: They would be lost with the cluster. ouro status says why the log has stopped, and what to do.
+
+      - alert: OuroChangeLogLacksBackup
+        expr: max by (job) (ouro_backup_log_lacks_backup) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The change log restores nothing, since no backup has succeeded since its start or its last gap
+          description: The cluster takes that backup by itself. ouro status says whether it is under way, or why it fails.
+
       - alert: OuroPostgresDown
         expr: max by (job) (ouro_postgres_candidates) > 0 and max by (job) (ouro_postgres_serving) == 0
         for: 1m

@@ -127,11 +127,13 @@ class Encryption(msgspec.Struct, frozen=True, omit_defaults=True):
         hints: the beginnings of its public keys.
         contents: ``retention.coverage``, in pseudonyms.
         manifest: in an outline, the whole manifest as a file of age.
+        timeline: ``log.bases.timeline_after``. The segments' paths show it anyway.
     """
 
     hints: tuple[str, ...]
     contents: dict[str, str]
     manifest: str = ""
+    timeline: str = ""
 
 
 class Backup(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -37,6 +37,8 @@ from ourodb.errors import StoreDamaged, StoreError
 LOG: Final = "log"
 """Folder in the target."""
 FORMAT: Final = 1
+LATEST_US: Final = 253_402_300_799_000_000
+"""The last second that has a folder: the end of the year 9999."""
 
 _FRAME: Final = struct.Struct(">IQ")
 _PATH: Final = re.compile(rf"{LOG}/([^/]+)/[^/]+/\d\d/(\d+)-(\d+)\.segment(?:{re.escape(SUFFIX)})?")
@@ -94,7 +96,7 @@ class Gap(StoreDamaged):
 
 def write(target: Target, encryptor: Encryptor | None, head: Head, pages: Iterable[bytes]) -> None:
     """Write a segment, with one page in memory at a time. If ``pages`` raises, no segment appears."""
-    hour, minute = _folders_of(head.at_us)
+    hour, minute = folders_of(head.at_us)
     path = f"{LOG}/{head.timeline}/{hour}/{minute}/{head.after_us}-{head.at_us}.segment"
     path += "" if encryptor is None else SUFFIX
     frames = _framed(path, concatenated([msgspec.json.encode(head)], filter(None, pages), [b""]))
@@ -195,7 +197,7 @@ def segment_at(path: str, size: int = 0) -> Segment | None:
 
 def listed(target: Target, timeline: str, after_us: int = 0) -> Iterator[Segment]:
     """All segments of a timeline that end after a timestamp, in the order of their ends. They may leave gaps."""
-    root, (first_hour, first_minute) = f"{LOG}/{timeline}", _folders_of(after_us)
+    root, (first_hour, first_minute) = f"{LOG}/{timeline}", folders_of(after_us)
     for hour in sorted(target.folders(root)):
         if hour < first_hour:
             continue
@@ -211,7 +213,7 @@ def listed(target: Target, timeline: str, after_us: int = 0) -> Iterator[Segment
 
 def last_until(target: Target, timeline: str, until_us: int) -> Segment | None:
     """The segment of a timeline that ends last, among those that end at or before a timestamp."""
-    root, last = f"{LOG}/{timeline}", _folders_of(until_us)
+    root, last = f"{LOG}/{timeline}", folders_of(until_us)
     for hour in sorted((one for one in target.folders(root) if one <= last[0]), reverse=True):
         for minute in sorted(target.folders(f"{root}/{hour}"), reverse=True):
             if (hour, minute) <= last:
@@ -262,6 +264,7 @@ def _chain(target: Target, timeline: str, after_us: int, until_us: int | None) -
     return segments
 
 
-def _folders_of(at_us: int) -> tuple[str, str]:
+def folders_of(at_us: int) -> tuple[str, str]:
+    """The names of the hour and the minute that have the segments with this end."""
     time = datetime(1970, 1, 1, tzinfo=UTC) + timedelta(microseconds=at_us)
     return f"{time:%Y-%m-%dT%H}", f"{time:%M}"

@@ -16,6 +16,7 @@ from uuid import UUID
 from msgspec.structs import replace
 from xxhash import xxh3_128_hexdigest
 
+from ourodb.backup.log.bases import timeline_after
 from ourodb.backup.manifest import (
     ENCRYPTED_FORMAT,
     Backup,
@@ -187,7 +188,10 @@ def publish(
     if recipients:
         assert all(map(is_encrypted, backup.objects))
         statements = encrypt(statements, recipients)
-        backup = replace(backup, encryption=Encryption(hints_of(recipients), hidden_contents(backup)))
+        encryption = Encryption(
+            hints_of(recipients), hidden_contents(backup), timeline=timeline_after(backup)
+        )
+        backup = replace(backup, encryption=encryption)
     target.put(schema_path(backup.name), statements)
     backup = replace(backup, schema_checksum=xxh3_128_hexdigest(statements))
     target.put(

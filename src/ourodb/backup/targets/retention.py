@@ -14,6 +14,8 @@ A prune needs no lock. It may run beside a backup, a restore or another prune, a
 A damaged manifest may name any object of its own and earlier runs, so these stay as long as it does. It goes once
 ``verification`` has reported it and a newer backup is whole, or when a newer backup is too old. The missing manifest
 of an encrypted backup counts as damaged.
+
+The change log has rules of its own (``log.pruning``).
 """
 
 from __future__ import annotations
@@ -26,6 +28,8 @@ import msgspec
 
 from ourodb.backup.contents.moments import contents_of
 from ourodb.backup.contents.postgres_tables import tables_of
+from ourodb.backup.log.bases import Base, base_of
+from ourodb.backup.log.pruning import prune_log
 from ourodb.backup.manifest import Backup
 from ourodb.backup.targets.encryption import pseudonym
 from ourodb.backup.targets.target import (
@@ -57,7 +61,7 @@ class Pruned:
 
     Attributes:
         removed: the names of the backups that it deleted.
-        deleted_bytes: of the objects that it deleted.
+        deleted_bytes: of the objects and the segments that it deleted.
         retired_bytes: of the objects that a later prune will delete.
         last_copies: the backups that are too old and stay, each with the keyspaces and tables that keep it; an
             outline names none.
@@ -78,6 +82,7 @@ class _Survey:
         named: the objects of the backups that stay.
         newest: the number of the newest backup; 0 if there is none.
         unknown_to: the highest number of a damaged manifest that stays.
+        bases: the other backups that stay, the newest first.
     """
 
     sizes: dict[str, int]
@@ -88,6 +93,7 @@ class _Survey:
     named_by_removed: set[str] = field(default_factory=set)
     newest: int = 0
     unknown_to: int = 0
+    bases: list[Base] = field(default_factory=list)
     last_copies: dict[str, list[str]] = field(default_factory=dict)
 
 
@@ -138,6 +144,7 @@ def prune(
         # The day begins now that the manifests are gone, however long this prune has taken.
         target.put(f"{RETIRED}/{clock_us()}.json", msgspec.json.encode(sorted(new)))
     deleted_bytes = sum(survey.sizes[path] for path in deleted)
+    deleted_bytes += prune_log(target, survey.bases, now_us, spared, knows_all=not survey.unknown_to)
     retired_bytes = sum(survey.sizes[path] for path in unused - deleted)
     return Pruned(len(survey.kept), survey.removed, deleted_bytes, retired_bytes, survey.last_copies)
 
@@ -192,11 +199,14 @@ def _survey(
             stays = name in spared or not (is_expired or is_void)
             has_expired |= is_expired
             (survey.named if stays else survey.named_by_removed).update(objects)
+            is_whole = is_checked and is_there and survey.marks.keys().isdisjoint(map(mark_of, objects))
             if is_checked:
                 survey.newest = survey.newest or number_of(name)
-                if is_there and survey.marks.keys().isdisjoint(map(mark_of, objects)):
-                    whole += 1
-                    covered.update(contents)
+            if is_whole:
+                whole += 1
+                covered.update(contents)
+            if stays:
+                survey.bases.append(base_of(backup, is_whole=is_whole))
         (survey.kept if stays else survey.removed).append(name)
     survey.removed.reverse()
     return survey

@@ -336,9 +336,10 @@ class _Folder:
 
     def delete(self, path: str) -> None:
         (self._root / path).unlink()
-        if path.count("/") > 1:
-            with suppress(OSError):
-                (self._root / path).parent.rmdir()
+        # The folders that are empty now go too, except for those at the top.
+        with suppress(OSError):
+            for folder in Path(path).parents[:-2]:
+                (self._root / folder).rmdir()
 
     def folders(self, folder: str) -> list[str]:
         try:

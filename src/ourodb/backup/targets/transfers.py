@@ -65,13 +65,23 @@ class Meter:
     def paced(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
         """As ``counted``, and all threads together keep to the rate."""
         for chunk in self.counted(chunks):
-            if self._rate:
-                with self._lock:
-                    now_s = time.monotonic()
-                    self._free_s = max(self._free_s, now_s) + len(chunk) / self._rate
-                    wait_s = self._free_s - now_s
-                self.pause(wait_s)
+            self._keep_to_rate(len(chunk))
             yield chunk
+
+    def count(self, size: int) -> None:
+        """As ``paced``, for bytes that the caller has read by itself."""
+        with self._lock:
+            self.done += size
+        self.pause(0)
+        self._keep_to_rate(size)
+
+    def _keep_to_rate(self, size: int) -> None:
+        if self._rate:
+            with self._lock:
+                now_s = time.monotonic()
+                self._free_s = max(self._free_s, now_s) + size / self._rate
+                wait_s = self._free_s - now_s
+            self.pause(wait_s)
 
     def pause(self, seconds: float) -> None:
         """Sleep. Raises Stopped."""

@@ -207,4 +207,13 @@ LOG_BARREN_PAUSE_SECONDS: Final = 30
 LOG_OVERLAP_SECONDS_MAX: Final = 30
 """For how long after an archiver's start its predecessor may still begin segments."""
 
+LOG_OVERDUE_SECONDS: Final = 30
+"""``ouro status`` warns of a log that is older."""
+
+LOG_END_SHOWN_SECONDS: Final = 86_400
+"""For how long ``ouro status`` says why the last timeline has ended."""
+
+LOG_TAIL_SECONDS: Final = 10 * LOG_CHECK_SECONDS
+"""A prune leaves this much of the end of a timeline that has a backup, however old it is."""
+
 assert LOG_SEGMENT_BYTES_MAX < 9_000 * TARGET_PART_BYTES

@@ -170,7 +170,7 @@ def verify(
     identity: IdentityFiles = None,
     as_json: AsJson = False,
 ) -> int:
-    """Check all backups in TARGET, and exit with 1 if one is damaged. Needs no cluster.
+    """Check all backups and the change log in TARGET, and exit with 1 at damage or a gap. Needs no cluster.
 
     With --identity, the exit code is 2 if the keys can't decrypt the newest backup.
     """
@@ -178,24 +178,30 @@ def verify(
     from ourodb.backup.targets import verification
     from ourodb.backup.targets.target import KeyNeeded, in_order
     from ourodb.backup.targets.transfers import Meter
+    from ourodb.cli.backup.log_reports import verify_log
     from ourodb.cli.backup.reports import print_verified, showing_progress
 
     meter = Meter(bytes_a_second(rate))
     with _reporting("ouro backup verify"):
         place = _existing(target, identity)
         with showing_progress() as show:
-            verified = verification.verify(
-                place, meter, lambda: show(Progress(meter.stage, meter.done, meter.total))
-            )
+
+            def watch() -> None:
+                show(Progress(meter.stage, meter.done, meter.total))
+
+            verified = verification.verify(place, meter, watch)
+            log = verify_log(place, verified, meter, watch)
     if not verified.whole and not verified.damaged:
         return refuse(f"ouro backup verify: {place.address} has no backups")
-    print_verified(place, verified, as_json=as_json)
-    newest = in_order([*verified.whole, *verified.damaged])[-1]
-    if identity and newest in verified.not_decrypted and not verified.damage:
+    print_verified(place, verified, log, as_json=as_json)
+    if verified.damage or (log is not None and not log.is_sound):
+        return DAMAGE_FOUND
+    newest = in_order(verified.whole)[-1]
+    if identity and newest in verified.not_decrypted:
         # Older backups may have a former key, but a restore takes the newest.
         with _reporting("ouro backup verify"):
             raise KeyNeeded(place, place.read(newest))
-    return DAMAGE_FOUND if verified.damage else 0
+    return 0
 
 
 @commands.command()

@@ -11,6 +11,7 @@ from shlex import quote
 from typing import Any, Final
 
 from ourodb.backup.contents.moments import moment_text, moments_of, timeline_of
+from ourodb.backup.log.bases import base_of
 from ourodb.backup.manifest import FORCED, Backup
 from ourodb.backup.plan.selection import listed
 from ourodb.backup.runner.runner import Outcome
@@ -20,8 +21,10 @@ from ourodb.backup.targets.target import DAMAGED, OBJECTS, Target, lacking, mark
 from ourodb.backup.targets.verification import Verified
 from ourodb.base.ports import MICROS
 from ourodb.cli.backup.amounts import rounded
+from ourodb.cli.backup.log_reports import LogReport, as_listed, log_report
 from ourodb.cli.console import Bar, console, plain_table, size
 from ourodb.cli.output import nodes_are, say, say_json, say_result
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.server.admin.backups import duration_text
 
 STAGES: Final = {
@@ -171,16 +174,18 @@ def print_list(target: Target, *, as_json: bool) -> None:
     """Print a target's backups, with one manifest in memory at a time."""
     names, unreadable = target.names(), dict[str, str]()
     sizes, marks = target.list(OBJECTS), target.list(DAMAGED)
-    found = [
-        {
-            **_facts(backup),
-            "since_us": {} if backup.is_outline else moments_of([backup])[backup.name],
-            "needs_key": backup.is_outline,
-            "is_damaged": bool(lacking(backup, sizes))
-            or any(mark_of(one) in marks for one in backup.objects),
-        }
-        for backup in target.each_backup(names, unreadable)
-    ]
+    found, bases, histories = [], [], []
+    for backup in target.each_backup(names, unreadable):
+        facts, since_us = _facts(backup), {} if backup.is_outline else moments_of([backup])[backup.name]
+        is_damaged = bool(lacking(backup, sizes)) or any(mark_of(one) in marks for one in backup.objects)
+        found.append(
+            {**facts, "since_us": since_us, "needs_key": backup.is_outline, "is_damaged": is_damaged}
+        )
+        bases.append(base_of(backup, is_whole=not is_damaged))
+        if POSTGRES_KEYSPACE in since_us and not is_damaged:
+            histories.append((since_us[POSTGRES_KEYSPACE], facts["moment_us"]))
+    log = log_report(target, bases, histories)
+    held_bytes = sum(sizes.values()) + (log.bytes if log else 0)
     warnings = [*unreadable.values(), *(text for one in found for text in _forced(one))]
     warnings += [f"the manifest of backup {name} is missing" for name in target.lost()]
     if damaged := [one["name"] for one in found if one["is_damaged"]]:
@@ -188,17 +193,21 @@ def print_list(target: Target, *, as_json: bool) -> None:
             f"damage in {_backups(damaged)}; ouro backup verify {quote(target.address)} says more"
         )
     if as_json:
-        say_json({"backups": found, "bytes": sum(sizes.values()), "warnings": warnings})
+        say_json({"backups": found, "bytes": held_bytes, "warnings": warnings, **_log_field(log)})
         return
     if found:
         _print_table(found)
-        say(f"the target holds {size(sum(sizes.values()))}; times are in UTC")
+        say(f"the target holds {size(held_bytes)}; times are in UTC")
         if any(one["needs_key"] for one in found):
             say("with --identity this shows how far an encrypted backup reaches back, and what it leaves out")
     elif not warnings:
         say(f"{target.address} has no backups; {_command(target)} takes one")
-    for text in warnings:
-        say(f"! {text}")
+    for line in (*(log.lines() if log else ()), *(f"! {text}" for text in warnings)):
+        say(line)
+
+
+def _log_field(log: LogReport | None) -> dict[str, Any]:
+    return {} if log is None else {"log": asdict(log)}
 
 
 def _print_table(found: list[dict[str, Any]]) -> None:
@@ -211,8 +220,8 @@ def _print_table(found: list[dict[str, Any]]) -> None:
         since_us = max(one["since_us"].values(), default=0)
         cells = {
             "name": one["name"],
-            "moment": _as_listed(one["moment_us"]),
-            "reaches back to": _as_listed(min(since_us + -since_us % MICROS, one["moment_us"]))
+            "moment": as_listed(one["moment_us"]),
+            "reaches back to": as_listed(min(since_us + -since_us % MICROS, one["moment_us"]))
             if since_us
             else "",
             "size": size(one["bytes"]),
@@ -224,18 +233,13 @@ def _print_table(found: list[dict[str, Any]]) -> None:
     console().print(table)
 
 
-def _as_listed(at_us: int) -> str:
-    """A moment that ``--at`` reads back exactly."""
-    return moment_text(at_us).removesuffix(" UTC").removesuffix(".000000")
-
-
 def _command(target: Target) -> str:
     """The one that takes a backup."""
     keys = " --encrypt-to THE_SAME_PUBLIC_KEY" if target.is_for_encrypted() else ""
     return f"ouro backup {quote(target.address)}{keys}"
 
 
-def print_verified(target: Target, verified: Verified, *, as_json: bool) -> None:
+def print_verified(target: Target, verified: Verified, log: LogReport | None, *, as_json: bool) -> None:
     read = f"read {verified.objects} objects, {size(verified.bytes)}"
     lines = [f"! {one.path} {one.reason}; it concerns {_backups(one.backups)}" for one in verified.damage]
     if verified.damage:
@@ -248,9 +252,14 @@ def print_verified(target: Target, verified: Verified, *, as_json: bool) -> None
         )
     else:
         lines.append(f"{read}; no damage in {_backups(verified.whole)}")
+    if log is not None:
+        lines += [
+            f"read {log.amount()}{'; no damage and no gap' * (log.is_sound and not log.warnings)}",
+            *log.lines(),
+        ]
     if verified.not_decrypted:
         lines.append(
             f"! this checked only the checksums of {_backups(verified.not_decrypted)}; give the private key with"
             " --identity to decrypt and read the rows"
         )
-    say_result(asdict(verified), *lines, as_json=as_json)
+    say_result({**asdict(verified), **_log_field(log)}, *lines, as_json=as_json)

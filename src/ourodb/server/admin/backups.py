@@ -52,6 +52,7 @@ def backups_report(node: Member) -> dict[str, Any]:
             "without": list(schedule.without),
             "rate": schedule.rate,
             "encrypted_to": list(hints_of(schedule.recipients)),
+            "is_continuous": schedule.is_continuous,
             "is_paused": schedule.is_paused,
             "is_overdue": is_overdue(schedule, now_us),
             "failures": schedule.failures,
@@ -160,6 +161,8 @@ def schedule_command(schedule: Schedule) -> str:
     words = ["ouro", "backup", schedule.target, "--every", duration_text(schedule.every_s)]
     if schedule.keep_s:
         words += ["--keep", duration_text(schedule.keep_s)]
+    if schedule.is_continuous:
+        words.append("--continuous")
     if schedule.rate:
         words += ["--rate", f"{schedule.rate / 1000:.12g}kB"]
     for name in schedule.without:

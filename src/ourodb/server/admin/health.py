@@ -14,6 +14,7 @@ from ourodb.replication.consistency import quorum
 from ourodb.replication.detours import broken_links
 from ourodb.replication.ranges.placement.slow_nodes import DISK
 from ourodb.server.admin.backups import warnings_of_backups
+from ourodb.server.admin.change_log import warnings_of_log
 from ourodb.server.admin.clock import STEP_REMEDY, lead_remedy, warnings_of_lead, warnings_of_step
 from ourodb.server.admin.down_nodes import remedy_for_down
 from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
@@ -56,6 +57,7 @@ def problems(
         ),
         warnings_of_zones(node.view),
         warnings_of_backups(node),
+        warnings_of_log(node),
         warnings_of_options(node),
         (warnings_of_step(node), STEP_REMEDY),
         (warnings_of_lead(node), lead_remedy(node)),

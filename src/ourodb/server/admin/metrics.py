@@ -18,6 +18,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 from ourodb import __version__
+from ourodb.backup.log.state import log_state
 from ourodb.base import limits
 from ourodb.base.observe.metrics import ERROR_NAMES, STEPS, VERBS, VERBS_OF_TABLES, Place, Tally
 from ourodb.base.ports import MICROS, MS_NS, NodeId
@@ -330,7 +331,7 @@ def _certificates(expiries: Sequence[Expiry]) -> Family:
 def _backups(node: Member) -> list[Family]:
     """Return the cluster's backups as this node's view has them."""
     backups, now_us = node.view.backups, node.ports.clock.wall_us()
-    last, schedule = backups.last, backups.schedule
+    last, schedule, log = backups.last, backups.schedule, log_state(node)
     return [
         gauge(
             "ouro_backup_time_seconds",
@@ -351,6 +352,16 @@ def _backups(node: Member) -> list[Family]:
             "ouro_backup_failures",
             "Scheduled backups that have failed in a row.",
             0 if schedule is None else schedule.failures,
+        ),
+        gauge(
+            "ouro_backup_log_age_seconds",
+            "Age of the last commits that the change log can have; 0 without continuous backup.",
+            0 if log is None else log.age_s,
+        ),
+        gauge(
+            "ouro_backup_log_lacks_backup",
+            "1 while the change log restores nothing, since no backup has succeeded since its start or its last gap.",
+            log is not None and not log.has_backup,
         ),
         gauge("ouro_backup_under_way", "1 while the cluster is being backed up.", backups.run is not None),
         gauge(

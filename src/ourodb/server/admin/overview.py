@@ -30,6 +30,7 @@ from ourodb.postgres.report import postgres_report
 from ourodb.replication.ranges.placement.split_point import key_type
 from ourodb.server.admin import bodies
 from ourodb.server.admin.backups import backups_report
+from ourodb.server.admin.change_log import with_log
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.last_hour import LastHour
 from ourodb.server.admin.operations import healing_report, operations_report
@@ -92,7 +93,7 @@ class Overview:
             "attention": self.attention(),
             "moves": {**moves, "ended": moves["ended"][:MOVES_SHOWN]},
             "splits": self._splits(),
-            "backups": backups_report(node),
+            "backups": with_log(node, backups_report(node)),
             **postgres_report(node),
         }
         if asked.keyspaces:

@@ -27,6 +27,7 @@ from ourodb.replication.ring.streaming.receiver import Progress
 from ourodb.server.admin import bodies
 from ourodb.server.admin.answers import no_keyspace, no_table
 from ourodb.server.admin.backups import backups_report
+from ourodb.server.admin.change_log import with_log
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.locations import locations_report
 from ourodb.server.admin.ranges import printed_value, space_text
@@ -65,7 +66,7 @@ def status_report(node: Member, name: str | None = None) -> dict[str, Any]:
         "move": moves_report(node)["move"],
         "transactions": transactions_report(node),
         "building": node.processor.index_builds.report(view.schema),
-        "backups": backups_report(node),
+        "backups": with_log(node, backups_report(node)),
         **postgres_report(node),
         "locations": locations_report(node),
         "feeds": node.feeds.report(),
