@@ -168,7 +168,7 @@ StepKind = NewType("StepKind", int)
 class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
     """A step of an open transaction, for ascending keys of one range. Only from RELEASE_4 on.
 
-    Some kinds of step put other arguments into ``grants``, ``values``, ``anchor`` and ``mode``, and three share
+    Some kinds of step put other arguments into ``grants``, ``values``, ``anchor`` and ``mode``, and four share
     ``xid_or_number``. ``kv.messages.step_requests`` builds each kind, and reads these arguments by their names.
 
     Attributes:
@@ -176,7 +176,7 @@ class RowRequest(msgspec.Struct, array_like=True, gc=False, tag=7):
         grants: for each key, the name of the grant under which the transaction holds it; empty: it doesn't.
         anchor: the position of the transaction's record.
         at_us: the earliest time of the entry.
-        since, term: for a lock, the ``Range.since`` and the term of the only leader that may give it.
+        since, term: for a lock or a load, the ``Range.since`` and the term of the only leader that may take it.
         era: the era in which a majority must confirm that leader, or 0. For the head's commit, the era of its locks.
         invalidation: set for a commit of the catalog's head, which takes its time without a timestamp request.
         next_entry: one more than the catalog's head, or 0 if that is unknown. With ``era``, it is as of ``at_us`` for a

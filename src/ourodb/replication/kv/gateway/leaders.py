@@ -341,6 +341,10 @@ class Leaders:
         kind = RequestClass.COUNTER if size > MESSAGE_BYTES else RequestClass.PAXOS
         route = self._route(position)
         if item.step == steps.COUNT and route.range is not None:
+            term, tenure = self._ranges.known_leader(route.range.id).tenure
+            step_requests.set_tenure_of_count(item, term, tenure >> 32, self.clock.now_us() + 1)
+            item.since = item.voter = 0
+            done = partial(self._on_count, item, done)
             check = self.serving.begin_quorum_check(route.range)
             if check is not None:
                 item.since, item.voter = route.range.since, check.follower
@@ -354,6 +358,34 @@ class Leaders:
                 item.era, item.next_entry = self.clock.era, self.serving.next_entry()
         on_outcome = partial(self._on_reply, item.step, self._trips_after(item.step, route.range), done)
         self._writes.add(route, Request(route, item, (position,), Consistency.QUORUM, kind, on_outcome))
+
+    def _on_count(self, item: RowRequest, done: OnReply, reply: Reply) -> None:
+        """Keep a sequence's ceiling, which has its leader's time, in its place among the oracle's timestamps.
+
+        Before a new leader stores one, an era begins. And while there is a change log, the oracle hears the ceiling's
+        time before a client gets a number. Otherwise a row with that number could commit earlier on another server,
+        and a log that ends between the two would restore a sequence that repeats the number.
+        """
+        if reply.status == steps.AGAIN and reply.detail == steps.NEEDS_ERA:
+            self.oracle.ask(read_messages.NEW_ERA, partial(self._count_in_new_era, item, done, reply))
+        elif reply.records and self._must_tell_oracle(int.from_bytes(reply.records[0], "big")):
+            self.oracle.ask(read_messages.NEW_TIME, partial(_on_oracle_told, done, reply))
+        else:
+            done(reply)
+
+    def _count_in_new_era(
+        self, item: RowRequest, done: OnReply, refusal: Reply, timestamp: read_messages.ReadReply
+    ) -> None:
+        if timestamp.outcome == read_messages.DONE:
+            self._ranges.known_leader(refusal.range).tenure = refusal.term, refusal.tenure
+            self._send(item, done)
+        else:
+            done(Reply(steps.AGAIN, OF_ORACLE))
+
+    def _must_tell_oracle(self, stored_us: int) -> bool:
+        schedule = self._store.view.backups.schedule
+        is_logged = schedule is not None and schedule.is_continuous
+        return is_logged and self.serving.head_covering(stored_us) is None
 
     def _trips_after(self, step: StepKind, range_: Range | None) -> int:
         """Return the round trips that ``EXPLAIN`` shows for the client's request once this step is answered.
@@ -425,6 +457,10 @@ def _confirm_count(check: QuorumCheck, done: OnReply, reply: Reply) -> None:
         check.confirm(reply.term, partial(_on_count_checked, done, reply))
     else:
         done(reply)
+
+
+def _on_oracle_told(done: OnReply, reply: Reply, timestamp: read_messages.ReadReply) -> None:
+    done(reply if timestamp.outcome == read_messages.DONE else Reply(steps.AGAIN, OF_ORACLE))
 
 
 def _on_count_checked(done: OnReply, reply: Reply, is_confirmed: bool) -> None:

@@ -69,6 +69,8 @@ class LoadSender:
             end = self._listed_end(piece)
             keys, values = writes_of(decode_cells(piece[:end]))
             request = step_requests.load(id, number, keys, grant, values, least_us)
+        # An era has begun for this reply's leader, so ``least_us`` is after the change scans of earlier leaders.
+        request.term, request.since = reply.term, reply.since
         self._leaders.send(request, partial(self._on_reply, piece, end))
 
     def _listed_end(self, piece: bytes) -> int:

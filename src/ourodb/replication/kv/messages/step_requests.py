@@ -248,6 +248,16 @@ def count(transaction: bytes, number: int, key: bytes, counting: bytes) -> RowRe
     return RowRequest(steps.COUNT, transaction, number, [key], values=[counting])
 
 
+def set_tenure_of_count(request: RowRequest, term: int, since: int, least_us: int) -> None:
+    """Name the leader for which the gateway last began an era, and the earliest time of a ceiling that it stores."""
+    request.term, request.xid_or_number, request.at_us = term, since, least_us
+
+
+def may_store_ceiling(request: RowRequest, term: int, since: int) -> bool:
+    """Whether a ``COUNT`` names this term and ``Range.since``. A gateway of 0.5.0 names none, and no time."""
+    return not request.at_us or (request.term, request.xid_or_number) == (term, since)
+
+
 def counting_of(request: RowRequest) -> bytes:
     """Return the arguments of a ``COUNT``, which asks for numbers of a sequence, packed as ``protocol.COUNTING``."""
     return _only_value(request)

@@ -59,7 +59,9 @@ reply has the position at which to go on. From ``RELEASE_6`` on.
 STATUS: Final = StepKind(19)
 """Any replica asks with a status key, even after its seat has ended. The reply has a ``TransactionStatus``."""
 COUNT: Final = StepKind(16)
-"""Take numbers of the sequence at the only key. The value and the reply are those of ``protocol.COUNT``."""
+"""Take numbers of the sequence at the only key. The value and the reply are those of ``protocol.COUNT``. From
+``RELEASE_7`` on, a reply with numbers has the time of their stored ceiling (u64) as its record.
+"""
 RESOLVE: Final = StepKind(10)
 """Apply the intents as of ``at_us``: with the range's next entry, or at once if the request is urgent."""
 FORGET: Final = StepKind(11)
@@ -109,6 +111,9 @@ OUTDATED: Final = StepStatus(10)
 
 MAY_BE_REPEATED: Final = (WAITING, AGAIN)
 """After these statuses the transaction still has its locks, and the same step may succeed later."""
+
+NEEDS_ERA: Final = b"era"
+"""The detail of an ``AGAIN`` to a ``COUNT`` whose gateway has yet to begin an era for this leader."""
 
 STATUS_KEYS: Final = OWN_SPACE[:-1] + b"\x01flushed/"
 """The prefix of status keys. A transaction's id follows, and the time of its first flush (u64)."""

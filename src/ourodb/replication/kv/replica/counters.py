@@ -135,7 +135,7 @@ class Counters:
             _keep(table, position, counter)
         value = counter.next_value(counting) if counting.wanted else None
         if value is None:
-            self._answer(step, COUNTED.pack(counter.value, 0, counter.is_given, 0))
+            self._answer(step, COUNTED.pack(counter.value, 0, counter.is_given, 0), [])
             return
         count = min(counting.wanted, counting.steps_between(value, counting.last))
         if counter.covered(counting, value) < count:
@@ -144,15 +144,16 @@ class Counters:
         counter.value, counter.is_given = value + (count - 1) * counting.increment, True
         counter.ticket = 1 + self._random.below(_TICKETS)
         _keep(table, position, counter)
-        self._answer(step, COUNTED.pack(value, count, True, counter.ticket))
+        stored = counter.stored_us.to_bytes(8, "big")
+        self._answer(step, COUNTED.pack(value, count, True, counter.ticket), [stored])
 
-    def _answer(self, step: LeaderStep, counted: bytes) -> None:
+    def _answer(self, step: LeaderStep, counted: bytes, records: list[bytes]) -> None:
         replica, request = step.replica, step.request
         is_checked = request.since == replica.range.since and request.voter > 0
         if is_checked and replica.group.is_confirmed_by(NodeId(request.voter), replica.term):
-            step.succeed(counted)
+            step.succeed(counted, records)
         else:
-            step.confirm(partial(step.succeed, counted))
+            step.confirm(partial(step.succeed, counted, records))
 
     def _counter_for(self, step: LeaderStep) -> Counter | None:
         """Return a sequence's count in memory, or a new one from the stored value if that has changed or none is kept.
@@ -193,6 +194,10 @@ class Counters:
     def _reserve(
         self, step: LeaderStep, counter: Counter, counting: Counting, value: int, count: int
     ) -> None:
+        if not step_requests.may_store_ceiling(step.request, step.replica.term, step.replica.range.since):
+            # A deposed leader may answer change scans until a new era begins, and the ceiling must be later than these.
+            step.reply(Reply(steps.AGAIN, steps.NEEDS_ERA))
+            return
         table, position = step.replica.begin_row_locks(), step.positions[0]
         now_ms = step.replica.locks.now_ms()
         is_busy = now_ms - counter.reserved_ms < limits.NUMBERS_BUSY_MS
@@ -210,9 +215,8 @@ class Counters:
         grant = _grant_of(table, position)
         table.take(grant, position, UPDATE, 0, 0)
         grant.is_writing = True
-        change = Change(
-            (), step.refuse, False, Holder(b"", Purpose.GRANTED), 0, partial(_entry, step, ceiling)
-        )
+        holder, make = Holder(b"", Purpose.GRANTED), partial(_entry, step, ceiling)
+        change = Change((), step.refuse, False, holder, step.request.at_us, make)
         change.done = partial(self._on_ceiling_stored, table, position, counter, change)
         change.space = DiskRoom.CRITICAL
         step.replica.lead(change, 0)

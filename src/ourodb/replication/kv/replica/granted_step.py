@@ -52,15 +52,17 @@ class GrantedStep:
         return self.step.request.request_number < self.grant.request_number
 
     def names_other_leader(self) -> bool:
-        """Whether a lock request was addressed to the leader of another term, or to the range with other bounds.
+        """Whether a request was addressed to the leader of another term, or to the range with other bounds.
 
         Such a request may be a delayed copy that the transaction has since cancelled. Only the addressed leader has
         seen the later requests, so ``is_late`` can't tell here, and the step must be refused.
+
+        A load names its leader too, except from a gateway of 0.5.0. Its grant may have passed to a leader that doesn't
+        know up to when change scans have read, and that could give the rows a time which no later scan covers.
         """
-        request, replica = self.step.request, self.step.replica
-        return self.step.kind in _FOR_ONE_LEADER and (
-            request.term != replica.term or request.since != replica.range.since
-        )
+        request, replica, kind = self.step.request, self.step.replica, self.step.kind
+        names_one = kind in _FOR_ONE_LEADER or (kind == steps.LOAD and request.term > 0)
+        return names_one and (request.term != replica.term or request.since != replica.range.since)
 
     def has_lost(self) -> bool:
         """Whether the transaction has lost a lock that its request claims to hold. If so, this sets ``lost_name``.

@@ -18,6 +18,8 @@ from ourodb.base import limits
 from ourodb.base.alarm import Alarm
 from ourodb.base.ports import MICROS
 from ourodb.base.time_slices import SlicedWork, drive, sleeping, waiting
+from ourodb.cluster.metadata.change_log import derived_timeline
+from ourodb.cluster.metadata.view import ClusterView
 from ourodb.replication.kv.gateway.many_servers import ManyServers
 from ourodb.replication.kv.gateway.oracle_client import OracleClient
 from ourodb.replication.kv.gateway.own_transactions import final_reply
@@ -44,6 +46,13 @@ def _is_whole(pieces: list[Stored]) -> bool:
     if not pieces or not pieces[0].key.endswith(bytes(4)):
         return False
     return len(pieces) == 1 + int.from_bytes(decode_cells(pieces[0].value)[1] or b"", "big")
+
+
+def _archived_us(view: ClusterView) -> int:
+    """Return the time up to which the change log is known to need no more changes; 0 if no timeline is running."""
+    log = None if view.backups.schedule is None else view.backups.schedule.log
+    is_running = log is not None and log.timeline and log.timeline == derived_timeline(view)
+    return max(log.since_us, log.archived_us) if log is not None and is_running else 0
 
 
 class CatalogLog:
@@ -210,12 +219,14 @@ class CatalogLog:
         """Delete the old entries of the catalog's log, in batches.
 
         Only the gateway of the lowest seat (the oldest running server) does so, so that several don't compete for them.
+        Entries that the change log lacks stay, since a scan of the rows would find only their deletion.
         """
         while self._ranges.is_lowest and not self._ranges.is_closed:
             pieces: list[Stored] = yield from waiting(
                 partial(read_stored, self._ranges, ENTRIES, end_of(ENTRIES), most=limits.OPEN_PIECE_KEYS_MAX)
             )
             before_us = self._ranges.clock.now_us() - limits.CATALOG_ENTRY_SECONDS * MICROS
+            before_us = min(before_us, _archived_us(self._ranges.client.range_store.view) or before_us)
             old = [piece.key for piece in pieces if piece.at_us < before_us]
             if not old:
                 if pieces:
