@@ -10,11 +10,12 @@ from pathlib import Path
 
 import pytest
 from tests.backup.commands import answer, ouro_here
+from tests.backup.test_archiver import Gateway, job, spans, write
 from tests.harness.keyspaces import keyspace_cql
 
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base.limits.backup import TARGET_PART_BYTES
-from ourodb.cli.backup.keys import generate
+from ourodb.cli.backup.keys import generate, identities_of
 from ourodb.testing import cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.thorough]
@@ -132,3 +133,14 @@ def test_a_refusal_names_what_is_lacking(code: str, advice: str, monkeypatch: py
     monkeypatch.setattr(target._files._at("")[0], "rm_file", refuse)
     with pytest.raises(TargetError, match=advice):
         target.delete("a")
+
+
+@pytest.mark.parametrize("kind", ["plain", "encrypted"])
+def test_the_change_log_is_written_and_found_again(kind: str, tmp_path: Path) -> None:
+    address, key, gateway = f"s3://bucket/log-{kind}", str(tmp_path / "key"), Gateway()
+    recipients = (generate(key),) if kind == "encrypted" else ()
+    gateway.step_us *= 200
+    write(job(address, gateway, recipients=recipients), gateway, 2)
+    write(job(address, gateway, recipients=recipients, checked_us=gateway.now_us - 1), gateway, 1)
+    target = Target(address, identities_of([key]) if recipients else None)
+    assert spans(address, target) == [(0, 2_000), (2_000, 4_000), (4_000, 6_000)]

@@ -8,8 +8,8 @@ which. RocksDB never changes a file, so a backup uploads only the files that the
 2. The cluster takes a *cut*: a few nodes copy their stores by links (``taking``).
 3. A *job* beside each of these nodes uploads its copy, and the runner writes the manifest (``targets``).
 
-There is no archive of logs. With leaders the files also hold the old values of rows, so a moment between two backups
-is read from the later one (``contents``).
+With leaders the files also hold the old values of rows, so a moment between two backups is read from the later one
+(``contents``). With ``--continuous``, a change ``log`` has PostgreSQL's commits since the newest.
 
 **A snapshot** is a local backup: one node's copy, which stays on its disk with the schema and a manifest (``snapshot``,
 ``range_replicas``). It can become that node's data folder again.

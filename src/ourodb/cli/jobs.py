@@ -3,6 +3,7 @@
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -58,6 +59,26 @@ def backup_scheduled() -> None:
         _print({"warnings": [*outcome.warnings, *(last_copies(outcome.pruned) if outcome.pruned else ())]})
 
 
+def backup_archiver() -> None:
+    """Write the change log's segments; the node with the lowest seat runs this."""
+    from ourodb.backup.clients import connect, lineage_of
+    from ourodb.backup.log.archiver import Archiver, Request
+    from ourodb.backup.targets.ownership import Lineage
+    from ourodb.postgres.change_source import ChangeSource
+
+    with _job(dict[str, Any]) as job:
+        current.key, request = job["key"], msgspec.convert(job["request"], Request)
+
+        def lineage() -> Lineage | None:
+            # Commits go on for a while without the metadata log's majority, and so must the change log.
+            try:
+                return lineage_of(connect([job["admin"]]))
+            except AdminError:
+                return None
+
+        Archiver(request, partial(ChangeSource, Path(job["socket"]), job["seat"]), lineage, _print).run()
+
+
 def snapshot_check(folder: Path) -> None:
     """Finish a new snapshot's store, and look for damage in it."""
     from ourodb.backup.snapshot import finish_store
@@ -77,7 +98,7 @@ def restore_job() -> None:
         run_job(request, lambda sent: _print({"bytes": sent}))
 
 
-JOBS = (backup_job, backup_probe, backup_scheduled, snapshot_check, restore_job)
+JOBS = (backup_job, backup_probe, backup_scheduled, backup_archiver, snapshot_check, restore_job)
 
 
 @contextmanager

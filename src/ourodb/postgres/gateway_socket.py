@@ -50,6 +50,7 @@ class GatewaySocket:
         self.arm: Callable[[], None] = passes.arm
         self._passes = passes
         self.is_used = False
+        self.path = ""
         self.connections: dict[asyncio.Transport, None] = {}
         self._server: asyncio.Server | None = None
         self._answers: list[tuple[asyncio.Transport, list[bytes]]] = []
@@ -59,6 +60,7 @@ class GatewaySocket:
             lambda: BackendConnection(self), str(path), backlog=limits.BACKLOG
         )
         self.account.give(path, 0o600)
+        self.path = str(path)
 
     def send(self, transport: asyncio.Transport, answer: bytes) -> None:
         """Send after this loop pass: a backend that wakes may take the node's processor, and empty its caches."""

@@ -19,6 +19,7 @@ from typing import Final
 
 import structlog
 
+from ourodb.backup.log.supervisor import Gateway
 from ourodb.base import limits
 from ourodb.base.addresses import POSTGRES_URL_LINE, format_address
 from ourodb.base.ports import NodeId
@@ -130,6 +131,11 @@ class Supervisor:
         if server is None:
             return self._local
         return replace(self._local, pid=server.pid, connections=len(server.socket.connections))
+
+    def gateway(self) -> Gateway | None:
+        """Where the archiver reaches the gateway, once the server has started."""
+        server = self._server
+        return None if server is None or server.pid is None else Gateway(server.socket.path, server.seat)
 
     def _on_seated(self, gateway: SeatGateway) -> None:
         socket = GatewaySocket(gateway, self._installation.account, self._passes)

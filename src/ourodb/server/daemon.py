@@ -349,7 +349,14 @@ class Daemon:
             self.calls,
             lambda: [(one.address, one.peer_port) for one in cores_around(self.config.data_path)],
         )
-        self.backups = BackupRoutes(node, self.calls, self.store, self._admin_address(), self._for_jobs())
+        self.backups = BackupRoutes(
+            node,
+            self.calls,
+            self.store,
+            self._admin_address(),
+            self._for_jobs(),
+            lambda: None if self._postgres is None else self._postgres.gateway(),
+        )
         self.restores = RestoreRoutes(node, self._admin_address(), self._for_jobs())
         self.routes = route_table(
             node,

@@ -19,12 +19,10 @@ import msgspec
 from ourodb.backup.clients import check_encrypts, last_restored, lineage_of
 from ourodb.backup.targets.ownership import Lineage, check_continues, note_owner, owner_of
 from ourodb.backup.targets.publication import check_kind, check_may_take_over, check_owner, take_over
-from ourodb.backup.targets.target import Missing, Target, TargetError
+from ourodb.backup.targets.target import PROBES, Missing, Target, TargetError
 from ourodb.base import limits
 from ourodb.client.admin import AdminClient, AdminError
 
-PROBES: Final = "probes"
-"""Folder in the target."""
 POLL_SECONDS: Final = 0.2
 SAME_PLACE: Final = (
     "a schedule needs a folder that all nodes share, such as one on NFS, or an address such as s3://..."
@@ -60,9 +58,16 @@ def set_schedule(
     wanted = {"target": address, **options}
     if encrypts := "recipients" in options:
         check_encrypts(client)
-    client.call("/backup/schedule", {**wanted, "check_only": True})
+    try:
+        client.call("/backup/schedule", {**wanted, "check_only": True})
+    except AdminError as error:
+        if "unknown field `is_continuous`" in str(error):
+            raise AdminError(
+                f"the node at {client.address} is of a version without --continuous; upgrade all nodes"
+            ) from error
+        raise
     down = _prove(client, address, None if target.has_scheme else target, takes_over, encrypts)
-    return {"schedule": wanted, "former": client.call("/backup/schedule", wanted)["former"], "untried": down}
+    return {"schedule": wanted, **client.call("/backup/schedule", wanted), "untried": down}
 
 
 def _prove(

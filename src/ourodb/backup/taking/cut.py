@@ -2,8 +2,8 @@
 
 The node that the runner asks coordinates it, in attempts:
 
-1. It chooses the moment as for a query over all ranges, and not before its clock or the last schema change. So every
-   change that was acknowledged earlier is at or before the moment.
+1. It chooses the moment as for a query over all ranges, and not before its clock, the last schema change or the
+   start of the change log's timeline. So every change that was acknowledged earlier is at or before the moment.
 2. It calls PREPARE on all live members (``copies``) until all their replicas count, or for a short while.
 3. It chooses nodes (``replica_selection``), and calls COPY on them. It goes on calling PREPARE on the others: a range
    that splits meanwhile needs its leader to reach the moment again.
@@ -27,6 +27,7 @@ from types import MappingProxyType
 import msgspec
 import structlog
 
+from ourodb.backup.log.timelines import timeline_of, timeline_since_us
 from ourodb.backup.manifest import Copy, Cut
 from ourodb.backup.taking.copies import COPY, PREPARE, RELEASE, Answer, Attempt, Copied, Offer, Order
 from ourodb.backup.taking.replica_selection import Uncovered, choose, is_switched, read_placement
@@ -126,7 +127,11 @@ class _Taking:
             if not is_system_keyspace(name) and name not in request.without
         ]
         self._moment_us = max(
-            [node.range_store.timestamp_us(), *(one.changed_us for one in view.histories.values())]
+            [
+                node.range_store.timestamp_us(),
+                timeline_since_us(view),
+                *(one.changed_us for one in view.histories.values()),
+            ]
         )
         self._unknown: dict[RangeRoute, None] = {}
         """The ranges whose leaders have yet to say their last change."""
@@ -320,6 +325,8 @@ def upheaval(before: ClusterView, after: ClusterView, keyspaces: Sequence[Keyspa
         return ""
     if before.restores.last != after.restores.last:
         return "a restore has ended meanwhile"
+    if timeline_of(before) != timeline_of(after):
+        return "a timeline of the change log has begun or ended meanwhile"
     lives = _lives(before), _lives(after)
     # Moves only add up, so none can have come and gone.
     has_moved = (before.moved, is_switched(before)) != (after.moved, is_switched(after))

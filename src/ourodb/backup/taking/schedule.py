@@ -15,7 +15,7 @@ wait is over, or if the wait began in the future. So a clock that jumps causes o
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Annotated, Any, Protocol
+from typing import Annotated, Any, Final, Protocol
 
 import msgspec
 import structlog
@@ -27,10 +27,16 @@ from ourodb.cluster.metadata.backups import Backups, Run, Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, Command, EndBackup, ScheduleBackups
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.upgrade import how_to_upgrade
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import InvalidRequest, OuroError
 from ourodb.node.member import Member
 
 log = structlog.get_logger()
+
+NOT_DURABLE: Final = (
+    "--continuous needs --durability group on all nodes; under periodic a power loss can undo commits that the change"
+    " log already has"
+)
 
 Count = Annotated[int, msgspec.Meta(ge=0, lt=1 << 62)]
 Recipient = Annotated[str, msgspec.Meta(pattern=r"^age1[0-9a-z]{58}\Z")]
@@ -51,6 +57,7 @@ class Wanted(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     rate: Count = 0
     check_only: bool = False
     recipients: Annotated[tuple[Recipient, ...], msgspec.Meta(max_length=limits.BACKUP_RECIPIENTS_MAX)] = ()
+    is_continuous: bool = False
 
 
 def check_all_encrypt(node: Member) -> None:
@@ -131,11 +138,15 @@ class BackupSchedule:
     def set(self, wanted: Wanted, done: Callable[[dict[str, Any] | OuroError], None]) -> None:
         """Set or remove the schedule. The answer's ``former`` is the target of the one before.
 
+        It has ``ends_log`` if only that one is continuous.
+
         Raises:
             InvalidRequest: the request is wrong, or older nodes can't follow it.
         """
         node, former = self._node, self._node.view.backups.schedule
-        answer = {"former": None if former is None else former.target}
+        answer: dict[str, Any] = {"former": None if former is None else former.target}
+        if former is not None and former.is_continuous and not wanted.is_continuous:
+            answer["ends_log"] = True
         command = ScheduleBackups()
         if wanted.every_s:
             self._check(wanted)
@@ -151,6 +162,7 @@ class BackupSchedule:
                 wanted.rate,
                 self._now_us(),
                 wanted.recipients,
+                wanted.is_continuous,
             )
         if wanted.check_only or node.members_without(features.BACKUPS):
             done(answer)
@@ -165,6 +177,8 @@ class BackupSchedule:
             raise InvalidRequest(f"backups need this version of OuroDB on all nodes; {how_to_upgrade(older)}")
         if wanted.recipients:
             check_all_encrypt(self._node)
+        if wanted.is_continuous:
+            self._check_continuous(wanted)
         if wanted.every_s > limits.BACKUP_EVERY_DAYS_MAX * 86_400:
             raise InvalidRequest(
                 f"--every takes at most {limits.BACKUP_EVERY_DAYS_MAX}d, since the nodes keep old values for twice"
@@ -173,6 +187,22 @@ class BackupSchedule:
         for name in wanted.without:
             if name not in self._node.view.schema.keyspaces:
                 raise InvalidRequest(f"--without {name}: there is no such keyspace")
+
+    def _check_continuous(self, wanted: Wanted) -> None:
+        node = self._node
+        if not node.view.supports(features.CHANGE_LOG):
+            older = node.members_without(features.CHANGE_LOG)
+            advice = (
+                how_to_upgrade(older) if older else "the upgrade is about to end, so try again in a moment"
+            )
+            raise InvalidRequest(f"--continuous needs this version of OuroDB on all nodes; {advice}")
+        if POSTGRES_KEYSPACE in wanted.without or POSTGRES_KEYSPACE not in node.view.schema.keyspaces:
+            cause = (
+                "--without leaves it out" if POSTGRES_KEYSPACE in wanted.without else "this cluster has none"
+            )
+            raise InvalidRequest(f"--continuous logs only PostgreSQL's data, and {cause}")
+        if node.config.durability == "periodic":
+            raise InvalidRequest(NOT_DURABLE)
 
     def hear(self, run: int) -> None:
         """Note that the operator's command of this run is alive."""

@@ -40,6 +40,7 @@ RUNS: Final = "runs"
 DAMAGED: Final = "damaged"
 RETIRED: Final = "retired"
 OWNER: Final = "owner"
+PROBES: Final = "probes"
 ENCRYPTED: Final = f"{BACKUPS}/000000-00.json"
 """Older releases take this file for a manifest of a newer format, and so write no plain rows beside it."""
 

@@ -79,6 +79,13 @@ def backup(
         ),
     ] = None,
     keep: Keep = None,
+    continuous: Annotated[
+        bool,
+        typer.Option(
+            "--continuous",
+            help="With --every, also write PostgreSQL's commits to TARGET twice a second, for restores to replay.",
+        ),
+    ] = False,
     without: Annotated[
         list[str] | None, typer.Option(metavar="KEYSPACE", help="Leave this keyspace out. May be repeated.")
     ] = None,
@@ -128,6 +135,11 @@ def backup(
         raise typer.BadParameter(
             "name a folder, or an address such as s3://BUCKET/PREFIX", param_hint="TARGET"
         )
+    if continuous and not every_s:
+        raise typer.BadParameter(
+            "the log continues scheduled backups; add an interval, such as --every 1h",
+            param_hint="--continuous",
+        )
     with _reporting("ouro backup"):
         recipients = keys.recipients_of(encrypt_to)
         addresses = _addresses(admin, data)
@@ -138,8 +150,9 @@ def backup(
         began_s, target, client = time.monotonic(), Target(words[0]), connect(addresses)
         if every_s:
             options = {"every_s": every_s, "keep_s": keep_s, "without": left_out, "rate": rate_bytes}
-            # Older nodes refuse the field.
+            # Older nodes refuse these fields.
             options |= {"recipients": recipients} if recipients else {}
+            options |= {"is_continuous": True} if continuous else {}
             reports.print_schedule(set_schedule(client, target, options, take_over), as_json=as_json)
             return 0
         with reports.showing_progress() as show:

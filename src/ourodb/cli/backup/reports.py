@@ -127,6 +127,10 @@ def print_schedule(report: dict[str, Any], *, as_json: bool) -> None:
         f"The cluster takes {what} to {address} every {duration_text(every_s)}, and {kept}.",
         "The first one begins now; ouro status shows how old the last one is.",
     ]
+    if "is_continuous" in schedule:
+        lines.append("Between backups, PostgreSQL's commits go there twice a second.")
+    if "ends_log" in report:
+        lines.append("! The change log has ended, since this schedule lacks --continuous")
     if former not in (None, address):
         lines.append(f"It takes no more to {former}; those that are there stay.")
     if down:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
 import msgspec
 
 from ourodb.backup.jobs import Job
+from ourodb.backup.log.archiver import Request
+from ourodb.backup.log.supervisor import Gateway, LogSupervisor
 from ourodb.backup.manifest import Cut
 from ourodb.backup.taking.checkpoints import CheckpointFolders
 from ourodb.backup.taking.copies import Copies
@@ -71,10 +73,17 @@ class BackupRoutes:
     Args:
         admin: HOST:PORT at which other machines reach this node's admin port.
         for_jobs: how a job calls it.
+        gateway: that of this node's PostgreSQL server, if it has one.
     """
 
     def __init__(
-        self, node: Member, calls: Calls, store: RocksStore, admin: str, for_jobs: Mapping[str, str]
+        self,
+        node: Member,
+        calls: Calls,
+        store: RocksStore,
+        admin: str,
+        for_jobs: Mapping[str, str],
+        gateway: Callable[[], Gateway | None],
     ) -> None:
         self._for_jobs = for_jobs
         self._node = node
@@ -86,6 +95,7 @@ class BackupRoutes:
         self._job_request: dict[str, Any] | None = None
         calls.serve(JOB, RunJob, self._job_here)
         self._schedule = BackupSchedule(node, self._start_runner)
+        self._log = LogSupervisor(node, gateway, self._start_archiver)
         self._probe: tuple[Probe, Job] | None = None
         calls.serve(PROBE, Probe, self._probe_here)
 
@@ -93,6 +103,7 @@ class BackupRoutes:
         """Kill the jobs and give the copy back, since the node stops."""
         self._copies.stop()
         self._schedule.stop()
+        self._log.stop()
         if self._probe is not None:
             self._probe[1].stop()
 
@@ -190,6 +201,10 @@ class BackupRoutes:
     def _start_runner(self, run: int, schedule: Schedule) -> Job:
         request = {**self._for_jobs, "run": run, "schedule": schedule}
         return Job(["backup-scheduled"], request, lambda job: self._schedule.look_soon())
+
+    def _start_archiver(self, request: Request, gateway: Gateway) -> Job:
+        # It neither gives way nor has a low priority: a busy node has the most to lose.
+        return Job(["backup-archiver"], {**self._for_jobs, **gateway._asdict(), "request": request}, nice=0)
 
     async def set_schedule(self, wanted: Wanted) -> Reply:
         """Set or remove the schedule."""

@@ -1,0 +1,231 @@
+"""``ouro backup-archiver``: the job that writes the segments of one timeline.
+
+It takes a timestamp, and streams the changes up to it from the gateway into the target. Nothing waits for it, so a
+target that fails only makes the next segment longer. If the history that this segment needs is gone by then, the job
+ends and says why, and its node ends the timeline (``supervisor``).
+
+Only the target knows what it has. So the archiver reads its position from there: at its start, after each failure, and
+once a minute. If segments are missing, as on a share that wasn't mounted for a while, it scans their changes again.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Iterator
+from contextlib import closing
+from typing import Final, NamedTuple, Protocol
+from uuid import UUID
+
+import msgspec
+
+from ourodb.backup.log import segments
+from ourodb.backup.log.segments import Gap, Head
+from ourodb.backup.targets import ownership, publication
+from ourodb.backup.targets.encryption import Encryptor
+from ourodb.backup.targets.ownership import Lineage
+from ourodb.backup.targets.target import NOT_MOUNTED, PROBES, Target, TargetError
+from ourodb.base import limits
+from ourodb.base.ports import MICROS
+from ourodb.base.timeline import NO_STEPS, Timeline, moment_text
+from ourodb.errors import OuroError
+
+PROBE: Final = bytes(64 << 10)
+"""A full disk still takes an empty file."""
+
+
+class Request(msgspec.Struct, frozen=True):
+    """What the job is to do.
+
+    Attributes:
+        since_us, checked_us: the ``since_us`` and ``archived_us`` of the metadata log's ``ChangeLog``.
+        continues: the schedule has succeeded before, so the target must have backups.
+        all_serve, clock_steps: for the segments' heads.
+    """
+
+    target: str
+    cluster_id: UUID
+    timeline: str
+    since_us: int
+    checked_us: int = 0
+    recipients: tuple[str, ...] = ()
+    continues: bool = False
+    all_serve: bool = False
+    clock_steps: Timeline = NO_STEPS
+
+
+class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A line of the job's output.
+
+    Attributes:
+        archived_us: the end of the last segment; 0: it knows of none.
+        checked_us: it has found the segments up to here in a listing of the target; 0: none.
+        error: why the last attempt has failed.
+        ended: why the timeline can't go on; only in the last line.
+    """
+
+    archived_us: int = 0
+    checked_us: int = 0
+    error: str = ""
+    ended: str = ""
+
+
+class SegmentEnd(NamedTuple):
+    """A timestamp that no later commit can precede, and those fields of a ``Head`` that the gateway knows."""
+
+    at_us: int
+    feature_level: int
+    postgres_format: int
+    seat: int
+
+
+class TimelineBroken(OuroError):
+    """No segment can continue the timeline."""
+
+
+class Source(Protocol):
+    """A connection to the gateway. Its methods raise OuroError and OSError."""
+
+    def segment_end(self) -> SegmentEnd: ...
+
+    def changes(self, after_us: int, at_us: int) -> Iterator[bytes]:
+        """Raises TimelineBroken if the history is gone."""
+        ...
+
+    def close(self) -> None: ...
+
+
+class Archiver:
+    """Writes one timeline's segments.
+
+    Args:
+        lineage: asks for the cluster's lineage; None if the cluster can't tell it now.
+    """
+
+    def __init__(
+        self,
+        request: Request,
+        connect: Callable[[], Source],
+        lineage: Callable[[], Lineage | None],
+        report: Callable[[Progress], None],
+    ) -> None:
+        self._request = request
+        self._connect = connect
+        self._lineage = lineage
+        self._report = report
+        self._target = Target(request.target)
+        self._encryptor = Encryptor(request.recipients, request.cluster_id) if request.recipients else None
+        self._has_backups = request.continues
+        self._checked_us = self._position_us = request.checked_us
+        self._first_us = 0
+        """The end of the first segment that this process has tried to write."""
+        self._own_ends_us: list[int] = []
+        """Those of all that it has tried since ``_checked_us``."""
+
+    def run(self) -> None:
+        """Archive until the timeline is broken."""
+        pause_s = 0.0
+        while True:
+            try:
+                self.check_target()
+                if pause_s:
+                    self._probe()
+                with closing(self._connect()) as source:
+                    check_at_s = time.monotonic() + limits.LOG_CHECK_SECONDS
+                    while (began_s := time.monotonic()) < check_at_s:
+                        self.write_segment(source)
+                        pause_s = 0.0
+                        time.sleep(max(began_s + limits.LOG_SEGMENT_SECONDS - time.monotonic(), 0))
+            except TimelineBroken as error:
+                self._report_progress(ended=str(error))
+                return
+            except (OuroError, OSError) as error:
+                self._report_progress(error=str(error) or repr(error))
+                pause_s = min(2 * pause_s or limits.LOG_SEGMENT_SECONDS, limits.LOG_RETRY_SECONDS_MAX)
+                time.sleep(pause_s)
+
+    def write_segment(self, source: Source) -> None:
+        """Write the changes since the position. ``check_target`` must have found that."""
+        end, request = source.segment_end(), self._request
+        # The oracle repeats its last timestamp on a full disk, and may be behind the node that began the timeline.
+        if end.at_us <= self._position_us:
+            return
+        head = Head(
+            request.timeline,
+            self._position_us,
+            end.at_us,
+            feature_level=end.feature_level,
+            all_serve=request.all_serve,
+            postgres_format=end.postgres_format,
+            seat=end.seat,
+            clock_steps=request.clock_steps,
+        )
+        self._first_us = self._first_us or end.at_us
+        self._own_ends_us.append(end.at_us)
+        segments.write(
+            self._target, self._encryptor, head, _bounded(source.changes(head.after_us, head.at_us))
+        )
+        self._position_us = end.at_us
+        self._report_progress()
+
+    def check_target(self) -> None:
+        """Check that the target is this cluster's, and take the position from the segments that it has."""
+        target, request = self._target, self._request
+        self._check_owner()
+        last = segments.last_until(target, request.timeline, self._checked_us)
+        start_us = request.since_us if last is None else last.at_us
+        try:
+            chain = segments.chain(target, request.timeline, start_us)
+            position_us = chain[-1].at_us if chain else start_us
+        except Gap as gap:
+            chain, position_us = [], gap.after_us
+        # A cluster on copied data folders has this timeline too, until one of the two has taken a backup.
+        alone_since_us = self._first_us + limits.LOG_OVERLAP_SECONDS_MAX * MICROS
+        if self._first_us and any(
+            one.after_us > alone_since_us
+            and one.at_us > self._checked_us
+            and one.at_us not in self._own_ends_us
+            for one in chain
+        ):
+            raise TimelineBroken(f"a copy of this cluster has written segments to {target.address}, too")
+        self._checked_us = self._position_us = position_us
+        self._own_ends_us = [one for one in self._own_ends_us if one > position_us]
+
+    def _check_owner(self) -> None:
+        target = self._target
+        has_backups = bool(target.names())
+        if self._has_backups and not has_backups:
+            raise TargetError(
+                f"{target.address} lacks all earlier backups. {NOT_MOUNTED}. If the backups were deleted on purpose,"
+                " set the schedule again"
+            )
+        self._has_backups = has_backups
+        publication.check_owner(target, self._request.cluster_id)
+        publication.check_kind(target, encrypts=self._encryptor is not None)
+        owner, lineage = ownership.owner_of(target), self._lineage()
+        if lineage is not None:
+            ownership.check_continues(target, owner, lineage)
+
+    def _probe(self) -> None:
+        """Find out whether the target takes files again. The scan after an outage may have to read all rows."""
+        self._target.put(path := f"{PROBES}/{self._request.timeline}", PROBE)
+        self._target.delete(path)
+
+    def _report_progress(self, error: str = "", ended: str = "") -> None:
+        positions = (
+            one if one > self._request.since_us else 0 for one in (self._position_us, self._checked_us)
+        )
+        self._report(Progress(next(positions), next(positions), error, ended))
+
+
+def _bounded(pages: Iterator[bytes]) -> Iterator[bytes]:
+    size = 0
+    for page in pages:
+        size += len(page)
+        if size > limits.LOG_SEGMENT_BYTES_MAX:
+            raise TimelineBroken(f"one segment would have more than {limits.LOG_SEGMENT_BYTES_MAX >> 30} GiB")
+        yield page
+
+
+def history_gone(after_us: int) -> TimelineBroken:
+    """The error of a ``Source`` that can't tell the changes after a timestamp."""
+    return TimelineBroken(f"the nodes no longer know all changes since {moment_text(after_us)}")
