@@ -38,6 +38,7 @@ from ourodb.cluster.metadata.change_log import derived_timeline
 from ourodb.cluster.metadata.seat_rules import CREATIONS
 from ourodb.cluster.metadata.snapshot import encode_view
 from ourodb.cluster.metadata.view import ClusterView
+from ourodb.cql.schema import model
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import InvalidRequest, StoreDamaged
 from ourodb.replication.kv.gateway.spaces import state_key
@@ -288,6 +289,16 @@ def test_commits_that_may_be_left_out_are_named(target: Target) -> None:
     assert reached(target)["postgres"] == (20, 21)
     put_log(target, 22, 23, timeline="later")
     assert reached(target, warning="began anew after backup 000020-0")["postgres"] == (20, 21)
+
+
+def test_places_stay_those_of_the_backup(target: Target) -> None:
+    placed = replace(
+        VIEW.schema.keyspaces[POSTGRES_KEYSPACE], spans=(model.Span(b"", None, "", "", (("eu", 3),)),)
+    )
+    put_backup(target, 10, view=replace(VIEW, schema=VIEW.schema.with_keyspace(placed)))
+    put_log(target, 9, 11)
+    assert reached(target, warning="repeat ourodb.place")["postgres"] == (10, 11)
+    assert reached(target, backup="10")["postgres"] == (10, 10)
 
 
 def test_a_command_joins_only_its_own_restore_although_the_log_grows(target: Target) -> None:

@@ -73,6 +73,15 @@ def omissions(target: Target, saved: SavedKeyspace, log: LogEnd | None) -> Itera
         )
 
 
+def lost_places(saved: SavedKeyspace) -> Iterator[str]:
+    """Warn that the places of tables are in the metadata log, of which the change log has nothing."""
+    if any(span.replicas or span.leaders for span in saved.keyspace.spans):
+        yield (
+            f"the places of PostgreSQL's tables are those of backup {saved.backup.name}; repeat ourodb.place for"
+            " tables that were created, rewritten or placed since"
+        )
+
+
 def at_time(target: Target, saved: SavedKeyspace, time_us: int) -> tuple[bool, LogEnd | None]:
     """Return whether a log follows a backup, and its segments up to a time; None if the first one ends later.
 

@@ -153,9 +153,11 @@ def find(
     ]
     whole = {one.choice.source: one.saved for one in found if not one.choice.tables}
     warnings += _omissions(options, target, whole, at_us)
-    for one in found if at_us is None and _may_replay(options) else ():
-        if one.choice.source == POSTGRES_KEYSPACE:
+    for one in found:
+        if one.choice.source == POSTGRES_KEYSPACE and at_us is None and _may_replay(options):
             warnings += log_end.omissions(target, one.saved, one.log)
+        if one.log is not None:
+            warnings += log_end.lost_places(one.saved)
     if not found:
         raise RestoreError(f"backup {backups[0].name} has no keyspace; name another one with --backup")
     return found
