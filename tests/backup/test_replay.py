@@ -156,11 +156,13 @@ def test_any_spans_as_of_any_segment(seed: int, remote: Target, tmp_path: Path, 
 
 
 @pytest.mark.slow
-def test_the_log_is_read_once_and_no_row_is_later_than_its_end(target: Target, tmp_path: Path) -> None:
-    """A cluster ignores writes to a record of the future, so a sequence would repeat numbers after its next crash."""
+def test_the_log_is_read_once_and_only_to_the_pinned_end(target: Target, tmp_path: Path) -> None:
     backup, end_us = backup_with(target, tmp_path, {b"sequence": (1, b"32")}), MOMENT_US + 5
-    page = page_of([(end_us + 400_000, b"sequence", b"96"), (end_us - 1, b"sequence", b"64")])
+    page = page_of([(end_us, b"sequence", b"96"), (end_us - 1, b"sequence", b"64")])
     segments.write(target, None, Head(TIMELINE, 0, end_us), [page])
+    segments.write(
+        target, None, Head(TIMELINE, end_us, end_us + 1), [page_of([(end_us + 1, b"sequence", None)])]
+    )
     with BackupReader(target, backup) as reader:
         assert replayed(reader, end_us)[b"sequence"] == (end_us, b"96")
         target.delete(*target.list(segments.LOG))

@@ -52,7 +52,7 @@ class Overlay:
         self._folder = folder
         self._spans = list(spans)
         self._bounds = [bound for span in spans for bound in span if bound is not None]
-        self._after_us, self._at_us = after_us, at_us
+        self._after_us = after_us
         self._has_cleared = False
         self._known_space: tuple[bytes, int] = b"", 0
         """The space that was looked up last, and when it was cleared."""
@@ -107,9 +107,7 @@ class Overlay:
         for name, value in self._scan(_CHANGES + start, _AFTER_CHANGES if end is None else _CHANGES + end):
             if (stored_key := name[1:-8]) != last:
                 last = stored_key
-                # A sequence's ceiling may be stamped after the log's end. The cluster's time only passes the end, and
-                # a write with an earlier timestamp than the record's would be ignored.
-                yield stored_key, value and record_of(value, min(_timestamp_in(name), self._at_us))
+                yield stored_key, value and record_of(value, _timestamp_in(name))
 
     def _without_cleared(self, chunk: Chunk) -> Chunk:
         """Leave out the rows that the cleaner has deleted, which it does without tombstones."""
