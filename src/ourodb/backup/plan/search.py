@@ -304,7 +304,7 @@ def _from_log(
     found = _as_of(options, backups, saved.at_us, target.address)
     is_exact = log is not None and log.time_us == time_us
     return _with_log(
-        found, log, "" if is_exact else f"the change log's last moment before {moment_text(time_us)}"
+        found, log, "" if is_exact else f"the last moment before {moment_text(time_us)}"
     )
 
 
