@@ -16,6 +16,7 @@ from tests.manual.pages import ROOT, text_of
         "docs/internals/servers.md",
         "docs/internals/commit.md",
         "docs/internals/cache.md",
+        "docs/internals/change-log.md",
         "docs/internals/catalog.md",
         "docs/internals/sql-feed.md",
         "docs/internals/sql-indexes.md",

@@ -9,12 +9,14 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from ourodb.base import limits
+from ourodb.errors import Overloaded
 from ourodb.replication.kv.messages.change_pages import KeyChange, cleared_prefix, page_of
 from ourodb.replication.kv.messages.protocol import MOVED
 from ourodb.replication.kv.messages.read_messages import Changes, ReadReply
 from ourodb.replication.kv.replica.sorted_reads import scans_of
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.replication.kv.replica.versions import Versions
+from ourodb.replication.messages import NotKept
 from ourodb.replication.ranges.replica.replica import RangeReplica
 from ourodb.storage.records.key_values import value_of
 from ourodb.storage.records.pieces import key_of
@@ -32,7 +34,7 @@ def read_rows(replica: RangeReplica, rows: TableRows, item: Changes, answer: Rea
     for stored_key, present, key_cost in _records(rows, item):
         keys_left -= key_cost
         if greatest_timestamp(present) > item.after_us and (key := key_of(stored_key)) != CEILING_KEY:
-            record = versions.record_of(stored_key, present)
+            record = _record_at_end(versions, stored_key, present)
             if record and (at_us := greatest_timestamp(record)) > item.after_us:
                 value = value_of(record)
                 changes.append((at_us, key, value))
@@ -43,6 +45,14 @@ def read_rows(replica: RangeReplica, rows: TableRows, item: Changes, answer: Rea
             answer.last_key = key_of(stored_key)
             break
     answer.cells = page_of(changes)
+
+
+def _record_at_end(versions: Versions, stored_key: bytes, present: bytes) -> bytes | None:
+    """``NotKept`` would end the change log. But if only the scan's end is unknown here, a later end will do."""
+    try:
+        return versions.record_of(stored_key, present)
+    except NotKept:
+        raise Overloaded("its history begins after the end of the change scan") from None
 
 
 def _records(rows: TableRows, item: Changes) -> Iterator[tuple[bytes, bytes, int]]:
