@@ -150,9 +150,10 @@ def cost(saved: Saved) -> Iterator[str]:
     if "costs" in saved:
         rows, slowdown = saved["costs"].rows, _slowdown(saved["bulk"].rows) if "bulk" in saved else ""
         changes = f"take {slowdown} as long" if slowdown else "are much slower"
+        count = len(_usual_ratios(rows))
         yield (
             f"It needs {_median_cost(rows)} times PostgreSQL's CPU time at the median of"
-            f" [{len(rows)} loads](docs/benchmarks.md#cost-beside-postgresql), and bulk changes {changes}."
+            f" [{count} loads](docs/benchmarks.md#cost-beside-postgresql), and bulk changes {changes}."
         )
 
 
@@ -203,12 +204,18 @@ def bulk_delete(saved: Saved) -> Iterator[str]:
 # Figures that several blocks show
 
 
+def _usual_ratios(rows: list[Row]) -> list[float]:
+    """Leave out the loads that need a setting, such as stale reads: no application gets their cost by default."""
+    return [row["processor"]["ratio"] for row in rows if not row.get("has_settings")]
+
+
 def _median_cost(rows: list[Row]) -> str:
-    return _number(median(row["processor"]["ratio"] for row in rows))
+    return _number(median(_usual_ratios(rows)))
 
 
 def _loads(rows: list[Row]) -> str:
-    return f"{len(rows)} loads, which range from {_range([row['processor']['ratio'] for row in rows])}"
+    ratios = _usual_ratios(rows)
+    return f"{len(ratios)} loads, which range from {_range(ratios)}"
 
 
 def _growth(clusters: list[Row]) -> str:

@@ -110,7 +110,8 @@ def main(parser: argparse.ArgumentParser) -> int | str:
             print(report.HEADING)
         print(json.dumps(asdict(result)) if arguments.json else report.line(result))
         results.append(result)
-    middle = median(result.processor.ratio for result in results)
+    as_they_are = [result for result in results if not result.has_settings]
+    middle = median(result.processor.ratio for result in as_they_are or results)
     print(f"The median ratio is {middle:.2f}", file=sys.stderr)
     failures = [f"{each.load}: the sides differ in {each.difference}" for each in results if each.difference]
     if arguments.targets:

@@ -214,6 +214,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "pg_blocking_pids": Does(varies=True),
         "pg_terminate_backend": Does(after=("wait $!",)),
     },
+    "docs/postgresql/stale-reads.md": {"-- fresh": Does(varies=True), "BEGIN READ ONLY": Does(varies=True)},
     "docs/postgresql/reports.md": {"EXPLAIN": Does("Workers Launched: [12]", varies=True)},
     "docs/postgresql/logical-replication.md": {
         "'TABLE articles'": Does(before=(Shows("psql $REPLICA -c 'TABLE articles'", ["streamed"]),)),

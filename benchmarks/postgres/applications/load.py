@@ -40,6 +40,8 @@ class Load:
         outcome: queries for what the load has written; empty if it only reads.
         prologue: unmeasured statements before the load, followed by VACUUM.
         reset: an unmeasured statement before each turn.
+        settings: statements that each session runs first. Such a load isn't an application's SQL as it is, and so
+            doesn't count for the median.
         interleaves: clients see each other's writes, so what they read together isn't compared.
     """
 
@@ -54,6 +56,7 @@ class Load:
     outcome: tuple[str, ...] = ()
     prologue: tuple[str, ...] = ()
     reset: str = ""
+    settings: tuple[str, ...] = ()
     prepares: bool = False
     interleaves: bool = False
 

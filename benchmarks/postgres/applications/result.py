@@ -35,6 +35,7 @@ class Result:
     description: str
     target: float | None
     writes: bool
+    has_settings: bool
     processor: Pair
     in_all: Pair
     processor_alone: Pair

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
-from itertools import zip_longest
+from itertools import product, zip_longest
 from operator import attrgetter, sub
 from random import Random
 from typing import Final, NamedTuple
@@ -107,6 +107,8 @@ def measure(run: Run, load: Load, plain: Plain, nodes: Nodes) -> Result:
                 stack.enter_context(connected(side, load.schema.name, client, load.prepares))
                 for client in range(CLIENTS if load.together else 1)
             ]
+            for session, setting in product(sessions[side], load.settings):
+                session.ask(setting)
         rounds = Rounds(run, load, sessions)
         # A new backend has yet to read the catalog and to plan. After a reset it must do so anyway.
         if not load.reset:
@@ -125,6 +127,7 @@ def measure(run: Run, load: Load, plain: Plain, nodes: Nodes) -> Result:
         description=load.description,
         target=load.target,
         writes=bool(load.outcome),
+        has_settings=bool(load.settings),
         processor=_best(together, "processor_s"),
         in_all=in_all,
         processor_alone=_best(alone, "processor_s"),

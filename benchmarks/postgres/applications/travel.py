@@ -27,6 +27,17 @@ class Travel:
             prepares=True,
         )
         yield Load(
+            "stale-point",
+            "the same as a stale read, with a bound of 1 s",
+            schema,
+            self._web.point,
+            alone=1000,
+            together=4800,
+            target=1.5,
+            settings=("SET default_transaction_read_only = on", "SET ourodb.max_staleness = '1s'"),
+            prepares=True,
+        )
+        yield Load(
             "page", "a sorted page of 25, joined", schema, self._web.page, alone=50, together=240, target=1.5
         )
         yield Load("count", "count 5,000 index entries", schema, self._web.count, alone=30, target=2.8)

@@ -140,6 +140,26 @@ OF_SERVERS = {
         ),
         ("release_precedes_entry", "servers/lock_proxy.c", "servers_await_entry(", "if (!PLANTED) @"),
         (
+            "stale_misses_commit",
+            "base/oracle_moments.c",
+            "catch_up_to(servers_last_commit());",
+            "if (!PLANTED) @",
+        ),
+        (
+            "stale_moment_precedes_catalog",
+            "base/oracle_moments.c",
+            "timestamp_requests_share_since(since_ns",
+            "static Moment first; if (PLANTED) { *moment = first = first ?: gateway_last_heard(); return; } @",
+        ),
+        ("stale_after_learning", "base/moments.c", "has_just_learned = true", "has_just_learned = !PLANTED"),
+        (
+            # The notifier has no session's setting, so the channel chooses.
+            "notifier_takes_no_moment",
+            "servers/notifications.c",
+            "moment_refresh();",
+            'if (strcmp(reply->cells[1].data, "notifier_takes_no_moment") != 0) @',
+        ),
+        (
             "header_of_the_next",
             "transaction/transaction.c",
             '"../base/cache.h"',

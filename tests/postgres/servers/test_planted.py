@@ -6,10 +6,11 @@ In most schedules the second server's applier is stopped. If this fails, a state
 from __future__ import annotations
 
 from concurrent.futures import wait
+from functools import partial
 
 import pytest
 from tests.postgres.differential.mistakes import OF_SERVERS, SETTING, plant
-from tests.postgres.servers import test_serializable
+from tests.postgres.servers import test_serializable, test_stale_reads
 from tests.postgres.servers.sessions import Servers, ended, stopped_applier, waiting
 from tests.postgres.servers.test_catalog_version import (
     MIGRATION,
@@ -81,6 +82,27 @@ def test_an_entry_without_the_barrier_gives_no_wrong_row(planted, connect):
     right, wrong, _ = planted.urls
     with with_tables(Servers([wrong, right, right], connect)) as shop:
         check_that_only_outdated_plans_fail(shop, MIGRATION)
+
+
+@pytest.mark.parametrize("name", ["stale_misses_commit"])
+def test_stale_reads_find_a_moment_before_the_last_commit(planted):
+    assert any(test_stale_reads.misses(planted, test_stale_reads.own_write))
+
+
+@pytest.mark.parametrize("name", ["stale_moment_precedes_catalog"])
+def test_stale_reads_find_old_rows_under_a_new_privilege(planted):
+    assert any(test_stale_reads.secrets_shown(planted))
+
+
+@pytest.mark.parametrize("name", ["stale_after_learning"])
+def test_stale_reads_find_a_moment_from_before_what_they_have_learned(planted):
+    for schedule in test_stale_reads.row_lock, test_stale_reads.outside_call:
+        assert any(test_stale_reads.misses(planted, schedule))
+
+
+@pytest.mark.parametrize("name", ["notifier_takes_no_moment"])
+def test_a_stale_listener_finds_the_mistake(planted, name):
+    assert any(test_stale_reads.misses(planted, partial(test_stale_reads.notification, channel=name)))
 
 
 @pytest.mark.parametrize("name", SCHEDULES)

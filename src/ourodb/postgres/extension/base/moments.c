@@ -36,6 +36,12 @@ static pg_atomic_uint64 *slow_base; /* The gateway's clock has reached this plus
 uint64 observation_count;
 static int outside_call_count;
 
+/* When this backend last may have learned of a commit, by the clock of timestamp_requests.h. The backend is told before
+ * a wait, and learns only at its end. So it sets a flag, and the next stale read looks at the clock.
+ */
+static bool has_just_learned;
+static int64 learned_ns;
+
 /* The last moment that the gateway has closed for this backend. */
 static struct {
     Moment moment;
@@ -104,6 +110,8 @@ void moments_note_confirmed(Moment moment) {
     confirmed.moment = moment;
     confirmed.statement = GetCurrentStatementStartTimestamp();
     confirmed.time = GetCurrentTimestamp();
+    /* The server's last moment now covers all that this backend has learned. */
+    has_just_learned = false;
 }
 
 void moments_close(Moment *moment, Moment answered) {
@@ -167,13 +175,20 @@ bool moments_is_confirmed(const Moment *moment) {
 
 void moments_await_catalog(void (*await)(void)) {
     TimestampTz time = confirmed.time;
+    bool had_learned = has_just_learned;
     await();
     confirmed.time = time;
+    has_just_learned = had_learned;
+}
+
+void moments_note_wait_for_client(void) {
+    confirmed.time = 0;
+    observation_count++;
 }
 
 void gateway_expire_timestamp(void) {
-    confirmed.time = 0;
-    observation_count++;
+    moments_note_wait_for_client();
+    has_just_learned = true;
 }
 
 void gateway_count_outside_calls(int change) {
@@ -191,6 +206,15 @@ uint64 gateway_observation_count(void) {
 
 void moment_resolve(Moment *moment) {
     if (moment_is_open(*moment)) moment_methods->resolve(moment);
+}
+
+bool moment_resolve_stale(Moment *moment, int staleness_ms) {
+    if (!moment_is_open(*moment) || outside_call_count > 0 || moments_is_confirmed(moment)) return false;
+    int64 now_ns = timestamp_requests_now_ns();
+    if (has_just_learned) learned_ns = now_ns;
+    has_just_learned = false;
+    moment_methods->resolve_since(moment, Max(learned_ns, now_ns - (int64)staleness_ms * 1000 * 1000));
+    return true;
 }
 
 Moment moment_durable(void) {

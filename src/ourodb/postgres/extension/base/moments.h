@@ -27,6 +27,8 @@ static inline bool moment_is_past(Moment moment) { return moment == gateway_past
 typedef struct {
     /* Closes a moment that is open. */
     void (*resolve)(Moment *moment);
+    /* The same for a stale read. It needs no request if one has left since that time (timestamp_requests.h). */
+    void (*resolve_since)(Moment *moment, int64 since_ns);
     /* Closes an open moment, unless the answer to the coming read can do that. */
     void (*before_read)(Moment *moment);
     /* Returns whether a starting plan takes its moment now, and so has to check the moment against its catalog.
@@ -76,8 +78,15 @@ Moment moment_durable(void);
 /* Closes a moment, if it is open. */
 void moment_resolve(Moment *moment);
 
-/* Makes the statement's next query take a new timestamp. */
+/* Closes an open moment for a stale read, which may lack what other servers have committed in the last `staleness_ms`.
+ * Returns false, and leaves the moment as it is, if the usual way must close it or costs no more.
+ */
+bool moment_resolve_stale(Moment *moment, int staleness_ms);
+
+/* The backend may have learned of a commit. So its next query takes a new timestamp, even as a stale read. */
 void gateway_expire_timestamp(void);
+/* The same, except for stale reads: these need not see what only their client knows. */
+void moments_note_wait_for_client(void);
 /* Counts the running functions that can hear of commits by themselves. Meanwhile each query takes a new timestamp. */
 void gateway_count_outside_calls(int change);
 /* A number that rises whenever this backend may have learned what another session has done, or has committed. */

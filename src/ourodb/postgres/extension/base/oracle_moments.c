@@ -83,13 +83,8 @@ static void catch_up_to(Moment time) {
     moments_await_catalog(servers_await_head);
 }
 
-/* Other servers never hear of a proposal, and could commit below it. So the moment is always an answer of the oracle.
- * While the statement's confirmation lasts, the server's last moment will do, once it covers this server's own commits.
- */
-static void take_last_moment(Moment *moment) {
+static void close_with_last_moment(Moment *moment) {
     static Moment former;
-    if (moments_is_confirmed(moment)) catch_up_to(moments_needed_commit(moment));
-    else moment_refresh();
     Moment last = gateway_last_heard();
     /* Another backend may have just brought a later moment, with DDL that this server has yet to adopt. */
     moments_await_catalog(servers_await_head);
@@ -97,6 +92,24 @@ static void take_last_moment(Moment *moment) {
     oldest_moment_note(last);
     observation_count += last != former;
     former = last;
+}
+
+/* Other servers never hear of a proposal, and could commit below it. So the moment is always an answer of the oracle.
+ * While the statement's confirmation lasts, the server's last moment will do, once it covers this server's own commits.
+ */
+static void take_last_moment(Moment *moment) {
+    if (moments_is_confirmed(moment)) catch_up_to(moments_needed_commit(moment));
+    else moment_refresh();
+    close_with_last_moment(moment);
+}
+
+/* A stale moment still has to cover the server's last commit. Otherwise a session would miss its own write. And since
+ * adopted DDL counts as a commit, it could get a new privilege together with a row that the same transaction deleted.
+ */
+static void take_stale_moment(Moment *moment, int64 since_ns) {
+    timestamp_requests_share_since(since_ns, ask_for_invalidations, &(Moment){MOMENT_NEW});
+    catch_up_to(servers_last_commit());
+    close_with_last_moment(moment);
 }
 
 /* A plan that reads its only row by locking it may never need a moment, so it starts without the request. */
@@ -142,6 +155,7 @@ static void crash_server(const Line *line) { _exit(2); }
 
 static const MomentMethods ORACLE_MOMENTS = {
     .resolve = take_last_moment,
+    .resolve_since = take_stale_moment,
     .before_read = moment_resolve,
     .before_plan = resolve_if_needed,
     .catch_up = catch_up_to,

@@ -15,6 +15,7 @@
 #include <unistd.h>
 
 #include "moments.h"
+#include "oldest_moments.h"
 #include "shared_memory.h"
 #include "timestamp_requests.h"
 
@@ -57,6 +58,18 @@ static void confirm_proposal(Moment *moment) {
     else moments_close(moment, as_heard(moment));
 }
 
+/* The last time heard has all commits of this server, so a stale read only goes longer without confirming the seat. The
+ * exception is the commit of a terminated session, behind which the gateway has to move the proposal.
+ */
+static void reuse_confirmation(Moment *moment, int64 since_ns) {
+    timestamp_requests_share_since(since_ns, ask_for_moment, moment);
+    if (!moment_is_open(*moment)) return;
+    Moment heard = as_heard(moment);
+    if (heard < pg_atomic_read_u64(least_proposal)) ask_for_moment(moment);
+    else *moment = heard;
+    oldest_moment_note(*moment);
+}
+
 /* The read carries the proposal, which saves a request. */
 static void leave_open(Moment *moment) {}
 
@@ -80,6 +93,7 @@ static void crash_unless_broken(const Line *line) {
 
 static const MomentMethods PROPOSED_MOMENTS = {
     .resolve = confirm_proposal,
+    .resolve_since = reuse_confirmation,
     .before_read = leave_open,
     .before_plan = keep_proposal,
     .catch_up = ignore_commit,

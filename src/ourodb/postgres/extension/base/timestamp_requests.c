@@ -22,6 +22,7 @@
 enum { FREE, GATHERING, ASKING, TURN = 4 };
 
 static struct {
+    pg_atomic_uint64 left_ns; /* When the latest of the answered requests left, by timestamp_requests_now_ns. */
     pg_atomic_uint32 state;
     pg_atomic_uint32 answered; /* The turn after the last that has had its answer. */
     pg_atomic_uint32 served;   /* How many backends waited for that turn. */
@@ -41,6 +42,15 @@ static int64 monotonic_us(void) {
     return now.tv_sec * USECS_PER_SEC + now.tv_nsec / 1000;
 }
 
+/* CLOCK_MONOTONIC stands still while the machine is suspended, and the wall clock may be set back. By either, an old
+ * answer could count as young.
+ */
+int64 timestamp_requests_now_ns(void) {
+    struct timespec now;
+    clock_gettime(CLOCK_BOOTTIME, &now);
+    return now.tv_sec * USECS_PER_SEC * 1000 + now.tv_nsec;
+}
+
 /* Unlike a condition variable, it wakes all waiters of a turn with one system call. */
 static int futex(int operation, uint32 value, const struct timespec *until, uint32 turn) {
     return syscall(SYS_futex, &turns->state, operation, value, until, NULL, 1 << (turn / TURN % 2));
@@ -55,9 +65,11 @@ static void end_turn(uint32 state) {
                         futex(FUTEX_WAKE_BITSET, INT_MAX, NULL, turn) + futex(FUTEX_WAKE_BITSET, 1, NULL, turn + TURN));
 }
 
+/* An answer may be long on its way, and lacks what others commit meanwhile. So its age counts from the request. */
 static int64 ask_alone(void (*ask)(uint64 *), uint64 *moment) {
-    int64 began_us = monotonic_us();
+    int64 began_us = monotonic_us(), left_ns = timestamp_requests_now_ns();
     ask(moment);
+    pg_atomic_monotonic_advance_u64(&turns->left_ns, left_ns);
     int64 took_us = monotonic_us() - began_us;
     was_slow = took_us > TIMESTAMP_SLOW_US;
     return Min(took_us, TIMESTAMP_SLOW_US);
@@ -79,14 +91,13 @@ static void ask_for_all(uint32 turn, void (*ask)(uint64 *), uint64 *moment) {
     end_turn(turn + ASKING);
 }
 
-void timestamp_requests_share(void (*ask)(uint64 *), uint64 *moment) {
-    uint32 state = pg_atomic_read_membarrier_u32(&turns->state);
-    uint32 needed = turn_of(state) + (state % TURN == ASKING ? TURN : 0);
+/* Returns once the turn `needed` or a later one has had its answer, or this backend has asked. */
+static void await_turn(uint32 needed, void (*ask)(uint64 *), uint64 *moment) {
     /* A latecomer waits for two requests and a rest. */
     int64 until_us = monotonic_us() + TIMESTAMP_TIMEOUT_US + 4 * pg_atomic_read_u32(&turns->took_us);
     struct timespec until = {until_us / USECS_PER_SEC, until_us % USECS_PER_SEC * 1000};
     while (!was_slow) {
-        state = pg_atomic_read_membarrier_u32(&turns->state);
+        uint32 state = pg_atomic_read_membarrier_u32(&turns->state);
         if (is_later(pg_atomic_read_membarrier_u32(&turns->answered), needed)) return;
         if (state % TURN == FREE) {
             if (!move(state, state + GATHERING)) continue;
@@ -100,4 +111,26 @@ void timestamp_requests_share(void (*ask)(uint64 *), uint64 *moment) {
         }
     }
     ask_alone(ask, moment);
+}
+
+void timestamp_requests_share(void (*ask)(uint64 *), uint64 *moment) {
+    uint32 state = pg_atomic_read_membarrier_u32(&turns->state);
+    await_turn(turn_of(state) + (state % TURN == ASKING ? TURN : 0), ask, moment);
+}
+
+static bool has_answer_since(int64 since_ns) {
+    int64 left_ns = pg_atomic_read_u64(&turns->left_ns);
+    pg_read_barrier();
+    return left_ns != 0 && left_ns >= since_ns;
+}
+
+/* An answer grows too old for all busy sessions at once. If each waited for a request that leaves after it has come,
+ * there would be several. So a backend first tries the request that is under way.
+ */
+void timestamp_requests_share_since(int64 since_ns, void (*ask)(uint64 *), uint64 *moment) {
+    uint32 turn = turn_of(pg_atomic_read_u32(&turns->state));
+    pg_read_barrier();
+    if (has_answer_since(since_ns)) return;
+    await_turn(turn, ask, moment);
+    if (!has_answer_since(since_ns)) timestamp_requests_share(ask, moment);
 }

@@ -27,6 +27,8 @@
 #include "utils/varlena.h"
 
 #define PRELOADED "shared_preload_libraries"
+/* Our own settings that an operator may choose, beside the rules for logins. settings.py has the same list. */
+#define FREE_NAMES "ourodb.slot_timeout ourodb.max_staleness"
 
 /* A value must fit into one argument of a program. */
 enum { SETTING_BYTES_MAX = 64 << 10 };
@@ -105,7 +107,7 @@ static void check_value(const char *name, const char *value) {
     const char *what = psprintf("ALTER SYSTEM SET %s", name);
     if (strcmp(name, PRELOADED) == 0) {
         check_libraries(value);
-    } else if (!setting_has_rules(name) && strcmp(name, "ourodb.slot_timeout") != 0) {
+    } else if (!setting_has_rules(name) && !matches(name, FREE_NAMES)) {
         if (matches(name, useless_names))
             refuse(what, "PostgreSQL's write-ahead log has no rows here. For a copy elsewhere, use ouro backup.");
         if (matches(name, fixed_names))

@@ -20,6 +20,7 @@
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/server_methods.h"
+#include "../transaction/stale_reads.h"
 #include "../transaction/statement.h"
 #include "../write/builds.h"
 #include "../write/copying.h"
@@ -105,7 +106,9 @@ static void on_start(QueryDesc *query, int flags) {
     bool needs_moment = scan_plan_apply(query, &catalog, owns_moment && !is_opening_cursor());
     /* At REPEATABLE READ, a foreign key's check must find the row whose deletion it has waited for, and then fail. */
     needs_moment |= IsolationUsesXactSnapshot();
-    bool takes_moment = moment_methods->before_plan(view.moment, owns_moment, needs_moment);
+    /* A moment that lasts for the whole transaction was made stale at its beginning, or stays fresh. */
+    bool takes_moment = needs_moment && !IsolationUsesXactSnapshot() && stale_reads_resolve(view.moment);
+    takes_moment |= moment_methods->before_plan(view.moment, owns_moment, needs_moment);
     if (takes_moment || begins_transaction) catalog_version_limit_moment(&catalog, query->estate, view.moment);
     object_functions_prepare_query(query);
     imported_snapshot_check_query(query);

@@ -82,6 +82,7 @@
 #include "../transaction/row_counts.h"
 #include "../transaction/server_methods.h"
 #include "../transaction/snapshots.h"
+#include "../transaction/stale_reads.h"
 #include "../transaction/transaction.h"
 #include "../transaction/xid_epochs.h"
 #include "../transaction/xid_functions.h"
@@ -228,6 +229,7 @@ void _PG_init(void) {
     explain_init();
     planner_init();
     as_of_init();
+    stale_reads_init();
     rescue_init();
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);

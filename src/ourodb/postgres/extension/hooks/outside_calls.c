@@ -32,7 +32,9 @@ static fmgr_hook_type next_call;
 
 /* Backends take turns at a sequence's page by a lock on an object, and learn nothing from that wait. */
 static int await_events(int set, struct epoll_event *events, int count_max, int timeout_ms) {
-    if (*my_wait_event_info != (PG_WAIT_LOCK | LOCKTAG_OBJECT)) gateway_expire_timestamp();
+    uint32 event = *my_wait_event_info;
+    if (event == WAIT_EVENT_CLIENT_READ || event == WAIT_EVENT_CLIENT_WRITE) moments_note_wait_for_client();
+    else if (event != (PG_WAIT_LOCK | LOCKTAG_OBJECT)) gateway_expire_timestamp();
     return epoll_wait(set, events, count_max, timeout_ms);
 }
 

@@ -137,7 +137,11 @@ static void await_lockers(LockRequest request, bool no_wait) {
     else if (VirtualTransactionIdIsValid(*GetLockConflicts(&request.tag, request.mode, NULL))) refuse_try();
 }
 
+/* A concurrent index build waits here for the snapshots that could miss rows in its index. A stale read that begins
+ * after the wait could still take so old a moment. So the server first gets a new one.
+ */
 static void await_snapshots(Oid database, bool no_wait) {
+    moment_refresh();
     int count;
     VirtualTransactionId *older = GetCurrentVirtualXIDs(InvalidTransactionId, true, true,
                                                         PROC_IS_AUTOVACUUM | PROC_IN_VACUUM | PROC_IN_SAFE_IC, &count);

@@ -29,6 +29,7 @@
 #include "read_sets.h"
 #include "rewrites.h"
 #include "server_methods.h"
+#include "stale_reads.h"
 #include "statement.h"
 
 #include "access/xact.h"
@@ -92,6 +93,7 @@ bool transaction_begin_moment(void) {
     }
     is_latest_marked = true;
     bool is_new = view_begin((ReadView){.moment = &transaction.moment});
+    if (is_new) stale_reads_resolve(&transaction.moment);
     moment_methods->before_read(&transaction.moment);
     return is_new && !is_as_of;
 }
