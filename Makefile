@@ -202,6 +202,7 @@ soak-hours: $(VENV)/.stamp-dev build/compiled/.stamp
 soak-postgres: $(VENV)/.stamp-dev build/compiled/.stamp
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload open --fresh 500 --keep-going
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload open-all --fresh 500 --keep-going
+	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload change-log --fresh 500 --keep-going
 	PYTHONPATH=build/compiled $(BIN)/python -m ourodb.sim --workload machines --fresh 500 --keep-going
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/postgres-$(shell date +%Y%m%d-%H%M%S) \
 	  --seed $(or $(OURO_SEED),$(shell date +%s))

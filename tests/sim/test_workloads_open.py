@@ -14,12 +14,13 @@ from ourodb.sim.__main__ import format_verdict, judged, main
 from ourodb.sim.checkers.servers import Numbers, ServerLog, check_catalog_log, check_numbers
 from ourodb.sim.checkers.transcripts import Hold, Look, Transcript, check_transcripts
 from ourodb.sim.history import Outcome
-from ourodb.sim.profiles import SEATED, drawn
+from ourodb.sim.profiles import drawn
 from ourodb.sim.run import Plan
 from ourodb.sim.workloads.open_transactions import workload
 from ourodb.sim.workloads.open_transactions.applications import APPLICATIONS
 from ourodb.sim.workloads.open_transactions.operator import ACTS
 
+OPEN = ("open", "open-all")
 KEY = b"k"
 DONE, REFUSED, UNKNOWN = Outcome
 
@@ -86,7 +87,7 @@ def test_numbers_differ_and_rise(other: Numbers, problem: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", SEATED)
+@pytest.mark.parametrize("name", OPEN)
 def test_without_faults_nothing_is_aborted_and_a_run_repeats(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -103,7 +104,7 @@ def test_without_faults_nothing_is_aborted_and_a_run_repeats(
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", SEATED)
+@pytest.mark.parametrize("name", OPEN)
 @pytest.mark.parametrize("seed", sampled(range(1, 5), gate=[1, 2]))
 def test_seeds(seed: int, name: str) -> None:
     verdict = judged(drawn(seed, workloads=[name]))
@@ -111,7 +112,13 @@ def test_seeds(seed: int, name: str) -> None:
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", SEATED)
+@pytest.mark.parametrize("seed", sampled(range(1, 9), gate=[3]))
+def test_seeds_with_an_archiver(seed: int) -> None:
+    test_seeds(seed, "change-log")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", OPEN)
 @pytest.mark.parametrize("seed", sampled(range(1, 11), gate=[1]))
 def test_seeds_with_full_lock_tables(seed: int, name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     flushes, on_room_made = [], Transaction._on_room_made
@@ -128,7 +135,7 @@ def test_seeds_with_full_lock_tables(seed: int, name: str, monkeypatch: pytest.M
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("name", SEATED)
+@pytest.mark.parametrize("name", OPEN)
 @pytest.mark.parametrize(
     "seed", [5, 6, *(pytest.param(seed, marks=pytest.mark.soak) for seed in range(7, 40))]
 )

@@ -76,7 +76,7 @@ LED: Final = (
     "snapshot",
 )
 """Workloads that set no timestamps, and so can run in a keyspace with leaders."""
-SEATED: Final = ("open", "open-all")
+SEATED: Final = ("open", "open-all", "change-log")
 """Workloads whose clients ask gateways."""
 ONLY_LED: Final = ("transaction", "pairs", "pairs-at-one", "namesakes", *SEATED)
 """Workloads that need a keyspace with leaders."""
@@ -156,7 +156,7 @@ def drawn(seed: int, *, workloads: Sequence[str] = DRAWN, **said: Any) -> Plan:
     among: Collection[str] = LOCAL if traits["data_centers"] > 1 or traits.get("round_trip_ms") else KNOBS
     if traits["workload"] not in SEATED:
         among = tuple(name for name in among if name not in OF_SEAT)
-    if traits["workload"] != "open-all":
+    if traits["workload"] not in ("open-all", "change-log"):
         among = tuple(name for name in among if name not in OF_SERVERS)
     needed = NEEDED_KNOBS.get(traits["workload"], ())
     traits.setdefault("small_limits", draw_limits(profile.child("limits"), among, needed))

@@ -72,6 +72,7 @@ class Transcript:
         all_serve: other seats may stand beside its own.
         entry, behind: the entry of the catalog's log that it adds, and the open seats that lack it in the end.
         extra_seat: its gateway's, if that isn't its server's ``seat``.
+        is_past_history: hours have passed, so the tombstones of earlier moves may be purged.
     """
 
     number: int
@@ -87,6 +88,7 @@ class Transcript:
     entry: int = 0
     behind: Sequence[int] = ()
     extra_seat: int = 0
+    is_past_history: bool = False
 
     def precedes(self, other: Transcript) -> bool:
         """Whether its seat had ended before the other's began."""
@@ -165,6 +167,8 @@ class _Versions:
                 allowed.append(one.writes[key])
             elif not look.moment and one.at_us > (0 if last is None else last.at_us):
                 allowed.append(one.writes[key])
+        if reader.is_past_history and b"" in allowed:
+            allowed.append(None)
         if value in (allowed if look.is_lock else [each or None for each in allowed]):
             return ""
         what = "a lock is stale" if look.is_lock else "a read is stale"

@@ -7,6 +7,7 @@ In ``open-all`` all nodes serve, or some run extra gateways for the servers of t
 ``peer_server``   a twin of one server among many: its invalidations, its launcher and its applier
 ``applications``  a bank, lists, unique names, foreign keys and rebuilt tables, each with its own check
 ``operator``      changes seats, ranges and clocks
+``archiver``      a twin of the job that takes the change log, in the workload ``change-log``
 ``workload``      the clients, and the last checks
 
 The clients share only ``protocol`` with the gateway, and the checkers nothing.

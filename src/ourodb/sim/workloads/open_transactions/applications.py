@@ -25,7 +25,7 @@ from ourodb.sim.history import History, Operation
 from ourodb.sim.tasks import Script
 from ourodb.sim.workloads.open_transactions.backend import LOADED, Backend, Columns, Failed, key_of
 
-ACCOUNTS, LISTS, USERS, NAMES, ENTRIES, PARENTS, CHILDREN, CATALOG, SEQUENCES, JOBS = range(1, 11)
+ACCOUNTS, LISTS, USERS, NAMES, ENTRIES, PARENTS, CHILDREN, CATALOG, SEQUENCES, JOBS, ORDERS = range(1, 12)
 """The spaces."""
 ROWS: Final = range(4)
 SOME_PARENTS: Final = ((0,), (1,), (0, 1))
@@ -307,6 +307,8 @@ class Sequences:
         self.borders = [key_of(SEQUENCES), key_of(SEQUENCES, 2)]
         self.transactions: list[Transaction] = [self.take_numbers]
         self._counts: dict[bytes, list[Numbers]] = {key_of(SEQUENCES, 1): [], key_of(SEQUENCES, 3): []}
+        self.stored_under = {key_of(SEQUENCES, row): key_of(ORDERS, row) for row in (1, 3)}
+        """For each sequence, the prefix of the rows that store its numbers."""
 
     def create_sequences(self, backend: Backend, operation: Operation) -> Script[None]:
         for key in self._counts:
@@ -323,6 +325,13 @@ class Sequences:
         yield backend.think()
         if random.one_in(2):
             yield from backend.count(key, 0, ticket, last)
+
+    def store_numbers(self, backend: Backend, operation: Operation) -> Script[None]:
+        """As behind a pool, the server that inserts a number may not be the one that has drawn it."""
+        for key, counts in self._counts.items():
+            if counts:
+                backend.write(self.stored_under[key] + counts[-1].last.to_bytes(4, "big"))
+        yield from backend.commit()
 
     def problems(self, history: History) -> list[str]:
         return [problem for counts in self._counts.values() for problem in check_numbers(counts)]

@@ -54,7 +54,7 @@ def columns_of(value: bytes | None) -> Columns | None:
     return tuple(map(int, value.split()[1:])) if value else None
 
 
-def _accepted(answer: Answer) -> Answer:
+def accepted(answer: Answer) -> Answer:
     if answer.status != protocol.OK:
         assert answer.status in FAILURES, f"an error that no fault explains: {answer}"
         raise Failed(": ".join([FAILURES[answer.status], *[cell.decode() for cell in answer.cells if cell]]))
@@ -110,7 +110,7 @@ class Backend:
     def _ask(self, verb: ClientVerb, cells: Sequence[bytes | None] = (), **fields: int) -> Script[Answer]:
         if self.server is not None:
             self.server.name_last_timestamp(self.connection)
-        return _accepted((yield self.connection.ask(verb, cells, **fields)))
+        return accepted((yield self.connection.ask(verb, cells, **fields)))
 
     # Among many servers
 
@@ -121,7 +121,7 @@ class Backend:
 
     def _catch_up(self, server: PeerServer, least_us: int) -> Script[None]:
         if least_us > server.applied_us:
-            _accepted((yield from server.ask_for_invalidations(self.connection, least_us)))
+            accepted((yield from server.ask_for_invalidations(self.connection, least_us)))
         yield from _await_entry(server, server.head)
 
     def _fix_among_servers(self, server: PeerServer) -> Script[None]:
@@ -129,7 +129,7 @@ class Backend:
             yield from self._catch_up(server, server.last_commit_us)
         else:
             self._moment_ns = self._loop.now_ns
-            _accepted((yield from server.ask_for_invalidations(self.connection, protocol.NEW)))
+            accepted((yield from server.ask_for_invalidations(self.connection, protocol.NEW)))
         self._moment = server.applied_us
         yield from _await_entry(server, server.head)
 

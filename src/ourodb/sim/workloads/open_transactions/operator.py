@@ -13,6 +13,7 @@ from ourodb.cluster.metadata.commands import (
     ChooseServers,
     LeadRange,
     LeaveSeat,
+    ScheduleBackups,
     SplitRange,
     TakeSeat,
 )
@@ -90,6 +91,13 @@ class Operator:
 
     def let_all_serve(self, machine: Machine, node: Member) -> None:
         node.metadata.submit_member(ChooseServers(True), _ignore)
+
+    def back_up_continuously(self, machine: Machine, node: Member) -> None:
+        """No simulated node takes a scheduled backup. The interval leaves the history at its hour."""
+        command = ScheduleBackups(
+            "/backups", every_s=1_800, at_us=node.ports.clock.wall_us(), is_continuous=True
+        )
+        node.metadata.submit_member(command, _ignore)
 
     def switch(self, machine: Machine, node: Member) -> None:
         """Have one node serve for a while."""

@@ -25,6 +25,7 @@ from ourodb.sim.workloads.open_transactions.applications import (
     Sequences,
     Transaction,
 )
+from ourodb.sim.workloads.open_transactions.archiver import Archiver
 from ourodb.sim.workloads.open_transactions.backend import LOADED, Backend, Failed, key_of
 from ourodb.sim.workloads.open_transactions.cache import Cache
 from ourodb.sim.workloads.open_transactions.operator import ACTS, Operator
@@ -39,6 +40,7 @@ BURST: Final = 3
 BRISK_OPERATIONS: Final = 300
 """After so many the clients slow down, since a run may wait for minutes until a node has left."""
 PAST_HISTORY_US: Final = 2 * 3_600 * MICROS
+LEAPS_PAST_HISTORY: Final = 6
 SWEEP_SECONDS: Final = 10
 TIDY_SECONDS_MAX: Final = 60
 
@@ -65,6 +67,7 @@ class Setting:
         flushes_one_in: see ``Backend``. It holds for half of the transactions, unless the held level has no flushes.
         has_queue: the clients also take jobs from a queue, unless the upgrade is held.
         keeps_locks: the run has no faults and only planned acts, so no transaction may lose a lock. No seed draws it.
+        segment_ms, outages_one_in: an archiver takes the change log with such pauses (see ``Archiver``); 0: none.
     """
 
     applications: tuple[str, ...]
@@ -89,6 +92,8 @@ class Setting:
     flushes_one_in: int = 0
     keeps_locks: bool = False
     has_queue: bool = False
+    segment_ms: int = 0
+    outages_one_in: int = 0
 
 
 def draw_setting(chance: Chance) -> Setting:
@@ -127,6 +132,15 @@ def draw_setting_for_all(chance: Chance) -> Setting:
     )
 
 
+def draw_setting_for_log(chance: Chance) -> Setting:
+    """The change log needs a finished upgrade. Short segments have more ends at which a commit can be missed."""
+    own = chance.child("change log")
+    setting = draw_setting(chance) if own.one_in(3) else draw_setting_for_all(chance)
+    return replace(
+        setting, held_ms=0, segment_ms=own.choice((50, 500, 500)), outages_one_in=own.choice((0, 20))
+    )
+
+
 def draw_quiet_setting(chance: Chance) -> Setting:
     """One application and no acts, for a workload that has an operator of its own."""
     # The application ``spaces`` sets the clocks hours ahead at its end.
@@ -137,6 +151,11 @@ def draw_quiet_setting(chance: Chance) -> Setting:
 def among_many_servers(stage: Stage, world: World) -> OpenWorkload:
     """The workload ``open-all``."""
     return OpenWorkload(stage, world, draw_setting_for_all(world.chance.child("setting")))
+
+
+def with_archiver(stage: Stage, world: World) -> OpenWorkload:
+    """The workload ``change-log``."""
+    return OpenWorkload(stage, world, draw_setting_for_log(world.chance.child("setting")))
 
 
 class OpenWorkload:
@@ -157,10 +176,20 @@ class OpenWorkload:
         self._borders = [key for each in self._applications for key in each.borders]
         self._servers = Servers(world, self._setting.extras_one_in)
         self._operator = Operator(world, self._servers, self._borders)
+        self._archiver: Archiver | None = None
+        if self._setting.segment_ms:
+            self._sequences.transactions.append(self._sequences.store_numbers)
+            self._archiver = Archiver(
+                world,
+                self._servers,
+                self._sequences.stored_under,
+                self._setting.segment_ms,
+                self._setting.outages_one_in,
+            )
         self._caches: dict[int, Cache] = {}
         self._peer_servers: dict[int, PeerServer] = {}
         self._server_log = ServerLog()
-        self._is_finished = False
+        self._is_finished = self._is_past_history = False
         self._transcripts: list[Transcript] = []
         self._problems: list[str] = []
         for machine in world.machines:
@@ -180,6 +209,10 @@ class OpenWorkload:
         yield from self._insist(self.lock_all)
         if setting.counts:
             yield from self._insist(self._sequences.create_sequences)
+        if self._archiver is not None:
+            while not all(machine.program.member.view.backups.schedule for machine in self._world.ready):
+                yield from self._operator.act("back_up_continuously", 200)
+            self._archiver.start()
         for act in ("split",) * setting.splits + ("usurp", "lead") + ("skew",) * setting.skews:
             yield from self._operator.act(act, 100 + 3 * self._world.round_trip_ms)
         yield self._world.sleep(1)
@@ -272,6 +305,7 @@ class OpenWorkload:
             backend.servers = self._peer_servers
             backend.adds_entry = stage.random.one_in(self._setting.entries_one_in)
         transcript = backend.transcript
+        transcript.is_past_history = self._is_past_history
         self._transcripts.append(transcript)
         operation = stage.history.invoke(number, transaction.__name__, transcript.number)
         try:
@@ -315,8 +349,7 @@ class OpenWorkload:
             for transaction in dict.fromkeys(application.transactions):
                 yield from self._insist(transaction)
         if "spaces" in self._setting.applications:
-            for machine in self._world.machines:
-                machine.jump(PAST_HISTORY_US)
+            yield from self._pass_history()
             yield from self._insist(self.find_garbage)
             for application in self._applications:
                 yield from self._insist(application.transactions[-1])
@@ -324,7 +357,20 @@ class OpenWorkload:
             yield from self._sweep_records()
         yield from self._world.poll(lambda: not self._leftovers(), TIDY_SECONDS_MAX, 0.25)
         self._problems += self._leftovers()
+        if self._archiver is not None:
+            yield from self._archiver.catch_up()
+            self._archiver.stop()
         self._is_finished = True
+
+    def _pass_history(self) -> Script[None]:
+        """Set the clocks hours ahead. Mostly an archiver keeps up, and otherwise its log must end or stay right."""
+        leaps = 1 if self._archiver is None or self._stage.random.one_in(4) else LEAPS_PAST_HISTORY
+        for _ in range(leaps):
+            if self._archiver is not None:
+                yield from self._archiver.catch_up()
+            for machine in self._world.machines:
+                machine.jump(PAST_HISTORY_US // leaps)
+        self._is_past_history = True
 
     def _sweep_records(self) -> Script[None]:
         """Only a later seat deletes those of one that has ended, and a node that is gone takes none."""
@@ -366,4 +412,8 @@ class OpenWorkload:
     def problems(self) -> list[str]:
         found = [problem for each in self._applications for problem in each.problems(self._stage.history)[:3]]
         found += check_catalog_log(self._server_log, self._transcripts)
-        return found + check_transcripts(self._transcripts) + self._problems
+        transcripts = self._transcripts
+        if self._archiver is not None:
+            found += self._archiver.problems()
+            transcripts = transcripts + self._archiver.transcripts
+        return found + check_transcripts(transcripts) + self._problems
