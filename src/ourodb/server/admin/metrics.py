@@ -363,6 +363,13 @@ def _backups(node: Member) -> list[Family]:
             "1 while the change log restores nothing, since no backup has succeeded since its start or its last gap.",
             log is not None and not log.has_backup,
         ),
+        Family(
+            "counter",
+            "ouro_backup_log_scans",
+            "Ranges whose changes this node has read for the change log: idle, from their log, or slowly from all rows.",
+            ("way",),
+            {(way,): count for way, count in node.open_transactions.read_server.changes.scans.items()},
+        ),
         gauge("ouro_backup_under_way", "1 while the cluster is being backed up.", backups.run is not None),
         gauge(
             "ouro_restore_under_way",
