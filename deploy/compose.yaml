@@ -2,6 +2,8 @@
 # First make the secret that they share, and the password of the user postgres, once:
 #   printf 'OURO_SECRET=%s\nOURO_POSTGRES_PASSWORD=%s\n' $(openssl rand -hex 32) $(openssl rand -hex 16) > ouro.env
 # To restart or upgrade, take one node at a time, after `ouro ok-to-stop --wait`: see docs/operations/deploying.md.
+# Once they run, turn on continuous backup:
+#   docker exec ouro-ouro-0-1 ouro backup file:///mnt/backups --every 1h --keep 7d --continuous --data /var/lib/ourodb/data
 name: ouro
 
 # Further variables, such as those for TLS and for backups to s3://.

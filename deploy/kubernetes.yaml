@@ -2,6 +2,8 @@
 # First make the secret that they share, and the password of the user postgres, once:
 #   kubectl create secret generic ouro --from-literal=secret="$(openssl rand -hex 32)" \
 #     --from-literal=postgres-password="$(openssl rand -hex 16)"
+# Once they run, and have the credentials for a bucket (docs/operations/deploying.md), turn on continuous backup:
+#   kubectl exec ouro-0 -- ouro backup s3://bucket/ouro --every 1h --keep 7d --continuous --data /var/lib/ourodb/data
 apiVersion: v1
 kind: Service
 metadata:

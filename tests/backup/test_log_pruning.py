@@ -59,6 +59,13 @@ def test_a_restore_that_began_a_day_ago_keeps_its_segments_unless_the_operator_w
     assert logged(target, FIRST) == (26, 40)
 
 
+def test_an_object_store_is_pruned_alike(tmp_path: Path) -> None:
+    target = Target(f"memory://{tmp_path.name}")
+    four_days(target)
+    prune(target, WEEK_S, lambda: at(100))
+    assert logged(target, FIRST) == (48, 100)
+
+
 def test_damaged_backups_do_not_count(target: Target) -> None:
     names = four_days(target)
     target.put(mark_of(*target.read(names[-1]).objects), b"")

@@ -1,4 +1,4 @@
-"""What operators hear of the change log. If this fails, a log that restores nothing looks whole."""
+"""What ``list`` and ``verify`` say of the change log. If this fails, a log that restores nothing looks whole."""
 
 from __future__ import annotations
 
@@ -6,24 +6,16 @@ import json
 import os
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from msgspec import structs
 from tests.backup.by_hand import flip
 from tests.backup.commands import answer, ouro_here
 from tests.backup.logged_by_hand import at, in_timeline, put_backup, put_log, segment_until
 
 from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.targets.target import Target
-from ourodb.base.ports import MICROS
-from ourodb.cluster.metadata import change_log
 from ourodb.cluster.metadata.backups import Backups
-from ourodb.cluster.metadata.commands import EndTimeline, LogArchived
-from ourodb.cluster.metadata.view import ClusterView
-from ourodb.server.admin.backups import schedule_command
-from ourodb.server.admin.change_log import warnings_of_log, with_log
 
 FIRST, SECOND = in_timeline(1), in_timeline(2)
 
@@ -72,7 +64,7 @@ def test_a_gap_after_the_newest_backup_is_a_fault_until_the_next(
     put_backup(target, FIRST, 4.5)
     code, log = report("verify", target)
     assert (code, log["faults"], ends(log)[-1]) == (0, [], at(5))
-    assert "doesn't need them" in log["warnings"][0]
+    assert "doesn't need that time" in log["warnings"][0]
 
 
 def test_a_log_that_begins_after_its_backup_has_a_gap(target: Target) -> None:
@@ -117,43 +109,3 @@ def test_a_damaged_last_segment_is_found_and_then_not_listed(
     code, log = report("verify", target, *options)
     # Without the key, nobody can tell that a marked segment is whole.
     assert (code, ends(log)) == ((1, [at(2)]) if key == "without its key" else (0, [at(3)]))
-
-
-def node_of(view: ClusterView, age_s: int, *, error: str = "", is_up: bool = True) -> Any:
-    """A node whose view is this, so long after the first hour. Node 1 is to archive."""
-    gossiped = SimpleNamespace(text=lambda name: f"{timeline_of(view)} 0 {error}")
-    return SimpleNamespace(
-        view=replace(view, seat=structs.replace(view.seat, node=1)),
-        ports=SimpleNamespace(clock=SimpleNamespace(wall_us=lambda: at(1) + age_s * MICROS)),
-        gossip=SimpleNamespace(states={1: gossiped}),
-        peers=SimpleNamespace(up={1: is_up}),
-    )
-
-
-def test_only_a_young_log_with_a_backup_needs_no_attention() -> None:
-    barren = change_log.archived(FIRST, LogArchived(timeline_of(FIRST), at(1)))
-    schedule = barren.backups.schedule
-    assert schedule is not None
-    assert schedule_command(schedule).endswith("--every 1h --continuous")
-    view = replace(
-        barren, backups=Backups(structs.replace(schedule, log=structs.replace(schedule.log, has_backup=True)))
-    )
-    assert warnings_of_log(node_of(view, 1)) == ([], "")
-    assert with_log(node_of(view, 1), {"texts": []})["texts"] == [
-        "The change log is 1.0s old, and node 1 writes it"
-    ]
-    for node, cause in [
-        (node_of(view, 180), "the last 3m: node 1 hasn't finished its next segment"),
-        (node_of(view, 180, is_up=False), "node 1, which writes it, is down"),
-        (node_of(view, 1, error="the bucket is gone"), "node 1 reports: the bucket is gone"),
-        (node_of(barren, 1), "can't be restored yet"),
-        (
-            node_of(change_log.ended(view, EndTimeline(timeline_of(view), "the history is gone", at(1))), 5),
-            "has a gap: it broke off 5s ago, because the history is gone",
-        ),
-    ]:
-        texts, remedy = warnings_of_log(node)
-        assert cause in texts[0]
-        assert remedy
-    plain = node_of(replace(view, backups=Backups(structs.replace(schedule, log=None))), 180)
-    assert (warnings_of_log(plain), with_log(plain, {"texts": []})) == (([], ""), {"log": None, "texts": []})

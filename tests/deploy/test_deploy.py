@@ -178,7 +178,7 @@ def test_compose(start: Start, tmp_path: Path) -> None:
     eventually(lambda: ask(hosts[0], "/servers", who).get("serving") == [1, 2, 3], "all serve", 180)
     assert_needs_logins(hosts[0], trust)
     schedule = ["ouro", "backup", f"file://{tmp_path}/backups", "--every=1h", f"--data={tmp_path}/ouro-0"]
-    assert start(schedule, given).wait() == 0
+    assert start([*schedule, "--continuous"], given).wait() == 0
     subprocess.run(names.around(["haproxy", "-c", "-f", str(DEPLOY / "haproxy.cfg")]), check=True)
     # Docker's name server isn't here, and the test listens only on its own address.
     text = (

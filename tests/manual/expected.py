@@ -246,6 +246,9 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             before=(Shows(STATUS_OF_SERVICE, [r"(\d) nodes, \1 up", r"serves on(?: node \d at \S+){3}"]),)
         ),
         "ouro user add": Does("ann is a user now", answers=(PASSWORD, PASSWORD)),
+        "ouro backup list": Does(
+            before=(Shows("ouro backup list file:///mnt/backups", ["with the change log"]),)
+        ),
         "inet_server_addr": Does(r"(10\.0\.0\.\d)\n(?!\1)10"),
     },
     "README.md": {
@@ -426,6 +429,10 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "--postgres --replace": NotTyped(
             "this page's cluster has no PostgreSQL",
             "tests/postgres/test_settings.py::test_settings_return_with_a_backup_and_the_option_ends_a_lockout",
+        ),
+        "--keep 7d --continuous": NotTyped(
+            "this page's cluster has no PostgreSQL",
+            "tests/manual/test_three_machines.py::test_three_machines",
         ),
         "file:///mnt/backups --replace": NotTyped(
             "it needs the backup of a lost cluster",

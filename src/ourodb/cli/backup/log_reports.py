@@ -7,15 +7,17 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from ourodb.backup.contents.moments import moment_text, timeline_of
+from ourodb.backup.contents.moments import moment_text, moments_of, timeline_of
 from ourodb.backup.log import segments
 from ourodb.backup.log.bases import Base, base_of
 from ourodb.backup.log.survey import TimelineSurvey, check_segments, joined, survey
+from ourodb.backup.manifest import Backup
 from ourodb.backup.targets.target import Target, schema_path
 from ourodb.backup.targets.transfers import Meter
 from ourodb.backup.targets.verification import Verified
 from ourodb.base.timeline import NO_STEPS, Timeline
 from ourodb.cli.console import size
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import StoreError
 
 DAMAGE_NAMED_MAX: Final = 5
@@ -65,22 +67,31 @@ def verify_log(
     """Read all segments of a target whose backups are verified, and return as ``log_report``."""
     # A restore doesn't need the file with the schema.
     broken = {name for one in verified.damage for name in one.backups if one.path != schema_path(name)}
-    bases, unlocked = [], set()
+    bases, unlocked, histories = [], set(), []
+    has_log = bool(segments.timelines_in(target))
     # A backup may have ended meanwhile, and a prune may have deleted the segments of those before it.
     for backup in target.each_backup(target.names()):
         bases.append(base_of(backup, is_whole=backup.name not in broken))
         if not backup.is_outline:
             unlocked.add(bases[-1].timeline)
+            if has_log and bases[-1].is_whole:
+                histories += history_of(backup)
     damage = check_segments(target, unlocked, meter, watch)
-    if (report := log_report(target, bases, damaged=damage)) is not None:
+    if (report := log_report(target, bases, histories, damage)) is not None:
         report.damage = damage
     return report
+
+
+def history_of(backup: Backup) -> list[tuple[int, int]]:
+    """The span of time for which a backup has PostgreSQL's data, if it has them. It must not be an outline."""
+    since_us = moments_of([backup])[backup.name].get(POSTGRES_KEYSPACE)
+    return [] if since_us is None else [(since_us, timeline_of(backup).time_of(backup.cut.moment_us))]
 
 
 def log_report(
     target: Target,
     bases: Sequence[Base],
-    histories: Iterable[tuple[int, int]] = (),
+    histories: Iterable[tuple[int, int]],
     damaged: Collection[str] = (),
 ) -> LogReport | None:
     """Return None if the target has no change log, and its newest backup expects none.
@@ -143,13 +154,13 @@ def _add(report: LogReport, timeline: TimelineSurvey, clock: Timeline, whole_us:
         else:
             report.faults.append(f"{text}; if the cluster still runs, take a backup now")
     if earlier := [gap for gap in gaps if gap[1] <= moment_us]:
-        report.warnings.append(f"{_lack(earlier)}; a restore from backup {base.name} doesn't need them")
+        report.warnings.append(f"{_lack(earlier)}; a restore from backup {base.name} doesn't need that time")
 
 
 def _lack(gaps: Sequence[tuple[int, int]]) -> str:
     (start, end), more = gaps[0], len(gaps) - 1
-    others = f", and has {more} more gap{'s' * (more > 1)}" if more else ""
-    return f"the change log lacks whole segments from {as_listed(start)} to {as_listed(end)}{others}"
+    others = f", and {more} more" if more else ""
+    return f"the change log has a gap from {as_listed(start)} to {as_listed(end)}{others}"
 
 
 def _clock_of(target: Target, timeline: TimelineSurvey) -> Timeline:

@@ -8,7 +8,6 @@ from __future__ import annotations
 from typing import Any
 
 from ourodb.backup.log.state import LogState, log_state
-from ourodb.backup.targets.target import NOT_MOUNTED
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.topology.placement import NOBODY
@@ -44,7 +43,7 @@ def _log_texts(node: Member) -> list[str]:
         return ["The change log has no segment yet"]
     age = f"{state.age_s:.1f}s" if state.age_s < 10 else rounded_duration(int(state.age_s))
     text = f"The change log is {age} old"
-    if state.node != NOBODY:
+    if state.node != NOBODY and not _is_stopped(state):
         text += f", and node {state.node} writes it"
     since_s = _since_end_s(node, state)
     # Until the new timeline has a backup, a warning says this.
@@ -90,12 +89,7 @@ def _why_stopped(node: Member, state: LogState) -> tuple[str, str]:
         remedy = "The log goes on when that node is back, or another has taken its place."
         return f"node {state.node}, which writes it, is down", remedy
     if state.error:
-        # Gossip cuts a long error short.
-        advice = "" if NOT_MOUNTED in state.error else f" Node {state.node}'s log has the whole error."
-        return (
-            f"node {state.node} reports: {state.error}",
-            f"It goes on by itself once that is mended.{advice}",
-        )
+        return f"node {state.node} reports: {state.error}", "The log goes on by itself once that is mended."
     remedy = (
         "The log waits for a range without a leader, for a large transaction and for a slow target, and then goes on."
         " If none of these is the cause, see that node's log."

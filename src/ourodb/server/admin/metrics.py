@@ -366,7 +366,7 @@ def _backups(node: Member) -> list[Family]:
         Family(
             "counter",
             "ouro_backup_log_scans",
-            "Ranges whose changes this node has read for the change log: idle, from their log, or slowly from all rows.",
+            "Scans of one range for the change log, by way: idle, from its Raft log, or slowly from all its rows.",
             ("way",),
             {(way,): count for way, count in node.open_transactions.read_server.changes.scans.items()},
         ),
