@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from base64 import b64decode
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random
@@ -60,6 +61,20 @@ def test_a_segment_is_read_back(tmp_path: Path, is_encrypted: bool, sizes: tuple
     assert list(segments.pages_of(target, segment)) == [page for page in pages if page]
     segments.check(Target(str(tmp_path)), segment)
     assert (b"feature_level" in (tmp_path / segment.path).read_bytes()) is not is_encrypted
+
+
+def test_format_1_is_read(tmp_path: Path) -> None:
+    """0.6.0 wrote these bytes."""
+    stored = b64decode(
+        "AAAAv5c0xt7tZJFteyJ0aW1lbGluZSI6IjAwZmYwMGZmMDBmZjAwZmYiLCJhZnRlcl91cyI6MTgwMDAwMDAwMDAwMDAwMCwi"
+        "YXRfdXMiOjE4MDAwMDAwMDAwMDAwMDEsImZlYXR1cmVfbGV2ZWwiOjE3LCJhbGxfc2VydmUiOmZhbHNlLCJwb3N0Z3Jlc19m"
+        "b3JtYXQiOjAsInNlYXQiOjMsImNsb2NrX3N0ZXBzIjpbW1sxLDIsMyw0XV0sMV0sImZvcm1hdCI6MX0AAAAFKd2rJW6oMotm"
+        "aXJzdAAAAAZLZnSMBkeR7HNlY29uZAAAAACrd4nugxB8VA=="
+    )
+    target = Target(str(tmp_path))
+    target.put("log/00ff00ff00ff00ff/2027-01-15T08/00/1800000000000000-1800000000000001.segment", stored)
+    head, pages = segments.read(target, *segments.chain(target, TIMELINE, HOUR_US))
+    assert (head, list(pages)) == (replace(HEAD, feature_level=17, format=1), [b"first", b"second"])
 
 
 def test_the_size_of_an_encrypted_file_follows_from_its_object() -> None:
