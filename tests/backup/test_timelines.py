@@ -91,8 +91,9 @@ def test_every_node_knows_the_position_and_the_archiver_follows_the_seat() -> No
     ring = Logged()
     (first,) = ring.archivers
     at_us = ring.now_us()
-    first.progress = {"archived_us": at_us, "checked_us": at_us - 5, "error": "the disk is full"}
-    ring.until(lambda: ring.state().error == "the disk is full")
+    error = f"can't write {'é' * 300}/log/{first.request.timeline}/hour/00/1-2.segment: the disk is full"
+    first.progress = {"archived_us": at_us, "checked_us": at_us - 5, "error": error}
+    ring.until(lambda: ring.state().error.endswith(f"/log/{first.request.timeline}: the disk is full"))
     ring.run_for(20)
     assert (ring.state().archived_us, ring.state().age_s >= 20, len(ring.runners)) == (at_us, True, 1)
     ring.take_seat(1)

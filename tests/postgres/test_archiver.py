@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -9,10 +10,13 @@ from tests.backup.commands import answer, home, ouro_here
 from tests.postgres.rings import postgres_ring
 
 from ourodb.backup.log import segments
+from ourodb.backup.log.archiver import TimelineBroken
 from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.targets.target import Target
 from ourodb.cli.backup.keys import generate, identities_of
+from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata.snapshot import decode_view
+from ourodb.postgres.change_source import ChangeSource
 from ourodb.replication.kv.messages.change_pages import changes_in
 from ourodb.testing.process import until
 
@@ -53,6 +57,19 @@ def test_the_log_outlasts_an_outage_and_begins_anew_after_a_restore(postgres_pro
         first = until(lambda: newest_backup(target)[0])
         ring.psql("INSERT INTO notes VALUES ('before the outage')")
         until(lambda: is_logged(target, b"before the outage"))
+
+        socket, seat = ring.psql(
+            "SELECT current_setting('ourodb.socket'), current_setting('ourodb.seat')"
+        ).split("|")
+        with closing(ChangeSource(Path(socket), int(seat))) as source:
+            end = source.segment_end()
+            assert (end.feature_level, end.seat, end.postgres_format > 1) == (
+                features.NEWEST,
+                int(seat),
+                True,
+            )
+            with pytest.raises(TimelineBroken, match="no longer know"):
+                next(source.changes(1, end.at_us))
 
         # The archiver would make a missing folder anew, so the log lies behind a link, which changes in one step.
         link(folder / segments.LOG, key)

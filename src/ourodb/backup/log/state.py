@@ -7,6 +7,7 @@ position and its error. Each node computes the age by its own clock, so a log wi
 from __future__ import annotations
 
 from dataclasses import dataclass
+from typing import Final
 
 from ourodb.backup.log.timelines import timeline_of
 from ourodb.base import limits
@@ -15,6 +16,8 @@ from ourodb.cluster.gossip.state import CHANGE_LOG
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cluster.topology.placement import NOBODY
 from ourodb.node.member import Member
+
+ELLIPSIS: Final = b" ... "
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +70,11 @@ def log_state(node: Member) -> LogState | None:
 
 def announce(node: Member, timeline: str, archived_us: int, error: str) -> None:
     """Tell all nodes how far this node's archiver is."""
-    text = f"{timeline} {archived_us} {error}".encode()[: limits.GOSSIP_TEXT_LENGTH_MAX]
+    text = f"{timeline} {archived_us} {error}".encode()
+    if len(text) > limits.GOSSIP_TEXT_LENGTH_MAX:
+        # An error ends with its cause and the remedy.
+        half = (limits.GOSSIP_TEXT_LENGTH_MAX - len(ELLIPSIS)) // 2
+        text = text[:half] + ELLIPSIS + text[-half:]
     node.gossip.update(**{CHANGE_LOG: text.decode(errors="ignore")})
 
 

@@ -10,6 +10,7 @@ next answer leaves the node.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -173,8 +174,10 @@ class LogSupervisor:
         )
 
     def _announce(self, timeline: str, archived_us: int, error: str) -> None:
+        # A segment's path would fill the gossip field, and make each attempt's error a new one.
+        error = re.sub(rf"/{timeline}/[\w./-]+", f"/{timeline}", error)
         announce(self._node, timeline, archived_us, error)
-        if error and not self._error:
+        if error and error != self._error:
             log.warning("the change log can't be archived; this node keeps trying", reason=error)
         elif self._error and not error:
             log.info("the change log is archived again")

@@ -303,9 +303,7 @@ def _from_log(
         return []
     found = _as_of(options, backups, saved.at_us, target.address)
     is_exact = log is not None and log.time_us == time_us
-    return _with_log(
-        found, log, "" if is_exact else f"the last moment before {moment_text(time_us)}"
-    )
+    return _with_log(found, log, "" if is_exact else f"the last moment before {moment_text(time_us)}")
 
 
 def _with_log(found: Sequence[RestorePoint], log: LogEnd | None, note: str) -> list[RestorePoint]:

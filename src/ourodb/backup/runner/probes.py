@@ -38,6 +38,7 @@ class Probe(msgspec.Struct, frozen=True):
         takes_over: the operator gives the target to this cluster.
         encrypts: the schedule has public keys.
         restored: the names of the backups that the cluster's last restore has read.
+        is_continuous: the schedule has a change log, which a node under ``periodic`` durability refuses.
     """
 
     step: Literal["write", "check", "claim", "delete"]
@@ -48,6 +49,7 @@ class Probe(msgspec.Struct, frozen=True):
     takes_over: bool = False
     encrypts: bool = False
     restored: tuple[str, ...] = ()
+    is_continuous: bool = False
 
 
 def set_schedule(
@@ -56,7 +58,7 @@ def set_schedule(
     """Have the cluster back itself up, beginning now. Raises AdminError or OuroError, and then nothing has changed."""
     address = target.address if target.has_scheme else f"file://{target.address}"
     wanted = {"target": address, **options}
-    if encrypts := "recipients" in options:
+    if "recipients" in options:
         check_encrypts(client)
     try:
         client.call("/backup/schedule", {**wanted, "check_only": True})
@@ -66,30 +68,32 @@ def set_schedule(
                 f"the node at {client.address} is of a version without --continuous; upgrade all nodes"
             ) from error
         raise
-    down = _prove(client, address, None if target.has_scheme else target, takes_over, encrypts)
+    down = _prove(client, address, None if target.has_scheme else target, takes_over, options)
     return {"schedule": wanted, **client.call("/backup/schedule", wanted), "untried": down}
 
 
 def _prove(
-    client: AdminClient, address: str, here: Target | None, takes_over: bool, encrypts: bool
+    client: AdminClient, address: str, here: Target | None, takes_over: bool, options: dict[str, Any]
 ) -> list[int]:
     """Have all live nodes try the target, and return those that are down. Raises AdminError or TargetError.
 
     Args:
         here: the folder of this machine that the operator has named, if so.
+        options: of the schedule.
     """
     status = client.call("/status")
     members = status["members"]
     first = [one["id"] for one in members if one["is_this_node"]]
     path, cluster_id = f"{PROBES}/{secrets.token_hex(8)}", UUID(status["cluster_id"])
     restored = last_restored(client) if takes_over else ()
+    encrypts, is_continuous = "recipients" in options, "is_continuous" in options
     probe = Probe("write", address, path, cluster_id, lineage_of(client), takes_over, encrypts, restored)
     _run_step(client, first, probe)
     try:
         if here is not None and path not in here.list(PROBES):
             raise TargetError(f"node {first[0]} has another {here.address} than this machine; {SAME_PLACE}")
         live = [one["id"] for one in members if one["state"] == "UP"]
-        _run_step(client, live, Probe("check", address, path, cluster_id))
+        _run_step(client, live, Probe("check", address, path, cluster_id, is_continuous=is_continuous))
         if probe.lineage is not None and takes_over:
             _run_step(client, first, msgspec.structs.replace(probe, step="claim"))
     finally:

@@ -16,7 +16,7 @@ from ourodb.backup.manifest import Cut
 from ourodb.backup.taking.checkpoints import CheckpointFolders
 from ourodb.backup.taking.copies import Copies
 from ourodb.backup.taking.cut import CutRequest, Cuts
-from ourodb.backup.taking.schedule import BackupSchedule, Wanted, check_all_encrypt
+from ourodb.backup.taking.schedule import NOT_DURABLE, BackupSchedule, Wanted, check_all_encrypt
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.target import Target
 from ourodb.base import limits
@@ -223,6 +223,8 @@ class BackupRoutes:
         return await answered(self._calls.ask, NodeId(request.node), PROBE, request, dict)
 
     def _probe_here(self, request: Probe) -> Reply:
+        if request.job.get("is_continuous") and self._node.config.durability == "periodic":
+            raise InvalidRequest(f"node {request.node}: {NOT_DURABLE}")
         if self._probe is None or self._probe[0] != request:
             if self._probe is not None:
                 self._probe[1].stop()
