@@ -133,3 +133,17 @@ def test_old_unfinished_files_and_marks_go_and_foreign_files_stay(target: Target
     prune(target, 0, lambda: at(100))
     left = target.list("log") | target.list("damaged")
     assert [path for path in (*gone, *staying) if path in left] == staying
+
+
+def test_other_peoples_files_stop_no_prune_and_hide_no_segment(target: Target, tmp_path: Path) -> None:
+    put_backup(target, FIRST, 1)
+    (tmp_path / "log").write_text("the output of a cron job")
+    assert prune(target, 0, lambda: at(2)).deleted_bytes == 0
+    (tmp_path / "log").unlink()
+
+    four_days(target)
+    for folder in [path for path in tmp_path.glob("log/**") if path.is_dir()]:
+        (folder / ".DS_Store").touch()
+        (folder / "notes").touch()
+    prune(target, 0, lambda: at(100))
+    assert logged(target, FIRST) == (48, 100)

@@ -63,7 +63,7 @@ def _delete_until(target: Target, timeline: str, until_us: int) -> int:
     root, deleted_bytes = f"{segments.LOG}/{timeline}", 0
     marks = target.list(f"{DAMAGED}/{root}")
     last_hour, _ = segments.folders_of(max(until_us, 0))
-    for hour in sorted(one for one in target.folders(root) if one <= last_hour):
+    for hour in (one for one in segments.hours_of(target, timeline) if one <= last_hour):
         for path, size in target.list(f"{root}/{hour}").items():
             # An unfinished file has its segment's name, and two more suffixes.
             segment = segments.segment_at(path.rsplit(".", 2)[0] if path.endswith(".part") else path)

@@ -41,6 +41,8 @@ LATEST_US: Final = 253_402_300_799_000_000
 """The last second that has a folder: the end of the year 9999."""
 
 _FRAME: Final = struct.Struct(">IQ")
+_HOUR: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d")
+_MINUTE: Final = re.compile(r"\d\d")
 _PATH: Final = re.compile(rf"{LOG}/([^/]+)/[^/]+/\d\d/(\d+)-(\d+)\.segment(?:{re.escape(SUFFIX)})?")
 
 
@@ -185,8 +187,34 @@ def _unframed(path: str, chunks: Iterator[bytes], where: str) -> Iterator[bytes]
 
 
 def timelines_in(target: Target) -> list[str]:
-    """The timelines that have a folder in the target. Their names don't tell their order; their segments do."""
-    return sorted(target.folders(LOG))
+    """The timelines that have a folder in the target. Their names don't tell their order; their segments do.
+
+    People and file managers leave files in a target, and one of them may be named ``log``. These are passed over.
+    """
+    return [
+        name
+        for name in _names_in(target, LOG)
+        if any(map(_HOUR.fullmatch, _names_in(target, f"{LOG}/{name}")))
+    ]
+
+
+def _names_in(target: Target, path: str) -> list[str]:
+    """The names right below a path, in order; none if it is a file."""
+    try:
+        return sorted(target.folders(path))
+    except TargetError as error:
+        if isinstance(error.__cause__, NotADirectoryError):
+            return []
+        raise
+
+
+def hours_of(target: Target, timeline: str) -> list[str]:
+    """The names of a timeline's folders, in order."""
+    return sorted(filter(_HOUR.fullmatch, target.folders(f"{LOG}/{timeline}")))
+
+
+def _minutes_in(target: Target, folder: str) -> list[str]:
+    return sorted(filter(_MINUTE.fullmatch, target.folders(folder)))
 
 
 def segment_at(path: str, size: int = 0) -> Segment | None:
@@ -198,12 +226,12 @@ def segment_at(path: str, size: int = 0) -> Segment | None:
 def listed(target: Target, timeline: str, after_us: int = 0) -> Iterator[Segment]:
     """All segments of a timeline that end after a timestamp, in the order of their ends. They may leave gaps."""
     root, (first_hour, first_minute) = f"{LOG}/{timeline}", folders_of(after_us)
-    for hour in sorted(target.folders(root)):
+    for hour in hours_of(target, timeline):
         if hour < first_hour:
             continue
         folders = [f"{root}/{hour}"]
         if hour == first_hour:
-            minutes = sorted(target.folders(folders[0]))
+            minutes = _minutes_in(target, folders[0])
             folders = [f"{root}/{hour}/{minute}" for minute in minutes if minute >= first_minute]
         for folder in folders:
             found = (segment_at(path, size) for path, size in target.list(folder).items())
@@ -214,8 +242,8 @@ def listed(target: Target, timeline: str, after_us: int = 0) -> Iterator[Segment
 def last_until(target: Target, timeline: str, until_us: int) -> Segment | None:
     """The segment of a timeline that ends last, among those that end at or before a timestamp."""
     root, last = f"{LOG}/{timeline}", folders_of(until_us)
-    for hour in sorted((one for one in target.folders(root) if one <= last[0]), reverse=True):
-        for minute in sorted(target.folders(f"{root}/{hour}"), reverse=True):
+    for hour in reversed([one for one in hours_of(target, timeline) if one <= last[0]]):
+        for minute in reversed(_minutes_in(target, f"{root}/{hour}")):
             if (hour, minute) <= last:
                 found = (segment_at(*file) for file in target.list(f"{root}/{hour}/{minute}").items())
                 if earlier := [one for one in found if one is not None and one.at_us <= until_us]:
