@@ -239,10 +239,17 @@ def test_only_postgresql_goes_beyond_its_backup(target: Target) -> None:
     assert (
         reached(target, backup="20") == reached(target, merge=True) == {"app": (20, 20), "postgres": (20, 20)}
     )
-    for options in ({"keyspaces": ["app"]}, {"backup": "20"}):
-        with pytest.raises(InvalidRequest, match="take a backup now"):
-            reached(target, time(23), **options)
+    with pytest.raises(InvalidRequest, match="take a backup now"):
+        reached(target, time(23), keyspaces=["app"])
     assert advice(target, time(25.001)) == [f"--at '{time(25)}'"]
+
+
+def test_an_older_backup_can_stand_in_for_a_damaged_one(target: Target) -> None:
+    put_backup(target, 10)
+    put_backup(target, 20, since_s=17)
+    put_log(target, *range(9, 26, 2))
+    assert reached(target, time(25), backup="10") == {"app": (10, 10), "postgres": (10, 25)}
+    assert reached(target, time(18), backup="20") == {"app": (20, 18), "postgres": (20, 18)}
 
 
 def test_a_gap_is_never_taken_for_the_end(target: Target) -> None:

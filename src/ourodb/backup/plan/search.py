@@ -4,8 +4,9 @@ Without ``--at`` that is the last moment that has what is named. So a table that
 before, or as the last backup with it has it. Only a name that the newest backup lacks makes the command read the older
 manifests. After a change of keys, the search ends at the first backup that the operator's keys don't open.
 
-PostgreSQL's keyspace goes on from its backup through the change log (``log_end``), unless the operator names a backup,
-or a backup has the moment of ``--at``. The log has no other keyspace, so these stay at that backup's moment.
+PostgreSQL's keyspace goes on from its backup through the change log (``log_end``), unless a backup has the moment of
+``--at``, or the operator names a backup and no moment. The log has no other keyspace, so these stay at that backup's
+moment.
 """
 
 from __future__ import annotations
@@ -268,8 +269,13 @@ def _as_of(options: RestoreOptions, backups: Sequence[Backup], at_us: int, what:
 
 
 def _may_replay(options: RestoreOptions) -> bool:
-    """A merge leaves PostgreSQL's keyspace out, so a fault in the log mustn't stop it."""
-    return options.backup is None and not options.merge and options.as_keyspace is None
+    """A merge leaves PostgreSQL's keyspace out, so a fault in the log mustn't stop it.
+
+    If the newest backup is damaged, only an older one and the log lead to the last commits. So a named backup goes on
+    to a named moment.
+    """
+    is_backup_alone = options.backup is not None and options.at is None
+    return not is_backup_alone and not options.merge and options.as_keyspace is None
 
 
 def _to_log_end(

@@ -81,7 +81,8 @@ def restore(
         str | None,
         typer.Option(
             metavar="NAME",
-            help="This backup, by its name or number in ouro backup list, without the change log.",
+            help="This backup, by its name or number in ouro backup list, without the change log unless --at"
+            " is later.",
             show_default="the newest that has what is named",
             rich_help_panel=BACKUPS,
         ),
