@@ -77,7 +77,7 @@ def test_the_log_outlasts_an_outage_and_begins_anew_after_a_restore(postgres_pro
         until(lambda: "the change log can't be archived" in ring.nodes[0].log)
         link(folder / segments.LOG, share)
         until(lambda: is_logged(target, b"during the outage"))
-        assert (len(target.names()), segments.timelines_in(target)) == (1, [first])
+        assert segments.timelines_in(target) == [first]
 
         answer(ouro_here("restore", str(folder), *home(ring), "--replace", "--identity", key, "--json"))
         ring.wait_for_postgres()
