@@ -575,7 +575,7 @@ SCHEDULES: dict[str, tuple[Mistake, Callable[..., None]]] = {
         sequence.test_a_new_leader_goes_on_at_the_ceiling_and_the_old_one_gives_no_number,
     ),
     "a follower confirms a count in other bounds": (
-        around(Counters, "_answer", lambda right, self, step, counted: step.succeed(counted)),
+        around(Counters, "_answer", lambda right, self, step, *given: step.succeed(*given)),
         quorum.test_a_count_that_meets_other_bounds_waits_for_a_majority,
     ),
     "a count passes its ceiling": (
