@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import partial
 from itertools import count, islice
 from typing import Final
 
@@ -18,6 +19,7 @@ from ourodb.replication.kv.messages.protocol import ClientVerb
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.sim.checkers.change_log import Restored, Segment, Versions, check_segment
 from ourodb.sim.checkers.transcripts import SHOWN_MAX, Look, Transcript
+from ourodb.sim.history import NEVER
 from ourodb.sim.tasks import Script
 from ourodb.sim.workloads.open_transactions.applications import SEQUENCES
 from ourodb.sim.workloads.open_transactions.backend import LOADED, Failed, accepted, key_of
@@ -28,7 +30,7 @@ from ourodb.sim.world import World
 TIMEOUT_MS: Final = 10_000
 RETRY_S: Final = 0.1
 OUTAGE_MS_MAX: Final = 4_000
-CATCH_UP_SECONDS_MAX: Final = 25
+STEP_SECONDS_MAX: Final = 25
 HISTORY_US: Final = 3_500 * MICROS
 """A little less than the nodes' retention, since their clocks differ."""
 OF_CLIENTS: Final = ((key_of(0), key_of(SEQUENCES)), (key_of(SEQUENCES + 1), key_of(LOADED)))
@@ -68,6 +70,8 @@ class Archiver:
         self._position_us = 0
         self._archived_ns = 0
         """When it asked for the end of the last segment."""
+        self._until_ns = NEVER
+        """It pauses once it has got so far. Over distant links, the plain scans would otherwise never catch up."""
         self._unjudged: list[tuple[Segment, Versions]] = []
         self._problems: list[str] = []
         self._last_failure = ""
@@ -79,14 +83,23 @@ class Archiver:
 
     def catch_up(self) -> Script[None]:
         """Wait until a segment covers the present, and all are judged. The cluster must be healthy."""
-        now_ns, self._outages_one_in = self._world.loop.now_ns, 0
+        self._until_ns, self._outages_one_in = self._world.loop.now_ns, 0
+        while self._is_behind or self._unjudged:
+            before = self._progress()
+            yield from self._world.poll(partial(self._has_advanced, before), STEP_SECONDS_MAX, 0.002)
+            if not self._has_advanced(before):
+                raise NeverDone(f"the change log doesn't catch up: {self._last_failure}")
+        self._until_ns = NEVER
 
-        def is_done() -> bool:
-            return self._archived_ns > now_ns and not self._unjudged
+    @property
+    def _is_behind(self) -> bool:
+        return self._archived_ns <= self._until_ns
 
-        yield from self._world.poll(is_done, CATCH_UP_SECONDS_MAX, 0.002)
-        if not is_done():
-            raise NeverDone(f"the change log doesn't catch up: {self._last_failure}")
+    def _progress(self) -> tuple[int, int]:
+        return self._archived_ns, len(self._unjudged)
+
+    def _has_advanced(self, before: tuple[int, int]) -> bool:
+        return self._progress() != before
 
     def stop(self) -> None:
         self._is_stopped = True
@@ -99,7 +112,7 @@ class Archiver:
     def _archive(self) -> Script[None]:
         has_failed = False
         while not self._is_stopped:
-            connection = self._connect(any_seat=has_failed)
+            connection = self._connect(any_seat=has_failed) if self._is_behind else None
             if connection is not None:
                 try:
                     yield from (self._begin if self._restored is None else self._add_segment)(connection)
