@@ -120,6 +120,23 @@ def test_segments_that_vanish_are_scanned_again(tmp_path: Path, lost: list[int],
     assert spans(tmp_path) == expected
 
 
+def test_a_share_that_is_away_between_two_checks_is_noticed_at_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gateway, lines, folder, away = Gateway(), [], tmp_path / "target", tmp_path / "away"
+    run(
+        monkeypatch,
+        job(folder, gateway, lines),
+        lambda: add_backup(folder),
+        lambda: (folder.rename(away), folder.mkdir()),
+        lambda: None,
+        lambda: (folder.rename(tmp_path / "mount point"), away.rename(folder)),
+        lambda: setattr(gateway, "kept_since_us", gateway.now_us + 1),
+    )
+    assert spans(folder) == [(0, 10), (10, 20), (20, 40)]
+    assert [NOT_MOUNTED in line.error for line in lines[:5]] == [False, False, True, True, False]
+
+
 def test_an_outage_makes_a_longer_segment_and_lost_history_ends_the_job(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -120,6 +120,8 @@ class Archiver:
         """The end of the first segment that this process has tried to write."""
         self._own_ends_us: list[int] = []
         """Those of all that it has tried since ``_checked_us``."""
+        self._last_path = ""
+        """Of the segment that ends at the position; empty if that isn't known."""
 
     def run(self) -> None:
         """Archive until the timeline is broken."""
@@ -161,11 +163,21 @@ class Archiver:
         )
         self._first_us = self._first_us or end.at_us
         self._own_ends_us.append(end.at_us)
-        segments.write(
+        path = segments.write(
             self._target, self._encryptor, head, _bounded(source.changes(head.after_us, head.at_us))
         )
-        self._position_us = end.at_us
+        self._check_last_is_there()
+        self._position_us, self._last_path = end.at_us, path
         self._report_progress()
+
+    def _check_last_is_there(self) -> None:
+        """A folder whose share is unmounted still takes files. Until the next check, the log would look whole."""
+        if (folder := self._target.folder) is None:
+            return
+        if self._last_path and not (folder / self._last_path).exists():
+            raise TargetError(f"{self._target.address} lacks the last segment. {NOT_MOUNTED}")
+        # The job begins before the first backup, by which ``check_target`` tells the share from its mount point.
+        self._has_backups = self._has_backups or bool(self._target.names())
 
     def check_target(self) -> None:
         """Check that the target is this cluster's, and take the position from the segments that it has."""
@@ -188,6 +200,7 @@ class Archiver:
         ):
             raise TimelineBroken(f"a copy of this cluster has written segments to {target.address}, too")
         self._checked_us = self._position_us = position_us
+        self._last_path = next((one.path for one in (last, *chain) if one and one.at_us == position_us), "")
         self._own_ends_us = [one for one in self._own_ends_us if one > position_us]
 
     def _check_owner(self) -> None:

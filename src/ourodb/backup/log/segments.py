@@ -96,13 +96,14 @@ class Gap(StoreDamaged):
         self.until_us = until_us
 
 
-def write(target: Target, encryptor: Encryptor | None, head: Head, pages: Iterable[bytes]) -> None:
-    """Write a segment, with one page in memory at a time. If ``pages`` raises, no segment appears."""
+def write(target: Target, encryptor: Encryptor | None, head: Head, pages: Iterable[bytes]) -> str:
+    """Write a segment, with one page in memory at a time, and return its path. If ``pages`` raises, none appears."""
     hour, minute = folders_of(head.at_us)
     path = f"{LOG}/{head.timeline}/{hour}/{minute}/{head.after_us}-{head.at_us}.segment"
     path += "" if encryptor is None else SUFFIX
     frames = _framed(path, concatenated([msgspec.json.encode(head)], filter(None, pages), [b""]))
     target.put(path, frames if encryptor is None else encryptor.encrypted(path, frames))
+    return path
 
 
 def _framed(path: str, contents: Iterable[bytes]) -> Iterator[bytes]:
