@@ -34,6 +34,7 @@ typedef enum {
     VERB_BEGIN_XID = 26,
     VERB_END_XID = 27,
     VERB_LOCK_PROXY = 28,
+    VERB_CHANGES = 29,
 } Verb;
 
 typedef enum {
