@@ -150,7 +150,7 @@ def test_only_a_whole_keyspace_with_replace_loses_what_is_newer() -> None:
     with pytest.raises(InvalidRequest, match=r"has a table ks\.notes.*--replace"):
         ring.begin(backup.request(replace=False))
     epoch, check = node.view.epoch, msgspec.structs.replace(backup.request(), check_only=True)
-    assert ring.begin(check) == Begun(0, dropped=("ks.notes", "ks.others"))
+    assert ring.begin(check) == Begun(0, dropped=("ks.notes", "ks.others"), can_replay=True)
     assert node.view.epoch == epoch
     ring.done(0, "DROP TABLE ks.notes")
     ring.restore(backup.request(replace=False))
