@@ -6,16 +6,7 @@ import logging
 import sys
 from typing import Any, TextIO
 
-# structlog imports rich and pygments if it finds them, for tracebacks in colour, which our logs don't have.
-# Each start of PostgreSQL would wait for that in its watchdog. A None in ``sys.modules`` makes an import fail.
-_hides_rich = "rich" not in sys.modules
-if _hides_rich:
-    sys.modules["rich"] = None  # type: ignore[assignment]
-try:
-    import structlog
-finally:
-    if _hides_rich:
-        del sys.modules["rich"]
+import structlog
 
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 
