@@ -23,6 +23,7 @@ from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.restore_state import Restores
 from ourodb.cluster.metadata.seat_state import Seat
+from ourodb.cluster.metadata.standby_state import Standby
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, MovedRange, Wish, moved_ranges
 from ourodb.cluster.topology.placement import Placement, Ring
@@ -72,6 +73,7 @@ class ClusterView:
         all_serve: each node may have a seat of its own.
         seats: those that stand then, by their numbers, ascending.
         timeline: the steps of the clocks.
+        standby: set while the cluster is a standby, or a fenced primary.
         feature_level: a level that all members have (``cluster.gossip.features``).
     """
 
@@ -105,6 +107,7 @@ class ClusterView:
     all_serve: bool = False
     seats: Mapping[int, Seat] = field(default_factory=lambda: MappingProxyType({}))
     timeline: Timeline = NO_STEPS
+    standby: Standby | None = None
 
     def supports(self, ability: int) -> bool:
         """Whether the log has recorded that all members have an ability of ``cluster.gossip.features``."""
