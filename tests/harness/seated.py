@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from tests.harness.virtual_ring import Ring
 
+from ourodb.client.key_client import Answer
 from ourodb.cluster.gossip import features
 from ourodb.cluster.gossip.features import PREVIOUS
 from ourodb.cluster.metadata.commands import (
@@ -18,7 +19,6 @@ from ourodb.cluster.metadata.commands import (
 )
 from ourodb.cluster.topology.ranges import Range
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
-from ourodb.postgres.key_client import Answer
 from ourodb.replication.kv.gateway.gateway import SeatGateway
 from ourodb.replication.kv.messages import protocol
 from ourodb.replication.kv.messages.protocol import MORE, NEW, OK

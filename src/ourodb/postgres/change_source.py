@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from ourodb.backup.log.archiver import SegmentEnd, history_gone
+from ourodb.client.key_client import GatewayError, KeyClient
 from ourodb.postgres.folder import FORMAT_KEY
-from ourodb.postgres.key_client import GatewayError, KeyClient
 from ourodb.replication.kv.messages import protocol
 
 

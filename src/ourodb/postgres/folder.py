@@ -21,10 +21,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Final
 
+from ourodb.client.key_client import KeyClient
 from ourodb.cluster.gossip import features
 from ourodb.errors import OuroError
 from ourodb.postgres import collations, xids
-from ourodb.postgres.key_client import KeyClient
 from ourodb.postgres.starts import Start
 from ourodb.replication.kv.messages.protocol import LEVEL, NEW
 from ourodb.storage.records.catalog_rows import (

@@ -11,9 +11,9 @@ from typing import NoReturn
 
 import msgspec
 
+from ourodb.client.key_client import KeyClient
 from ourodb.postgres import folder as data_folder
 from ourodb.postgres.account import Account
-from ourodb.postgres.key_client import KeyClient
 from ourodb.postgres.password import set_password
 from ourodb.postgres.run_folder import RunFolder
 from ourodb.postgres.settings import PRELOADED, as_arguments

@@ -12,9 +12,9 @@ import os
 import subprocess
 from typing import Final
 
+from ourodb.client.key_client import KeyClient
 from ourodb.errors import ConfigurationProblem
 from ourodb.postgres.folder import SPACE
-from ourodb.postgres.key_client import KeyClient
 from ourodb.postgres.settings import as_arguments
 
 PASSWORD_KEY: Final = SPACE.pack(0, 1) + b"password"

@@ -12,8 +12,8 @@ from typing import Final
 import msgspec
 
 from ourodb.base import limits
+from ourodb.client.key_client import KeyClient
 from ourodb.errors import OuroError
-from ourodb.postgres.key_client import KeyClient
 from ourodb.replication.kv.messages.protocol import LEVEL
 
 KEY: Final = (1).to_bytes(8) + b"servers"

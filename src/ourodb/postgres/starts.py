@@ -7,8 +7,8 @@ from __future__ import annotations
 
 import msgspec
 
+from ourodb.client.key_client import KeyClient
 from ourodb.postgres import xids
-from ourodb.postgres.key_client import KeyClient
 from ourodb.postgres.server_numbers import take_server_number
 from ourodb.replication.kv.messages.protocol import HEAD_KEY, MOMENT, NEW
 

@@ -11,8 +11,8 @@ import os
 from collections.abc import Callable, Mapping
 from typing import Final
 
+from ourodb.client.key_client import KeyClient
 from ourodb.errors import ConfigurationProblem
-from ourodb.postgres.key_client import KeyClient
 from ourodb.postgres.run_folder import RunFolder
 from ourodb.postgres.settings import PRELOADED, RULES, as_file
 from ourodb.postgres.trial import run_trial

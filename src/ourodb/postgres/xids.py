@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from ourodb.postgres.key_client import KeyClient
+from ourodb.client.key_client import KeyClient
 from ourodb.replication.kv.messages.protocol import LEVEL, XID_COUNTER, XID_COUNTER_KEY
 
 CEILING_KEY: Final = (1).to_bytes(8) + b"xids"

@@ -7,8 +7,8 @@ import subprocess
 from contextlib import closing
 from pathlib import Path
 
+from ourodb.client.key_client import KeyClient
 from ourodb.postgres.folder import SPACE
-from ourodb.postgres.key_client import KeyClient
 from ourodb.testing.process import until
 
 SCHEMA = Path(__file__).with_name("schema.sql")

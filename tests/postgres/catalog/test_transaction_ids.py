@@ -9,7 +9,7 @@ from tests.backup.commands import answer, home, ouro_here
 from tests.postgres.catalog.servers import new_seat, rows, run, value
 from tests.postgres.rings import postgres_ring
 
-from ourodb.postgres.key_client import KeyClient
+from ourodb.client.key_client import KeyClient
 from ourodb.postgres.xids import AFTER_FORMAT_1, BLOCK, CEILING_KEY, EPOCH
 
 WRITE = "UPDATE t SET v = v + 1 RETURNING xmin::text::bigint, txid_current()"

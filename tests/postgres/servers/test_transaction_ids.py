@@ -12,7 +12,7 @@ from tests.postgres.catalog.servers import value
 from tests.postgres.servers.sessions import ended, serving_ring
 from tests.postgres.tables.sessions import begun, outcome, run
 
-from ourodb.postgres.key_client import KeyClient
+from ourodb.client.key_client import KeyClient
 from ourodb.postgres.xids import EPOCH
 from ourodb.replication.kv.messages.protocol import XID_COUNTER, XID_COUNTER_KEY
 from ourodb.testing.process import until

@@ -10,8 +10,8 @@ from tests.harness.seated import Client, Serving, cells_of
 from tests.harness.virtual_ring import PASS, Message
 from tests.replication.kv.locking import C, holder, lock
 
+from ourodb.client.key_client import Answer
 from ourodb.cluster.peer.messages import Verb
-from ourodb.postgres.key_client import Answer
 from ourodb.replication.kv.messages import protocol
 from ourodb.replication.kv.messages.protocol import (
     COUNT,

@@ -303,6 +303,12 @@ holder. The cells of held keys, and of those after it, are null. It needs ``FIRS
 A number above the ``XID_BITS`` of ``moment`` asks for the first so many free keys. That needs ``FIRST_FREE_BATCHES``,
 and works with one server too.
 """
+REPLAYER: Final = 4096
+"""On a ``HELLO``, only in a standby cluster: the client replays the primary's change log. Its ``FLUSH`` and ``COMMIT``
+may write any key, also states and piece 0 of entries, and the gateway adds none. The pairs that its ``COMMIT`` counts
+are the spaces that it makes or ends, each with null, or with the state of an end that no entry tells of. That commit's
+time is later than the request's ``moment``.
+"""
 EACH: Final = 8192
 """On a ``SCAN``: read up to ``count`` rows of each span, which may be of any space and in any order. The answer has a
 cell for each of the first spans: the flags (u8) and the cells of a ``SCAN`` of its own, or null if it wasn't read.
@@ -377,6 +383,12 @@ XID_COUNTER: Final = struct.Struct(">QQ8s")
 
 COUNTERS_KEY: Final = OWN_SPACE[:-1] + b"\x01counters/"
 """The first key of each commit that saves the counters of tables and indexes. A draining seat still takes these."""
+
+POSITIONS: Final = OWN_SPACE[:-1] + b"\x01replayed/"
+POSITION: Final = struct.Struct(">QQQ")
+"""A standby's id follows that prefix, in decimal. The value begins with the primary's timestamp up to which all is
+replayed, the same as wall time, and the end of the newest segment that the replayer has seen.
+"""
 
 FRACTION_BITS: Final = 52
 """The binary places of the probability in a ``SAMPLE``."""

@@ -32,13 +32,17 @@ class Answer(NamedTuple):
 class KeyClient:
     """One connection. Its methods raise ``GatewayError``, and ``OSError`` once the seat has ended."""
 
-    def __init__(self, path: Path, seat: int) -> None:
+    def __init__(self, path: Path, seat: int, flags: int = 0) -> None:
+        """
+        Args:
+            flags: of its ``HELLO``.
+        """
         self._socket = socket.socket(socket.AF_UNIX)
         self._reader = self._socket.makefile("rb")
         try:
             self._socket.connect(str(path))
-            self.ask(protocol.HELLO, moment=seat)
-        except OSError:
+            self.ask(protocol.HELLO, moment=seat, flags=flags)
+        except (OSError, GatewayError):
             self.close()
             raise
 
