@@ -8,6 +8,7 @@
     retired/MICROSECONDS.json           the objects that ``retention`` is going to delete
     owner/NUMBERS                       which copy of the cluster writes here (``ownership``)
     log/TIMELINE/HOUR/MINUTE/SEGMENT    the change log (``backup.log.segments``)
+    timelines/NUMBER.claim              a cluster has taken the target over (``claims``)
     backups/000000-00.json              the target has only encrypted backups (``encryption``)
 
 A file appears whole or not at all. A backup holds all rows and the hashes of passwords, so only the owner may read the
@@ -276,6 +277,11 @@ class Target:
                 writer.discard()
             raise
 
+    def put_new(self, path: str, content: bytes) -> bool:
+        """Write a small file durably, unless there is one of that name. Of several writers, only one gets True."""
+        with self._explaining("write", path):
+            return self._files.create_new(_checked(path), content)
+
     def delete(self, *paths: str) -> None:
         """Delete those of these files that are there."""
         for path in paths:
@@ -335,6 +341,17 @@ class _Folder:
         _make_folder((self._root / path).parent)
         return _FolderWriter(self._root / path)
 
+    def create_new(self, path: str, content: bytes) -> bool:
+        writer = self.create(path)
+        try:
+            writer.write(content)
+            writer.commit(replaces=False)
+        except FileExistsError:
+            return False
+        finally:
+            writer.discard()
+        return True
+
     def delete(self, path: str) -> None:
         (self._root / path).unlink()
         # The folders that are empty now go too, except for those at the top.
@@ -381,13 +398,16 @@ class _FolderWriter:
         self._file.write(chunk)
         self._behind.wrote(len(chunk))
 
-    def commit(self) -> None:
+    def commit(self, *, replaces: bool = True) -> None:
         with self._file as file:
             file.flush()
             os.fsync(file.fileno())
             # The page cache is for the rows of a node on this machine.
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-        self._part.rename(self._path)
+        if replaces:
+            self._part.rename(self._path)
+        else:
+            os.link(self._part, self._path)
         sync_folder(self._path.parent)
 
     def discard(self) -> None:
@@ -438,6 +458,20 @@ class _Remote:
     def create(self, path: str) -> _RemoteWriter:
         return _RemoteWriter(*self._at(path))
 
+    def create_new(self, path: str, content: bytes) -> bool:
+        system, whole = self._at(path)
+        if not system.async_impl:
+            system.makedirs(whole.rpartition("/")[0], exist_ok=True)
+        try:
+            # For S3 this is a PUT with If-None-Match.
+            system.pipe_file(whole, content, mode="create")
+        except OSError as error:
+            # Only AWS names the condition that has failed, and s3fs needs that to raise FileExistsError.
+            if isinstance(error, FileExistsError) or _code_of(error) == "PreconditionFailed":
+                return False
+            raise
+        return True
+
     def delete(self, path: str) -> None:
         system, whole = self._at(path)
         system.rm_file(whole)
@@ -469,7 +503,7 @@ class _Remote:
             return reason
         if isinstance(error, PermissionError):
             # The reply to a HEAD request has only its status.
-            code = getattr(error.__cause__, "response", {}).get("Error", {}).get("Code", "403")
+            code = _code_of(error) or "403"
             if code in ("AccessDenied", "403"):
                 return f"{reason}; allow s3:{_S3_ACTIONS[verb]} there for the credentials in use"
             return f"{reason}; S3 refuses the credentials in use ({code}), so check them and this machine's clock"
@@ -483,6 +517,11 @@ class _Remote:
         if "Connect" in type(error).__name__:
             return f"{reason}; check the network, and AWS_ENDPOINT_URL"
         return reason
+
+
+def _code_of(error: Exception) -> str:
+    """The code in S3's reply, if that has caused an error."""
+    return str(getattr(error.__cause__, "response", {}).get("Error", {}).get("Code", ""))
 
 
 def _is_no_bucket(error: Exception) -> bool:
