@@ -88,6 +88,7 @@ def header() -> str:
         "COMMITTED_XIDS_PREFIX": protocol.COMMITTED_XIDS,
         "LAST_XIDS_PREFIX": protocol.LAST_XIDS,
         "LOCAL_XIDS_PREFIX": protocol.LOCAL_XIDS,
+        "POSITIONS_PREFIX": protocol.POSITIONS,
         "COUNTERS_KEY": protocol.COUNTERS_KEY,
         "SETTINGS_PREFIX": stored_settings.SETTINGS_PREFIX,
     }

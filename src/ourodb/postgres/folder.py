@@ -25,7 +25,7 @@ from ourodb.client.key_client import KeyClient
 from ourodb.cluster.gossip import features
 from ourodb.errors import OuroError
 from ourodb.postgres import collations, xids
-from ourodb.postgres.starts import Start
+from ourodb.postgres.starts import Start, StartOnStandby
 from ourodb.replication.kv.messages.protocol import LEVEL, NEW
 from ourodb.storage.records.catalog_rows import (
     DATABASES_PREFIX,
@@ -123,7 +123,8 @@ def prepare(
     options = settings(library, socket, seat) | {"track_counts": "off"}
     with closing(KeyClient(socket, seat)) as store:
         image = _image(store, programs, folder, options)
-        _raise_format(store)
+        if not isinstance(start, StartOnStandby):
+            _raise_format(store)
         moment = start.catalog_moment(store)
         databases = {
             oid: any(store.scan(SPACE.pack(oid, 0), SPACE.pack(oid, 1), moment))

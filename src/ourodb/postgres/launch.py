@@ -14,10 +14,10 @@ import msgspec
 from ourodb.client.key_client import KeyClient
 from ourodb.postgres import folder as data_folder
 from ourodb.postgres.account import Account
-from ourodb.postgres.password import set_password
+from ourodb.postgres.password import set_password, warning_on_standby
 from ourodb.postgres.run_folder import RunFolder
 from ourodb.postgres.settings import PRELOADED, as_arguments
-from ourodb.postgres.starts import Start, StartAlone
+from ourodb.postgres.starts import Start, StartAlone, StartOnStandby
 from ourodb.postgres.stored_settings import apply_stored
 
 
@@ -50,7 +50,9 @@ def become_postmaster(launch: Launch) -> NoReturn:
     with closing(KeyClient(folder.socket, launch.seat)) as store:
         # Users may have renamed or dropped any database.
         database = next(iter(data_folder.database_names(store).values()))
-        if launch.password:
+        if launch.password and isinstance(launch.start, StartOnStandby):
+            warning = warning_on_standby(store, launch.password)
+        elif launch.password:
             # pg_stat_statements would keep the statement for the server, and so for pg_monitor.
             alone = [program, "--single", *arguments, f'--{PRELOADED}="{folder.library}"']
             warning = set_password(

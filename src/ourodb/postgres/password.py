@@ -50,6 +50,16 @@ def fingerprint(password: str, salt: bytes) -> str:
     return _hash(password, salt)[:FINGERPRINT_BYTES].hex() if password else "none"
 
 
+def warning_on_standby(store: KeyClient, password: str) -> str:
+    """Return a warning if the option isn't the primary's, whose roles a standby cluster has; else an empty string."""
+    stored = store.get(PASSWORD_KEY)
+    if stored and stored[SALT_BYTES:] == _hash(password, stored[:SALT_BYTES]):
+        return ""
+    return (
+        "a standby cluster has its primary's passwords, so --postgres-password applies only after a promotion"
+    )
+
+
 def set_password(
     store: KeyClient, single_user: list[str], database: bytes, password: str, *, is_agreed: bool
 ) -> str:

@@ -14,6 +14,7 @@ import structlog
 
 from ourodb.base import limits
 from ourodb.base.children import child_command
+from ourodb.cluster.metadata.standby_state import Standby
 from ourodb.postgres import watchdog
 from ourodb.postgres.activity import Activity
 from ourodb.postgres.activity_file import initial_content
@@ -21,7 +22,7 @@ from ourodb.postgres.extra_gateways import Extras
 from ourodb.postgres.gateway_socket import GatewaySocket
 from ourodb.postgres.installation import Installation, Pems
 from ourodb.postgres.run_folder import RunFolder
-from ourodb.postgres.starts import StartAlone, StartAmongServers
+from ourodb.postgres.starts import Start, StartAlone, StartAmongServers, StartOnStandby
 
 log = structlog.get_logger()
 
@@ -47,6 +48,7 @@ class Server:
         extras: Extras,
         *,
         is_password_agreed: bool,
+        standby: Standby | None,
     ) -> None:
         self.seat = seat
         self.socket = socket
@@ -56,6 +58,7 @@ class Server:
         self._draining: asyncio.Task[None] | None = None
         self.warning = ""
         self._is_password_agreed = is_password_agreed
+        self._standby = standby
         self._installation = installation
         self._activity = activity
         self._extras = extras
@@ -164,10 +167,14 @@ class Server:
         finally:
             os.close(own_log)
 
+    def _start(self) -> Start:
+        if self._standby is not None:
+            return StartOnStandby(self._standby.id, self._standby.after_us)
+        return StartAlone() if self.socket.gateway.servers is None else StartAmongServers()
+
     async def _run_watchdog(self, folder: RunFolder, on_ready: Callable[[], None]) -> None:
-        start = StartAlone() if self.socket.gateway.servers is None else StartAmongServers()
         launch = self._installation.prepare(
-            folder, self.seat, start, is_password_agreed=self._is_password_agreed
+            folder, self.seat, self._start(), is_password_agreed=self._is_password_agreed
         )
         self._renew_certificates(folder)
         await self.socket.listen(folder.socket)

@@ -7,26 +7,22 @@ has which server number. A server that restarts gets another number, so the ids 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Final
 
 import msgspec
 
 from ourodb.base import limits
 from ourodb.client.key_client import KeyClient
 from ourodb.errors import OuroError
-from ourodb.replication.kv.messages.protocol import LEVEL
-
-KEY: Final = (1).to_bytes(8) + b"servers"
-"""Holds a JSON object with the seat of each server number."""
+from ourodb.replication.kv.messages.protocol import LEVEL, SERVERS_KEY
 
 
 def take_server_number(store: KeyClient, seat: int) -> int:
     """Store and return a number that no running server has. Raises as ``choose_number`` and ``KeyClient`` do."""
-    owners = msgspec.json.decode(store.lock(KEY) or b"{}", type=dict[int, int])
+    owners = msgspec.json.decode(store.lock(SERVERS_KEY) or b"{}", type=dict[int, int])
     seats = store.ask(LEVEL).cells[2] or b""
     latest, *standing = (int.from_bytes(seats[at : at + 8]) for at in range(0, len(seats), 8))
     number = choose_number(seat, owners, lambda owner: owner in standing or owner > latest)
-    store.commit({KEY: msgspec.json.encode(owners | {number: seat})})
+    store.commit({SERVERS_KEY: msgspec.json.encode(owners | {number: seat})})
     return number
 
 

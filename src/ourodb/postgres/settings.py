@@ -53,7 +53,7 @@ RULES: Final = "ourodb.hba"
 MAPS: Final = "ourodb.ident"
 RESERVED: Final = ("ourodb.*", "unix_socket_*", "data_directory", "hba_file", "ssl_ca_file")
 """Patterns for what no operator sets, beside ``own_settings``, unless it is free."""
-FREE: Final = (RULES, MAPS, "ourodb.slot_timeout", "ourodb.max_staleness")
+FREE: Final = (RULES, MAPS, "ourodb.slot_timeout", "ourodb.max_staleness", "ourodb.max_lag")
 USELESS: Final = ("archive_*", "synchronous_standby_names", "summarize_wal", "recovery_*", "restore_command")
 """Settings that promise copies from PostgreSQL's own log, which has no rows."""
 LOCAL: Final = (

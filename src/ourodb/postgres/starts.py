@@ -45,4 +45,18 @@ class StartAmongServers(msgspec.Struct, frozen=True, tag=True):
         return xids.take_block_among_servers(store, seat)
 
 
-Start = StartAlone | StartAmongServers
+class StartOnStandby(StartAmongServers, frozen=True, tag=True):
+    """The cluster is a standby, so the server stores nothing but its number. The fields are those of ``Standby``."""
+
+    id: int
+    after_us: int
+
+    def settings(self, store: KeyClient, seat: int, moment: int) -> dict[str, str]:
+        own = {"ourodb.standby": str(self.id), "ourodb.restored_moment": str(self.after_us)}
+        return super().settings(store, seat, moment) | own
+
+    def first_xid(self, store: KeyClient, seat: int) -> int:
+        return xids.first_on_standby(store)
+
+
+Start = StartAlone | StartAmongServers | StartOnStandby

@@ -146,6 +146,7 @@ class Supervisor:
             self._activity,
             Extras(self._node, self._calls, gateway.seat),
             is_password_agreed=passwords_agree(self._node),
+            standby=self._node.view.standby,
         )
         self._announce(STARTING)
         self._seated.set()

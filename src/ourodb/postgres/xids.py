@@ -55,6 +55,12 @@ def take_block_among_servers(store: KeyClient, seat: int) -> int:
     return _commit_block(store, seat, epoch, (xid + APART) % EPOCH or BLOCK, drops_counter=is_restored)
 
 
+def first_on_standby(store: KeyClient) -> int:
+    """Return the first id of a standby cluster's server. Its ids mark only its local catalog, so it takes no block."""
+    epoch, xid = divmod(int.from_bytes(store.get(CEILING_KEY) or b"") or AFTER_FORMAT_1, EPOCH)
+    return (epoch + 1) * EPOCH + ((xid + APART) % EPOCH or BLOCK)
+
+
 class _Counter(NamedTuple):
     """The stored counter of global ids."""
 

@@ -27,6 +27,7 @@
  *   look_ahead.c    reads the results in the node of a function                  check_function_nodes
  *   activity.c      wraps the function that sends messages to the client         check_messages
  *   process_ids.c   wraps that function too                                      check_messages
+ *   hot_standby.c   does so too, and gives a setting another variable            only the tests
  *   logins.c        calls the parsers of pg_hba.conf and pg_ident.conf           check_login_parsers
  *   builtins.c      replaces the heap's function that reads TOAST                itself
  *   lock_hook.c     replaces a function of the backend's table of locks          local_locks.c, at the start
@@ -356,6 +357,25 @@ static const struct {
     /* ages.c: stored tables need no freezing. */
     BUILTIN(F_AGE_XID, xid_age),
     BUILTIN(F_MXID_AGE, mxid_age),
+    /* recovery_functions.c: a standby cluster's server is in no recovery. */
+    BUILTIN(F_PG_IS_IN_RECOVERY, pg_is_in_recovery),
+    BUILTIN(F_PG_LAST_WAL_REPLAY_LSN, pg_last_wal_replay_lsn),
+    BUILTIN(F_PG_LAST_WAL_RECEIVE_LSN, pg_last_wal_receive_lsn),
+    BUILTIN(F_PG_LAST_XACT_REPLAY_TIMESTAMP, pg_last_xact_replay_timestamp),
+    BUILTIN(F_PG_IS_WAL_REPLAY_PAUSED, pg_is_wal_replay_paused),
+    BUILTIN(F_PG_GET_WAL_REPLAY_PAUSE_STATE, pg_get_wal_replay_pause_state),
+    BUILTIN(F_PG_WAL_REPLAY_RESUME, pg_wal_replay_resume),
+    BUILTIN(F_PG_WAL_REPLAY_PAUSE, pg_wal_replay_pause),
+    BUILTIN(F_PG_PROMOTE, pg_promote),
+    BUILTIN(F_PG_SWITCH_WAL, pg_switch_wal),
+    BUILTIN(F_PG_CREATE_RESTORE_POINT, pg_create_restore_point),
+    BUILTIN(F_PG_LOG_STANDBY_SNAPSHOT, pg_log_standby_snapshot),
+    BUILTIN(F_PG_WALFILE_NAME, pg_walfile_name),
+    BUILTIN(F_PG_WALFILE_NAME_OFFSET, pg_walfile_name_offset),
+    BUILTIN(F_PG_RESTORE_RELATION_STATS, pg_restore_relation_stats),
+    BUILTIN(F_PG_RESTORE_ATTRIBUTE_STATS, pg_restore_attribute_stats),
+    BUILTIN(F_PG_CLEAR_RELATION_STATS, pg_clear_relation_stats),
+    BUILTIN(F_PG_CLEAR_ATTRIBUTE_STATS, pg_clear_attribute_stats),
     /* refusals.c: the local log has no rows. */
     BUILTIN(F_PG_BACKUP_START, pg_backup_start),
     BUILTIN(F_PG_REPLICATION_ORIGIN_CREATE, pg_replication_origin_create),

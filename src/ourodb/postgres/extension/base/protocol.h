@@ -52,6 +52,7 @@ typedef enum {
     ANSWER_RELAYED = 11,
     ANSWER_INVALID = 12,
     ANSWER_ENDED = 13,
+    ANSWER_READ_ONLY = 14,
 } Status;
 
 enum {
@@ -83,6 +84,7 @@ enum {
     FLAG_PAST = 512,
     FLAG_WITH_HEAD = 1024,
     FLAG_FIRST_FREE = 2048,
+    FLAG_REPLAYER = 4096,
     FLAG_EACH = 8192,
     FLAG_EARLY = 16384,
     FLAG_PATIENT = 32768,
@@ -143,5 +145,6 @@ enum {
 #define COMMITTED_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/committed/", 23})
 #define LAST_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/last/", 18})
 #define LOCAL_XIDS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1xids/local/", 19})
+#define POSITIONS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1replayed/", 17})
 #define COUNTERS_KEY ((Bytes){"\0\0\0\0\0\0\0\1counters/", 17})
 #define SETTINGS_PREFIX ((Bytes){"\0\0\0\0\0\0\0\1setting/", 16})

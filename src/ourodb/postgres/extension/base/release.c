@@ -6,18 +6,19 @@
 #include "release.h"
 
 #include "gateway.h"
+#include "servers.h"
 
 /* How the JSON under FORMAT_KEY begins. One digit follows. */
 static const char FORMAT_START[] = "{\"format\": ";
 
-/* Gives the data at least this format. False: that has to wait for a feature level. */
+/* Gives the data at least this format. False: that has to wait for a feature level, or for a standby's primary. */
 static bool raise_format(char digit, uint64 level) {
     Pair format = {.key = FORMAT_KEY};
     gateway_get(CONNECTION_MAIN, &(Moment){MOMENT_NEWEST}, &format, 1);
     char *text = pnstrdup(format.value.data ? format.value.data : "", format.value.length);
     size_t at = strlen(FORMAT_START);
     if (strncmp(text, FORMAT_START, at) != 0 || text[at] >= digit) return true;
-    if ((uint64)gateway_cluster().level < level) return false;
+    if (is_standby || (uint64)gateway_cluster().level < level) return false;
     Assert(!gateway_has_locks(CONNECTION_SIDE));
     text[at] = digit;
     format.value.data = text;

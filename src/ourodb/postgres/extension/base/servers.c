@@ -14,6 +14,8 @@
 #include "utils/wait_event.h"
 
 bool all_serve;
+bool is_standby;
+char *standby_id;
 bool is_follower;
 
 static char *catalog_moment;
@@ -37,6 +39,9 @@ void servers_init(void) {
                                &catalog_moment, "0", PGC_POSTMASTER, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
     DefineCustomStringVariable("ourodb.catalog_entry", "The last entry of the catalog's log in that copy.", NULL,
                                &first_entry, "0", PGC_POSTMASTER, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
+    DefineCustomStringVariable("ourodb.standby", "The id of the standby cluster that this server belongs to, if any.",
+                               NULL, &standby_id, "", PGC_POSTMASTER, GUC_NO_SHOW_ALL, NULL, NULL, NULL);
+    is_standby = standby_id[0] != '\0';
     shared = shared_memory(sizeof *shared);
     pg_atomic_init_u64(&shared->adopted, strtou64(first_entry, NULL, 10));
     ConditionVariableInit(&shared->adoption);

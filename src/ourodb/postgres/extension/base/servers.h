@@ -9,6 +9,10 @@
 /* Whether all nodes run PostgreSQL. It never changes while a server runs. */
 extern bool all_serve;
 
+/* Whether the cluster is a standby, whose servers store nothing; and if so, its id. They never change either. */
+extern bool is_standby;
+extern char *standby_id;
+
 /* Whether this process only repeats what others have done. Its changes of the local catalog go nowhere. */
 extern bool is_follower;
 

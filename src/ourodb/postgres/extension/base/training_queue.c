@@ -3,6 +3,7 @@
 #include "training_queue.h"
 
 #include "bounds.h"
+#include "servers.h"
 #include "shared_memory.h"
 #include "workers.h"
 
@@ -33,6 +34,7 @@ static void start_launcher(void) {
 }
 
 void training_queue_add(Oid database) {
+    if (is_standby) return;
     for (int i = 0; i < TRAINING_DATABASES_MAX; i++) {
         Oid found = InvalidOid;
         if (pg_atomic_compare_exchange_u32(&queue->databases[i], &found, database) || found == database) break;

@@ -16,6 +16,7 @@
 #include "../base/gateway.h"
 #include "../base/imports.h"
 #include "../base/release.h"
+#include "../base/servers.h"
 #include "../format/locale_files.h"
 #include "../transaction/statement.h"
 
@@ -123,11 +124,13 @@ bool locale_hold(const char *name) {
     if (!can_store()) return false;
     MemoryContext memory = AllocSetContextCreate(CurTransactionContext, "OuroDB locale", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
-    Bytes packed = locale_pack(name);
+    /* A standby cluster stores nothing. But it must use what its primary has stored, and has built indexes with. */
+    Bytes packed = is_standby ? NO_BYTES : locale_pack(name);
     if (packed.data) store(normal, packed);
+    bool is_held = is_standby ? unpack_stored(normal) : packed.data != NULL;
     MemoryContextSwitchTo(caller);
     MemoryContextDelete(memory);
-    return packed.data != NULL;
+    return is_held;
 }
 
 /* Whether the folder has the locale, perhaps from now on. */

@@ -5,6 +5,7 @@
 #include <signal.h>
 
 #include "../base/builtins.h"
+#include "../base/servers.h"
 #include "../transaction/catalog_log.h"
 #include "../transaction/server_methods.h"
 
@@ -57,6 +58,8 @@ void settings_tell_others(Change change) {
 }
 
 static Datum reload(PG_FUNCTION_ARGS) {
+    /* The catalog's log of a standby cluster has only the primary's entries, so no other server hears of this. */
+    if (is_standby) return pg_reload_conf(fcinfo);
     server_methods->add_note(NOTE_RELOAD, with_zero(NULL), with_zero(NULL));
     server_methods->require_entry();
     return pg_reload_conf(fcinfo);

@@ -53,6 +53,7 @@ void slots_init(void) {
 void slots_forget_trimmer(int code, Datum argument) { pg_atomic_clear_flag(&shared->has_trimmer); }
 
 static void start_trimmer(void) {
+    if (is_standby) return;
     BackgroundWorker worker = worker_named("OuroDB feed trimmer", "ourodb_trimmer");
     if (pg_atomic_test_set_flag(&shared->has_trimmer) && !RegisterDynamicBackgroundWorker(&worker, NULL))
         slots_forget_trimmer(0, 0);

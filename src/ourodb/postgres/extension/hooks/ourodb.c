@@ -78,6 +78,7 @@
 #include "../transaction/lock_broadcasts.h"
 #include "../transaction/long_handles.h"
 #include "../transaction/long_reads.h"
+#include "../transaction/replay_position.h"
 #include "../transaction/rewrites.h"
 #include "../transaction/row_counts.h"
 #include "../transaction/server_methods.h"
@@ -98,6 +99,7 @@
 #include "executor_hooks.h"
 #include "explain.h"
 #include "extensions.h"
+#include "hot_standby.h"
 #include "library_imports.h"
 #include "many_servers.h"
 #include "one_server.h"
@@ -230,6 +232,7 @@ void _PG_init(void) {
     planner_init();
     as_of_init();
     stale_reads_init();
+    replay_position_init();
     rescue_init();
     RegisterXactCallback(on_transaction, NULL);
     RegisterSubXactCallback(on_subtransaction, NULL);
@@ -274,5 +277,6 @@ void _PG_init(void) {
     database_counters_init();
     statement_counters_init();
     if (all_serve) share_sessions();
+    if (is_standby && IsPostmasterEnvironment) hot_standby_init();
     if (gateway_is_configured()) activity_init();
 }

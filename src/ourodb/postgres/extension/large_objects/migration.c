@@ -16,6 +16,7 @@
 
 #include "../base/errors.h"
 #include "../base/release.h"
+#include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "../base/workers.h"
 #include "../format/catalog_keys.h"
@@ -109,6 +110,7 @@ bool objects_are_stored_for(Snapshot snapshot) {
 }
 
 static void start_worker(void) {
+    if (is_standby) return;
     TimestampTz *last = &start_times[MyDatabaseId % START_TIMES], now = GetCurrentTimestamp();
     if (i64abs(now - *last) < WORKER_PAUSE_MS * INT64CONST(1000)) return;
     BackgroundWorker worker = worker_named("OuroDB migration of large objects", "ourodb_migrate_objects");

@@ -221,6 +221,8 @@ static void steer_autovacuum(Scope one, const ClusterState *cluster) {
 
 static void take_turn(Extent extent) {
     if (!ShutdownRequestPending) read_row_counts();
+    /* A standby cluster gets the counters and the results of ANALYZE from its primary. */
+    if (is_standby) return;
     save_counters(extent);
     ClusterState cluster = gateway_cluster();
     foreach_ptr(Scope, one, local_counters_list((Scope){0})) steer_autovacuum(*one, &cluster);

@@ -74,6 +74,8 @@ static List *add_piece(List *shares, Pair piece) {
 }
 
 static List *read_shares(ShareKind kind, Moment moment) {
+    /* What a standby cluster has stored is from its primary's backup, and tells nothing of its own servers. */
+    if (is_standby) return NIL;
     List *shares = NIL;
     for (Span rest = span_under(prefix_of(kind)); !span_is_empty(rest);) {
         Pair *pieces;

@@ -11,6 +11,7 @@
 
 #include "../base/gateway.h"
 #include "../base/release.h"
+#include "../base/servers.h"
 #include "../base/shared_memory.h"
 #include "oids.h"
 
@@ -100,7 +101,19 @@ static const OidMethods IN_BLOCKS = {
     .skip_taken = skip_taken_in_blocks,
 };
 
+static void accept_number(Oid number) {}
+
+/* A standby cluster's servers draw numbers too, as for the long values of their local catalogs. None of these reaches
+ * the store, and the stored ceiling is the primary's.
+ */
+static const OidMethods ON_STANDBY = {
+    .prepare = keep_ceiling,
+    .check_own = accept_number,
+    .reserve = keep_ceiling,
+    .skip_taken = accept_number,
+};
+
 void oid_blocks_init(void) {
     blocks = journal_create(sizeof(uint64), BLOCKS_KEPT);
-    oid_methods = &IN_BLOCKS;
+    oid_methods = is_standby ? &ON_STANDBY : &IN_BLOCKS;
 }

@@ -22,6 +22,7 @@ from ourodb.replication.kv.gateway.requests import VERB_AT, Refused, Request, un
 from ourodb.replication.kv.gateway.session_calls import SessionCalls
 from ourodb.replication.kv.gateway.session_reads import SessionReads, filled_us
 from ourodb.replication.kv.gateway.session_writes import SessionWrites
+from ourodb.replication.kv.gateway.standby_gate import check_only_reads
 from ourodb.replication.kv.messages import protocol
 from ourodb.replication.kv.messages.protocol import ClientVerb, ShardTask
 
@@ -67,6 +68,7 @@ class Session:
         }
         """The method for each verb. It ends the request, at once or later, or raises ``Refused``."""
         self._is_greeted = False
+        self._only_reads = context.store.view.standby is not None
         self._is_reading = True
         self._is_writable = True
 
@@ -179,6 +181,8 @@ class Session:
             self._connection.refuse(unknown_request(request))
         else:
             try:
+                if self._only_reads:
+                    check_only_reads(request)
                 method(request)
             except Refused as refusal:
                 self._connection.refuse(refusal)
@@ -202,6 +206,8 @@ class Session:
             )
             self._methods.update(self._calls.methods())
         self._is_greeted = True
+        if request.flags & protocol.REPLAYER:
+            self._only_reads = False
         if request.flags & protocol.NO_WAIT:
             self._connection.end_without_answer()
         else:

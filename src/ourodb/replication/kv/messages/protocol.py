@@ -350,6 +350,8 @@ INVALID: Final = ClientStatus(12)
 """A user has asked for shards that are impossible."""
 ENDED: Final = ClientStatus(13)
 """Answers no request: the seat has ended for this reason, and the socket closes. A commit may have taken place."""
+READ_ONLY: Final = ClientStatus(14)
+"""The cluster is a standby, and the request would write."""
 
 NO_ERRORS: Final = (OK, WAITING, BUSY)
 """With any other status, the first cell is a message in UTF-8. A detail and a cause may follow."""
@@ -380,6 +382,9 @@ LOCAL_XIDS: Final = OWN_SPACE[:-1] + b"\x01xids/local/"
 XID_COUNTER_KEY: Final = OWN_SPACE[:-1] + b"\x01xids/sequence"
 XID_COUNTER: Final = struct.Struct(">QQ8s")
 """The value of ``XID_COUNTER_KEY``: the first id, the next one, and ``LEVEL``'s number that each restore changes."""
+
+SERVERS_KEY: Final = OWN_SPACE[:-1] + b"\x01servers"
+"""Holds a JSON object with the seat of each server number (``server_numbers``)."""
 
 COUNTERS_KEY: Final = OWN_SPACE[:-1] + b"\x01counters/"
 """The first key of each commit that saves the counters of tables and indexes. A draining seat still takes these."""
