@@ -27,11 +27,12 @@ def backup_job(folder: Path) -> None:
 
 
 def backup_probe() -> None:
-    """Try the target of a schedule."""
+    """Try the target of a schedule, or of a future standby."""
     from ourodb.backup.runner.probes import Probe, take_step
+    from ourodb.cli.backup.keys import identities_of
 
     with _job(Probe) as probe:
-        take_step(probe)
+        take_step(probe, identities_of([probe.key_file] if probe.key_file else None))
 
 
 def backup_scheduled() -> None:

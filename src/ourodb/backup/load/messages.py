@@ -20,7 +20,7 @@ from uuid import UUID
 import msgspec
 
 from ourodb.backup.plan.locations import as_requested
-from ourodb.cluster.metadata.restore_state import Ended, Source
+from ourodb.cluster.metadata.restore_state import Ended, Follow, Source
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.auth.model import Role
 from ourodb.cql.schema.cql_text import alterable_options
@@ -55,6 +55,7 @@ class Wanted(msgspec.Struct, frozen=True):
     ended_us: int = 0
     timeline: str = ""
     is_log_end: bool = False
+    follow: Follow | None = None
 
 
 class Begin(msgspec.Struct, frozen=True):

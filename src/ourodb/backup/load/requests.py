@@ -6,10 +6,12 @@ from collections import Counter
 from collections.abc import Callable
 
 from ourodb.backup.load.messages import CANT_REPLAY, Begin, Begun, Roles, Wanted
+from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.plan.locations import creation_of, options_of_backup, shards_of_backup
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.commands import (
     PROPOSAL_ID_BYTES,
     BeginRestore,
@@ -23,6 +25,7 @@ from ourodb.cluster.metadata.restore_state import Restore, Source
 from ourodb.cluster.metadata.seat_rules import ONLY_WHOLE
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.upgrade import how_to_upgrade
+from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.auth.changes import RestoreRoles
 from ourodb.cql.schema.changes import encode_change
 from ourodb.cql.schema.definitions import keyspace_of
@@ -44,6 +47,7 @@ def begin(node: Member, asked: Begin, done: Callable[[Begun | OuroError], None])
         _check(node, sources)
         _check_ring_is_past(node, asked, restored)
         command, warnings = _command(node, asked, sources, restored)
+        warnings += _check_standby(node.view, sources)
         planned = carry_out(node.view, command)[0].restores.run
     except OuroError as error:
         done(error)
@@ -84,6 +88,7 @@ def _source(wanted: Wanted, keyspace: Keyspace) -> Source:
         wanted.is_whole,
         wanted.timeline,
         wanted.is_log_end,
+        wanted.follow,
     )
 
 
@@ -109,11 +114,42 @@ def _check(node: Member, sources: tuple[Source, ...]) -> None:
         )
     if not sources:
         raise InvalidRequest("there is no keyspace to restore")
-    if any(source.timeline for source in sources) and not node.view.supports(features.CHANGE_LOG):
+    if any(source.timeline or source.follow for source in sources) and not node.view.supports(
+        features.CHANGE_LOG
+    ):
         raise InvalidRequest(CANT_REPLAY)
     name, count = Counter(source.keyspace for source in sources).most_common(1)[0]
     if count > 1:
         raise InvalidRequest(f"two keyspaces would be restored as {name}")
+
+
+def _check_standby(view: ClusterView, sources: tuple[Source, ...]) -> list[str]:
+    """Warn of what the restore does to a standby, or by making one. Raises InvalidRequest if it can't make one."""
+    source = next((source for source in sources if source.keyspace == POSTGRES_KEYSPACE), None)
+    if source is None:
+        return []
+    follow, standby, schedule = source.follow, view.standby, view.backups.schedule
+    warnings = []
+    if standby is not None and standby.is_fenced:
+        warnings.append(
+            "this cluster was the primary, and may have the only copy of commits that the new primary lacks; to keep"
+            " them, run ouro restore --cancel before this ends, and then ouro snapshot"
+        )
+    elif standby is not None and follow is None:
+        warnings.append("without --follow, this cluster stops being a standby, and takes writes")
+    if follow is None or schedule is None or not standby_rules.ends_schedule(view, follow.target):
+        return warnings
+    if standby is None and follow.timeline == timeline_of(view):
+        raise InvalidRequest(
+            f"this cluster is the primary that writes the change log in {follow.target}; name the cluster that is to"
+            " be its standby with --into"
+        )
+    if standby is None and schedule.target != follow.target:
+        raise InvalidRequest(
+            f"this cluster writes a change log to {schedule.target}, which a standby cluster can't; end that first"
+            " with ouro backup --every off"
+        )
+    return [*warnings, f"at its end this removes the cluster's schedule of backups to {schedule.target}"]
 
 
 def _check_ring_is_past(node: Member, asked: Begin, restored: list[Keyspace]) -> None:

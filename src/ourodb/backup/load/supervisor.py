@@ -33,10 +33,12 @@ from ourodb.backup.load.messages import (
     State,
     Wanted,
 )
+from ourodb.backup.plan.following import with_follow
 from ourodb.backup.plan.options import Progress, RestoreError, RestoreOptions
 from ourodb.backup.plan.precheck import precheck
 from ourodb.backup.plan.search import RestorePoint, find, newest_of
 from ourodb.backup.plan.selection import listed, parse_replication
+from ourodb.backup.runner.probes import prove_readable
 from ourodb.backup.targets.encryption import Identities
 from ourodb.backup.targets.target import Target, in_order
 from ourodb.base.machine import usable_cores
@@ -88,16 +90,19 @@ class Supervisor:
         last = state.last
         if last is not None and _is_news(last) and (found := _same_as(last, options, target, warnings)):
             return found, Begun(last.id, is_joined=True, dropped=last.dropped), last.ended_us
-        found = find(options, target, warnings)
+        found = with_follow(find(options, target, warnings), options, target)
         wanted = tuple(_wanted(one, replication) for one in found)
         is_encrypted = target.identities is not None
         request = Begin(target.address, wanted, is_encrypted or not target.has_scheme, options.replace)
-        replays = any(one.log is not None for one in found)
+        replays = options.follow or any(one.log is not None for one in found)
         if is_encrypted or replays:
             # A refusal shouldn't have to wait until all is read.
             checked = self._ask("/restore/begin", msgspec.structs.replace(request, check_only=True))
             if replays and not msgspec.convert(checked, Begun).can_replay:
                 raise RestoreError(CANT_REPLAY)
+        for one in found:
+            if one.follow is not None:
+                warnings += prove_readable(self._client, one.follow, one.saved.backup.name)
         if is_encrypted:
             precheck(target, found, progress)
         return found, msgspec.convert(self._ask("/restore/begin", request), Begun), 0
@@ -124,6 +129,7 @@ class Supervisor:
         return {
             "target": target.address,
             "joined": begun.is_joined,
+            **({"follows": True} if self._options.follow else {}),
             "keyspaces": keyspaces,
             "replaced": [name for name in begun.dropped if name in restored],
             "dropped": [name for name in begun.dropped if name not in restored],
@@ -200,9 +206,9 @@ def _same_as(
         return []
     its_warnings: list[str] = []
     newest = in_order(source.backup for source in earlier.keyspaces)[-1]
-    log_end_us = next((source.at_us for source in earlier.keyspaces if source.is_log_end), None)
+    log_end_us = next((one.at_us for one in earlier.keyspaces if one.is_log_end or one.follow), None)
     try:
-        found = find(options, target, its_warnings, newest, log_end_us)
+        found = with_follow(find(options, target, its_warnings, newest, log_end_us), options, target)
     except (RestoreError, RequestError):
         return []
     if tuple(map(_source, found)) != earlier.keyspaces:
@@ -214,7 +220,15 @@ def _same_as(
 def _source(one: RestorePoint) -> Source:
     choice = one.choice
     tables = {name: choice.saved_name(name) for name in one.keyspace.tables}
-    source = Source(choice.name, choice.source, one.saved.backup.name, one.at_us, tables, not choice.tables)
+    source = Source(
+        choice.name,
+        choice.source,
+        one.saved.backup.name,
+        one.at_us,
+        tables,
+        not choice.tables,
+        follow=one.follow,
+    )
     if one.log is None:
         return source
     return msgspec.structs.replace(source, timeline=one.log.replay.timeline, is_log_end=one.log.is_latest)
@@ -236,6 +250,7 @@ def _wanted(one: RestorePoint, replication: dict[str, str] | None) -> Wanted:
         one.saved.backup.ended_us,
         source.timeline,
         source.is_log_end,
+        source.follow,
     )
 
 

@@ -36,6 +36,7 @@ class RestoreOptions:
         at: a moment, as the operator wrote it.
         replace: the restored tables take the place of those that exist.
         identity_files: have the private keys of encrypted backups.
+        follow: the cluster becomes a standby, which goes on replaying the change log.
     """
 
     sources: Sequence[str]
@@ -51,6 +52,7 @@ class RestoreOptions:
     at: str | None = None
     replace: bool = False
     identity_files: Sequence[str] = ()
+    follow: bool = False
 
     @property
     def is_everything(self) -> bool:

@@ -26,6 +26,7 @@ from ourodb.backup.plan.options import RestoreError, RestoreOptions
 from ourodb.backup.plan.selection import NotThereError, Selection, choose
 from ourodb.backup.targets.target import KeyNeeded, Target, manifest_path, number_of
 from ourodb.cluster.metadata.history import kept_tables
+from ourodb.cluster.metadata.restore_state import Follow
 from ourodb.cluster.metadata.snapshot import decode_view
 from ourodb.cql.schema.model import Keyspace
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE, qualified
@@ -46,12 +47,14 @@ class RestorePoint:
     Attributes:
         note: tells the operator why this moment is read, if it is neither the newest nor the one that ``--at`` names.
         log: the segments of the change log that lead on from ``saved``.
+        follow: how a standby goes on from there (``following``).
     """
 
     choice: Selection
     saved: moments.SavedKeyspace
     note: str = ""
     log: LogEnd | None = None
+    follow: Follow | None = None
 
     @property
     def at_us(self) -> int:

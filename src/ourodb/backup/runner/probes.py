@@ -3,6 +3,9 @@
 Any node may come to lead the metadata log, or to upload. So before the command sets a schedule, all live nodes prove
 that the address means the same place to them: one writes a probe there, and then each lists and reads it, and writes
 and deletes a file of its own.
+
+Any node of a standby may come to replay. So before a restore with ``--follow``, all live nodes prove that they can read
+its backup. They write nothing.
 """
 
 from __future__ import annotations
@@ -17,11 +20,13 @@ from uuid import UUID
 import msgspec
 
 from ourodb.backup.clients import check_encrypts, last_restored, lineage_of
+from ourodb.backup.targets.encryption import Identities
 from ourodb.backup.targets.ownership import Lineage, check_continues, note_owner, owner_of
 from ourodb.backup.targets.publication import check_kind, check_may_take_over, check_owner, take_over
 from ourodb.backup.targets.target import PROBES, Missing, Target, TargetError
 from ourodb.base import limits
 from ourodb.client.admin import AdminClient, AdminError
+from ourodb.cluster.metadata.restore_state import Follow
 
 POLL_SECONDS: Final = 0.2
 SAME_PLACE: Final = (
@@ -39,9 +44,10 @@ class Probe(msgspec.Struct, frozen=True):
         encrypts: the schedule has public keys.
         restored: the names of the backups that the cluster's last restore has read.
         is_continuous: the schedule has a change log, which a node under ``periodic`` durability refuses.
+        backup, key_file: the backup that a future standby has to open, and with which keys.
     """
 
-    step: Literal["write", "check", "claim", "delete"]
+    step: Literal["write", "check", "claim", "delete", "follow"]
     target: str
     path: str
     cluster_id: UUID
@@ -50,6 +56,8 @@ class Probe(msgspec.Struct, frozen=True):
     encrypts: bool = False
     restored: tuple[str, ...] = ()
     is_continuous: bool = False
+    backup: str = ""
+    key_file: str = ""
 
 
 def set_schedule(
@@ -102,6 +110,20 @@ def _prove(
     return [one["id"] for one in members if one["state"] != "UP"]
 
 
+def prove_readable(client: AdminClient, follow: Follow, backup: str) -> list[str]:
+    """Have all live nodes open a backup as a standby would, and warn of those that are down. Raises AdminError."""
+    status = client.call("/status")
+    # A node answers the same probe from memory, so each has another path.
+    probe = Probe("follow", follow.target, secrets.token_hex(8), UUID(status["cluster_id"]))
+    live = [one["id"] for one in status["members"] if one["state"] == "UP"]
+    _run_step(client, live, msgspec.structs.replace(probe, backup=backup, key_file=follow.key_file))
+    return [
+        f"node {one['id']} is down, so it hasn't tried to read {follow.target}"
+        for one in status["members"]
+        if one["id"] not in live
+    ]
+
+
 def _run_step(client: AdminClient, nodes: Sequence[int], probe: Probe) -> None:
     """Have these nodes take a step, all at a time. Raises AdminError with the first failure."""
     job, until = msgspec.to_builtins(probe), time.monotonic() + limits.BACKUP_PROBE_SECONDS_MAX
@@ -118,10 +140,12 @@ def _run_step(client: AdminClient, nodes: Sequence[int], probe: Probe) -> None:
         time.sleep(POLL_SECONDS)
 
 
-def take_step(probe: Probe) -> None:
-    """Take one step of the proof on this machine. Raises TargetError."""
-    target = Target(probe.target)
-    if probe.step == "write":
+def take_step(probe: Probe, identities: Identities | None = None) -> None:
+    """Take one step of the proof on this machine, with the keys of its ``key_file``. Raises TargetError."""
+    target = Target(probe.target, identities)
+    if probe.step == "follow":
+        _check_opens(target, probe.backup)
+    elif probe.step == "write":
         _check_may_write(target, probe)
         target.put(probe.path, probe.path.encode())
     elif probe.step == "check":
@@ -141,6 +165,16 @@ def take_step(probe: Probe) -> None:
         note_owner(target, probe.lineage)
     else:
         target.delete(probe.path)
+
+
+def _check_opens(target: Target, name: str) -> None:
+    if name not in target.names():
+        raise TargetError(
+            f"it doesn't find backup {name} at {target.address}; --follow needs a folder that all nodes share with the"
+            " primary, such as one on NFS, or an address such as s3://..."
+        )
+    if target.read(name).is_outline:
+        raise TargetError(f"its copy of the file of --identity has no key that opens backup {name}")
 
 
 def _check_may_write(target: Target, probe: Probe) -> None:

@@ -23,6 +23,7 @@ import structlog
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, NodeId, Timer
 from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.backups import Backups, Run, Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, Command, EndBackup, ScheduleBackups
 from ourodb.cluster.metadata.submissions import Applied
@@ -175,6 +176,7 @@ class BackupSchedule:
         older = self._node.members_without(features.BACKUPS)
         if older:
             raise InvalidRequest(f"backups need this version of OuroDB on all nodes; {how_to_upgrade(older)}")
+        standby_rules.check_backup(self._node.view, wanted.target, is_continuous=wanted.is_continuous)
         if wanted.recipients:
             check_all_encrypt(self._node)
         if wanted.is_continuous:
@@ -254,7 +256,7 @@ class BackupSchedule:
         has_succeeded = backups.last is not None and backups.last.id == self._run
         is_too_old = self._running.seconds(self._run) > limits.BACKUP_RUN_SECONDS_MAX
         if runner.state == "running":
-            if is_too_old or not (is_current or has_succeeded):
+            if is_too_old or self._is_suspended(backups.schedule) or not (is_current or has_succeeded):
                 runner.stop()
         elif not is_current:
             self._runner = None
@@ -287,6 +289,8 @@ class BackupSchedule:
 
     def _is_due(self, schedule: Schedule) -> bool:
         """Whether this node has to begin a run now."""
+        if self._is_suspended(schedule):
+            return False
         since_us, wait_s = schedule.next_run
         # Every node measures, since it may come to lead.
         waited_s, by_wall_s = self._waited.seconds(since_us), (self._now_us() - since_us) / MICROS
@@ -302,6 +306,10 @@ class BackupSchedule:
         if not self._is_submitting:
             self._is_submitting = True
             self._node.metadata.submit_member(command, done)
+
+    def _is_suspended(self, schedule: Schedule | None) -> bool:
+        """Whether another cluster has taken the target over, and fenced this one."""
+        return schedule is not None and standby_rules.is_primarys_target(self._node.view, schedule.target)
 
     @property
     def _me(self) -> NodeId:

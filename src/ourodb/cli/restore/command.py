@@ -77,6 +77,14 @@ def restore(
             rich_help_panel=BACKUPS,
         ),
     ] = False,
+    follow: Annotated[
+        bool,
+        typer.Option(
+            "--follow",
+            help="Make the cluster a read-only standby that goes on replaying the change log, until ouro promote.",
+            rich_help_panel=BACKUPS,
+        ),
+    ] = False,
     backup: Annotated[
         str | None,
         typer.Option(
@@ -154,6 +162,7 @@ def restore(
         at=at,
         replace=replace,
         identity_files=identity or (),
+        follow=follow,
     )
     raise_file_limit()
     try:
@@ -203,6 +212,7 @@ def _names_backups(options: RestoreOptions) -> bool:
 def _option_of_backups(options: RestoreOptions) -> str | None:
     given = {
         "--replace": options.replace,
+        "--follow": options.follow,
         "--backup": options.backup is not None,
         "--at": options.at is not None,
         "--identity": bool(options.identity_files),
@@ -215,6 +225,8 @@ def _check_backups(options: RestoreOptions, *, is_merge: bool) -> None:
         raise RestoreError("a restore takes one target of backups, or only snapshots")
     if is_merge and options.replace:
         raise RestoreError("--merge and --as add rows to what is there, so they don't go with --replace")
+    if is_merge and options.follow:
+        raise RestoreError("--merge and --as leave PostgreSQL's data out, so they don't go with --follow")
     if options.resume_at is not None and not is_merge:
         raise RestoreError(
             "--resume-at is for --merge and --as; without it, the same command goes on by itself"

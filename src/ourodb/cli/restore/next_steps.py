@@ -38,7 +38,7 @@ def next_steps(found: Sequence[RestorePoint], here: Settings, options: RestoreOp
     if POSTGRES_KEYSPACE in whole and all_served and not here.all_serve:
         text = "All nodes of the old cluster served PostgreSQL, and here only one does. To let all serve"
         steps.append(NextStep(text=text, command="ouro servers all"))
-    if (schedule := saved.backups.schedule) is not None and not here.has_schedule:
+    if (schedule := saved.backups.schedule) is not None and not here.has_schedule and not options.follow:
         text = (
             "The old cluster had a schedule of backups, and this one has none. If the old one is gone for good, take"
             " over its target; otherwise name a new target"

@@ -67,6 +67,8 @@ def load(options: RestoreOptions, addresses: Sequence[str], *, as_json: bool) ->
     text = f"restored {listed([name for one in found for name in one.names])} in {report['seconds']:.1f} s"
     if ended_us:
         text = f"that restore ended at {moment_text(ended_us)}, after its command; another run would be a new one"
+    if options.follow:
+        text += "\nthe cluster is a read-only standby, and follows the change log; ouro status shows its lag"
     steps = report["next_steps"] = [] if settings is None else next_steps(found, settings, options)
     left = [f"! {step['text']}:\n    {step['command']}" for step in steps]
     say_result(report, text, *left, as_json=as_json)

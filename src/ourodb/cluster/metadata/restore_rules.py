@@ -27,6 +27,7 @@ import msgspec
 from ourodb.base import limits
 from ourodb.base.ports import NodeId
 from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.commands import BeginRestore, CancelRestore, FinishRestore, NodeLoaded
 from ourodb.cluster.metadata.restore_state import Ended, Restore, Restores, Source
 from ourodb.cluster.metadata.view import ClusterView
@@ -133,7 +134,8 @@ def finished(view: ClusterView, command: FinishRestore) -> tuple[ClusterView, tu
         events += events_between(before, schema.keyspaces[source.keyspace])
     schema = with_redefinitions(view.schema, replace(schema, epoch=schema.epoch + 1), epoch)
     access = follow_schema(view.access, view.schema, schema)
-    return replace(view, schema=schema, access=access, restores=_ended(run, at_us)), tuple(events)
+    view = replace(view, schema=schema, access=access, restores=_ended(run, at_us))
+    return standby_rules.after_restore(view, run), tuple(events)
 
 
 def after_change(view: ClusterView, schema: Schema) -> Restores:

@@ -11,6 +11,15 @@ from collections.abc import Iterator
 import msgspec
 
 
+class Follow(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The cluster is to become a standby as its restore ends; the attributes are those of ``Standby``."""
+
+    target: str
+    timeline: str
+    key_file: str = ""
+    mode_epoch: int = 0
+
+
 class Source(msgspec.Struct, frozen=True, omit_defaults=True):
     """Where the restored tables of one keyspace come from.
 
@@ -22,6 +31,7 @@ class Source(msgspec.Struct, frozen=True, omit_defaults=True):
         timeline: of the change log that leads from the backup to ``at_us``; empty: the backup has that moment. Only
             with ``features.CHANGE_LOG``.
         is_log_end: the operator has named no moment, and that log ended at ``at_us`` when the restore began.
+        follow: only for PostgreSQL's keyspace, and with ``features.CHANGE_LOG``.
     """
 
     keyspace: str
@@ -32,6 +42,7 @@ class Source(msgspec.Struct, frozen=True, omit_defaults=True):
     is_whole: bool = False
     timeline: str = ""
     is_log_end: bool = False
+    follow: Follow | None = None
 
 
 class Restore(msgspec.Struct, frozen=True, omit_defaults=True):

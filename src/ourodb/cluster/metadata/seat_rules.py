@@ -100,9 +100,14 @@ def left(view: ClusterView, command: LeaveSeat) -> ClusterView:
 
 
 def chosen(view: ClusterView, command: ChooseServers) -> ClusterView:
-    """Raises ``InvalidRequest`` while an upgrade is unfinished."""
+    """Raises ``InvalidRequest`` while an upgrade is unfinished, and for one server in a standby cluster."""
     if not view.supports(features.MANY_SERVERS):
         raise InvalidRequest(UNFINISHED)
+    if view.standby is not None and not command.all_serve:
+        raise InvalidRequest(
+            "all nodes of a standby cluster have to serve, since a single server wouldn't see replayed changes of the"
+            " catalog; choose one server after ouro promote"
+        )
     return view if view.all_serve == command.all_serve else replace(ended(view), all_serve=command.all_serve)
 
 

@@ -2,15 +2,73 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
+from msgspec import structs
+
+from ourodb.cluster.metadata.restore_state import Restore
+from ourodb.cluster.metadata.standby_state import Standby
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.errors import InvalidRequest
 
+NOT_DURABLE: Final = (
+    "a standby cluster needs --durability group on all nodes; under periodic a power loss can undo a part of what was"
+    " replayed"
+)
 LOST_CHANGES: Final = (
     "a forced recovery may have undone changes that this standby cluster had replayed; restore it again with ouro"
     " restore --replace --follow"
 )
+
+
+def after_restore(view: ClusterView, run: Restore) -> ClusterView:
+    """The view of a cluster whose restore has succeeded. No seat stands while PostgreSQL's keyspace is restored."""
+    source = next((source for source in run.keyspaces if source.keyspace == POSTGRES_KEYSPACE), None)
+    if source is None:
+        return view
+    if (follow := source.follow) is None:
+        return replace(view, standby=None)
+    standby = Standby(
+        run.began_us,
+        follow.target,
+        follow.timeline,
+        source.at_us,
+        follow.key_file,
+        mode_epoch=follow.mode_epoch,
+        last_forced=last_forced(view),
+        recoveries=view.recoveries,
+    )
+    backups = view.backups
+    if ends_schedule(view, follow.target):
+        backups = structs.replace(backups, schedule=None, run=None, failed=None)
+    return replace(view, standby=standby, all_serve=True, backups=backups)
+
+
+def ends_schedule(view: ClusterView, target: str) -> bool:
+    """Whether the cluster loses its schedule by following a target.
+
+    A former primary has the cluster id of the old backups there, so the target alone might not keep it from writing.
+    """
+    schedule = view.backups.schedule
+    return schedule is not None and (schedule.is_continuous or schedule.target == target)
+
+
+def is_primarys_target(view: ClusterView, target: str) -> bool:
+    """Whether the cluster is a standby, and this is the target of its primary. It mustn't write or prune there."""
+    return view.standby is not None and view.standby.target in (target, f"file://{target}")
+
+
+def check_backup(view: ClusterView, target: str, *, is_continuous: bool = False) -> None:
+    """Raises InvalidRequest for a backup or a schedule that a standby can't have."""
+    if is_primarys_target(view, target):
+        raise InvalidRequest(
+            f"this cluster is a standby, and {target} belongs to its primary; name another target, or make this"
+            " cluster the primary with ouro promote --take-over"
+        )
+    if is_continuous and view.standby is not None:
+        raise InvalidRequest("a standby cluster writes no change log; leave out --continuous")
 
 
 def has_lost_changes(view: ClusterView) -> bool:

@@ -22,6 +22,7 @@ from ourodb.backup.targets.target import Target
 from ourodb.base import limits
 from ourodb.base.ports import MICROS, NodeId
 from ourodb.cluster.gossip import features
+from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
 from ourodb.cluster.metadata.submissions import Applied
@@ -113,6 +114,7 @@ class BackupRoutes:
         # It refuses an address with a password, which the log would keep.
         Target(target)
         self._check_release()
+        standby_rules.check_backup(node.view, target)
         command = BeginBackup(target, node.ports.clock.wall_us(), node.peers.me)
         applied: Applied = await answered(node.metadata.submit_member, command)
         run = applied.view.backups.run
@@ -225,6 +227,8 @@ class BackupRoutes:
     def _probe_here(self, request: Probe) -> Reply:
         if request.job.get("is_continuous") and self._node.config.durability == "periodic":
             raise InvalidRequest(f"node {request.node}: {NOT_DURABLE}")
+        if request.job.get("step") == "follow" and self._node.config.durability == "periodic":
+            raise InvalidRequest(f"node {request.node}: {standby_rules.NOT_DURABLE}")
         if self._probe is None or self._probe[0] != request:
             if self._probe is not None:
                 self._probe[1].stop()

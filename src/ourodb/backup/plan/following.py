@@ -1,0 +1,60 @@
+"""Decides, before a restore with ``--follow`` begins, whether a standby could go on from where that restore ends."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from ourodb.backup.contents.replay import Replay
+from ourodb.backup.log.timelines import timeline_of
+from ourodb.backup.plan.options import RestoreError, RestoreOptions
+from ourodb.backup.plan.search import RestorePoint
+from ourodb.backup.targets.target import Target
+from ourodb.cluster.metadata.restore_state import Follow
+from ourodb.config import expanded
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+
+
+def with_follow(found: list[RestorePoint], options: RestoreOptions, target: Target) -> list[RestorePoint]:
+    """Add what ``--follow`` asks for to PostgreSQL's keyspace. Raises RestoreError or StoreDamaged."""
+    if not options.follow:
+        return found
+    if all(one.choice.source != POSTGRES_KEYSPACE for one in found):
+        raise RestoreError(
+            "--follow replays only PostgreSQL's data, and this restore has none; the change log has no keyspaces of CQL"
+        )
+    return [
+        replace(one, follow=_follow(one, options, target)) if one.choice.source == POSTGRES_KEYSPACE else one
+        for one in found
+    ]
+
+
+def _follow(point: RestorePoint, options: RestoreOptions, target: Target) -> Follow:
+    saved, log = point.saved, point.log
+    timeline = timeline_of(saved.view) if log is None else log.head.timeline
+    if not timeline:
+        raise RestoreError(
+            f"no change log continues backup {saved.backup.name}, so there is nothing to follow; add --continuous to"
+            " the primary's schedule of backups, and wait for its next backup"
+        )
+    primary = saved.view if log is None else log.head
+    # Only then does a change of the catalog have an entry, from which the standby's servers learn of it.
+    if not primary.all_serve:
+        raise RestoreError(
+            "only one node of the primary served PostgreSQL at that moment, and a standby cluster can't follow that;"
+            " run ouro servers all on the primary, and try again"
+        )
+    if log is None or not log.is_latest:
+        # Raises at a gap, at which the standby would stop.
+        Replay(target, saved.backup, timeline).chain(None)
+    address = target.address if target.has_scheme else f"file://{target.address}"
+    return Follow(address, timeline, _key_file(options))
+
+
+def _key_file(options: RestoreOptions) -> str:
+    paths = [expanded(name.removeprefix("@")).absolute() for name in options.identity_files]
+    if len(paths) > 1 or not all(path.is_file() for path in paths):
+        raise RestoreError(
+            "with --follow, the nodes read the private keys themselves; put all keys into one regular file that has the"
+            " same path on every node, and name it with one --identity"
+        )
+    return str(paths[0]) if paths else ""
