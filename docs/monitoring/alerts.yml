@@ -166,6 +166,31 @@ groups:
           summary: The change log restores nothing, since no backup has succeeded since its start or its last gap
           description: The cluster takes that backup by itself. ouro status says whether it is under way, or why it fails.
 
+      # A node that is cut off hears nothing of the replay, so the smallest lag counts.
+      - alert: OuroStandbyLags
+        expr: min by (job) (ouro_standby_lag_seconds > 0) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The standby cluster lacks the commits of the last {{ $value | humanizeDuration }}'
+          description: Its readers don't see them. ouro status says why, and what to do.
+
+      - alert: OuroStandbyFailing
+        expr: max by (job) (ouro_standby_failing) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The standby cluster can't replay the change log
+          description: ouro status shows the error. After a gap in the log, the standby has to be restored again.
+
+      - alert: OuroPrimaryFenced
+        expr: max by (job) (ouro_standby_fenced) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: This cluster refuses writes, since a promoted standby has taken its target over
+          description: Send the clients to the new primary. ouro status shows how to make this cluster its standby.
+
       - alert: OuroPostgresDown
         expr: max by (job) (ouro_postgres_candidates) > 0 and max by (job) (ouro_postgres_serving) == 0
         for: 1m

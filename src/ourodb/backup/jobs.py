@@ -98,6 +98,12 @@ class Job:
         if self._process is not None:
             self._process.kill()
 
+    def terminate(self) -> None:
+        """Ask the process to end, with SIGTERM."""
+        self._is_stopped = True
+        if self._process is not None:
+            self._process.terminate()
+
     def _resume(self, since_s: float, used_s: float) -> None:
         """Let the process run for a turn."""
         self._signal(signal.SIGCONT)

@@ -118,6 +118,7 @@ def rendered(
         head,
         _tables(report, columns, names or {}),
         _postgres(report),
+        [sentence(standby["text"])] if (standby := report.get("standby")) else [],
         _history_holders(report),
         _servers(report, columns),
         _hot_tables(report, columns),

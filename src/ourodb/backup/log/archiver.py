@@ -39,7 +39,7 @@ class Request(msgspec.Struct, frozen=True):
     Attributes:
         since_us, checked_us: the ``since_us`` and ``archived_us`` of the metadata log's ``ChangeLog``.
         continues: the schedule has succeeded before, so the target must have backups.
-        all_serve, clock_steps: for the segments' heads.
+        all_serve, clock_steps, mode_epoch: for the segments' heads.
     """
 
     target: str
@@ -51,6 +51,7 @@ class Request(msgspec.Struct, frozen=True):
     continues: bool = False
     all_serve: bool = False
     clock_steps: Timeline = NO_STEPS
+    mode_epoch: int = 0
 
 
 class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -160,6 +161,7 @@ class Archiver:
             postgres_format=end.postgres_format,
             seat=end.seat,
             clock_steps=request.clock_steps,
+            mode_epoch=request.mode_epoch,
         )
         self._first_us = self._first_us or end.at_us
         self._own_ends_us.append(end.at_us)

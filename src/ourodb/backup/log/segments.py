@@ -54,6 +54,7 @@ class Head(msgspec.Struct, frozen=True):
         postgres_format: of PostgreSQL's data.
         seat: the highest number that a seat has had.
         clock_steps: by which a time names a timestamp.
+        mode_epoch: that of the view. It shows that ``all_serve`` has changed, even if it has changed back.
     """
 
     timeline: str
@@ -65,6 +66,7 @@ class Head(msgspec.Struct, frozen=True):
     seat: int = 0
     clock_steps: Timeline = NO_STEPS
     format: int = FORMAT
+    mode_epoch: int = 0
 
 
 class _Versions(msgspec.Struct, frozen=True):

@@ -147,6 +147,7 @@ class LogSupervisor:
             continues=schedule.last_us > 0,
             all_serve=task.all_serve,
             clock_steps=task.clock_steps,
+            mode_epoch=self._node.view.mode_epoch,
         )
         self._job, self._task = self._start(request, task.gateway), task
         self._started_ms = self._node.peers.now_ms()

@@ -47,7 +47,7 @@ def _follow(point: RestorePoint, options: RestoreOptions, target: Target) -> Fol
         # Raises at a gap, at which the standby would stop.
         Replay(target, saved.backup, timeline).chain(None)
     address = target.address if target.has_scheme else f"file://{target.address}"
-    return Follow(address, timeline, _key_file(options))
+    return Follow(address, timeline, _key_file(options), primary.mode_epoch)
 
 
 def _key_file(options: RestoreOptions) -> str:

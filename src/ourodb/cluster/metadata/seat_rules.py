@@ -108,7 +108,10 @@ def chosen(view: ClusterView, command: ChooseServers) -> ClusterView:
             "all nodes of a standby cluster have to serve, since a single server wouldn't see replayed changes of the"
             " catalog; choose one server after ouro promote"
         )
-    return view if view.all_serve == command.all_serve else replace(ended(view), all_serve=command.all_serve)
+    if view.all_serve == command.all_serve:
+        return view
+    mode_epoch = view.epoch + 1 if view.supports(features.CHANGE_LOG) else 0
+    return replace(ended(view), all_serve=command.all_serve, mode_epoch=mode_epoch)
 
 
 def ended(view: ClusterView, above: int = 0) -> ClusterView:

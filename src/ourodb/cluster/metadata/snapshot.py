@@ -84,6 +84,7 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     absent: tuple[NodeId, ...] = ()
     timeline: Timeline | None = None
     standby: Standby | None = None
+    mode_epoch: int = 0
 
 
 # The hook is for the options of a replication, which are a read-only mapping.

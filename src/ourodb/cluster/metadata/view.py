@@ -72,6 +72,7 @@ class ClusterView:
         seat: the node that runs open transactions. While all serve it is free, and has the last number given.
         all_serve: each node may have a seat of its own.
         seats: those that stand then, by their numbers, ascending.
+        mode_epoch: the entry that last changed ``all_serve``. It is noted only with ``features.CHANGE_LOG``.
         timeline: the steps of the clocks.
         standby: set while the cluster is a standby, or a fenced primary.
         feature_level: a level that all members have (``cluster.gossip.features``).
@@ -108,6 +109,7 @@ class ClusterView:
     seats: Mapping[int, Seat] = field(default_factory=lambda: MappingProxyType({}))
     timeline: Timeline = NO_STEPS
     standby: Standby | None = None
+    mode_epoch: int = 0
 
     def supports(self, ability: int) -> bool:
         """Whether the log has recorded that all members have an ability of ``cluster.gossip.features``."""

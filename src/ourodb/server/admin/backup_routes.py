@@ -13,6 +13,8 @@ from ourodb.backup.jobs import Job
 from ourodb.backup.log.archiver import Request
 from ourodb.backup.log.supervisor import Gateway, LogSupervisor
 from ourodb.backup.manifest import Cut
+from ourodb.backup.standby import replayer
+from ourodb.backup.standby.supervisor import StandbySupervisor
 from ourodb.backup.taking.checkpoints import CheckpointFolders
 from ourodb.backup.taking.copies import Copies
 from ourodb.backup.taking.cut import CutRequest, Cuts
@@ -25,6 +27,7 @@ from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
+from ourodb.cluster.metadata.standby_state import Standby
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
@@ -35,6 +38,9 @@ from ourodb.storage.engine.rocks import RocksStore
 JOB: Final = "job"
 PROBE: Final = "probe"
 """The calls that relay /backup/job and /backup/probe."""
+
+REPLAY: Final = "replay"
+"""Folder in the data folder, in which a standby's replayer sorts."""
 
 FILE_NAME: Final = re.compile(r"\w[\w.-]{0,99}", re.ASCII)
 
@@ -97,6 +103,7 @@ class BackupRoutes:
         calls.serve(JOB, RunJob, self._job_here)
         self._schedule = BackupSchedule(node, self._start_runner)
         self._log = LogSupervisor(node, gateway, self._start_archiver)
+        self._standby = StandbySupervisor(node, gateway, self._start_replayer)
         self._probe: tuple[Probe, Job] | None = None
         calls.serve(PROBE, Probe, self._probe_here)
 
@@ -105,6 +112,7 @@ class BackupRoutes:
         self._copies.stop()
         self._schedule.stop()
         self._log.stop()
+        self._standby.stop()
         if self._probe is not None:
             self._probe[1].stop()
 
@@ -207,6 +215,10 @@ class BackupRoutes:
     def _start_archiver(self, request: Request, gateway: Gateway) -> Job:
         # It neither gives way nor has a low priority: a busy node has the most to lose.
         return Job(["backup-archiver"], {**self._for_jobs, **gateway._asdict(), "request": request}, nice=0)
+
+    def _start_replayer(self, standby: Standby, gateway: Gateway) -> Job:
+        request = replayer.Request(standby, str(self._node.config.data_path.absolute() / REPLAY))
+        return Job(["standby-replayer"], {**self._for_jobs, **gateway._asdict(), "request": request}, nice=0)
 
     async def set_schedule(self, wanted: Wanted) -> Reply:
         """Set or remove the schedule."""

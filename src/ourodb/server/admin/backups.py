@@ -14,6 +14,7 @@ from ourodb.base import limits
 from ourodb.base.ports import MICROS
 from ourodb.cluster.metadata.backups import Run, Schedule
 from ourodb.cluster.metadata.restore_state import Restore
+from ourodb.cluster.metadata.standby_rules import is_primarys_target
 from ourodb.node.member import Member
 
 UNITS: Final = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
@@ -82,7 +83,8 @@ def warnings_of_backups(node: Member) -> tuple[list[str], str]:
     """Return what is wrong with the schedule, and the remedy."""
     backups, now_us = node.view.backups, node.ports.clock.wall_us()
     schedule = backups.schedule
-    if schedule is None:
+    # A fenced primary has a warning of its own.
+    if schedule is None or is_primarys_target(node.view, schedule.target):
         return [], ""
     if schedule.is_paused:
         return [
@@ -120,7 +122,7 @@ def _texts(node: Member, now_us: int) -> list[str]:
     if failed is not None and (schedule is None or schedule.failed != failed):
         age = _since(failed.ended_us, now_us)
         texts.append(f"A backup to {failed.target} failed {age} ago: {failed.error}")
-    if schedule is not None:
+    if schedule is not None and not is_primarys_target(node.view, schedule.target):
         texts.append(_schedule_text(schedule, now_us, is_running=run is not None))
     if run is not None:
         texts.append(f"A backup to {run.target} has been under way for {_since(run.began_us, now_us)}")

@@ -37,7 +37,7 @@ def _log_report(node: Member) -> dict[str, Any] | None:
 
 
 def _log_texts(node: Member) -> list[str]:
-    if (state := log_state(node)) is None:
+    if (state := log_state(node)) is None or node.view.standby is not None:
         return []
     if not state.archived_us:
         return ["The change log has no segment yet"]
@@ -55,8 +55,8 @@ def _log_texts(node: Member) -> list[str]:
 def warnings_of_log(node: Member) -> tuple[list[str], str]:
     """Return what is wrong with the change log, and the remedy."""
     state, schedule = log_state(node), node.view.backups.schedule
-    # A paused schedule has a warning of its own.
-    if state is None or schedule is None or schedule.is_paused:
+    # A paused schedule has a warning of its own, and so has a fenced primary.
+    if state is None or schedule is None or schedule.is_paused or node.view.standby is not None:
         return [], ""
     found, remedies = [], []
     if _is_stopped(state):

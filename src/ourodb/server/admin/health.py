@@ -19,6 +19,7 @@ from ourodb.server.admin.clock import STEP_REMEDY, lead_remedy, warnings_of_lead
 from ourodb.server.admin.down_nodes import remedy_for_down
 from ourodb.server.admin.ranges import warnings_of_ranges, warnings_of_unequal_copies
 from ourodb.server.admin.repair import warnings_of_copies
+from ourodb.server.admin.standby import warnings_of_standby
 from ourodb.server.admin.zones import warnings_of_zones
 
 LINKS_NAMED_MAX: Final = 8
@@ -47,6 +48,7 @@ def problems(
         ),
         (_of_metadata(node), ""),
         warnings_of_postgres(node),
+        warnings_of_standby(node),
         (of_down, remedy_for_down(node, down) if of_down else ""),
         (_of_links(node), "Check the routes and firewalls between these nodes' peer ports."),
         (_of_slow_nodes(node), "Look for a quota, another process or failing hardware there."),

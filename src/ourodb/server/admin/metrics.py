@@ -19,9 +19,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from ourodb import __version__
 from ourodb.backup.log.state import log_state
+from ourodb.backup.standby.state import standby_state
 from ourodb.base import limits
 from ourodb.base.observe.metrics import ERROR_NAMES, STEPS, VERBS, VERBS_OF_TABLES, Place, Tally
 from ourodb.base.ports import MICROS, MS_NS, NodeId
+from ourodb.cluster.metadata.standby_rules import is_primarys_target
 from ourodb.cql.schema.model import Schema, Table
 from ourodb.node.member import Member
 from ourodb.postgres.activity import Activity
@@ -78,6 +80,7 @@ def exposition(
             "ouro_replicas_behind", "Replicas on this node that are behind a live leader.", replicas_behind
         ),
         *_backups(node),
+        *_standby(node),
         *_feeds(node),
         *of_servers(node, postgres or LocalServer("", "")),
         _certificates(expiries),
@@ -328,10 +331,35 @@ def _certificates(expiries: Sequence[Expiry]) -> Family:
     return Family("gauge", "ouro_certificate_expiry_time_seconds", meaning, ("owner",), first)
 
 
+def _standby(node: Member) -> list[Family]:
+    state = standby_state(node)
+    return [
+        gauge("ouro_standby", "1 while the cluster is a standby.", state is not None and not state.is_fenced),
+        gauge(
+            "ouro_standby_lag_seconds",
+            "Age of the primary's last commits that this standby cluster can have; 0 if it isn't one.",
+            0 if state is None else state.lag_s,
+        ),
+        gauge(
+            "ouro_standby_failing",
+            "1 while this standby cluster's replay has stopped at an error, such as a gap in the change log.",
+            state is not None and bool(state.error),
+        ),
+        gauge(
+            "ouro_standby_fenced",
+            "1 while this former primary refuses writes, since another cluster has taken its target over.",
+            state is not None and state.is_fenced,
+        ),
+    ]
+
+
 def _backups(node: Member) -> list[Family]:
     """Return the cluster's backups as this node's view has them."""
     backups, now_us = node.view.backups, node.ports.clock.wall_us()
     last, schedule, log = backups.last, backups.schedule, log_state(node)
+    if schedule is not None and is_primarys_target(node.view, schedule.target):
+        # A fenced primary is to write nothing there, and has an alert of its own.
+        schedule = log = None
     return [
         gauge(
             "ouro_backup_time_seconds",

@@ -35,6 +35,7 @@ from ourodb.server.admin.health import problems
 from ourodb.server.admin.last_hour import LastHour
 from ourodb.server.admin.operations import healing_report, operations_report
 from ourodb.server.admin.ranges import bounds_of
+from ourodb.server.admin.standby import standby_report
 from ourodb.server.admin.status import (
     PRIMARY,
     key_values,
@@ -94,6 +95,7 @@ class Overview:
             "moves": {**moves, "ended": moves["ended"][:MOVES_SHOWN]},
             "splits": self._splits(),
             "backups": with_log(node, backups_report(node)),
+            "standby": standby_report(node),
             **postgres_report(node),
         }
         if asked.keyspaces:

@@ -31,6 +31,7 @@ from ourodb.server.admin.change_log import with_log
 from ourodb.server.admin.health import problems
 from ourodb.server.admin.locations import locations_report
 from ourodb.server.admin.ranges import printed_value, space_text
+from ourodb.server.admin.standby import standby_report
 from ourodb.server.admin.upgrade import warnings_of_upgrade
 from ourodb.server.admin.vitals import vitals_of
 from ourodb.storage.tokens import token_of
@@ -67,6 +68,7 @@ def status_report(node: Member, name: str | None = None) -> dict[str, Any]:
         "transactions": transactions_report(node),
         "building": node.processor.index_builds.report(view.schema),
         "backups": with_log(node, backups_report(node)),
+        "standby": standby_report(node),
         **postgres_report(node),
         "locations": locations_report(node),
         "feeds": node.feeds.report(),

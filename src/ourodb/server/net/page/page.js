@@ -196,7 +196,7 @@ function show() {
   $("seen").textContent = `Live, as node ${latest.node} sees it. Version ${latest.version}`;
   showAttention(attention, nodes);
   showMoves(latest.moves);
-  showBackups(latest.backups?.texts ?? []);
+  showBackups([...(latest.standby ? [latest.standby.text] : []), ...(latest.backups?.texts ?? [])]);
   showPostgres(latest.postgres);
   showNodes(nodes);
   showConnection(nodes);
