@@ -33,7 +33,7 @@ from ourodb.backup.load.messages import (
     State,
     Wanted,
 )
-from ourodb.backup.plan.following import with_follow
+from ourodb.backup.plan.following import check_log_goes_on, with_follow
 from ourodb.backup.plan.options import Progress, RestoreError, RestoreOptions
 from ourodb.backup.plan.precheck import precheck
 from ourodb.backup.plan.search import RestorePoint, find, newest_of
@@ -102,6 +102,7 @@ class Supervisor:
                 raise RestoreError(CANT_REPLAY)
         for one in found:
             if one.follow is not None:
+                check_log_goes_on(target, one.follow.timeline, one.at_us)
                 warnings += prove_readable(self._client, one.follow, one.saved.backup.name)
         if is_encrypted:
             precheck(target, found, progress)

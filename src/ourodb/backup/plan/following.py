@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ourodb.backup.contents.replay import Replay
+from ourodb.backup.log import forks
+from ourodb.backup.log.segments import Gap
 from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.plan.options import RestoreError, RestoreOptions
 from ourodb.backup.plan.search import RestorePoint
@@ -15,7 +16,7 @@ from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 
 
 def with_follow(found: list[RestorePoint], options: RestoreOptions, target: Target) -> list[RestorePoint]:
-    """Add what ``--follow`` asks for to PostgreSQL's keyspace. Raises RestoreError or StoreDamaged."""
+    """Add what ``--follow`` asks for to PostgreSQL's keyspace. Raises RestoreError."""
     if not options.follow:
         return found
     if all(one.choice.source != POSTGRES_KEYSPACE for one in found):
@@ -43,11 +44,23 @@ def _follow(point: RestorePoint, options: RestoreOptions, target: Target) -> Fol
             "only one node of the primary served PostgreSQL at that moment, and a standby cluster can't follow that;"
             " run ouro servers all on the primary, and try again"
         )
-    if log is None or not log.is_latest:
-        # Raises at a gap, at which the standby would stop.
-        Replay(target, saved.backup, timeline).chain(None)
     address = target.address if target.has_scheme else f"file://{target.address}"
     return Follow(address, timeline, _key_file(options), primary.mode_epoch)
+
+
+def check_log_goes_on(target: Target, timeline: str, at_us: int) -> None:
+    """Raises RestoreError or StoreError if a standby at this position would stop before the log's end."""
+    try:
+        forks.route(target, timeline, at_us)
+        if ahead := forks.chain(target, timeline, at_us):
+            timeline, at_us = ahead[-1].timeline, ahead[-1].at_us
+        forks.check_goes_on(target, timeline, at_us)
+    except (Gap, forks.Diverged) as error:
+        cause = str(error) if isinstance(error, Gap) else "the primary's change log has begun anew since"
+        raise RestoreError(
+            f"a standby couldn't go on from that moment: {cause}; leave out --at and --backup, or wait for the"
+            " primary's next backup"
+        ) from error
 
 
 def _key_file(options: RestoreOptions) -> str:

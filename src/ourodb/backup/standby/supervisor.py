@@ -7,14 +7,14 @@ gateway's seat, and so the server. Therefore a job is asked to end, and its succ
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import msgspec
 import structlog
 
 from ourodb.backup.log.state import archiver_node
 from ourodb.backup.log.supervisor import Gateway
-from ourodb.backup.standby.replayer import Progress
+from ourodb.backup.standby.replayer import Progress, Request
 from ourodb.backup.standby.state import announce
 from ourodb.backup.taking.schedule import Runner
 from ourodb.base import limits
@@ -24,6 +24,14 @@ from ourodb.cluster.metadata.standby_state import Standby
 from ourodb.node.member import Member
 
 log = structlog.get_logger()
+
+
+REPLAY: Final = "replay"
+"""Folder in the data folder, in which the replayer sorts."""
+
+
+def request_for(node: Member, standby: Standby) -> Request:
+    return Request(standby, str(node.config.data_path.absolute() / REPLAY))
 
 
 class Replaying(Runner, Protocol):
@@ -51,7 +59,7 @@ class StandbySupervisor:
         self,
         node: Member,
         gateway: Callable[[], Gateway | None],
-        start: Callable[[Standby, Gateway], Replaying],
+        start: Callable[[Request, Gateway], Replaying],
     ) -> None:
         self._node = node
         self._gateway = gateway
@@ -95,12 +103,10 @@ class StandbySupervisor:
         standby, gateway = self._standby(), self._gateway()
         if standby is None or gateway is None or self._node.config.durability == "periodic":
             return None
-        # An operator may force a promotion in spite of the loss.
-        return (
-            None
-            if has_lost_changes(self._node.view) and standby.promotion is None
-            else _Task(standby, gateway)
-        )
+        # A promotion has a job of its own.
+        if standby.promotion is not None or has_lost_changes(self._node.view):
+            return None
+        return _Task(standby, gateway)
 
     def _look(self) -> None:
         standby, task = self._standby(), self._task_now()
@@ -112,7 +118,7 @@ class StandbySupervisor:
             else:
                 self._wind_down(self._job)
         if task is not None and self._job is None:
-            self._job, self._task = self._start(task.standby, task.gateway), task
+            self._job, self._task = self._start(request_for(self._node, task.standby), task.gateway), task
             self._started_ms, self._kill_at_ms = self._node.peers.now_ms(), None
         if standby is not None and self._node.config.durability == "periodic":
             self._announce(standby, NOT_DURABLE)

@@ -39,9 +39,6 @@ JOB: Final = "job"
 PROBE: Final = "probe"
 """The calls that relay /backup/job and /backup/probe."""
 
-REPLAY: Final = "replay"
-"""Folder in the data folder, in which a standby's replayer sorts."""
-
 FILE_NAME: Final = re.compile(r"\w[\w.-]{0,99}", re.ASCII)
 
 
@@ -216,8 +213,7 @@ class BackupRoutes:
         # It neither gives way nor has a low priority: a busy node has the most to lose.
         return Job(["backup-archiver"], {**self._for_jobs, **gateway._asdict(), "request": request}, nice=0)
 
-    def _start_replayer(self, standby: Standby, gateway: Gateway) -> Job:
-        request = replayer.Request(standby, str(self._node.config.data_path.absolute() / REPLAY))
+    def _start_replayer(self, request: replayer.Request, gateway: Gateway) -> Job:
         return Job(["standby-replayer"], {**self._for_jobs, **gateway._asdict(), "request": request}, nice=0)
 
     async def set_schedule(self, wanted: Wanted) -> Reply:
