@@ -27,7 +27,6 @@ from ourodb.cluster.gossip import features
 from ourodb.cluster.metadata import standby_rules
 from ourodb.cluster.metadata.backups import Schedule
 from ourodb.cluster.metadata.commands import BeginBackup, EndBackup
-from ourodb.cluster.metadata.standby_state import Standby
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
