@@ -89,6 +89,16 @@ LOCK_PROXY_QUEUED_MS: Final = 50
 back.
 """
 
+MERGED_LOCKS_MAX: Final = 500
+"""A standby cluster's replayer merges no more segments into a commit with so many table locks and catalog entries."""
+REPLAYED_LOCKS_MAX: Final = 4_000
+"""The table locks of one replayed commit. Beyond them it locks whole databases, and ends their sessions."""
+assert MERGED_LOCKS_MAX < REPLAYED_LOCKS_MAX
+REPLAY_DEADLOCK_MS: Final = 3_000
+"""The replay's ``deadlock_timeout``. It is above the default, so that the query is usually the victim."""
+REPLAY_LOCK_PAUSE_MS: Final = 100
+"""The pause before the replayer asks again for locks that it didn't get."""
+
 POSTED_LOCK_MESSAGES_MAX: int = 1_024
 """Of one server state to or from the lock manager."""
 ABANDONED_LOCK_MS: Final = 5_000

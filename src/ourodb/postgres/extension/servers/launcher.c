@@ -2,7 +2,7 @@
  *
  * All statements wait for the applier. So a transaction that blocks it ends with 40001, as on a standby: it has changed
  * the same name or catalog row as a commit on another server. If the applier still gets nowhere, the launcher ends, and
- * with it the seat.
+ * with it the seat. In a standby cluster it also cancels the transactions that hold up the replay for too long.
  */
 
 #include "launcher.h"
@@ -12,6 +12,7 @@
 #include "../base/servers.h"
 #include "../base/workers.h"
 #include "lock_proxy.h"
+#include "replay_delay.h"
 
 #include "common/hashfn.h"
 #include "libpq/pqformat.h"
@@ -111,6 +112,11 @@ bool launcher_is_blocked_by(PGPROC *waiter, pid_t leader, LOCKTAG *tag) {
     return is_blocked;
 }
 
+static bool is_lock_proxy(pid_t pid) {
+    const char *kind = GetBackgroundWorkerTypeByPid(pid);
+    return kind && strcmp(kind, LOCK_PROXY_NAME) == 0;
+}
+
 /* Frees the applier, which replays other servers' DDL, from a wait for a lock, since this server's statements wait for
  * the applier in turn. If that fails for too long, the server ends.
  */
@@ -125,8 +131,7 @@ static void clear_way(pid_t pid) {
      * in that group too, so its own locks stop blocking the applier as well.
      */
     foreach_ptr(Blocker, blocker, blockers) {
-        const char *kind = GetBackgroundWorkerTypeByPid(blocker->pid);
-        if (!kind || strcmp(kind, LOCK_PROXY_NAME) != 0) continue;
+        if (!is_lock_proxy(blocker->pid)) continue;
         applier.group = blocker->pid;
         TerminateBackgroundWorker(applier.handle);
         return;
@@ -138,6 +143,25 @@ static void clear_way(pid_t pid) {
          */
         if (waited > DEAF_MS) kill(blocker->pid, SIGTERM);
         else SendProcSignal(blocker->pid, PROCSIG_RECOVERY_CONFLICT_LOCK, INVALID_PROC_NUMBER);
+    }
+}
+
+/* Cancels the transactions that block a standby cluster's replay beyond its delay. A backend whose client reads nothing
+ * doesn't notice that, and is terminated. The lock proxy of a deposed replayer must keep its locks until it is fenced.
+ */
+static void cancel_for_replay(void) {
+    for (ProcNumber number = 0; number < MaxBackends; number++) {
+        int64 overdue_ms = replay_delay_overdue_ms(number);
+        if (overdue_ms < 0) continue;
+        PGPROC *proxy = GetPGProcByNumber(number);
+        bool is_deaf = Min(overdue_ms, waited_ms(proxy, &(TimestampTz){0})) > STUCK_MS;
+        foreach_ptr(Blocker, blocker, blockers_of(proxy, &(LOCKTAG){0})) {
+            /* The leader stands for its parallel workers. */
+            pid_t pid = blocker->leader;
+            if (pid == 0 || is_lock_proxy(blocker->pid) || is_lock_proxy(pid)) continue;
+            if (is_deaf) kill(pid, SIGTERM);
+            else SendProcSignal(pid, PROCSIG_RECOVERY_CONFLICT_LOCK, INVALID_PROC_NUMBER);
+        }
     }
 }
 
@@ -222,6 +246,7 @@ static void end_wait(Bytes cell) {
 
 void ourodb_launcher(Datum argument) {
     pqsignal(SIGTERM, SignalHandlerForShutdownRequest);
+    pqsignal(SIGHUP, SignalHandlerForConfigReload);
     /* The postmaster sends SIGUSR1 when a worker that we started has ended. PostgreSQL installs this handler only in
      * workers with a database connection, and the launcher has none.
      */
@@ -232,6 +257,7 @@ void ourodb_launcher(Datum argument) {
     bool is_open = false, is_asking = false;
     for (uint64 hash = 0; !ShutdownRequestPending; MemoryContextReset(CurrentMemoryContext)) {
         keep_applier();
+        cancel_for_replay();
         if (!notifier || GetBackgroundWorkerPid(notifier, &(pid_t){0}) == BGWH_STOPPED)
             start("OuroDB notifier", "ourodb_notifier", 0, &notifier);
         Bytes *waits;
@@ -271,6 +297,7 @@ static void on_log(ErrorData *error) {
 }
 
 void launcher_init(void) {
+    replay_delay_init();
     BackgroundWorker worker = worker_named("OuroDB launcher", "ourodb_launcher");
     RegisterBackgroundWorker(&worker);
     next_log_hook = emit_log_hook;

@@ -14,6 +14,7 @@
 #include "../feed/slots.h"
 #include "../transaction/ddl_barrier.h"
 #include "../transaction/lock_broadcasts.h"
+#include "replay_delay.h"
 
 #include "access/xact.h"
 #include "catalog/pg_database.h"
@@ -173,8 +174,9 @@ static void carry_out(const Reply *reply) {
     }
     if (same < list_length(held)) release_from(same);
     int first_new = count - header_field(reply, HEADER_NEW_COUNT);
+    bool is_replay = count > 0 && wanted_at(0).kind == REQUEST_REPLAY;
     for (int i = same; i < count; i++) {
-        bool no_wait = reply->flags & FLAG_NO_WAIT && i >= first_new;
+        bool no_wait = reply->flags & FLAG_NO_WAIT && i >= first_new && !is_replay;
         LockRequest request = wanted_at(i);
         /* Skip locks that are held. On the requesting session's own server, also skip requests that aren't locks (waits
          * for transactions, checks for sessions): there the session's own statement does that, in PostgreSQL's code.
@@ -184,6 +186,8 @@ static void carry_out(const Reply *reply) {
         else if (request.kind == REQUEST_NO_LOCKERS) await_lockers(request, no_wait);
         else if (request.kind == REQUEST_NO_SNAPSHOTS) await_snapshots(request.tag.locktag_field1, no_wait);
         else if (request.kind == REQUEST_NO_WRITERS) slots_await_writers(request.tag.locktag_field1);
+        else if (request.kind == REQUEST_REPLAY)
+            replay_delay_begin(request.tag.locktag_field1, request.tag.locktag_field2);
         else require_no_sessions(request);
     }
 }
@@ -209,6 +213,7 @@ static ErrorData *try_request(const Reply *reply) {
         FlushErrorState();
     }
     PG_END_TRY();
+    replay_delay_end();
     RollbackAndReleaseCurrentSubTransaction();
     CommitTransactionCommand();
     MemoryContextSwitchTo(caller);
@@ -247,6 +252,7 @@ static Reply await_request(void) {
  * still has any, the whole server must end.
  */
 static void on_end(int code, Datum argument) {
+    replay_delay_end();
     if (held) gateway_end_server();
 }
 

@@ -51,6 +51,7 @@ static StringInfo entry_of(int fate_count, const Pair *writes, int write_count) 
     uint64 own = bytes_word(catalog_space(MyDatabaseId), 0), shared = bytes_word(catalog_space(InvalidOid), 0);
     StringInfo entry = makeStringInfo();
     add_note(entry, NOTE_DATABASE, (Bytes){"", 0}, (Bytes){(char *)&MyDatabaseId, sizeof MyDatabaseId});
+    add_note(entry, NOTE_LOCKS, (Bytes){"", 0}, lock_broadcasts_for_replay());
     int empty_bytes = entry->len;
     for (int i = 0; i < write_count; i++) {
         uint64 space = bytes_word(writes[i].key, 0);

@@ -243,14 +243,41 @@ static void await_spaces(EState *state) {
     }
 }
 
+/* The time of the last commit of DDL that a version has, or 0. */
+static Moment last_time_of(const CatalogVersion *version) {
+    DdlCommit last;
+    return version->commits > 0 && journal_read(commits, version->commits - 1, &last) ? last.time : 0;
+}
+
+/* A standby cluster replays many commits as one, and its servers adopt their DDL one by one. A plan that was made in
+ * between has no moment of its own. Going back would pair the first commit's GRANT with the rows that it deleted. So the
+ * moment stays, as for a commit without a barrier. But the rows may then lack entries in an index that the second
+ * commit has begun to drop, so the plan's tables must be unchanged.
+ */
+static void refuse_changed_tables(const CatalogVersion *version, EState *state) {
+    foreach_oid(relation, state->es_plannedstmt->relationOids) {
+        if (has_changed(relation, version))
+            ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
+                    errmsg("canceling statement due to conflict with recovery"),
+                    errdetail("The definition of a table changed while the statement was starting."),
+                    errhint("Run the transaction again."));
+    }
+}
+
 void catalog_version_limit_moment(const CatalogVersion *version, EState *state, Moment *moment) {
     if (!server_methods->pass_barrier_again()) await_spaces(state);
     Moment limit = moment_time(*moment), without_barrier = MOMENT_NEWEST;
+    bool is_amid_commit = false;
     for (int64 number = version->commits, count = journal_count(commits); number < count; number++) {
         DdlCommit commit;
-        if (!journal_read(commits, number, &commit)) without_barrier = 0;
-        else if (commit.had_barrier) limit = Min(limit, commit.time - 1);
+        if (!journal_read(commits, number, &commit)) {
+            without_barrier = 0;
+            continue;
+        }
+        bool has_same_time = commit.time == last_time_of(version);
+        if (commit.had_barrier && !has_same_time) limit = Min(limit, commit.time - 1);
         else without_barrier = Min(without_barrier, commit.time);
+        is_amid_commit |= has_same_time && commit.time <= moment_time(*moment);
     }
     if (limit == moment_time(*moment) && without_barrier > limit) return;
     bool has_later_space = uses_later_space(state, limit);
@@ -266,4 +293,5 @@ void catalog_version_limit_moment(const CatalogVersion *version, EState *state, 
     ExecCheckPermissions(state->es_range_table, state->es_rteperminfos, true);
     if (without_barrier <= limit || has_later_space || (!goes_back && version->may_lack_ddl))
         refuse_outdated_plan(version, state);
+    if (is_amid_commit) refuse_changed_tables(version, state);
 }

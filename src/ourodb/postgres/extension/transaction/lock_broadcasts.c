@@ -12,6 +12,8 @@
 #include "../base/servers.h"
 
 #include "access/xact.h"
+#include "catalog/pg_database.h"
+#include "libpq/pqformat.h"
 #include "miscadmin.h"
 #include "port/pg_bswap.h"
 #include "storage/ipc.h"
@@ -123,6 +125,33 @@ bool lock_broadcasts_has(LockRequest request) {
         if (memcmp(&held.requests[i], &request, sizeof request) == 0) return true;
     }
     return false;
+}
+
+/* Whether a lock is that of DROP DATABASE, of a rename, or of CREATE DATABASE on its template. A login trigger locks the
+ * backend's own database exclusively too, but its sessions stay.
+ */
+static bool empties_database(LockRequest request) {
+    const LOCKTAG *tag = &request.tag;
+    if (tag->locktag_type != LOCKTAG_OBJECT || tag->locktag_field2 != DatabaseRelationId || tag->locktag_field4 != 0)
+        return false;
+    return request.mode == ShareLock || (request.mode == AccessExclusiveLock && tag->locktag_field3 != MyDatabaseId);
+}
+
+/* A standby cluster has only readers, which no weaker table lock would block. */
+Bytes lock_broadcasts_for_replay(void) {
+    StringInfo locks = makeStringInfo();
+    for (int i = 0; i < held.count; i++) {
+        LockRequest request = held.requests[i];
+        if (request.kind != REQUEST_LOCK) continue;
+        if (request.tag.locktag_type == LOCKTAG_RELATION && request.mode == AccessExclusiveLock) {
+            pq_sendint32(locks, request.tag.locktag_field1);
+            pq_sendint32(locks, request.tag.locktag_field2);
+        } else if (empties_database(request)) {
+            pq_sendint32(locks, request.tag.locktag_field3);
+            pq_sendint32(locks, InvalidOid);
+        }
+    }
+    return (Bytes){locks->data, locks->len};
 }
 
 /* Has all servers carry out lock requests, and waits for that. Returns false if `timeout_ms` passes first; 0 means no

@@ -2,7 +2,7 @@
 
 #pragma once
 
-#include "postgres.h"
+#include "../base/bytes.h"
 
 #include "storage/lock.h"
 
@@ -13,9 +13,15 @@ typedef enum {
     REQUEST_NO_WRITERS,   /* Tell that database's writers of a new slot, and wait for the open ones. */
     REQUEST_NO_SESSIONS,  /* Fail if that database has sessions. */
     REQUEST_END_SESSIONS, /* End them first: those of one role, or all. */
+    /* The first of a list for a standby cluster's replay, which waits for all its locks. The tag's first two fields are
+     * the arguments of replay_delay_begin.
+     */
+    REQUEST_REPLAY,
 } LockRequestKind;
 
-/* A request to the lock proxies. It has no padding, since it is compared and sent as bytes. */
+/* A request to the lock proxies. It has no padding, since it is compared and sent as bytes.
+ * backup/standby/conflicts.py makes these too.
+ */
 typedef struct {
     LOCKTAG tag;
     LOCKMODE mode;
@@ -43,6 +49,11 @@ void lock_broadcasts_release(void);
 
 /* Whether all servers hold this lock for the backend. */
 bool lock_broadcasts_has(LockRequest request);
+
+/* The locks that a standby cluster needs to replay this backend's commit: pairs of a database and a relation, as
+ * big-endian OIDs. Without a relation, the database must have no session.
+ */
+Bytes lock_broadcasts_for_replay(void);
 
 /* Takes distinct new locks that the statement will ask for, if all are free. They stay until
  * lock_broadcasts_end_batch.

@@ -21,6 +21,7 @@ typedef enum {
     NOTE_DATABASE = 'd', /* No object: the database of the commit. It comes first. */
     NOTE_FLAGS = 'f',    /* A relation: RelationFlags. */
     NOTE_CACHES = 'i',   /* No object: SharedInvalidationMessages of PostgreSQL 18. */
+    NOTE_LOCKS = 'l',    /* No object: lock_broadcasts_for_replay. It comes second. */
     NOTE_SPACE = 'm',    /* A space that it has made: its Past in one byte, and its source. */
     NOTE_RELOAD = 'r',   /* No object, and no value. */
     NOTE_SETTING = 's',  /* A name, or none for all: its value, or none. Each ends with a zero. */

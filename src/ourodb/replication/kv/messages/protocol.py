@@ -318,7 +318,9 @@ EARLY: Final = 16384
 later ``READ_SET`` must have at least these keys. The next request cancels it.
 """
 PATIENT: Final = 32768
-"""On a ``SCAN`` with ``NO_WAIT``: its rows would save many requests, so its ranges have longer to answer."""
+"""On a ``SCAN`` with ``NO_WAIT``: its rows would save many requests, so its ranges have longer to answer. On a
+``BROADCAST_LOCKS`` with ``NO_WAIT``: the locks are for a standby cluster's replay. All servers are asked at once.
+"""
 
 # Flags of answers
 

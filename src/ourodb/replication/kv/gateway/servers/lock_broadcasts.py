@@ -20,7 +20,15 @@ from ourodb.replication.kv.gateway.requests import Refused
 from ourodb.replication.kv.gateway.servers.abridged_requests import Abridger
 from ourodb.replication.kv.gateway.servers.calls import Call, Caller
 from ourodb.replication.kv.gateway.servers.other_seats import Other, OtherSeats
-from ourodb.replication.kv.messages.protocol import DEADLOCK, NO_WAIT, OK, RELAYED, UPGRADE, ClientStatus
+from ourodb.replication.kv.messages.protocol import (
+    DEADLOCK,
+    NO_WAIT,
+    OK,
+    PATIENT,
+    RELAYED,
+    UPGRADE,
+    ClientStatus,
+)
 from ourodb.replication.kv.messages.server_messages import LockRequest
 
 
@@ -33,6 +41,8 @@ class Origin:
         asked: the seats that have been asked for it, each with the lock request that it has got.
         call: the request that waits.
         is_giving_back: the broadcast goes on once the seats outside ``asked`` have ``held`` again.
+        is_replay: a standby cluster's replayer asks. It has no rival, so it asks all servers at once, and their delays
+            run side by side.
     """
 
     def __init__(self, held: LockRequest) -> None:
@@ -41,7 +51,7 @@ class Origin:
         self.asked: dict[int, LockRequest] = {}
         self.call: Call | None = None
         self.since_us = self.given_back = 0
-        self.is_giving_back = False
+        self.is_giving_back = self.is_replay = False
         self._abridgers: defaultdict[int, Abridger] = defaultdict(Abridger)
 
     def request_for(self, seat: int) -> LockRequest:
@@ -120,6 +130,7 @@ class LockBroadcasts:
             )
             origin.asked = dict.fromkeys(asked, origin.wanted)
         origin.call, origin.since_us, origin.given_back = call, self._wall_us(), 0
+        origin.is_replay = bool(call.flags & PATIENT)
         self.head = max(self.head, call.moment)
         if origin.wanted is not None and self._has_rival(origin.wanted):
             self.end_deadlock(origin)
@@ -215,7 +226,8 @@ class LockBroadcasts:
         if serving:
             first = origin.asked.setdefault(serving[0].seat, wanted)
             result = serving[0].state.results.get(wanted.origin)
-            if self._all_agree(origin, serving[:1]) or (result and result.queued == first.number):
+            is_queued = result is not None and result.queued == first.number
+            if origin.is_replay or is_queued or self._all_agree(origin, serving[:1]):
                 origin.asked = {other.seat: origin.asked.get(other.seat, wanted) for other in serving}
         if serving and self._all_agree(origin, serving):
             origin.held, origin.wanted, origin.asked = replace(wanted, new_count=0, passes=()), None, {}
