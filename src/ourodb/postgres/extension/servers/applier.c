@@ -33,6 +33,7 @@
 #include "catalog/pg_collation.h"
 #include "catalog/pg_database.h"
 #include "catalog/pg_depend.h"
+#include "catalog/pg_index.h"
 #include "catalog/pg_publication.h"
 #include "catalog/pg_tablespace.h"
 #include "catalog/pg_type.h"
@@ -252,6 +253,26 @@ static void drop_statistics(const Entry *entry) {
     }
 }
 
+/* Returns the spaces of the existing indexes that an entry makes valid, before it is adopted.
+ *
+ * CREATE INDEX CONCURRENTLY makes an index's space first, and adds the entries of concurrent writes later. Then it waits
+ * for all earlier snapshots, but not for those of a standby cluster, which would miss these rows. So there the index
+ * counts as built only now, and the planner doesn't offer it to an earlier snapshot.
+ */
+static List *validated_spaces(const Entry *entry) {
+    List *spaces = NIL;
+    foreach_ptr(Pair, pair, entry->own) {
+        if (catalog_of_key(pair->key) != IndexRelationId || is_deletion(pair)) continue;
+        Form_pg_index index = (Form_pg_index)GETSTRUCT(catalog_row_decode(pair->value));
+        HeapTuple former = index->indisvalid ? SearchSysCacheCopy1(INDEXRELID, index->indexrelid) : NULL;
+        if (!former || ((Form_pg_index)GETSTRUCT(former))->indisvalid) continue;
+        HeapTuple row = SearchSysCacheCopy1(RELOID, index->indexrelid);
+        RelFileNumber number = row ? ((Form_pg_class)GETSTRUCT(row))->relfilenode : InvalidRelFileNumber;
+        if (RelFileNumberIsValid(number)) spaces = lappend(spaces, (char *)space_of(MyDatabaseId, number).data);
+    }
+    return spaces;
+}
+
 /* Sends the cache invalidation messages that the DDL had on its own server. As a callback of the applier's commit, it
  * runs when the new catalog rows are visible, but before the locks are released, so no backend that waits for this
  * transaction goes on with stale caches.
@@ -277,6 +298,7 @@ static void adopt_entry(const Entry *entry, uint64 number) {
     }
     foreach_ptr(Pair, pair, entry->own) catalog_objects_adopt(pair);
     end_temporary_objects(entry);
+    List *validated = is_standby ? validated_spaces(entry) : NIL;
     adopt_pairs(InvalidOid, entry->shared);
     adopt_pairs(MyDatabaseId, entry->own);
     CommandCounterIncrement();
@@ -296,6 +318,10 @@ static void adopt_entry(const Entry *entry, uint64 number) {
         Bytes space = catalog_log_object(note, NOTE_SPACE);
         if (space.data) rewrites_note(space, note->value.data[0], bytes_from(note->value, 1), entry->time);
         had_barrier |= catalog_log_object(note, NOTE_BARRIER).data != NULL;
+    }
+    foreach_ptr(char, prefix, validated) {
+        Bytes space = {prefix, SPACE_BYTES};
+        rewrites_note(space, PAST_UNKNOWN, space, entry->time);
     }
     if (has_definitions(entry->shared) || has_definitions(entry->own))
         catalog_version_note_commit(entry->time, had_barrier);

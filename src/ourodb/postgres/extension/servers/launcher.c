@@ -284,11 +284,11 @@ void ourodb_launcher(Datum argument) {
     }
 }
 
-/* Rewords PostgreSQL's error about a conflict with recovery. No server here is a standby, so that error can only come
+/* Rewords PostgreSQL's error about a conflict with recovery. Outside a standby cluster, that error can only come
  * from the launcher, which has cancelled a transaction that blocked the replay of another server's DDL.
  */
 static void on_log(ErrorData *error) {
-    if (error->message_id && strstr(error->message_id, "due to conflict with recovery")) {
+    if (!is_standby && error->message_id && strstr(error->message_id, "due to conflict with recovery")) {
         error->message = pstrdup("could not serialize access due to DDL on another server");
         error->detail = pstrdup("It has changed the same name or object as this transaction.");
         error->hint = pstrdup("Run the transaction again.");

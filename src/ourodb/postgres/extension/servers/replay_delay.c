@@ -34,7 +34,7 @@ int64 replay_delay_overdue_ms(ProcNumber process) {
     TimestampTz since = pg_atomic_read_u64(&replays[process].since);
     if (since == 0) return -1;
     pg_read_barrier();
-    /* An operator may shorten the delay to end this very wait. */
+    /* The launcher needs no other setting, so it reloads them only here. */
     if (ConfigReloadPending) {
         ConfigReloadPending = false;
         ProcessConfigFile(PGC_SIGHUP);
