@@ -74,7 +74,7 @@ TABLES = {
         CREATE TABLE quotes (product int, valid daterange, FOREIGN KEY (product, PERIOD valid) REFERENCES tariffs)""",
     "seasons": """
         CREATE TABLE seasons (product int, days int4range, PRIMARY KEY (product, days WITHOUT OVERLAPS));
-        INSERT INTO seasons SELECT i / 6, int4range(i % 6, i % 6 + 1) FROM generate_series(0, 3 * {n} - 1) i""",
+        INSERT INTO seasons SELECT i / 6, int4range(i % 6, i % 6 + 1) FROM generate_series(0, 6 * {n} - 1) i""",
     "passes": """
         CREATE TABLE passes (product int, days int4range, FOREIGN KEY (product, PERIOD days) REFERENCES seasons)""",
     "discounts": f"""
@@ -170,6 +170,10 @@ TABLES = {
         {SPREAD}; CREATE TABLE clicks (id {SERIAL}, user_id bigint REFERENCES users ON DELETE CASCADE);
         CREATE INDEX ON clicks (user_id); RESET ourodb.spread_new;
         INSERT INTO clicks SELECT i, i FROM {OLD}""",
+    "views": f"""
+        {SPREAD}; CREATE TABLE views (user_id bigint REFERENCES users ON DELETE SET NULL);
+        CREATE INDEX ON views (user_id); RESET ourodb.spread_new;
+        INSERT INTO views SELECT i FROM {OLD}, generate_series(0, i % 2 * 17)""",
     "badges": f"""
         {SPREAD}; CREATE TABLE badges (user_id bigint REFERENCES users ON DELETE CASCADE, kind int,
             PRIMARY KEY (user_id, kind));
@@ -292,7 +296,7 @@ INSERTS = {
         "tariffs quotes", "INSERT INTO quotes VALUES {rows}", "({old}, '[2030-05-01,2030-06-01)')"
     ),
     "five parents by one period": Shape(
-        "seasons passes", "INSERT INTO passes SELECT i, '[0,5)' FROM generate_series(0, {n} / 2 - 1) i"
+        "seasons passes", "INSERT INTO passes SELECT i, '[0,5)' FROM generate_series(0, {n} - 1) i"
     ),
     "parents by a cast": Shape(
         "parts repairs", "INSERT INTO repairs SELECT i, i, i FROM generate_series({n} + 1, 2 * {n}) i"
@@ -565,6 +569,7 @@ DELETES = {
     "children by an index with a column in between": Shape("projects issues", DROP_PROJECTS),
     "children of many tenants by a cast": Shape("parts repairs", "DELETE FROM parts WHERE tenant <= {n}"),
     "children by a spread index": Shape("users clicks", "DELETE FROM users WHERE id <= {n}"),
+    "scattered children by a spread index": Shape("users views", "DELETE FROM users WHERE id IN ({ids})"),
     "children by a spread primary key": Shape("users badges", "DELETE FROM users WHERE id IN ({ids})"),
     "children by the tenant alone": Shape("projects labels", DROP_PROJECTS),
     "children of other tenants only": Shape("projects invoices", DROP_PROJECTS),
@@ -628,6 +633,9 @@ LOCKS = {
         FOR UPDATE SKIP LOCKED) o WHERE u.id <= {n}""",
     ),
     "free rows for each, up to a limit": Shape("users orders", FAIR_SHARES),
+    "free rows for sorted ones, up to a limit": Shape(
+        "users orders", FAIR_SHARES.replace("users u", "(SELECT id FROM users ORDER BY name) u")
+    ),
     "a semi-join up to a limit": Shape(
         "users",
         """SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SET LOCAL enable_hashagg = off;

@@ -317,6 +317,21 @@ LIMITED_JOINS = each_alone(
     f"SELECT l.id FROM ({ALL_LOCKED}) l JOIN u ON u.id = (3 * l.id)::text::int LIMIT 4",
     f"SELECT ARRAY({FAIR} LIMIT m) FROM unnest('{{3,1,4}}'::int[]) m",
     f"DECLARE c CURSOR FOR {FAIR}; FETCH 3 c; FETCH 2 c",
+    *[
+        statement.replace("FROM s,", f"FROM ({outer}) s,")
+        for outer in (
+            "SELECT k FROM s ORDER BY k DESC",
+            "SELECT k, v FROM s ORDER BY v, k::text LIMIT ALL",
+            "SELECT * FROM (SELECT k FROM s ORDER BY -k OFFSET 0) sorted WHERE k % 4 > 0",
+        )
+        for statement in (
+            f"{FAIR} LIMIT 5",
+            f"{FAIR} LIMIT 99",
+            f"DECLARE c CURSOR FOR {FAIR}; FETCH 4 c; FETCH 3 c",
+        )
+    ],
+    f"""SELECT ARRAY(SELECT id FROM (SELECT k FROM s WHERE k > m ORDER BY k DESC) s,
+        LATERAL (SELECT id {SOME} FOR UPDATE) l LIMIT m) FROM unnest('{{3,1,4}}'::int[]) m""",
     f"WITH c AS ({FAIR} LIMIT 6) UPDATE t SET n = 1 FROM c WHERE t.id = c.id RETURNING t.id",
     f"WITH c AS ({FAIR} LIMIT 6) UPDATE t SET n = 1 FROM c WHERE t.id = c.id + 2 RETURNING t.id",
     f"UPDATE t SET n = 1 WHERE id = ANY (ARRAY({FAIR} LIMIT 6)) RETURNING id",

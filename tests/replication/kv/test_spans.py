@@ -10,7 +10,7 @@ import pytest
 from tests.harness.seated import Client, Seated, space
 
 from ourodb.base import limits
-from ourodb.replication.kv.messages.protocol import BACKWARD, EACH, MORE, SCAN, UPDATE, decode_cells
+from ourodb.replication.kv.messages.protocol import BACKWARD, EACH, GET, MORE, SCAN, UPDATE, decode_cells
 from ourodb.replication.kv.messages.read_messages import Get, Scan, encode
 from ourodb.replication.kv.replica.read_server import _meets_unlogged
 from ourodb.replication.kv.replica.versions import Versions
@@ -100,6 +100,36 @@ def test_each_span_gets_its_own_first_rows(monkeypatch: pytest.MonkeyPatch, byte
             right = sorted((key for key in keys[::2] if is_within(span, key)), reverse=flags == BACKWARD)
             assert len(right) <= 3
             assert cells == [cell for key in right for cell in (key, key[-2:])]
+
+
+@pytest.mark.parametrize("parts", [1, 3, 4])
+def test_each_part_gets_the_first_rows_of_its_spans(parts: int) -> None:
+    client, chance = Seated(1, splits=KEYS[5::7]).connect(), random.Random(1)
+    moment = client.commit({key: key[-2:] for key in KEYS[::2]})
+    client.commit(dict.fromkeys(KEYS, b"later"))
+    for _ in range(10):
+        asked = [sorted(chance.sample(KEYS, 6)) for _ in range(parts)]
+        answers = client.ok(SCAN, list(chain(*asked)), moment=moment, count=5, flags=EACH, mode=parts).cells
+        for bounds, answer in zip(asked, answers, strict=True):
+            cells = decode_cells(answer[1:])
+            end = cells.pop() if answer[0] == MORE else bounds[-1]
+            right = [key for key in KEYS[::2] if is_within(bounds, key) and key < end]
+            assert len(right) <= 5
+            assert cells == [cell for key in right for cell in (key, key[-2:])]
+
+
+def test_each_part_of_a_get_has_its_own_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Eleven keys in three parts: the last has only three, and so is the only one that is read whole."""
+    monkeypatch.setattr(limits, "GATEWAY_GET_KEYS_MAX", 3)
+    client, stored = Seated(1, splits=KEYS[5::7]).connect(), {key: key[-2:] for key in KEYS[::2]}
+    moment = client.commit(stored)
+    client.commit(dict.fromkeys(KEYS, b"later"))
+    keys = random.Random(1).sample(KEYS, 11)
+    answers = client.ok(GET, keys, moment=moment, flags=EACH, mode=3).cells
+    assert [(answer[0], decode_cells(answer[1:])) for answer in answers] == [
+        (flags, [stored.get(key) for key in keys[at : at + 3]])
+        for flags, at in ((MORE, 0), (MORE, 4), (0, 8))
+    ]
 
 
 def test_a_scan_waits_for_exactly_the_unlogged_intents_in_its_spans() -> None:

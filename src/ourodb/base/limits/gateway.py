@@ -66,6 +66,9 @@ GATEWAY_EACH_SPANS_MAX: Final = 256
 GATEWAY_EACH_BYTES_MAX: int = 4 * MIB
 """The spans that a SCAN with ``EACH`` reads side by side, and the bytes of rows that they share."""
 
+GATEWAY_EACH_GETS_MAX: Final = 8
+"""The parts that a GET with ``EACH`` reads side by side. Each may fill an ordinary answer."""
+
 GATEWAY_COPIED_BYTES_MAX: Final = 64 * KIB
 """A larger answer follows its head by itself, since a copy would cost more than a call."""
 

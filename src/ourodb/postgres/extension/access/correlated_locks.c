@@ -29,6 +29,8 @@ enum {
     PAUSE_RUNS_MAX = 64,
     /* The input's scan misses the cache once, and then fetches the rows of its coming searches. */
     FETCHING_RUNS = 2,
+    /* A look for so many results is worth a fetch of its own. */
+    RENEWING_RESULTS_MIN = BOUND(256, 4),
 };
 
 struct CorrelatedLocks {
@@ -225,6 +227,9 @@ static int64 results_of_run_max(const ComingRuns *runs, int row_count) {
 static void read_runs(CorrelatedLocks *locks, const ComingRuns *runs) {
     RunMatcher matcher = run_matcher_create(&runs->each, locks->node->ps.state);
     int64 wanted = runs->wanted_results;
+    /* Below a LIMIT no buffer keeps the fetches in step with the looks, and each fetch's end would cut a look in two. */
+    if (wanted != ALL_ROWS && Min(wanted, runs->values.count) >= RENEWING_RESULTS_MIN)
+        look_ahead_renew_batches(outerPlanState(locks->node));
     for (int run = 0; run < runs->values.count && wanted > 0; run++) {
         uint32 requests = gateway_request_count();
         int earlier_count = locks->coming.count;

@@ -20,6 +20,7 @@
 #include "methods.h"
 #include "origins.h"
 #include "run_ahead.h"
+#include "sorted_rows.h"
 
 #include "access/parallel.h"
 #include "access/relation.h"
@@ -154,6 +155,12 @@ static void look_at_groups(Look *look, AggState *node) {
     ExecDropSingleTupleTableSlot(slot);
 }
 
+static bool take_sorted_row(TupleTableSlot *row, void *context) {
+    Look *look = context;
+    take_slot(look, row);
+    return look->coming.count < look->count_max && has_room();
+}
+
 static void look_at_buffer(Look *look, PlanState *node, const RowBuffer *buffer) {
     TupleTableSlot *slot = MakeSingleTupleTableSlot(ExecGetResultType(node), &TTSOpsMinimalTuple);
     MinimalTuple *rows = buffer->rows + buffer->position - 1;
@@ -280,6 +287,7 @@ static Coming look_at(Origin origin, int count_max, bool is_exact) {
     else if (IsA(source, FunctionScanState)) look_at_functions(&look, (FunctionScanState *)source);
     else if (IsA(source, TableFuncScanState)) look_at_table_function(&look, (TableFuncScanState *)source);
     else if (IsA(source, AggState)) look_at_groups(&look, (AggState *)source);
+    else if (IsA(source, SortState)) sort_show_rows((SortState *)source, take_sorted_row, &look);
     else if (IsA(source, WorkTableScanState)) look_at_recursion(&look, (WorkTableScanState *)source);
     else if (IsA(source, CteScanState))
         look_at_kept(&look, ((CteScanState *)source)->leader->cte_table, ((CteScanState *)source)->readptr);
@@ -552,21 +560,32 @@ Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat)
 /* Whether a look at a node begins with its present row, and leaves none out. */
 static bool shows_rows_in_turn(PlanState *node) {
     return IsA(node, SeqScanState) || is_index_node(node) || IsA(node, BitmapHeapScanState) ||
-           IsA(node, FunctionScanState) || IsA(node, ValuesScanState);
+           IsA(node, FunctionScanState) || IsA(node, ValuesScanState) || IsA(node, SortState);
 }
 
 /* The plan may stop before these rows, so only cheap functions see them. */
 Coming look_ahead_in_turn(PlanState *root, const Caller *join) {
-    if (!shows_rows_in_turn(join->input)) return (Coming){0};
+    PlanState *below = IsA(join->input, SubqueryScanState) ? ((SubqueryScanState *)join->input)->subplan : NULL;
+    PlanState *source = below && IsA(below, SortState) ? below : join->input;
+    if (!shows_rows_in_turn(source)) return (Coming){0};
     Origin origin = {.root = root};
     List *traced = trace_keys(&origin, join, false);
     Caller scan = caller_of_parent(root, join->input);
     Expr *condition = scan.node ? origin_trace_in_caller(&origin, &scan, scan.condition, false) : NULL;
-    if (!condition || origin.node != join->input || origin.buffer) return (Coming){0};
+    if (!condition || origin.node != source || origin.buffer) return (Coming){0};
     Coming inputs = look_at(origin, BATCH_KEYS_MAX, true);
     keep_passing_rows(&inputs, condition, &origin);
     return if_complete(compute_all(traced, inputs, &origin), join);
 }
+
+static bool renew_batch(PlanState *node, void *context) {
+    bool is_stored = is_index_node(node) && table_is_stored(((ScanState *)node)->ss_currentRelation);
+    IndexScanDesc scan = is_stored ? *index_node_of((ScanState *)node).scan : NULL;
+    if (scan) pace_renew(&((Cursor *)scan->opaque)->pace);
+    return planstate_tree_walker(node, renew_batch, context);
+}
+
+void look_ahead_renew_batches(PlanState *node) { renew_batch(node, NULL); }
 
 /* Guesses from the rows that pass the whole filter of a table's scan further down, and so its policies. */
 static Coming look_behind_filter(PlanState *root, const Caller *caller, int count_max) {

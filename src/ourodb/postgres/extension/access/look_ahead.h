@@ -31,8 +31,10 @@ Coming look_ahead(PlanState *root, PlanState *node, List *expressions, int count
  */
 Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat);
 /* A nested loop's keys for its present outer row and the next ones, whether or not the plan will come to them. It has none
- * unless the outer side is a scan that has these rows at hand.
+ * unless the outer side is a scan or a sort that has these rows at hand.
  */
 Coming look_ahead_in_turn(PlanState *root, const Caller *join);
+/* Has each scan in a plan that has missed the cache fetch a full batch with its next search. */
+void look_ahead_renew_batches(PlanState *node);
 /* Before the search of a join's inner scan or of a subquery: fetches the rows of its next searches too, if it misses. */
 void look_ahead_for_search(Cursor *cursor);

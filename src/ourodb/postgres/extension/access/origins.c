@@ -5,6 +5,8 @@
 #include "origins.h"
 
 #include "changed_rows.h"
+#include "run_ahead.h"
+#include "sorted_rows.h"
 
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
@@ -97,6 +99,14 @@ static Expr *take_old_column(Origin *origin, PlanState *input, const Var *column
     return take_column(origin, input, &(Var){.varattno = -column->varattno, .vartype = column->vartype});
 }
 
+/* Where a plan may stop early, a buffer holds only the few rows that it is sure to ask for. A query that locks rows then
+ * takes the coming ones from the sort itself.
+ */
+static bool ends_at_sort(PlanState *root, PlanState *node) {
+    return node->state->es_plannedstmt->rowMarks && sort_can_show_rows(node) &&
+           run_ahead_rows(root, node, run_ahead_fetched_count(root)) != ALL_ROWS;
+}
+
 static Expr *trace_column(Origin *origin, PlanState *node, const Var *column) {
     if (column->varattno <= InvalidAttrNumber) return NULL;
     if (IsA(node, ModifyTableState)) {
@@ -106,6 +116,7 @@ static Expr *trace_column(Origin *origin, PlanState *node, const Var *column) {
     }
     if (IsA(node, AggState) && ((AggState *)node)->aggstrategy == AGG_HASHED && ((AggState *)node)->table_filled)
         return take_column(origin, node, column);
+    if (ends_at_sort(origin->root, node)) return take_column(origin, node, column);
     if (IsA(node, AppendState)) return trace_in_child(origin, running_child((AppendState *)node), column);
     if (IsA(node, RecursiveUnionState) && ((RecursiveUnionState *)node)->recursing)
         return trace_in_child(origin, innerPlanState(node), column);

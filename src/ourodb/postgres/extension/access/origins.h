@@ -8,7 +8,7 @@
 /* The node whose rows give some expressions their values. */
 typedef struct {
     PlanState *root;
-    PlanState *node; /* A scan, a hashed aggregate or a node with a row buffer; or NULL. */
+    PlanState *node; /* A scan, a sort, a hashed aggregate or a node with a row buffer; or NULL. */
     List *columns;   /* The columns of the scanned rows, of the aggregate's input, or of the buffer. */
     RowBuffer *buffer;
     ModifyTableState *change; /* The node whose input they have passed, or NULL. A negative column is its old row's. */

@@ -70,26 +70,63 @@ Scanned gateway_scan_spans(Connection connection, Moment *moment, const Span *sp
     return scan_spans(connection, moment, spans, count, is_backward ? FLAG_BACKWARD : 0, count_max);
 }
 
-Scanned *gateway_scan_each(Moment moment, const Span *spans, int count, bool is_backward, int count_max) {
-    Assert(!moment_is_open(moment));
+/* Takes the answer for the next part of a request with FLAG_EACH. False: that part wasn't read. */
+static bool take_part(Answer *answer, Answer *part) {
+    Bytes cell = has_cells(answer) ? take_cell(answer) : NO_BYTES;
+    if (!cell.data) return false;
+    *part = (Answer){.flags = cell.data[0]};
+    initReadOnlyStringInfo(&part->cells, (char *)cell.data + 1, cell.length - 1);
+    return true;
+}
+
+int gateway_get_parts(Moment moment, Pair *pairs, int count) {
+    Assert(!moment_is_open(moment) && 0 < count && count <= BATCH_CLAIMS_MAX);
+    int part_count = (count - 1) / BATCH_KEYS_MAX + 1;
+    int part_keys = (count - 1) / part_count + 1;
+    Line *line = connection_line(CONNECTION_MAIN);
+    Request request = {.verb = VERB_GET, .mode = part_count, .flags = FLAG_EACH | flags_of(moment), .moment = moment};
+    line_add_request(line, request, pairs, count);
+    Answer answer = await_rows(line, &moment);
+    int filled = 0;
+    for (int first = 0; first < count; first += part_keys) {
+        Answer part;
+        if (!take_part(&answer, &part)) continue;
+        for (int at = first; at < Min(first + part_keys, count) && has_cells(&part); at++)
+            pairs[filled++] = (Pair){pairs[at].key, take_cell(&part)};
+    }
+    return filled;
+}
+
+static Scanned *scan_parts(Moment moment, const Span *spans, int part_count, int part_spans, bool is_backward,
+                           int count_max) {
+    Assert(!moment_is_open(moment) && (part_spans == 1 || (!is_backward && part_count <= PG_UINT8_MAX)));
+    int count = part_count * part_spans;
     Pair *bounds = palloc_array(Pair, count);
     for (int i = 0; i < count; i++) bounds[i] = (Pair){spans[i].first, spans[i].end};
     Line *line = connection_line(CONNECTION_MAIN);
-    Request request = {.verb = VERB_SCAN, .rows_max = count_max, .moment = moment};
+    Request request = {
+        .verb = VERB_SCAN, .mode = part_spans > 1 ? part_count : 0, .rows_max = count_max, .moment = moment};
     request.flags = FLAG_EACH | flags_of(moment) | (is_backward ? FLAG_BACKWARD : 0);
     request.cell_bytes = size_of_pairs(bounds, count);
     line_add_head(line, request);
     line_add_pairs(line, bounds, count);
     Answer answer = await_rows(line, &moment);
-    Scanned *scanned = palloc0_array(Scanned, count);
-    for (int i = 0; i < count && has_cells(&answer); i++) {
-        Bytes cell = take_cell(&answer);
-        if (!cell.data) continue;
-        Answer own = {.flags = cell.data[0]};
-        initReadOnlyStringInfo(&own.cells, (char *)cell.data + 1, cell.length - 1);
-        scanned[i] = take_scanned(own, is_backward, count_max, is_backward ? spans[i].first : spans[i].end);
+    Scanned *scanned = palloc0_array(Scanned, part_count);
+    for (int i = 0; i < part_count; i++) {
+        Answer part;
+        Span last = spans[(i + 1) * part_spans - 1];
+        if (take_part(&answer, &part))
+            scanned[i] = take_scanned(part, is_backward, count_max, is_backward ? last.first : last.end);
     }
     return scanned;
+}
+
+Scanned *gateway_scan_each(Moment moment, const Span *spans, int count, bool is_backward, int count_max) {
+    return scan_parts(moment, spans, count, 1, is_backward, count_max);
+}
+
+Scanned *gateway_scan_parts(Moment moment, const Span *spans, int part_count, int part_spans, int count_max) {
+    return scan_parts(moment, spans, part_count, part_spans, false, count_max);
 }
 
 Scanned gateway_scan_timed(const Span *spans, int count, bool is_backward, int count_max) {

@@ -165,6 +165,38 @@ int spans_prefetch_rows(Moment *moment, const Span *spans, int count, int64 rows
     return done;
 }
 
+bool parts_prefetch(Moment *moment, const Span *spans, int part_count, int part_spans, int rows_max) {
+    Size bytes = 0;
+    for (int i = 0; i < part_count * part_spans; i++) bytes += spans[i].first.length + spans[i].end.length;
+    if (bytes > PREFETCH_BYTES_MAX || !prefetch_is_possible(*moment, spans->first)) return false;
+    moment_resolve(moment);
+    cached_reads_renew_share();
+    scratch_begin();
+    bool is_whole = cached_fetch_parts(*moment, spans, part_count, part_spans, rows_max);
+    scratch_end();
+    return is_whole;
+}
+
+void rows_prefetch(Moment *moment, Rows rows) {
+    if (rows.count <= BATCH_KEYS_MAX || !prefetch_is_possible(*moment, rows.rows->key)) return;
+    moment_resolve(moment);
+    cached_reads_renew_share();
+    scratch_begin();
+    Rows wanted = {0};
+    Size bytes = 0;
+    for (int i = 0; i < rows.count && wanted.count < BATCH_CLAIMS_MAX && bytes < PREFETCH_BYTES_MAX; i++) {
+        Bytes key = rows.rows[i].key;
+        if (item_write_seen(buffer_find(key), InvalidCommandId)) continue;
+        rows_add(&wanted, (Row){.key = key});
+        bytes += key.length;
+    }
+    if (wanted.count > BATCH_KEYS_MAX) {
+        qsort(wanted.rows, wanted.count, sizeof(Row), compare_first_keys);
+        cached_fetch_keys(*moment, wanted.rows, qunique(wanted.rows, wanted.count, sizeof(Row), compare_first_keys));
+    }
+    scratch_end();
+}
+
 static void add_named_rows(Rows *rows, const TableSearch *table, const Pair *entries, int count) {
     for (int i = 0; table->row_space.data && i < count; i++) {
         if (entries[i].value.data && skip_scan_finds(table->search.skip_scan, entries[i].key))

@@ -62,6 +62,12 @@ Rows batch_fetch(Batch batch, Moment *moment, Pace *pace);
 int spans_prefetch(Moment *moment, const Span *spans, int count);
 /* The same with a limit on the rows in place of the bytes. Returns -1 if the cache doesn't serve the spans. */
 int spans_prefetch_rows(Moment *moment, const Span *spans, int count, int64 rows_max);
+/* Reads parts of `part_spans` ascending spans side by side, and brings up to `rows_max` rows of each into the cache.
+ * Returns whether that was all.
+ */
+bool parts_prefetch(Moment *moment, const Span *spans, int part_count, int part_spans, int rows_max);
+/* Before a read of more than one batch of a table's rows: brings these into the cache with one request, if they fit. */
+void rows_prefetch(Moment *moment, Rows rows);
 /* Brings the first rows in each span of each TableSearch into the cache. */
 void table_searches_fetch(List *searches, Moment moment, bool is_backward, int rows_each);
 /* Locks the keys that the transaction hasn't written, and gives only these values. False: one is held; it
@@ -73,6 +79,13 @@ bool rows_lock_if_free(Rows rows, LockTupleMode mode, int flags);
 int pace_next(Pace *pace);
 /* Before pace_next, in a statement that locks or writes, once the scan has had a batch. */
 void pace_hurry(Pace *pace);
+/* Lets the next search begin a full batch, unless the cache has had everything so far. */
+static inline void pace_renew(Pace *pace) {
+    if (pace->searches == 0 && !pace->has_missed) return;
+    pace->searches = BATCH_KEYS_MAX;
+    pace->has_missed = true;
+    pace->debt = 0;
+}
 /* Notes that the scan has used so many keys. */
 static inline void pace_note(Pace *pace, int count) {
     pace->debt = Max(0, pace->debt - count);

@@ -9,6 +9,7 @@
 #include "../base/activity.h"
 #include "../base/cache.h"
 #include "../base/spill.h"
+#include "../format/rows.h"
 #include "neighbours.h"
 
 #include "access/xact.h"
@@ -218,6 +219,61 @@ Scanned *cached_scan_each(Moment moment, const Span *spans, int count, bool is_b
         fill_hole(moment, asked[i], stored[i].pairs, stored[i].count, is_backward);
     }
     return all;
+}
+
+void cached_fetch_keys(Moment moment, Pair *pairs, int count) {
+    Pair *asked = palloc_array(Pair, count);
+    int asked_count = 0;
+    for (int at = 0; at < count;) {
+        int missed[BATCH_KEYS_MAX];
+        int missed_count;
+        scratch_begin();
+        int passed = cache_get(moment, pairs + at, Min(count - at, BATCH_KEYS_MAX), missed, &missed_count);
+        scratch_end();
+        for (int i = 0; i < missed_count; i++) asked[asked_count++] = (Pair){.key = pairs[at + missed[i]].key};
+        at += passed;
+    }
+    if (asked_count <= BATCH_KEYS_MAX) return;
+    int filled = gateway_get_parts(moment, asked, asked_count);
+    cache_counts.misses += filled;
+    /* Each fill keeps the other backends out of the cache. */
+    for (int at = 0; at < filled; at += BATCH_KEYS_MAX) {
+        int some = Min(filled - at, BATCH_KEYS_MAX);
+        if (may_fill(asked + at, some)) cache_fill_keys(moment, asked + at, some);
+    }
+}
+
+static void fill_part(Moment moment, const Span *spans, int count, Scanned stored) {
+    Pair *pairs = palloc_array(Pair, stored.count);
+    for (int i = 0; i < count && bytes_compare(spans[i].first, stored.reached) < 0; i++) {
+        Span span = spans[i];
+        if (bytes_compare(stored.reached, span.end) < 0) span.end = stored.reached;
+        /* These lie between two spans. */
+        take_before(&stored, span.first, false, pairs);
+        fill_hole(moment, span, pairs, take_before(&stored, span.end, false, pairs), false);
+    }
+}
+
+bool cached_fetch_parts(Moment moment, const Span *spans, int part_count, int part_spans, int count_max) {
+    Span *asked = palloc_array(Span, part_count * part_spans);
+    int asked_count = 0;
+    bool is_whole = true;
+    for (const Span *part = spans; part < spans + part_count * part_spans; part += part_spans) {
+        scratch_begin();
+        MapRead read = {.moment = moment, .count_max = count_max};
+        Bytes reached = cache_read(&read, part, part_spans);
+        if (read.hole_count > 0) memcpy(asked + asked_count++ * part_spans, part, part_spans * sizeof(Span));
+        else is_whole &= bytes_compare(part[part_spans - 1].end, reached) <= 0;
+        scratch_end();
+    }
+    if (asked_count == 0) return is_whole;
+    Scanned *stored = gateway_scan_parts(moment, asked, asked_count, part_spans, count_max);
+    for (int i = 0; i < asked_count; i++) {
+        const Span *part = asked + i * part_spans;
+        if (stored[i].reached.data) fill_part(moment, part, part_spans, stored[i]);
+        is_whole &= stored[i].reached.data && bytes_compare(part[part_spans - 1].end, stored[i].reached) <= 0;
+    }
+    return is_whole;
 }
 
 int cached_scan(Moment *moment, Span *span, bool is_backward, int count_max, Pair **pairs) {

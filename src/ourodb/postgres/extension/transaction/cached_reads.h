@@ -24,3 +24,10 @@ Scanned cached_scan_spans(Moment *moment, const Span *spans, int count, bool is_
 
 /* Like gateway_scan_each, for spans that the cache serves. It asks only for those whose first pairs the cache lacks. */
 Scanned *cached_scan_each(Moment moment, const Span *spans, int count, bool is_backward, int count_max);
+
+/* Brings up to BATCH_CLAIMS_MAX keys into the cache with one request, if it lacks more than a batch of them. The answer
+ * may leave some out.
+ */
+void cached_fetch_keys(Moment moment, Pair *pairs, int count);
+/* Brings the first pairs of each part into the cache, as gateway_scan_parts reads them. Returns whether that was all. */
+bool cached_fetch_parts(Moment moment, const Span *spans, int part_count, int part_spans, int count_max);

@@ -42,6 +42,7 @@ typedef struct {
     Comparison *comparisons;
     int64 rows_left; /* How many more rows the search may read. */
     Rows found;
+    bool are_apart; /* Many other children lie between those of the parents. */
 } ChildSearch;
 
 /* False if an operator needs a cast that a batch can't foresee. */
@@ -240,29 +241,34 @@ static bool may_go_on(const ChildSearch *search) {
     return search->rows_left > 0 && search->found.count < PAGE_ROWS_MAX;
 }
 
-/* Brings spans of search keys into the cache, in all buckets. False if it stops early. */
-static bool prefetch_in_buckets(Moment *moment, const Span *spans, int count, int64 rows_max) {
-    int stored_count = BUCKET_COUNT * count;
-    Span *stored = palloc_array(Span, stored_count);
-    for (int i = 0; i < stored_count; i++) stored[i] = span_in_bucket(spans[i % count], i / count);
-    return spans_prefetch_rows(moment, stored, stored_count, rows_max) == stored_count;
+/* Returns the stored spans for some spans of search keys, bucket by bucket. */
+static Span *spans_in_buckets(const Span *spans, int count) {
+    Span *stored = palloc_array(Span, BUCKET_COUNT * count);
+    for (int i = 0; i < BUCKET_COUNT * count; i++) stored[i] = span_in_bucket(spans[i % count], i / count);
+    return stored;
 }
 
 /* Returns how many of the spans have all their entries in the cache.
  *
- * In a spread index each parent has a span in each bucket, so a thousand parents fill sixteen requests. But parents that
- * go together are mostly neighbours. So first try one span from the first to the last, and give that up once it has
- * passed an entry for each seek that it would save.
+ * In a spread index each parent has a span in each bucket, so a thousand parents have sixteen batches of spans, which one
+ * request reads side by side. But parents that go together are mostly neighbours. So first try one span from the first to
+ * the last, and give that up once it has passed an entry for each seek that it would save.
  */
-static int prefetch_entries(const ChildSearch *search, const Search *spans) {
+static int prefetch_entries(ChildSearch *search, const Search *spans) {
     Moment *moment = search->view.moment;
     int count = spans->count;
     if (!spans->is_spread) return spans_prefetch_rows(moment, spans->spans, count, search->rows_left);
     int seek_count = BUCKET_COUNT * count;
-    if (seek_count > BATCH_KEYS_MAX &&
-        prefetch_in_buckets(moment, &(Span){spans->spans[0].first, spans->spans[count - 1].end}, 1, seek_count))
-        return count;
-    return prefetch_in_buckets(moment, spans->spans, count, search->rows_left) ? count : 0;
+    bool has_batches = seek_count > BATCH_KEYS_MAX;
+    if (has_batches && !search->are_apart) {
+        Span around = {spans->spans[0].first, spans->spans[count - 1].end};
+        if (parts_prefetch(moment, spans_in_buckets(&around, 1), BUCKET_COUNT, 1, count)) return count;
+        search->are_apart = true;
+    }
+    Span *stored = spans_in_buckets(spans->spans, count);
+    int bucket_rows = Min(search->rows_left / BUCKET_COUNT + 1, PAGE_ROWS_MAX);
+    if (has_batches && parts_prefetch(moment, stored, BUCKET_COUNT, count, bucket_rows)) return count;
+    return spans_prefetch_rows(moment, stored, seek_count, search->rows_left) == seek_count ? count : 0;
 }
 
 /* A skip scan seeks to each parent that lies a hundred entries after the last, and a spread index merges its buckets
@@ -353,11 +359,13 @@ bool index_has_all_references(Relation index) {
     return true;
 }
 
-Rows child_search(Relation children, ReadView view, Reference reference, List *keys) {
-    ChildSearch search = {reference, view, .rows_left = (int64)SAVED_REQUEST_ROWS * list_length(keys)};
+Rows child_search(Relation children, ReadView view, Reference reference, List *keys, bool *are_apart) {
+    ChildSearch search = {reference, view, .rows_left = (int64)SAVED_REQUEST_ROWS * list_length(keys),
+                          .are_apart = *are_apart};
     if (!keys || !prepare_comparisons(&search, children)) return (Rows){0};
     foreach_ptr(Sought, key, keys) key->row = hash_of(&search, key->values, true);
     list_sort(keys, compare_hashes);
     search_partitions(&search, children, reference.child_columns, keys);
+    *are_apart = search.are_apart;
     return search.rows_left > 0 ? search.found : (Rows){0};
 }

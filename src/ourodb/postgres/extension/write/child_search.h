@@ -19,5 +19,7 @@ bool index_has_all_references(Relation index);
 
 /* `keys` has a Sought for each parent. Returns the keys of their children, at most PAGE_ROWS_MAX, and leaves in the cache
  * what PostgreSQL's query for each parent is likely to read. Returns none if the search would cost more than it saves.
+ *
+ * It sets `*are_apart` if the parents turn out far apart in a spread index. The next searches then expect the same.
  */
-Rows child_search(Relation children, ReadView view, Reference reference, List *keys);
+Rows child_search(Relation children, ReadView view, Reference reference, List *keys, bool *are_apart);

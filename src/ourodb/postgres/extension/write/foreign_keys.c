@@ -74,6 +74,7 @@ typedef struct {
     bool
         changes_keys; /* The children's columns lie in unique indexes, so an update of them takes the strongest lock. */
     bool is_overfull; /* The other table has more of their rows than a batch fetches. */
+    bool are_apart;   /* As in child_search. */
 } Round;
 
 /* The old versions of one table's parents, in the order in which the transaction has deleted or changed them. */
@@ -89,6 +90,7 @@ typedef struct {
     int position;
     int round_end;
     int round_rows_max;
+    bool are_apart;
 } Progress;
 
 static List **parents_of_tables(void) {
@@ -337,8 +339,8 @@ static void find_rows(Round *round, const Division *division, const Share *share
 static List *search_children(Round *round, Link *link, Relation children) {
     for (int i = 0; i < link->count; i++) place_column(round, link, children, i, i);
     List *keys = list_keys(round, link);
-    round->others =
-        child_search(children, round->view, (Reference){link->count, link->types, link->other, link->equalities}, keys);
+    Reference reference = {link->count, link->types, link->other, link->equalities};
+    round->others = child_search(children, round->view, reference, keys, &round->are_apart);
     round->is_overfull = round->others.count >= PAGE_ROWS_MAX;
     return keys;
 }
@@ -503,8 +505,10 @@ static void prepare_action(const TriggerData *event, Progress *progress) {
     for (bool is_done = count < LOCK_AHEAD_ROWS_MIN; !is_done;) {
         scratch_begin();
         Round round = {event, .is_of_parents = true, .ctids = parents->ctids + position, .count = count};
+        round.are_apart = progress->are_apart;
         is_done = prepare_children(&round) || count < ROUND_SHRINKAGE * LOCK_AHEAD_ROWS_MIN;
         scratch_end();
+        progress->are_apart = round.are_apart;
         if (!is_done) count /= ROUND_SHRINKAGE;
         bool has_room = is_done && 2 * round.others.count < PAGE_ROWS_MAX;
         if (!is_done) progress->round_rows_max = count;

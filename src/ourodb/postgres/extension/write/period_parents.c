@@ -83,6 +83,7 @@ static void search_table(PeriodSearch *search, Relation table, Relation index, L
             askers = lappend(askers, list_nth(keys, foreach_current_index(query)));
     }
     search->row_count += candidates.count;
+    rows_prefetch(view.moment, candidates);
     transaction_get(view, candidates.rows, candidates.count);
     bool nulls[INDEX_MAX_KEYS] = {false};
     foreach_ptr(Sought, key, search->parents ? askers : NIL) {

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -229,28 +229,41 @@ class SpanRead:
             read.done(OK, self._cells, 0)
 
 
-class EachSpanRead:
-    """A SCAN with ``EACH``, which asks for all its spans at once. One that fails leaves the others their rows."""
+class EachRead:
+    """A GET or a SCAN with ``EACH``, which asks for all parts at once. One that fails leaves the others theirs."""
 
-    def __init__(self, read: Read, bounds: list[bytes]) -> None:
+    def __init__(self, read: Read, parts: list[list[bytes]]) -> None:
+        """
+        Args:
+            parts: the keys, or the bounds of the spans, of each part.
+        """
         self._read = read
-        self._bounds = bounds
-        self._awaited = len(bounds) // 2
-        self._answers: list[bytes | None] = [None] * self._awaited
-        # Each span's last row may exceed its share.
+        self._parts = parts
+        self._awaited = len(parts)
+        self._answers: list[bytes | None] = [None] * len(parts)
+        # Each part's last row may exceed its share.
         self._room = 2 * limits.GATEWAY_EACH_BYTES_MAX
 
-    def start(self, rows_max: int, is_backward: bool) -> None:
-        whole, count = self._read, len(self._answers)
-        for place in range(count):
+    def get(self) -> None:
+        for read, keys in self._reads():
+            KeysRead(read, keys[: limits.GATEWAY_GET_KEYS_MAX], len(keys)).start()
+
+    def scan(self, rows_max: int, is_backward: bool) -> None:
+        for read, bounds in self._reads():
+            scan = SpanRead(read, bounds, rows_max, is_backward)
+            scan.bytes_max = min(scan.bytes_max, limits.GATEWAY_EACH_BYTES_MAX // len(self._parts))
+            scan.start()
+
+    def _reads(self) -> Iterator[tuple[Read, list[bytes]]]:
+        """Yield a read for each part, as long as the answer has room."""
+        whole = self._read
+        for place, cells in enumerate(self._parts):
             if self._room <= 0:
                 self._on_answer(place, BUSY, [], 0)
                 continue
             read = Read(whole.ranges, whole.at_us, whole.is_newest, partial(self._on_answer, place))
             read.is_strict = whole.is_strict
-            scan = SpanRead(read, self._bounds[2 * place : 2 * place + 2], rows_max, is_backward)
-            scan.bytes_max = min(scan.bytes_max, limits.GATEWAY_EACH_BYTES_MAX // count)
-            scan.start()
+            yield read, cells
 
     def _on_answer(self, place: int, status: ClientStatus, body: list[bytes], flags: int) -> None:
         if status == OK and self._room > 0:

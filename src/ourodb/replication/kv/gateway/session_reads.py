@@ -14,7 +14,7 @@ from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.replication.kv.gateway.connection import Connection
 from ourodb.replication.kv.gateway.context import SessionContext
 from ourodb.replication.kv.gateway.read_requests import SeatRanges
-from ourodb.replication.kv.gateway.reads import EachSpanRead, KeysRead, OptionalRead, Read, SpanRead
+from ourodb.replication.kv.gateway.reads import EachRead, KeysRead, OptionalRead, Read, SpanRead
 from ourodb.replication.kv.gateway.requests import Refused, Request, bounds_of, keys_of
 from ourodb.replication.kv.gateway.sampling import ask_for_blocks
 from ourodb.replication.kv.gateway.timeouts import timeout_of_read
@@ -52,6 +52,10 @@ def filled_us(view: ClusterView) -> int:
 
 def _oracle_timeout(ranges: SeatRanges) -> Refused:
     return timeout_of_read(ranges.client, ranges.at(CEILING_POSITION))
+
+
+def _parts_of(cells: list[bytes], size: int) -> list[list[bytes]]:
+    return [cells[at : at + size] for at in range(0, len(cells), size)]
 
 
 class SessionReads:
@@ -188,24 +192,37 @@ class ClientRead:
             self._connection.reply(OK, moment, cells)
         elif not self._cells:
             self._finish_newest(OK, [], 0)
+        elif self._request.flags & EACH:
+            self._read_each()
         elif self._request.verb == GET:
             keys = self._admitted(self._cells[: limits.GATEWAY_GET_KEYS_MAX])
             KeysRead(self._new_read(), keys, len(self._cells)).start()
         else:
             self._scan()
 
+    def _read_each(self) -> None:
+        request, cells = self._request, self._cells
+        if request.verb == GET:
+            size = -(-len(cells) // (request.mode or 1))
+            keys = self._admitted(cells[: size * limits.GATEWAY_EACH_GETS_MAX])
+            EachRead(self._new_read(), _parts_of(keys, size)).get()
+            return
+        size = 2 * -(-len(cells) // (2 * request.mode)) if request.mode else 2
+        parts = _parts_of(cells[: size * limits.GATEWAY_EACH_SPANS_MAX], size)
+        if size > 2 and any(bounds != sorted(bounds) for bounds in parts):
+            raise Refused("the spans of a scan's part don't ascend")
+        # Each part may belong to another table or index, so check the snapshot against each.
+        firsts = self._admitted([bounds[0] for bounds in parts])
+        rows_max = request.count or limits.GATEWAY_SCAN_KEYS_MAX
+        EachRead(self._new_read(), parts[: len(firsts)]).scan(rows_max, bool(request.flags & BACKWARD))
+
     def _scan(self) -> None:
         bounds, flags = self._cells, self._request.flags
         rows_max, is_backward = self._request.count or limits.GATEWAY_SCAN_KEYS_MAX, bool(flags & BACKWARD)
-        # Check the snapshot against each table or index that is scanned. With EACH, every key span may belong to
-        # another one. Otherwise all spans belong to the same, and the first key is enough.
-        firsts = self._admitted(
-            bounds[: 2 * limits.GATEWAY_EACH_SPANS_MAX : 2] if flags & EACH else bounds[:1]
-        )
+        # All spans belong to the same table or index, so the first key is enough to check the snapshot.
+        self._admitted(bounds[:1])
         read = self._new_read()
-        if flags & EACH:
-            EachSpanRead(read, bounds[: 2 * len(firsts)]).start(rows_max, is_backward)
-        elif flags & NO_WAIT:
+        if flags & NO_WAIT:
             OptionalRead(read, bool(flags & PATIENT)).start(bounds, rows_max, is_backward)
         else:
             SpanRead(read, bounds, rows_max, is_backward, bool(flags & WITH_TIMES)).start()

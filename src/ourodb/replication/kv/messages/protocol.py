@@ -312,6 +312,9 @@ time is later than the request's ``moment``.
 EACH: Final = 8192
 """On a ``SCAN``: read up to ``count`` rows of each span, which may be of any space and in any order. The answer has a
 cell for each of the first spans: the flags (u8) and the cells of a ``SCAN`` of its own, or null if it wasn't read.
+
+With a ``mode``, the spans form that many *parts* of equal length, rounded up, and each part is read like one ``SCAN``
+with several spans. A ``GET`` with ``EACH`` divides its keys likewise, and has a cell for each of the first parts.
 """
 EARLY: Final = 16384
 """On a ``READ_SET`` that takes long to check: check it now, and answer, so that the commit's own check is short. A
