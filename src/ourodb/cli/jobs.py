@@ -1,5 +1,6 @@
 """The hidden commands that run as jobs (``backup.jobs``): each reads a request, and prints lines of JSON."""
 
+import signal
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -80,6 +81,23 @@ def backup_archiver() -> None:
         Archiver(request, partial(ChangeSource, Path(job["socket"]), job["seat"]), lineage, _print).run()
 
 
+def standby_replayer() -> None:
+    """Replay the primary's change log; in a standby cluster, the node with the lowest seat runs this."""
+    from ourodb.backup.standby.replayer import Replayer, Request
+    from ourodb.cli.backup.keys import identities_of
+    from ourodb.client.key_client import KeyClient
+    from ourodb.postgres.folder import FORMAT
+    from ourodb.replication.kv.messages.protocol import REPLAYER
+
+    with _job(dict[str, Any]) as job:
+        current.key, request = job["key"], msgspec.convert(job["request"], Request)
+        identities = identities_of([key_file] if (key_file := request.standby.key_file) else None)
+        connect = partial(KeyClient, Path(job["socket"]), job["seat"], REPLAYER)
+        replayer = Replayer(request, connect, _print, FORMAT, identities)
+        signal.signal(signal.SIGTERM, lambda number, frame: replayer.stop())
+        replayer.run()
+
+
 def snapshot_check(folder: Path) -> None:
     """Finish a new snapshot's store, and look for damage in it."""
     from ourodb.backup.snapshot import finish_store
@@ -99,7 +117,15 @@ def restore_job() -> None:
         run_job(request, lambda sent: _print({"bytes": sent}))
 
 
-JOBS = (backup_job, backup_probe, backup_scheduled, backup_archiver, snapshot_check, restore_job)
+JOBS = (
+    backup_job,
+    backup_probe,
+    backup_scheduled,
+    backup_archiver,
+    standby_replayer,
+    snapshot_check,
+    restore_job,
+)
 
 
 @contextmanager

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -65,6 +65,23 @@ class KeyClient:
 
     def get(self, key: bytes, moment: int = protocol.NEWEST) -> bytes | None:
         return self.ask(protocol.GET, [key], moment=moment).cells[0]
+
+    def get_each(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """The newest values of any number of keys."""
+        values: list[bytes | None] = []
+        while wanted := keys[len(values) : len(values) + SCAN_ROWS]:
+            values += self.ask(protocol.GET, wanted, moment=protocol.NEWEST).cells
+        return values
+
+    def first_key(self, start: bytes, end: bytes) -> bytes | None:
+        """The least key in [start, end) that has a value now."""
+        first: bytes | None = start
+        while first is not None:
+            _, flags, _, cells = self.ask(protocol.SCAN, [first, end], count=1)
+            first = cells.pop() if flags & protocol.MORE else None
+            if cells:
+                return cells[0]
+        return None
 
     def lock(self, key: bytes) -> bytes | None:
         """Lock a key until the next ``commit``, and return its value."""

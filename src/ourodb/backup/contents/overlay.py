@@ -8,19 +8,17 @@ from them. A restored table has no history, so a deleted key needs no tombstone.
 
 from __future__ import annotations
 
-import shutil
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager, suppress
 from itertools import chain
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 
-from rocksdict import DBCompactionStyle, Options, Rdict, WriteBatch, WriteOptions
+from rocksdict import WriteBatch
 
 from ourodb.backup.contents.merging import Chunk, side_by_side
+from ourodb.backup.contents.scratch import ScratchStore, newest_first, timestamp_in
 from ourodb.base import limits
-from ourodb.errors import StoreError
 from ourodb.replication.kv.messages.change_pages import KeyChange, cleared_prefix
 from ourodb.replication.kv.replica.timestamp_oracle import CEILING_KEY
 from ourodb.storage.records.key_values import SPACE_BYTES, record_of
@@ -35,7 +33,6 @@ _CHANGES: Final = b"c"
 _AFTER_CHANGES: Final = b"d"
 _CLEARED: Final = b"p"
 """Before a prefix of keys, the name of the timestamp at which its rows were last cleared."""
-_LATEST_US: Final = (1 << 64) - 1
 _ANY_TABLE: Final = bytes(4)
 
 
@@ -49,29 +46,18 @@ class Overlay:
             spans: in order, and without overlaps.
             after_us: the backup's moment.
         """
-        self._folder = folder
         self._spans = list(spans)
         self._bounds = [bound for span in spans for bound in span if bound is not None]
         self._after_us = after_us
         self._has_cleared = False
         self._known_space: tuple[bytes, int] = b"", 0
         """The space that was looked up last, and when it was cleared."""
-        options = Options(raw_mode=True)
-        options.set_write_buffer_size(limits.REPLAY_BUFFER_BYTES)
-        options.set_compaction_style(DBCompactionStyle.universal())
-        options.set_max_open_files(limits.READ_FILES_OPEN_MAX)
-        self._unlogged = WriteOptions()
-        self._unlogged.disable_wal = True  # type: ignore[method-assign, assignment]
-        with self._sorting():
-            self._db: Any = Rdict(str(folder), options)
+        self._store = ScratchStore(folder)
         # The log leaves the oracle's ceiling out. With the backup's, an oracle could issue a restored row's timestamp.
         self.add([(at_us, CEILING_KEY, at_us.to_bytes(8, "big"))])
 
     def close(self) -> None:
-        # The engine flushes as it closes. That may fail on a full disk, and nobody needs these changes any more.
-        with suppress(Exception):
-            self._db.close()
-        shutil.rmtree(self._folder, ignore_errors=True)
+        self._store.close()
 
     def covers(self, spans: Sequence[PositionRange]) -> bool:
         return not without(spans, self._spans)
@@ -83,15 +69,14 @@ class Overlay:
             # The first segment begins before the backup's moment, and the backup may have a later version.
             if at_us <= self._after_us:
                 continue
-            time = (_LATEST_US - at_us).to_bytes(8, "big")
+            time = newest_first(at_us)
             if (prefix := cleared_prefix(key, value)) is not None:
                 self._has_cleared = True
                 batch.put(_cleared_name(prefix) + time, b"")
             stored_key = position_of(key) + ROW_BYTE
             if bisect_right(self._bounds, stored_key) % 2:
                 batch.put(_CHANGES + stored_key + time, value or b"")
-        with self._sorting():
-            self._db.write(batch, self._unlogged)
+        self._store.write(batch)
 
     def over(self, chunks: Iterable[Chunk], spans: Sequence[PositionRange]) -> Iterator[Chunk]:
         """Return the records of some spans as of ``at_us``, given those as of ``after_us``."""
@@ -104,10 +89,12 @@ class Overlay:
     def _newest(self, start: bytes, end: bytes | None) -> Iterator[KeyedRecord]:
         """The newest record of each changed key in a span; empty for a deletion."""
         last = b""
-        for name, value in self._scan(_CHANGES + start, _AFTER_CHANGES if end is None else _CHANGES + end):
+        for name, value in self._store.scan(
+            _CHANGES + start, _AFTER_CHANGES if end is None else _CHANGES + end
+        ):
             if (stored_key := name[1:-8]) != last:
                 last = stored_key
-                yield stored_key, value and record_of(value, _timestamp_in(name))
+                yield stored_key, value and record_of(value, timestamp_in(name))
 
     def _without_cleared(self, chunk: Chunk) -> Chunk:
         """Leave out the rows that the cleaner has deleted, which it does without tombstones."""
@@ -120,35 +107,13 @@ class Overlay:
         """When a space, or its whole database, was last cleared; 0: never."""
         if space != self._known_space[0]:
             names = [_cleared_name(space[:size]) for size in range(1, len(space) + 1)]
-            found = [next(self._scan(name, name + b"\xff" * 9), None) for name in names]
-            self._known_space = space, max((_timestamp_in(pair[0]) for pair in found if pair), default=0)
+            found = [next(self._store.scan(name, name + b"\xff" * 9), None) for name in names]
+            self._known_space = space, max((timestamp_in(pair[0]) for pair in found if pair), default=0)
         return self._known_space[1]
-
-    def _scan(self, start: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        with self._sorting():
-            iterator = self._db.iter()
-            iterator.seek(start)
-            while iterator.valid() and (name := iterator.key()) < end:
-                yield name, iterator.value()
-                iterator.next()
-            # An iterator that ends may have met an error instead of the end.
-            iterator.status()
-
-    @contextmanager
-    def _sorting(self) -> Iterator[None]:
-        try:
-            yield
-        except Exception as error:
-            # The engine's errors have no class of their own.
-            raise StoreError(f"the change log can't be sorted in {self._folder}: {error}") from error
 
 
 def _cleared_name(prefix: bytes) -> bytes:
     return b"%b%c%b" % (_CLEARED, len(prefix), prefix)
-
-
-def _timestamp_in(name: bytes) -> int:
-    return _LATEST_US - int.from_bytes(name[-8:], "big")
 
 
 def _space_of(stored_key: bytes) -> bytes:

@@ -298,6 +298,11 @@ class Target:
         with self._explaining("list", folder):
             return dict(sorted(self._files.sizes(folder)))
 
+    def files(self, folder: str) -> dict[str, int]:
+        """As ``list``, for a folder without folders. It costs a remote target one request in place of two."""
+        with self._explaining("list", folder):
+            return dict(sorted(self._files.files(folder)))
+
     @contextmanager
     def _explaining(self, verb: str, path: str) -> Iterator[None]:
         """Turn whatever a file system raises into one of this module's errors."""
@@ -373,6 +378,9 @@ class _Folder:
                 else:
                     with suppress(FileNotFoundError):
                         yield f"{folder}/{entry.name}", entry.stat().st_size
+
+    def files(self, folder: str) -> Iterator[tuple[str, int]]:
+        return self.sizes(folder)
 
     def explain(self, error: Exception, verb: str) -> str:
         reason = getattr(error, "strerror", None) or str(error)
@@ -496,6 +504,15 @@ class _Remote:
                     and _is_path(inner := folder + path[len(whole) :])
                 ):
                     yield inner, found["size"]
+
+    def files(self, folder: str) -> Iterator[tuple[str, int]]:
+        system, whole = self._at(folder)
+        try:
+            for found in system.ls(whole, detail=True):
+                if found["type"] == "file":
+                    yield f"{folder}/{found['name'].rpartition('/')[2]}", found["size"]
+        except FileNotFoundError as error:
+            _raise_if_no_bucket(error)
 
     def explain(self, error: Exception, verb: str) -> str:
         reason = " ".join(str(error).split()).removesuffix(".") or type(error).__name__

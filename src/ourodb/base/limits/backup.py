@@ -216,4 +216,31 @@ LOG_END_SHOWN_SECONDS: Final = 86_400
 LOG_TAIL_SECONDS: Final = 10 * LOG_CHECK_SECONDS
 """A prune leaves this much of the end of a timeline that has a backup, however old it is."""
 
+REPLAY_KEY_BYTES: Final = 200
+REPLAY_DELETED_CHUNK_BYTES: Final = 16 << 10
+"""A replayer *weighs* a change by its bytes, plus the first number for its memory. The deletion of a long value's chunk
+weighs the second, since the replicas move that chunk into their history.
+"""
+
+REPLAY_MEMORY_BYTES_MAX: int = 32 << 20
+"""A heavier interval is sorted on disk."""
+
+REPLAY_COMMIT_BYTES_MAX: int = 2 << 20
+REPLAY_FLUSH_BYTES: int = 2 << 20
+"""A heavier interval is flushed ahead of its commit, in requests of the second weight."""
+
+REPLAY_MERGED_BYTES_MAX: Final = 8 << 20
+REPLAY_MERGED_SEGMENTS_MAX: Final = 128
+"""The files that a replayer that is behind merges into one transaction. A larger segment is replayed alone."""
+
+REPLAY_FETCHED_BYTES_MAX: Final = 1 << 20
+"""A replayer fetches segments up to this size side by side, and reads larger ones as streams."""
+
+REPLAY_POLL_SECONDS_MIN: Final = 0.1
+REPLAY_POLL_SECONDS_MAX: Final = 1
+"""A replayer's pause after it has found no segment. It doubles from the first number to the second."""
+
+REPLAY_LATE_SECONDS: Final = 2
+"""Without a segment for so long, a replayer searches the whole timeline. Otherwise it lists only where one is due."""
+
 assert LOG_SEGMENT_BYTES_MAX < 9_000 * TARGET_PART_BYTES

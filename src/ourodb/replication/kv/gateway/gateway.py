@@ -23,6 +23,7 @@ from ourodb.replication.kv.gateway.reads import Stored, read_stored
 from ourodb.replication.kv.gateway.servers.servers import Servers
 from ourodb.replication.kv.gateway.session import Session
 from ourodb.replication.kv.gateway.sizes import Sizes
+from ourodb.replication.kv.gateway.spaces import BUILDING
 from ourodb.replication.kv.gateway.transaction import Transactions
 from ourodb.replication.kv.messages.invalidations import end_of
 from ourodb.replication.kv.messages.protocol import OWN_SPACE, SPACE_BYTES
@@ -133,7 +134,7 @@ class SeatGateway:
 
         Skip a half-loaded one whose gateway isn't fenced (barred from committing) yet, since that gateway may still
         commit it. Only that state names its gateway, and only among many servers. Otherwise ``maker`` is 0, which
-        always counts as fenced.
+        always counts as fenced. In a standby the maker is the primary, whose outcome the replayer will bring.
         """
         is_fenced, spaces, clock = self._fenced_seats(), self._context.spaces, self._ranges.clock
         states: list[Stored] = yield from waiting(
@@ -141,6 +142,8 @@ class SeatGateway:
         )
         for key, value, at_us in states:
             space, state, maker = key[SPACE_BYTES:], value[:1], int.from_bytes(value[1:], "big")
+            if state == BUILDING and self._context.store.view.standby is not None:
+                continue
             if space not in spaces.states and is_fenced(maker):
                 spaces.note(space, state, at_us)
         clock.opened_us = clock.now_us()

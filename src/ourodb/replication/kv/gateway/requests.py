@@ -181,22 +181,25 @@ def bounds_of(cells: list[bytes | None], must_ascend: bool = True) -> list[bytes
     return bounds
 
 
-def locked_of(cells: list[bytes | None]) -> list[bytes]:
-    """Check and return keys that a client wants to lock or write: distinct, and none of them the gateway's own."""
+def locked_of(cells: list[bytes | None], is_replayer: bool = False) -> list[bytes]:
+    """Check and return keys that a client wants to lock or write: distinct, and none of them the gateway's own.
+
+    Only a standby's replayer may write those.
+    """
     keys = keys_of(cells)
     for key in keys:
-        if (len(key) < SPACE_BYTES and key != HEAD_KEY) or key.startswith(OWN_SPACE):
+        if (len(key) < SPACE_BYTES and key != HEAD_KEY) or (key.startswith(OWN_SPACE) and not is_replayer):
             raise Refused(f"the key {key[:32].hex()} lies in no space of a client")
     if len(keys) > 1 and not _ascend(keys) and len(set(keys)) < len(keys):
         raise Refused("a key is named twice")
     return keys
 
 
-def writes_of(cells: list[bytes | None]) -> tuple[list[bytes], list[bytes | None]]:
+def writes_of(cells: list[bytes | None], is_replayer: bool = False) -> tuple[list[bytes], list[bytes | None]]:
     """Check pairs of a key and its value; return the keys and the values, in the order of the keys."""
     if len(cells) % 2:
         raise Refused("a key lacks its value")
-    keys, values = locked_of(cells[::2]), cells[1::2]
+    keys, values = locked_of(cells[::2], is_replayer), cells[1::2]
     for value in values:
         if value is not None and len(value) > limits.GATEWAY_VALUE_BYTES_MAX:
             text = f"a row has {len(value)} bytes, and may have {limits.GATEWAY_VALUE_BYTES_MAX}; store it in parts"
@@ -208,9 +211,10 @@ def writes_of(cells: list[bytes | None]) -> tuple[list[bytes], list[bytes | None
     return keys, values
 
 
-def flushed_writes_of(request: Request) -> tuple[list[bytes], list[bytes | None]]:
+def flushed_writes_of(request: Request, is_replayer: bool = False) -> tuple[list[bytes], list[bytes | None]]:
     """Check and return the writes of a ``FLUSH``, as ``writes_of`` does. None of them may belong to the catalog.
 
+    A standby's replayer may flush the catalog too, except for the head. Its transaction is as large as a segment.
     Usually the keys ascend within one space. Then a quick check of all sizes passes, and the first key stands for all.
     """
     cells, piece = request.cells(), request.data[HEADER_BYTES:]
@@ -219,11 +223,15 @@ def flushed_writes_of(request: Request) -> tuple[list[bytes], list[bytes | None]
         and is_ordered(piece, limits.GATEWAY_KEY_BYTES_MAX, limits.GATEWAY_VALUE_BYTES_MAX)
         and first_key(piece)[:SPACE_BYTES] == (cells[-2] or b"")[:SPACE_BYTES]
     ):
-        keys, values, checked = cast("list[bytes]", cells[::2]), cells[1::2], locked_of(cells[:1])
+        keys, values, checked = (
+            cast("list[bytes]", cells[::2]),
+            cells[1::2],
+            locked_of(cells[:1], is_replayer),
+        )
     else:
-        keys, values = writes_of(cells)
+        keys, values = writes_of(cells, is_replayer)
         checked = keys
-    if any(map(is_catalog_key, checked)):
+    if (keys[:1] == [HEAD_KEY]) if is_replayer else any(map(is_catalog_key, checked)):
         raise Refused("the catalog's keys can't be flushed")
     return keys, values
 

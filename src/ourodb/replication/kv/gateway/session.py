@@ -207,7 +207,10 @@ class Session:
             self._methods.update(self._calls.methods())
         self._is_greeted = True
         if request.flags & protocol.REPLAYER:
-            self._only_reads = False
+            standby = context.store.view.standby
+            if standby is None or standby.is_fenced:
+                raise Refused("this cluster is no standby, so it replays no change log")
+            self._only_reads, self._writes.is_replayer = False, True
         if request.flags & protocol.NO_WAIT:
             self._connection.end_without_answer()
         else:

@@ -18,6 +18,7 @@ from ourodb.replication.kv.gateway.context import SessionContext
 from ourodb.replication.kv.gateway.failures import answer_failure
 from ourodb.replication.kv.gateway.loading import Loader
 from ourodb.replication.kv.gateway.read_sets import ReadSet, checking_early
+from ourodb.replication.kv.gateway.replayed_spaces import few_prefixes, note_ends, replayed_fates_of
 from ourodb.replication.kv.gateway.requests import (
     HEADER_BYTES,
     SHUTDOWN,
@@ -89,7 +90,8 @@ class SessionWrites:
         self._attempts: Attempts | None = None
         """The attempts of the commit in progress."""
         self._may_commit = False
-        """A commit with writes is in flight."""
+        """A commit with writes is in flight. Of a replayer's commits, only those with DDL count."""
+        self.is_replayer = False
 
     def present_transaction(self) -> Transaction | None:
         return self._transaction
@@ -237,7 +239,7 @@ class SessionWrites:
             self._connection.reply(OK, int(transaction.has_flushed), bounds)
             return
         try:
-            keys, values = flushed_writes_of(request)
+            keys, values = flushed_writes_of(request, self.is_replayer)
             if not self._ranges.supports(features.FLUSHED_INTENTS):
                 raise Refused("a flush needs a finished upgrade to 0.5.0")
         except Refused as refusal:
@@ -250,15 +252,20 @@ class SessionWrites:
     # The commit
 
     def commit(self, request: Request) -> None:
+        if self.is_replayer:
+            self._ranges.clock.hear(request.moment)
         if len(request.data) > limits.GATEWAY_DECODED_BYTES_MAX:
             self._context.slicer.add(self._decode_large_commit(request), self._on_decode_failed)
             return
         try:
             cells, space_count = request.cells(), request.count
-            keys, values = writes_of(cells[2 * space_count :])
-            self._commit(fates_of(cells, space_count), keys, values)
+            keys, values = writes_of(cells[2 * space_count :], self.is_replayer)
+            self._commit(self._fates_of(cells, space_count), keys, values)
         except Refused as refusal:
             self._end_commit(refusal.status, 0, refusal.cells())
+
+    def _fates_of(self, cells: list[bytes | None], count: int) -> dict[bytes, bytes]:
+        return replayed_fates_of(cells, count) if self.is_replayer else fates_of(cells, count)
 
     def give_up_commit(self) -> None:
         """Abort the commit in progress, if that is still possible.
@@ -276,11 +283,11 @@ class SessionWrites:
         """
         space_count = request.count
         slices = slices_of(request.data, space_count)
-        fates = fates_of(next(slices), space_count)
+        fates = self._fates_of(next(slices), space_count)
         keys: list[bytes] = []
         values: list[bytes | None] = []
         for cells in slices:
-            next_keys, next_values = writes_of(cells)
+            next_keys, next_values = writes_of(cells, self.is_replayer)
             if keys and keys[-1] >= next_keys[0]:
                 raise Refused("the keys of a commit don't ascend")
             keys += next_keys
@@ -304,6 +311,9 @@ class SessionWrites:
         """
         if self._ranges.is_draining and keys[:1] != [COUNTERS_KEY]:
             raise Refused(SHUTDOWN, STOPPING)
+        if self.is_replayer:
+            self._commit_replayed(fates, keys, values)
+            return
         states = self._loader.states_of(fates) if fates else {}
         if states:
             stored = [space for space in states if states[space] or space in self._loader.building]
@@ -336,6 +346,31 @@ class SessionWrites:
         if status == OK and states:
             self._loader.committed(states, at_us)
         self._end_commit(status, at_us, cells)
+
+    def _commit_replayed(
+        self, fates: dict[bytes, bytes], keys: list[bytes], values: list[bytes | None]
+    ) -> None:
+        """Begin the commit of a standby's replayer, whose writes already have the states and the entries' headers.
+
+        A replayer has table locks only for DDL. Any other commit may go on without it, so its end spares the seat.
+        """
+        transaction, self._transaction = self._open(), None
+        self._may_commit, self._attempts = keys[:1] == [HEAD_KEY], transaction.attempts
+        done = partial(self._on_replayed, keys, fates, transaction.flushed_spaces)
+        transaction.commit(keys, values, done, few_prefixes(fates))
+
+    def _on_replayed(
+        self,
+        keys: list[bytes],
+        fates: dict[bytes, bytes],
+        flushed: list[bytes],
+        status: ClientStatus,
+        at_us: int,
+        cells: Sequence[bytes | None],
+    ) -> None:
+        if status == OK:
+            note_ends(self._context.spaces, fates, at_us)
+        self._on_commit_answer(keys, {}, [*fates, *flushed], status, at_us, cells)
 
     def _end_commit(self, status: ClientStatus, at_us: int, cells: Sequence[bytes | None]) -> None:
         """Answer a ``COMMIT``, which ends the transaction whatever its outcome."""

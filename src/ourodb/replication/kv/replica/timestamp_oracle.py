@@ -147,7 +147,9 @@ class TimestampOracle:
         # Keep the written keys for the other servers' caches only under a new timestamp. If none is issued, nothing
         # commits: the request either brings only values of earlier commits, which caches can do without, or is refused.
         if request.invalidation and at_us > self._now_us:
-            self._invalidations.add(at_us, self._store.view.server_of(seat), request.invalidation)
+            self._invalidations.add(
+                at_us, self._writer(self._store.view.server_of(seat)), request.invalidation
+            )
         ended_seats = self._take_forwarded(request, at_us) if request.forwarded else ()
         self._now_us = at_us
         if request.flags & NEW_ERA:
@@ -173,8 +175,15 @@ class TimestampOracle:
             if self._store.view.seat_has_ended(seat):
                 ended.append(seat)
             elif invalidation and at_us > self._now_us:
-                self._invalidations.add(at_us, seat, invalidation)
+                self._invalidations.add(at_us, self._writer(seat), invalidation)
         return tuple(ended)
+
+    def _writer(self, seat: int) -> int:
+        """Return the server that needs no invalidation for a commit, since its backends keep its cache current.
+
+        In a standby cluster there is none: the replayer commits under a server's seat, but never touches its cache.
+        """
+        return seat if self._store.view.standby is None else 0
 
     def hold(self) -> None:
         """Hold all timestamp requests back until ``release``, while DDL commits at the timestamp just given.

@@ -1,0 +1,91 @@
+"""Whatever the primary commits arrives at the standby, and each snapshot there is a state that the primary had."""
+
+from __future__ import annotations
+
+from concurrent.futures import ThreadPoolExecutor
+
+import psycopg
+import pytest
+from tests.postgres.standby.pairs import Pair
+
+pytestmark = pytest.mark.slow
+
+STEPS = {
+    "rows": """
+        CREATE TABLE t (k int PRIMARY KEY, n int UNIQUE, body text);
+        CREATE SEQUENCE numbers;
+        INSERT INTO t SELECT i, nextval('numbers'), 'short' FROM generate_series(1, 100) i""",
+    "long values": """
+        UPDATE t SET body = (SELECT string_agg(md5(i::text || k), '') FROM generate_series(1, 9000) i) WHERE k < 9;
+        SELECT lo_from_bytea(77, convert_to(body, 'UTF8')) FROM t WHERE k = 1""",
+    "a moved row, and deletions": "UPDATE t SET k = -k WHERE k < 4; DELETE FROM t WHERE k BETWEEN 6 AND 20",
+    "a large transaction": "INSERT INTO t SELECT i, i, repeat('x', 200) FROM generate_series(1000, 9000) i",
+    "an index": "CREATE INDEX ON t (length(body), n)",
+    "a loaded table": "CREATE TABLE copied AS SELECT * FROM t",
+    "a rewrite": "ALTER TABLE t ALTER n TYPE numeric",
+    "TRUNCATE and DROP": "TRUNCATE t; INSERT INTO t VALUES (1, 1.5, 'again'); DROP TABLE copied; SELECT lo_unlink(77)",
+}
+
+
+def contents(url: str) -> list[object]:
+    with psycopg.connect(url) as session:
+        tables = session.execute(
+            "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1"
+        ).fetchall()
+        queries = [
+            f"SELECT count(*), md5(string_agg(t::text, '' ORDER BY k)) FROM {name} t" for (name,) in tables
+        ]
+        queries += [
+            "SELECT indexdef FROM pg_indexes WHERE schemaname = 'public' ORDER BY 1",
+            "SELECT k FROM t WHERE n = 50",
+            "SELECT count(*) FROM t WHERE length(body) = 5",
+            "SELECT oid, md5(lo_get(oid)) FROM pg_largeobject_metadata",
+            "SELECT last_value >= 100 FROM numbers",
+        ]
+        return [tables, *(session.execute(query).fetchall() for query in queries)]
+
+
+def test_each_kind_of_change_arrives(pair: Pair):
+    primary, standby = pair.new_database()
+    for name, statements in STEPS.items():
+        with psycopg.connect(primary) as session:
+            session.execute(statements)
+        pair.caught_up()
+        assert contents(standby) == contents(primary), name
+    database = primary.rpartition("/")[2].partition("?")[0]
+    pair.primary.psql(f"CREATE DATABASE copy_of_one TEMPLATE {database}")
+    pair.primary.psql(f"DROP DATABASE {database}")
+    pair.caught_up()
+    assert contents(pair.standby.postgres_url("copy_of_one")) == contents(
+        pair.primary.postgres_url("copy_of_one")
+    )
+    assert pair.standby.psql(f"SELECT count(*) FROM pg_database WHERE datname = '{database}'") == "0"
+
+
+def test_cached_rows_follow_the_replay(pair: Pair):
+    """The replayer commits under its server's seat, whose cache would otherwise keep the old balances."""
+    primary, standby = pair.new_database()
+    with (
+        psycopg.connect(primary, autocommit=True) as writer,
+        psycopg.connect(standby, autocommit=True) as reader,
+    ):
+        writer.execute("CREATE TABLE accounts (k int PRIMARY KEY, balance int)")
+        writer.execute("INSERT INTO accounts SELECT i, 100 FROM generate_series(0, 9) i")
+        pair.caught_up()
+        each = " + ".join(f"(SELECT balance FROM accounts WHERE k = {k})" for k in range(10))
+
+        def transfer() -> None:
+            for turn in range(2):
+                for k in range(turn, 9, 2):
+                    writer.execute(
+                        "UPDATE accounts SET balance = balance + CASE k WHEN 9 THEN 1 ELSE -1 END WHERE k IN (%s, 9)",
+                        [k],
+                    )
+                pair.caught_up()
+
+        with ThreadPoolExecutor() as threads:
+            transferring = threads.submit(transfer)
+            while not transferring.done():
+                assert reader.execute(f"SELECT {each}, pg_sleep(0.02)").fetchone() == (1000, "")
+            transferring.result()
+        assert reader.execute("SELECT balance FROM accounts WHERE k = 9").fetchone() == (109,)
