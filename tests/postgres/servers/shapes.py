@@ -243,6 +243,13 @@ VISIT = "DO UPDATE SET visits = t.visits + 1"
 DROP_PROJECTS = "DELETE FROM projects WHERE tenant = 1"
 FAIR_SHARES = """SELECT o.id FROM users u, LATERAL (SELECT id FROM orders WHERE user_id = u.id AND cents % 4 > 0
     ORDER BY cents LIMIT 5 FOR UPDATE SKIP LOCKED) o LIMIT {n}"""
+ONLY = "SET LOCAL enable_hashjoin = {}; SET LOCAL enable_mergejoin = {}; SET LOCAL enable_nestloop = {}"
+HASHING, MERGING, LOOPS = ONLY.format(1, 0, 0), ONLY.format(0, 1, 0), ONLY.format(0, 0, 1)
+BITMAPS = f"{LOOPS}; SET LOCAL enable_indexscan = off; SET LOCAL enable_memoize = off"
+OF_BOTH = "EXISTS (SELECT FROM users WHERE id = o.user_id AND email = s.email FOR UPDATE)"
+OF_ORDER = "EXISTS (SELECT FROM users WHERE id = o.cents FOR UPDATE)"
+JOINING = """SELECT id FROM staging s WHERE EXISTS (SELECT FROM orders o JOIN users u ON u.visits = o.cents % 7
+    WHERE o.id = s.id AND u.id <= 7 FOR UPDATE OF o)"""
 SHORTEN_RATES = "UPDATE rates SET valid = '[2030-01-01,2030-07-01)' WHERE cents <= {n}"
 
 INSERTS = {
@@ -652,6 +659,31 @@ LOCKS = {
         """SET LOCAL enable_hashjoin = off; SET LOCAL enable_mergejoin = off; SELECT s.id, o.number FROM staging s
         LEFT JOIN orders o ON o.user_id = s.id AND EXISTS (SELECT FROM users WHERE id = o.cents FOR UPDATE)""",
     ),
+    "a subquery on both sides of a hash join": Shape(
+        "users orders staging",
+        f"{HASHING}; SELECT id FROM staging s JOIN orders o USING (id) WHERE {OF_BOTH}",
+    ),
+    "a subquery on both sides of a nested loop": Shape(
+        "users orders staging", f"{LOOPS}; SELECT id FROM staging s JOIN orders o USING (id) WHERE {OF_BOTH}"
+    ),
+    "a subquery on both sides of an update": Shape(
+        "users orders staging",
+        f"UPDATE orders o SET cents = 0 FROM staging s WHERE s.id = o.id AND {OF_BOTH}",
+    ),
+    "a subquery on both sides, after a left join": Shape(
+        "users orders staging",
+        f"SELECT s.id, o.id FROM staging s LEFT JOIN orders o USING (id) WHERE o.id IS NULL OR {OF_BOTH}",
+    ),
+    "a subquery on a bitmap scan": Shape(
+        "users orders staging",
+        f"{BITMAPS}; SELECT s.id FROM staging s JOIN orders o ON o.user_id = s.id WHERE {OF_ORDER}",
+    ),
+    "a subquery on a bitmap scan in a left join": Shape(
+        "users orders staging",
+        f"{BITMAPS}; SELECT s.id, o.number FROM staging s LEFT JOIN orders o ON o.user_id = s.id AND {OF_ORDER}",
+    ),
+    "a subquery on a join by hashes": Shape("users orders staging", f"{HASHING}; {JOINING}"),
+    "a subquery on a join by merging": Shape("users orders staging", f"{MERGING}; {JOINING}"),
     "a subquery with two modes": Shape(
         "users orders staging",
         """SELECT id FROM staging s WHERE EXISTS (SELECT FROM orders o JOIN users u ON u.id = o.user_id

@@ -375,6 +375,32 @@ INNER_SEARCHES = "SET enable_bitmapscan = off; SET enable_material = off\n    " 
     f"UPDATE t SET n = 1 FROM {EVEN} WHERE code = k AND EXISTS (SELECT FROM u WHERE id = t.id - 1 FOR UPDATE)",
     shown=("u",),
 )
+OF_BOTH = "(SELECT id FROM u WHERE id = t.id - k % 2 AND id % 5 > 0 FOR UPDATE)"
+NEAR = "t.id BETWEEN 2 * k AND 2 * k + 1"
+JOIN_CONDITIONS = "SET enable_indexscan = off\n    " + each_alone(
+    f"SELECT k, 1 / (t.id - 10) FROM {ROWS} JOIN t ON {NEAR} WHERE t.id <> 7 AND EXISTS {OF_BOTH}",
+    f"SELECT k, t.id FROM {ROWS} JOIN t ON {NEAR} WHERE EXISTS {OF_BOTH} LIMIT 7",
+    f"SELECT k, t.id FROM {ROWS} JOIN t ON t.id > k AND t.code = {OF_BOTH}",
+    f"SELECT k, t.id FROM {ROWS} LEFT JOIN t ON {NEAR} AND EXISTS {OF_BOTH}",
+    f"SELECT k, t.id FROM {ROWS} LEFT JOIN t ON {NEAR} WHERE t.id IS NULL OR EXISTS {OF_BOTH}",
+    f"SELECT k FROM {ROWS} LEFT JOIN t ON {RANKED}",
+    f"UPDATE t SET n = k FROM {ROWS} WHERE {NEAR} AND EXISTS {OF_BOTH} RETURNING t.id",
+    shown=("t", "u"),
+)
+KEPT_ROWS = each_alone(
+    *(
+        f"""SET LOCAL enable_nestloop = off; SET LOCAL enable_{method} = on; SELECT k FROM {ROWS} WHERE EXISTS
+        (SELECT FROM t LEFT JOIN u ON u.id + 0 {match} WHERE t.id = k AND coalesce(u.n, k % 2) = 0 FOR UPDATE OF t)"""
+        for method, match in (
+            ("hashjoin", "= t.code + 9"),
+            ("hashjoin", "= t.code AND 1 / (u.id + k - 33) < 5"),
+            ("mergejoin", "= t.code + 9"),
+            ("nestloop", ">= t.code + 9"),
+            ("nestloop", ">= t.code AND 1 / (u.id - 15) < 5"),
+        )
+    )
+)
+"""The subquery's join keeps rows from run to run, and some fail halfway through them."""
 JOINED_RUNS = "\n    ".join(
     f"""B> BEGIN; SELECT FROM s WHERE k = 1 FOR UPDATE; UPDATE t SET n = 2 WHERE id = 6;
         UPDATE u SET n = 1 WHERE id = 13; DELETE FROM u WHERE id = 10
@@ -558,6 +584,8 @@ WHOLE_BATCHES = {
     "merges, upserts and second readers": MERGES_AND_UPSERTS,
     "merges and upserts after others": MERGES_AFTER_OTHERS,
     "subqueries with joins, and in joins": JOINED_RUNS,
+    "subqueries in the conditions of joins": JOIN_CONDITIONS,
+    "subqueries that keep rows": KEPT_ROWS,
     "aggregates that run for each row": RUNS_OF_AGGREGATES,
 }
 """These are about rows that meet in one batch, which tiny bounds would part."""

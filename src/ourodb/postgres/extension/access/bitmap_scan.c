@@ -18,6 +18,7 @@
 #include "../scan/prefetch.h"
 #include "../scan/skip_scans.h"
 #include "appends.h"
+#include "look_ahead.h"
 
 #include "utils/memutils.h"
 
@@ -145,6 +146,7 @@ static void start_branch(TableScan *scan) {
     ReadView view = view_of(scan->base.rs_snapshot);
     if (branch->cells) cursor_start_source(scan->cursor, view, cell_search_begin(branch->cells, view));
     else cursor_start(scan->cursor, view, branch->search, branch->layout->has_entries);
+    look_ahead_for_search(scan->cursor);
     if (scan->branch == 0) append_scans_fetch(scan->cursor);
     MemoryContextSwitchTo(caller);
 }

@@ -8,6 +8,7 @@
 #include "callers.h"
 
 #include "../base/relations.h"
+#include "join_buffers.h"
 #include "methods.h"
 
 #include "executor/hashjoin.h"
@@ -243,9 +244,28 @@ static Expr *condition_in(Node *node, const SubPlan *subquery) {
     }
 }
 
+Cursor *cursor_of_scan(PlanState *node) {
+    ScanState *scan = (ScanState *)node;
+    return is_index_node(node) ? (*index_node_of(scan).scan)->opaque : ((TableScan *)scan->ss_currentScanDesc)->cursor;
+}
+
+ScanState *only_search_of(PlanState *scan) {
+    if (is_index_node(scan)) return (ScanState *)scan;
+    if (!IsA(scan, BitmapHeapScanState) || !IsA(outerPlanState(scan), BitmapIndexScanState)) return NULL;
+    if (!table_is_stored(((ScanState *)scan)->ss_currentRelation) || !((ScanState *)scan)->ss_currentScanDesc)
+        return NULL;
+    BitmapIndexScanState *search = (BitmapIndexScanState *)outerPlanState(scan);
+    if (search->biss_NumArrayKeys > 0 || !cursor_of_scan(scan)->view.moment) return NULL;
+    IndexLayout *layout = layout_of_index(search->biss_RelationDesc);
+    return layout_has_plain_entries(layout) && !layout->order && !layout->may_drift ? &search->ss : NULL;
+}
+
 /* A policy may be among the conditions of an index, and a search that isn't exact also finds rows that fail them. */
 static List *rechecks_of(PlanState *node) {
-    if (IsA(node, BitmapHeapScanState)) return ((BitmapHeapScan *)node->plan)->bitmapqualorig;
+    if (IsA(node, BitmapHeapScanState))
+        return only_search_of(node) && cursor_of_scan(node)->search.is_exact
+                   ? NIL
+                   : ((BitmapHeapScan *)node->plan)->bitmapqualorig;
     if (!is_index_node(node) || !table_is_stored(((ScanState *)node)->ss_currentRelation)) return NIL;
     IndexScanDesc scan = *index_node_of((ScanState *)node).scan;
     if (scan && ((Cursor *)scan->opaque)->search.is_exact) return NIL;
@@ -308,6 +328,7 @@ static void describe_subquery(Caller *caller) {
     case T_NestLoopState:
         if (streams_outer_rows(node) && !reads_inner_side((Node *)caller->keys, NULL))
             caller->input = outerPlanState(node);
+        if (join_is_filter(node->plan)) break;
         return;
     case T_ProjectSetState: caller->input = outerPlanState(node); return;
     case T_AggState:

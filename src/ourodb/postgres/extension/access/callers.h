@@ -2,7 +2,7 @@
 
 #pragma once
 
-#include "postgres.h"
+#include "../scan/cursor.h"
 
 #include "nodes/execnodes.h"
 
@@ -27,6 +27,14 @@ Bitmapset *plan_parameters_in(Node *expression);
 
 /* Whether an expression has this subquery of the plan, or a copy of it. */
 bool has_subquery(Node *expression, const SubPlan *subquery);
+
+/* Returns the cursor of a stored table's scan that has been opened. */
+Cursor *cursor_of_scan(PlanState *node);
+
+/* Returns the node that has the keys of a running scan's search, if the scan finds its rows as an index scan does; or NULL.
+ * That is the scan itself, or the only child of a bitmap scan.
+ */
+ScanState *only_search_of(PlanState *scan);
 
 /* Returns the child that an Append is reading, or NULL. */
 PlanState *running_child(AppendState *node);

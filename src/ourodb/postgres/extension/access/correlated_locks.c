@@ -91,7 +91,9 @@ static List *parameters_with_values(PlanState *node) {
 
 static bool reads_many_rows(PlanState *node, void *context) {
     if (IsA(node, SeqScanState)) return ((ScanState *)node)->ss_currentRelation->rd_rel->reltuples > RUN_ROWS_MAX;
-    if (IsA(node, SortState) && outerPlan(node->plan)->plan_rows > RUN_ROWS_MAX) return true;
+    if ((IsA(node, SortState) || IsA(node, HashState) || IsA(node, MaterialState)) &&
+        outerPlan(node->plan)->plan_rows > RUN_ROWS_MAX)
+        return true;
     return planstate_tree_walker(node, reads_many_rows, context);
 }
 
@@ -241,18 +243,44 @@ static void read_runs(CorrelatedLocks *locks, const ComingRuns *runs) {
     }
 }
 
+static void mark_as_changed(PlanState *node, Bitmapset *parameters) {
+    MemoryContext caller = MemoryContextSwitchTo(node->state->es_query_cxt);
+    node->chgParam = bms_add_members(node->chgParam, parameters);
+    MemoryContextSwitchTo(caller);
+}
+
+/* An error may leave a node with a part of the rows that it keeps for its next runs. It drops them if its child has a
+ * changed parameter.
+ */
+static bool forget_kept_rows(PlanState *node, Bitmapset *parameters) {
+    mark_as_changed(node, parameters);
+    return planstate_tree_walker(node, forget_kept_rows, parameters);
+}
+
+/* A Materialize would go on where its child has stopped, and so miss the rows that a restart discards from buffers. */
+static bool forget_unfinished_rows(PlanState *node, Bitmapset *parameters) {
+    if (IsA(node, MaterialState) && !((MaterialState *)node)->eof_underlying)
+        mark_as_changed(outerPlanState(node), parameters);
+    return planstate_tree_walker(node, forget_unfinished_rows, parameters);
+}
+
 typedef struct {
     PlanState *node;
+    bool had_outer_rows; /* By that, a hash join chooses the side that it reads first. */
     Instrumentation counts;
-} SavedCounts;
+} SavedState;
 
-static bool save_counts(PlanState *node, List **saved) {
-    if (node->instrument) {
-        SavedCounts *one = palloc_object(SavedCounts);
-        *one = (SavedCounts){node, *node->instrument};
-        *saved = lappend(*saved, one);
-    }
-    return planstate_tree_walker(node, save_counts, saved);
+static bool save_state(PlanState *node, List **saved) {
+    SavedState *one = palloc_object(SavedState);
+    *one = (SavedState){.node = node, IsA(node, HashJoinState) && ((HashJoinState *)node)->hj_OuterNotEmpty};
+    if (node->instrument) one->counts = *node->instrument;
+    *saved = lappend(*saved, one);
+    return planstate_tree_walker(node, save_state, saved);
+}
+
+static void restore_state(const SavedState *saved) {
+    if (saved->node->instrument) *saved->node->instrument = saved->counts;
+    if (IsA(saved->node, HashJoinState)) ((HashJoinState *)saved->node)->hj_OuterNotEmpty = saved->had_outer_rows;
 }
 
 /* Leaves the input as it was, also for EXPLAIN. The run that meets an error here raises it in its turn. */
@@ -262,7 +290,7 @@ static void read_early(CorrelatedLocks *locks, const ComingRuns *runs) {
     ParamExecData *present = palloc_array(ParamExecData, list_length(runs->numbers));
     foreach_int(number, runs->numbers) present[foreach_current_index(number)] = values[number];
     List *saved = NIL;
-    save_counts(input, &saved);
+    save_state(input, &saved);
     MemoryContext caller = CurrentMemoryContext;
     locks->is_reading = true;
     PG_TRY();
@@ -278,7 +306,9 @@ static void read_early(CorrelatedLocks *locks, const ComingRuns *runs) {
     locks->is_reading = false;
     ctids_confirm();
     foreach_int(number, runs->numbers) values[number] = present[foreach_current_index(number)];
-    foreach_ptr(SavedCounts, one, saved) *one->node->instrument = one->counts;
+    foreach_ptr(SavedState, one, saved) restore_state(one);
+    if (locks->has_failed) forget_kept_rows(input, runs->parameters);
+    else forget_unfinished_rows(input, runs->parameters);
     restart(input, runs->parameters);
 }
 

@@ -3,15 +3,19 @@
  * A correlated subquery runs only in the leader, and the planner lets the Gather itself compute it. But the subquery
  * needs a buffer of the gathered rows to search in batches (join_buffers.c), and a buffer stands between two nodes.
  * Likewise, a subquery that locks rows must know for sure which rows a join is going to give (correlated_locks.c).
+ * So a condition with such a subquery moves into a filter above the join.
  */
 
 #include "lifted_subqueries.h"
+
+#include "callers.h"
 
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/clauses.h"
 #include "optimizer/tlist.h"
+#include "utils/lsyscache.h"
 
 /* The Result takes over the node's results, and the InitPlans that they may need. */
 static Plan *result_above(Plan *plan) {
@@ -63,6 +67,111 @@ static bool locks_for_each_row(Node *node, PlannedStmt *statement) {
     return expression_tree_walker(node, locks_for_each_row, statement);
 }
 
+/* Returns the conditions from the first one that locks rows. They move together, so that all keep their order. */
+static List *from_first_locking(List *conditions, PlannedStmt *statement) {
+    foreach_ptr(Node, condition, conditions) {
+        if (locks_for_each_row(condition, statement))
+            return list_copy_tail(conditions, foreach_current_index(condition));
+    }
+    return NIL;
+}
+
+static List *without_last(List *conditions, List *last) {
+    return list_copy_head(conditions, list_length(conditions) - list_length(last));
+}
+
+/* A join with a unique inner side stops at its first match. The equalities that make that the only one have to stay. */
+static bool may_prove_uniqueness(Join *join, List *conditions) {
+    foreach_ptr(Node, condition, join->inner_unique ? conditions : NIL) {
+        List *sides = IsA(condition, OpExpr) ? ((OpExpr *)condition)->args : NIL;
+        if (list_length(sides) != 2 || !op_mergejoinable(((OpExpr *)condition)->opno, exprType(linitial(sides))))
+            continue;
+        if (!contain_subplans(condition)) return true;
+        foreach_ptr(Node, side, sides) {
+            if (!IsA(side, Const) && !contain_subplans(side)) return true;
+        }
+    }
+    return false;
+}
+
+typedef struct {
+    PlannedStmt *statement;
+    NestLoop *join;
+    Bitmapset *given; /* The parameters that the join sets. */
+} InnerScan;
+
+/* The plan of such a subquery takes a value from the join, and not from its own arguments. */
+static bool bypasses_arguments(Node *node, InnerScan *inner) {
+    if (node && IsA(node, SubPlan) &&
+        bms_overlap(exec_subplan_get_plan(inner->statement, (SubPlan *)node)->extParam, inner->given))
+        return true;
+    return expression_tree_walker(node, bypasses_arguments, inner);
+}
+
+static Node *from_inner_scan(Node *node, InnerScan *inner) {
+    if (node && IsA(node, Var)) {
+        Var *column = (Var *)through_join(node, innerPlan(inner->join));
+        column->varno = INNER_VAR;
+        return (Node *)column;
+    }
+    if (node && IsA(node, Param) && ((Param *)node)->paramkind == PARAM_EXEC) {
+        foreach_node(NestLoopParam, given, inner->join->nestParams) {
+            if (given->paramno == ((Param *)node)->paramid) return (Node *)copyObjectImpl(given->paramval);
+        }
+    }
+    return expression_tree_mutator(node, from_inner_scan, inner);
+}
+
+/* The planner gives a nested loop's conditions to its inner scan. That can show its coming rows only if it is an index
+ * scan whose filter doesn't read the outer row (look_ahead.c). Otherwise the join takes them back.
+ */
+static void take_inner_conditions(PlannedStmt *statement, NestLoop *join) {
+    Plan *scan = innerPlan(join);
+    if (!(IsA(scan, BitmapHeapScan) || IsA(scan, IndexScan) || IsA(scan, IndexOnlyScan)) || scan->initPlan) return;
+    InnerScan inner = {.statement = statement, join};
+    foreach_node(NestLoopParam, given, join->nestParams) inner.given = bms_add_member(inner.given, given->paramno);
+    List *moved = from_first_locking(scan->qual, statement);
+    if (!moved || (!IsA(scan, BitmapHeapScan) && !bms_overlap(plan_parameters_in((Node *)scan->qual), inner.given)))
+        return;
+    /* The scan would compute its results for the rows that these conditions reject. */
+    foreach_node(TargetEntry, result, scan->targetlist) {
+        if (!IsA(result->expr, Var)) return;
+    }
+    if (bypasses_arguments((Node *)moved, &inner) ||
+        may_prove_uniqueness(&join->join, list_concat_copy(moved, join->join.joinqual)))
+        return;
+    scan->qual = without_last(scan->qual, moved);
+    join->join.joinqual = list_concat((List *)from_inner_scan((Node *)moved, &inner), join->join.joinqual);
+}
+
+/* The executor ignores the filter of a Result. So a filter is a nested loop whose inner side is one empty row. */
+static Plan *filter_above(Plan *join, List *conditions) {
+    NestLoop *filter = makeNode(NestLoop);
+    Plan *plan = &filter->join.plan;
+    *plan = *lift_from_join(join);
+    plan->type = T_NestLoop;
+    plan->qual = (List *)through_join((Node *)conditions, join);
+    plan->righttree = (Plan *)makeNode(Result);
+    plan->righttree->plan_rows = 1;
+    filter->join.jointype = JOIN_INNER;
+    filter->join.inner_unique = true;
+    return plan;
+}
+
+/* Only an inner join does nothing with a pair of rows that fails its own conditions. */
+static Plan *lift_conditions(PlannedStmt *statement, Join *join) {
+    Plan *plan = &join->plan;
+    bool is_inner = join->jointype == JOIN_INNER;
+    if (is_inner && IsA(join, NestLoop)) take_inner_conditions(statement, (NestLoop *)join);
+    List *own = from_first_locking(join->joinqual, statement);
+    if (own && (!is_inner || may_prove_uniqueness(join, own))) return plan;
+    List *filters = own ? plan->qual : from_first_locking(plan->qual, statement);
+    if (!own && !filters) return plan;
+    join->joinqual = without_last(join->joinqual, own);
+    plan->qual = without_last(plan->qual, filters);
+    return filter_above(plan, list_concat(own, filters));
+}
+
 static Plan *lift(PlannedStmt *statement, Plan *plan);
 
 static void lift_each(PlannedStmt *statement, List *plans) {
@@ -81,6 +190,7 @@ static Plan *lift(PlannedStmt *statement, Plan *plan) {
     if (IsA(plan, MergeAppend)) lift_each(statement, ((MergeAppend *)plan)->mergeplans);
     if (IsA(plan, SubqueryScan)) ((SubqueryScan *)plan)->subplan = lift(statement, ((SubqueryScan *)plan)->subplan);
     bool is_join = IsA(plan, NestLoop) || IsA(plan, HashJoin) || IsA(plan, MergeJoin);
+    if (is_join) plan = lift_conditions(statement, (Join *)plan);
     return is_join && locks_for_each_row((Node *)plan->targetlist, statement) ? lift_from_join(plan) : plan;
 }
 

@@ -153,8 +153,8 @@ bool locking_run_describe(const Caller *caller, LockRowsState *node, LockingRun 
            !contain_volatile_functions((Node *)run->match);
 }
 
-/* Any other node may keep rows for its next run, and would keep a part of them after an error. So does a sort whose
- * input doesn't restart.
+/* Any other node may keep rows for its next run, and would keep a part of them after an error. With parameters,
+ * correlated_locks.c makes sorts, hash joins and Materialize forget theirs.
  */
 static bool keeps_state(PlanState *node, const Bitmapset *parameters) {
     check_stack_depth();
@@ -164,8 +164,19 @@ static bool keeps_state(PlanState *node, const Bitmapset *parameters) {
     case T_BitmapHeapScanState:
     case T_IndexOnlyScanState:
     case T_SeqScanState: return false;
+    case T_HashJoinState:
+        /* The run that builds a lasting hash table may end sooner than the others, so it must not come early. */
+        if (!((HashJoinState *)node)->hj_HashTable && !bms_overlap(innerPlan(node->plan)->allParam, parameters))
+            return true;
+        break;
+    case T_HashState:
+    case T_MaterialState:
+    case T_MergeJoinState:
     case T_SortState:
-        if (!bms_overlap(outerPlan(node->plan)->allParam, parameters)) return true;
+    case T_SubqueryScanState:
+    case T_UniqueState:
+    case T_ValuesScanState:
+        if (!parameters) return true;
         break;
     case T_AppendState:
     case T_IncrementalSortState:

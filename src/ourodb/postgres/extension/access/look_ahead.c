@@ -244,19 +244,27 @@ static void take_rows(Look *look, Cursor *cursor, Rows rows) {
     ExecDropSingleTupleTableSlot(slot);
 }
 
+static bool is_of_writer(const ScanPlan *plan) {
+    return plan->fills_table || locks_or_writes(plan->root->state->es_plannedstmt);
+}
+
+static bool fetches_coming_searches(const Cursor *cursor) {
+    ScanState *node = cursor->plan.node;
+    return node && (is_index_node(node) || (is_of_writer(&cursor->plan) && only_search_of(&node->ps)));
+}
+
 /* Peeks at a table's scan. A scan below a Sort has ended, and any of its last rows may come next. */
 static void look_at_table(Look *look, ScanState *node) {
     if (!table_is_stored(node->ss_currentRelation)) return;
     /* A parallel-aware node may not have opened its scan yet. */
     if (is_index_node(node) ? !*index_node_of(node).scan : !node->ss_currentScanDesc) return;
-    Cursor *cursor =
-        is_index_node(node) ? (*index_node_of(node).scan)->opaque : ((TableScan *)node->ss_currentScanDesc)->cursor;
+    Cursor *cursor = cursor_of_scan(&node->ps);
     if (!cursor->view.moment || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return;
     if (!cursor->current && look->is_exact) return;
     if (!cursor->current) look->count_max = BATCH_KEYS_MAX;
     look->coming.is_in_order = cursor->current != NULL;
     take_rows(look, cursor, cursor_rows_ahead(cursor));
-    if (!is_index_node(node) || look->is_exact || look->coming.count == look->count_max) return;
+    if (!fetches_coming_searches(cursor) || look->is_exact || look->coming.count == look->count_max) return;
     /* These come in the order of their keys, so the first are no better than the rest. */
     Rows later = fetch_coming(cursor, look->count_max / Max(1, cursor->count), NULL);
     look->count_max = BATCH_KEYS_MAX;
@@ -485,7 +493,7 @@ static bool add_found_rows(Rows *rows, const Cursor *cursor, Search search, Byte
  * and coming outer rows, from its present row on. Some may have no value.
  */
 static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const Cursor *cursor, bool may_repeat) {
-    IndexNode node = index_node_of((ScanState *)caller->node);
+    IndexNode node = index_node_of(only_search_of(caller->node));
     List *expressions = NIL;
     for (int i = 0; i < node.computed_count; i++) {
         if (node.computed[i].scan_key->sk_flags & SK_ROW_MEMBER) return (Rows){0};
@@ -505,7 +513,8 @@ static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const
         for (int i = 0; i < node.computed_count; i++) set_key(node, keys, i, outer.columns[i][row]);
         Search search = search_for(searched_layout(node), keys, node.key_count);
         if (search.count == 0) continue;
-        if (!search.is_exact) break;
+        /* A bitmap scan may leave out a search's sort, and then has the rows in another order. */
+        if (!search.is_exact || (search.sorting && !is_index_node(caller->node))) break;
         if (seeks_one_row) {
             if (search.count > 1 || !search.is_of_points || search.is_spread) break;
             rows_add(&rows, (Row){.key = search.spans->first});
@@ -531,12 +540,12 @@ static Coming look_at_coming_searches(PlanState *root, const Caller *caller, Cur
 
 /* Returns the cursor of a running scan whose search is plain and short enough to be read again, and else NULL. */
 static Cursor *short_searcher(PlanState *node) {
-    if (!is_index_node(node) || !table_is_stored(((ScanState *)node)->ss_currentRelation)) return NULL;
-    Cursor *cursor = (*index_node_of((ScanState *)node).scan)->opaque;
+    ScanState *search = only_search_of(node);
+    if (!search || !table_is_stored(((ScanState *)node)->ss_currentRelation)) return NULL;
+    Cursor *cursor = cursor_of_scan(node);
     if (!cursor->search.is_exact || cursor->source || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return NULL;
     if (cursor_seeks_one_row(cursor)) return cursor->skips_rows ? NULL : cursor;
-    bool is_plain =
-        cursor->current && layout_has_plain_entries(layout_of_index(index_node_of((ScanState *)node).index));
+    bool is_plain = cursor->current && layout_has_plain_entries(layout_of_index(index_node_of(search).index));
     return is_plain && cursor->found_count < BATCH_KEYS_MAX ? cursor : NULL;
 }
 
@@ -597,10 +606,6 @@ static Coming look_behind_filter(PlanState *root, const Caller *caller, int coun
     return look_at_passing(&scan, origin, traced, count_max, true);
 }
 
-static bool is_of_writer(const ScanPlan *plan) {
-    return plan->fills_table || locks_or_writes(plan->root->state->es_plannedstmt);
-}
-
 /* Whether it has the coming values of all keys that may change from row to row. */
 static bool has_changing_keys(Coming coming, List *keys) {
     foreach_ptr(Node, key, keys) {
@@ -643,7 +648,7 @@ static bool starts_join_buffer(const Cursor *cursor, Coming coming, int width) {
  * have that.
  */
 static Rows fetch_coming(Cursor *cursor, int count, Pace *pace) {
-    IndexNode node = index_node_of(cursor->plan.node);
+    IndexNode node = index_node_of(only_search_of(&cursor->plan.node->ps));
     List *expressions = NIL;
     for (int i = 0; i < node.computed_count; i++) {
         if (node.computed[i].scan_key->sk_flags & SK_ROW_MEMBER) return (Rows){0};
@@ -688,7 +693,9 @@ void look_ahead_init(void) {
  */
 static bool wants_locks(const Cursor *cursor) {
     ScanState *node = cursor->plan.node;
-    if (!locks_joined_rows || !node || !cursor->search.is_of_points || cursor->search.count != 1) return false;
+    if (!locks_joined_rows || !node || !is_index_node(node) || !cursor->search.is_of_points ||
+        cursor->search.count != 1)
+        return false;
     if (!ExecRelationIsTargetRelation(node->ps.state, ((Scan *)node->ps.plan)->scanrelid)) return false;
     return !cursor->skips_rows && !buffer_find(cursor->search.spans[0].first);
 }
@@ -696,7 +703,7 @@ static bool wants_locks(const Cursor *cursor) {
 void look_ahead_for_search(Cursor *cursor) {
     bool locks = wants_locks(cursor);
     cursor->pace.has_missed |= locks;
-    if (!cursor->plan.node) return;
+    if (!fetches_coming_searches(cursor)) return;
     if (cursor->pace.searches > 0 && is_of_writer(&cursor->plan)) pace_hurry(&cursor->pace);
     int count = pace_next(&cursor->pace);
     if (count == 0) return;

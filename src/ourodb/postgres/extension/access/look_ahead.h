@@ -36,5 +36,7 @@ Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat)
 Coming look_ahead_in_turn(PlanState *root, const Caller *join);
 /* Has each scan in a plan that has missed the cache fetch a full batch with its next search. */
 void look_ahead_renew_batches(PlanState *node);
-/* Before the search of a join's inner scan or of a subquery: fetches the rows of its next searches too, if it misses. */
+/* Before the search of a join's inner scan or of a subquery: fetches the rows of its next searches too, if it misses.
+ * A bitmap scan does so only if it has one plain search, and its statement locks or writes.
+ */
 void look_ahead_for_search(Cursor *cursor);
