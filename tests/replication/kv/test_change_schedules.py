@@ -33,6 +33,7 @@ from tests.replication.kv.locking import (
 from tests.replication.kv.servers.serving import ask_count, counted, two_clients, word
 
 from ourodb.base import limits
+from ourodb.base.ports import DiskRoom
 from ourodb.cluster.metadata.commands import ScheduleBackups
 from ourodb.cluster.peer.messages import Verb
 from ourodb.replication.kv.messages import steps
@@ -370,6 +371,23 @@ def test_a_purged_tombstone_ends_the_log() -> None:
     ring.until(lambda: C not in ring.stored(0, space(1)))
     log.begin_segment()
     assert log.end_segment() == HISTORY_GONE
+
+
+@pytest.mark.parametrize(("stall_s", "status"), [(20, OK), (90, HISTORY_GONE)])
+def test_a_full_disk_waits_a_minute_for_the_log_to_pass_a_drop(stall_s: int, status: int) -> None:
+    ring = Seated(1)
+    client = ring.connect()
+    client.commit({key(0, 2): OLD})
+    log = Log(ring)
+    client.commit({}, {space(2): DROPPED})
+    ring.machines[0].disk.conditions = Conditions(space=DiskRoom.LOW)
+    ring.run_for(stall_s)
+    log.begin_segment()
+    assert log.end_segment() == status
+    if status == OK:
+        log.add_segment()
+    ring.run_for(3)
+    assert not ring.stored(0, space(2))
 
 
 @pytest.mark.parametrize("end", ["abandoned", "dropped"])

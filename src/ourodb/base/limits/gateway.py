@@ -126,6 +126,9 @@ CLEANER_ABANDONED_MS: Final = 10_000
 CLEANER_FULL_DISK_S: Final = 10
 """While a disk is full, a dead space stays only so long. Its clearing ends all moments from before its drop."""
 
+CLEANER_FULL_DISK_LOG_S: Final = 60
+"""Or at most so long, if the change log hasn't passed the drop yet."""
+
 CLEARED_SPACES_MAX: int = 32
 """Spaces that one entry of a range's log clears."""
 

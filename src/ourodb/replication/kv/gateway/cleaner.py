@@ -206,9 +206,14 @@ class Cleaner:
         return {each: spans[each] for each in sorted(spans)}
 
     def _needed_since_us(self) -> int:
-        if self._needs_space():
-            return self._ago_us(limits.CLEANER_FULL_DISK_S * MICROS)
-        return self._or_held(self._ago_us(self._retention_s() * MICROS))
+        if not self._needs_space():
+            return self._or_held(self._ago_us(self._retention_s() * MICROS))
+        since_us = self._ago_us(limits.CLEANER_FULL_DISK_S * MICROS)
+        # A clearing ends the timeline of a change log that hasn't passed the drop, and its standbys with it. That is
+        # too much for a log that only waits for the next archiver. But a failed target must not keep the disk full.
+        if scanned_us := self._store.logs.scanned_us:
+            return min(since_us, max(scanned_us, self._ago_us(limits.CLEANER_FULL_DISK_LOG_S * MICROS)))
+        return since_us
 
     def _ago_us(self, span_us: int) -> int:
         return self._store.view.timeline.timestamp_ago(self._wall_us(), span_us)
