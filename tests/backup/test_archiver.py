@@ -217,3 +217,12 @@ def test_a_copy_of_the_cluster_breaks_the_timeline_but_a_late_predecessor_doesnt
     segments.write(Target(str(tmp_path)), None, Head(TIMELINE, gateway.now_us, gateway.now_us + 1), ())
     with pytest.raises(TimelineBroken, match="a copy of this cluster"):
         one.check_target()
+
+
+def test_a_paused_archiver_doesnt_replace_its_successors_longer_segment(tmp_path: Path) -> None:
+    early, late = Gateway(), Gateway(SINCE_US + 20 * MICROS)
+    paused = job(tmp_path, early)
+    paused.check_target()
+    write(job(tmp_path, late), late, 2)
+    paused.write_segment(early)
+    assert spans(tmp_path) == [(0, 10), (0, 30), (30, 40)]

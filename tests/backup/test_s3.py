@@ -10,9 +10,12 @@ from pathlib import Path
 
 import pytest
 from tests.backup.commands import answer, ouro_here
+from tests.backup.logged_by_hand import at, in_timeline, logged, put_backup, put_log
 from tests.backup.test_archiver import Gateway, job, spans, write
+from tests.backup.test_promotion import race, switch_over, with_primary
 from tests.harness.keyspaces import keyspace_cql
 
+from ourodb.backup.targets.retention import prune
 from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.base.limits.backup import TARGET_PART_BYTES
 from ourodb.cli.backup.keys import generate, identities_of
@@ -144,3 +147,30 @@ def test_the_change_log_is_written_and_found_again(kind: str, tmp_path: Path) ->
     write(job(address, gateway, recipients=recipients, checked_us=gateway.now_us - 1), gateway, 1)
     target = Target(address, identities_of([key]) if recipients else None)
     assert spans(address, target) == [(0, 2_000), (2_000, 4_000), (4_000, 6_000)]
+
+
+@pytest.mark.parametrize("kind", ["plain", "encrypted"])
+def test_the_change_log_is_pruned(kind: str, tmp_path: Path) -> None:
+    target, view = Target(f"s3://bucket/pruned-{kind}"), in_timeline(1)
+    keys = [generate(str(tmp_path / "key"))] if kind == "encrypted" else []
+    put_log(target, view, range(0, 81, 10), keys)
+    for hour in (5, 25, 45, 65):
+        put_backup(target, view, hour, keys)
+    before = sum(target.list("log").values())
+    pruned = prune(target, 0, lambda: at(100))
+    assert logged(target, view) == (20, 80)
+    assert pruned.deleted_bytes == before - sum(target.list("log").values())
+
+
+def test_only_the_first_exclusive_write_counts() -> None:
+    target = Target("s3://bucket/exclusive")
+    assert [target.put_new("a/b", content) for content in (b"first", b"second")] == [True, False]
+    assert target.get("a/b") == b"first"
+
+
+def test_of_two_standbys_only_one_takes_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    race(with_primary("s3://bucket/race"), monkeypatch)
+
+
+def test_a_living_primary_fences_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    switch_over(with_primary("s3://bucket/switchover"), monkeypatch)

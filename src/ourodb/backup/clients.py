@@ -43,9 +43,16 @@ def lineage_of(client: AdminClient) -> Lineage | None:
 
 
 def last_restored(client: AdminClient) -> tuple[str, ...]:
-    """The names of the backups that the cluster's last restore has read, if it succeeded. Raises AdminError."""
+    """As ``restored`` of ``publication.check_may_take_over``. Raises AdminError."""
     last = client.call("/restore/state", {}).get("last")
-    return tuple(one["backup"] for one in last["keyspaces"]) if last and not last.get("error") else ()
+    names = tuple(one["backup"] for one in last["keyspaces"]) if last and not last.get("error") else ()
+    try:
+        promoted = client.call("/promote")["last"]
+    except AdminError as error:
+        if error.status == 404:
+            return names
+        raise
+    return (*names, promoted["parent"]) if promoted and promoted["parent"] else names
 
 
 def check_encrypts(client: AdminClient) -> None:

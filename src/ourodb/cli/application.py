@@ -37,6 +37,7 @@ from ourodb.cli.ok_to_stop import ok_to_stop
 from ourodb.cli.operations import operations, rebalance
 from ourodb.cli.output import folding, refuse, set_encoding_errors
 from ourodb.cli.postgres import install_postgres
+from ourodb.cli.promote import promote
 from ourodb.cli.ranges import lead, merge, move, ranges, split
 from ourodb.cli.removal import cancel, decommission, heal, remove
 from ourodb.cli.repair import repair, verify
@@ -629,5 +630,6 @@ application.add_typer(backup_commands, name="backup")
 for job in JOBS:
     application.command(hidden=True)(job)
 application.command()(restore)
+application.command()(promote)
 application.command("import")(import_)
 application.command()(export)

@@ -39,7 +39,7 @@ GROUPS: Final = {
     "Change a cluster": (
         "decommission remove cancel rebalance heal upgrade clock servers handover lead move split merge"
     ),
-    "Keep data safe": "storage backup snapshot snapshots restore repair views user certificates",
+    "Keep data safe": "storage backup snapshot snapshots restore promote repair views user certificates",
 }
 """The commands, as the help lists them."""
 _GROUP_OF: Final = {name: group for group, names in GROUPS.items() for name in names.split()}

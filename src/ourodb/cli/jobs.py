@@ -81,6 +81,14 @@ def backup_archiver() -> None:
         Archiver(request, partial(ChangeSource, Path(job["socket"]), job["seat"]), lineage, _print).run()
 
 
+def backup_claims() -> None:
+    """Find out whether a standby has taken the target over."""
+    from ourodb.backup.log.claim_check import Request, is_claimed
+
+    with _job(Request) as request:
+        _print({"is_claimed": is_claimed(request)})
+
+
 def standby_replayer() -> None:
     """Replay the primary's change log; in a standby cluster, the node with the lowest seat runs this."""
     from ourodb.backup.standby.replayer import Replayer, Request
@@ -106,6 +114,37 @@ def snapshot_check(folder: Path) -> None:
         finish_store(folder)
 
 
+def standby_promotion() -> None:
+    """Promote a standby cluster; the node with the lowest seat runs this."""
+    from ourodb.backup.standby import replayer
+    from ourodb.backup.standby.promotion import Promoter, Request
+    from ourodb.backup.targets.target import Target
+    from ourodb.cli.backup.keys import identities_of
+    from ourodb.client.key_client import KeyClient
+    from ourodb.postgres.folder import FORMAT
+    from ourodb.replication.kv.messages.protocol import REPLAYER
+
+    with _job(dict[str, Any]) as job:
+        request = msgspec.convert(job["request"], Request)
+        standby = request.standby
+        try:
+            identities = identities_of([standby.key_file] if standby.key_file else None)
+        except OuroError:
+            # What has been replayed needs no key.
+            if not request.promotion.is_forced:
+                raise
+            identities = None
+        connect = partial(KeyClient, Path(job["socket"]), job["seat"], REPLAYER)
+        replay = replayer.Request(standby, job["scratch"])
+        promoter = Promoter(
+            request,
+            Target(standby.target, identities),
+            lambda report: replayer.Replayer(replay, connect, report, FORMAT, identities),
+            _print,
+        )
+        _print(promoter.run())
+
+
 def restore_job() -> None:
     """Load the rows that a node misses of a restore."""
     from ourodb.backup.load.loader import Request, run_job
@@ -122,7 +161,9 @@ JOBS = (
     backup_probe,
     backup_scheduled,
     backup_archiver,
+    backup_claims,
     standby_replayer,
+    standby_promotion,
     snapshot_check,
     restore_job,
 )

@@ -19,6 +19,7 @@ from typing import Final
 
 import structlog
 
+from ourodb.backup.log.claim_check import fence_if_claimed
 from ourodb.backup.log.supervisor import Gateway
 from ourodb.base import limits
 from ourodb.base.addresses import POSTGRES_URL_LINE, format_address
@@ -89,6 +90,8 @@ class Supervisor:
         self._retry = asyncio.Event()
         """Ends the pause after a failed start."""
         self._printed_url = self._logged_notice = ""
+        self._served_ms: int | None = None
+        """When this node last knew of a server that took logins."""
         self._state = STANDBY
         self._fingerprint = installation.password_fingerprint(node.view.cluster_id.bytes)
         self._troubles = Troubles()
@@ -202,6 +205,9 @@ class Supervisor:
         self._withdraw()
 
     async def _serve(self, server: Server) -> None:
+        served_ms, now_ms = self._served_ms, self._node.peers.now_ms()
+        if served_ms is None or now_ms - served_ms >= limits.LOG_OUTAGE_SECONDS_MIN * 1000:
+            await fence_if_claimed(self._node)
         reason = explained(await server.run(partial(self._on_ready, server)))
         if server is not self._server:
             log.info("PostgreSQL has ended on this node", seat=server.seat)
@@ -301,6 +307,8 @@ class Supervisor:
     def _print_url(self) -> None:
         """Print the URL once a server takes logins, and again when its hosts change."""
         report = postgres_report(self._node)["postgres"]
+        if report["node"] is not None:
+            self._served_ms = self._node.peers.now_ms()
         if report["node"] is not None and report["url"] != self._printed_url:
             self._printed_url = report["url"]
             # A script may have closed the pipe after the node's first line.

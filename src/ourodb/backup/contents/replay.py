@@ -8,7 +8,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 
 from ourodb.backup.contents import moments
-from ourodb.backup.log import segments
+from ourodb.backup.log import forks, segments
 from ourodb.backup.log.segments import Gap, Segment
 from ourodb.backup.manifest import Backup
 from ourodb.backup.targets.target import Target, TargetError
@@ -18,7 +18,7 @@ from ourodb.errors import StoreDamaged
 
 
 class Replay:
-    """The segments after one backup. Its methods raise TargetError if the target fails."""
+    """The segments after one backup, also beyond a promotion. Its methods raise TargetError if the target fails."""
 
     def __init__(self, target: Target, backup: Backup, timeline: str) -> None:
         """
@@ -102,7 +102,7 @@ class Replay:
                 on_read(chain[done])
 
     def _segments(self, until_us: int | None) -> list[Segment]:
-        return segments.chain(self._target, self.timeline, self._after_us, until_us) if self.timeline else []
+        return forks.chain(self._target, self.timeline, self._after_us, until_us) if self.timeline else []
 
     def _damage(self, fault: str, whole: Sequence[Segment]) -> StoreDamaged:
         """Return the error for a fault that follows some segments."""

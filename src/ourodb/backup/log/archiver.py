@@ -6,13 +6,16 @@ ends and says why, and its node ends the timeline (``supervisor``).
 
 Only the target knows what it has. So the archiver reads its position from there: at its start, after each failure, and
 once a minute. If segments are missing, as on a share that wasn't mounted for a while, it scans their changes again.
+
+Every few seconds it also looks for the claim of a standby that is being promoted. It then ends, and its node fences the
+cluster. The archiver of the next seat writes one last segment, which has all commits, and marks the timeline's end.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
-from contextlib import closing
+from contextlib import closing, suppress
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
@@ -20,7 +23,7 @@ import msgspec
 
 from ourodb.backup.log import segments
 from ourodb.backup.log.segments import Gap, Head
-from ourodb.backup.targets import ownership, publication
+from ourodb.backup.targets import claims, ownership, publication
 from ourodb.backup.targets.encryption import Encryptor
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.target import NOT_MOUNTED, PROBES, Target, TargetError
@@ -40,6 +43,7 @@ class Request(msgspec.Struct, frozen=True):
         since_us, checked_us: the ``since_us`` and ``archived_us`` of the metadata log's ``ChangeLog``.
         continues: the schedule has succeeded before, so the target must have backups.
         all_serve, clock_steps, mode_epoch: for the segments' heads.
+        is_fenced: no client can commit any more.
     """
 
     target: str
@@ -52,6 +56,7 @@ class Request(msgspec.Struct, frozen=True):
     all_serve: bool = False
     clock_steps: Timeline = NO_STEPS
     mode_epoch: int = 0
+    is_fenced: bool = False
 
 
 class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -62,12 +67,16 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
         checked_us: it has found the segments up to here in a listing of the target; 0: none.
         error: why the last attempt has failed.
         ended: why the timeline can't go on; only in the last line.
+        is_claimed: a standby has claimed the target; only in the last line.
+        is_complete: the timeline has its end mark; only in the last line.
     """
 
     archived_us: int = 0
     checked_us: int = 0
     error: str = ""
     ended: str = ""
+    is_claimed: bool = False
+    is_complete: bool = False
 
 
 class SegmentEnd(NamedTuple):
@@ -81,6 +90,10 @@ class SegmentEnd(NamedTuple):
 
 class TimelineBroken(OuroError):
     """No segment can continue the timeline."""
+
+
+class Claimed(OuroError):
+    """A standby is taking this cluster's place."""
 
 
 class Source(Protocol):
@@ -123,12 +136,17 @@ class Archiver:
         """Those of all that it has tried since ``_checked_us``."""
         self._last_path = ""
         """Of the segment that ends at the position; empty if that isn't known."""
+        self._looked_s = 0.0
+        """When it last looked for a claim."""
 
     def run(self) -> None:
-        """Archive until the timeline is broken."""
+        """Archive until the timeline is broken, claimed or complete."""
         pause_s = 0.0
         while True:
             try:
+                if self._request.is_fenced:
+                    self._complete()
+                    return
                 self.check_target()
                 if pause_s:
                     self._probe()
@@ -136,8 +154,16 @@ class Archiver:
                     check_at_s = time.monotonic() + limits.LOG_CHECK_SECONDS
                     while (began_s := time.monotonic()) < check_at_s:
                         self.write_segment(source)
+                        if time.monotonic() - self._looked_s >= limits.LOG_CLAIM_LOOK_SECONDS:
+                            self._check_unclaimed()
                         pause_s = 0.0
                         time.sleep(max(began_s + limits.LOG_SEGMENT_SECONDS - time.monotonic(), 0))
+            except Claimed:
+                # This only makes the standby wait longer. The fence mustn't depend on it.
+                with suppress(TargetError):
+                    claims.put_ending(self._target, self._request.timeline)
+                self._report(Progress(is_claimed=True))
+                return
             except TimelineBroken as error:
                 self._report_progress(ended=str(error))
                 return
@@ -146,12 +172,23 @@ class Archiver:
                 pause_s = min(2 * pause_s or limits.LOG_SEGMENT_SECONDS, limits.LOG_RETRY_SECONDS_MAX)
                 time.sleep(pause_s)
 
-    def write_segment(self, source: Source) -> None:
-        """Write the changes since the position. ``check_target`` must have found that."""
+    def _complete(self) -> None:
+        """Write a fenced cluster's last segment, and the end mark. The gateway's moments follow all earlier seats'."""
+        target, timeline = self._target, self._request.timeline
+        if claims.end_of(target, timeline) is None:
+            self.check_target()
+            with closing(self._connect()) as source:
+                if not self.write_segment(source):
+                    raise OuroError("the last segment waits for a new timestamp; the disk may be full")
+            claims.put_end(target, timeline, self._position_us)
+        self._report(Progress(is_complete=True))
+
+    def write_segment(self, source: Source) -> bool:
+        """Write the changes since the position, unless time stands still. ``check_target`` must have found that."""
         end, request = source.segment_end(), self._request
         # The oracle repeats its last timestamp on a full disk, and may be behind the node that began the timeline.
         if end.at_us <= self._position_us:
-            return
+            return False
         head = Head(
             request.timeline,
             self._position_us,
@@ -171,6 +208,7 @@ class Archiver:
         self._check_last_is_there()
         self._position_us, self._last_path = end.at_us, path
         self._report_progress()
+        return True
 
     def _check_last_is_there(self) -> None:
         """A folder whose share is unmounted still takes files. Until the next check, the log would look whole."""
@@ -205,6 +243,11 @@ class Archiver:
         self._last_path = next((one.path for one in (last, *chain) if one and one.at_us == position_us), "")
         self._own_ends_us = [one for one in self._own_ends_us if one > position_us]
 
+    def _check_unclaimed(self) -> None:
+        self._looked_s, request = time.monotonic(), self._request
+        if claims.fences(claims.claims_in(self._target), request.cluster_id, request.timeline):
+            raise Claimed
+
     def _check_owner(self) -> None:
         target = self._target
         has_backups = bool(target.names())
@@ -214,6 +257,9 @@ class Archiver:
                 " set the schedule again"
             )
         self._has_backups = has_backups
+        if self._request.is_fenced:
+            return
+        self._check_unclaimed()
         publication.check_owner(target, self._request.cluster_id)
         publication.check_kind(target, encrypts=self._encryptor is not None)
         owner, lineage = ownership.owner_of(target), self._lineage()

@@ -59,7 +59,7 @@ def route(target: Target, timeline: str, at_us: int) -> Route:
 def successor(claims: Sequence[Claim], timeline: str) -> Claim | None:
     """The last promotion that leaves a timeline, unless it was given up."""
     for claim in reversed(claims):
-        if timeline and claim.parent == timeline and not (claim.fork and claim.fork.is_void):
+        if timeline and claim.parent == timeline and not claim.is_void:
             return claim
     return None
 

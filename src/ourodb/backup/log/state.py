@@ -45,10 +45,10 @@ class LogState:
 
 
 def log_state(node: Member) -> LogState | None:
-    """Return None unless the schedule is continuous."""
+    """Return None unless the schedule is continuous, and the cluster isn't fenced."""
     view, now_us = node.view, node.ports.clock.wall_us()
     schedule = view.backups.schedule
-    if schedule is None or schedule.log is None:
+    if schedule is None or schedule.log is None or view.standby is not None:
         return None
     log, timeline, archiver = schedule.log, timeline_of(view), archiver_node(view)
     archived_us, error = log.archived_us if timeline else 0, ""

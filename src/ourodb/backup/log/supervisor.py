@@ -18,6 +18,7 @@ import msgspec
 import structlog
 
 from ourodb.backup.log.archiver import Progress, Request
+from ourodb.backup.log.claim_check import FENCED
 from ourodb.backup.log.state import announce, archiver_node, log_state
 from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.taking.schedule import NOT_DURABLE, Runner
@@ -27,7 +28,7 @@ from ourodb.base.ports import MICROS
 from ourodb.base.timeline import Timeline
 from ourodb.cluster.metadata.backups import ChangeLog, Schedule
 from ourodb.cluster.metadata.change_log import REPLACED, derived_timeline
-from ourodb.cluster.metadata.commands import BeginTimeline, Command, EndTimeline, LogArchived
+from ourodb.cluster.metadata.commands import BeginTimeline, Command, EndTimeline, Fence, LogArchived
 from ourodb.cluster.metadata.submissions import Applied
 from ourodb.cluster.metadata.view import ClusterView
 from ourodb.errors import OuroError
@@ -54,6 +55,7 @@ class _Task(NamedTuple):
     scheduled_us: int
     all_serve: bool
     clock_steps: Timeline
+    is_fenced: bool
 
 
 class LogSupervisor:
@@ -103,7 +105,10 @@ class LogSupervisor:
         schedule, gateway = self._schedule_in(view), self._gateway()
         if schedule is None or gateway is None or not (timeline := timeline_of(view)):
             return None
-        return _Task(timeline, gateway, schedule.since_us, view.all_serve, view.timeline)
+        # The end mark's timestamp must be of a seat that began after the fence.
+        if (is_fenced := view.standby is not None) and gateway.seat not in view.seats:
+            return None
+        return _Task(timeline, gateway, schedule.since_us, view.all_serve, view.timeline, is_fenced)
 
     def _end_job(self) -> None:
         if self._job is not None:
@@ -118,7 +123,7 @@ class LogSupervisor:
         if schedule is None or schedule.log is None:
             return
         self._looks.arm()
-        if not timeline_of(view):
+        if not timeline_of(view) and view.standby is None:
             self._begin_timeline(view, schedule.log)
         elif task is not None and self._node.config.durability == "periodic":
             self._announce(task.timeline, 0, NOT_DURABLE)
@@ -148,6 +153,7 @@ class LogSupervisor:
             all_serve=task.all_serve,
             clock_steps=task.clock_steps,
             mode_epoch=self._node.view.mode_epoch,
+            is_fenced=task.is_fenced,
         )
         self._job, self._task = self._start(request, task.gateway), task
         self._started_ms = self._node.peers.now_ms()
@@ -160,7 +166,11 @@ class LogSupervisor:
             self._announce(timeline, progress.archived_us, error)
         elif progress.archived_us:
             self._announce(timeline, progress.archived_us, "")
-        if progress.ended and not self._is_barren(change_log):
+        if progress.is_complete:
+            return
+        if progress.is_claimed:
+            self._submit(Fence(timeline, node.range_store.timestamp_us(), node.ports.clock.wall_us()))
+        elif progress.ended and node.view.standby is None and not self._is_barren(change_log):
             self._submit(EndTimeline(timeline, progress.ended, node.ports.clock.wall_us()), progress.ended)
         elif progress.checked_us and progress.checked_us != change_log.archived_us:
             self._submit(LogArchived(timeline, progress.checked_us))
@@ -195,6 +205,8 @@ class LogSupervisor:
             self._is_submitting = False
             if ended and isinstance(outcome, Applied):
                 log.warning(TIMELINE_ENDED, reason=ended)
+            if isinstance(command, Fence) and isinstance(outcome, Applied):
+                log.warning(FENCED)
 
         if not self._is_submitting:
             self._is_submitting = True

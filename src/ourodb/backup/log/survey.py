@@ -9,11 +9,12 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from ourodb.backup.log import segments
+from ourodb.backup.log import forks, segments
 from ourodb.backup.log.bases import Base
 from ourodb.backup.log.segments import LOG, Segment
+from ourodb.backup.targets.claims import claims_in
 from ourodb.backup.targets.encryption import is_encrypted
 from ourodb.backup.targets.target import DAMAGED, Missing, Target, TargetError, mark_of
 from ourodb.backup.targets.transfers import Meter, in_parallel
@@ -50,7 +51,7 @@ def survey(target: Target, bases: Sequence[Base], damaged: Collection[str] = ())
         damaged: the paths of damaged segments that may have no mark.
     """
     unusable = {*damaged, *(mark.removeprefix(f"{DAMAGED}/") for mark in target.list(mark_of(LOG)))}
-    found = []
+    found, claims = [], claims_in(target)
     for timeline in segments.timelines_in(target):
         whole = [base for base in bases if base.timeline == timeline and base.is_whole]
         listed = set(segments.listed(target, timeline))
@@ -59,7 +60,12 @@ def survey(target: Target, bases: Sequence[Base], damaged: Collection[str] = ())
             with suppress(segments.Gap):
                 listed.update(segments.chain(target, timeline, whole[-1].moment_us))
         if listed:
-            found.append(_surveyed(timeline, listed, unusable, whole))
+            one, claim = _surveyed(timeline, listed, unusable, whole), forks.successor(claims, timeline)
+            if claim is not None and (fork := claim.fork) is not None:
+                # A restore leaves the timeline there.
+                spans = [(start, min(end, fork.at_us)) for start, end in one.restores if start < fork.at_us]
+                one = replace(one, restores=spans)
+            found.append(one)
     return sorted(found, key=lambda one: one.last.at_us)
 
 

@@ -16,6 +16,7 @@ from ourodb.backup.log import segments
 from ourodb.backup.log.segments import Head, Segment
 from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.plan.options import RestoreError
+from ourodb.backup.targets.claims import claims_in
 from ourodb.backup.targets.target import Target
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
@@ -65,7 +66,9 @@ def omissions(target: Target, saved: SavedKeyspace, log: LogEnd | None) -> Itera
             f" {name}; any later commits are left out"
         )
     reached_us = saved.at_us if log is None else log.at_us
-    others = (timeline for timeline in segments.timelines_in(target) if timeline != own)
+    # What a former primary has archived past its fork is no later state, but one that was given up.
+    known = {own, *(claim.parent for claim in claims_in(target)), *([log.head.timeline] if log else ())}
+    others = (timeline for timeline in segments.timelines_in(target) if timeline not in known)
     if any(next(segments.listed(target, timeline, reached_us), None) for timeline in others):
         yield (
             f"this leaves out later changes in {target.address}: their change log began anew after backup {name},"

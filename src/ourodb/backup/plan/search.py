@@ -19,11 +19,14 @@ from typing import Any
 
 from ourodb.backup.contents import moments
 from ourodb.backup.contents.moments import moment_text
+from ourodb.backup.log import forks
+from ourodb.backup.log.bases import timeline_after
 from ourodb.backup.manifest import FORCED, Backup
 from ourodb.backup.plan import log_end
 from ourodb.backup.plan.log_end import LogEnd
 from ourodb.backup.plan.options import RestoreError, RestoreOptions
 from ourodb.backup.plan.selection import NotThereError, Selection, choose
+from ourodb.backup.targets.claims import claims_in
 from ourodb.backup.targets.target import KeyNeeded, Target, manifest_path, number_of
 from ourodb.cluster.metadata.history import kept_tables
 from ourodb.cluster.metadata.restore_state import Follow
@@ -111,11 +114,18 @@ def find(
     damaged: dict[str, str] = {}
     backups: list[Backup] = []
     unopened: list[str] = []
+    claims = claims_in(target) if options.backup is None else []
 
     def newest_first() -> Iterator[Backup]:
         for backup in target.each_backup(reversed(names), damaged):
             if damaged and at_us is None:
                 break
+            if claims and forks.is_past_fork(claims, timeline_after(backup), backup.cut.moment_us):
+                warnings.append(
+                    f"this passes over backup {backup.name}: a former primary took it after a standby had taken its"
+                    " place. --backup restores it"
+                )
+                continue
             if backup.is_outline:
                 if not backups:
                     raise KeyNeeded(target, backup, has_older=backup.name != names[0])

@@ -14,12 +14,15 @@ Nodes can't decrypt, so these files are plain. They tell no more than the names 
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from functools import lru_cache
 from typing import Final, TypeVar
+from uuid import UUID
 
 import msgspec
 from xxhash import xxh3_64_hexdigest
 
+from ourodb.backup.targets.encryption import pseudonym
 from ourodb.backup.targets.target import Missing, Target
 from ourodb.errors import StoreDamaged
 
@@ -66,6 +69,10 @@ class Claim(msgspec.Struct, frozen=True, omit_defaults=True):
     fork: Fork | None = None
 
     @property
+    def is_void(self) -> bool:
+        return self.fork is not None and self.fork.is_void
+
+    @property
     def is_open(self) -> bool:
         return bool(self.timeline) and self.fork is None
 
@@ -80,6 +87,34 @@ def claims_in(target: Target) -> list[Claim]:
             msgspec.structs.replace(claim, fork=_read(target, fork, Fork)) if fork in paths else claim
         )
     return claims
+
+
+def pseudonym_of(cluster_id: UUID) -> str:
+    return pseudonym(cluster_id, "cluster")
+
+
+def next_number(claims: Sequence[Claim]) -> int:
+    return claims[-1].number + 1 if claims else 1
+
+
+def owner_by(claims: Sequence[Claim]) -> str:
+    """The pseudonym of the target's owner; empty if no claim names one."""
+    return next((claim.cluster for claim in reversed(claims) if not claim.is_void), "")
+
+
+def fences(claims: Sequence[Claim], cluster_id: UUID, timeline: str) -> bool:
+    """Whether a standby has taken the place of the cluster that writes a timeline.
+
+    That standby may have followed an earlier timeline, and may have the same id if it was started from snapshots.
+    """
+    for claim in reversed(claims):
+        if claim.is_void:
+            continue
+        if claim.cluster == pseudonym_of(cluster_id) and claim.parent != timeline:
+            return False
+        if claim.timeline:
+            return True
+    return False
 
 
 def put_claim(target: Target, claim: Claim) -> bool:

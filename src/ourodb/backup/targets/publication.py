@@ -16,6 +16,7 @@ from uuid import UUID
 from msgspec.structs import replace
 from xxhash import xxh3_128_hexdigest
 
+from ourodb.backup.log import segments
 from ourodb.backup.log.bases import timeline_after
 from ourodb.backup.manifest import (
     ENCRYPTED_FORMAT,
@@ -27,7 +28,8 @@ from ourodb.backup.manifest import (
     encode_backup,
     enveloped,
 )
-from ourodb.backup.targets.encryption import encrypt, hints_of, is_encrypted, pseudonym
+from ourodb.backup.targets import claims
+from ourodb.backup.targets.encryption import encrypt, hints_of, is_encrypted
 from ourodb.backup.targets.retention import hidden_contents
 from ourodb.backup.targets.target import (
     DAMAGED,
@@ -93,6 +95,14 @@ def check_sees_run(target: Target, name: str) -> None:
 
 def check_owner(target: Target, cluster_id: UUID) -> None:
     """Raises TargetError if the target has the backups of another cluster: one's prune would delete the other's."""
+    # A former primary may complete a backup after the promotion, so the newest one doesn't tell.
+    if owner := claims.owner_by(claims.claims_in(target)):
+        if owner != claims.pseudonym_of(cluster_id):
+            raise TargetError(
+                f"another cluster has taken {target.address} over; give this one a folder or a prefix of its own. If"
+                " it replaces that one for good, restore from the target, and then add --take-over"
+            )
+        return
     newest = target.newest()
     if newest is None:
         return
@@ -112,18 +122,25 @@ def check_may_take_over(target: Target, cluster_id: UUID, restored: Collection[s
     Otherwise the newest backup there would become that of an unrelated or empty cluster, and prunes would follow.
 
     Args:
-        restored: the names of the backups that the cluster's last restore has read.
+        restored: the names of the backups that the cluster's last restore has read, and of the timeline from which it
+            was promoted. A standby's backup may have been pruned long ago.
     """
     names = target.names()
-    if {*names}.isdisjoint(restored) and not any(
-        _is_of(backup, cluster_id) for backup in target.each_backup(reversed(names))
+    if (
+        names
+        and {*names, *segments.timelines_in(target)}.isdisjoint(restored)
+        and not any(_is_of(backup, cluster_id) for backup in target.each_backup(reversed(names)))
     ):
         check_owner(target, cluster_id)
 
 
 def take_over(target: Target, cluster_id: UUID) -> None:
     """Let only this cluster write the target's next backup. From then on, that backup shows whose the target is."""
-    if (newest := target.newest()) is not None:
+    found, own = claims.claims_in(target), claims.pseudonym_of(cluster_id)
+    if owner := claims.owner_by(found):
+        if owner != own and not claims.put_claim(target, claims.Claim(claims.next_number(found), own)):
+            raise TargetError(f"another cluster has taken {target.address} over just now")
+    elif (newest := target.newest()) is not None:
         target.delete(*_takeovers(target, newest))
         if not _is_of(newest, cluster_id):
             target.put(_takeover_path(newest, cluster_id), b"")
@@ -142,7 +159,7 @@ def _is_of(backup: Backup, cluster_id: UUID) -> bool:
 
 
 def _hidden(cluster_id: UUID) -> UUID:
-    return UUID(pseudonym(cluster_id, "cluster"))
+    return UUID(claims.pseudonym_of(cluster_id))
 
 
 def check_kind(target: Target, *, encrypts: bool) -> None:

@@ -192,6 +192,30 @@ LOG_SEGMENT_BYTES_MAX: Final = 64 << 30
 LOG_CHECK_SECONDS: Final = 60
 """How often the archiver checks that the target is still this cluster's, and has the segments that it wrote."""
 
+LOG_CLAIM_LOOK_SECONDS: Final = 2
+"""How often the archiver looks for the claim of a standby that is being promoted."""
+
+LOG_CLAIM_CHECK_SECONDS_MAX: Final = 10
+"""After an outage, a server's start waits at most so long for a look at the claims."""
+
+LOG_OUTAGE_SECONDS_MIN: Final = 10
+"""A shorter time without any server, as in a failover, doesn't count as such an outage."""
+
+PROMOTION_TIMEOUT_SECONDS: Final = 10
+"""By default, a take-over counts the primary as lost after it has been silent for so long."""
+
+FENCING_SECONDS_MAX: Final = 120
+"""How long a take-over waits for the last segment of a primary that has seen its claim."""
+
+PROMOTION_TARGET_SECONDS_MAX: Final = 30
+"""A promotion counts a target as unreachable if its first listing takes longer."""
+
+PROMOTION_ATTEMPTS_MAX: Final = 5
+"""A promotion fails once its job has died so often beside the same server, or a step of it has failed so often."""
+
+PROMOTION_LOOK_MS: Final = 200
+"""How often a node looks at a promotion's job."""
+
 LOG_RETRY_SECONDS_MAX: Final = 5
 """The longest pause after the archiver has failed to write a segment."""
 

@@ -48,7 +48,8 @@ class ChangeLog(msgspec.Struct, frozen=True, omit_defaults=True):
     """The change log of a continuous schedule. ``change_log`` has its rules.
 
     Attributes:
-        origin: the index and the time of the entry that set the schedule, or last ended a timeline.
+        origin: the index and the time of the entry that set the schedule, or last ended a timeline. After a
+            promotion, 0 and the id of the standby.
         timeline: the last one that has begun since then; it may be over (``backup.log.timelines``).
         begun: the index of the entry that began it.
         since_us: the timestamp after which its first segment begins.

@@ -25,11 +25,18 @@ REPLACED: Final = "a restore or a forced recovery has changed the data"
 
 def derived_timeline(view: ClusterView) -> str:
     """The name that a timeline must have in this view; empty if there can be none."""
-    schedule, table = view.backups.schedule, view.schema.table(POSTGRES_KEYSPACE, POSTGRES_TABLE)
-    if schedule is None or schedule.log is None or schedule.is_paused or table is None:
+    schedule = view.backups.schedule
+    if schedule is None or schedule.log is None or schedule.is_paused:
+        return ""
+    return timeline_from(view, schedule.log.origin)
+
+
+def timeline_from(view: ClusterView, origin: tuple[int, int]) -> str:
+    """As ``derived_timeline``, for a log with this ``ChangeLog.origin``."""
+    if (table := view.schema.table(POSTGRES_KEYSPACE, POSTGRES_TABLE)) is None:
         return ""
     forced = [one.last_forced for one in view.ranges.values() if one.keyspace == POSTGRES_KEYSPACE]
-    facts = *schedule.log.origin, table.incarnation, max(forced, default=0), view.recoveries
+    facts = *origin, table.incarnation, max(forced, default=0), view.recoveries
     return hmac.digest(view.cluster_id.bytes, " ".join(map(str, facts)).encode(), "sha256")[:8].hex()
 
 
@@ -48,19 +55,19 @@ def begun(view: ClusterView, command: BeginTimeline) -> ClusterView:
         archived_us=0,
         has_backup=False,
     )
-    return _with_log(view, log)
+    return with_log(view, log)
 
 
 def archived(view: ClusterView, command: LogArchived) -> ClusterView:
     """Raises InvalidRequest if the timeline is over."""
-    return _with_log(view, structs.replace(_log_of(view, command.timeline), archived_us=command.archived_us))
+    return with_log(view, structs.replace(_log_of(view, command.timeline), archived_us=command.archived_us))
 
 
 def ended(view: ClusterView, command: EndTimeline) -> ClusterView:
     """Raises InvalidRequest if the timeline is over already."""
     _log_of(view, command.timeline)
     reason = command.reason[: limits.BACKUP_ERROR_CHARACTERS_MAX]
-    return _with_log(view, ChangeLog((view.epoch + 1, command.at_us), ended=reason, ended_us=command.at_us))
+    return with_log(view, ChangeLog((view.epoch + 1, command.at_us), ended=reason, ended_us=command.at_us))
 
 
 def _log_of(view: ClusterView, timeline: str) -> ChangeLog:
@@ -70,7 +77,7 @@ def _log_of(view: ClusterView, timeline: str) -> ChangeLog:
     return schedule.log
 
 
-def _with_log(view: ClusterView, log: ChangeLog) -> ClusterView:
+def with_log(view: ClusterView, log: ChangeLog) -> ClusterView:
     assert view.backups.schedule is not None
     schedule = structs.replace(view.backups.schedule, log=log)
     return replace(view, backups=structs.replace(view.backups, schedule=schedule))

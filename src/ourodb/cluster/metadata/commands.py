@@ -17,6 +17,7 @@ import msgspec
 from ourodb.base.ports import Address
 from ourodb.base.timeline import ClockStep
 from ourodb.cluster.metadata.restore_state import Source
+from ourodb.cluster.metadata.standby_state import Outcome, Promotion
 from ourodb.cql.auth.changes import AccessChange, CreateRole
 from ourodb.cql.schema.changes import decode_change
 from ourodb.errors import StoreDamaged
@@ -372,6 +373,27 @@ class EndTimeline(_Command, frozen=True, tag="end_timeline"):
     at_us: int
 
 
+class BeginPromotion(_Command, frozen=True, tag="begin_promotion"):
+    """Begins to promote a standby cluster (``promotion_rules``). Only from RELEASE_7 on, as the next two."""
+
+    promotion: Promotion
+
+
+class EndPromotion(_Command, frozen=True, tag="end_promotion"):
+    """Makes the cluster a primary, unless the outcome has an error. After a take-over it also sets the schedule."""
+
+    outcome: Outcome
+    schedule: ScheduleBackups | None = None
+
+
+class Fence(_Command, frozen=True, tag="fence"):
+    """Makes the primary of a timeline refuse writes. ``after_us`` is ``at_us`` as a timestamp."""
+
+    timeline: str
+    after_us: int
+    at_us: int
+
+
 class StepClock(_Command, frozen=True, tag="step_clock"):
     """Records a step of the clocks, which the nodes then follow. Only from RELEASE_7 on.
 
@@ -509,6 +531,9 @@ Command: TypeAlias = (
     | BeginTimeline
     | LogArchived
     | EndTimeline
+    | BeginPromotion
+    | EndPromotion
+    | Fence
     | StepClock
     | BeginRestore
     | NodeLoaded
@@ -589,8 +614,12 @@ def summary(command: Command) -> str:
         return f"{tag} step {command.step}"
     if isinstance(command, BeginBackup | ScheduleBackups):
         return f"{tag} {command.target or 'off'}"
-    if isinstance(command, BeginTimeline | LogArchived | EndTimeline):
+    if isinstance(command, BeginTimeline | LogArchived | EndTimeline | Fence):
         return f"{tag} {command.timeline}"
+    if isinstance(command, BeginPromotion):
+        return f"{tag} with a take-over" if command.promotion.takes_over else tag
+    if isinstance(command, EndPromotion):
+        return f"{tag} {command.outcome.error or command.outcome.timeline}".rstrip()
     if isinstance(command, StepClock):
         return f"{tag} by {command.step.by_us / 1e6:+.1f} s"
     if isinstance(command, EndBackup):

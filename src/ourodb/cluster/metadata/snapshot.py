@@ -21,7 +21,7 @@ from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.restore_state import Restores
 from ourodb.cluster.metadata.seat_state import Seat
-from ourodb.cluster.metadata.standby_state import Standby
+from ourodb.cluster.metadata.standby_state import Outcome, Standby
 from ourodb.cluster.metadata.view import ClusterView, by_id
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, Stage, Wish, ring_after
@@ -85,6 +85,7 @@ class _View(msgspec.Struct, frozen=True, omit_defaults=True):
     timeline: Timeline | None = None
     standby: Standby | None = None
     mode_epoch: int = 0
+    last_promotion: Outcome | None = None
 
 
 # The hook is for the options of a replication, which are a read-only mapping.

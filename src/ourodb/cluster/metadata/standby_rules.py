@@ -28,8 +28,9 @@ def after_restore(view: ClusterView, run: Restore) -> ClusterView:
     source = next((source for source in run.keyspaces if source.keyspace == POSTGRES_KEYSPACE), None)
     if source is None:
         return view
+    view = replace(view, last_promotion=None)
     if (follow := source.follow) is None:
-        return replace(view, standby=None)
+        return replace(without_fenced_schedule(view), standby=None)
     standby = Standby(
         run.began_us,
         follow.target,
@@ -44,6 +45,13 @@ def after_restore(view: ClusterView, run: Restore) -> ClusterView:
     if ends_schedule(view, follow.target):
         backups = structs.replace(backups, schedule=None, run=None, failed=None)
     return replace(view, standby=standby, all_serve=True, backups=backups)
+
+
+def without_fenced_schedule(view: ClusterView) -> ClusterView:
+    """For a cluster that stops being fenced. Its archiver would find the same claim, and fence it again."""
+    if view.standby is None or not view.standby.is_fenced:
+        return view
+    return replace(view, backups=structs.replace(view.backups, schedule=None, failed=None))
 
 
 def ends_schedule(view: ClusterView, target: str) -> bool:

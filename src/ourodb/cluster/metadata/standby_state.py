@@ -14,10 +14,40 @@ class Promotion(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         takes_over: the cluster is to claim the target, and to continue its change log.
+        is_forced: it goes on even if the log can't be replayed to its end.
+        timeout_s: for how long a take-over waits for a primary that is silent.
     """
 
     takes_over: bool
     began_us: int
+    is_forced: bool = False
+    timeout_s: int = 0
+
+
+class Outcome(msgspec.Struct, frozen=True, omit_defaults=True):
+    """How a promotion has ended.
+
+    Attributes:
+        error: why the cluster is still a standby; empty if it was promoted.
+        parent, time_us: it has that timeline's commits up to this time of day.
+        timeline, since_us: the timeline that it begins after this timestamp; empty unless it has taken the target over.
+        seat: the highest that the primary is known to have had.
+        is_complete: the primary has fenced itself, and all its commits are here.
+        was_fenced: the cluster was a fenced primary.
+    """
+
+    began_us: int
+    target: str
+    ended_us: int = 0
+    error: str = ""
+    parent: str = ""
+    time_us: int = 0
+    timeline: str = ""
+    since_us: int = 0
+    seat: int = 0
+    is_complete: bool = False
+    was_fenced: bool = False
+    warnings: tuple[str, ...] = ()
 
 
 class Standby(msgspec.Struct, frozen=True, omit_defaults=True):

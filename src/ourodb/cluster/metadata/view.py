@@ -23,7 +23,7 @@ from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.operations import Operation
 from ourodb.cluster.metadata.restore_state import Restores
 from ourodb.cluster.metadata.seat_state import Seat
-from ourodb.cluster.metadata.standby_state import Standby
+from ourodb.cluster.metadata.standby_state import Outcome, Standby
 from ourodb.cluster.topology.model import Member
 from ourodb.cluster.topology.moves import Move, MovedRange, Wish, moved_ranges
 from ourodb.cluster.topology.placement import Placement, Ring
@@ -75,6 +75,7 @@ class ClusterView:
         mode_epoch: the entry that last changed ``all_serve``. It is noted only with ``features.CHANGE_LOG``.
         timeline: the steps of the clocks.
         standby: set while the cluster is a standby, or a fenced primary.
+        last_promotion: how the last one has ended, unless a restore has replaced the data since.
         feature_level: a level that all members have (``cluster.gossip.features``).
     """
 
@@ -110,6 +111,7 @@ class ClusterView:
     timeline: Timeline = NO_STEPS
     standby: Standby | None = None
     mode_epoch: int = 0
+    last_promotion: Outcome | None = None
 
     def supports(self, ability: int) -> bool:
         """Whether the log has recorded that all members have an ability of ``cluster.gossip.features``."""

@@ -31,6 +31,7 @@ from ourodb.cluster.metadata.submissions import Applied
 from ourodb.errors import InvalidRequest
 from ourodb.node.member import Member
 from ourodb.replication.calls import Calls
+from ourodb.server.admin.promotion_routes import PromotionRoutes
 from ourodb.server.net.admin import Reply, answered
 from ourodb.storage.engine.rocks import RocksStore
 
@@ -100,6 +101,7 @@ class BackupRoutes:
         self._schedule = BackupSchedule(node, self._start_runner)
         self._log = LogSupervisor(node, gateway, self._start_archiver)
         self._standby = StandbySupervisor(node, gateway, self._start_replayer)
+        self.promotions = PromotionRoutes(node, calls, for_jobs, gateway)
         self._probe: tuple[Probe, Job] | None = None
         calls.serve(PROBE, Probe, self._probe_here)
 
@@ -109,6 +111,7 @@ class BackupRoutes:
         self._schedule.stop()
         self._log.stop()
         self._standby.stop()
+        self.promotions.stop()
         if self._probe is not None:
             self._probe[1].stop()
 

@@ -17,6 +17,7 @@ from ourodb.server.admin import bodies, clock, operations, ranges, repair, statu
 from ourodb.server.admin.backup_routes import BackupRoutes, NewRun, Probe, Run, RunEnd, RunFile, RunJob
 from ourodb.server.admin.changes import changes
 from ourodb.server.admin.handover import Handovers
+from ourodb.server.admin.promotion_routes import Promote
 from ourodb.server.admin.readiness import Readiness
 from ourodb.server.admin.reports import Reports
 from ourodb.server.admin.restore_routes import RestoreEnd, RestoreRoutes
@@ -69,6 +70,7 @@ def route_table(
         Route("GET", "/operations", MONITOR, None, partial(operations.operations_report, node)),
         Route("GET", "/handover", MONITOR, None, handovers.report),
         Route("GET", "/servers", MONITOR, None, handovers.report_servers),
+        Route("GET", "/promote", MONITOR, None, backups.promotions.report),
         Route("GET", "/storage", MONITOR, None, partial(storage.storage_report, node)),
         Route("GET", "/stopping", MONITOR, None, readiness.report_stopping),
         Route("GET", "/heal", MONITOR, None, partial(operations.healing_report, node)),
@@ -115,6 +117,7 @@ def route_table(
         Route("POST", "/backup/schedule", SUPERUSER, Wanted, backups.set_schedule),
         Route("POST", "/backup/alive", SUPERUSER, Run, backups.heartbeat),
         Route("POST", "/backup/probe", SUPERUSER, Probe, backups.probe),
+        Route("POST", "/promote", SUPERUSER, Promote, backups.promotions.promote),
         Route("POST", "/restore/begin", SUPERUSER, Begin, restores.begin, Kind.UPLOAD),
         Route("POST", "/restore/state", SUPERUSER, None, restores.receiver.state),
         Route("POST", "/restore/work", SUPERUSER, None, restores.receiver.work),
