@@ -81,6 +81,19 @@ class Postgres(Database):
     def _launch(self, program: str, *arguments: object) -> subprocess.Popen[bytes]:
         return self._spawn([*self._before, self.programs / program, *arguments], cwd="/", **self._user)
 
+    def hot_standby(self) -> Postgres:
+        """A copy by pg_basebackup, which streams this server's log once it is started."""
+        with (self.folder / "data" / "pg_hba.conf").open("a") as rules:
+            rules.write(f"host replication {USER} 127.0.0.1/32 trust\n")
+        self.stop()
+        self.start()
+        standby = Postgres(programs=self.programs, **self.settings)
+        options = "--write-recovery-conf", "--checkpoint=fast", "--no-sync", "-d", self.url()
+        assert standby._launch("pg_basebackup", "-D", standby.folder / "data", *options).wait() == 0, (
+            standby.output
+        )
+        return standby
+
     def url(self, database: str = "postgres", user: str = USER) -> str:
         return f"postgresql://{user}@127.0.0.1:{self.port}/{database}"
 

@@ -103,6 +103,18 @@ static void store(const char *name, Bytes packed) {
     locale_unpack(packed, psprintf(FOLDER "/%s", name));
 }
 
+/* A standby cluster stores nothing, and may be the first to use a locale. Its primary may later store its own copy, and
+ * build indexes in that order. So this machine's copy will do only if it is of the same glibc.
+ */
+static void unpack_unstored(const char *name, Bytes packed) {
+    Bytes version = file_read(VERSION_FILE);
+    if (version.data && strcmp(version.data, gnu_get_libc_version()) != 0)
+        ereport(ERROR, errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
+                errmsg("the primary has not stored the locale \"%s\", and this standby has another glibc", name),
+                errhint("Use the locale once on the primary."));
+    locale_unpack(packed, psprintf(FOLDER "/%s", name));
+}
+
 static int count_unpacked(void) {
     int count = 0;
     DIR *folder = AllocateDir(FOLDER);
@@ -124,13 +136,12 @@ bool locale_hold(const char *name) {
     if (!can_store()) return false;
     MemoryContext memory = AllocSetContextCreate(CurTransactionContext, "OuroDB locale", ALLOCSET_DEFAULT_SIZES);
     MemoryContext caller = MemoryContextSwitchTo(memory);
-    /* A standby cluster stores nothing. But it must use what its primary has stored, and has built indexes with. */
-    Bytes packed = is_standby ? NO_BYTES : locale_pack(name);
-    if (packed.data) store(normal, packed);
-    bool is_held = is_standby ? unpack_stored(normal) : packed.data != NULL;
+    bool is_held = is_standby && unpack_stored(normal);
+    Bytes packed = is_held ? NO_BYTES : locale_pack(name);
+    if (packed.data) (is_standby ? unpack_unstored : store)(normal, packed);
     MemoryContextSwitchTo(caller);
     MemoryContextDelete(memory);
-    return is_held;
+    return is_held || packed.data != NULL;
 }
 
 /* Whether the folder has the locale, perhaps from now on. */

@@ -28,7 +28,7 @@
 
 #define PRELOADED "shared_preload_libraries"
 /* Our own settings that an operator may choose, beside the rules for logins. settings.py has the same list. */
-#define FREE_NAMES "ourodb.slot_timeout ourodb.max_staleness"
+#define FREE_NAMES "ourodb.slot_timeout ourodb.max_staleness ourodb.max_lag"
 
 /* A value must fit into one argument of a program. */
 enum { SETTING_BYTES_MAX = 64 << 10 };
