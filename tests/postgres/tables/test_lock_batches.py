@@ -387,6 +387,16 @@ JOIN_CONDITIONS = "SET enable_indexscan = off\n    " + each_alone(
     f"UPDATE t SET n = k FROM {ROWS} WHERE {NEAR} AND EXISTS {OF_BOTH} RETURNING t.id",
     shown=("t", "u"),
 )
+ONLY_SCANS = "SET enable_seqscan = on; SET enable_indexscan = off; SET enable_bitmapscan = off"
+UNIQUE_INNER_SIDES = f"{ONLY_SCANS}; SET enable_material = off\n    " + each_alone(
+    *(
+        f"""SELECT m FROM (SELECT max(k) / 10 m FROM generate_series(1, 900) i JOIN s ON k >= i) one
+        JOIN t ON t.id = m WHERE {test} AND EXISTS (SELECT FROM s WHERE k = t.id + m AND v > 9 FOR UPDATE)"""
+        for test in ("EXISTS (SELECT FROM u WHERE id = t.id FOR UPDATE)", "sqrt(15 - t.id) IS NOT NULL")
+    ),
+    shown=("u",),
+)
+"""A match that fails the subquery lets the join go on to the later rows of t, which lock or fail."""
 KEPT_ROWS = each_alone(
     *(
         f"""SET LOCAL enable_nestloop = off; SET LOCAL enable_{method} = on; SELECT k FROM {ROWS} WHERE EXISTS
@@ -585,6 +595,7 @@ WHOLE_BATCHES = {
     "merges and upserts after others": MERGES_AFTER_OTHERS,
     "subqueries with joins, and in joins": JOINED_RUNS,
     "subqueries in the conditions of joins": JOIN_CONDITIONS,
+    "subqueries after a unique match": UNIQUE_INNER_SIDES,
     "subqueries that keep rows": KEPT_ROWS,
     "aggregates that run for each row": RUNS_OF_AGGREGATES,
 }

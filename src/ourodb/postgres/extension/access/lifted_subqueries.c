@@ -10,12 +10,15 @@
 
 #include "callers.h"
 
+#include "access/genam.h"
 #include "miscadmin.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "optimizer/clauses.h"
+#include "optimizer/optimizer.h"
 #include "optimizer/tlist.h"
 #include "utils/lsyscache.h"
+#include "utils/rel.h"
 
 /* The Result takes over the node's results, and the InitPlans that they may need. */
 static Plan *result_above(Plan *plan) {
@@ -94,6 +97,42 @@ static bool may_prove_uniqueness(Join *join, List *conditions) {
     return false;
 }
 
+static bool finds_one_row(Plan *plan) {
+    if (!IsA(plan, IndexScan)) return false;
+    Bitmapset *fixed = NULL;
+    foreach_ptr(OpExpr, test, ((IndexScan *)plan)->indexqual) {
+        if (IsA(test, OpExpr) && op_mergejoinable(test->opno, exprType(linitial(test->args))))
+            fixed = bms_add_member(fixed, linitial_node(Var, test->args)->varattno);
+    }
+    Relation index = index_open(((IndexScan *)plan)->indexid, AccessShareLock);
+    Form_pg_index form = index->rd_index;
+    bool is_one = form->indisunique && form->indimmediate && bms_num_members(fixed) == form->indnkeyatts;
+    index_close(index, NoLock);
+    return is_one;
+}
+
+/* Whether expressions may lock rows, fail for some rows, or have effects. */
+static bool may_be_noticed(List *expressions) {
+    Node *all = (Node *)expressions;
+    return contain_subplans(all) || contain_leaked_vars(all) || contain_volatile_functions(all);
+}
+
+/* The same for a plan's rows after its first. */
+static bool rest_may_be_noticed(Plan *plan) {
+    if (IsA(plan, Hash) || IsA(plan, Sort)) return false;
+    if (IsA(plan, Material) || IsA(plan, Memoize)) return rest_may_be_noticed(outerPlan(plan));
+    bool is_scan = IsA(plan, SeqScan) || IsA(plan, IndexScan) || IsA(plan, IndexOnlyScan) || IsA(plan, BitmapHeapScan);
+    return !is_scan || may_be_noticed(plan->qual) || may_be_noticed(get_tlist_exprs(plan->targetlist, true));
+}
+
+/* If such a join's only candidate fails a condition, it goes on through the inner rows. Without that condition it would
+ * stop there, and so leave out the locks and the errors of the later rows.
+ */
+static bool would_end_sooner(Join *join, List *kept) {
+    Plan *inner = innerPlan(join);
+    return join->inner_unique && !finds_one_row(inner) && (may_be_noticed(kept) || rest_may_be_noticed(inner));
+}
+
 typedef struct {
     PlannedStmt *statement;
     NestLoop *join;
@@ -164,10 +203,11 @@ static Plan *lift_conditions(PlannedStmt *statement, Join *join) {
     bool is_inner = join->jointype == JOIN_INNER;
     if (is_inner && IsA(join, NestLoop)) take_inner_conditions(statement, (NestLoop *)join);
     List *own = from_first_locking(join->joinqual, statement);
-    if (own && (!is_inner || may_prove_uniqueness(join, own))) return plan;
+    List *kept = without_last(join->joinqual, own);
+    if (own && (!is_inner || may_prove_uniqueness(join, own) || would_end_sooner(join, kept))) return plan;
     List *filters = own ? plan->qual : from_first_locking(plan->qual, statement);
     if (!own && !filters) return plan;
-    join->joinqual = without_last(join->joinqual, own);
+    join->joinqual = kept;
     plan->qual = without_last(plan->qual, filters);
     return filter_above(plan, list_concat(own, filters));
 }
