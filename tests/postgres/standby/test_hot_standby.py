@@ -300,7 +300,11 @@ def test_no_table_falls_due_for_the_standbys_autoanalyze(pair, connect):
     await_replay(urls)
     reader = connect(urls.standby)
     changes = "SELECT pg_stat_get_mod_since_analyze('busy'::regclass)"
-    eventually(lambda: outcome(reader, changes) == [(5000,)], "the primary's counts arrive", TIMEOUT_S)
+    # The worker that would steer autovacuum first gives the primary's counts to the planner.
+    eventually(
+        lambda: "rows=5000 " in str(outcome(reader, "EXPLAIN TABLE busy")), "the counts arrive", TIMEOUT_S
+    )
+    assert outcome(reader, changes) == [(5000,)]
     assert outcomes(urls.standby, "SET ourodb.local_views = on", changes) == ["SET", [(0,)]]
     outcomes(urls.primary, "ALTER TABLE busy ADD name text DEFAULT 'new'")
     await_replay(urls)
