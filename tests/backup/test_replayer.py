@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
+from random import Random
+from types import SimpleNamespace
 
 import pytest
 from tests.backup.replaying import RESTORED_US, TIMELINE, Following, VirtualClient
@@ -11,7 +13,7 @@ from tests.harness.seated import Client, key, space
 from tests.replication.kv.servers.serving import told
 
 from ourodb.backup.log import segments
-from ourodb.backup.standby import tail
+from ourodb.backup.standby import replayer, tail
 from ourodb.backup.standby.fates import NotCleared
 from ourodb.backup.standby.replayer import Overtaken
 from ourodb.backup.targets import claims
@@ -24,7 +26,16 @@ from ourodb.errors import StoreError
 from ourodb.replication.kv.gateway.servers.catalog_log import entry_prefix
 from ourodb.replication.kv.gateway.spaces import ABANDONED, BUILDING, DEAD, state_key
 from ourodb.replication.kv.messages import protocol
-from ourodb.replication.kv.messages.protocol import ADOPT, COMMIT, ENTRIES, FLUSH, MOVED, OPEN_XIDS, POSITIONS
+from ourodb.replication.kv.messages.protocol import (
+    ADOPT,
+    COMMIT,
+    ENTRIES,
+    FLUSH,
+    MOMENT,
+    MOVED,
+    OPEN_XIDS,
+    POSITIONS,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -42,6 +53,16 @@ def ring(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Following:
 def with_small_bounds(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("REPLAY_MEMORY_BYTES_MAX", "REPLAY_COMMIT_BYTES_MAX", "REPLAY_FLUSH_BYTES"):
         monkeypatch.setattr(limits, name, 3 * limits.REPLAY_KEY_BYTES)
+
+
+def adopted(ring: Following) -> list[list[bytes | None]]:
+    """What the applier of a new server gets."""
+    applier = ring.connect()
+    applier.answers.clear()
+    applier.send(ADOPT)
+    ring.connect().send(MOMENT)
+    ring.run_for(1)
+    return [answer.cells for answer in applier.answers.values()]
 
 
 def test_a_backlog_is_merged_and_each_keys_newest_change_counts(ring: Following) -> None:
@@ -92,6 +113,35 @@ def test_an_interval_beyond_all_bounds_appears_at_once(
     assert (ring.states(), ring.ended) == ({}, [])
 
 
+def test_each_snapshot_is_a_state_of_the_primary(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Flushed and ordinary intervals write the same keys, with no read between them that would resolve the blocks."""
+    ring, dice = Following(monkeypatch, tmp_path, nodes=3), Random(1)
+    with_small_bounds(monkeypatch)
+    # The position and the transactions' status keys lie between the first two.
+    keys = [space(1, 0) + name for name in (b"counters/", b"setting/", b"xids")] + [
+        key(at) for at in range(9)
+    ]
+    keys += [space(0) + b"r%d" % at for at in range(3)]
+    state: dict[bytes, bytes | None] = {}
+    history = {}
+    for turn in range(12):
+        if turn in (2, 7):
+            ring.split(key(turn))
+        commits = [
+            {one: dice.choice([None, MOVED, b"%d" % turn, b"%d" % at]) for one in dice.sample(keys, count)}
+            for at, count in enumerate(dice.choice([(1,), (15, 2), (7, 7, 7)]))
+        ]
+        ring.replay(*commits)
+        for writes in commits:
+            state |= writes
+        history[ring.replayer.position().committed_us] = [state.get(one) or None for one in keys]
+    reader, before = ring.at(2).connect(), [None] * len(keys)
+    reader.moment()
+    for at_us, values in history.items():
+        assert (reader.get(*keys, moment=at_us - 1), reader.get(*keys, moment=at_us)) == (before, values)
+        before = values
+
+
 def test_a_promotion_finds_flushed_sequences_and_later_timestamps(
     ring: Following, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -116,15 +166,13 @@ def test_the_replayers_own_server_hears_what_it_writes(ring: Following) -> None:
 
 def test_an_entry_that_names_the_standbys_own_seat_is_adopted(ring: Following) -> None:
     ring.replay(ring.ddl({TABLE: DEAD}, seat=ring.gateway.seat))
-    ring.connect().moment()
-    assert ring.connect().ok(ADOPT).cells == [(1).to_bytes(8)]
+    assert adopted(ring) == [[(1).to_bytes(8)]]
     assert ring.gateway.cleaner.spaces.has_ended(key(1))
 
 
 def test_an_entry_outlasts_the_primarys_deletion(ring: Following) -> None:
     ring.replay(ring.ddl({}), {entry_prefix(1) + bytes(4): None})
-    ring.connect().moment()
-    assert (ring.connect().ok(ADOPT).cells, ring.ended) == ([(1).to_bytes(8)], [])
+    assert (adopted(ring), ring.ended) == ([[(1).to_bytes(8)]], [])
 
 
 @pytest.mark.parametrize("is_promoted", [False, True])
@@ -266,7 +314,15 @@ def test_replay_stops_right_before_a_segment_that_it_cant_take(
 def test_a_primary_that_was_restored_is_reported(ring: Following, monkeypatch: pytest.MonkeyPatch) -> None:
     ring.archive({key(1): b"before"})
     ring.archive({key(1): b"of another timeline"}, timeline="1234123412341234")
-    monkeypatch.setattr(time, "sleep", lambda seconds: ring.reports[-1].error and ring.replayer.stop())
+    now_s = [time.monotonic()]
+    end_s = now_s[0] + 2 * limits.LOG_RETRY_SECONDS_MAX
+
+    def sleep(seconds: float) -> None:
+        now_s[0] += seconds
+        if now_s[0] > end_s:
+            ring.replayer.stop()
+
+    monkeypatch.setattr(replayer, "time", SimpleNamespace(sleep=sleep, monotonic=lambda: now_s[0]))
     with pytest.raises(SystemExit):
         ring.replayer.run()
     assert "has begun anew" in ring.reports[-1].error

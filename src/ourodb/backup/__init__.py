@@ -9,7 +9,8 @@ which. RocksDB never changes a file, so a backup uploads only the files that the
 3. A *job* beside each of these nodes uploads its copy, and the runner writes the manifest (``targets``).
 
 With leaders the files also hold the old values of rows, so a moment between two backups is read from the later one
-(``contents``). With ``--continuous``, a change ``log`` has PostgreSQL's commits since the newest.
+(``contents``). With ``--continuous``, a change ``log`` has PostgreSQL's commits since the newest. Another cluster can
+replay that log as it grows, as a ``standby``.
 
 **A snapshot** is a local backup: one node's copy, which stays on its disk with the schema and a manifest (``snapshot``,
 ``range_replicas``). It can become that node's data folder again.
