@@ -24,7 +24,7 @@ from ourodb.base.ports import MICROS
 from ourodb.client.key_client import GatewayError
 from ourodb.errors import StoreError
 from ourodb.replication.kv.gateway.servers.catalog_log import entry_prefix
-from ourodb.replication.kv.gateway.spaces import ABANDONED, BUILDING, DEAD, state_key
+from ourodb.replication.kv.gateway.spaces import ABANDONED, BUILDING, DEAD, Spaces, state_key
 from ourodb.replication.kv.messages import protocol
 from ourodb.replication.kv.messages.protocol import (
     ADOPT,
@@ -235,6 +235,13 @@ def test_a_number_that_is_used_again_has_only_its_new_rows(
     assert (ring.rows(), ring.states()) == ({key(3): b"new"}, {})
 
 
+def test_a_cleaner_that_is_late_spares_a_number_that_is_in_use_again() -> None:
+    spaces = Spaces(lambda: None)
+    for state, at_us in ((DEAD, 1), (None, 2)):
+        spaces.note(TABLE, state, at_us)
+    assert spaces.take_ended(DEAD, 3, 1) == {}
+
+
 @pytest.mark.parametrize("paused_before", [protocol.LOCK, COMMIT])
 def test_a_paused_replayer_commits_nothing_after_its_successor(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, paused_before: int
@@ -276,11 +283,8 @@ def test_a_replayer_that_dies_in_its_commit_spares_the_server(ring: Following) -
     ring.on_request = die
     with pytest.raises(SystemExit):
         ring.replay({key(1): b"new"})
-    assert (ring.new_replayer().position().at_us, ring.rows(), ring.ended) == (
-        ring.at_us,
-        {key(1): b"new"},
-        [],
-    )
+    assert not ring.ended
+    assert (ring.new_replayer().position().at_us, ring.rows()) == (ring.at_us, {key(1): b"new"})
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Final
 
-from rocksdict import DBCompactionStyle, Options, Rdict, WriteBatch, WriteOptions
+from rocksdict import BlockBasedOptions, DBCompactionStyle, Options, Rdict, WriteBatch, WriteOptions
 
 from ourodb.base import limits
 from ourodb.errors import StoreError
@@ -29,10 +29,21 @@ def timestamp_in(name: bytes) -> int:
 class ScratchStore:
     """Names with values, in a folder that ``close`` deletes. Its methods raise StoreError if the disk fails."""
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *, is_frugal: bool = False) -> None:
+        """
+        Args:
+            is_frugal: it takes little memory, at the price of slow seeks.
+        """
         self._folder = folder
         options = Options(raw_mode=True)
-        options.set_write_buffer_size(limits.REPLAY_BUFFER_BYTES)
+        options.set_write_buffer_size(
+            limits.REPLAY_SORT_BUFFER_BYTES if is_frugal else limits.REPLAY_BUFFER_BYTES
+        )
+        if is_frugal:
+            blocks = BlockBasedOptions()
+            blocks.set_block_size(limits.REPLAY_SORT_BLOCK_BYTES)
+            blocks.disable_cache()
+            options.set_block_based_table_factory(blocks)
         options.set_compaction_style(DBCompactionStyle.universal())
         options.set_max_open_files(limits.READ_FILES_OPEN_MAX)
         self._unlogged = WriteOptions()

@@ -96,7 +96,7 @@ class Interval:
     def _move_to_disk(self) -> None:
         if self._store is None:
             self._folder.mkdir(0o700, parents=True, exist_ok=True)
-            self._store = ScratchStore(Path(mkdtemp(dir=self._folder)))
+            self._store = ScratchStore(Path(mkdtemp(dir=self._folder)), is_frugal=True)
         batch = WriteBatch(raw_mode=True)
         for key in sorted(self._newest):
             at_us, _, value = self._newest[key]

@@ -246,12 +246,16 @@ REPLAY_DELETED_CHUNK_BYTES: Final = 16 << 10
 weighs the second, since the replicas move that chunk into their history.
 """
 
-REPLAY_MEMORY_BYTES_MAX: int = 32 << 20
-"""A heavier interval is sorted on disk."""
+REPLAY_MEMORY_BYTES_MAX: int = 8 << 20
+REPLAY_SORT_BUFFER_BYTES: Final = 8 << 20
+REPLAY_SORT_BLOCK_BYTES: Final = 64 << 10
+"""A heavier interval is sorted on disk, with two such buffers. The files' indexes have a key in memory per block."""
 
-REPLAY_COMMIT_BYTES_MAX: int = 2 << 20
+REPLAY_COMMIT_BYTES_MAX: int = 4 << 20
 REPLAY_FLUSH_BYTES: int = 2 << 20
-"""A heavier interval is flushed ahead of its commit, in requests of the second weight."""
+"""A heavier interval is flushed ahead of its commit, in requests of the second weight. The first is near the default of
+``ourodb.escalation_keys``, where both ways cost the same, and far below the keys that a small node takes in a commit.
+"""
 
 REPLAY_MERGED_BYTES_MAX: Final = 8 << 20
 REPLAY_MERGED_SEGMENTS_MAX: Final = 128

@@ -142,5 +142,7 @@ class Spaces:
         taken: dict[bytes, int] = {}
         while ended and ended[0][0] < before_us and len(taken) < most:
             at_us, space = heappop(ended)
-            taken[space] = at_us
+            # Another gateway may have cleared it first, and its number may be in use again.
+            if self.states.get(space) == state:
+                taken[space] = at_us
         return taken
