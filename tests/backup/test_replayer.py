@@ -13,7 +13,7 @@ from tests.harness.seated import Client, key, space
 from tests.replication.kv.servers.serving import told
 
 from ourodb.backup.log import segments
-from ourodb.backup.standby import replayer, tail
+from ourodb.backup.standby import replayer, tail, transaction
 from ourodb.backup.standby.fates import NotCleared
 from ourodb.backup.standby.replayer import Overtaken
 from ourodb.backup.targets import claims
@@ -101,7 +101,7 @@ def test_an_interval_beyond_all_bounds_appears_at_once(
 
     def look(client: Client, verb: int, cells: list[bytes | None]) -> None:
         if verb in (FLUSH, COMMIT):
-            assert len(cells) <= 2 * (9 + 5)
+            assert len(cells) <= 2 * (9 + 6)
             seen.append((verb, ring.scratch.exists(), len(ring.rows())))
 
     ring.on_request = look
@@ -142,18 +142,32 @@ def test_each_snapshot_is_a_state_of_the_primary(monkeypatch: pytest.MonkeyPatch
         before = values
 
 
+@pytest.mark.parametrize("count", [1, 9])
+def test_a_sequences_leader_finds_its_value_after_a_large_interval(
+    ring: Following, monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    """It reads only the stored row. A few sequences are never flushed, however much of the catalog precedes them."""
+    with_small_bounds(monkeypatch)
+    sequences = [SEQUENCE + bytes([at]) for at in range(count)]
+    flushed: list[bytes | None] = []
+    ring.on_request = lambda client, verb, cells: flushed.extend(cells if verb == FLUSH else [])
+    ring.replay(dict.fromkeys([*(space(0) + b"r%d" % at for at in range(9)), *sequences], b"value"))
+    assert (ring.stored(0, SEQUENCE), sequences[-1] in flushed) == (sequences, count > 1)
+
+
 def test_a_promotion_finds_flushed_sequences_and_later_timestamps(
     ring: Following, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The sequence's leader reads the stored row. The primary's clock is an hour ahead."""
+    """The last replayer has died right after its commit. The primary's clock is an hour ahead."""
     with_small_bounds(monkeypatch)
-    sequence = space(0, 2) + SEQUENCE[8:]
+    sequences = [space(0, 2) + b"s%d" % at for at in range(9)]
     ahead_s = (ring.connect().moment() - ring.at_us) // MICROS + 3_600
-    ring.archive(
-        {**{space(0) + b"r%d" % at: b"row" for at in range(9)}, sequence: b"ceiling"}, seconds=ahead_s
-    )
-    position = ring.replayer.catch_up()
-    assert ring.stored(0, sequence) == [sequence]
+    ring.archive({key(1): b"row", **dict.fromkeys(sequences, b"ceiling")}, seconds=ahead_s)
+    with monkeypatch.context() as patch:
+        patch.setattr(transaction, "resolve_sequences", lambda store: None)
+        ring.replayer.follow_forks()
+    position = ring.new_replayer().catch_up()
+    assert ring.stored(0, space(0, 2)) == sequences
     assert position.committed_us > position.at_us == ring.at_us
 
 

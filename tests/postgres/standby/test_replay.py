@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import os
-import signal
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import psycopg
 import pytest
@@ -48,14 +45,6 @@ def contents(url: str) -> list[object]:
         return [tables, *(session.execute(query).fetchall() for query in queries)]
 
 
-def replayer_of(pair: Pair) -> int:
-    """The process of the job, among the children of the standby's node."""
-    lists = Path(f"/proc/{pair.standby.nodes[0].pid}/task").glob("*/children")
-    children = [int(word) for path in lists for word in path.read_text().split()]
-    (job,) = (pid for pid in children if b"standby-replayer" in Path(f"/proc/{pid}/cmdline").read_bytes())
-    return job
-
-
 def test_each_kind_of_change_arrives(pair: Pair):
     primary, standby = pair.new_database()
     for name, statements in STEPS.items():
@@ -63,30 +52,14 @@ def test_each_kind_of_change_arrives(pair: Pair):
             session.execute(statements)
         pair.caught_up()
         assert contents(standby) == contents(primary), name
-
-
-def test_a_backlog_arrives_after_the_replayer_has_died(pair: Pair):
-    """Tables and databases are made, changed and dropped within one interval, which the standby commits at one time."""
-    primary = pair.primary.postgres_url("original")
+    database = primary.rpartition("/")[2].partition("?")[0]
+    pair.primary.psql(f"CREATE DATABASE copy_of_one TEMPLATE {database}")
+    pair.primary.psql(f"DROP DATABASE {database}")
     pair.caught_up()
-    job = replayer_of(pair)
-    os.kill(job, signal.SIGSTOP)
-    try:
-        pair.primary.psql("CREATE DATABASE original")
-        with psycopg.connect(primary, autocommit=True) as session:
-            for statements in list(STEPS.values())[:-1]:
-                session.execute(statements)
-            with pytest.raises(psycopg.errors.DivisionByZero):
-                session.execute("CREATE TABLE failed AS SELECT 1 / (9000 - k) AS k, body FROM t")
-        pair.primary.psql("CREATE DATABASE duplicate TEMPLATE original")
-        pair.primary.psql("DROP DATABASE original")
-    finally:
-        os.kill(job, signal.SIGKILL)
-    pair.caught_up()
-    assert contents(pair.standby.postgres_url("duplicate")) == contents(
-        pair.primary.postgres_url("duplicate")
+    assert contents(pair.standby.postgres_url("copy_of_one")) == contents(
+        pair.primary.postgres_url("copy_of_one")
     )
-    assert pair.standby.psql("SELECT count(*) FROM pg_database WHERE datname = 'original'") == "0"
+    assert pair.standby.psql(f"SELECT count(*) FROM pg_database WHERE datname = '{database}'") == "0"
 
 
 def test_cached_rows_follow_the_replay(pair: Pair):

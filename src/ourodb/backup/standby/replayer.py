@@ -294,12 +294,14 @@ class Replayer:
         if head:
             store.lock(HEAD_KEY)
         fates = Fates(interval, store)
-        writes = transaction.flush(store, fates.writes(), interval.weight)
+        flushed = transaction.flush(store, fates.writes(), interval.weight)
         is_urgent = self._standby.promotion is not None
         with ExitStack() as last, conflicts.resolving(store, locks, self._seen_s, is_urgent):
             # The wait for the locks may be stopped. From here on, they must last until all servers have the DDL.
             last.enter_context(self._without_stop())
-            self._commit(store, position, [*head, *writes], fates.named)
+            self._commit(store, position, [*head, *flushed.left], fates.named)
+        if flushed.has_sequences:
+            transaction.resolve_sequences(store)
 
     @contextmanager
     def _without_stop(self) -> Iterator[None]:
