@@ -26,6 +26,7 @@ from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import InvalidRequest
+from ourodb.server.admin.change_log import warnings_of_log
 
 pytestmark = pytest.mark.slow
 
@@ -157,3 +158,14 @@ def test_what_is_refused() -> None:
     assert "--without leaves it out" in refusal(ring, without=(POSTGRES_KEYSPACE,))
     ring.node(0).config = replace(ring.node(0).config, durability="periodic")
     assert "--durability group" in refusal(ring)
+
+
+def test_a_gap_in_older_segments_takes_a_backup_and_keeps_the_timeline() -> None:
+    ring = Logged()
+    timeline, at_us = ring.state().timeline, ring.now_us()
+    ring.archivers[0].progress = {"archived_us": at_us, "checked_us": at_us, "gap_us": at_us - 5}
+    ring.until(lambda: not ring.state().has_backup)
+    assert "were deleted from the target" in warnings_of_log(ring.node(2))[0][0]
+    ring.finish_backup(2)
+    ring.run_for(5)
+    assert (warnings_of_log(ring.node(2))[0], ring.state().timeline, len(ring.archivers)) == ([], timeline, 1)

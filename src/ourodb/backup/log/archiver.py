@@ -16,12 +16,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from contextlib import closing, suppress
+from threading import Thread
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
 import msgspec
 
 from ourodb.backup.log import segments
+from ourodb.backup.log.gap_search import GapSearch
 from ourodb.backup.log.segments import Gap, Head
 from ourodb.backup.targets import claims, ownership, publication
 from ourodb.backup.targets.encryption import Encryptor
@@ -65,6 +67,7 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     Attributes:
         archived_us: the end of the last segment; 0: it knows of none.
         checked_us: it has found the segments up to here in a listing of the target; 0: none.
+        gap_us: the end of the last gap that it has found before that; 0: none.
         error: why the last attempt has failed.
         ended: why the timeline can't go on; only in the last line.
         is_claimed: a standby has claimed the target; only in the last line.
@@ -77,6 +80,7 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
     ended: str = ""
     is_claimed: bool = False
     is_complete: bool = False
+    gap_us: int = 0
 
 
 class SegmentEnd(NamedTuple):
@@ -128,6 +132,8 @@ class Archiver:
         self._report = report
         self._target = Target(request.target)
         self._encryptor = Encryptor(request.recipients, request.cluster_id) if request.recipients else None
+        self._gaps = GapSearch(self._target, request.timeline, request.since_us)
+        self._searching = Thread()
         self._has_backups = request.continues
         self._checked_us = self._position_us = request.checked_us
         self._first_us = 0
@@ -150,6 +156,8 @@ class Archiver:
                 self.check_target()
                 if pause_s:
                     self._probe()
+                else:
+                    self._search_for_gaps()
                 with closing(self._connect()) as source:
                     check_at_s = time.monotonic() + limits.LOG_CHECK_SECONDS
                     while (began_s := time.monotonic()) < check_at_s:
@@ -266,6 +274,12 @@ class Archiver:
         if lineage is not None:
             ownership.check_continues(target, owner, lineage)
 
+    def _search_for_gaps(self) -> None:
+        """Take the search's next step on a thread, so that its listings delay no segment."""
+        if not self._searching.is_alive():
+            self._searching = Thread(target=self._gaps.step, args=(self._checked_us,), daemon=True)
+            self._searching.start()
+
     def _probe(self) -> None:
         """Find out whether the target takes files again. The scan after an outage may have to read all rows."""
         self._target.put(path := f"{PROBES}/{self._request.timeline}", PROBE)
@@ -275,7 +289,7 @@ class Archiver:
         positions = (
             one if one > self._request.since_us else 0 for one in (self._position_us, self._checked_us)
         )
-        self._report(Progress(next(positions), next(positions), error, ended))
+        self._report(Progress(next(positions), next(positions), error, ended, gap_us=self._gaps.gap_us))
 
 
 def _bounded(pages: Iterator[bytes]) -> Iterator[bytes]:

@@ -172,6 +172,10 @@ class LogSupervisor:
             self._submit(Fence(timeline, node.range_store.timestamp_us(), node.ports.clock.wall_us()))
         elif progress.ended and node.view.standby is None and not self._is_barren(change_log):
             self._submit(EndTimeline(timeline, progress.ended, node.ports.clock.wall_us()), progress.ended)
+        elif progress.gap_us > change_log.gap_us:
+            self._submit(
+                LogArchived(timeline, progress.checked_us, progress.gap_us, node.ports.clock.wall_us())
+            )
         elif progress.checked_us and progress.checked_us != change_log.archived_us:
             self._submit(LogArchived(timeline, progress.checked_us))
         elif not is_running and node.peers.now_ms() - self._started_ms >= limits.LOG_RETRY_SECONDS_MAX * 1000:

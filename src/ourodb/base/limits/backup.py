@@ -192,6 +192,9 @@ LOG_SEGMENT_BYTES_MAX: Final = 64 << 30
 LOG_CHECK_SECONDS: Final = 60
 """How often the archiver checks that the target is still this cluster's, and has the segments that it wrote."""
 
+LOG_GAP_SEARCH_SECONDS: Final = 3_600
+"""After each such check, it looks for gaps in this much of the log since the newest backup."""
+
 LOG_CLAIM_LOOK_SECONDS: Final = 2
 """How often the archiver looks for the claim of a standby that is being promoted."""
 

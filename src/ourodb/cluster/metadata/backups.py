@@ -51,11 +51,12 @@ class ChangeLog(msgspec.Struct, frozen=True, omit_defaults=True):
         origin: the index and the time of the entry that set the schedule, or last ended a timeline. After a
             promotion, 0 and the id of the standby.
         timeline: the last one that has begun since then; it may be over (``backup.log.timelines``).
-        begun: the index of the entry that began it.
+        begun: the index of the entry that began it, or that noted its last gap.
         since_us: the timestamp after which its first segment begins.
         archived_us: the archiver has found its segments in the target up to this timestamp; 0: none yet.
-        has_backup: a scheduled run that began within it has succeeded.
-        ended, ended_us: why and when the timeline before it ended.
+        has_backup: a scheduled run that began since that entry has succeeded.
+        ended, ended_us: why and when the timeline before it ended, or its last gap was found.
+        gap_us: the end of that gap; 0: it has none.
     """
 
     origin: tuple[int, int]
@@ -66,6 +67,7 @@ class ChangeLog(msgspec.Struct, frozen=True, omit_defaults=True):
     has_backup: bool = False
     ended: str = ""
     ended_us: int = 0
+    gap_us: int = 0
 
 
 class Schedule(msgspec.Struct, frozen=True, omit_defaults=True):

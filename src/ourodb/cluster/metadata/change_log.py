@@ -21,6 +21,7 @@ from ourodb.cql.schema.names import POSTGRES_KEYSPACE, POSTGRES_TABLE
 from ourodb.errors import InvalidRequest
 
 REPLACED: Final = "a restore or a forced recovery has changed the data"
+VANISHED: Final = "segments that a restore needs were deleted from the target"
 
 
 def derived_timeline(view: ClusterView) -> str:
@@ -54,13 +55,27 @@ def begun(view: ClusterView, command: BeginTimeline) -> ClusterView:
         since_us=command.since_us,
         archived_us=0,
         has_backup=False,
+        gap_us=0,
     )
     return with_log(view, log)
 
 
 def archived(view: ClusterView, command: LogArchived) -> ClusterView:
-    """Raises InvalidRequest if the timeline is over."""
-    return with_log(view, structs.replace(_log_of(view, command.timeline), archived_us=command.archived_us))
+    """Raises InvalidRequest if the timeline is over.
+
+    After a gap the log needs a new backup, but the timeline goes on: a standby that is past the gap can still follow.
+    """
+    log = structs.replace(_log_of(view, command.timeline), archived_us=command.archived_us)
+    if command.gap_us > log.gap_us:
+        log = structs.replace(
+            log,
+            begun=view.epoch + 1,
+            has_backup=False,
+            ended=VANISHED,
+            ended_us=command.at_us,
+            gap_us=command.gap_us,
+        )
+    return with_log(view, log)
 
 
 def ended(view: ClusterView, command: EndTimeline) -> ClusterView:

@@ -359,10 +359,16 @@ class BeginTimeline(_Command, frozen=True, tag="begin_timeline"):
 
 
 class LogArchived(_Command, frozen=True, tag="log_archived"):
-    """Notes that the target has a timeline's segments up to a timestamp. Only from RELEASE_7 on."""
+    """Notes that the target has a timeline's segments up to a timestamp. Only from RELEASE_7 on.
+
+    Attributes:
+        gap_us, at_us: the end of a stretch of these segments that has vanished, and when that was found.
+    """
 
     timeline: str
     archived_us: int
+    gap_us: int = 0
+    at_us: int = 0
 
 
 class EndTimeline(_Command, frozen=True, tag="end_timeline"):
