@@ -51,7 +51,12 @@ def test_a_standby_of_an_encrypted_target(postgres_programs: Path, tmp_path: Pat
         assert follow(standby, str(target), *identity)["next_steps"] == []
         caught_up(primary, standby)
         assert "read-only standby cluster" in ouro_here("status", *home(standby)).stdout
-        assert "belongs to its primary" in ouro_here("backup", str(target), *home(standby)).stderr
+        for options in ((), ("--every", "1h")):
+            taken = ouro_here(
+                "backup", str(target), *home(standby), "--encrypt-to", public, "--take-over", *options
+            )
+            assert "belongs to its primary" in taken.stderr
+        assert not any(target.glob("owner/after-*"))
         assert "have to serve" in ouro_here("servers", "one", *home(standby)).stderr
 
         standby.nodes[0].kill()

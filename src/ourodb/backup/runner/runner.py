@@ -33,6 +33,7 @@ from ourodb.backup.targets.target import NOT_MOUNTED, Target, TargetError
 from ourodb.base.limits.backup import BACKUP_CUTS_MAX, BACKUP_HEARTBEAT_SECONDS
 from ourodb.client.admin import AdminClient, AdminError, NoAnswerError
 from ourodb.cluster.metadata.snapshot import decode_view
+from ourodb.cluster.metadata.standby_rules import PRIMARYS_TARGET
 from ourodb.cql.schema.describe import schema_text
 from ourodb.cql.schema.model import Schema
 from ourodb.cql.schema.names import is_system_keyspace
@@ -131,6 +132,7 @@ class Runner:
         """Note in the target that it is this cluster's. Raises TargetError if it is another's, and AdminError."""
         cluster_id = UUID(self.client.cluster_id)
         if takes_over:
+            self._check_is_no_standby()
             publication.check_may_take_over(self.target, cluster_id, last_restored(self.client))
         else:
             publication.check_owner(self.target, cluster_id)
@@ -142,6 +144,12 @@ class Runner:
             if not takes_over:
                 ownership.check_continues(self.target, owner, lineage)
             ownership.note_owner(self.target, lineage)
+
+    def _check_is_no_standby(self) -> None:
+        """The cluster would refuse the backup, but only after the take-over has stopped its primary's change log."""
+        standby, address = self.client.call("/status").get("standby"), self.target.address
+        if standby is not None and standby["target"] in (address, f"file://{address}"):
+            raise AdminError(PRIMARYS_TARGET.format(address))
 
     def _prune(self) -> Pruned | None:
         try:

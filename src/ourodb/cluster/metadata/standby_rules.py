@@ -17,6 +17,10 @@ NOT_DURABLE: Final = (
     "a standby cluster needs --durability group on all nodes; under periodic a power loss can undo a part of what was"
     " replayed"
 )
+PRIMARYS_TARGET: Final = (
+    "this cluster is a standby, and {} belongs to its primary; name another target, or make this cluster the primary"
+    " with ouro promote --take-over"
+)
 LOST_CHANGES: Final = (
     "a forced recovery may have undone changes that this standby cluster had replayed; restore it again with ouro"
     " restore --replace --follow"
@@ -71,10 +75,7 @@ def is_primarys_target(view: ClusterView, target: str) -> bool:
 def check_backup(view: ClusterView, target: str, *, is_continuous: bool = False) -> None:
     """Raises InvalidRequest for a backup or a schedule that a standby can't have."""
     if is_primarys_target(view, target):
-        raise InvalidRequest(
-            f"this cluster is a standby, and {target} belongs to its primary; name another target, or make this"
-            " cluster the primary with ouro promote --take-over"
-        )
+        raise InvalidRequest(PRIMARYS_TARGET.format(target))
     if is_continuous and view.standby is not None:
         raise InvalidRequest("a standby cluster writes no change log; leave out --continuous")
 
