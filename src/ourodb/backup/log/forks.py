@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from ourodb.backup.log import segments
 from ourodb.backup.log.segments import Segment
 from ourodb.backup.targets.claims import Claim, claims_in, end_of
-from ourodb.backup.targets.target import Target
+from ourodb.backup.targets.target import NOT_MOUNTED, Target, TargetError
 from ourodb.base.timeline import moment_text
 from ourodb.errors import StoreError
 
@@ -82,7 +82,10 @@ def check_goes_on(target: Target, timeline: str, at_us: int) -> None:
         )
     # A former primary's clock may be ahead of its successor's.
     former = {timeline, *(claim.parent for claim in claims)}
-    for other in segments.timelines_in(target):
+    timelines = segments.timelines_in(target)
+    if not timelines and not target.names():
+        raise TargetError(f"{target.address} has neither backups nor a change log. {NOT_MOUNTED}")
+    for other in timelines:
         is_later = other not in former and next(segments.listed(target, other, at_us), None) is not None
         if is_later and end_of(target, other) is None and not chain(target, timeline, at_us):
             raise Diverged(
