@@ -15,6 +15,8 @@ from msgspec import structs
 from tests.backup.test_timelines import SCHEDULE, TARGET, Job
 from tests.harness.seated import Serving
 
+from ourodb.backup.log.forks import RESTORE_AGAIN
+from ourodb.backup.log.segments import Gap
 from ourodb.backup.log.supervisor import Gateway
 from ourodb.backup.standby.replayer import Request
 from ourodb.backup.standby.supervisor import StandbySupervisor
@@ -107,8 +109,11 @@ def test_a_replay_that_has_stopped_is_never_green(monkeypatch: pytest.MonkeyPatc
     ring.advance()
     assert (ring.warnings(), ring.report().node, ring.report().is_stopped) == ("", ring.id(0), False)
 
-    at_us = ring.advance(error=f"the log in {'é' * 300} lacks segments")
-    assert ring.warnings().endswith("lacks segments")
+    gap = Gap(SimpleNamespace(address=TARGET), TIMELINE, ring.now_us(), ring.now_us())
+    ring.advance(error=f"{gap}; if they can't be put back, {RESTORE_AGAIN}")
+    assert "the change log in the target lacks the segments from" in ring.warnings()
+    at_us = ring.advance(error=f"can't read {TARGET}/log/{'é' * 300}: no access")
+    assert ("can't read log/é" in ring.warnings(), ring.warnings().endswith("no access")) == (True, True)
     assert (ring.report().lag_s < 10, ring.gauge("ouro_standby_failing")) == (True, 1)
     ring.jobs[0].state, ring.jobs[0].error = "failed", "its process was killed by signal 9"
     ring.until(lambda: len(ring.jobs) == 2)

@@ -82,6 +82,8 @@ def test_a_standby_of_an_encrypted_target(postgres_programs: Path, tmp_path: Pat
             return [*segments.listed(Target(str(target)), timeline, since_us)]
 
         eventually(lambda: len(later()) > 2, "the primary writes more segments", TIMEOUT_S)
+        # Its archiver would write the missing changes again.
+        primary.nodes[0].kill()
         (target / later()[1].path).unlink()
         standby.nodes[0].start()
         eventually(lambda: "lacks the segments" in state(standby)["error"], "replay meets the gap", TIMEOUT_S)

@@ -8,10 +8,12 @@ A cluster that replays has no archiver, so the replayer uses the gossip field of
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 
 from ourodb.backup.log import state as log_state
 from ourodb.backup.standby.replayer import Progress
+from ourodb.base import limits
 from ourodb.base.ports import MICROS, NodeId
 from ourodb.cluster.gossip.state import CHANGE_LOG
 from ourodb.cluster.metadata.standby_rules import LOST_CHANGES, has_lost_changes
@@ -65,10 +67,19 @@ def standby_state(node: Member) -> StandbyState | None:
 
 
 def announce(node: Member, standby: Standby, progress: Progress, error: str) -> None:
-    """Tell all nodes how far this node's replayer is."""
-    log_state.announce(
-        node, _name(standby), progress.at_us, f"{progress.time_us} {progress.timeline} {error}"
+    """Tell all nodes how far this node's replayer is.
+
+    A gossip field is short, and the error's cause matters most. ``ouro status`` has the target and a remedy anyway.
+    """
+    name, position = _name(standby), f"{progress.time_us} {progress.timeline}"
+    address = re.escape(standby.target.removeprefix("file://"))
+    error = re.sub(
+        rf"(file://)?{address}(/log/\w+(?= ))?(/?)", lambda found: "" if found[3] else "the target", error
     )
+    room = limits.GOSSIP_TEXT_LENGTH_MAX - len(f"{name} {progress.at_us} {position} ")
+    while len(error.encode()) > room and "; " in error:
+        error = error.rpartition("; ")[0]
+    log_state.announce(node, name, progress.at_us, f"{position} {error}")
 
 
 def _name(standby: Standby) -> str:
