@@ -163,13 +163,14 @@ class Backend:
         statement_us: when the client's statement began. None: each order is a statement.
         shares_timestamp: it asks for no timestamp itself, but pauses ``AT_TIMESTAMP``, where the test has another
             backend ask.
+        is_stale: its reads are stale reads, whose bound never ends.
     """
 
     def __init__(self, store: Store, line: socket.socket) -> None:
         self.store = store
         self.asked: list[int] = []
         self.statement_us: int | None = None
-        self.shares_timestamp = False
+        self.shares_timestamp = self.is_stale = False
         self._line = line
 
     def get(self, *keys: bytes, moment: int = NEW) -> Operation:
@@ -258,11 +259,12 @@ class Backend:
     def _order(self, verb: int, pairs: Iterable[Any], moment: int, count: int, flags: int = 0) -> None:
         self.store.now_us += 1
         head = struct.pack(
-            ">QQ??",
+            ">QQ???",
             self.store.now_us,
             self.statement_us or self.store.now_us,
             self.shares_timestamp,
             self.store.all_serve,
+            self.is_stale,
         )
         body = head + protocol.encode_cells(chain(*pairs))
         self._line.sendall(protocol.encode_answer(count, verb, moment, body, flags))

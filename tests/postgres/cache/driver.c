@@ -104,13 +104,14 @@ static void share_timestamp(void (*ask)(uint64 *), uint64 *moment) {
 }
 
 /* An order has its verb as its status, and its count as its number. Two times
- * and two flags precede its pairs. */
+ * and three flags precede its pairs. */
 static void obey(Answer order) {
   alarm(HANG_SECONDS);
   wall_time = pq_getmsgint64(&order.cells);
   statement_time = pq_getmsgint64(&order.cells);
   shares_timestamp = pq_getmsgint(&order.cells, 1);
   bool has_oracle = pq_getmsgint(&order.cells, 1);
+  bool is_stale = pq_getmsgint(&order.cells, 1);
   moment_methods = has_oracle ? &ORACLE_MOMENTS : &PROPOSED_MOMENTS;
   Pair pairs[PAIRS_MAX];
   int count = 0;
@@ -123,6 +124,8 @@ static void obey(Answer order) {
   moment = order.moment;
   result = (Scanned){.pairs = pairs};
   Verb verb = (Verb)order.status;
+  if (is_stale)
+    moment_resolve_stale(&moment, INT_MAX);
   if (setjmp(on_error))
     moment = 0;
   else if (verb == VERB_GET)

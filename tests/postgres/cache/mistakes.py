@@ -274,6 +274,13 @@ MISTAKES = (
         SKIPPED,
     ),
     Mistake(
+        "stale_read_serves_any_proposal",
+        schedules.stale_read_after_a_client_gave_up,
+        PROPOSED,
+        "heard < pg_atomic_read_u64(least_proposal)",
+        NEVER,
+    ),
+    Mistake(
         "confirmation_outlasts_statement",
         schedules.seat_may_be_deposed,
         MOMENTS,

@@ -289,6 +289,19 @@ def shared_timestamp_after_a_client_gave_up(asker: Backend, sharer: Backend, _: 
     assert not sharer.asked
 
 
+def stale_read_after_a_client_gave_up(asker: Backend, reader: Backend, _: Backend) -> None:
+    """The reader's proposal precedes the commit of a terminated session. A later one needs no request."""
+    store, reader.is_stale = asker.store, True
+    finish(asker.get(A))
+    before_us = store.now_us
+    store.given_up_us = finish(asker.commit({C: NEW}))
+    finish(asker.get(A))
+    finish(reader.get(A, C, moment=PROPOSED + before_us))
+    reader.asked.clear()
+    finish(reader.get(A, C, moment=PROPOSED + store.now_us))
+    assert not reader.asked
+
+
 def commit_elsewhere(asker: Backend, sharer: Backend, _: Backend) -> None:
     """The sharer reads at each pause of the timestamp request that brings the invalidation, and after it."""
     store = asker.store

@@ -126,6 +126,7 @@ WARM_REVOKE = Mistake(
 )
 """No script has the wait between a plan's check of its rights and its moment, so this needs a schedule."""
 
+DEADLOCK_TIMEOUTS_MS = {"release_takes_no_moment": 1001, "snapshots_take_no_moment": 1002}
 OF_SERVERS = {
     name: Mistake(name, None, file, right, wrong)
     for name, file, right, wrong in (
@@ -158,6 +159,24 @@ OF_SERVERS = {
             "servers/notifications.c",
             "moment_refresh();",
             'if (strcmp(reply->cells[1].data, "notifier_takes_no_moment") != 0) @',
+        ),
+        (
+            # Nor has a lock proxy. So its origin's deadlock_timeout chooses among the next two.
+            "timeout_chooses",
+            "servers/lock_proxy.c",
+            'SetConfigOption("deadlock_timeout"',
+            "".join(
+                f'if (timeout_ms == {ms}) SetConfigOption("{SETTING}", "{name}", PGC_SUSET, PGC_S_SESSION); '
+                for name, ms in DEADLOCK_TIMEOUTS_MS.items()
+            )
+            + "@",
+        ),
+        ("release_takes_no_moment", "servers/lock_proxy.c", "release_from(int first) {", "@ if (!PLANTED)"),
+        (
+            "snapshots_take_no_moment",
+            "servers/lock_proxy.c",
+            "await_snapshots(Oid database, bool no_wait) {",
+            "@ if (!PLANTED)",
         ),
         (
             "header_of_the_next",

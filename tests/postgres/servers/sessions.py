@@ -15,7 +15,7 @@ from typing import Any
 
 import psycopg2
 from tests.postgres.rings import postgres_ring, unstarted_ring
-from tests.postgres.tables.sessions import TIMEOUT_S, begun, outcome, run
+from tests.postgres.tables.sessions import TIMEOUT_S, begun, blocked, outcome, run
 
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
@@ -69,6 +69,27 @@ def waiting(connection: Any, statement: str) -> Future[Any]:
 
 def ended(*futures: Future[Any]) -> list[Any]:
     return [future.result(TIMEOUT_S) for future in futures]
+
+
+@contextmanager
+def late_entry(builder: Any, first: Any, writer: Any, last: Any) -> Iterator[Future[Any]]:
+    """Build an index on ``t (n)`` concurrently, with four sessions of one server, and yield the build's future.
+
+    Inside the block, the index's space exists, and the row (3, 3) has committed without an entry. The build adds that
+    entry after the block.
+    """
+    lock = "BEGIN; LOCK t IN ROW EXCLUSIVE MODE"
+    run(first, lock)
+    build = blocked(builder, "CREATE INDEX CONCURRENTLY late ON t (n)", first)
+    run(writer, "BEGIN; INSERT INTO t VALUES (3, 3)")
+    run(last, lock)
+    run(first, "COMMIT")
+    until(lambda: run(first, "SELECT FROM pg_index WHERE indexrelid = 'late'::regclass AND indisready"))
+    run(writer, "COMMIT")
+    try:
+        yield build
+    finally:
+        run(last, "COMMIT")
 
 
 def idle_applier(session) -> int | None:

@@ -9,7 +9,7 @@ from concurrent.futures import wait
 from functools import partial
 
 import pytest
-from tests.postgres.differential.mistakes import OF_SERVERS, SETTING, plant
+from tests.postgres.differential.mistakes import DEADLOCK_TIMEOUTS_MS, OF_SERVERS, SETTING, plant
 from tests.postgres.servers import test_serializable, test_stale_reads
 from tests.postgres.servers.sessions import Servers, ended, stopped_applier, waiting
 from tests.postgres.servers.test_catalog_version import (
@@ -98,6 +98,21 @@ def test_stale_reads_find_old_rows_under_a_new_privilege(planted):
 def test_stale_reads_find_a_moment_from_before_what_they_have_learned(planted):
     for schedule in test_stale_reads.row_lock, test_stale_reads.outside_call:
         assert any(test_stale_reads.misses(planted, schedule))
+
+
+@pytest.mark.parametrize("name", ["release_takes_no_moment"])
+def test_stale_reads_find_a_moment_from_before_a_table_locks_release(planted, name):
+    """A reader that has waited asks by itself, so that schedule needs both mistakes."""
+    run(planted.a, f"SET deadlock_timeout = {DEADLOCK_TIMEOUTS_MS[name]}")
+    assert any(test_stale_reads.misses(planted, test_stale_reads.released_table_lock))
+    planted.urls[1] = OF_SERVERS["stale_after_learning"].url(planted.urls[1])
+    assert any(test_stale_reads.misses(planted, test_stale_reads.table_lock))
+
+
+@pytest.mark.parametrize("name", ["snapshots_take_no_moment"])
+def test_stale_reads_find_a_moment_from_before_the_entries_of_an_index(planted, name):
+    run(planted.a, f"SET deadlock_timeout = {DEADLOCK_TIMEOUTS_MS[name]}")
+    assert any(test_stale_reads.misses_in_new_index(planted))
 
 
 @pytest.mark.parametrize("name", ["notifier_takes_no_moment"])

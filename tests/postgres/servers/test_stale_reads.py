@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 from psycopg2.extensions import make_dsn
-from tests.postgres.servers.sessions import Servers, ended
+from tests.postgres.servers.sessions import Servers, ended, late_entry
 from tests.postgres.tables.sessions import begun, outcome, requests_of, run
 
 from ourodb.base import limits
@@ -90,14 +90,19 @@ def row_lock(servers: Servers, reader: Any) -> None:
     run(reader, f"BEGIN READ WRITE; {READ} FOR UPDATE; ROLLBACK")
 
 
-def table_lock(servers: Servers, reader: Any) -> None:
+def table_lock(servers: Servers, reader: Any) -> Any:
+    """Returns what the read that has waited saw."""
     run(servers.a, f"BEGIN; LOCK t; {WRITE}")
     reading = begun(reader, READ)
     until(
         lambda: run(servers.b, f"SELECT FROM pg_locks WHERE pid = {reader.get_backend_pid()} AND NOT granted")
     )
     run(servers.a, "COMMIT")
-    assert ended(reading) == [run(servers.a, READ)]
+    return ended(reading)[0]
+
+
+def released_table_lock(servers: Servers, reader: Any) -> None:
+    run(servers.a, f"BEGIN; LOCK t; {WRITE}; COMMIT")
 
 
 def advisory_lock(servers: Servers, reader: Any) -> None:
@@ -116,18 +121,18 @@ def outside_call(servers: Servers, reader: Any) -> None:
     run(reader, f"SELECT dblink_exec('{make_dsn(servers.urls[0])}', '{WRITE}')")
 
 
-def misses(servers: Servers, schedule: Callable[[Servers, Any], None]) -> Iterator[bool]:
-    """For each attempt, whether the stale read after the schedule misses a write."""
+def misses(servers: Servers, schedule: Callable[[Servers, Any], Any]) -> Iterator[bool]:
+    """For each attempt, whether the schedule's own stale read, or else the next one, misses a write."""
     run(servers.a, f"DROP TABLE IF EXISTS t; {TABLE}; CREATE EXTENSION IF NOT EXISTS dblink")
     reader = stale(servers.on(1))
     for _ in range(ATTEMPTS_MAX):
         run(reader, READ)
-        schedule(servers, reader)
-        yield run(reader, READ) != run(servers.a, READ)
+        yield (schedule(servers, reader) or run(reader, READ)) != run(servers.a, READ)
 
 
 @pytest.mark.parametrize(
-    "schedule", [own_write, row_lock, table_lock, advisory_lock, notification, outside_call]
+    "schedule",
+    [own_write, row_lock, table_lock, released_table_lock, advisory_lock, notification, outside_call],
 )
 def test_a_stale_read_sees_what_its_session_has_learned_of(servers, schedule):
     attempts = misses(servers, schedule)
@@ -166,6 +171,34 @@ def test_policies_roles_and_rewrites_agree_with_the_rows(servers, reader):
         run(reader, READ)
         run(servers.a, f"{WRITE}; {change}")
         assert run(reader, READ) == expected, change
+
+
+def misses_in_new_index(servers: Servers) -> Iterator[bool]:
+    """A stale snapshot begins while CREATE INDEX CONCURRENTLY waits for the old ones on its server, and later searches
+    for a row whose entry was added late. For each attempt, whether it misses that row.
+    """
+    reader, old, observer = stale(servers.on(1)), servers.on(1), stale(servers.on(1))
+    run(reader, "SET enable_seqscan = off")
+    run(observer, "SET ourodb.local_views = on")
+    begin = "BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT n FROM other"
+    run(servers.a, "CREATE TABLE other (n int)")
+    writers = [servers.on(0) for _ in range(3)]
+    for _ in range(ATTEMPTS_MAX):
+        run(servers.a, f"DROP TABLE IF EXISTS t; {TABLE}")
+        with late_entry(servers.a, *writers) as build:
+            run(old, begin)
+            run(reader, f"{begin}; COMMIT; {begin}; COMMIT")
+        until(lambda: run(observer, "SELECT FROM pg_locks WHERE locktype = 'virtualxid' AND NOT granted"))
+        run(reader, begin)
+        run(old, "COMMIT")
+        assert ended(build) == [-1]
+        yield run(reader, "SELECT id FROM t WHERE n = 3") != [(3,)]
+        run(reader, "COMMIT")
+
+
+def test_a_stale_snapshot_finds_all_rows_beside_a_concurrent_index_build(servers):
+    attempts = misses_in_new_index(servers)
+    assert [next(attempts) for _ in range(2)] == [False] * 2
 
 
 def test_a_commit_shows_once_the_bound_has_passed(servers, reader):
