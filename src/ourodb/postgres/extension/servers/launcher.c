@@ -293,6 +293,9 @@ static void on_log(ErrorData *error) {
         error->detail = pstrdup("It has changed the same name or object as this transaction.");
         error->hint = pstrdup("Run the transaction again.");
     }
+    if (is_standby && error->sqlerrcode == ERRCODE_DATABASE_DROPPED)
+        error->detail = pstrdup("The primary has dropped, renamed or copied this database, or has locked more of its "
+                                "tables at once than this server can.");
     if (next_log_hook) next_log_hook(error);
 }
 

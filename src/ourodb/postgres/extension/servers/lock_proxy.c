@@ -152,8 +152,25 @@ static void await_snapshots(Oid database, bool no_wait) {
     }
 }
 
+/* Ends a database's sessions with a hot standby's error, and waits some seconds for them. One whose client reads nothing
+ * notices only SIGTERM.
+ */
+static void end_sessions_for_replay(Oid database) {
+    bool has_any = false;
+    for (ProcNumber number = 0; number < MaxBackends; number++) {
+        PGPROC *each = GetPGProcByNumber(number);
+        pid_t pid = each->pid;
+        if (pid == 0 || each->databaseId != database) continue;
+        if (each->isRegularBackend) SendProcSignal(pid, PROCSIG_RECOVERY_CONFLICT_DATABASE, number);
+        else kill(pid, SIGTERM);
+        has_any = true;
+    }
+    if (has_any) CountOtherDBBackends(database, &(int){0}, &(int){0});
+}
+
 static void require_no_sessions(LockRequest request) {
     Oid database = request.tag.locktag_field1;
+    if (is_standby) end_sessions_for_replay(database);
     for (int i = 0; i < MaxBackends && request.kind == REQUEST_END_SESSIONS; i++) {
         PGPROC *each = GetPGProcByNumber(i);
         pid_t pid = each->pid;
