@@ -6,22 +6,27 @@ If this fails, a former seat still commits, or a promoted cluster's log misses i
 from __future__ import annotations
 
 from functools import partial
+from pathlib import Path
 
 import msgspec
 import pytest
+from tests.backup.replaying import Following
 from tests.backup.test_timelines import TARGET, Job, Logged
+from tests.harness.seated import Client, key
 
 from ourodb.backup.log.state import log_state
 from ourodb.backup.log.timelines import timeline_of, timeline_since_us
 from ourodb.backup.standby.promotion import Progress
 from ourodb.backup.standby.promotion_supervisor import PromotionSupervisor
 from ourodb.base import limits
+from ourodb.client.key_client import GatewayError
 from ourodb.cluster.metadata.backups import ChangeLog, Schedule
 from ourodb.cluster.metadata.commands import BeginPromotion, EndPromotion
 from ourodb.cluster.metadata.evolution import carry_out
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.standby_state import Outcome, Promotion
 from ourodb.errors import InvalidRequest
+from ourodb.replication.kv.messages import protocol
 
 pytestmark = pytest.mark.slow
 
@@ -88,3 +93,23 @@ def test_a_fenced_cluster_that_is_promoted_without_its_target_loses_its_schedule
     assert (failed.standby.promotion, failed.backups) == (None, view.backups)
     promoted = carry_out(view, EndPromotion(Outcome(5, TARGET)))[0]
     assert (promoted.standby, promoted.backups.schedule) == (None, None)
+
+
+def test_a_paused_replayer_commits_nothing_after_the_promotion(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    """Its connection is from before, so the gateway's check at its greeting doesn't stop it."""
+    ring = Following(monkeypatch, tmp_path)
+    ring.replayer.position()
+    ring.archive({key(1): b"the primary's"})
+
+    def pause(client: Client, verb: int, cells: list[bytes | None]) -> None:
+        if verb == protocol.COMMIT and key(1) in cells:
+            ring.submit(BeginPromotion(Promotion(False, 5, is_forced=True)))
+            ring.submit(EndPromotion(Outcome(5, TARGET)))
+
+    ring.on_request = pause
+    with pytest.raises((GatewayError, OSError)):
+        ring.replayer.follow_forks()
+    ring.take_seat(0)
+    assert (ring.node(0).view.standby, ring.rows()) == (None, {})

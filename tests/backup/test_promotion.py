@@ -364,6 +364,12 @@ def test_a_fenced_cluster_takes_its_target_back_from_its_end_mark(
     assert not claims.fences(claims.claims_in(target), CLUSTER, "a")
 
 
+def test_a_stray_file_with_the_folders_name_stops_no_backup(target: Target) -> None:
+    target.put("timelines", b"notes")
+    publication.check_owner(target, CLUSTER)
+    assert claims.claims_in(target) == []
+
+
 def test_a_damaged_fork_is_never_followed(target: Target) -> None:
     Cluster(target, "b").promote()
     target.put("timelines/1.fork", target.get("timelines/1.fork").replace(b"17", b"16", 1))

@@ -23,7 +23,7 @@ import msgspec
 from xxhash import xxh3_64_hexdigest
 
 from ourodb.backup.targets.encryption import pseudonym
-from ourodb.backup.targets.target import Missing, Target
+from ourodb.backup.targets.target import Missing, Target, TargetError
 from ourodb.errors import StoreDamaged
 
 TIMELINES: Final = "timelines"
@@ -79,7 +79,13 @@ class Claim(msgspec.Struct, frozen=True, omit_defaults=True):
 
 def claims_in(target: Target) -> list[Claim]:
     """All claims, the oldest first. Raises TargetError, and StoreDamaged."""
-    paths = target.list(TIMELINES)
+    try:
+        paths = target.list(TIMELINES)
+    except TargetError as error:
+        # People leave files in a target, and one may have this folder's name.
+        if isinstance(error.__cause__, NotADirectoryError):
+            return []
+        raise
     claims = []
     for number in sorted(int(found[1]) for found in map(_CLAIM.fullmatch, paths) if found):
         claim, fork = _read(target, f"{TIMELINES}/{number}.claim", Claim), _fork_path(number)
