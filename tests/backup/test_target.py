@@ -319,6 +319,20 @@ def test_a_rate_holds_chunks_back(monkeypatch: pytest.MonkeyPatch) -> None:
     assert [one for one in pauses if one] == [0.5, 1.0, 1.5]
 
 
+def test_a_signal_during_the_start_of_the_threads_stops_their_work(monkeypatch) -> None:
+    start, began, stopped, ended = threading.Thread.start, threading.Event(), threading.Event(), []
+
+    def interrupted(thread: threading.Thread) -> None:
+        start(thread)
+        began.wait(60)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(threading.Thread, "start", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        in_parallel(lambda item: (began.set(), stopped.wait(60), ended.append(item)), [1, 2], 2, stopped.set)
+    assert ended == [1]
+
+
 def test_files_travel_together_and_with_low_priority() -> None:
     before, together, found = os.nice(0), threading.Barrier(4), []
     in_parallel(lambda item: found.append((together.wait(60), os.nice(0))), range(4), 4, together.abort)

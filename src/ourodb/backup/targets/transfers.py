@@ -119,9 +119,10 @@ def in_parallel(
 
     # Daemons: a read that hangs must not hold up the end of the process.
     workers = [threading.Thread(target=serve, daemon=True) for _ in range(min(threads, len(waiting)))]
-    for worker in workers:
-        worker.start()
     try:
+        # A signal may come when the first are at work already. They must end before the caller deletes their files.
+        for worker in workers:
+            worker.start()
         while len(ended) < len(workers) and not errors:
             if watch is not None:
                 watch()
@@ -133,7 +134,7 @@ def in_parallel(
         waiting.clear()
         stop()
         until_s = time.monotonic() + STOP_SECONDS_MAX
-        for worker in workers:
+        for worker in filter(threading.Thread.is_alive, workers):
             worker.join(max(until_s - time.monotonic(), 0))
         raise
 
