@@ -2,8 +2,6 @@
 # First make the secret that they share, and the password of the user postgres, once:
 #   printf 'OURO_SECRET=%s\nOURO_POSTGRES_PASSWORD=%s\n' $(openssl rand -hex 32) $(openssl rand -hex 16) > ouro.env
 # To restart or upgrade, take one node at a time, after `ouro ok-to-stop --wait`: see docs/operations/deploying.md.
-# Once they run, turn on continuous backup:
-#   docker exec ouro-ouro-0-1 ouro backup file:///mnt/backups --every 1h --keep 7d --continuous --data /var/lib/ourodb/data
 name: ouro
 
 # Further variables, such as those for TLS and for backups to s3://.
@@ -41,6 +39,17 @@ services:
     <<: *node
     hostname: ouro-2
     volumes: ["data-2:/var/lib/ourodb", "backups:/mnt/backups", *tls]
+  # Turns continuous backup on, and ends. It fails until the nodes are ready, and leaves your own schedule alone.
+  # The volume is on this host, so name a bucket instead, and put its credentials into options.env.
+  backup:
+    image: ourodb
+    restart: on-failure
+    command: [ouro, backup, "file:///mnt/backups", --every=1h, --keep=7d, --continuous, --unless-scheduled, "--admin=ouro-0:7070"]
+    healthcheck: {disable: true}
+    env_file: *options
+    volumes: ["backups:/mnt/backups", *tls]
+    environment:
+      OURO_SECRET: ${OURO_SECRET:?put it into ouro.env}
   # Only for commands, as in `docker compose run --rm servers ouro status --admin ouro-0`.
   servers:
     image: ourodb

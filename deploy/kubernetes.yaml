@@ -2,8 +2,8 @@
 # First make the secret that they share, and the password of the user postgres, once:
 #   kubectl create secret generic ouro --from-literal=secret="$(openssl rand -hex 32)" \
 #     --from-literal=postgres-password="$(openssl rand -hex 16)"
-# Once they run, and have the credentials for a bucket (docs/operations/deploying.md), turn on continuous backup:
-#   kubectl exec ouro-0 -- ouro backup s3://bucket/ouro --every 1h --keep 7d --continuous --data /var/lib/ourodb/data
+# For continuous backup, put BACKUP_TARGET=s3://bucket/ouro and the bucket's credentials into options.env:
+#   kubectl create secret generic ouro-options --from-env-file=options.env
 apiVersion: v1
 kind: Service
 metadata:
@@ -141,3 +141,37 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 100Gi}
+---
+# Turns continuous backup on. It fails until the nodes are ready, and leaves your own schedule alone.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: ouro-backup
+spec:
+  backoffLimit: 20
+  # A Job can't be changed, so it must be gone before this file is applied with another image.
+  activeDeadlineSeconds: 3600
+  ttlSecondsAfterFinished: 600
+  template:
+    spec:
+      restartPolicy: OnFailure
+      enableServiceLinks: false
+      securityContext: {runAsNonRoot: true, runAsUser: 7070, fsGroup: 7070}
+      containers:
+        - name: backup
+          image: ourodb
+          command: [sh, -c]
+          args:
+            - |
+              exec ouro backup "${BACKUP_TARGET:?put it into the secret ouro-options}" \
+                --every=1h --keep=7d --continuous --unless-scheduled --admin=ouro-0.ouro:7070
+          env:
+            - name: OURO_SECRET
+              valueFrom: {secretKeyRef: {name: ouro, key: secret}}
+          envFrom:
+            - secretRef: {name: ouro-options, optional: true}
+          volumeMounts:
+            - {name: tls, mountPath: /etc/ourodb/tls, readOnly: true}
+      volumes:
+        - name: tls
+          secret: {secretName: ouro-tls, optional: true, defaultMode: 0440}

@@ -155,6 +155,7 @@ def test_compose(start: Start, tmp_path: Path) -> None:
         pytest.skip("it takes root, and the package haproxy")
     services = pytest.importorskip("yaml").safe_load((DEPLOY / "compose.yaml").read_text())["services"]
     commands, balancer = services.pop("servers"), services.pop("postgres")
+    backup = services.pop("backup")
     assert {one["restart"] for one in (balancer, *services.values())} == {"unless-stopped"}
     for service in services.values():
         assert service["env_file"] == commands["env_file"]
@@ -177,8 +178,11 @@ def test_compose(start: Start, tmp_path: Path) -> None:
     eventually(lambda: start(names.around(commands["command"]), given).wait() == 0, "it succeeds", 180)
     eventually(lambda: ask(hosts[0], "/servers", who).get("serving") == [1, 2, 3], "all serve", 180)
     assert_needs_logins(hosts[0], trust)
-    schedule = ["ouro", "backup", f"file://{tmp_path}/backups", "--every=1h", f"--data={tmp_path}/ouro-0"]
-    assert start([*schedule, "--continuous"], given).wait() == 0
+    for target in (f"{tmp_path}/backups", f"{tmp_path}/ignored"):
+        command = [word.replace("/mnt/backups", target) for word in backup["command"]]
+        assert start(names.around(command), given).wait() == 0
+        schedule = ask(hosts[0], who=who)["backups"]["schedule"]
+        assert (schedule["target"], schedule["is_continuous"]) == (f"file://{tmp_path}/backups", True)
     subprocess.run(names.around(["haproxy", "-c", "-f", str(DEPLOY / "haproxy.cfg")]), check=True)
     # Docker's name server isn't here, and the test listens only on its own address.
     text = (
@@ -234,6 +238,18 @@ def test_the_manifest_serves_postgres_as_the_compose_file_does() -> None:
     assert node["resources"]["requests"]["memory"] == node["resources"]["limits"]["memory"]
     hook_s = int(node["lifecycle"]["preStop"]["exec"]["command"][-1].split()[-1])
     assert pod["spec"]["terminationGracePeriodSeconds"] > hook_s + STOP_SECONDS_MAX
+
+
+def test_each_deployment_turns_continuous_backup_on_as_the_compose_file_does() -> None:
+    """So ``test_compose`` speaks for their options, too."""
+    service = pytest.importorskip("yaml").safe_load((DEPLOY / "compose.yaml").read_text())["services"][
+        "backup"
+    ]
+    options = " ".join(service["command"][3:-1])
+    job = manifest_specs()["Job", "ouro-backup"]["template"]
+    assert options in job["spec"]["containers"][0]["args"][0]
+    assert options in (DEPLOY / "ourodb-backup.service").read_text()
+    assert "metadata" not in job, "with the nodes' labels, their services would send it clients"
 
 
 def test_kubernetes_neither_replaces_nor_evicts_a_pod_by_itself() -> None:
@@ -330,8 +346,10 @@ def test_systemd_unit(start: Start, tmp_path: Path) -> None:
     if shutil.which("systemd-analyze") is not None:
         unit = tmp_path / "ourodb.service"
         unit.write_text(text, encoding="utf-8")
-        checked = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True)
-        assert str(unit) not in checked.stderr, checked.stderr
+        backup = tmp_path / "ourodb-backup.service"
+        backup.write_text((DEPLOY / backup.name).read_text().replace(installed, str(BIN)))
+        checked = subprocess.run(["systemd-analyze", "verify", unit, backup], capture_output=True, text=True)
+        assert str(tmp_path) not in checked.stderr, checked.stderr
         assert checked.returncode == 0, checked.stderr
     settings = dict(line.split("=", 1) for line in text.splitlines() if "=" in line and line[0] != "#")
     config = tmp_path / "ourodb.toml"

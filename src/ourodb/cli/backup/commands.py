@@ -86,6 +86,12 @@ def backup(
             help="With --every, also write PostgreSQL's commits to TARGET twice a second, for restores to replay.",
         ),
     ] = False,
+    unless_scheduled: Annotated[
+        bool,
+        typer.Option(
+            "--unless-scheduled", help="With --every, change nothing if the cluster already has a schedule."
+        ),
+    ] = False,
     without: Annotated[
         list[str] | None, typer.Option(metavar="KEYSPACE", help="Leave this keyspace out. May be repeated.")
     ] = None,
@@ -140,6 +146,8 @@ def backup(
             "the log continues scheduled backups; add an interval, such as --every 1h",
             param_hint="--continuous",
         )
+    if unless_scheduled and not every_s:
+        raise typer.BadParameter("add an interval, such as --every 1h", param_hint="--unless-scheduled")
     with _reporting("ouro backup"):
         recipients = keys.recipients_of(encrypt_to)
         addresses = _addresses(admin, data)
@@ -148,6 +156,9 @@ def backup(
             reports.print_unscheduled(former, as_json=as_json)
             return 0
         began_s, target, client = time.monotonic(), Target(words[0]), connect(addresses)
+        if unless_scheduled and (present := client.call("/status")["backups"]["schedule"]):
+            reports.print_kept_schedule(present, as_json=as_json)
+            return 0
         if every_s:
             options = {"every_s": every_s, "keep_s": keep_s, "without": left_out, "rate": rate_bytes}
             # Older nodes refuse these fields.

@@ -138,6 +138,11 @@ def print_schedule(report: dict[str, Any], *, as_json: bool) -> None:
     say_result(report, *lines, as_json=as_json)
 
 
+def print_kept_schedule(schedule: dict[str, Any], *, as_json: bool) -> None:
+    line = f"The cluster keeps its schedule of backups to {schedule['target']}."
+    say_result({"schedule": schedule, "is_kept": True}, line, as_json=as_json)
+
+
 def print_unscheduled(former: str | None, *, as_json: bool) -> None:
     text = f"The cluster takes no more backups to {former}; those that are there stay."
     if former is None:
