@@ -36,6 +36,7 @@ BULK_STEPS: Final = {
 }
 BULK_CHANGES: Final = ("update", "append", "delete")
 """The steps that change the rows of a filled table."""
+READS: Final = {"point": "fresh", "stale-point": "stale, with a bound of 1 s"}
 WORKLOADS: Final = {"a": "A: half updates", "c": "C: only reads"}
 
 Saved = dict[str, Measurement]
@@ -55,6 +56,7 @@ def write(root: Path) -> None:
         (MIGRATIONS, "bulk delete"): bulk_delete(saved),
     }
     sections = {"costs": costs, "shop": growth, "tpcc": growth, "failure": failure, "bulk": bulk, "cql": cql}
+    sections |= {"stale": stale, "log": log, "standby": standby}
     for part, paragraphs in sections.items():
         if part in saved:
             blocks[BENCHMARKS, part] = [*paragraphs(saved[part].rows), origin(saved[part])]
@@ -123,6 +125,59 @@ def bulk(rows: list[Row]) -> Iterator[str]:
     yield _table(["statement"], ["PostgreSQL, s", "OuroDB, s", "ratio", "ratio of CPU time"], lines)
 
 
+def stale(rows: list[Row]) -> Iterator[str]:
+    if ratios := _read_ratios(rows):
+        yield f"A cached stale read by primary key takes {ratios}."
+    yield _table(
+        ["read"],
+        ["PostgreSQL, CPU ms", "OuroDB, CPU ms", "ratio"],
+        ([READS[row["load"]], *map(_number, row["processor"].values())] for row in rows),
+    )
+
+
+def log(rows: list[Row]) -> Iterator[str]:
+    pairs = _of_figure(rows, "cost")
+    idle = median(pair["with"]["idle_cores"] - pair["without"]["idle_cores"] for pair in pairs)
+    yield (
+        f"The change log changes TPC-C's CPU time by **{_log_share(pairs)}**, and that of the idle cluster by"
+        f" {100 * idle:+.1f} % of a core. These are medians of {len(pairs)} pairs of rounds."
+    )
+    lines = []
+    for number, pair in enumerate(pairs, start=1):
+        times = (f"{pair[kind]['transaction_ms']:.2f}" for kind in ("without", "with"))
+        lines.append([str(number), *times, _log_share([pair])])
+    yield _table(["pair"], ["without the log, CPU ms a transaction", "with the log", "change"], lines)
+    if ages := [f"{row['seconds']:.1f}" for row in _of_figure(rows, "age")]:
+        yield f"When the archiver's node was killed under load, the log's age rose to {_listed(ages)} s."
+    for row in _of_figure(rows, "loss"):
+        yield f"When all nodes were killed under load, the log lacked the last **{row['seconds']:.1f} s**."
+
+
+def standby(rows: list[Row]) -> Iterator[str]:
+    lag, *sizes = rows
+    yield (
+        f"A commit appeared on the standby after **{lag['median_s']:.1f} s at the median**, and after"
+        f" {lag['longest_s']:.1f} s at most. The primary ran {lag['rate']:,} small transactions a second."
+    )
+    for row in _of_figure(rows, "transaction")[1:]:
+        yield (
+            f"Replaying a transaction of {row['rows']:,} keys took the standby's busiest process"
+            f" {_number(row['key_us'])} µs of CPU time for each key."
+        )
+    if sizes:
+        yield _table(
+            ["what the log has to carry"],
+            ["rows", "the archiver's peak, MiB", "the replayer's peak, MiB"],
+            (
+                [
+                    f"a {row['figure']}",
+                    *(f"{row[name]:,}" for name in ("rows", "archiver_mib", "replayer_mib")),
+                ]
+                for row in sizes
+            ),
+        )
+
+
 def cql(rows: list[Row]) -> Iterator[str]:
     lines = []
     for workload, title in WORKLOADS.items():
@@ -178,6 +233,15 @@ def _headlines(saved: Saved) -> Iterator[list[str]]:
     if slowdown := _slowdown(rows.get("bulk", [])):
         terms = f"{rows['bulk'][0]['rows']:,} rows in one statement; three serving nodes"
         yield ["Bulk changes of a table with three indexes", f"{slowdown} as long as on PostgreSQL", terms]
+    if ratios := _read_ratios(rows.get("stale", [])):
+        yield ["A stale read by primary key", ratios, "cached; three serving nodes"]
+    if pairs := _of_figure(rows.get("log", []), "cost"):
+        yield ["Continuous backup", f"{_log_share(pairs)} CPU time", "TPC-C on three serving nodes"]
+    for lag in _of_figure(rows.get("standby", []), "lag"):
+        terms = (
+            f"small transactions at half load; the bucket is {lag['round_trip_ms']} ms from either cluster"
+        )
+        yield ["A standby cluster", f"{lag['median_s']:.1f} s behind at the median", terms]
     if (runs := _runs(rows.get("cql", []), "a")) and _is_warm(runs):
         compiled, sources = _throughput_ratio(runs, COMPILED), _throughput_ratio(runs, SOURCES)
         result = f"{compiled} times Cassandra 5's throughput, or {sources} times without compiling"
@@ -216,6 +280,22 @@ def _median_cost(rows: list[Row]) -> str:
 def _loads(rows: list[Row]) -> str:
     ratios = _usual_ratios(rows)
     return f"{len(ratios)} loads, which range from {_range(ratios)}"
+
+
+def _read_ratios(rows: list[Row]) -> str:
+    ratios = {row["load"]: _number(row["processor"]["ratio"]) for row in rows}
+    if ratios.keys() != READS.keys():
+        return ""
+    return f"{ratios['stale-point']} times PostgreSQL's CPU time, and a fresh one {ratios['point']} times"
+
+
+def _of_figure(rows: list[Row], figure: str) -> list[Row]:
+    return [row for row in rows if row["figure"] == figure]
+
+
+def _log_share(pairs: list[Row]) -> str:
+    ratio = median(pair["with"]["transaction_ms"] / pair["without"]["transaction_ms"] for pair in pairs)
+    return f"{100 * (ratio - 1):+.1f} %"
 
 
 def _growth(clusters: list[Row]) -> str:

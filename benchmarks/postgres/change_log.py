@@ -1,30 +1,35 @@
-"""What continuous backup costs in processor time, and how many seconds of commits the loss of all nodes would take.
+"""What continuous backup costs in processor time, and how old the log gets when nodes die.
 
     PYTHONPATH=build/compiled python -m benchmarks change_log
 
-Three nodes serve TPC-C, and back up to a directory. Rounds with and without ``--continuous`` alternate; each measures
-the idle cluster, and then the same number of transactions. The processor time is that of the nodes with all their
-children, idling included. In the end all nodes are killed under load, several times. The loss is the time from the end
-of the log's last segment to the kill.
+Three nodes serve TPC-C, and back up to a directory. A pair has a round with ``--continuous`` and one without backups,
+in changing order. Each measures the same number of transactions, and then the idle cluster. The processor time is that
+of the nodes with all their children, idling included.
+
+Then, under load, the archiver's node is killed: the figure is the greatest age of the log until it grows again. At
+last all nodes are killed: the figure is the time from the end of the log to the kill.
+
+It prints an object of JSON for each pair and each kill.
 """
 
 from __future__ import annotations
 
 import argparse
 import itertools
-import subprocess
-import sys
+import json
 import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 from random import Random
-from statistics import median
-from typing import Any, Final, NamedTuple
+from threading import Event
+from typing import Any, Final
 
 from psycopg import OperationalError
 
+from benchmarks.harness.jobs import ARCHIVER, jobs_of, ouro, say
 from benchmarks.harness.nodes import production_ring
 from benchmarks.postgres.applications import tables
 from benchmarks.postgres.applications.load import CLIENTS, Load, scaled
@@ -35,20 +40,16 @@ from benchmarks.postgres.applications.wholesale import Wholesale
 from ourodb.backup.log import segments
 from ourodb.backup.targets.target import Target
 from ourodb.base.ports import MICROS
+from ourodb.cli.bench.options import BenchError
 from ourodb.postgres.programs import find_programs
 from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
 
-TRANSACTIONS: Final = 4_000
-IDLE_S: Final = 10
-LOAD_BEFORE_KILL_S: Final = 4
-PATIENCE_S: Final = 300
-
-
-class Cost(NamedTuple):
-    idle_cores: float
-    transaction_ms: float
-    transactions_per_s: float
+TRANSACTIONS: Final = 1_280
+IDLE_S: Final = 3
+QUIET_S_MAX: Final = 1.5
+LOAD_BEFORE_KILL_S: Final = 2
+PATIENCE_S: Final = 90
 
 
 class Cluster:
@@ -57,109 +58,141 @@ class Cluster:
         self._nodes = Nodes(find_programs(), ring)
         self._load: Load = next(Wholesale(scale).loads())
         self._serials = itertools.count(0, CLIENTS)
+        self._is_continuous = False
+        self._timeline = ""
+        self._dice = Random(1)
         tables.fill(self._nodes, self._load.schema)
         tables.read_through(self._nodes, self._load.schema)
 
+    def pairs(self, count: int) -> Iterator[dict[str, Any]]:
+        """The order changes from pair to pair, so that growing tables favour neither kind."""
+        with ExitStack() as stack:
+            sessions = [stack.enter_context(self._connected(client)) for client in range(CLIENTS)]
+            # A new backend has yet to read the catalog and to plan.
+            self._transact(sessions)
+            for _ in range(count):
+                row: dict[str, Any] = {"figure": "cost"}
+                for is_continuous in (self._is_continuous, not self._is_continuous):
+                    self.schedule(is_continuous=is_continuous)
+                    row["with" if is_continuous else "without"] = self._cost(sessions)
+                yield row
+
     def schedule(self, *, is_continuous: bool) -> None:
-        """Set the schedule, and wait for the backup that it may begin with."""
-        options = ["--every", "24h", *["--continuous"] * is_continuous]
-        folder = ["--data", str(self._ring.nodes[0].data)]
-        command = [sys.executable, "-m", "ourodb.cli", "backup", self._target, *folder, *options]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        """Turn the log on and wait for its first backup, or turn all backups off."""
+        if is_continuous == self._is_continuous:
+            return
+        self._is_continuous = is_continuous
+        say(f"turning the log {'on' if is_continuous else 'off'}")
         if is_continuous:
-            self._await_log()
-        # The nodes look at their schedule once a second.
-        time.sleep(2)
-        until(lambda: not self._backups()["under_way"], lambda: "a backup doesn't end", PATIENCE_S)
+            ouro(self._ring, "backup", self._target, "--every=24h", "--continuous")
+            until(self._is_only_logging, lambda: "the first backup doesn't end", PATIENCE_S, pause_s=0.2)
+        else:
+            ouro(self._ring, "backup", "--every=off")
+            until(lambda: not jobs_of(self._ring, ARCHIVER), lambda: "the archiver doesn't end", PATIENCE_S)
 
-    def _backups(self) -> dict[str, Any]:
-        report: dict[str, Any] = self._ring.nodes[0].status()["backups"]
-        return report
+    def age_after_archiver_dies_s(self) -> float:
+        with self._loaded():
+            ((node, _),) = jobs_of(self._ring, ARCHIVER)
+            node.kill()
+            killed_us, age_us = time.time() * MICROS, 0.0
+            while (end_us := self._end_of_log_us()) < killed_us:
+                age_us = max(age_us, time.time() * MICROS - end_us)
+                if age_us > PATIENCE_S * MICROS:
+                    raise BenchError("the log doesn't grow after the death of the archiver's node")
+                time.sleep(0.05)
+        self._ring.start()
+        self._nodes = Nodes(find_programs(), self._ring)
+        return age_us / MICROS
 
-    def _await_log(self) -> None:
-        now_us = time.time() * MICROS
-        until(lambda: self._end_of_log_us() > now_us, lambda: "the log doesn't grow", PATIENCE_S)
+    def loss_s(self) -> float:
+        with self._loaded():
+            # A kill waits for the node's end, during which the others would go on.
+            for node in self._ring.nodes:
+                node.pause()
+            lost_s = time.time() - self._end_of_log_us() / MICROS
+            for node in self._ring.nodes:
+                node.kill()
+        return lost_s
+
+    def _is_only_logging(self) -> bool:
+        backups = self._ring.nodes[0].status()["backups"]
+        log = backups.get("log")
+        return bool(log and log["has_backup"] and log["age_s"] < 2 and not backups["under_way"])
 
     def _end_of_log_us(self) -> int:
-        target = Target(self._target)
-        found = (segments.listed(target, timeline) for timeline in segments.timelines_in(target))
-        return max((segment.at_us for segment in itertools.chain.from_iterable(found)), default=0)
+        return max(segment.at_us for segment in segments.listed(Target(self._target), self._timeline))
 
-    def cost(self) -> Cost:
-        meter, count = self._nodes.meter, scaled(TRANSACTIONS // CLIENTS, self._scale)
-        with ExitStack() as stack, ThreadPoolExecutor(CLIENTS) as threads:
-            sessions = [stack.enter_context(self._connected(client)) for client in range(CLIENTS)]
+    def _cost(self, sessions: list[Session]) -> dict[str, float]:
+        meter = self._nodes.meter
+        start = meter.read_when_quiet(QUIET_S_MAX)
+        done = self._transact(sessions)
+        # The log ships the last commits, and the followers apply them, after the clients have their answers.
+        time.sleep(QUIET_S_MAX)
+        end = meter.read()
+        time.sleep(IDLE_S)
+        transaction_ms = 1e3 * (end.used_s - start.used_s) / done
+        return {
+            "transaction_ms": round(transaction_ms, 3),
+            "idle_cores": round(meter.read().cores_since(end), 4),
+        }
 
-            def transact(each: int) -> None:
-                first, *_ = itertools.islice(self._serials, each)
-                shares = [range(first + client, first + each * CLIENTS, CLIENTS) for client in range(CLIENTS)]
-                list(threads.map(partial(operate, self._load), sessions, shares))
-
-            # A new backend has yet to read the catalog and to plan.
-            transact(count // 4 + 1)
-            rested = meter.read_when_quiet()
-            time.sleep(max(IDLE_S * self._scale, 2))
-            start = meter.read()
-            transact(count)
-            end = meter.read()
-        done = count * CLIENTS
-        return Cost(
-            start.cores_since(rested),
-            1e3 * (end.used_s - start.used_s) / done,
-            done / (end.clock_s - start.clock_s),
-        )
+    def _transact(self, sessions: list[Session]) -> int:
+        each = scaled(TRANSACTIONS // CLIENTS, self._scale)
+        first, *_ = itertools.islice(self._serials, each)
+        shares = [range(first + client, first + each * CLIENTS, CLIENTS) for client in range(CLIENTS)]
+        with ThreadPoolExecutor(CLIENTS) as threads:
+            list(threads.map(partial(operate, self._load), sessions, shares))
+        for session in sessions:
+            session.transcript = []
+        return each * CLIENTS
 
     def _connected(self, client: int) -> closing[Session]:
         return connected(self._nodes, self._load.schema.name, client, self._load.prepares)
 
-    def loss_s(self, dice: Random) -> float:
-        """Kill all nodes under load, and start them again."""
+    @contextmanager
+    def _loaded(self) -> Iterator[None]:
+        """Clients work until the block ends, or their server does."""
+        over = Event()
 
         def work(client: int) -> None:
             with suppress(OperationalError), self._connected(client) as session:
-                for first in self._serials:
-                    operate(self._load, session, range(first + client, first + client + 1))
+                while not over.is_set():
+                    serial = next(self._serials) + client
+                    operate(self._load, session, range(serial, serial + 1))
                     session.transcript = []
 
+        until(self._is_only_logging, lambda: "the log lags", PATIENCE_S, pause_s=0.2)
+        self._timeline = self._ring.nodes[0].status()["backups"]["log"]["timeline"]
         with ThreadPoolExecutor(CLIENTS) as threads:
             running = threads.map(work, range(CLIENTS))
             try:
-                time.sleep(LOAD_BEFORE_KILL_S + dice.random())
-                killed_s = time.time()
-                # A kill waits for the node's end, during which the others would go on.
-                for node in self._ring.nodes:
-                    node.pause()
+                time.sleep(LOAD_BEFORE_KILL_S + self._dice.random())
+                yield
             finally:
-                for node in self._ring.nodes:
-                    node.kill()
+                over.set()
             list(running)
-        lost_s = killed_s - self._end_of_log_us() / MICROS
-        self._ring.start()
-        self._nodes = Nodes(find_programs(), self._ring)
-        self._await_log()
-        return lost_s
 
 
 def main(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument("--rounds", type=int, default=3, help="of each kind")
-    parser.add_argument("--kills", type=int, default=5)
+    parser.add_argument("--pairs", type=int, default=5)
+    parser.add_argument("--kills", type=int, default=2, help="of the archiver's node")
     parser.add_argument(
         "--scale", type=float, default=1.0, help="share of the rows and transactions, for a trial"
     )
     given = parser.parse_args()
     settings = f"--postgres-settings={' '.join(SETTINGS)}"
+    say("starting three nodes")
     with (
         tempfile.TemporaryDirectory(prefix="ouro-change-log-") as target,
         production_ring("--memory-mb=1024", settings, postgres_servers="all") as ring,
     ):
+        say("filling the tables")
         cluster = Cluster(ring, target, given.scale)
-        costs: dict[bool, list[Cost]] = {False: [], True: []}
-        for is_continuous in (False, True) * given.rounds:
-            cluster.schedule(is_continuous=is_continuous)
-            costs[is_continuous].append(cluster.cost())
-        print(f"{'median':16}{'idle cores':>12}{'ms/transaction':>16}{'transactions/s':>16}")
-        for is_continuous, name in ((False, "without the log"), (True, "with the log")):
-            idle, each_ms, rate = map(median, zip(*costs[is_continuous], strict=True))
-            print(f"{name:16}{idle:12.3f}{each_ms:16.2f}{rate:16.0f}")
-        dice = Random(1)
-        print("seconds lost:", *(f"{cluster.loss_s(dice):.2f}" for _ in range(given.kills)))
+        for row in cluster.pairs(given.pairs):
+            print(json.dumps(row))
+        cluster.schedule(is_continuous=True)
+        for _ in range(given.kills):
+            say("killing the archiver's node")
+            print(json.dumps({"figure": "age", "seconds": round(cluster.age_after_archiver_dies_s(), 2)}))
+        say("killing all nodes")
+        print(json.dumps({"figure": "loss", "seconds": round(cluster.loss_s(), 2)}))

@@ -41,7 +41,31 @@ def ycsb(*rates: int, jit_share: float = 0.0) -> Row:
     return {"workload": "a", "rows": 1000, "seconds": 5, "servers": servers}
 
 
+def log_pair(with_ms: float) -> Row:
+    without, logged = (
+        {"transaction_ms": 10, "idle_cores": 0.02},
+        {"transaction_ms": with_ms, "idle_cores": 0.03},
+    )
+    return {"figure": "cost", "without": without, "with": logged}
+
+
+def carried(figure: str, rows: int, key_us: float = 0) -> Row:
+    return {"figure": figure, "rows": rows, "archiver_mib": 70, "replayer_mib": 90, "key_us": key_us}
+
+
 ROWS = {
+    "stale": [cost("point", 4.2), cost("stale-point", 1.3)],
+    "log": [
+        *map(log_pair, (9, 10.5, 13)),
+        {"figure": "age", "seconds": 6.2},
+        {"figure": "loss", "seconds": 0.4},
+    ],
+    "standby": [
+        {"figure": "lag", "median_s": 0.9, "longest_s": 1.7, "rate": 400, "round_trip_ms": 80},
+        carried("transaction", 1000, 99),
+        carried("transaction", 10_000, 12),
+        carried("backlog", 1000),
+    ],
     "costs": [cost("point", 1.5), cost("tpcc", 2.5), cost("queue", 12)],
     "bulk": [bulk("load", 4), bulk("update", 20), bulk("delete", 60)],
     "failure": [{"pause_s": pause_s, "rate": 150, "scale": 6} for pause_s in (3.1, 4.2, 2)],
@@ -67,6 +91,12 @@ def test_the_pages_show_what_was_measured(tmp_path: Path) -> None:
         "| queue | a row | 0.5 | 6.0 | 12 |",
         "1.1, 1.8 and 2.4 times one PostgreSQL primary's throughput on 3, 6 and 9 machines | estimated",
         "commits resume within 4.2 s",
+        "1.3 times PostgreSQL's CPU time, and a fresh one 4.2 times",
+        "by **+5.0 %**, and that of the idle cluster by +1.0 % of a core",
+        "the log's age rose to 6.2 s",
+        "| A standby cluster | 0.9 s behind at the median |",
+        "10,000 keys took the standby's busiest process 12 µs",
+        "| a backlog | 1,000 | 70 | 90 |",
         "about 4.0 minutes, scaled from 60 s for 250,000 rows.",
         "3.0 times Cassandra 5's throughput, or 1.3 times without compiling",
         "| OuroDB, compiled | 300 (200 to 900) | 3.0 |",
