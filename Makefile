@@ -208,6 +208,8 @@ soak-postgres: $(VENV)/.stamp-dev build/compiled/.stamp
 	  --seed $(or $(OURO_SEED),$(shell date +%s))
 	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.faults reports/servers-$(shell date +%Y%m%d-%H%M%S) \
 	  --seed $(or $(OURO_SEED),$(shell date +%s)) --all-serve
+	PYTHONPATH=build/compiled $(BIN)/python -m tests.postgres.standby reports/standby-$(shell date +%Y%m%d-%H%M%S) \
+	  --seed $(or $(OURO_SEED),$(shell date +%s))
 	PYTHONPATH=build/compiled $(BIN)/python -m benchmarks oracle_loss
 	PYTHONPATH=build/compiled $(OWN_NETWORK) $(BIN)/python -m benchmarks restarts
 

@@ -62,6 +62,7 @@ class RingNode(ServerProcess):
         peer, admin: ADDRESS:PORT for other nodes, and of the admin API.
         data: its data folder.
         extra_options: more options of ``ouro serve`` for this node alone, used from its next start.
+        extra_environment: more environment variables for this node alone, likewise.
     """
 
     def __init__(self, ring: Ring, number: int, plan: NodePlan) -> None:
@@ -74,6 +75,7 @@ class RingNode(ServerProcess):
         self.data = ring.folder / plan.name
         self.plan = plan
         self.extra_options: Sequence[str] = ()
+        self.extra_environment: Mapping[str, str] = {}
         self._ring = ring
 
     def __repr__(self) -> str:
@@ -99,7 +101,7 @@ class RingNode(ServerProcess):
             *self.extra_options,
             *plan.arguments(self._ring.folder, self.plan),
         ]
-        environment = staying_small(clean_environment(os.environ))
+        environment = staying_small({**clean_environment(os.environ), **self.extra_environment})
         self._launch(lambda: start_node(arguments, self.log_path, environment))
 
     def kill(self) -> None:

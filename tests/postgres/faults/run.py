@@ -86,7 +86,9 @@ def run(
             with suppress(RingError):
                 split_table(ring, random.choice(SPLIT))
             time.sleep(random.uniform(0, 2))
-            with _struck(ring, fault, random, all_serve) as (struck, began):
+            seat = ring.wait_for_postgres()
+            seat = random.choice(ring.nodes) if all_serve else seat
+            with strike(ring, fault, seat, random) as (struck, began):
                 back_s.append(_next_commit(pgbench) - began)
             _await_steps(staying, clients)
             spared = [one for one in staying if one.node != struck.number]
@@ -197,11 +199,9 @@ def split_tables(ring: Ring) -> None:
 
 
 @contextmanager
-def _struck(ring: Ring, fault: str, random: Random, all_serve: bool) -> Iterator[tuple[RingNode, float]]:
+def strike(ring: Ring, fault: str, seat: RingNode, random: Random) -> Iterator[tuple[RingNode, float]]:
     """Yield the node and the wall clock at which the fault began; afterwards make the ring whole."""
     how, what = fault.split("-")
-    seat = ring.wait_for_postgres()
-    seat = random.choice(ring.nodes) if all_serve else seat
     others = [node for node in ring.nodes if node is not seat]
     node = random.choice(others) if what == "other" else seat
     with ExitStack() as undo:
@@ -227,7 +227,7 @@ def _processes(ring: Ring, seat: RingNode, what: str) -> list[int]:
     postmaster = [] if what == "backend" else [seat.postgres_pid]
     which = {
         "postmaster": "LIMIT 0",
-        "backend": "WHERE application_name = 'pgbench' ORDER BY xact_start LIMIT 1",
+        "backend": "WHERE application_name IN ('pgbench', 'soak') ORDER BY xact_start LIMIT 1",
         "machine": "WHERE pid <> pg_backend_pid()",
     }
     pids = ring.psql(
