@@ -515,6 +515,18 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
             answers=(PASSWORD,),
         ),
     },
+    "docs/postgresql/read-replicas.md": {
+        "ouro up --data west": Does(before=(Shows("ouro status --data east", ["The last backup is"]),)),
+        "grep standby": Does(before=(Shows("ouro status --data west", ["replays the change log"]),)),
+        "SELECT item": Does(before=(Shows("ouro psql --data west -c 'TABLE orders'", ["tea"]),)),
+        "DELETE FROM": Does(code=1),
+    },
+    "docs/operations/losing-a-region.md": {
+        "too late": Does(code=1),
+        "--follow --data east": Does(before=(Shows("ouro status --data west", ["The last backup is"]),)),
+        "string_agg": Does(before=(Shows("ouro psql --data east -c 'TABLE orders'", ["coffee"]),)),
+        "grep read-only": Does(before=(Shows("ouro status --data west", ["is fenced"]),)),
+    },
     "docs/operations/page.md": {
         "ssh -L": NotTyped(
             "it takes another machine",

@@ -22,6 +22,8 @@ ROOT = Path(__file__).resolve().parents[2]
 README = "README.md"
 CONTENTS = "docs/README.md"
 THREE_MACHINES = "docs/operations/three-machines.md"
+STANDBY_GUIDES = ("docs/postgresql/read-replicas.md", "docs/operations/losing-a-region.md")
+"""They start clusters of their own."""
 ON_POSTGRESQL = (
     "docs/postgresql/",
     "docs/migrating/",

@@ -13,7 +13,9 @@ from tests.manual.terminal import Result, Terminal
 
 SHOWN_SECONDS_MAX = 240
 AGAIN_AFTER_S = 0.5
-NUMBER = re.compile(r"just now|\d{6}-[0-9a-f]{8}|~?\b\d[\d.,:]*(?: (?:[KMGT]?i?B|m?s|min|h|d)\b)?(?: ago)?")
+NUMBER = re.compile(
+    r"just now|\d{6}-[0-9a-f]{8}|\b[0-9a-f]{16}\b|~?\b\d[\d.,:]*(?: (?:[KMGT]?i?B|m?s|min|h|d)\b)?(?: ago)?"
+)
 OPENS_PSQL = re.compile(r"ouro psql(?: -d \w+)?")
 GIVES_STATEMENTS = {"-e", "--execute", "-f", "--file", "--help", "<"}
 

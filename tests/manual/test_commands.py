@@ -15,6 +15,7 @@ from tests.manual.expected import ELECTED, Does, expected_of
 from tests.manual.pages import (
     ON_POSTGRESQL,
     README,
+    STANDBY_GUIDES,
     THREE_MACHINES,
     Command,
     commands,
@@ -28,7 +29,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.timeout(900)]
 
 WITHOUT_RING = ("docs/cql/locations.md", "docs/internals/simulator.md")
 WITH_POSTGRESQL = ("docs/cql/moving-in.md",)
-PAGES = [page for page in pages() if not page.startswith((*ON_POSTGRESQL, THREE_MACHINES))]
+PAGES = [page for page in pages() if not page.startswith((*ON_POSTGRESQL, *STANDBY_GUIDES, THREE_MACHINES))]
 
 
 def _takes_any_ring(row: Command) -> bool:

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from tests.harness import conda, postgres
 from tests.manual.expected import ALL_READY, ON_ITS_OWN_CLUSTER, Does, expected_of
-from tests.manual.pages import ON_POSTGRESQL, README, ROOT, commands, pages
+from tests.manual.pages import ON_POSTGRESQL, README, ROOT, STANDBY_GUIDES, commands, pages
 from tests.manual.reader import Reader, typed
 from tests.manual.terminal import Terminal
 
@@ -22,7 +22,11 @@ from ourodb.postgres.library import find_library
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
-GUIDES = [page for page in pages() if page.startswith(ON_POSTGRESQL) and typed(commands(page))]
+GUIDES = [
+    page
+    for page in pages()
+    if page.startswith(ON_POSTGRESQL) and page not in STANDBY_GUIDES and typed(commands(page))
+]
 LEADER_STALLED = "the transaction has lost a lock"
 
 
