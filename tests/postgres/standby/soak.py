@@ -40,10 +40,10 @@ STEPS_BEFORE_LOSS = 10
 class Size(NamedTuple):
     """How large a run is. The heavy writers are those of migrations, large transactions and long values.
 
-    A round has a fault for the primary and one for the standby; either may be empty.
+    Either cluster has so many nodes. A round has a fault for the primary and one for the standby.
     """
 
-    standby_nodes: int
+    nodes: int
     rounds: Sequence[tuple[str, str]]
     teller_pause_s: float
     heavy_pause_s: float
@@ -68,11 +68,12 @@ class Soak:
         self._running: list[Future[None]] = []
         port = end.enter_context(bucket())
         self._primary_link, self._standby_link = (end.enter_context(closing(Link(port))) for _ in range(2))
-        self._primary = self._ring("primary", 3, self._primary_link)
-        self._standby = self._ring("standby", size.standby_nodes, self._standby_link)
+        self._primary = self._ring("primary", size.nodes, self._primary_link)
+        self._standby = self._ring("standby", size.nodes, self._standby_link)
+        self._restored = self._ring("restored", 1, self._standby_link)
         url, pause_s = self._primary.postgres_url, size.heavy_pause_s
         self._writers = {
-            name: Writer(name, url(node=node), workload.transfer, size.teller_pause_s)
+            name: Writer(name, url(node=node % size.nodes), workload.transfer, size.teller_pause_s)
             for node, name in enumerate(TELLERS)
         }
         self._writers |= {
@@ -98,8 +99,10 @@ class Soak:
         self._cut_link()
         self._stop(writing)
         self._compare_dumps()
+        starting = self._threads.submit(self._restored.start)
         killed_s = self._lose_primary()
         self._stop(reading)
+        starting.result()
         return self._recover(killed_s)
 
     # The stages
@@ -112,8 +115,7 @@ class Soak:
                 split_table(ring, self._random.choice(SPLIT))
         with ExitStack() as struck:
             for ring, fault in faults:
-                if fault:
-                    struck.enter_context(strike(ring, fault, lowest_seat(ring), self._random))
+                struck.enter_context(strike(ring, fault, lowest_seat(ring), self._random))
             began_s = time.monotonic()
             self._await_replay()
             back_s = time.monotonic() - began_s
@@ -169,14 +171,13 @@ class Soak:
         return killed_s
 
     def _recover(self, killed_s: float) -> Outcome:
-        restored = self._ring("restored", 1, self._standby_link)
-        restored.start()
+        restored = self._restored
         answer(ouro_here("restore", TARGET, *home(restored), "--replace", "--json"))
         restored.wait_for_postgres()
         steps = self._checked_survivor(restored)
         lost_s = max(killed_s - workload.first_lacking(steps, self._writers), 0)
         self._say(f"a restore is consistent, and lacks the last {lost_s:.2f} s")
-        pairs.promote(self._standby, "--take-over")
+        pairs.promote(self._standby, "--take-over", "--timeout=1")
         promoted = self._checked_survivor(self._standby)
         assert promoted == steps, f"the promoted cluster has {promoted}, and the restored one {steps}"
         self._say("the promoted standby has the same commits, and takes writes")
