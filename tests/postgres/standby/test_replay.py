@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
 
 import psycopg
 import pytest
@@ -45,6 +49,17 @@ def contents(url: str) -> list[object]:
         return [tables, *(session.execute(query).fetchall() for query in queries)]
 
 
+def replayer_of(pair: Pair) -> int:
+    """The job's process. In tests it descends from the server of forks, but its command line names its node's."""
+    wanted, found = {"standby-replayer", str(pair.standby.nodes[0].pid)}, []
+    for path in Path("/proc").glob("[0-9]*/cmdline"):
+        with suppress(OSError):
+            if wanted <= set(path.read_text(errors="replace").replace("\0", " ").split()):
+                found.append(int(path.parent.name))
+    (job,) = found
+    return job
+
+
 def test_each_kind_of_change_arrives(pair: Pair):
     primary, standby = pair.new_database()
     for name, statements in STEPS.items():
@@ -52,14 +67,30 @@ def test_each_kind_of_change_arrives(pair: Pair):
             session.execute(statements)
         pair.caught_up()
         assert contents(standby) == contents(primary), name
-    database = primary.rpartition("/")[2].partition("?")[0]
-    pair.primary.psql(f"CREATE DATABASE copy_of_one TEMPLATE {database}")
-    pair.primary.psql(f"DROP DATABASE {database}")
+
+
+def test_a_backlog_arrives_after_the_replayer_has_died(pair: Pair):
+    """Tables and databases are made, changed and dropped within one interval, which the standby commits at one time."""
+    primary = pair.primary.postgres_url("original")
     pair.caught_up()
-    assert contents(pair.standby.postgres_url("copy_of_one")) == contents(
-        pair.primary.postgres_url("copy_of_one")
+    job = replayer_of(pair)
+    os.kill(job, signal.SIGSTOP)
+    try:
+        pair.primary.psql("CREATE DATABASE original")
+        with psycopg.connect(primary, autocommit=True) as session:
+            for statements in list(STEPS.values())[:-1]:
+                session.execute(statements)
+            with pytest.raises(psycopg.errors.DivisionByZero):
+                session.execute("CREATE TABLE failed AS SELECT 1 / (9000 - k) AS k, body FROM t")
+        pair.primary.psql("CREATE DATABASE duplicate TEMPLATE original")
+        pair.primary.psql("DROP DATABASE original")
+    finally:
+        os.kill(job, signal.SIGKILL)
+    pair.caught_up()
+    assert contents(pair.standby.postgres_url("duplicate")) == contents(
+        pair.primary.postgres_url("duplicate")
     )
-    assert pair.standby.psql(f"SELECT count(*) FROM pg_database WHERE datname = '{database}'") == "0"
+    assert pair.standby.psql("SELECT count(*) FROM pg_database WHERE datname = 'original'") == "0"
 
 
 def test_cached_rows_follow_the_replay(pair: Pair):
