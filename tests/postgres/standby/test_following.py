@@ -33,11 +33,13 @@ def state(ring: Ring) -> Any:
 
 
 def test_a_standby_of_an_encrypted_target(postgres_programs: Path, tmp_path: Path) -> None:
-    target, key = tmp_path / "target", tmp_path / "key"
+    # The standby reaches the share by a link, so that it can lose it while the primary goes on.
+    share, target, key = tmp_path / "share", tmp_path / "target", tmp_path / "key"
+    target.symlink_to(share)
     public, identity = generate(str(key)), ("--identity", str(key))
     with unpaired() as (primary, standby):
         standby.psql("CREATE TABLE own AS SELECT 1 AS one")
-        archive(primary, str(target), "--encrypt-to", public)
+        archive(primary, str(share), "--encrypt-to", public)
         assert "is the primary that writes" in refused(primary, target, *identity)
         assert "one --identity" in refused(standby, target, *identity, *identity)
         assert "don't go with" in refused(standby, target, "--merge")
@@ -61,14 +63,12 @@ def test_a_standby_of_an_encrypted_target(postgres_programs: Path, tmp_path: Pat
 
         standby.nodes[0].kill()
         primary.psql("CREATE TABLE late AS SELECT 2 AS two")
-        primary.nodes[0].pause()
-        target.rename(away := tmp_path / "away")
+        target.unlink()
         standby.nodes[0].start()
         standby.wait_for_postgres()
         assert standby.psql("SELECT count(*) > 0 FROM caught_up") == "t"
         eventually(lambda: state(standby)["error"], "the standby misses its target", TIMEOUT_S)
-        away.rename(target)
-        primary.nodes[0].resume()
+        target.symlink_to(share)
         eventually(lambda: says(standby, "TABLE late") == "2", "replay goes on", TIMEOUT_S)
         eventually(lambda: not state(standby)["is_stopped"], "the error is over", TIMEOUT_S)
 
