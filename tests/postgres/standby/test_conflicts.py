@@ -129,6 +129,23 @@ def test_an_earlier_snapshot_misses_no_row_through_a_concurrently_built_index(
     assert run(reader, search) == [(3,)]
 
 
+@pytest.mark.parametrize("statement", ["DROP INDEX CONCURRENTLY old", "REINDEX INDEX CONCURRENTLY old"])
+def test_a_query_waits_for_its_table_while_an_index_is_dropped(
+    pair, urls, writer, reader, connect, statement
+):
+    """If it waited for the index, it would then fail to open it."""
+    observer = connect(urls[1])
+    run(writer, "CREATE INDEX old ON t (n)")
+    pair.caught_up()
+    run(reader, f"BEGIN; {TYPED}")
+    run(writer, statement)
+    until(lambda: run(observer, REPLAY_WAITS), seconds=TIMEOUT_S)
+    assert run(observer, f"{REPLAY_WAITS} AND relation = 't'::regclass")
+    read = begun(observer, TYPED)
+    run(reader, "COMMIT")
+    assert ended(read) == [[(1, "integer")]]
+
+
 def test_a_stale_read_never_has_a_new_privilege_and_an_old_row(writer, reader):
     run(reader, "SET ourodb.max_staleness = '30s'")
     assert run(reader, "SELECT count(*) FROM t") == [(2,)]

@@ -42,6 +42,7 @@ static struct {
     List *tables; /* The tables that its first transaction has locked. */
     LocalTransactionId validation;
     LocalTransactionId awaited; /* The last one that has taken an exclusive lock. */
+    LocalTransactionId last;    /* The one in which such a statement has ended. */
 } concurrently;
 
 /* Whether this is the table lock of a running CREATE INDEX CONCURRENTLY. PostgreSQL releases that lock locally when it
@@ -137,13 +138,29 @@ static bool empties_database(LockRequest request) {
     return request.mode == ShareLock || (request.mode == AccessExclusiveLock && tag->locktag_field3 != MyDatabaseId);
 }
 
-/* A standby cluster has only readers, which no weaker table lock would block. */
+static bool locks_relation(LockRequest request, LOCKMODE least_mode) {
+    return request.kind == REQUEST_LOCK && request.tag.locktag_type == LOCKTAG_RELATION && request.mode >= least_mode;
+}
+
+/* A standby cluster has only readers, which no weaker lock than the exclusive one would block. But CONCURRENTLY drops an
+ * index without that lock on its table, since it has waited for the table's readers. A standby's reader may still have
+ * the index in its list, and would fail to open it. So there that commit locks the table too.
+ */
+static LOCKMODE least_replayed_mode(void) {
+    bool is_concurrent = concurrently.mode != NoLock || concurrently.last == MyProc->vxid.lxid;
+    for (int i = 0; i < held.count && is_concurrent; i++) {
+        if (locks_relation(held.requests[i], AccessExclusiveLock)) return ShareUpdateExclusiveLock;
+    }
+    return AccessExclusiveLock;
+}
+
 Bytes lock_broadcasts_for_replay(void) {
     StringInfo locks = makeStringInfo();
+    LOCKMODE least_mode = least_replayed_mode();
     for (int i = 0; i < held.count; i++) {
         LockRequest request = held.requests[i];
         if (request.kind != REQUEST_LOCK) continue;
-        if (request.tag.locktag_type == LOCKTAG_RELATION && request.mode == AccessExclusiveLock) {
+        if (locks_relation(request, least_mode)) {
             pq_sendint32(locks, request.tag.locktag_field1);
             pq_sendint32(locks, request.tag.locktag_field2);
         } else if (empties_database(request)) {
@@ -348,5 +365,6 @@ void lock_broadcasts_end_concurrently(void) {
         if (guards_build(request)) LockAcquire(&request.tag, request.mode, false, false);
     }
     lock_broadcasts_before_commit();
+    if (concurrently.mode != NoLock) concurrently.last = MyProc->vxid.lxid;
     concurrently.mode = NoLock;
 }
