@@ -1,4 +1,4 @@
-"""A bucket in a far region: moto's S3 server on loopback, and links to it that delay all bytes and can be cut."""
+"""Ways to a target that can be cut: a slow link to moto's S3 server on loopback, or a path to a directory."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from http.client import HTTPConnection
+from pathlib import Path
 from unittest.mock import patch
 
 from tests.harness.nodes import free_port
@@ -31,6 +32,7 @@ class Link:
 
     def __init__(self, server_port: int) -> None:
         self._server_port, self._port = server_port, free_port()
+        self.target = f"{BUCKET}/soak"
         self.variables = {"AWS_ENDPOINT_URL": f"http://{HOST}:{self._port}"}
         self._stands, self._closed = asyncio.Event(), asyncio.Event()
         self._stands.set()
@@ -91,6 +93,30 @@ class Link:
         finally:
             taking.cancel()
             writer.close()
+
+
+class Share:
+    """A cheaper ``Link``: a symbolic link to a directory. While it is cut, it leads to an error."""
+
+    def __init__(self, folder: Path, path: Path) -> None:
+        self.target = f"file://{path}"
+        self._folder, self._path = folder, path
+        folder.mkdir(exist_ok=True)
+        self.heal()
+
+    def serve(self, ring: Ring) -> None:
+        """The nodes need nothing but the target's name."""
+
+    def cut(self) -> None:
+        self._lead_to(self._path)
+
+    def heal(self) -> None:
+        self._lead_to(self._folder)
+
+    def _lead_to(self, place: Path) -> None:
+        new = self._path.with_suffix(".new")
+        new.symlink_to(place)
+        new.replace(self._path)
 
 
 @contextmanager

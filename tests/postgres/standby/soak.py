@@ -25,12 +25,11 @@ from tests.postgres.catalog.servers import dump
 from tests.postgres.faults.run import split_table, strike
 from tests.postgres.rings import unstarted_ring
 from tests.postgres.standby import pairs, workload
-from tests.postgres.standby.link import BUCKET, Link, bucket
+from tests.postgres.standby.link import Link, Share, bucket
 from tests.postgres.standby.workload import TELLERS, Client, Reader, Steps, Writer
 
 from ourodb.testing.ring import Ring, RingError, RingNode
 
-TARGET = f"{BUCKET}/soak"
 SETVAL = re.compile(r"SELECT pg_catalog\.setval\('(.+)', (\d+), \w+\);")
 SPLIT = ("accounts", "history", "bulk", "progress")
 READS_WHILE_CUT = 3
@@ -41,12 +40,14 @@ class Size(NamedTuple):
     """How large a run is. The heavy writers are those of migrations, large transactions and long values.
 
     Either cluster has so many nodes. A round has a fault for the primary and one for the standby.
+    Unless the target is far, it is a directory.
     """
 
     nodes: int
     rounds: Sequence[tuple[str, str]]
     teller_pause_s: float
     heavy_pause_s: float
+    is_far: bool = True
 
 
 class Outcome(NamedTuple):
@@ -66,8 +67,12 @@ class Soak:
         self._random, self._began_s = Random(seed), time.monotonic()
         self._threads = end.enter_context(ThreadPoolExecutor(32))
         self._running: list[Future[None]] = []
-        port = end.enter_context(bucket())
-        self._primary_link, self._standby_link = (end.enter_context(closing(Link(port))) for _ in range(2))
+        if size.is_far:
+            port = end.enter_context(bucket())
+            links = [end.enter_context(closing(Link(port))) for _ in range(2)]
+        else:
+            links = [Share(folder / "target", folder / name) for name in ("east", "west")]
+        self._primary_link, self._standby_link = links
         self._primary = self._ring("primary", size.nodes, self._primary_link)
         self._standby = self._ring("standby", size.nodes, self._standby_link)
         self._restored = self._ring("restored", 1, self._standby_link)
@@ -89,8 +94,8 @@ class Soak:
         list(self._threads.map(Ring.start, (self._primary, self._standby)))
         self._primary.psql(workload.TABLES)
         writing = self._start(*self._writers.values())
-        pairs.archive(self._primary, TARGET)
-        pairs.follow(self._standby, TARGET)
+        pairs.archive(self._primary, self._primary_link.target)
+        pairs.follow(self._standby, self._standby_link.target)
         reading = self._start(*self._readers)
         self._await_replay()
         self._say("the standby follows")
@@ -172,7 +177,7 @@ class Soak:
 
     def _recover(self, killed_s: float) -> Outcome:
         restored = self._restored
-        answer(ouro_here("restore", TARGET, *home(restored), "--replace", "--json"))
+        answer(ouro_here("restore", self._standby_link.target, *home(restored), "--replace", "--json"))
         restored.wait_for_postgres()
         steps = self._checked_survivor(restored)
         lost_s = max(killed_s - workload.first_lacking(steps, self._writers), 0)
@@ -202,7 +207,7 @@ class Soak:
 
     # Clusters and clients
 
-    def _ring(self, name: str, nodes: int, link: Link) -> Ring:
+    def _ring(self, name: str, nodes: int, link: Link | Share) -> Ring:
         def keep_logs() -> None:
             for node in ring.nodes:
                 if node.log_path.exists():
