@@ -682,6 +682,33 @@ LOCKS = {
         "users orders staging",
         f"{BITMAPS}; SELECT s.id, o.number FROM staging s LEFT JOIN orders o ON o.user_id = s.id AND {OF_ORDER}",
     ),
+    "a subquery that matches in a left join": Shape(
+        "users orders staging",
+        f"{LOOPS}; SELECT s.id, o.id FROM staging s LEFT JOIN orders o ON o.user_id = s.id AND {OF_BOTH}",
+    ),
+    "a subquery that matches by the outer row": Shape(
+        "users orders staging",
+        f"""{LOOPS}; SELECT s.id, o.id FROM staging s LEFT JOIN orders o ON o.id = s.id
+        AND EXISTS (SELECT FROM users WHERE email = s.email FOR UPDATE)""",
+    ),
+    "a subquery that matches in an anti-join": Shape(
+        "users orders staging",
+        f"{LOOPS}; SELECT id FROM staging s WHERE NOT EXISTS (SELECT FROM orders o WHERE o.id = s.id AND {OF_BOTH})",
+    ),
+    "a subquery that matches in a semi-join": Shape(
+        "users orders staging",
+        f"{LOOPS}; SELECT id FROM staging s WHERE EXISTS (SELECT FROM orders o WHERE o.user_id = s.id AND {OF_BOTH})",
+    ),
+    "a subquery with a sum below its lock": Shape(
+        "users orders staging",
+        """SELECT id FROM staging s WHERE EXISTS (SELECT FROM users u,
+        (SELECT sum(cents) FROM orders WHERE user_id = s.id) o WHERE u.id = s.id AND o.sum > 9 FOR UPDATE OF u)""",
+    ),
+    "a subquery with a function below its lock": Shape(
+        "users staging",
+        """SELECT id FROM staging s WHERE EXISTS (SELECT FROM users u, unnest(ARRAY[s.id, -s.id]) k
+        WHERE u.id = s.id AND k > 9 FOR UPDATE OF u)""",
+    ),
     "a subquery on a join by hashes": Shape("users orders staging", f"{HASHING}; {JOINING}"),
     "a subquery on a join by merging": Shape("users orders staging", f"{MERGING}; {JOINING}"),
     "a subquery with two modes": Shape(

@@ -387,6 +387,29 @@ JOIN_CONDITIONS = "SET enable_indexscan = off\n    " + each_alone(
     f"UPDATE t SET n = k FROM {ROWS} WHERE {NEAR} AND EXISTS {OF_BOTH} RETURNING t.id",
     shown=("t", "u"),
 )
+OF_OUTER = "(SELECT id FROM u WHERE id = k FOR UPDATE)"
+MATCHES = "SET enable_bitmapscan = off; SET enable_material = off\n    " + each_alone(
+    f"SELECT k, t.id FROM {ROWS} LEFT JOIN t ON t.id = 2 * k AND k % 3 > 0 AND EXISTS {OF_OUTER}",
+    f"SELECT k, t.id FROM {ROWS} LEFT JOIN t ON t.id = k AND t.id % 4 <> k % 3 AND EXISTS {OF_BOTH} LIMIT 9",
+    f"SELECT k FROM {ROWS} WHERE NOT EXISTS (SELECT FROM t WHERE {NEAR} AND EXISTS {OF_BOTH})",
+    f"""SELECT k, t.id FROM {ROWS} LEFT JOIN t ON t.id = k
+        AND k IN (SELECT id FROM u WHERE id BETWEEN t.id AND t.id + 3 AND id % 6 < 2 ORDER BY id FOR UPDATE)""",
+    f"""SELECT k, l.id FROM {ROWS} LEFT JOIN LATERAL (SELECT id FROM t WHERE id = k AND id % 2 = (SELECT k % 3)
+        AND EXISTS (SELECT FROM u WHERE id = t.id FOR UPDATE) OFFSET 0) l ON true""",
+    shown=("u",),
+)
+"""Each coming inner row is tested with its own outer row."""
+COMPUTED_ROWS = each_alone(
+    *(
+        f"SELECT k FROM {ROWS} WHERE EXISTS (SELECT FROM t, {rows} w (i) WHERE id = k AND i % 3 = 0 FOR UPDATE OF t)"
+        for rows in (
+            "(SELECT sum(id) FROM u WHERE id <= k)",
+            "(SELECT sum(9 / (id - 14)) FROM u WHERE id <= k)",
+            "generate_series(k, k + 1)",
+            "generate_series(k, k + 1, abs(k - 12))",
+        )
+    ),
+)
 ONLY_SCANS = "SET enable_seqscan = on; SET enable_indexscan = off; SET enable_bitmapscan = off"
 UNIQUE_INNER_SIDES = f"{ONLY_SCANS}; SET enable_material = off\n    " + each_alone(
     *(
@@ -596,6 +619,8 @@ WHOLE_BATCHES = {
     "subqueries with joins, and in joins": JOINED_RUNS,
     "subqueries in the conditions of joins": JOIN_CONDITIONS,
     "subqueries after a unique match": UNIQUE_INNER_SIDES,
+    "subqueries that match rows": MATCHES,
+    "subqueries with computed rows": COMPUTED_ROWS,
     "subqueries that keep rows": KEPT_ROWS,
     "aggregates that run for each row": RUNS_OF_AGGREGATES,
 }

@@ -401,3 +401,18 @@ Caller caller_of_parent(PlanState *root, PlanState *scan) {
     Node *condition = with_present_values((Node *)after_tests(tests, truth(true)), &values);
     return (Caller){scan, .condition = (Expr *)condition, .follows_filter = true};
 }
+
+Caller caller_as_inner_scan(PlanState *root, const Caller *join) {
+    if (!join->subquery || !IsA(join->node, NestLoopState)) return (Caller){0};
+    Caller scan = caller_of_parent(root, innerPlanState(join->node));
+    if (!scan.node) return scan;
+    List *tests = list_make1(scan.condition);
+    foreach_ptr(Expr, test, ((Join *)join->node->plan)->joinqual) {
+        if (has_subquery((Node *)test, join->subquery)) {
+            Expr *condition = after_tests(tests, condition_in((Node *)test, join->subquery));
+            return (Caller){scan.node, join->subquery, .keys = join->keys, condition, .starts_scan = join->starts_scan};
+        }
+        tests = lappend(tests, test_of(test, IS_TRUE));
+    }
+    return (Caller){0};
+}

@@ -91,7 +91,8 @@ static List *parameters_with_values(PlanState *node) {
 
 static bool reads_many_rows(PlanState *node, void *context) {
     if (IsA(node, SeqScanState)) return ((ScanState *)node)->ss_currentRelation->rd_rel->reltuples > RUN_ROWS_MAX;
-    if ((IsA(node, SortState) || IsA(node, HashState) || IsA(node, MaterialState)) &&
+    if (IsA(node, FunctionScanState)) return node->plan->plan_rows > RUN_ROWS_MAX;
+    if ((IsA(node, SortState) || IsA(node, HashState) || IsA(node, MaterialState) || IsA(node, AggState)) &&
         outerPlan(node->plan)->plan_rows > RUN_ROWS_MAX)
         return true;
     return planstate_tree_walker(node, reads_many_rows, context);

@@ -153,6 +153,26 @@ bool locking_run_describe(const Caller *caller, LockRowsState *node, LockingRun 
            !contain_volatile_functions((Node *)run->match);
 }
 
+/* A user's aggregate may have effects although it counts as immutable. One with DISTINCT remembers its last input beyond an
+ * error. And the order of hashed groups depends on how far earlier runs have grown the table.
+ */
+static bool aggregates_anew(AggState *node) {
+    foreach_node(Aggref, call, node->aggs) {
+        if (call->aggfnoid >= FirstGenbkiObjectId || call->aggdistinct || call->aggorder) return false;
+    }
+    return (node->aggstrategy == AGG_PLAIN || node->aggstrategy == AGG_SORTED) &&
+           !((Agg *)node->ss.ps.plan)->groupingSets;
+}
+
+/* A user's function may send notices, or take long. */
+static bool has_builtin_functions(FunctionScan *scan) {
+    foreach_node(RangeTblFunction, function, scan->functions) {
+        Node *call = function->funcexpr;
+        if (!IsA(call, FuncExpr) || ((FuncExpr *)call)->funcid >= FirstGenbkiObjectId) return false;
+    }
+    return true;
+}
+
 /* Any other node may keep rows for its next run, and would keep a part of them after an error. With parameters,
  * correlated_locks.c makes sorts, hash joins and Materialize forget theirs.
  */
@@ -169,6 +189,10 @@ static bool keeps_state(PlanState *node, const Bitmapset *parameters) {
         if (!((HashJoinState *)node)->hj_HashTable && !bms_overlap(innerPlan(node->plan)->allParam, parameters))
             return true;
         break;
+    case T_AggState:
+        if (!parameters || !aggregates_anew((AggState *)node)) return true;
+        break;
+    case T_FunctionScanState: return !parameters || !has_builtin_functions((FunctionScan *)node->plan);
     case T_HashState:
     case T_MaterialState:
     case T_MergeJoinState:

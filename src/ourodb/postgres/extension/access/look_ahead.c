@@ -28,6 +28,7 @@
 #include "executor/executor.h"
 #include "executor/nodeAgg.h"
 #include "miscadmin.h"
+#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
 #include "utils/builtins.h"
 #include "utils/datum.h"
@@ -39,6 +40,16 @@
 /* The bytes that one look copies. Memory may grow by four times as much, besides the keys and the fetched rows. */
 enum { PEEK_BYTES_MAX = PREFETCH_BYTES_MAX / 8 };
 
+/* The coming rows of a nested loop's inner scan, each with its outer row. */
+typedef struct {
+    Caller join;          /* Its keys are those of the scan's search, and then the other values of the outer row. */
+    Coming outer;         /* The values of these keys. */
+    int *outer_positions; /* For each inner row. */
+} Pairs;
+
+/* From this number on, a column of the inner scan stands for one of the join's keys. */
+enum { FIRST_OUTER_COLUMN = MaxTupleAttributeNumber + 1 };
+
 /* The columns of one source that a look collects. */
 typedef struct {
     Coming coming;
@@ -47,6 +58,8 @@ typedef struct {
     int count_max;
     ModifyTableState *change; /* As in Origin. */
     bool is_exact;            /* It takes all coming rows of the source's present run, and no others. */
+    const Pairs *pairs;       /* NULL unless it takes the rows of the source's coming searches. */
+    int outer_position;       /* That of the row which it is taking. */
 } Look;
 
 static Rows fetch_coming(Cursor *cursor, int count, Pace *pace);
@@ -61,8 +74,10 @@ static NullableDatum copy_column(TupleTableSlot *slot, AttrNumber number) {
 static void take_slot(Look *look, TupleTableSlot *slot) {
     for (int i = 0; i < look->width; i++) {
         AttrNumber number = look->numbers[i];
-        look->coming.columns[i][look->coming.count] =
-            number > 0 ? copy_column(slot, number) : changed_row_old_value(look->change, slot, -number);
+        NullableDatum *value = &look->coming.columns[i][look->coming.count];
+        if (look->pairs && number >= FIRST_OUTER_COLUMN)
+            *value = look->pairs->outer.columns[number - FIRST_OUTER_COLUMN][look->outer_position];
+        else *value = number > 0 ? copy_column(slot, number) : changed_row_old_value(look->change, slot, -number);
     }
     look->coming.count++;
 }
@@ -239,6 +254,7 @@ static void take_rows(Look *look, Cursor *cursor, Rows rows) {
         } else {
             row_show(RelationGetRelid(cursor->table), rows.rows[i].value, NULL, slot);
         }
+        if (look->pairs) look->outer_position = look->pairs->outer_positions[i];
         if (ExecQualAndReset(filter, context)) take_slot(look, slot);
     }
     ExecDropSingleTupleTableSlot(slot);
@@ -279,7 +295,7 @@ static Look begin_look(Origin origin, int count_max, bool is_exact) {
                  width,
                  count_max,
                  origin.change,
-                 is_exact};
+                 .is_exact = is_exact};
     for (int i = 0; i < width; i++) {
         look.coming.columns[i] = palloc_array(NullableDatum, BATCH_KEYS_MAX);
         look.numbers[i] = list_nth_int(origin.columns, i);
@@ -457,16 +473,37 @@ static void set_key(IndexNode node, ScanKey keys, int computed, NullableDatum va
     key->sk_flags = (key->sk_flags & ~SK_ISNULL) | (value.isnull ? SK_ISNULL : 0);
 }
 
-/* Whether a caller's filter, results or subquery read the outer row of a join. */
-static bool reads_outer_row(const Caller *caller, NestLoop *join) {
-    Plan *plan = caller->node->plan;
-    Plan *subquery = exec_subplan_get_plan(caller->node->state->es_plannedstmt, caller->subquery);
-    Bitmapset *read =
-        bms_union(plan_parameters_in((Node *)list_make2(plan->qual, plan->targetlist)), subquery->extParam);
+/* Whether a scan's subquery gets a value of the join's outer row other than by an argument, or compares its results with one.
+ * An early run would see the present row's value.
+ */
+static bool hides_outer_values(const Caller *scan, NestLoop *join) {
+    Plan *subquery = exec_subplan_get_plan(scan->node->state->es_plannedstmt, scan->subquery);
+    Bitmapset *read = bms_union(plan_parameters_in(scan->subquery->testexpr), subquery->extParam);
+    foreach_node(SubPlanState, other, scan->node->initPlan) read = bms_union(read, other->planstate->plan->extParam);
     foreach_node(NestLoopParam, given, join->nestParams) {
         if (bms_is_member(given->paramno, read)) return true;
     }
     return false;
+}
+
+/* Rewrites an expression of a nested loop or of its inner scan, so that it has only columns of the scan. */
+static Node *in_pair(Node *node, Caller *join) {
+    if (!node || IsA(node, SubPlan)) return node;
+    NestLoop *plan = (NestLoop *)join->node->plan;
+    if (IsA(node, Param) && ((Param *)node)->paramkind == PARAM_EXEC) {
+        foreach_node(NestLoopParam, given, plan->nestParams) {
+            if (given->paramno == ((Param *)node)->paramid) return in_pair((Node *)given->paramval, join);
+        }
+    }
+    if (!IsA(node, Var)) return expression_tree_mutator(node, in_pair, join);
+    Var *column = (Var *)node;
+    if (column->varno == INNER_VAR && column->varattno > 0)
+        return in_pair((Node *)list_nth_node(TargetEntry, innerPlan(plan)->targetlist, column->varattno - 1)->expr,
+                       join);
+    if (column->varno != OUTER_VAR) return node;
+    AttrNumber number = FIRST_OUTER_COLUMN + list_length(join->keys);
+    join->keys = lappend(join->keys, column);
+    return (Node *)makeVar(INDEX_VAR, number, column->vartype, column->vartypmod, column->varcollid, 0);
 }
 
 /* Copies the rows of a search like the cursor's, from the key `first` on if that is given. False: it has more than
@@ -489,21 +526,27 @@ static bool add_found_rows(Rows *rows, const Cursor *cursor, Search search, Byte
     return !row && !first.data && gateway_request_count() == requests;
 }
 
+/* Returns the nested loop whose inner side is this scan, and which gives its search the keys; or a caller without a node. */
+static Caller join_above(PlanState *root, const Caller *scan) {
+    IndexNode node = index_node_of(only_search_of(scan->node));
+    List *expressions = NIL;
+    for (int i = 0; i < node.computed_count; i++) {
+        if (node.computed[i].scan_key->sk_flags & SK_ROW_MEMBER) return (Caller){0};
+        expressions = lappend(expressions, node.computed[i].key_expr->expr);
+    }
+    Caller join = caller_of(root, scan->node, expressions);
+    if (!join.node || join.subquery || hides_outer_values(scan, (NestLoop *)join.node->plan)) return (Caller){0};
+    PlanState *inner = innerPlanState(join.node);
+    return scan->node == (IsA(inner, MemoizeState) ? outerPlanState(inner) : inner) ? join : (Caller){0};
+}
+
 /* For a caller that is the inner side of a nested loop: returns the rows that it is sure to find for the join's present
  * and coming outer rows, from its present row on. Some may have no value.
  */
-static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const Cursor *cursor, bool may_repeat) {
+static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const Cursor *cursor, Pairs *pairs) {
     IndexNode node = index_node_of(only_search_of(caller->node));
-    List *expressions = NIL;
-    for (int i = 0; i < node.computed_count; i++) {
-        if (node.computed[i].scan_key->sk_flags & SK_ROW_MEMBER) return (Rows){0};
-        expressions = lappend(expressions, node.computed[i].key_expr->expr);
-    }
-    Caller join = caller_of(root, caller->node, expressions);
-    if (!join.node || join.subquery || reads_outer_row(caller, (NestLoop *)join.node->plan)) return (Rows){0};
-    PlanState *inner = innerPlanState(join.node);
-    if (caller->node != (IsA(inner, MemoizeState) && may_repeat ? outerPlanState(inner) : inner)) return (Rows){0};
-    Coming outer = look_ahead_surely(root, &join, may_repeat);
+    PlanState *inner = innerPlanState(pairs->join.node);
+    Coming outer = pairs->outer;
     ScanKey keys = memcpy(palloc_array(ScanKeyData, node.key_count), node.keys, node.key_count * sizeof(ScanKeyData));
     bool seeks_one_row = cursor_seeks_one_row(cursor);
     /* A semi-join may be content with a search's first row. */
@@ -513,6 +556,8 @@ static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const
         for (int i = 0; i < node.computed_count; i++) set_key(node, keys, i, outer.columns[i][row]);
         Search search = search_for(searched_layout(node), keys, node.key_count);
         if (search.count == 0) continue;
+        int earlier_count = rows.count;
+        bool is_whole = true;
         /* A bitmap scan may leave out a search's sort, and then has the rows in another order. */
         if (!search.is_exact || (search.sorting && !is_index_node(caller->node))) break;
         if (seeks_one_row) {
@@ -520,20 +565,35 @@ static Rows rows_of_coming_searches(PlanState *root, const Caller *caller, const
             rows_add(&rows, (Row){.key = search.spans->first});
         } else {
             Bytes first = row == 0 ? cursor->page[cursor->position - 1].key : NO_BYTES;
-            if (!add_found_rows(&rows, cursor, search, first, reads_all ? BATCH_KEYS_MAX - rows.count : 1)) break;
+            is_whole = add_found_rows(&rows, cursor, search, first, reads_all ? BATCH_KEYS_MAX - rows.count : 1);
         }
+        for (int i = earlier_count; i < rows.count; i++) pairs->outer_positions[i] = row;
+        if (!is_whole) break;
     }
     if (seeks_one_row && rows.count > 0) rows.count = transaction_get_some(cursor->view, rows.rows, rows.count);
     return rows;
 }
 
-static Coming look_at_coming_searches(PlanState *root, const Caller *caller, Cursor *cursor, bool may_repeat) {
+/* `runner` is the node that runs the subquery: the scan, or the join above it. */
+static Coming look_at_coming_searches(PlanState *root, Caller scan, PlanState *runner, Cursor *cursor,
+                                      bool may_repeat) {
+    Pairs pairs = {.join = join_above(root, &scan)};
+    if (!pairs.join.node || !scan.condition || (runner != scan.node && runner != pairs.join.node)) return (Coming){0};
+    int search_width = list_length(pairs.join.keys);
+    scan.keys = (List *)in_pair((Node *)scan.keys, &pairs.join);
+    scan.condition = (Expr *)in_pair((Node *)scan.condition, &pairs.join);
+    /* Memoize spares the scan an outer row that only equals an earlier one. */
+    if (scan.node != innerPlanState(pairs.join.node) && (!may_repeat || list_length(pairs.join.keys) > search_width))
+        return (Coming){0};
     Origin origin = {.root = root};
-    List *traced = trace_keys(&origin, caller, caller->starts_scan);
-    Expr *condition = caller->condition ? origin_trace_in_caller(&origin, caller, caller->condition, true) : NULL;
-    if (!condition || origin.node != caller->node || origin.buffer) return (Coming){0};
+    List *traced = trace_keys(&origin, &scan, scan.starts_scan);
+    Expr *condition = origin_trace_in_caller(&origin, &scan, scan.condition, true);
+    if (!condition || origin.node != scan.node || origin.buffer) return (Coming){0};
+    pairs.outer = look_ahead_surely(root, &pairs.join, may_repeat);
+    pairs.outer_positions = palloc_array(int, BATCH_KEYS_MAX);
     Look look = begin_look(origin, BATCH_KEYS_MAX, true);
-    take_rows(&look, cursor, cursor_expect(cursor, rows_of_coming_searches(root, caller, cursor, may_repeat)));
+    look.pairs = &pairs;
+    take_rows(&look, cursor, cursor_expect(cursor, rows_of_coming_searches(root, &scan, cursor, &pairs)));
     keep_passing_rows(&look.coming, condition, &origin);
     return compute_all(traced, look.coming, &origin);
 }
@@ -542,6 +602,7 @@ static Coming look_at_coming_searches(PlanState *root, const Caller *caller, Cur
 static Cursor *short_searcher(PlanState *node) {
     ScanState *search = only_search_of(node);
     if (!search || !table_is_stored(((ScanState *)node)->ss_currentRelation)) return NULL;
+    if (is_index_node(node) && !*index_node_of(search).scan) return NULL;
     Cursor *cursor = cursor_of_scan(node);
     if (!cursor->search.is_exact || cursor->source || cursor->skips_rows != IsA(node, IndexOnlyScanState)) return NULL;
     if (cursor_seeks_one_row(cursor)) return cursor->skips_rows ? NULL : cursor;
@@ -561,8 +622,10 @@ Coming look_ahead_surely(PlanState *root, const Caller *caller, bool may_repeat)
     if (!caller->subquery && run_ahead_rows(root, caller->node, fetched_count) == ALL_ROWS)
         join_buffer_start(root, (NestLoopState *)caller->node, fetched_count);
     else if (caller->input && caller->condition) subquery_buffer_start(root, caller->node, caller->input);
-    Cursor *searcher = short_searcher(caller->node);
-    Coming coming = searcher ? look_at_coming_searches(root, caller, searcher, may_repeat) : (Coming){0};
+    bool is_above_scan = IsA(caller->node, NestLoopState) && only_search_of(innerPlanState(caller->node));
+    Caller scan = is_above_scan ? caller_as_inner_scan(root, caller) : *caller;
+    Cursor *searcher = scan.node ? short_searcher(scan.node) : NULL;
+    Coming coming = searcher ? look_at_coming_searches(root, scan, caller->node, searcher, may_repeat) : (Coming){0};
     return if_complete(coming.count > 1 ? coming : look_exactly(root, caller, BATCH_KEYS_MAX, false), caller);
 }
 
