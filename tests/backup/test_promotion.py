@@ -240,6 +240,15 @@ def test_nobody_mixes_timelines_when_the_former_primary_archives_past_the_fork(t
     assert len(claims.claims_in(target)) == 1
 
 
+def test_a_forced_standby_that_lacks_the_present_primarys_commits_is_not_complete(target: Target) -> None:
+    promoted = Cluster(target, "b")
+    promoted.archive(promoted.promote(), 5)
+    put_log(target, VIEW, [3, 4])
+    run_archiver(target, 6, is_fenced=True)
+    outcome = Cluster(target, "c", Position(FIRST, at(4), at(4), at(4))).promote(force=True)
+    assert (outcome.error, outcome.time_us, outcome.is_complete) == ("", at(6), False)
+
+
 def test_a_late_backup_of_the_former_primary_gets_neither_the_target_nor_a_restore(
     target: Target, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -159,7 +159,7 @@ class Promoter:
         self._has_claimed = True
         fork = claim.fork
         if fork is None:
-            fork = self._fenced_fork(claim) if self._is_fenced else self._replayed_fork()
+            fork = self._fenced_fork(claim) if self._is_fenced else self._replayed_fork(claim)
             # An earlier promotion counted its seats from above its fork's, and may have left no segment that says so.
             seats = [one.fork.seat + limits.SEATS_UNKNOWN_MAX for one in claims.claims_in(target) if one.fork]
             fork = claims.put_fork(
@@ -304,10 +304,13 @@ class Promoter:
         self._replay(self._replayer.follow_forks, self._check_goes_on)
         return "" if request.has_lost_changes else self._replayer.position().timeline
 
-    def _replayed_fork(self) -> Fork:
+    def _replayed_fork(self, claim: Claim) -> Fork:
         end_us = self._await_end()
         position = _tried(self._replayer.finish)
-        is_complete = end_us is not None and position.at_us >= end_us and not self._request.has_lost_changes
+        # After an earlier promotion from this timeline, its end mark isn't that of the primary which this claim fences.
+        earlier = [one for one in claims.claims_in(self._target) if one.number < claim.number]
+        lacks_commits = self._request.has_lost_changes or forks.successor(earlier, claim.parent) is not None
+        is_complete = end_us is not None and position.at_us >= end_us and not lacks_commits
         return msgspec.structs.replace(_fork_at(position), is_complete=is_complete)
 
     def _await_end(self) -> int | None:
