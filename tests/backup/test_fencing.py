@@ -14,6 +14,7 @@ from tests.backup.replaying import Following
 from tests.backup.test_timelines import TARGET, Job, Logged
 from tests.harness.seated import Client, key
 
+from ourodb.backup.load import requests
 from ourodb.backup.log.state import log_state
 from ourodb.backup.log.timelines import timeline_of, timeline_since_us
 from ourodb.backup.standby.promotion import Progress
@@ -23,8 +24,10 @@ from ourodb.client.key_client import GatewayError
 from ourodb.cluster.metadata.backups import ChangeLog, Schedule
 from ourodb.cluster.metadata.commands import BeginPromotion, EndPromotion
 from ourodb.cluster.metadata.evolution import carry_out
+from ourodb.cluster.metadata.restore_state import Source
 from ourodb.cluster.metadata.snapshot import decode_view, encode_view
 from ourodb.cluster.metadata.standby_state import Outcome, Promotion
+from ourodb.cql.schema.names import POSTGRES_KEYSPACE
 from ourodb.errors import InvalidRequest
 from ourodb.replication.kv.messages import protocol
 
@@ -93,6 +96,12 @@ def test_a_fenced_cluster_that_is_promoted_without_its_target_loses_its_schedule
     assert (failed.standby.promotion, failed.backups) == (None, view.backups)
     promoted = carry_out(view, EndPromotion(Outcome(5, TARGET)))[0]
     assert (promoted.standby, promoted.backups.schedule) == (None, None)
+
+
+def test_a_plain_restore_warns_a_fenced_cluster_of_two_primaries() -> None:
+    source = Source(POSTGRES_KEYSPACE, POSTGRES_KEYSPACE, "000001-aa", 1, {})
+    warnings = requests._check_standby(fenced().node(0).view, (source,))
+    assert any("takes writes again, beside the new primary" in warning for warning in warnings)
 
 
 def test_a_paused_replayer_commits_nothing_after_the_promotion(

@@ -135,6 +135,11 @@ def _check_standby(view: ClusterView, sources: tuple[Source, ...]) -> list[str]:
             "this cluster was the primary, and may have the only copy of commits that the new primary lacks; to keep"
             " them, run ouro restore --cancel before this ends, and then ouro snapshot"
         )
+        if follow is None:
+            warnings.append(
+                "without --follow, this cluster takes writes again, beside the new primary, and loses its schedule of"
+                " backups"
+            )
     elif standby is not None and follow is None:
         warnings.append("without --follow, this cluster stops being a standby, and takes writes")
     if follow is None or schedule is None or not standby_rules.ends_schedule(view, follow.target):
