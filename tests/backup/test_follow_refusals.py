@@ -12,9 +12,8 @@ import pytest
 from tests.backup.logged_by_hand import at, in_timeline, put_backup, put_log, segment_until
 
 from ourodb.backup.log.timelines import timeline_of
-from ourodb.backup.plan.following import check_log_goes_on, with_follow
+from ourodb.backup.plan.following import check_log_goes_on, find_to_follow
 from ourodb.backup.plan.options import RestoreError, RestoreOptions
-from ourodb.backup.plan.search import find
 from ourodb.backup.runner.probes import prove_readable
 from ourodb.backup.targets.target import Target
 from ourodb.cli.admin import client_of
@@ -22,6 +21,7 @@ from ourodb.client.admin import AdminError
 from ourodb.cluster.metadata.backups import Backups
 from ourodb.cluster.metadata.restore_state import Follow
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.errors import StoreDamaged
 from ourodb.testing import cluster
 
 VIEW = replace(in_timeline(1), all_serve=True)
@@ -33,8 +33,7 @@ def target(tmp_path: Path) -> Target:
 
 
 def plan(target: Target) -> None:
-    options = RestoreOptions([], [POSTGRES_KEYSPACE], follow=True)
-    with_follow(find(options, target, []), options, target)
+    find_to_follow(RestoreOptions([], [POSTGRES_KEYSPACE], follow=True), target, [])
 
 
 def test_a_backup_without_a_log(target: Target) -> None:
@@ -58,6 +57,14 @@ def test_a_gap_after_the_restored_moment(target: Target) -> None:
     target.delete(segment_until(target, VIEW, 2))
     with pytest.raises(RestoreError, match="lacks the segments"):
         check_log_goes_on(target, timeline_of(VIEW), at(1))
+
+
+def test_a_gap_after_the_backup(target: Target) -> None:
+    put_backup(target, VIEW, 1)
+    put_log(target, VIEW, [0, 1, 2, 3, 4])
+    target.delete(segment_until(target, VIEW, 3))
+    with pytest.raises(StoreDamaged, match=r"lacks the changes.*back the primary up anew"):
+        plan(target)
 
 
 def test_a_log_that_has_begun_anew(target: Target) -> None:

@@ -121,6 +121,8 @@ def _lines(report: Mapping[str, Any]) -> Iterator[str]:
     )
     if report["was_fenced"]:
         yield f"It was fenced at {reached}, and has none of the commits that another cluster has taken since."
+        if report["took_over"]:
+            yield "If that cluster is alive, it takes writes until it sees the claim in the target, and they are lost."
     elif report["is_complete"]:
         yield "Nothing was lost: the former primary has fenced itself, and this cluster has all its commits."
     elif report["took_over"]:

@@ -33,7 +33,7 @@ from ourodb.backup.load.messages import (
     State,
     Wanted,
 )
-from ourodb.backup.plan.following import check_log_goes_on, with_follow
+from ourodb.backup.plan.following import check_log_goes_on, find_to_follow, with_follow
 from ourodb.backup.plan.options import Progress, RestoreError, RestoreOptions
 from ourodb.backup.plan.precheck import precheck
 from ourodb.backup.plan.search import RestorePoint, find, newest_of
@@ -90,7 +90,7 @@ class Supervisor:
         last = state.last
         if last is not None and _is_news(last) and (found := _same_as(last, options, target, warnings)):
             return found, Begun(last.id, is_joined=True, dropped=last.dropped), last.ended_us
-        found = with_follow(find(options, target, warnings), options, target)
+        found = find_to_follow(options, target, warnings)
         wanted = tuple(_wanted(one, replication) for one in found)
         is_encrypted = target.identities is not None
         request = Begin(target.address, wanted, is_encrypted or not target.has_scheme, options.replace)

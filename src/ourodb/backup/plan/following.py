@@ -8,11 +8,24 @@ from ourodb.backup.log import forks
 from ourodb.backup.log.segments import Gap
 from ourodb.backup.log.timelines import timeline_of
 from ourodb.backup.plan.options import RestoreError, RestoreOptions
-from ourodb.backup.plan.search import RestorePoint
+from ourodb.backup.plan.search import RestorePoint, find
 from ourodb.backup.targets.target import Target
 from ourodb.cluster.metadata.restore_state import Follow
 from ourodb.config import expanded
 from ourodb.cql.schema.names import POSTGRES_KEYSPACE
+from ourodb.errors import StoreDamaged
+
+
+def find_to_follow(options: RestoreOptions, target: Target, warnings: list[str]) -> list[RestorePoint]:
+    """As ``find`` and ``with_follow``. The remedy of a plain restore, an earlier moment, is none for a standby."""
+    try:
+        return with_follow(find(options, target, warnings), options, target)
+    except StoreDamaged as error:
+        if not options.follow:
+            raise
+        raise StoreDamaged(
+            f"{error}. But no standby can pass a fault in the change log; for --follow, back the primary up anew"
+        ) from error
 
 
 def with_follow(found: list[RestorePoint], options: RestoreOptions, target: Target) -> list[RestorePoint]:
