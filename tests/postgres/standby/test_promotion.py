@@ -147,3 +147,29 @@ def test_a_lost_primary_is_replaced_and_fenced_when_it_returns(
         follow(other, target)
         caught_up(primary, other)
         assert orders_of(other) == orders_of(primary)
+
+
+@pytest.mark.soak
+def test_a_standby_beyond_its_max_lag_catches_up_and_is_promoted(
+    postgres_programs: Path, tmp_path: Path
+) -> None:
+    """Its servers refuse every login, so neither their start nor the replayer may need one."""
+    target = str(tmp_path / "target")
+    with unpaired() as (primary, standby):
+        primary.psql(ORDERS, INSERT)
+        archive(primary, target)
+        follow(standby, target)
+        primary.psql("ALTER SYSTEM SET ourodb.max_lag = '3s'", "SELECT pg_reload_conf()")
+        caught_up(primary, standby)
+        standby.nodes[0].kill()
+        primary.psql("SELECT pg_sleep(4)", INSERT)
+        standby.nodes[0].start()
+        caught_up(primary, standby)
+
+        known = orders_of(primary)
+        primary.nodes[0].kill()
+        eventually(lambda: says(standby, "SELECT 1") is None, "it refuses logins", TIMEOUT_S)
+        standby.nodes[0].kill()
+        standby.nodes[0].start()
+        promote(standby, "--take-over", "--timeout", "0")
+        assert orders_of(standby) == known
