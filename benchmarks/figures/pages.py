@@ -142,6 +142,8 @@ def log(rows: list[Row]) -> Iterator[str]:
         f"The change log changes TPC-C's CPU time by **{_log_share(pairs)}**, and that of the idle cluster by"
         f" {100 * idle:+.1f} % of a core. These are medians of {len(pairs)} pairs of rounds."
     )
+    if len({pair["with"]["transaction_ms"] > pair["without"]["transaction_ms"] for pair in pairs}) > 1:
+        yield "The log makes nothing faster. The pairs differ in both directions, so its cost is lost in their noise."
     lines = []
     for number, pair in enumerate(pairs, start=1):
         times = (f"{pair[kind]['transaction_ms']:.2f}" for kind in ("without", "with"))
