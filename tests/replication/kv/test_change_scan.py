@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
+
 import pytest
 from tests.harness.seated import Client, Seated, Serving, key, space
 from tests.harness.virtual_ring import LOSE, PASS
@@ -12,6 +15,7 @@ from tests.replication.kv.locking import (
     B,
     C,
     D,
+    far_ranges,
     flushed,
     is_timestamp_request,
     many_ranges,
@@ -66,7 +70,8 @@ def latest(found: list[KeyChange]) -> dict[bytes, tuple[int, bytes | None]]:
 
 
 def ways(ring: Seated) -> dict[str, int]:
-    counts = [ring.node(each.index).open_transactions.read_server.changes.scans for each in ring.machines]
+    nodes = [ring.node(each.index) for each in ring.machines if each.is_ready]
+    counts = [node.open_transactions.read_server.changes.scans for node in nodes]
     return {way: sum(each[way] for each in counts) for way in counts[0]}
 
 
@@ -160,6 +165,32 @@ def test_followers_keep_compacted_entries_until_the_next_scan(ring: Seated) -> N
     assert (ways(ring)["rows"], archived_bytes(ring) > 0) == (0, True)
     changes(client, at_us, now(client))
     ring.until(lambda: not archived_bytes(ring))
+
+
+@pytest.mark.thorough
+def test_only_a_new_range_scans_its_rows() -> None:
+    """An outage of the target and a rolling restart must not read a large table."""
+    ring = far_ranges()
+    shorten_logs(ring)
+    client = ring.connect()
+    after_us = begin(client)
+
+    def row_scans_after(event: Callable[[], object]) -> int:
+        nonlocal after_us
+        written = write(client, 20)
+        event()
+        before, at_us = ways(ring)["rows"], now(client)
+        assert latest(changes(client, after_us, at_us)) == written
+        after_us = at_us
+        return ways(ring)["rows"] - before
+
+    assert row_scans_after(partial(ring.run_for, 600)) == 0
+    for index in (1, 2, 3):
+        steps = ring.kill, ring.start, partial(ring.lead, A)
+        assert [row_scans_after(partial(step, index)) for step in steps] == [0, 0, 0]
+    # A scan that ends before a range has logged its new bounds makes the next one read the rows, too.
+    assert row_scans_after(lambda: (ring.split(key(15)), ring.run_for(1))) == 2
+    assert row_scans_after(lambda: None) == 0
 
 
 def test_entries_go_once_scans_have_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
