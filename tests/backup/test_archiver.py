@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import shutil
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
 
@@ -77,7 +79,9 @@ def add_backup(folder: Path, cluster_id: UUID = CLUSTER) -> None:
 def run(monkeypatch: pytest.MonkeyPatch, one: Archiver, *events: Callable[[], object]) -> None:
     """Run a job to its end. In place of each of its pauses, the next event happens."""
     left = list(events)
-    monkeypatch.setattr(archiver.time, "sleep", lambda seconds: left.pop(0)())
+    # Other tests leave threads that sleep, so only this module gets the pauses.
+    clock = SimpleNamespace(monotonic=time.monotonic, sleep=lambda seconds: left.pop(0)())
+    monkeypatch.setattr(archiver, "time", clock)
     one.run()
     assert not left
 

@@ -6,9 +6,11 @@ If this fails, two clusters own one target, or a standby or a restore mixes two 
 from __future__ import annotations
 
 import os
+import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
 
@@ -118,9 +120,11 @@ def run_archiver(target: Target, hour: float, *, is_fenced: bool = False) -> arc
     return lines[-1]
 
 
-def in_pauses(monkeypatch: pytest.MonkeyPatch, *events: Callable[[], object]) -> None:
+def in_pauses(monkeypatch: pytest.MonkeyPatch, *events: Callable[[], object], job=promotion) -> None:
     left = list(events)
-    monkeypatch.setattr(promotion.time, "sleep", lambda seconds: left.pop(0)())
+    # Other tests leave threads that sleep, so only this module gets the pauses.
+    clock = SimpleNamespace(monotonic=time.monotonic, sleep=lambda seconds: left.pop(0)())
+    monkeypatch.setattr(job, "time", clock)
 
 
 def switch_over(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -148,7 +152,7 @@ def test_a_living_primary_fences_itself_and_nothing_is_lost(
 
 def test_a_running_archiver_notices_a_claim(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archiver.limits, "LOG_CLAIM_LOOK_SECONDS", 0)
-    in_pauses(monkeypatch, Cluster(target, "b").promote)
+    in_pauses(monkeypatch, Cluster(target, "b").promote, job=archiver)
     assert run_archiver(target, 4).is_claimed
 
 
