@@ -134,9 +134,14 @@ def archived_bytes(ring: Seated) -> int:
     return sum(ring.node(each.index).foundation.range_logs.archived_bytes for each in ring.machines)
 
 
-def test_idle_ranges_cost_one_question_for_each_node_and_sleep_on() -> None:
-    keys = [key(number) for number in range(12)]
-    ring = Seated(splits=keys)
+@pytest.mark.parametrize("count", [12, pytest.param(1_000, marks=pytest.mark.soak)])
+def test_idle_ranges_cost_one_question_for_each_node_and_sleep_on(count: int) -> None:
+    keys = [key(number) for number in range(count)]
+    # A new range starts only after its parent, so ascending splits would start one after the other.
+    ring = Seated(splits=reversed(keys))
+    for index in range(3):
+        # A range wakes to hand its leadership over.
+        ring.node(index).metadata.range_placer._is_submitting = True
     client = ring.connect()
     client.commit(dict.fromkeys(keys, NEW))
     ring.run_for(2)
