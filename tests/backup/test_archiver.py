@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import shutil
-import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -76,12 +76,23 @@ def add_backup(folder: Path, cluster_id: UUID = CLUSTER) -> None:
     Target(str(folder)).put(manifest_path(backup.name), encode_backup(backup))
 
 
-def run(monkeypatch: pytest.MonkeyPatch, one: Archiver, *events: Callable[[], object]) -> None:
-    """Run a job to its end. In place of each of its pauses, the next event happens."""
+def at_once(work: Callable[[], object]) -> Future[object]:
+    """Stands in for ``in_thread``."""
+    with ThreadPoolExecutor(1) as threads:
+        return threads.submit(work)
+
+
+def run(
+    monkeypatch: pytest.MonkeyPatch, one: Archiver, *events: Callable[[], object], pause_s: float = 0
+) -> None:
+    """Run a job to its end. In place of each of its pauses, the next event happens, and so much time passes."""
     left = list(events)
     # Other tests leave threads that sleep, so only this module gets the pauses.
-    clock = SimpleNamespace(monotonic=time.monotonic, sleep=lambda seconds: left.pop(0)())
+    clock = SimpleNamespace(
+        monotonic=lambda: pause_s * (len(events) - len(left)), sleep=lambda seconds: left.pop(0)()
+    )
     monkeypatch.setattr(archiver, "time", clock)
+    monkeypatch.setattr(archiver, "in_thread", at_once)
     one.run()
     assert not left
 
@@ -122,6 +133,51 @@ def test_segments_that_vanish_are_scanned_again(tmp_path: Path, lost: list[int],
     target.delete(*(written[number].path for number in lost))
     write(one, gateway, 1)
     assert spans(tmp_path) == expected
+
+
+def test_a_running_job_finds_vanished_segments_within_a_check(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gateway, lines, target = Gateway(), [], Target(str(tmp_path))
+    run(
+        monkeypatch,
+        job(tmp_path, gateway, lines),
+        list,
+        list,
+        list,
+        lambda: target.delete([*segments.listed(target, TIMELINE)][-2].path),
+        *[list] * 5,
+        lambda: setattr(gateway, "kept_since_us", gateway.now_us + 1),
+        pause_s=limits.LOG_CHECK_SECONDS / 2,
+    )
+    assert spans(tmp_path) == [(0, 10), (10, 20), (20, 70), (70, 80), (80, 90), (90, 100)]
+    (error,) = {line.error for line in lines} - {""}
+    assert "lacks segments that were written after 2027-01-15 08:00:20" in error
+    assert lines[-1].checked_us == SINCE_US + 90 * MICROS
+
+
+def test_a_check_that_hangs_delays_no_segment_and_is_void_after_a_failure(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gateway, lines, checks, target = Gateway(), [], [], Target(str(tmp_path))
+
+    def hang(work: Callable[[], object]) -> Future[object]:
+        checks.append(Future())
+        return checks[-1]
+
+    run(
+        monkeypatch,
+        job(tmp_path, gateway, lines),
+        lambda: monkeypatch.setattr(archiver, "in_thread", hang),
+        list,
+        lambda: target.delete([*segments.listed(target, TIMELINE)][-1].path),
+        lambda: checks[0].set_result(SINCE_US + 30 * MICROS),
+        list,
+        lambda: setattr(gateway, "kept_since_us", gateway.now_us + 1),
+        pause_s=limits.LOG_CHECK_SECONDS,
+    )
+    assert spans(tmp_path) == [(0, 10), (10, 20), (20, 50), (50, 60)]
+    assert max(line.checked_us for line in lines) == SINCE_US + 20 * MICROS
 
 
 def test_a_share_that_is_away_between_two_checks_is_noticed_at_once(

@@ -17,7 +17,7 @@ from uuid import UUID
 import pytest
 from msgspec.structs import replace
 from tests.backup.logged_by_hand import HOUR_US, at, in_timeline, put_backup, put_log, segment_until
-from tests.backup.test_archiver import Gateway
+from tests.backup.test_archiver import Gateway, at_once
 from tests.cluster.metadata.changes import CLUSTER
 
 from ourodb.backup.log import archiver, forks, segments
@@ -152,7 +152,8 @@ def test_a_living_primary_fences_itself_and_nothing_is_lost(
 
 def test_a_running_archiver_notices_a_claim(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(archiver.limits, "LOG_CLAIM_LOOK_SECONDS", 0)
-    in_pauses(monkeypatch, Cluster(target, "b").promote, job=archiver)
+    monkeypatch.setattr(archiver, "in_thread", at_once)
+    in_pauses(monkeypatch, Cluster(target, "b").promote, list, job=archiver)
     assert run_archiver(target, 4).is_claimed
 
 

@@ -4,18 +4,24 @@ It takes a timestamp, and streams the changes up to it from the gateway into the
 target that fails only makes the next segment longer. If the history that this segment needs is gone by then, the job
 ends and says why, and its node ends the timeline (``supervisor``).
 
-Only the target knows what it has. So the archiver reads its position from there: at its start, after each failure, and
-once a minute. If segments are missing, as on a share that wasn't mounted for a while, it scans their changes again.
+Only the target knows what it has. So the archiver reads its position from there, at its start and after each failure.
+Once a minute it checks that its segments are still there. If some are missing, as on a share that wasn't mounted for a
+while, that is a failure, and it scans their changes again.
 
 Every few seconds it also looks for the claim of a standby that is being promoted. It then ends, and its node fences the
 cluster. The archiver of the next seat writes one last segment, which has all commits, and marks the timeline's end.
+
+A check takes dozens of requests, and so seconds at a distant target. A cluster that is lost meanwhile would lose the
+commits of those seconds, so checks and looks run on a thread.
 """
 
 from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import closing, suppress
+from functools import partial
 from threading import Thread
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
@@ -24,13 +30,14 @@ import msgspec
 
 from ourodb.backup.log import segments
 from ourodb.backup.log.gap_search import GapSearch
-from ourodb.backup.log.segments import Gap, Head
+from ourodb.backup.log.segments import Gap, Head, Segment
 from ourodb.backup.targets import claims, ownership, publication
 from ourodb.backup.targets.encryption import Encryptor
 from ourodb.backup.targets.ownership import Lineage
 from ourodb.backup.targets.target import NOT_MOUNTED, PROBES, Target, TargetError
 from ourodb.base import limits
 from ourodb.base.ports import MICROS
+from ourodb.base.threads import in_thread
 from ourodb.base.timeline import NO_STEPS, Timeline, moment_text
 from ourodb.errors import OuroError
 
@@ -142,8 +149,10 @@ class Archiver:
         """Those of all that it has tried since ``_checked_us``."""
         self._last_path = ""
         """Of the segment that ends at the position; empty if that isn't known."""
-        self._looked_s = 0.0
-        """When it last looked for a claim."""
+        self._checked_s = self._looked_s = 0.0
+        """When it last began a check, and a look for a claim."""
+        self._checking: Future[int | None] | None = None
+        """The check or the look that is under way. A check gives the position that it has confirmed."""
 
     def run(self) -> None:
         """Archive until the timeline is broken, claimed or complete."""
@@ -159,11 +168,10 @@ class Archiver:
                 else:
                     self._search_for_gaps()
                 with closing(self._connect()) as source:
-                    check_at_s = time.monotonic() + limits.LOG_CHECK_SECONDS
-                    while (began_s := time.monotonic()) < check_at_s:
+                    while True:
+                        began_s = time.monotonic()
                         self.write_segment(source)
-                        if time.monotonic() - self._looked_s >= limits.LOG_CLAIM_LOOK_SECONDS:
-                            self._check_unclaimed()
+                        self._check_in_background()
                         pause_s = 0.0
                         time.sleep(max(began_s + limits.LOG_SEGMENT_SECONDS - time.monotonic(), 0))
             except Claimed:
@@ -229,26 +237,59 @@ class Archiver:
 
     def check_target(self) -> None:
         """Check that the target is this cluster's, and take the position from the segments that it has."""
-        target, request = self._target, self._request
+        # A check from before a failure may confirm segments that are gone by now.
+        self._checked_s, self._checking = time.monotonic(), None
         self._check_owner()
-        last = segments.last_until(target, request.timeline, self._checked_us)
+        self._position_us, last = self._end_in_target()
+        self._last_path = last.path if last else ""
+        self._note_checked(self._position_us)
+
+    def _check_in_background(self) -> None:
+        """Take the outcome of the last check or look, or raise its error. Begin the next one if it is due."""
+        if self._checking is not None:
+            if not self._checking.done():
+                return
+            if confirmed_us := self._checking.result():
+                self._note_checked(confirmed_us)
+                self._search_for_gaps()
+            self._checking = None
+        now_s = time.monotonic()
+        if now_s - self._checked_s >= limits.LOG_CHECK_SECONDS:
+            self._checked_s, self._checking = now_s, in_thread(partial(self._confirm, self._position_us))
+        elif now_s - self._looked_s >= limits.LOG_CLAIM_LOOK_SECONDS:
+            self._checking = in_thread(self._check_unclaimed)
+
+    def _confirm(self, position_us: int) -> int:
+        """Return a position, if the target is still this cluster's and has all segments up to it."""
+        self._check_owner()
+        end_us, _ = self._end_in_target()
+        if end_us < position_us:
+            raise TargetError(
+                f"{self._target.address} lacks segments that were written after {moment_text(end_us)}. {NOT_MOUNTED}"
+            )
+        return position_us
+
+    def _end_in_target(self) -> tuple[int, Segment | None]:
+        """How far the segments reach without a gap since the last check, and the one that ends there, if known."""
+        target, request, checked_us = self._target, self._request, self._checked_us
+        last = segments.last_until(target, request.timeline, checked_us)
         start_us = request.since_us if last is None else last.at_us
         try:
             chain = segments.chain(target, request.timeline, start_us)
-            position_us = chain[-1].at_us if chain else start_us
+            end_us = chain[-1].at_us if chain else start_us
         except Gap as gap:
-            chain, position_us = [], gap.after_us
+            chain, end_us = [], gap.after_us
         # A cluster on copied data folders has this timeline too, until one of the two has taken a backup.
         alone_since_us = self._first_us + limits.LOG_OVERLAP_SECONDS_MAX * MICROS
         if self._first_us and any(
-            one.after_us > alone_since_us
-            and one.at_us > self._checked_us
-            and one.at_us not in self._own_ends_us
+            one.after_us > alone_since_us and one.at_us > checked_us and one.at_us not in self._own_ends_us
             for one in chain
         ):
             raise TimelineBroken(f"a copy of this cluster has written segments to {target.address}, too")
-        self._checked_us = self._position_us = position_us
-        self._last_path = next((one.path for one in (last, *chain) if one and one.at_us == position_us), "")
+        return end_us, next((one for one in (last, *chain) if one and one.at_us == end_us), None)
+
+    def _note_checked(self, position_us: int) -> None:
+        self._checked_us = position_us
         self._own_ends_us = [one for one in self._own_ends_us if one > position_us]
 
     def _check_unclaimed(self) -> None:

@@ -20,12 +20,12 @@ from typing import Final, NamedTuple
 
 from ourodb.base import limits
 from ourodb.base.children import parent_connection
+from ourodb.base.threads import in_thread
 from ourodb.cli.bench.generator import SECOND_NS, Interval, Phase, clock
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.postgres.address import Parameters, for_client
 from ourodb.cli.bench.postgres.connection import Connection, ServerError
 from ourodb.cli.bench.postgres.mix import Mix, WrongAnswer
-from ourodb.cli.bench.postgres.schema import in_thread
 from ourodb.cli.bench.run import Ready
 
 _POLL_S: Final = 0.05

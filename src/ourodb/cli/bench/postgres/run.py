@@ -10,13 +10,14 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, Protocol
 
 from ourodb.base.machine import raise_file_limit
+from ourodb.base.threads import in_thread
 from ourodb.cli.bench.generator import SECOND_NS, Counts, Phase
 from ourodb.cli.bench.options import BenchError, Options
 from ourodb.cli.bench.postgres.address import Parameters, for_client
 from ourodb.cli.bench.postgres.clients import Job, work
 from ourodb.cli.bench.postgres.connection import Connection, ServerError
 from ourodb.cli.bench.postgres.mix import Mix
-from ourodb.cli.bench.postgres.schema import Schema, in_thread
+from ourodb.cli.bench.postgres.schema import Schema
 from ourodb.cli.bench.report import second_report
 from ourodb.cli.bench.run import MEASURE, WARM_UP, Crew, Outcome, PhaseResult, Second
 from ourodb.postgres.cpu_use import take_sample, use_between

@@ -8,16 +8,14 @@ import secrets
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future, wait
-from threading import Thread
-from typing import Final, TypeVar
+from typing import Final
 
 from ourodb.base import limits
+from ourodb.base.threads import in_thread
 from ourodb.cli.bench.options import BenchError
 from ourodb.cli.bench.postgres.address import Parameters
 from ourodb.cli.bench.postgres.connection import Connection, ServerError
 from ourodb.cli.bench.postgres.mix import SCHEMA_PREFIX, Rows
-
-T = TypeVar("T")
 
 _SETTINGS: Final = """
     SELECT current_setting('server_version'), current_database(), current_setting('default_transaction_isolation')
@@ -30,20 +28,6 @@ _FOLLOWERS: Final = """
 _SCHEMAS: Final = (
     "SELECT nspname FROM pg_catalog.pg_namespace WHERE nspname ~ '^ouro_bench_[0-9a-f]{12}$' ORDER BY 1"
 )
-
-
-def in_thread(work: Callable[[], T]) -> Future[T]:
-    """Start a call that may wait in libpq, which lets no signal through. The process can exit while it still waits."""
-    future: Future[T] = Future()
-
-    def run() -> None:
-        try:
-            future.set_result(work())
-        except Exception as error:
-            future.set_exception(error)
-
-    Thread(target=run, daemon=True).start()
-    return future
 
 
 class Schema:
@@ -118,6 +102,7 @@ class Schema:
         """Run a statement again after a conflict, and a repeatable one after any transient error."""
         retry_until_s = min(time.monotonic() + self._timeout_s, until_s)
         while True:
+            # libpq lets no signal through while it waits.
             self._running = running = in_thread(lambda: self._connection.ask(statement))
             # A signal may reach another thread, so this one wakes up regularly.
             while not wait([running], limits.BENCH_PAUSE_SECONDS_MAX).done:
