@@ -162,9 +162,27 @@ def test_an_alert_fires_while_no_candidate_runs_postgres(tmp_path: Path) -> None
 def test_the_shipped_thresholds_of_postgres(alert: str, rises: dict[str, int], tmp_path: Path) -> None:
     """The counters rise by so much each minute, for twenty minutes."""
     values = {f"ouro_postgres_{series}": f"0+{rise}x20" for series, rise in rises.items()}
-    wanted = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
-    firing = 'count by (alertname) (ALERTS{alertstate="firing", alertname!="OuroAllDown"})'
-    check_rules(values, [{"expr": firing, "eval_time": "20m", "exp_samples": wanted}], tmp_path)
+    check_only_firing(alert, values, tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("alert", "gauge", "nodes"),
+    [
+        ("OuroChangeLogStopped", "backup_log_age_seconds", ("1+60x20", "2+60x20")),
+        ("", "backup_log_age_seconds", ("1+60x20", "0.5x20")),
+        ("", "backup_log_age_seconds", ("0x20", "0x20")),
+        ("OuroChangeLogLacksBackup", "backup_log_lacks_backup", ("1x20", "1x20")),
+        ("", "backup_log_lacks_backup", ("0x10 1x9", "0x10 1x9")),
+        ("OuroStandbyLags", "standby_lag_seconds", ("1+60x20", "2+60x20")),
+        ("", "standby_lag_seconds", ("1+60x20", "1.2x20")),
+        ("OuroStandbyFailing", "standby_failing", ("0x20", "1x20")),
+        ("OuroPrimaryFenced", "standby_fenced", ("0x20", "1x20")),
+    ],
+)
+def test_the_alerts_of_the_change_log(alert: str, gauge: str, nodes: tuple[str, str], tmp_path: Path) -> None:
+    """One node that is cut off, and a first backup that takes some minutes, call nobody."""
+    values = {f'ouro_{gauge}{{job="ouro",instance="{number}"}}': one for number, one in enumerate(nodes)}
+    check_only_firing(alert, values, tmp_path)
 
 
 def test_an_expired_certificate_keeps_its_alert_when_scrapes_fail(tmp_path: Path) -> None:
@@ -172,6 +190,13 @@ def test_an_expired_certificate_keeps_its_alert_when_scrapes_fail(tmp_path: Path
     firing = 'count(ALERTS{alertstate="firing", alertname="OuroCertificateExpiring"})'
     wanted = [{"labels": "{}", "value": 1}]
     check_rules(values, [{"expr": firing, "eval_time": "1h", "exp_samples": wanted}], tmp_path)
+
+
+def check_only_firing(alert: str, values: dict[str, str], tmp_path: Path) -> None:
+    """After twenty minutes of these values, this alert fires and no other. Empty: none does."""
+    wanted = [{"labels": f'{{alertname="{alert}"}}', "value": 1}] if alert else []
+    firing = 'count by (alertname) (ALERTS{alertstate="firing", alertname!="OuroAllDown"})'
+    check_rules(values, [{"expr": firing, "eval_time": "20m", "exp_samples": wanted}], tmp_path)
 
 
 def check_firing(labels: str, values: dict[str, str], tmp_path: Path) -> None:
