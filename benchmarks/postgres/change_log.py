@@ -46,7 +46,8 @@ from ourodb.testing.process import until
 from ourodb.testing.ring import Ring
 
 TRANSACTIONS: Final = 1_280
-IDLE_S: Final = 3
+IDLE_S: Final = 12
+"""The target is a fiftieth of a core, which one compaction would hide in a short reading."""
 QUIET_S_MAX: Final = 1.5
 LOAD_BEFORE_KILL_S: Final = 2
 PATIENCE_S: Final = 90
@@ -129,7 +130,7 @@ class Cluster:
         # The log ships the last commits, and the followers apply them, after the clients have their answers.
         time.sleep(QUIET_S_MAX)
         end = meter.read()
-        time.sleep(IDLE_S)
+        time.sleep(IDLE_S * self._scale)
         transaction_ms = 1e3 * (end.used_s - start.used_s) / done
         return {
             "transaction_ms": round(transaction_ms, 3),
