@@ -410,6 +410,36 @@ COMPUTED_ROWS = each_alone(
         )
     ),
 )
+THREE = "(SELECT id FROM u WHERE id BETWEEN 3 * k AND 3 * k + 2 ORDER BY id LIMIT 3 FOR UPDATE) x"
+SOURCE = "(SELECT k, k % 3 AS b FROM generate_series(0, 6) k OFFSET 0) d"
+MATCHES_BY_PARAMETERS = each_alone(
+    f"SELECT k FROM {SOURCE} WHERE b IN (SELECT id % 3 FROM u WHERE id / 3 = k AND id >= 3 * k ORDER BY id FOR UPDATE)",
+    f"SELECT k, 2 IN (SELECT id % 3 + b FROM {THREE}) FROM {SOURCE}",
+    f"SELECT k, 2 > ALL (SELECT id % 3 + b FROM {THREE}) FROM {SOURCE}",
+    f"SELECT k FROM {SOURCE} WHERE EXISTS (SELECT FROM {THREE} WHERE x.id % 3 >= b OFFSET 0)",
+    f"SELECT k, l.id FROM {SOURCE}, LATERAL (SELECT id FROM {THREE} WHERE id % 3 >= b LIMIT 1) l",
+    f"""SELECT k, t.id FROM {SOURCE} LEFT JOIN t ON t.id = k
+        AND EXISTS (SELECT FROM {THREE} WHERE x.id % 3 >= t.id % 3 OFFSET 0)""",
+    shown=("u",),
+)
+"""Each coming run ends by its own outer row, although the plan below the lock doesn't read that column."""
+FAILING_FUNCTIONS = """CREATE FUNCTION bad(i int) RETURNS int STABLE LANGUAGE plpgsql
+        AS $$BEGIN IF i IN (4, 15) THEN RAISE 'bad'; END IF; RETURN i; END$$
+    B> BEGIN; SELECT FROM t WHERE id = 3 FOR UPDATE
+    """ + each_alone(
+    *(
+        f"SELECT k FROM {ROWS} WHERE EXISTS (SELECT FROM t{rest} FOR UPDATE OF t NOWAIT)"
+        for rest in (
+            " WHERE id = bad(k)",
+            " WHERE id = k AND bad(code) > 0",
+            ", generate_series(bad(k), k) i WHERE id = k AND i > 0",
+            ", (SELECT sum(bad(id)) FROM u WHERE id = k) w WHERE id = k AND sum > 0",
+            ", (SELECT FROM u WHERE id = k HAVING bad(k) > count(*) - 9) w WHERE id = k",
+            ", (SELECT FROM u WHERE id <= k HAVING bad(count(*)::int) > 0) w WHERE id = k",
+        )
+    )
+)
+"""The held row comes before the row for which the function fails."""
 ONLY_SCANS = "SET enable_seqscan = on; SET enable_indexscan = off; SET enable_bitmapscan = off"
 UNIQUE_INNER_SIDES = f"{ONLY_SCANS}; SET enable_material = off\n    " + each_alone(
     *(
@@ -621,6 +651,8 @@ WHOLE_BATCHES = {
     "subqueries after a unique match": UNIQUE_INNER_SIDES,
     "subqueries that match rows": MATCHES,
     "subqueries with computed rows": COMPUTED_ROWS,
+    "subqueries that end by a parameter": MATCHES_BY_PARAMETERS,
+    "subqueries with a function that fails": FAILING_FUNCTIONS,
     "subqueries that keep rows": KEPT_ROWS,
     "aggregates that run for each row": RUNS_OF_AGGREGATES,
 }

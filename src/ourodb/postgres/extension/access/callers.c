@@ -56,16 +56,33 @@ static SubPlan *first_subquery_for(PlanState *node, PlanState *child) {
     return NULL;
 }
 
-static Arguments arguments_for(PlanState *node, PlanState *child) {
-    SubPlan *subquery = first_subquery_for(node, child);
+/* Without a subquery, the node is a nested loop. */
+static Arguments arguments_of(PlanState *node, const SubPlan *subquery) {
     if (subquery) return (Arguments){subquery->parParam, subquery->args};
     Arguments arguments = {0};
-    if (!IsA(node, NestLoopState) || child != innerPlanState(node)) return arguments;
     foreach_node(NestLoopParam, given, ((NestLoop *)node->plan)->nestParams) {
         arguments.numbers = lappend_int(arguments.numbers, given->paramno);
         arguments.values = lappend(arguments.values, given->paramval);
     }
     return arguments;
+}
+
+static Arguments arguments_for(PlanState *node, PlanState *child) {
+    SubPlan *subquery = first_subquery_for(node, child);
+    bool is_called = subquery || (IsA(node, NestLoopState) && child == innerPlanState(node));
+    return is_called ? arguments_of(node, subquery) : (Arguments){0};
+}
+
+static Node *argument_for(const Arguments *arguments, int sought) {
+    foreach_int(number, arguments->numbers) {
+        if (number == sought) return list_nth(arguments->values, foreach_current_index(number));
+    }
+    return NULL;
+}
+
+Node *caller_argument(const Caller *caller, int number) {
+    Arguments arguments = arguments_of(caller->node, caller->subquery);
+    return argument_for(&arguments, number);
 }
 
 /* Whether a node that is asked for its first row always asks this child. Memoize has done so for an equal key. */
@@ -125,10 +142,9 @@ static Node *with_present_values(Node *node, PresentValues *values) {
 
 static Node *with_arguments(Node *node, Arguments *arguments) {
     if (!node || !IsA(node, Param)) return expression_tree_mutator(node, with_arguments, arguments);
-    foreach_int(number, ((Param *)node)->paramkind == PARAM_EXEC ? arguments->numbers : NIL) {
-        if (number == ((Param *)node)->paramid) return list_nth(arguments->values, foreach_current_index(number));
-    }
-    return node;
+    Node *argument =
+        ((Param *)node)->paramkind == PARAM_EXEC ? argument_for(arguments, ((Param *)node)->paramid) : NULL;
+    return argument ? argument : node;
 }
 
 static bool is_or_has_subquery(Node *node, void *subquery) {

@@ -27,6 +27,9 @@ Caller caller_of_parent(PlanState *root, PlanState *scan);
  */
 Caller caller_as_inner_scan(PlanState *root, const Caller *join);
 
+/* Returns the caller's expression for a parameter that it sets, or NULL for any other parameter. */
+Node *caller_argument(const Caller *caller, int number);
+
 /* Returns the numbers of the parameters in an expression that nodes of the plan set. */
 Bitmapset *plan_parameters_in(Node *expression);
 

@@ -7,6 +7,7 @@
 #include "../base/relations.h"
 #include "lock_modes.h"
 #include "locked_targets.h"
+#include "origins.h"
 #include "row_buffers.h"
 #include "run_ahead.h"
 
@@ -20,7 +21,7 @@
 /* Rewrites a match, so that its outer side is the row of the next node on the way down. */
 typedef struct {
     LockingRun *run;
-    const SubPlan *subquery;
+    const Caller *caller;
     List *results; /* The target list of the node that the match is passing. */
     bool has_failed;
 } Rewrite;
@@ -29,16 +30,20 @@ static Node *column_of(int side, AttrNumber number, Node *like) {
     return (Node *)makeVar(side, number, exprType(like), exprTypmod(like), exprCollation(like), 0);
 }
 
+static Node *add_column(LockingRun *run, Node *value) {
+    run->columns = lappend(run->columns, value);
+    return column_of(INNER_VAR, list_length(run->columns), value);
+}
+
 static Node *from_caller(Node *part, Rewrite *rewrite) {
     if (!part) return NULL;
     if (IsA(part, Var)) {
-        if (!rewrite->subquery && ((Var *)part)->varno == INNER_VAR)
+        if (!rewrite->caller->subquery && ((Var *)part)->varno == INNER_VAR)
             return column_of(OUTER_VAR, ((Var *)part)->varattno, part);
-        rewrite->run->columns = lappend(rewrite->run->columns, part);
-        return column_of(INNER_VAR, list_length(rewrite->run->columns), part);
+        return add_column(rewrite->run, part);
     }
-    if (rewrite->subquery && IsA(part, Param) && ((Param *)part)->paramkind == PARAM_EXEC) {
-        foreach_int(result, rewrite->subquery->paramIds) {
+    if (rewrite->caller->subquery && IsA(part, Param) && ((Param *)part)->paramkind == PARAM_EXEC) {
+        foreach_int(result, rewrite->caller->subquery->paramIds) {
             if (result == ((Param *)part)->paramid)
                 return column_of(OUTER_VAR, foreach_current_index(result) + 1, part);
         }
@@ -46,7 +51,14 @@ static Node *from_caller(Node *part, Rewrite *rewrite) {
     return expression_tree_mutator(part, from_caller, rewrite);
 }
 
+/* A filter or a result above the lock may read a parameter of the caller. That has the value of the present row, by which
+ * a coming run would end at the wrong row. So it becomes one of the run's columns.
+ */
 static Node *from_only_child(Node *part, Rewrite *rewrite) {
+    if (part && IsA(part, Param) && ((Param *)part)->paramkind == PARAM_EXEC) {
+        Node *argument = caller_argument(rewrite->caller, ((Param *)part)->paramid);
+        return argument ? add_column(rewrite->run, argument) : part;
+    }
     if (!part || !IsA(part, Var)) return expression_tree_mutator(part, from_only_child, rewrite);
     return column_of(OUTER_VAR, ((Var *)part)->varattno, part);
 }
@@ -76,13 +88,13 @@ static void begin_at_join(NestLoopState *join, Rewrite *rewrite) {
 
 static void begin_at_subquery(Rewrite *rewrite) {
     LockingRun *run = rewrite->run;
-    switch (rewrite->subquery->subLinkType) {
+    switch (rewrite->caller->subquery->subLinkType) {
     case EXISTS_SUBLINK: run->rows_max = 1; return;
     case ARRAY_SUBLINK: return;
-    case ANY_SUBLINK: run->match = list_make1(from_caller(rewrite->subquery->testexpr, rewrite)); return;
+    case ANY_SUBLINK: run->match = list_make1(from_caller(rewrite->caller->subquery->testexpr, rewrite)); return;
     case ALL_SUBLINK: {
         BooleanTest *fails = makeNode(BooleanTest);
-        fails->arg = (Expr *)from_caller(rewrite->subquery->testexpr, rewrite);
+        fails->arg = (Expr *)from_caller(rewrite->caller->subquery->testexpr, rewrite);
         fails->booltesttype = IS_FALSE;
         run->match = list_make1(fails);
         return;
@@ -140,7 +152,7 @@ static bool pass_node(PlanState *node, Rewrite *rewrite) {
 bool locking_run_describe(const Caller *caller, LockRowsState *node, LockingRun *run) {
     EState *state = node->ps.state;
     *run = (LockingRun){.rows_max = ALL_ROWS};
-    Rewrite rewrite = {.run = run, caller->subquery};
+    Rewrite rewrite = {.run = run, caller};
     if (caller->subquery) begin_at_subquery(&rewrite);
     else begin_at_join((NestLoopState *)caller->node, &rewrite);
     PlanState *step = caller->subquery ? list_nth(state->es_subplanstates, caller->subquery->plan_id - 1)
@@ -164,11 +176,12 @@ static bool aggregates_anew(AggState *node) {
            !((Agg *)node->ss.ps.plan)->groupingSets;
 }
 
-/* A user's function may send notices, or take long. */
+/* A user's function may send notices, or take long. An empty query of a text search sends a notice too. */
 static bool has_builtin_functions(FunctionScan *scan) {
     foreach_node(RangeTblFunction, function, scan->functions) {
         Node *call = function->funcexpr;
-        if (!IsA(call, FuncExpr) || ((FuncExpr *)call)->funcid >= FirstGenbkiObjectId) return false;
+        if (!IsA(call, FuncExpr) || ((FuncExpr *)call)->funcid >= FirstGenbkiObjectId || exprType(call) == TSQUERYOID)
+            return false;
     }
     return true;
 }
@@ -213,11 +226,29 @@ static bool keeps_state(PlanState *node, const Bitmapset *parameters) {
     return planstate_tree_walker(node, keeps_state, (void *)parameters);
 }
 
+static List *keys_of(Plan *plan) {
+    switch (nodeTag(plan)) {
+    case T_BitmapIndexScan: return ((BitmapIndexScan *)plan)->indexqual;
+    case T_HashJoin: return ((HashJoin *)plan)->hashclauses;
+    case T_IndexOnlyScan: return ((IndexOnlyScan *)plan)->indexqual;
+    case T_IndexScan: return ((IndexScan *)plan)->indexqual;
+    case T_MergeJoin: return ((MergeJoin *)plan)->mergeclauses;
+    default: return NIL;
+    }
+}
+
+static bool plan_interprets_rows(PlanState *node, void *context) {
+    return interprets_rows((Node *)list_make2(expressions_of(node->plan), keys_of(node->plan)), NULL) ||
+           planstate_tree_walker(node, plan_interprets_rows, context);
+}
+
 bool locking_input_is_plain(LockRowsState *node, const Bitmapset *parameters) {
     PlanState *input = outerPlanState(node);
     /* Without parameters, only the rows after the first are read early. A sort at the top has ended by then. */
     PlanState *rest = !parameters && IsA(input, SortState) ? outerPlanState(input) : input;
-    return !keeps_state(rest, parameters) && plan_is_repeatable(input);
+    if (keeps_state(rest, parameters) || !plan_is_repeatable(input)) return false;
+    /* With parameters, each run is read twice, and perhaps further than it goes in its turn. */
+    return !parameters || !plan_interprets_rows(input, NULL);
 }
 
 /* Returns the changes that may yet update or delete rows of the node's tables. */

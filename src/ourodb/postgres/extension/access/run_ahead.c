@@ -224,8 +224,7 @@ static bool expression_has_effects(Node *node, Search *search) {
            expression_tree_walker(node, expression_has_effects, search);
 }
 
-/* The keys of indexes, hashes and merges are never volatile. */
-static List *expressions_of(Plan *plan) {
+List *expressions_of(Plan *plan) {
     List *expressions = list_make2(plan->targetlist, plan->qual);
     switch (nodeTag(plan)) {
     case T_FunctionScan: return lappend(expressions, ((FunctionScan *)plan)->functions);

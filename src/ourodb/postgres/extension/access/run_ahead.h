@@ -25,6 +25,9 @@ int64 run_ahead_fetched_count(PlanState *root);
 /* Whether a function makes a new UUID with each call. */
 bool function_makes_uuids(Oid function);
 
+/* Returns a node's expressions, but for the keys of indexes, hashes and merges, which are never volatile. */
+List *expressions_of(Plan *plan);
+
 /* Whether nobody could notice that an expression was computed one more time. The two results may still differ. */
 bool expression_may_run_again(EState *state, Node *expression);
 
