@@ -180,6 +180,39 @@ def test_a_check_that_hangs_delays_no_segment_and_is_void_after_a_failure(
     assert max(line.checked_us for line in lines) == SINCE_US + 20 * MICROS
 
 
+def test_a_check_that_never_ends_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    gateway, lines = Gateway(), []
+    run(
+        monkeypatch,
+        job(tmp_path, gateway, lines),
+        lambda: monkeypatch.setattr(archiver, "in_thread", lambda work: Future()),
+        list,
+        lambda: setattr(gateway, "kept_since_us", gateway.now_us + 1),
+        pause_s=limits.LOG_CHECK_WAIT_SECONDS_MAX,
+    )
+    assert {line.error for line in lines} == {"", f"{tmp_path} hasn't answered a check for 300 s"}
+
+
+def test_a_first_backup_that_appears_during_a_check_is_no_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gateway = Gateway()
+    one = job(tmp_path, gateway)
+    write(one, gateway, 1)
+
+    def names_before_the_backup(target: Target) -> list[str]:
+        monkeypatch.undo()
+        add_backup(tmp_path)
+        one.write_segment(gateway)
+        return []
+
+    monkeypatch.setattr(Target, "names", names_before_the_backup)
+    one.check_target()
+    shutil.rmtree(tmp_path / "backups")
+    with pytest.raises(TargetError, match="lacks all earlier backups"):
+        one.check_target()
+
+
 def test_a_share_that_is_away_between_two_checks_is_noticed_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
+from threading import Event
 from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
@@ -17,7 +18,7 @@ from uuid import UUID
 import pytest
 from msgspec.structs import replace
 from tests.backup.logged_by_hand import HOUR_US, at, in_timeline, put_backup, put_log, segment_until
-from tests.backup.test_archiver import Gateway, at_once
+from tests.backup.test_archiver import Gateway
 from tests.cluster.metadata.changes import CLUSTER
 
 from ourodb.backup.log import archiver, forks, segments
@@ -150,11 +151,31 @@ def test_a_living_primary_fences_itself_and_nothing_is_lost(
     switch_over(target, monkeypatch)
 
 
-def test_a_running_archiver_notices_a_claim(target: Target, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(archiver.limits, "LOG_CLAIM_LOOK_SECONDS", 0)
-    monkeypatch.setattr(archiver, "in_thread", at_once)
-    in_pauses(monkeypatch, Cluster(target, "b").promote, list, job=archiver)
-    assert run_archiver(target, 4).is_claimed
+@pytest.mark.parametrize("fails", [False, True], ids=["a segment that ends", "a segment that fails"])
+def test_an_archiver_answers_a_claim_during_a_long_segment(
+    target: Target, monkeypatch: pytest.MonkeyPatch, fails: bool
+) -> None:
+    """Else the standby takes the silent primary for lost, and both take writes."""
+    monkeypatch.setattr(archiver.limits, "LOG_CLAIM_LOOK_SECONDS", 0.01)
+    gateway, lines, has_answered = Gateway(at(3)), list[archiver.Progress](), Event()
+
+    def changes(after_us: int, at_us: int) -> Iterator[bytes]:
+        claims.put_claim(target, claims.Claim(1, "a standby", FIRST, "b"))
+        assert has_answered.wait(30)
+        assert claims.is_ending(target, FIRST)
+        if fails:
+            raise TargetError("unreachable")
+        yield b"a page"
+
+    def report(line: archiver.Progress) -> None:
+        lines.append(line)
+        has_answered.set()
+
+    monkeypatch.setattr(gateway, "changes", changes)
+    in_pauses(monkeypatch, list, job=archiver)
+    request = archiver.Request(target.address, CLUSTER, FIRST, at(0))
+    archiver.Archiver(request, lambda: gateway, lambda: Lineage(run=7), report).run()
+    assert [line.is_claimed for line in lines] == [True] * 3
 
 
 def test_a_rehearsal_writes_nothing(target: Target) -> None:

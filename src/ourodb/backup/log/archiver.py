@@ -12,7 +12,8 @@ Every few seconds it also looks for the claim of a standby that is being promote
 cluster. The archiver of the next seat writes one last segment, which has all commits, and marks the timeline's end.
 
 A check takes dozens of requests, and so seconds at a distant target. A cluster that is lost meanwhile would lose the
-commits of those seconds, so checks and looks run on a thread.
+commits of those seconds, so checks run on a thread. The looks have a thread of their own: one segment may take minutes,
+and a standby that got no answer for so long would take this cluster for lost.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import closing, suppress
 from functools import partial
-from threading import Thread
+from threading import Event, Thread
 from typing import Final, NamedTuple, Protocol
 from uuid import UUID
 
@@ -77,7 +78,7 @@ class Progress(msgspec.Struct, frozen=True, omit_defaults=True):
         gap_us: the end of the last gap that it has found before that; 0: none.
         error: why the last attempt has failed.
         ended: why the timeline can't go on; only in the last line.
-        is_claimed: a standby has claimed the target; only in the last line.
+        is_claimed: a standby has claimed the target.
         is_complete: the timeline has its end mark; only in the last line.
     """
 
@@ -149,15 +150,27 @@ class Archiver:
         """Those of all that it has tried since ``_checked_us``."""
         self._last_path = ""
         """Of the segment that ends at the position; empty if that isn't known."""
-        self._checked_s = self._looked_s = 0.0
-        """When it last began a check, and a look for a claim."""
-        self._checking: Future[int | None] | None = None
-        """The check or the look that is under way. A check gives the position that it has confirmed."""
+        self._checked_s = 0.0
+        """When it last began a check."""
+        self._checking: Future[int] | None = None
+        """The check that is under way. It gives the position that it has confirmed."""
+        self._is_claimed = False
 
     def run(self) -> None:
         """Archive until the timeline is broken, claimed or complete."""
+        has_ended = Event()
+        if not self._request.is_fenced:
+            Thread(target=self._look_for_claims, args=(has_ended,), daemon=True).start()
+        try:
+            self._archive()
+        finally:
+            has_ended.set()
+        if self._is_claimed:
+            self._report(Progress(is_claimed=True))
+
+    def _archive(self) -> None:
         pause_s = 0.0
-        while True:
+        while not self._is_claimed:
             try:
                 if self._request.is_fenced:
                     self._complete()
@@ -168,18 +181,14 @@ class Archiver:
                 else:
                     self._search_for_gaps()
                 with closing(self._connect()) as source:
-                    while True:
+                    while not self._is_claimed:
                         began_s = time.monotonic()
                         self.write_segment(source)
                         self._check_in_background()
                         pause_s = 0.0
                         time.sleep(max(began_s + limits.LOG_SEGMENT_SECONDS - time.monotonic(), 0))
             except Claimed:
-                # This only makes the standby wait longer. The fence mustn't depend on it.
-                with suppress(TargetError):
-                    claims.put_ending(self._target, self._request.timeline)
-                self._report(Progress(is_claimed=True))
-                return
+                self._answer_claim()
             except TimelineBroken as error:
                 self._report_progress(ended=str(error))
                 return
@@ -187,6 +196,25 @@ class Archiver:
                 self._report_progress(error=str(error) or repr(error))
                 pause_s = min(2 * pause_s or limits.LOG_SEGMENT_SECONDS, limits.LOG_RETRY_SECONDS_MAX)
                 time.sleep(pause_s)
+
+    def _look_for_claims(self, has_ended: Event) -> None:
+        # A look that fails is just repeated. The checks look too, and report their errors.
+        while not has_ended.wait(limits.LOG_CLAIM_LOOK_SECONDS):
+            try:
+                self._check_unclaimed()
+            except Claimed:
+                self._answer_claim()
+                # The node fences the cluster at once, although a segment may be under way.
+                self._report_progress()
+                return
+            except (OuroError, OSError):
+                continue
+
+    def _answer_claim(self) -> None:
+        # This only makes the standby wait longer. The fence mustn't depend on it.
+        with suppress(TargetError):
+            claims.put_ending(self._target, self._request.timeline)
+        self._is_claimed = True
 
     def _complete(self) -> None:
         """Write a fenced cluster's last segment, and the end mark. The gateway's moments follow all earlier seats'."""
@@ -245,19 +273,18 @@ class Archiver:
         self._note_checked(self._position_us)
 
     def _check_in_background(self) -> None:
-        """Take the outcome of the last check or look, or raise its error. Begin the next one if it is due."""
-        if self._checking is not None:
-            if not self._checking.done():
-                return
-            if confirmed_us := self._checking.result():
-                self._note_checked(confirmed_us)
-                self._search_for_gaps()
+        """Take the outcome of the last check, or raise its error. Begin the next one if it is due."""
+        if self._checking is not None and self._checking.done():
+            self._note_checked(self._checking.result())
+            self._search_for_gaps()
             self._checking = None
         now_s = time.monotonic()
-        if now_s - self._checked_s >= limits.LOG_CHECK_SECONDS:
+        age_s = now_s - self._checked_s
+        if self._checking is None and age_s >= limits.LOG_CHECK_SECONDS:
             self._checked_s, self._checking = now_s, in_thread(partial(self._confirm, self._position_us))
-        elif now_s - self._looked_s >= limits.LOG_CLAIM_LOOK_SECONDS:
-            self._checking = in_thread(self._check_unclaimed)
+        elif age_s >= limits.LOG_CHECK_WAIT_SECONDS_MAX:
+            # No later check would begin, and the log would look whole whatever happened to it.
+            raise TargetError(f"{self._target.address} hasn't answered a check for {age_s:.0f} s")
 
     def _confirm(self, position_us: int) -> int:
         """Return a position, if the target is still this cluster's and has all segments up to it."""
@@ -293,19 +320,20 @@ class Archiver:
         self._own_ends_us = [one for one in self._own_ends_us if one > position_us]
 
     def _check_unclaimed(self) -> None:
-        self._looked_s, request = time.monotonic(), self._request
+        request = self._request
         if claims.fences(claims.claims_in(self._target), request.cluster_id, request.timeline):
             raise Claimed
 
     def _check_owner(self) -> None:
-        target = self._target
-        has_backups = bool(target.names())
-        if self._has_backups and not has_backups:
+        # The first backup may appear after this listing, and be noted by the other thread.
+        target, had_backups = self._target, self._has_backups
+        if target.names():
+            self._has_backups = True
+        elif had_backups:
             raise TargetError(
                 f"{target.address} lacks all earlier backups. {NOT_MOUNTED}. If the backups were deleted on purpose,"
                 " set the schedule again"
             )
-        self._has_backups = has_backups
         if self._request.is_fenced:
             return
         self._check_unclaimed()
@@ -330,7 +358,10 @@ class Archiver:
         positions = (
             one if one > self._request.since_us else 0 for one in (self._position_us, self._checked_us)
         )
-        self._report(Progress(next(positions), next(positions), error, ended, gap_us=self._gaps.gap_us))
+        line = Progress(
+            next(positions), next(positions), error, ended, self._is_claimed, gap_us=self._gaps.gap_us
+        )
+        self._report(line)
 
 
 def _bounded(pages: Iterator[bytes]) -> Iterator[bytes]:

@@ -195,6 +195,9 @@ LOG_CHECK_SECONDS: Final = 60
 LOG_GAP_SEARCH_SECONDS: Final = 3_600
 """After each such check, it looks for gaps in this much of the log since the newest backup."""
 
+LOG_CHECK_WAIT_SECONDS_MAX: Final = 300
+"""A periodic check of the target that takes longer counts as failed."""
+
 LOG_CLAIM_LOOK_SECONDS: Final = 2
 """How often the archiver looks for the claim of a standby that is being promoted."""
 
