@@ -54,6 +54,8 @@ CLIENTS: Final = 12
 MARK_EVERY_S: Final = 0.2
 LOOK_EVERY_S: Final = 0.02
 PATIENCE_S: Final = 150
+ROW_PATIENCE_S: Final = 0.0002
+"""A standby gets so much longer for each row that it has to catch up with."""
 
 Row = dict[str, Any]
 
@@ -114,7 +116,7 @@ class Regions:
         with self._peaks(row):
             before_s = self._standby_times_s()
             self._insert(rows)
-            self._catch_up()
+            self._catch_up(rows)
         busiest_s = max(used_s - before_s.get(pid, 0) for pid, used_s in self._standby_times_s().items())
         return row | {"key_us": round(1e6 * busiest_s / rows, 1)}
 
@@ -128,7 +130,7 @@ class Regions:
                     self._insert(BACKLOG_ROWS)
             for link in self._links:
                 link.heal()
-            self._catch_up()
+            self._catch_up(rows)
         return row
 
     @contextmanager
@@ -167,9 +169,9 @@ class Regions:
         ((mark,),) = self._reader.execute("SELECT coalesce(max(mark), 0) FROM marks").fetchall()
         return int(mark)
 
-    def _catch_up(self) -> None:
-        mark = self._mark()
-        until(lambda: self._shown() >= mark, lambda: "the standby doesn't catch up", PATIENCE_S, pause_s=0.2)
+    def _catch_up(self, rows: int = 0) -> None:
+        mark, seconds = self._mark(), PATIENCE_S + rows * ROW_PATIENCE_S
+        until(lambda: self._shown() >= mark, lambda: "the standby doesn't catch up", seconds, pause_s=0.2)
 
     def _transactions_per_s(self, seconds: int, *options: str) -> float:
         small = ("--builtin=simple-update", "--no-vacuum", "--protocol=prepared", "--max-tries=10")
