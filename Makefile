@@ -1,7 +1,9 @@
-# Fresh machine: Python 3.11 or newer, make, package registries. Only `make test-all` needs more: see .ci/run.
+# Fresh machine: Python 3.14, make, package registries. Only `make test-all` needs more: see .ci/run.
 # `make test` and `make demo` set up what they need; a stamp file remembers what is done.
 
-PYTHON ?= python3
+# rocksdict has no build for a newer Python than the one in this file.
+PYTHON_VERSION := $(shell cat .python-version)
+PYTHON ?= python$(PYTHON_VERSION)
 VENV := .venv
 SCYLLA := .venv-scylla
 LOCK := .venv-lock
@@ -46,7 +48,7 @@ help:
 	@echo "make analyse the extension of PostgreSQL under gcc's analyser; any warning fails"
 	@echo "make format  let ruff and clang-format put the code in form"
 	@echo "make figures measure the figures of the README and docs/benchmarks.md, and rewrite them; needs an idle machine"
-	@echo "make wheels  compiled wheels for x86-64 and arm64 in dist; only one with WHEELS=here or WHEELS=cp312-aarch64"
+	@echo "make wheels  compiled wheels for x86-64 and arm64 in dist; only one with WHEELS=here or WHEELS=cp314-aarch64"
 	@echo "make compiled the wheel for this Python, unpacked in build/compiled"
 	@echo "make instructions keep the instructions that a request takes today, which make quick compares"
 	@echo "make lock    resolve the dependencies anew, with versions and hashes"
@@ -285,9 +287,9 @@ build/unoptimized/.stamp: $(VENV)/.stamp-dev $(SOURCES)
 # --- environments -----------------------------------------------------------------------------------------------
 
 $(VENV)/.stamp-venv $(SCYLLA)/.stamp-venv $(LOCK)/.stamp-venv $(ZIG)/.stamp-venv:
+	@$(PYTHON) -c 'import platform, sys; sys.exit(not platform.python_version().startswith("$(PYTHON_VERSION)."))' || \
+	  { echo "OuroDB needs Python $(PYTHON_VERSION); name it with: make PYTHON=/path/to/python"; exit 1; }
 	@PYTHONPATH=src $(PYTHON) -B -c 'import ourodb; ourodb.require_linux()'
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-	  { echo "OuroDB needs Python 3.11 or newer; name it with: make PYTHON=python3.12"; exit 1; }
 	$(PYTHON) -m venv $(@D)
 	@touch $@
 
@@ -329,9 +331,9 @@ $(LOCK)/.stamp: $(LOCK)/.stamp-venv requirements/lock.txt
 
 # --- locks ------------------------------------------------------------------------------------------------------
 
-# One resolution for all of CPython 3.11 to 3.14; the smaller sets take their versions from the largest.
-RESOLVE := $(LOCK)/bin/uv pip compile --quiet --system-certs --upgrade --universal --python-version 3.11 --generate-hashes \
-	--no-header --no-annotate
+# One resolution for all machines; the smaller sets take their versions from the largest.
+RESOLVE := $(LOCK)/bin/uv pip compile --quiet --system-certs --upgrade --universal --python-version $(PYTHON_VERSION) \
+	--generate-hashes --no-header --no-annotate
 
 lock: $(LOCK)/.stamp
 	$(RESOLVE) pyproject.toml $(addprefix --extra ,import vectors kafka s3) --group dev --output-file requirements/dev.txt

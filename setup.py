@@ -26,7 +26,7 @@ SETTINGS = tomllib.loads((Path(__file__).parent / "pyproject.toml").read_text())
 COMPILED = os.environ.get("OURO_COMPILE")
 LEVELS = {"1": "2", "unoptimized": "0"}
 # mypy reads the types of what is imported.
-COMPILER = ["mypy>=2.4,<2.5", *SETTINGS["project"]["dependencies"]]
+COMPILER = ["mypy>=2.5,<2.6", *SETTINGS["project"]["dependencies"]]
 ZIG = "ziglang>=0.17,<0.18"
 WANTS_ZIG = (
     COMPILED == "1"

@@ -1,5 +1,5 @@
 # In the folder of the sources: docker build -f deploy/Dockerfile -t ourodb .
-FROM python:3.13-slim AS wheel
+FROM python:3.14-slim AS wheel
 WORKDIR /tmp/ourodb
 # The compiler in its locked version, in place of the one that pip would fetch.
 COPY requirements requirements
@@ -9,7 +9,7 @@ COPY deploy/wheels.py deploy/lookups.py deploy/compiled.txt deploy/
 COPY src src
 RUN OURO_COMPILE=1 pip wheel --no-build-isolation --no-deps --wheel-dir dist .
 
-FROM python:3.13-slim
+FROM python:3.14-slim
 COPY requirements/runtime.txt /tmp/
 RUN pip install --no-cache-dir --require-hashes -r /tmp/runtime.txt
 COPY --from=wheel /tmp/ourodb/dist /tmp/dist

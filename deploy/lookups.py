@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 
 HEADERS: Final = Path(__file__).resolve().parent.parent / "src" / "ourodb" / "include"
-TESTED_PYTHONS: Final = {(3, 11)}
+TESTED_PYTHONS: Final = {(3, 14)}
 """The versions that CI compiles. The caches read CPython's private fields and rely on the GIL, so other versions get
 mypyc's code unchanged."""
 

@@ -71,6 +71,7 @@ MINORS: Final = [
 ]
 
 FLAGS: Final = (
+    "-std=gnu23",
     # As CPython compiles its own extensions.
     "-O2", "-DNDEBUG", "-fwrapv",
     "-g0",

@@ -6,7 +6,6 @@ Each rule is one test; its message says where it is broken. After TigerBeetle's 
 from __future__ import annotations
 
 import ast
-import gc
 import re
 import tomllib
 from collections import Counter
@@ -54,12 +53,7 @@ def in_core(path: Path) -> bool:
 
 @cache
 def tree_of(path: Path) -> ast.Module:
-    # CPython 3.11 fails now and then when objects are collected while it makes a tree (gh-106905).
-    gc.disable()
-    try:
-        return ast.parse(path.read_text(), str(path))
-    finally:
-        gc.enable()
+    return ast.parse(path.read_text(), str(path))
 
 
 @cache

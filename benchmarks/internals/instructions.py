@@ -73,7 +73,7 @@ def counting(is_node_running: Callable[[], object]) -> Iterator[dict[str, int]]:
             counts = frame.f_back is not None and frame.f_back.f_trace is step
         if not counts:
             return None
-        # In this order: CPython 3.13 reports instructions only if the frame has its function already.
+        # In this order: CPython reports instructions only if the frame has its function already.
         frame.f_trace = step
         frame.f_trace_lines = False
         frame.f_trace_opcodes = True
@@ -85,8 +85,6 @@ def counting(is_node_running: Callable[[], object]) -> Iterator[dict[str, int]]:
             calls += 1
 
     counted: dict[str, int] = {}
-    # CPython 3.12 reports instructions only if some frame has asked for them before tracing starts.
-    sys._getframe().f_trace_opcodes = True
     sys.setprofile(profile)
     sys.settrace(enter)
     try:

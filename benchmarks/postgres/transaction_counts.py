@@ -119,7 +119,7 @@ def play(workload: Workload, sessions: Sequence[Session], seconds: float) -> Cou
             try:
                 workload.run(session, workload.choose(dice), serial, dice)
                 done["transactions"] += 1
-            except (DeadlockDetected, SerializationFailure):
+            except DeadlockDetected, SerializationFailure:
                 session.roll_back()
                 done["retries"] += 1
             session.transcript.clear()

@@ -54,7 +54,7 @@ def paid(ring: Ring) -> list[int]:
     while True:
         try:
             return sorted(row.id for row in run(session, "SELECT id FROM bank.paid"))
-        except (DriverException, NoHostAvailable):
+        except DriverException, NoHostAvailable:
             assert time.monotonic() < until, "nobody leads"
             time.sleep(0.1)
 

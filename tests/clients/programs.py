@@ -29,7 +29,15 @@ def java(name: str | Path) -> Build:
         copy = ["mvn", "-q", "-B", "dependency:copy-dependencies", f"-DoutputDirectory={folder}"]
         output_of(copy, HERE / name, MAVEN_OPTS=" ".join([os.environ.get("MAVEN_OPTS", ""), *FRUGAL]))
         classes = ("-cp", f"{folder}:{folder}/*")
-        javac = ["javac", *(f"-J{option}" for option in FRUGAL), "-proc:none", "-encoding", "UTF-8"]
+        javac = [
+            "javac",
+            *(f"-J{option}" for option in FRUGAL),
+            "--release",
+            "25",
+            "-proc:none",
+            "-encoding",
+            "UTF-8",
+        ]
         output_of([*javac, *classes, "-d", folder, "Main.java"], HERE / name)
         return ["java", *FRUGAL, *PATIENT, *classes, "Main"]
 

@@ -29,6 +29,7 @@ from ourodb.cli import main
 USER = 65534
 SYSTEM_PATH = "/usr/local/bin:/usr/bin:/bin"
 """The Python that runs the tests may lie in the home of root."""
+PYTHON = f"python3.{sys.version_info.minor}"
 UV = "./uv --quiet --system-certs"
 
 
@@ -60,7 +61,7 @@ def home() -> Iterator[Path]:
             git init --quiet repository
             git -C repository add .
             git -C repository -c user.name=Ann -c user.email=ann@example.com commit --quiet --message Sources
-            {UV} build --python python3 --wheel --out-dir . repository
+            {UV} build --python {PYTHON} --wheel --out-dir . repository
         """
         subprocess.run(as_user(home, script), check=True)
         yield home
@@ -86,7 +87,7 @@ def test_the_demo_and_the_readme_run(home: Path, tmp_path: Path) -> None:
         assert result.code == 0, result.output
         return result.output
 
-    subprocess.run(as_user(home, "python3 -m venv --without-pip venv"), check=True)
+    subprocess.run(as_user(home, f"{PYTHON} -m venv --without-pip venv"), check=True)
     with closing(Terminal(tmp_path)) as terminal:
         install("ourodb", next(home.glob("*.whl")).as_uri())
         assert "10000" in run("echo 'SELECT * FROM bank.accounts;' | ouro demo")

@@ -48,10 +48,10 @@ def test_pip_compiles_as_for_a_wheel(
 
 
 def test_wheels_are_chosen_by_name() -> None:
-    every = [f"cp{python}-{machine}" for python in (311, 312, 313, 314) for machine in ("x86_64", "aarch64")]
-    assert list(map(str, wheels.targets(["all", "cp312-aarch64"]))) == every
+    every = ["cp314-x86_64", "cp314-aarch64"]
+    assert list(map(str, wheels.targets(["all", "cp314-aarch64"]))) == every
     assert wheels.targets(["here"]) == [wheels.Target(sys.version_info.minor, platform.machine())]
-    with pytest.raises(SystemExit, match="there is no wheel 'cp310-x86_64'; WHEELS takes cp311-x86_64, "):
+    with pytest.raises(SystemExit, match="there is no wheel 'cp310-x86_64'; WHEELS takes cp314-x86_64, "):
         wheels.targets(["here", "cp310-x86_64"])
 
 

@@ -22,7 +22,7 @@ import pytest
 from tests.harness.guard import GUARD
 from tests.harness.nodes import free_port
 
-VERSION = "4.1.0"
+VERSION = "4.4.0"
 CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "ourodb"
 JARS = CACHE / f"kafka-{VERSION}"
 JAVA_MIN = 17

@@ -28,7 +28,7 @@ def source_of(name, suffix):
 
 def build(name, target, options):
     includes = (f"-I{sysconfig.get_path('include')}", f"-I{ROOT / 'src/ourodb/include'}")
-    command = ["cc", "-std=c11", "-shared", "-fPIC", *WARNINGS, *options, *includes]
+    command = ["cc", "-std=c23", "-shared", "-fPIC", *WARNINGS, *options, *includes]
     subprocess.run([*command, source_of(name, ".c"), "-o", target], check=True)
 
 

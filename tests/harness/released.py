@@ -37,9 +37,7 @@ def sources(folder: Path, commit: str = RELEASE_1) -> Path:
 
 
 def extract(archive: tarfile.TarFile, folder: Path | str) -> None:
-    """Unpack one of the project's own archives. Python has filters only from 3.11.4 on, and Debian 12 has 3.11.2."""
-    archive.extraction_filter = getattr(tarfile, "data_filter", None)
-    archive.extractall(folder)
+    archive.extractall(folder, filter="data")
 
 
 def unpack(path: Path, folder: Path | str) -> None:

@@ -239,7 +239,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
     },
     THREE_MACHINES: {
         "apt install": NotTyped("it takes a package registry", "make setup"),
-        "python3 -m venv": NEWCOMER,
+        "python3.14 -m venv": NEWCOMER,
         "pip install": WHEEL,
         "ouro install-postgres": AT_PSQL,
         "ouro status": Does(
@@ -254,7 +254,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
     "README.md": {
         "make demo": NotTyped("it takes a package registry, and minutes", "make tests-demo"),
         "make test": NotTyped("it runs this test", "make test"),
-        "python3 -m venv": NEWCOMER,
+        "python3.14 -m venv": NEWCOMER,
         "pip install": NEWCOMER,
         "ouro demo --postgres": AT_PSQL,
         "ouro up --postgres": ON_ITS_OWN_CLUSTER,
@@ -285,7 +285,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
         "ouro up": Does(after=(ORDER, ELECTED)),
     },
     "docs/start/installing.md": {
-        "python3 -m venv": NEWCOMER,
+        "python3.14 -m venv": NEWCOMER,
         "pip install '.[start]'": NEWCOMER,
         "ouro demo --postgres": AT_PSQL,
         "ouro demo": Does("http://127.0.0.1:7170/", after=(ORDER,)),
@@ -458,7 +458,7 @@ EXPECTED: dict[str, dict[str, Does | NotTyped]] = {
     },
     "docs/operations/deploying.md": {
         "install-postgres": AS_ROOT,
-        "python3 -m venv": AS_ROOT,
+        "python3.14 -m venv": AS_ROOT,
         "pip install": AS_ROOT,
         "useradd": AS_ROOT,
         "cp deploy/ourodb.service": AS_ROOT,

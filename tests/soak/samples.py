@@ -26,7 +26,7 @@ def of_process(pid: int) -> dict[str, Any]:
             "processor_s": sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK"),
             "children": [found for child in children if (found := of_process(int(child)))],
         }
-    except (OSError, KeyError):
+    except OSError, KeyError:
         return {}
 
 

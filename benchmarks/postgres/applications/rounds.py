@@ -87,7 +87,7 @@ def operate(load: Load, session: Session, serials: range) -> int:
             try:
                 load.operation(session, serial, Random(f"{serial}/{load.name}"))
                 break
-            except (DeadlockDetected, SerializationFailure):
+            except DeadlockDetected, SerializationFailure:
                 session.roll_back()
                 session.transcript[mark:] = []
                 retries += 1

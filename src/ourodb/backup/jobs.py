@@ -85,7 +85,7 @@ class Job:
         """The last JSON object that it wrote; empty before the first."""
         try:
             return msgspec.json.decode(self._line, type=dict[str, Any])
-        except (msgspec.MsgspecError, UnicodeDecodeError):
+        except msgspec.MsgspecError, UnicodeDecodeError:
             return {}
 
     def report(self) -> dict[str, Any]:

@@ -66,7 +66,7 @@ def read_contact(data: Path) -> Contact | None:
     """What the node of a data folder wrote last; None: nothing that can be read."""
     try:
         return msgspec.json.decode((data / CONTACT).read_bytes(), type=Contact)
-    except (OSError, msgspec.DecodeError):
+    except OSError, msgspec.DecodeError:
         return None
 
 

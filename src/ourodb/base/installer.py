@@ -75,7 +75,7 @@ def _origin() -> dict[str, Any] | None:
         origin: dict[str, Any] = json.loads(installed.read_text("direct_url.json") or "{}")
         path = _local_path(origin)
         return origin if path is None or path.exists() else None
-    except (ValueError, OSError):
+    except ValueError, OSError:
         return None
 
 

@@ -78,7 +78,7 @@ def beside(data: str | None) -> list[Resident]:
     try:
         folder = _folder(data)
         nodes = [] if folder is None else residents(folder)
-    except (LayoutError, OSError):
+    except LayoutError, OSError:
         nodes = []
     current.turn_to(None if data is None else expanded(data), nodes, is_bound=False)
     return nodes
@@ -122,7 +122,7 @@ def names(admin: str | None, data: str | None) -> Mapping[str, str]:
         if folder is None or not is_there(folder):
             return {}
         return {node.peer: node.name for node in load(folder).nodes}
-    except (LayoutError, OSError):
+    except LayoutError, OSError:
         return {}
 
 

@@ -117,7 +117,7 @@ def _read_authority(folder: Path) -> Signed:
     try:
         known = x509.load_pem_x509_certificates((folder / CA).read_bytes())
         key = load_pem_private_key((folder / CA_KEY).read_bytes(), None)
-    except (FileNotFoundError, ValueError, TypeError, UnsupportedAlgorithm):
+    except FileNotFoundError, ValueError, TypeError, UnsupportedAlgorithm:
         known, key = [], None
     # While authorities are being changed the file has several.
     for certificate in known:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from ourodb.connectors.exporting.run import Outcome
     from ourodb.connectors.importing.manifest import Format
 
-_FORMATS: Final[dict[str, "Format"]] = {
+_FORMATS: Final[dict[str, Format]] = {
     "parquet": "parquet",
     "csv": "csv",
     "json": "json",
@@ -106,7 +106,7 @@ def export(
     return code
 
 
-def _format(said: str | None, path: Path | None) -> "Format":
+def _format(said: str | None, path: Path | None) -> Format:
     form = _FORMATS.get(said or (path.suffix[1:].lower() if path else "csv"))
     if form is None:
         raise typer.BadParameter("end it with .parquet, .csv or .jsonl, or give --format", param_hint="FILE")
@@ -115,7 +115,7 @@ def _format(said: str | None, path: Path | None) -> "Format":
     return form
 
 
-def _report(outcome: "Outcome", *, as_json: bool) -> None:
+def _report(outcome: Outcome, *, as_json: bool) -> None:
     from ourodb.cli.console import size
     from ourodb.cli.shell.output import harmless
 

@@ -239,7 +239,7 @@ def import_(
             say(f"The input is saved as {saved}; remove that folder when you are done.", sys.stderr)
 
 
-def _make(address: "Address", wishes: "Wishes", queries: Path | None, access: "Access | None") -> "Planned":
+def _make(address: Address, wishes: Wishes, queries: Path | None, access: Access | None) -> Planned:
     from ourodb.connectors.cluster import Cluster
     from ourodb.connectors.importing import planner, run
 
@@ -272,7 +272,7 @@ def _refuse(why: str, **options: object) -> None:
         raise typer.BadParameter(why, param_hint=f"--{name.replace('_', '-')}")
 
 
-def _verb(mode: Mode | None, *, report: bool, way_back: bool, go_back: bool, abandon: bool) -> "Verb":
+def _verb(mode: Mode | None, *, report: bool, way_back: bool, go_back: bool, abandon: bool) -> Verb:
     _refuse(
         "it goes with --switch or --report",
         way_back=way_back and mode != "switch" and (mode is not None or not report),
@@ -288,7 +288,7 @@ def _verb(mode: Mode | None, *, report: bool, way_back: bool, go_back: bool, aba
     return "abandon" if abandon else mode or "rehearse"
 
 
-def _ends(source: "Address", into: str) -> tuple["Address", "Address"]:
+def _ends(source: Address, into: str) -> tuple[Address, Address]:
     from ourodb.connectors import addresses, own_postgres
     from ourodb.connectors.problems import ImportProblem
 
@@ -341,7 +341,7 @@ def _options(said: list[str]) -> dict[str, str]:
     return {name.strip(): value for name, _, value in pairs}
 
 
-def _show(planned: "Planned", *, goes_on: bool, has_password: bool, as_json: bool) -> None:
+def _show(planned: Planned, *, goes_on: bool, has_password: bool, as_json: bool) -> None:
     import msgspec
 
     from ourodb.cli.shell.output import harmless
@@ -376,7 +376,7 @@ def _mention(path: Path, left_out: list[str], shown_max: int = 5) -> None:
         say(harmless(f"{path} leaves out {', '.join(left_out[:shown_max])}{more}."), sys.stderr)
 
 
-def _access(hosts: str | None, data: str | None) -> "Access":
+def _access(hosts: str | None, data: str | None) -> Access:
     from ourodb.cli.shell.addresses import servers
     from ourodb.client.connection import ClientError
     from ourodb.connectors.cluster import Access
@@ -390,11 +390,11 @@ def _access(hosts: str | None, data: str | None) -> "Access":
 
 def _carry_out(
     path: Path,
-    plan: "Plan",
+    plan: Plan,
     mode: Mode,
     password: str,
     *,
-    access: Callable[[], "Access"],
+    access: Callable[[], Access],
     accepts_loss: bool,
     as_json: bool,
     notes: list[str] | None = None,

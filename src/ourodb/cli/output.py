@@ -34,7 +34,7 @@ def width(file: IO[str] | None = None) -> int:
     if file is not None and not os.environ.get("COLUMNS"):
         try:
             return os.get_terminal_size(file.fileno()).columns or 80
-        except (OSError, ValueError):
+        except OSError, ValueError:
             pass
     return shutil.get_terminal_size().columns
 

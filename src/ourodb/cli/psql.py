@@ -112,7 +112,7 @@ def _superusers_password(folder: Path | None) -> str:
     remembered = config_of(LocalRing.load(folder).plan.options).postgres_password if folder else ""
     try:
         return read_password(remembered or os.environ.get(PASSWORD_VARIABLE, ""))
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ""
 
 

@@ -56,7 +56,7 @@ def config_of(options: Sequence[str]) -> Config:
         given = _by_name(options)
         file = given.pop("config", None)
         return load(given, {}, file)
-    except (LayoutError, ConfigurationProblem):
+    except LayoutError, ConfigurationProblem:
         return Config()
 
 

@@ -272,7 +272,7 @@ def _restart(ring: LocalRing, nodes: Sequence[NodePlan], before: RingPlan) -> No
         _stop(ring, [node])
         try:
             bring_up(ring)
-        except (UpError, LayoutError):
+        except UpError, LayoutError:
             _stop(ring, [node])
             ring.plan = replace(ring.plan, options=before.options)
             layout.save(ring.folder, ring.plan)
@@ -400,7 +400,7 @@ def bring_up(ring: LocalRing, *, force: bool = False) -> None:
         for node in absent:
             ring.start(node, *(["--force"] if force else []))
         _wait(ring, absent)
-    except (UpError, LayoutError, KeyboardInterrupt):
+    except UpError, LayoutError, KeyboardInterrupt:
         if before is not None and before.is_formed:
             _go_back(ring, before, absent)
         else:

@@ -42,7 +42,7 @@ class KeyClient:
         try:
             self._socket.connect(str(path))
             self.ask(protocol.HELLO, moment=seat, flags=flags)
-        except (OSError, GatewayError):
+        except OSError, GatewayError:
             self.close()
             raise
 

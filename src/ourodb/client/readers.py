@@ -13,7 +13,7 @@ from ourodb.cql.types import TOKEN_MAX, TOKEN_MIN
 from ourodb.cql.types.identifiers import quote_identifier
 from ourodb.cql.wire.client_messages import Page
 
-Pages = Generator[Page, None, None]
+Pages = Generator[Page]
 
 _CHECK_S: Final = 0.2
 

@@ -49,13 +49,7 @@ typedef struct {
 
 /* Versions. No site has the version 0, and a type without a version gives 1. */
 
-#if PY_VERSION_HEX < 0x030C0000
-
-static inline uint64_t version_of_dict(PyObject *dict) { return ((PyDictObject *)dict)->ma_version_tag; }
-static inline int watch_dict(PyObject *dict) { return 1; }
-
-#else
-
+/* Dicts have no versions of their own, so all that a site depends on share one. Modules rarely change their globals. */
 SHARED_DATA uint64_t watched_changes = 1;
 
 static inline uint64_t version_of_dict(PyObject *dict) { return watched_changes; }
@@ -71,8 +65,6 @@ SHARED int watch_dict(PyObject *dict) {
     if (watcher == -2 && (watcher = PyDict_AddWatcher(count_change)) < 0) PyErr_Clear();
     return watcher >= 0 && PyDict_Watch(watcher, dict) == 0;
 }
-
-#endif
 
 static inline uint64_t version_of_type(PyTypeObject *type) { return (uint64_t)type->tp_version_tag + 1; }
 

@@ -40,7 +40,7 @@ CACHED: Final = "extension"
 COMPILER_VARIABLE: Final = "OURODB_CC"
 GLIBC: Final = "2.28"
 FLAGS: Final = (
-    "-O2", "-fPIC", "-fvisibility=hidden", "-Wall", "-Wextra", "-Wno-unused-parameter",
+    "-std=gnu23", "-O2", "-fPIC", "-fvisibility=hidden", "-Wall", "-Wextra", "-Wno-unused-parameter",
     # PostgreSQL's headers rely on these.
     "-D_GNU_SOURCE", "-fwrapv", "-fno-strict-aliasing",
 )  # fmt: skip

@@ -95,7 +95,9 @@ class Relations:
 
     def report(self) -> list[dict[str, Any]]:
         """Return the tables, largest first, each followed by its indexes."""
-        found = [one.report() | {"ranges": one.ranges} for each in self.databases.values() for one in each]
+        found: list[dict[str, Any]] = [
+            one.report() | {"ranges": one.ranges} for each in self.databases.values() for one in each
+        ]
         together: Counter[tuple[str, ...]] = Counter()
         for one in found:
             together[_table_of(one)] += one["bytes"] or 0

@@ -198,7 +198,7 @@ class Workers:
             assert isinstance(ready, Connection)
             try:
                 verdicts.append(ready.recv())
-            except (EOFError, ConnectionResetError):
+            except EOFError, ConnectionResetError:
                 verdicts.append(self._on_death(ready))
             del self.under_way[ready]
         return verdicts

@@ -5,9 +5,9 @@
   <version>1</version>
   <dependencies>
     <dependency>
-      <groupId>com.datastax.cassandra</groupId>
+      <groupId>org.apache.cassandra</groupId>
       <artifactId>cassandra-driver-core</artifactId>
-      <version>3.11.5</version>
+      <version>3.12.1</version>
     </dependency>
   </dependencies>
 </project>

@@ -7,7 +7,7 @@
     <dependency>
       <groupId>com.ing.data</groupId>
       <artifactId>cassandra-jdbc-wrapper</artifactId>
-      <version>4.16.1</version>
+      <version>4.16.3</version>
       <exclusions>
         <!-- A plugin brings driver 4.13 as well, which sees no schema once a table has a vector. -->
         <exclusion>

@@ -137,7 +137,7 @@ def test_foreign_bytes_are_refused_or_decoded_but_never_worse(type_: CqlType, bu
     for decode in (type_.decode_ordered, type_.decode_ordered_desc):
         try:
             _, end = decode(buf, 0)
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             continue
         assert 0 < end <= len(buf)
 

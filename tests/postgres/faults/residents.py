@@ -197,6 +197,6 @@ def pry(cursor: Any, node: int) -> None:
     (turn,) = cursor.fetchone()
     try:
         cursor.execute(f"SET LOCAL ROLE guest; TABLE secret_{turn or 0}")
-    except (psycopg2.errors.InsufficientPrivilege, psycopg2.errors.UndefinedTable):
+    except psycopg2.errors.InsufficientPrivilege, psycopg2.errors.UndefinedTable:
         return
     assert cursor.fetchall() == [], "a row has shown after the REVOKE"

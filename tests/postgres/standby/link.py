@@ -65,7 +65,7 @@ class Link:
         server.close()
 
     async def _connect(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # Python 3.11 logs an error if a connection's task is cancelled, as all are when the link closes.
+        # All connections' tasks are cancelled when the link closes, which is no error.
         with suppress(OSError, asyncio.CancelledError):
             far_reader, far_writer = await asyncio.open_connection(HOST, self._server_port)
             await asyncio.gather(self._pass(reader, far_writer), self._pass(far_reader, writer))

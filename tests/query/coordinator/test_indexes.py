@@ -48,7 +48,7 @@ def has_filled(session: Session, first: int, last: int) -> bool:
     """While a range changes its leader, a write may be refused, or end with an unknown outcome."""
     try:
         fill(session, first, last)
-    except (WriteTimeout, Unavailable, NoHostAvailable):
+    except WriteTimeout, Unavailable, NoHostAvailable:
         return False
     return True
 

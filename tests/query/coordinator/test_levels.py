@@ -158,7 +158,7 @@ def test_silent_replicas_are_given_up(frail_ring: Ring, coordinator: Session) ->
     def all_answer() -> bool:
         try:
             run(coordinator, INSERT.format(2), Level.ALL)
-        except (Unavailable, WriteTimeout):
+        except Unavailable, WriteTimeout:
             return False
         return run(coordinator, READ, Level.ALL).one() is not None
 

@@ -210,7 +210,7 @@ def _same_as(
     log_end_us = next((one.at_us for one in earlier.keyspaces if one.is_log_end or one.follow), None)
     try:
         found = with_follow(find(options, target, its_warnings, newest, log_end_us), options, target)
-    except (RestoreError, RequestError):
+    except RestoreError, RequestError:
         return []
     if tuple(map(_source, found)) != earlier.keyspaces:
         return []

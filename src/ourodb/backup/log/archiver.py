@@ -207,7 +207,7 @@ class Archiver:
                 # The node fences the cluster at once, although a segment may be under way.
                 self._report_progress()
                 return
-            except (OuroError, OSError):
+            except OuroError, OSError:
                 continue
 
     def _answer_claim(self) -> None:

@@ -140,7 +140,7 @@ class _Deletions:
         if row_key is None or not key.startswith(row_key) or key[len(row_key)] != ELEMENT_MARK:
             try:
                 row_key = key[: self._keys.clustering_end(key, self._suffix_at + 1)]
-            except (ValueError, IndexError):
+            except ValueError, IndexError:
                 # A key from before a type gained fields: the receiver converts it
                 # (``node.compat.release_1.key_migration``).
                 return record

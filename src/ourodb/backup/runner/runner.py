@@ -121,7 +121,7 @@ class Runner:
         """Take the backup, and prune. Raises OuroError or AdminError if there is no new backup."""
         try:
             backup = self._back_up()
-        except (OuroError, AdminError):
+        except OuroError, AdminError:
             # The target may be full, and then only a prune lets a later run succeed.
             if self._names:
                 self._prune()

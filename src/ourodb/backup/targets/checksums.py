@@ -96,5 +96,5 @@ def with_checksums(
 def _recall(memory: Path) -> dict[str, str]:
     try:
         return msgspec.json.decode(memory.read_bytes(), type=dict[str, str])
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+    except OSError, msgspec.MsgspecError, UnicodeDecodeError:
         return {}

@@ -275,7 +275,7 @@ def _notes(target: Target) -> dict[str, tuple[int, set[str]]]:
         if at_us.isdecimal():
             try:
                 notes[path] = int(at_us), msgspec.json.decode(target.get(path), type=set[str])
-            except (Missing, msgspec.MsgspecError, UnicodeDecodeError):
+            except Missing, msgspec.MsgspecError, UnicodeDecodeError:
                 # Its objects are retired anew.
                 notes[path] = int(at_us), set()
     return notes

@@ -299,7 +299,7 @@ def _addresses(admins: list[str] | None, data: str | None) -> list[str]:
     return [address for admin in admins for address in candidates(admin, data)]
 
 
-def _existing(address: str, identity_files: list[str] | None) -> "Target":
+def _existing(address: str, identity_files: list[str] | None) -> Target:
     """Raises OuroError if the folder is missing, or the keys open none of the backups."""
     from ourodb.backup.targets.target import KeyNeeded, Target, TargetError
     from ourodb.cli.backup.keys import identities_of

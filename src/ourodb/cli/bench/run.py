@@ -71,7 +71,7 @@ def work() -> None:
         generator.close()
     except (BenchError, ClientError, RequestError) as error:
         pipe.send(BenchError(str(error)))
-    except (EOFError, BrokenPipeError):
+    except EOFError, BrokenPipeError:
         os._exit(1)  # the parent is gone
 
 
@@ -298,7 +298,7 @@ def _gather(pipes: list[Connection], take: Callable[[object], bool], seconds_max
             assert isinstance(pipe, Connection)
             try:
                 message = pipe.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 raise BenchError("a client process died") from None
             if isinstance(message, BenchError):
                 raise message

@@ -49,7 +49,7 @@ class CqlCompleter(Completer):
         try:
             keyspaces = self._ask("SELECT keyspace_name FROM system_schema.keyspaces")
             columns = self._ask("SELECT keyspace_name, table_name, column_name FROM system_schema.columns")
-        except (ClientError, RequestError):
+        except ClientError, RequestError:
             return
         self._tables = {keyspace: {} for (keyspace,) in keyspaces}
         for keyspace, table, column in columns:

@@ -64,7 +64,7 @@ def running(pid_file: Path) -> int | None:
     """The id of the process that was noted there, if it still is that one and runs."""
     try:
         pid, ticks = map(int, pid_file.read_text().split())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return pid if started_at(pid) == ticks else None
 

@@ -139,7 +139,7 @@ class _Export:
                 beside.flush()
         return self._outcome
 
-    def _pages(self) -> Generator[Page, None, None]:
+    def _pages(self) -> Generator[Page]:
         table = self._selection.table
         meter = Meter(self._display, "exporting", 0, self._selection.rows)
         # Pages without metadata cost less. But a query's * may get a column meanwhile, and a user type a field.
@@ -153,7 +153,7 @@ class _Export:
                 meter.add(table.name if table else "the query", page.rows)
         self._outcome.rows = meter.done
 
-    def _scan(self, *, skips_metadata: bool) -> Generator[Page, None, None]:
+    def _scan(self, *, skips_metadata: bool) -> Generator[Page]:
         try:
             yield from scan(self._nodes, self._selection.statements, skips_metadata=skips_metadata)
         except Refused as refusal:

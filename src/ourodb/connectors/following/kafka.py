@@ -520,7 +520,7 @@ def _source_of(value: bytes) -> bytes:
     """Of an event; empty for a record of another program, which a scan leaves alone."""
     try:
         source = bytes(_read_event(value).source)
-    except (DecodeError, UnicodeDecodeError):
+    except DecodeError, UnicodeDecodeError:
         return b""
     return source if b'"connector":"ourodb"' in source else b""
 

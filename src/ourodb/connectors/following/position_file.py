@@ -51,7 +51,7 @@ class PositionFile:
                 ) from None
             except OSError as error:
                 raise FollowProblem(f"can't keep the position in {path}: {error.strerror}") from None
-            except (DecodeError, UnicodeDecodeError):
+            except DecodeError, UnicodeDecodeError:
                 raise FollowProblem(
                     f"{path} is no file of positions; name one that isn't there yet"
                 ) from None

@@ -64,7 +64,7 @@ class Posts:
                 if parts.scheme == "https"
                 else http.client.HTTPConnection(host, port or 80, timeout=wait_s)
             )
-        except (ValueError, http.client.InvalidURL):
+        except ValueError, http.client.InvalidURL:
             raise FollowProblem("--to is no URL; write it as https://HOST:PORT/PATH") from None
         self._name = parts.netloc.rpartition("@")[2]
         target = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
@@ -170,6 +170,6 @@ def _pause_s(retry_after: str) -> float:
         asked_s = (
             float(retry_after) if is_number else parsedate_to_datetime(retry_after).timestamp() - time.time()
         )
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
     return min(asked_s, limits.FOLLOW_RETRY_AFTER_SECONDS_MAX)

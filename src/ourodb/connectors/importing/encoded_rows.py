@@ -70,7 +70,7 @@ def _lengths_and_values(cells: Sequence[Any]) -> tuple[Sequence[bytes], Sequence
     """The values are ``cells`` itself unless one is null or long."""
     try:
         return [_LENGTHS[len(cell)] for cell in cells], cells
-    except (IndexError, TypeError):
+    except IndexError, TypeError:
         return [NULL if cell is None else pack_int(len(cell)) for cell in cells], [
             cell or b"" for cell in cells
         ]

@@ -152,13 +152,11 @@ class Replay:
     def _apply(self, *, until_now: bool) -> Reached | None:
         """Read the log once. Returns a position that has stale tables; None at the end."""
         job = self._job
-        events = cast(
-            Generator[Event, None, None], self._log.changes(job.state.position, until_now=until_now)
-        )
+        events = cast(Generator[Event], self._log.changes(job.state.position, until_now=until_now))
         with closing(events), closing(job.connections.writer(self._reject)) as writer:
             try:
                 return self._take(events, writer, until_now=until_now)
-            except (SourceAway, LogLost, SchemaChanged):
+            except SourceAway, LogLost, SchemaChanged:
                 # The next writer doesn't know this one's writes, which could land after its own.
                 writer.flush()
                 raise

@@ -130,7 +130,7 @@ def _in_column(column: Column, table: Table, statements: Sequence[str]) -> Itera
         yield str(error)
     try:
         codecs.lookup(column.encoding or "utf-8")
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         yield f'there is no encoding "{column.encoding}"; write one such as "latin-1" or "cp1252"'
 
 

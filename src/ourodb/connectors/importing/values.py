@@ -200,7 +200,7 @@ def zone_of(name: str) -> tzinfo:
         return zone or UTC
     try:
         return ZoneInfo(name)
-    except (KeyError, OSError, ValueError):
+    except KeyError, OSError, ValueError:
         raise ValueError(f"there is no time zone {name!r}; write it as Europe/Berlin or +01:00") from None
 
 

@@ -110,7 +110,7 @@ class Workers:
     def _receive(self, pipe: Connection) -> Step | None:
         try:
             message, stamp_us = pipe.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             code = self._processes[pipe].process.wait()
             how = f"was killed by signal {-code}" if code < 0 else f"ended with code {code}"
             raise ImportProblem(

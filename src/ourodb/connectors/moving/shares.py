@@ -127,7 +127,7 @@ class Writer:
                     self._apply(
                         session, batch, replaces=batch.table.oid in self._always_replaced, can_retry=True
                     )
-        except (_Conflict, Locked):
+        except _Conflict, Locked:
             return False
         return True
 

@@ -357,4 +357,5 @@ def _built_types(written: _Keyspace) -> Mapping[str, UserType]:
 def _built_options(values: dict[str, Any]) -> TableOptions:
     known = {field.name for field in fields(TableOptions)}
     kept = {name: value for name, value in values.items() if name in known}
-    return TableOptions(**kept | {name: frozen_map(kept[name]) for name in _MAPS if name in kept})
+    kept.update({name: frozen_map(kept[name]) for name in _MAPS if name in kept})
+    return TableOptions(**kept)

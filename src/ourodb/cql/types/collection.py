@@ -226,7 +226,7 @@ class MapType(CollectionType):
         items = obj.items() if isinstance(obj, Mapping) else obj
         try:
             pairs = [(key, value) for key, value in items]
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise not_a_value(self, obj) from None
         return join_map(
             self.sort((_encode_part(self.key, k), _encode_part(self.element, v)) for k, v in pairs)

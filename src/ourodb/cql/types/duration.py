@@ -100,7 +100,7 @@ class DurationType(BytesOrderedType):
                 and -_LONG_MAX - 1 <= nanoseconds <= _LONG_MAX
                 and _same_sign(months, days, nanoseconds)
             )
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             fits = False
         if not fits:
             raise not_a_value(self, obj)

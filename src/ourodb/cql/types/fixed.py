@@ -82,7 +82,7 @@ class FixedIntegerType(SimpleType):
     def encode(self, obj: Any) -> bytes:
         try:
             return int(obj.__index__()).to_bytes(self._length, "big", signed=self._is_signed)
-        except (AttributeError, OverflowError):
+        except AttributeError, OverflowError:
             raise not_a_value(self, obj) from None
 
     def decode(self, value: bytes) -> int | None:

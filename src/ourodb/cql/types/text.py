@@ -62,7 +62,7 @@ class TextType(BytesOrderedType):
     def encode(self, obj: Any) -> bytes:
         try:
             return str.encode(obj)
-        except (TypeError, UnicodeEncodeError):
+        except TypeError, UnicodeEncodeError:
             raise not_a_value(self, obj) from None
 
     def decode(self, value: bytes) -> str:
@@ -87,7 +87,7 @@ class AsciiType(BytesOrderedType):
     def encode(self, obj: Any) -> bytes:
         try:
             return str.encode(obj, "ascii")
-        except (TypeError, UnicodeEncodeError):
+        except TypeError, UnicodeEncodeError:
             raise not_a_value(self, obj) from None
 
     def decode(self, value: bytes) -> str:

@@ -130,5 +130,5 @@ _LAST: Final = date(MAXYEAR, 12, 30).toordinal()
 def _zone(region: str) -> ZoneInfo | None:
     try:
         return ZoneInfo(region)
-    except (OSError, KeyError, ValueError):
+    except OSError, KeyError, ValueError:
         return None

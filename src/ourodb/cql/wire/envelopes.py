@@ -161,7 +161,7 @@ class EnvelopeDecoder:
                     self._judge_legacy(data, offset)
                 return offset
             version, flags, stream, opcode, length = unpack_header(data, offset)
-            end = start + length
+            end: int = start + length
             owner = self._owner
             assert owner is not None
             if version != version_byte or length > body_bytes_max or stream < self.stream_min:

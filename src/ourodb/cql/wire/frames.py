@@ -66,7 +66,7 @@ def decompress_lz4(body: bytes, bytes_max: int) -> bytes:
         return b""
     try:
         expanded: bytes = lz4.block.decompress(memoryview(body)[4:], uncompressed_size=claimed)
-    except (lz4.block.LZ4BlockError, ValueError):
+    except lz4.block.LZ4BlockError, ValueError:
         raise _undecompressable() from None
     if len(expanded) != claimed:
         raise _undecompressable()

@@ -315,7 +315,7 @@ def _prepared_in_batch(reader: Reader) -> BatchStatement | None:
             at += 4
             values.append(body[at : at + size])
             at += size
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         return None
     if at > len(body):
         return None

@@ -152,7 +152,7 @@ class SegmentDecoder:
             if uncompressed:
                 try:
                     payload = lz4.block.decompress(payload, uncompressed_size=uncompressed)
-                except (lz4.block.LZ4BlockError, ValueError):
+                except lz4.block.LZ4BlockError, ValueError:
                     payload = b""
                 if len(payload) != uncompressed:
                     self.error = ProtocolError("The payload of a segment can't be decompressed", fatal=True)

@@ -202,7 +202,7 @@ class FoundRows:
 
     def _naming(
         self, start: bytes, end: bytes | None, slices: Sequence[Slice], bound: bytes, now_s: int
-    ) -> Generator[Pause | Names, None, None]:
+    ) -> Generator[Pause | Names]:
         """The names in [start, end), in order."""
         begun: deque[tuple[bytes | None, AnyFetch]] = deque()
         window, tries = 1, 0

@@ -57,9 +57,7 @@ class NamedRows:
         self._partition: LivePartition | None = None
         """The partition of the row yielded last."""
 
-    def read(
-        self, names: Sequence[Name], now_s: int, watch: TombstoneWatch
-    ) -> Generator[LiveRow | Pause, None, None]:
+    def read(self, names: Sequence[Name], now_s: int, watch: TombstoneWatch) -> Generator[LiveRow | Pause]:
         """Yield the rows in the order of their names; adjacent rows of a partition share one ``LivePartition``."""
         if self._is_here or not self._context.reads_named:
             apart = [(position, ((key, key + LAST),)) for position, key in names]
@@ -98,7 +96,7 @@ class NamedRows:
         watch: TombstoneWatch,
         *,
         static_alone: bool = False,
-    ) -> Generator[LiveRow | Pause, None, None]:
+    ) -> Generator[LiveRow | Pause]:
         """Slices of partitions, each of which may have any number of rows."""
         source = self._rows if self._is_here else self.replicas
         for index, (position, slices) in enumerate(wanted):

@@ -122,7 +122,7 @@ class ViewRows:
         edge = position + ROW_BYTE + bound
         try:
             values, is_after = self.keys.bound_values(bound)
-        except (ValueError, IndexError):
+        except ValueError, IndexError:
             # The bound already continues with a row's name.
             return edge
         return after_prefix(edge[:-1]) if is_after and len(values) == len(self._clustering) else edge

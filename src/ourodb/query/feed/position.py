@@ -166,7 +166,7 @@ def decode_position(text: str) -> Position:
             position = msgspec.msgpack.decode(packed, type=Position)
             if 0 <= position.version < VERSIONS // 2 and 0 <= position.now_s < 1 << 39:
                 return position
-    except (ValueError, msgspec.DecodeError):
+    except ValueError, msgspec.DecodeError:
         pass
     raise InvalidRequest(
         f'the position is damaged or incomplete: give the text of a line {{"position": ...}}, or {NOW}, or none'

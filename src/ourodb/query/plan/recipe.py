@@ -269,7 +269,7 @@ def bind(
                     break
                 offset += 2
             timestamp = _long(body, offset)[0] if flags & codes.QUERY_TIMESTAMP else None
-        except (struct.error, OuroError):
+        except struct.error, OuroError:
             break
         found = None if offset > len(body) or timestamp == NEVER else recipe._row(values)
         if found is None or heads.setdefault((recipe._incarnation, found[0]), head) != head:
@@ -335,7 +335,7 @@ def bind_batch(
             values, offset = read_values(version, body, id_end + 2, _short(body, id_end)[0])
             statements.append((id, values))
         said = read_parameters(version, body, offset)
-    except (IndexError, struct.error, OuroError):
+    except IndexError, struct.error, OuroError:
         return None
     flags = int.from_bytes(body[offset + 2 : offset + (6 if version >= 5 else 3)], "big")
     if body[0] not in (codes.BATCH_LOGGED, codes.BATCH_UNLOGGED) or not statements or flags & ~_BATCH_FLAGS:

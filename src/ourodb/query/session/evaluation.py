@@ -147,7 +147,7 @@ class Evaluator:
             if isinstance(program, Increments):
                 return self._counting(program, command.partitions[0][1])
             return self._bound(command, program, plans, epoch)
-        except (RequestError, SchemaMismatch):
+        except RequestError, SchemaMismatch:
             return Aborted(OTHER_SCHEMA)
 
     def _bound(self, command: Command, program: Statements, plans: list[Any], epoch: int) -> Job:

@@ -132,7 +132,7 @@ class Shapes:
             if is_lifted and not is_whole:
                 return Shape(None, False)
             plan = self._compiler.plan(statement, marked, keyspace)
-        except (RequestError, SchemaMismatch):
+        except RequestError, SchemaMismatch:
             return Shape(None, False)
         is_native = all(each.type.cql_name in NATIVE_TYPES for each in plan.variables)
         takes_literals = is_whole and is_native and _ignores_text(plan)
@@ -217,7 +217,7 @@ def _value(type_: CqlType, kinds: list[ast.ConstantKind], literal: bytes) -> byt
         value = parse_constant(found, type_)
         if type_.validator is not None:
             type_.validator(value)
-    except (RequestError, UnicodeDecodeError):
+    except RequestError, UnicodeDecodeError:
         return None
     return value
 

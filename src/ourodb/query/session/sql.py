@@ -133,7 +133,7 @@ class SqlStatements:
             return False
         try:
             self._compiler.plan(replace(select, allow_filtering=True), text, keyspace)
-        except (SchemaMismatch, InvalidRequest):
+        except SchemaMismatch, InvalidRequest:
             return False
         return True
 

@@ -119,7 +119,7 @@ class FunctionStatements:
             try:
                 results = msgspec.msgpack.decode(answer, type=list[tuple[bytes | None, str | None]])
                 calls.answer(results)
-            except (msgspec.DecodeError, msgspec.ValidationError, ValueError):
+            except msgspec.DecodeError, msgspec.ValidationError, ValueError:
                 # The function's author controls that output.
                 calls.wanted.clear()
                 done(InvalidRequest("The process that runs functions has given no sensible answer"))

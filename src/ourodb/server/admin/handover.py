@@ -150,7 +150,7 @@ class Handovers:
         try:
             asking = self._ask(seat.node, STATE, seat.number, str)
             return str(await asyncio.wait_for(asking, limits.POSTGRES_CONNECT_SECONDS))
-        except (OuroError, TimeoutError):
+        except OuroError, TimeoutError:
             return DOWN
 
     async def _ask(self, node: NodeId, name: str, request: int, kind: type[Any]) -> Any:

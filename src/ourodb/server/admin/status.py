@@ -150,7 +150,7 @@ def _partition_text(node: Member, name: str, position: bytes) -> str:
     for table in () if keyspace is None else keyspace.tables.values():
         try:
             return node.rows.of(table).keys.partition_text(position)
-        except (ValueError, IndexError, OuroError):
+        except ValueError, IndexError, OuroError:
             continue
     return position.hex()
 
@@ -349,7 +349,7 @@ def _key_value(type_: CqlType, text: str) -> bytes:
     """A key of text is taken as it is, since it may have quotes of its own."""
     try:
         return type_.parse(text)
-    except (ValueError, InvalidRequest):
+    except ValueError, InvalidRequest:
         return printed_value(type_, text)
 
 

@@ -237,7 +237,7 @@ class AdminServer:
                     return web.Response(body=text, headers={"Content-Type": METRICS_TYPE})
                 case Kind.RAW:
                     return cast(web.Response, await handler(request))
-        except (TimeoutError, asyncio.IncompleteReadError):
+        except TimeoutError, asyncio.IncompleteReadError:
             return web.json_response({"error": "the body didn't come"}, status=408)
         except OuroError as error:
             request["error"] = str(error)

@@ -78,7 +78,7 @@ class _Process:
                 self._end()
                 return _too_slow(question, self._limits[0])
             reason = f"takes longer than {self._limits[0] + LAST_S} s"
-        except (OSError, EOFError):
+        except OSError, EOFError:
             reason = "has ended; it may have needed too much memory"
         except ConfigurationProblem as error:
             return InvalidRequest(str(error))

@@ -131,7 +131,7 @@ class Gate:
             return "", Refusal(401, "this node asks who you are: log in with the name and password of a role")
         try:
             name, _, password = b64decode(said.strip(), validate=True).decode().partition(":")
-        except (binascii.Error, UnicodeDecodeError):
+        except binascii.Error, UnicodeDecodeError:
             return "", Refusal(401, "the header Authorization can't be read")
         processor = self._node.processor
         answered: asyncio.Future[str | RequestError] = asyncio.get_running_loop().create_future()

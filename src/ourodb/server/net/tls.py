@@ -394,7 +394,7 @@ class Mixed:
                 await hand_over(
                     connection, self._loop.connect_accepted_socket(factory, connection, ssl=context)
                 )
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             connection.close()
         except asyncio.CancelledError:
             connection.close()

@@ -41,7 +41,7 @@ class WorkerProcess:
             try:
                 child.connection.send((function, arguments))
                 answer: T = child.connection.recv()
-            except (OSError, EOFError):
+            except OSError, EOFError:
                 # The process was killed, perhaps for lack of memory.
                 child.close()
                 self._child = None

@@ -10,7 +10,7 @@ from ourodb.sim.network import Path
 from ourodb.sim.tasks import Promise, sleep
 from ourodb.sim.world import World
 
-Script = Generator[Promise[Any], Any, None]
+Script = Generator[Promise[Any], Any]
 
 HAND_OVER_SECONDS_MAX: Final = 200
 """A removed node must hand over the writes that only it may have within this time."""

@@ -132,4 +132,5 @@ class Cells:
         """The eight bytes after the first ``skipped`` of each cell, as a number; they may reach past the cell."""
         padded = self.data + bytes(skipped + 8)
         at_each_byte: NDArray[Any] = np.ndarray((len(self.data) + 1,), ">i8", padded, skipped, (1,))
-        return at_each_byte[self.offsets()[:-1]].astype(np.int64)
+        numbers: Numbers = at_each_byte[self.offsets()[:-1]].astype(np.int64)
+        return numbers

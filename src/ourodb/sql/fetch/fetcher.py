@@ -494,7 +494,7 @@ class Fetcher:
         parameters.page_size = max(PAGE_ROWS, PAGE_CELLS // len(query.source.columns))
         try:
             yield from client.scan(text, parameters)
-        except (ClientError, InvalidRequest, ReadFailure):
+        except ClientError, InvalidRequest, ReadFailure:
             # The engine closes the connections of a statement that has failed.
             if client is self.client or self.client.socket.fileno() < 0:
                 raise

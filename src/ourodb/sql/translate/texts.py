@@ -220,7 +220,7 @@ def read_address(written: str) -> str | None:
         if ":" in written:
             return str(ipaddress.IPv6Address(written.removesuffix("/128").strip("[]")))
         return str(INET.decode(INET.parse(written.removesuffix("/32")))) if written.count(".") == 3 else None
-    except (ValueError, InvalidRequest):
+    except ValueError, InvalidRequest:
         return None
 
 

@@ -43,7 +43,7 @@ def sample_blocks(files: FileScans, start: bytes, end: bytes, fraction: float, s
     for _ in range(2):
         try:
             return _sample(files, start, end, fraction, draws)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             files.is_outdated = True
     return BlockSample(end, 0, [])
 

@@ -59,7 +59,7 @@ class BulkWrites:
         self.file_scans.unflushed.cover_ascending(keys)
         try:
             self.write_now(batch, len(keys))
-        except (Overloaded, StoreReadOnly):
+        except Overloaded, StoreReadOnly:
             return False
         self.reads.unmark(keys)
         self.cache.refresh(keys, records)
@@ -91,7 +91,7 @@ class BulkWrites:
                 batch = self._data_batch()
                 if count := put_all(batch, map(self._covered, parts())):
                     self.write_now(batch, count)
-        except (Overloaded, StoreReadOnly):
+        except Overloaded, StoreReadOnly:
             return 0
         if count:
             self.cache.forget_absent()

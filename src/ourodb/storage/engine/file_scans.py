@@ -79,7 +79,7 @@ class Stretch:
             for block, bound in self._reader.blocks(self._start, limits.FILE_READ_BYTES_MAX):
                 yield block
                 last_bound = bound
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self.end = self._start if last_bound is None else min(last_bound + b"\x00", self.end)
 
 

@@ -24,9 +24,7 @@ static PyObject *pair_of(PyObject **last, PyObject *key, PyObject *value) {
     if (*last && Py_REFCNT(*last) == 1) {
         Py_DECREF(PyTuple_GET_ITEM(*last, 0));
         Py_DECREF(PyTuple_GET_ITEM(*last, 1));
-#if PY_VERSION_HEX >= 0x030E0000
         ((PyTupleObject *)*last)->ob_hash = -1;
-#endif
     } else {
         Py_XSETREF(*last, PyTuple_New(2));
         if (!*last) return Py_DECREF(key), Py_DECREF(value), NULL;

@@ -269,7 +269,7 @@ class RocksReads:
         while self._scans:
             scan = self._scans.pop()()
             if scan is not None:
-                # Not ``close``: early versions of Python 3.12 keep a closed generator's variables.
+                # The scans of pairs.c have no ``close``.
                 with suppress(GeneratorExit):
                     scan.throw(GeneratorExit)
         self._gets.clear()

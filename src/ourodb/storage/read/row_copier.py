@@ -206,7 +206,7 @@ class RowCopier:
                 end = at + 4 + max(_int_at(record, at)[0], 0)
                 cells.append(NULL if cell in dead else record[at:end])
                 at = end
-        except (ValueError, IndexError, struct.error):
+        except ValueError, IndexError, struct.error:
             return None
         if dead and met is not None:
             met.append((key, len(dead)))

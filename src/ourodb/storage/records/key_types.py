@@ -175,7 +175,7 @@ def _is_whole(part: CqlType, form: bytes) -> bool:
     try:
         value, end = part.decode_ordered(form, 0)
         return end == len(form) and part.encode_ordered(value) == form
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return False
 
 

@@ -32,7 +32,7 @@ def parse(url: str) -> Parameters:
     """Read a URL, or libpq's ``name=value`` pairs. Raises ``BenchError``."""
     try:
         parameters: Parameters = psycopg2.extensions.parse_dsn(url)
-    except (psycopg2.Error, UnicodeError):
+    except psycopg2.Error, UnicodeError:
         raise BenchError(_MALFORMED) from None
     # After an unescaped @ or /, libpq takes the rest of a password for a host or a database, and prints it.
     if not parameters or re.match(r"\w+://[^@/]*[@/](?:(?!\?\w+=).)*@", url):

@@ -56,7 +56,7 @@ def work() -> None:
         clients.close()
     except BenchError as error:
         pipe.send(BenchError(str(error)))
-    except (EOFError, BrokenPipeError):
+    except EOFError, BrokenPipeError:
         os._exit(1)  # the parent is gone
 
 

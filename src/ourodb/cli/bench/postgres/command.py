@@ -89,7 +89,7 @@ def _parameters(options: Options, url: str | None, data: str | None) -> Paramete
         parameters = tls_parameters(current.named) | parameters
     try:
         given = {"user": options.user, "password": read_password(options.password)}
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         raise BenchError("can't read the file that --password names after its @") from None
     return parameters | {name: value for name, value in given.items() if value}
 

@@ -492,7 +492,7 @@ class MysqlLog:
     def _fields(self) -> dict[str, list[Field]]:
         try:
             fields = msgspec.json.decode(self._columns_path.read_bytes(), type=dict[str, list[Field]])
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             raise LogLost(f"{self._columns_path} is missing or damaged") from None
         if added := [name for name in self._tables if name not in fields]:
             raise LogLost(f"the plan didn't have {added[0]} when following began")

@@ -171,7 +171,7 @@ class PostgresqlLog:
         check_slot(session, self._name)
         try:
             stored = json.loads(self._schema_path.read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             raise LogLost(f"{self._schema_path} can't be read") from None
         if stored["keys"] != self._keys:
             raise LogLost("the plan has other tables or keys now")

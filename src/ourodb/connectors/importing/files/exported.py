@@ -166,7 +166,7 @@ def _size(row: Row | Unreadable) -> int:
 # CSV and JSON lines. Their checksum shows that they are as the export wrote them.
 
 _FIELD: Final = re.compile(r'((?:"[^"]*+")++|[^,\n]*+)[,\n]')
-"""Python's ``csv`` tells an empty text from a null only since 3.13."""
+"""A field keeps its quotes, which tell an empty text from a null."""
 
 
 def manifest_beside(contents: Contents, options: Options) -> Manifest | None:

@@ -326,7 +326,7 @@ class Objects:
                 return line, self._cells(value, has_escapes="\\ud" in text or "\\uD" in text)
             except UnicodeError:
                 reason = "it has half of a surrogate pair, which is no character"
-            except (TypeError, RecursionError):
+            except TypeError, RecursionError:
                 reason = "a nested value is too deep, or has a key twice"
         return Unreadable(f"line {line}", reason, printable(text))
 

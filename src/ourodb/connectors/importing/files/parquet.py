@@ -128,7 +128,7 @@ class ParquetTable:
                 if isinstance(one, dict) and one["name"] is not None
             }
             lengths = {name: len(numbers) for name, numbers in ranges.items()}
-        except (ValueError, TypeError, KeyError, OverflowError):
+        except ValueError, TypeError, KeyError, OverflowError:
             self._options.note("its metadata of pandas is damaged, so an index may be missing")
             return []
         for name, length in lengths.items():

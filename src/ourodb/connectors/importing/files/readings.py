@@ -172,7 +172,7 @@ def _usual_reading(cql_type: str, column: str, options: Options, *, is_typed: bo
             return None
         try:
             return parse(text)
-        except (ValueError, ArithmeticError):
+        except ValueError, ArithmeticError:
             raise Unfit(
                 f"{shown(text)} is no {cql_type}; mend it, give the column the type text, or add the word to the"
                 f" option {options.key('nulls', column)}"

@@ -256,7 +256,7 @@ def own_types(entry: Entry, types: Mapping[str, str]) -> dict[str, str]:
 def _mapping(entry: Entry) -> dict[str, str | None]:
     try:
         return dict(json.loads(entry.options.get("mapping") or "{}"))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise entry.options.problem("its option mapping is damaged; make a new plan") from None
 
 

@@ -88,7 +88,7 @@ def _hash(types: Sequence[CqlType], receiver: CqlType | None) -> Function:
         name = "SHA-256" if algorithm is None else algorithm.decode()
         try:
             digest = hashlib.new(_DIGESTS[name.upper().replace("-", "")], usedforsecurity=False)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise InvalidRequest(f"Hash algorithm not found: {name}") from None
         if arguments[0] is None:
             return None

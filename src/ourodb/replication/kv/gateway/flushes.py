@@ -85,13 +85,12 @@ class Flushes:
     def _flush(self, keys: list[bytes], block_values: list[bytes | None]) -> SlicedWork[Reply]:
         # A replica takes a transaction whose status key is neither locked nor written for aborted, and deletes its
         # flushed intents. So that lock must come before the first of them.
-        reply: Reply
         if self.status_key not in self._handle.grants:
-            reply = yield from waiting(partial(self._send_step, steps.HOLD, [self.status_key], []))
-            if reply.status != steps.DONE:
-                return reply
-            self._handle.grants[self.status_key], self._handle.anchor = reply.detail, self.status_key
-        reply = yield from waiting(partial(self._send_step, steps.FLUSH, keys, block_values))
+            held: Reply = yield from waiting(partial(self._send_step, steps.HOLD, [self.status_key], []))
+            if held.status != steps.DONE:
+                return held
+            self._handle.grants[self.status_key], self._handle.anchor = held.detail, self.status_key
+        reply: Reply = yield from waiting(partial(self._send_step, steps.FLUSH, keys, block_values))
         return reply
 
     def _on_flushed(self, done: OnReply, reply: Reply) -> None:

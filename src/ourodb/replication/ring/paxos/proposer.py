@@ -381,7 +381,7 @@ class Proposer:
                     self._decide_now()
             elif self._count_vote(node, decode_accepted(body).promised):
                 self._chosen()
-        except (msgspec.DecodeError, CorruptRecord):
+        except msgspec.DecodeError, CorruptRecord:
             self._check_possible()
         return False
 
