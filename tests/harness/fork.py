@@ -48,7 +48,7 @@ ONLY_REAL = ("executable", "preexec_fn", "uid", "gid", "gids")
 SERVER = (sys.executable, "-P", str(Path(__file__).with_name("fork_server.py")))
 
 REAL = subprocess.Popen
-_WAITPID = os.waitpid
+_WAITID, _WAITPID = os.waitid, os.waitpid
 _FORKS = WeakValueDictionary()
 _EXECUTE = inspect.signature(REAL._execute_child)
 
@@ -166,6 +166,16 @@ def _may_be_forked(words):
     return False
 
 
+def _waitid(kind, pid, options):
+    """Without ``os.pidfd_open``, a thread of asyncio waits here. If it didn't, the event loop would in ``_waitpid``."""
+    try:
+        return _WAITID(kind, pid, options)
+    except ChildProcessError:
+        if kind == os.P_PID and pid in _FORKS and not options & os.WNOHANG:
+            _FORKS[pid].wait()
+        raise
+
+
 def _waitpid(pid, options):
     """asyncio asks the kernel for a child's exit code, not its ``Popen``."""
     try:
@@ -194,4 +204,4 @@ def search_path():
 
 def install(folder=None):
     Popen.server = Server(folder)
-    subprocess.Popen, os.waitpid = Popen, _waitpid
+    subprocess.Popen, os.waitid, os.waitpid = Popen, _waitid, _waitpid

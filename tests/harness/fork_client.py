@@ -14,6 +14,7 @@ import sys
 
 OWN = "/proc/thread-self/ns"
 LIMITS = (resource.RLIMIT_NOFILE, resource.RLIMIT_FSIZE)
+SYS_PIDFD_SEND_SIGNAL = 424
 SYS_PIDFD_OPEN = 434
 
 
@@ -23,6 +24,12 @@ def pidfd_open(pid):
     if descriptor < 0:
         raise OSError(ctypes.get_errno(), "pidfd_open")
     return descriptor
+
+
+def pidfd_send_signal(descriptor, number):
+    """They lack this function of ``signal``, too."""
+    if ctypes.CDLL(None, use_errno=True).syscall(SYS_PIDFD_SEND_SIGNAL, descriptor, number, None, 0):
+        raise OSError(ctypes.get_errno(), "pidfd_send_signal")
 
 
 def order(folder, words, environment, cwd, files, *, group=0, network=None, is_bound=False):

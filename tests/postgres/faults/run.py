@@ -18,6 +18,7 @@ from random import Random
 from threading import Event
 from typing import NamedTuple
 
+from tests.harness.fork_client import pidfd_open, pidfd_send_signal
 from tests.harness.nodes import crashes_in
 from tests.harness.ring import eventually
 from tests.postgres.faults import residents
@@ -243,12 +244,12 @@ def _signal(pid: int, number: int, undo: ExitStack) -> bool:
 
     def send(number: int) -> bool:
         with suppress(ProcessLookupError):
-            signal.pidfd_send_signal(descriptor, number)
+            pidfd_send_signal(descriptor, number)
             return True
         return False
 
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except ProcessLookupError:
         return False
     undo.callback(os.close, descriptor)
