@@ -55,6 +55,9 @@ REQUESTS_IN_FLIGHT_MAX: Final = 4_096
 LONG_READ_WEIGHT: Final = 256
 """A read that takes several steps counts as so many requests in flight: it gathers a page of up to PAGE_BYTES_MAX."""
 
+SQL_WEIGHT: Final = 4
+"""A statement that waits for the SQL engine counts as so many: it keeps its text, and CQL's error, until the answer."""
+
 OUTGOING_BYTES_HIGH: Final = 4 * MIB
 """Bytes that wait to be written to one client; past it, nothing more is read from it."""
 

@@ -13,10 +13,12 @@ import re
 import struct
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Final
 
 import msgspec
 
+from ourodb.base import limits
 from ourodb.base.observe.metrics import Tallies
 from ourodb.base.ports import Link, NodeId, Ports
 from ourodb.cluster.peer.messages import Verb
@@ -105,6 +107,8 @@ class SqlStatements:
         self._peers = peers
         self._moments = moments
         self._number = 0
+        self._awaited: dict[int, Answer] = {}
+        """The clients' answers that wait for the engine, by the number of the question."""
         self._refused = StatementCache[RequestError]()
         """Caches the texts that both CQL and SQL refuse, because an application may repeat one."""
 
@@ -184,7 +188,7 @@ class SqlStatements:
             except Exception as error:
                 answer.error(as_request_error(error))
 
-        answer.will_come()
+        answer.will_come(limits.SQL_WEIGHT)
         self._ask(Question(Ask.PREPARE, text, keyspace or "", epoch), on_given, answer, refusal)
 
     def run(
@@ -232,7 +236,7 @@ class SqlStatements:
             answer.skips_metadata = plan is not None and parameters.skip_metadata
             answer.rows(metadata, given.rows, given.state or None)
 
-        answer.will_come()
+        answer.will_come(limits.SQL_WEIGHT)
         if not parameters.paging_state:
             self._begin(question, on_given, answer, refusal)
             return
@@ -280,11 +284,10 @@ class SqlStatements:
         engine = self._engine
         assert engine is not None
         self._number += 1
-        number, is_over = self._number, False
+        number = self._number
 
         def heard(body: bytes | OuroError) -> None:
-            nonlocal is_over
-            is_over = True
+            self._awaited.pop(number, None)
             given = _read(body, refusal)
             if refusal is not None and given is refusal and not isinstance(body, OuroError):
                 self._refused.offer(question.text, question.keyspace or None, question.epoch, refusal)
@@ -292,17 +295,29 @@ class SqlStatements:
                 given.state = _NODE.pack(self._peers.me) + given.state
             done(given)
 
-        def check_client() -> None:
-            if is_over or answer is None:
-                return
-            if answer.is_wanted:
-                self._scheduler.after(LOOK_MS, check_client)
-            else:
-                engine.drop(number, encode(Question(Ask.CANCEL)))
-
+        if answer is not None:
+            self._awaited[number] = answer
         engine.ask(number, encode(question), heard)
-        if answer is not None and not is_over:
-            self._scheduler.after(LOOK_MS, check_client)
+        if number in self._awaited:
+            self._check_client_later(number)
+
+    def _check_client_later(self, number: int) -> None:
+        self._scheduler.after(LOOK_MS, partial(self._check_client, number))
+
+    def _check_client(self, number: int) -> None:
+        """Cancel a statement whose client has gone.
+
+        A local function that schedules itself would be a cycle, which keeps the request until a full collection.
+        """
+        answer = self._awaited.get(number)
+        if answer is None:
+            return
+        if answer.is_wanted:
+            self._check_client_later(number)
+        else:
+            assert self._engine is not None
+            del self._awaited[number]
+            self._engine.drop(number, encode(Question(Ask.CANCEL)))
 
     def _on_page(self, link: Link, node: NodeId, request: int, epoch: int, body: bytes) -> None:
         """Give another node the next page of a result that this node keeps."""
