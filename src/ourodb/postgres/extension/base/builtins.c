@@ -26,7 +26,9 @@ static void protect(void *address, int access) {
 void builtin_replace_entry(const void *entry, pg_funcptr_t replacement) {
     Assert(process_shared_preload_libraries_in_progress);
     protect((void *)entry, PROT_READ | PROT_WRITE);
-    *(volatile pg_funcptr_t *)entry = replacement;
+    /* The entry is declared const, and a compiler that knows this may drop the write. So it must forget where it points. */
+    const void *volatile place = entry;
+    *(volatile pg_funcptr_t *)place = replacement;
     protect((void *)entry, PROT_READ);
 }
 

@@ -36,11 +36,11 @@ static inline uint64 bytes_word(Bytes bytes, int offset) {
 
 /* Compares by words, which for most keys is faster than memcmp. The last word may overlap the one before. */
 static inline int bytes_compare(Bytes left, Bytes right) {
-    int last = Min(left.length, right.length) - (int)sizeof(uint64);
-    if (last < 0) {
+    if (left.length < (int)sizeof(uint64) || right.length < (int)sizeof(uint64)) {
         int order = memcmp(left.data, right.data, Min(left.length, right.length));
         return order ? order : left.length - right.length;
     }
+    int last = Min(left.length, right.length) - (int)sizeof(uint64);
     int at = 0;
     while (at < last && bytes_word(left, at) == bytes_word(right, at)) at += sizeof(uint64);
     at = Min(at, last);

@@ -114,15 +114,18 @@ static void check_note(const char *extension, const char *version, const char *l
                    version, extension, own));
 }
 
+static const char *take_word(Bytes *notes) {
+    const char *word = notes->data;
+    *notes = bytes_from(*notes, strlen(word) + 1);
+    return word;
+}
+
 void libraries_check(void) {
     Bytes notes = IsPostmasterEnvironment ? file_read(NOTES_FILE) : NO_BYTES;
     while (notes.length > 0) {
-        const char *words[3];
-        for (size_t i = 0; i < lengthof(words); i++) {
-            words[i] = notes.data;
-            notes = bytes_from(notes, strlen(notes.data) + 1);
-        }
-        check_note(words[0], words[1], words[2]);
+        const char *extension = take_word(&notes);
+        const char *version = take_word(&notes);
+        check_note(extension, version, take_word(&notes));
     }
 }
 

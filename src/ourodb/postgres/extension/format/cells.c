@@ -53,6 +53,7 @@ static void set_bit(uint8 *corner, int position) { corner[position / 8] |= 0x80 
 static int place_box(const BoxColumn *column, const Box *box, uint64 *corner) {
     double edge = middle_of(column);
     int64 longest = 0;
+    Assert(column->axes <= AXES_MAX);
     for (int i = 0; i < column->axes; i++) {
         double low = box->sides[i].low * GRID_SCALE;
         double high = box->sides[i].high * GRID_SCALE;

@@ -288,7 +288,10 @@ static int add_skip_scan(Search *search, IndexLayout *layout, int first, ScanKey
 /* Searches one column of a BRIN index. The planner leaves it only the conditions on the best. */
 static Search search_brin(IndexLayout *layout, ScanKey conditions, int count) {
     int position = count > 0 ? conditions->sk_attno - 1 : 0;
-    while (layout->columns[position].form == FORM_NOTHING) position = (position + 1) % layout->column_count;
+    for (int tried = 1; layout->columns[position].form == FORM_NOTHING; tried++) {
+        if (tried == layout->column_count) elog(ERROR, "a BRIN index without any stored column was searched");
+        position = (position + 1) % layout->column_count;
+    }
     Search values = search_for_column(layout, position, conditions, count);
     /* The executor searches for each value of a list by itself. */
     Assert(values.count <= 1);
