@@ -77,6 +77,8 @@ class Terminal:
         # With job control (-m) a node in the background hears Ctrl-C, as it would in a window of its own.
         begun = self.type("set -m -o pipefail; ip link set lo up && ip address add 10.0.0.1/24 dev lo")
         assert begun.code == 0, begun.output
+        # Its COPY makes a Unix socket in TMPDIR, and a path below pytest's folders can be too long for that.
+        self.type('cqlsh() { TMPDIR=/tmp command cqlsh "$@"; }')
 
     @property
     def pid(self) -> int:

@@ -113,6 +113,9 @@ def test_the_page_word_lists_backups_and_restores(tmp_path: Path, release: str) 
             assert session.execute("SELECT count(*) FROM shop.t").one() == (2,)
         ouro(node, "backup", tmp_path / "scheduled", "--every=1h")
         eventually(lambda: any(tmp_path.glob("scheduled/backups/*.json")), "a scheduled backup", 120)
+        # The job has yet to report. A stop would cut its request off, which an older node logs with a traceback.
+        children = Path(f"/proc/{node.pid}/task/{node.pid}/children")
+        eventually(lambda: not children.read_text(), "the job's end", 120)
 
 
 @each_release

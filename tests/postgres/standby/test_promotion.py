@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-import psycopg
+import psycopg2
 import pytest
 from tests.backup.commands import answer, home, ouro_here
 from tests.harness.ring import eventually
@@ -21,6 +21,7 @@ from tests.postgres.standby.pairs import (
     says,
     unpaired,
 )
+from tests.postgres.tables.sessions import connected, run
 
 from ourodb.backup.targets.target import Target
 from ourodb.cli.backup.keys import generate
@@ -34,8 +35,8 @@ PATIENT = ("--take-over", "--timeout", str(TIMEOUT_S))
 
 
 def orders_of(ring: Ring) -> list[tuple[int, int]]:
-    with psycopg.connect(ring.postgres_url()) as connection:
-        return connection.execute("SELECT id, xid FROM orders ORDER BY id").fetchall()
+    with connected(ring.postgres_url()) as connection:
+        return run(connection, "SELECT id, xid FROM orders ORDER BY id")
 
 
 def switch_over(old: Ring, new: Ring, acknowledged: list[tuple[int, int]]) -> None:
@@ -43,9 +44,9 @@ def switch_over(old: Ring, new: Ring, acknowledged: list[tuple[int, int]]) -> No
     before, is_over = len(acknowledged), threading.Event()
 
     def write() -> None:
-        with suppress(psycopg.Error), psycopg.connect(old.postgres_url(), autocommit=True) as connection:
+        with suppress(psycopg2.Error), connected(old.postgres_url(), autocommit=True) as connection:
             while not is_over.wait(0.02):
-                acknowledged.append(connection.execute(INSERT).fetchone())
+                acknowledged.append(run(connection, INSERT)[0])
 
     with ThreadPoolExecutor(1) as threads:
         writing = threads.submit(write)
@@ -59,16 +60,16 @@ def switch_over(old: Ring, new: Ring, acknowledged: list[tuple[int, int]]) -> No
     assert set(acknowledged) <= set(orders_of(new))
     old.wait_for_postgres()
     with (
-        psycopg.connect(old.postgres_url()) as connection,
-        pytest.raises(psycopg.errors.ReadOnlySqlTransaction),
+        connected(old.postgres_url()) as connection,
+        pytest.raises(psycopg2.errors.ReadOnlySqlTransaction),
     ):
-        connection.execute(INSERT)
+        run(connection, INSERT)
     assert orders_of(old) == orders_of(new)
 
 
 def insert_later_numbers(ring: Ring, known: list[tuple[int, int]]) -> None:
-    with psycopg.connect(ring.postgres_url(), autocommit=True) as connection:
-        row = connection.execute(INSERT).fetchone()
+    with connected(ring.postgres_url(), autocommit=True) as connection:
+        row = run(connection, INSERT)[0]
     assert (row[0] > max(one[0] for one in known), row[1] > max(one[1] for one in known)) == (True, True)
     known.append(row)
 

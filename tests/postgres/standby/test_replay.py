@@ -8,9 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
-import psycopg
+import psycopg2
 import pytest
 from tests.postgres.standby.pairs import Pair
+from tests.postgres.tables.sessions import connected, run
 
 pytestmark = pytest.mark.slow
 
@@ -32,10 +33,8 @@ STEPS = {
 
 
 def contents(url: str) -> list[object]:
-    with psycopg.connect(url) as session:
-        tables = session.execute(
-            "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1"
-        ).fetchall()
+    with connected(url) as session:
+        tables = run(session, "SELECT tablename FROM pg_tables WHERE schemaname = 'public' ORDER BY 1")
         queries = [
             f"SELECT count(*), md5(string_agg(t::text, '' ORDER BY k)) FROM {name} t" for (name,) in tables
         ]
@@ -46,7 +45,7 @@ def contents(url: str) -> list[object]:
             "SELECT oid, md5(lo_get(oid)) FROM pg_largeobject_metadata",
             "SELECT last_value >= 100 FROM numbers",
         ]
-        return [tables, *(session.execute(query).fetchall() for query in queries)]
+        return [tables, *(run(session, query) for query in queries)]
 
 
 def replayer_of(pair: Pair) -> int:
@@ -63,8 +62,8 @@ def replayer_of(pair: Pair) -> int:
 def test_each_kind_of_change_arrives(pair: Pair):
     primary, standby = pair.new_database()
     for name, statements in STEPS.items():
-        with psycopg.connect(primary) as session:
-            session.execute(statements)
+        with connected(primary) as session:
+            run(session, statements)
         pair.caught_up()
         assert contents(standby) == contents(primary), name
 
@@ -77,11 +76,11 @@ def test_a_backlog_arrives_after_the_replayer_has_died(pair: Pair):
     os.kill(job, signal.SIGSTOP)
     try:
         pair.primary.psql("CREATE DATABASE original")
-        with psycopg.connect(primary, autocommit=True) as session:
+        with connected(primary, autocommit=True) as session:
             for statements in list(STEPS.values())[:-1]:
-                session.execute(statements)
-            with pytest.raises(psycopg.errors.DivisionByZero):
-                session.execute("CREATE TABLE failed AS SELECT 1 / (9000 - k) AS k, body FROM t")
+                run(session, statements)
+            with pytest.raises(psycopg2.errors.DivisionByZero):
+                run(session, "CREATE TABLE failed AS SELECT 1 / (9000 - k) AS k, body FROM t")
         pair.primary.psql("CREATE DATABASE duplicate TEMPLATE original")
         pair.primary.psql("DROP DATABASE original")
     finally:
@@ -97,26 +96,23 @@ def test_cached_rows_follow_the_replay(pair: Pair):
     """The replayer commits under its server's seat, whose cache would otherwise keep the old balances."""
     primary, standby = pair.new_database()
     with (
-        psycopg.connect(primary, autocommit=True) as writer,
-        psycopg.connect(standby, autocommit=True) as reader,
+        connected(primary, autocommit=True) as writer,
+        connected(standby, autocommit=True) as reader,
     ):
-        writer.execute("CREATE TABLE accounts (k int PRIMARY KEY, balance int)")
-        writer.execute("INSERT INTO accounts SELECT i, 100 FROM generate_series(0, 9) i")
+        run(writer, "CREATE TABLE accounts (k int PRIMARY KEY, balance int)")
+        run(writer, "INSERT INTO accounts SELECT i, 100 FROM generate_series(0, 9) i")
         pair.caught_up()
         each = " + ".join(f"(SELECT balance FROM accounts WHERE k = {k})" for k in range(10))
 
         def transfer() -> None:
             for turn in range(2):
                 for k in range(turn, 9, 2):
-                    writer.execute(
-                        "UPDATE accounts SET balance = balance + CASE k WHEN 9 THEN 1 ELSE -1 END WHERE k IN (%s, 9)",
-                        [k],
-                    )
+                    run(writer, f"UPDATE accounts SET balance = balance + sign(k - 8.5) WHERE k IN ({k}, 9)")
                 pair.caught_up()
 
         with ThreadPoolExecutor() as threads:
             transferring = threads.submit(transfer)
             while not transferring.done():
-                assert reader.execute(f"SELECT {each}, pg_sleep(0.02)").fetchone() == (1000, "")
+                assert run(reader, f"SELECT {each}, pg_sleep(0.02)") == [(1000, "")]
             transferring.result()
-        assert reader.execute("SELECT balance FROM accounts WHERE k = 9").fetchone() == (109,)
+        assert run(reader, "SELECT balance FROM accounts WHERE k = 9") == [(109,)]

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing, contextmanager
 from typing import Any
 
 import psycopg2
@@ -10,6 +12,15 @@ import psycopg2
 from ourodb.testing.process import until
 
 TIMEOUT_S = 120
+
+
+@contextmanager
+def connected(url: str, *, autocommit: bool = False) -> Iterator[Any]:
+    """A connection that commits and closes after the block."""
+    with closing(psycopg2.connect(url)) as connection:
+        connection.autocommit = autocommit
+        yield connection
+        connection.commit()
 
 
 def run(connection: Any, statement: str) -> Any:
