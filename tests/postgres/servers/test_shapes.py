@@ -103,11 +103,7 @@ def create(sessions: list[Any], shapes: list[Shape], counts: Sequence[int]) -> l
     pairs = zip(shapes, schemas, strict=True)
     script = "; ".join(creation(shape, own[count], count) for shape, own in pairs for count in counts)
     for session in (sessions[0], sessions[-1]):
-        try:
-            run(session, script)
-        except psycopg2.errors.SerializationFailure:
-            # On an overloaded machine a long transaction can lose a lock. A second loss fails the test.
-            run(session, script)
+        run(session, script)
     return schemas
 
 
