@@ -13,12 +13,23 @@ GRANT = "GRANT SELECT ON t TO pg_monitor"
 
 
 def test_updates_of_a_tables_row_take_turns_and_all_count(anywhere):
+    """One waiter at a time: a plain PostgreSQL can deadlock two that wait for the same row of pg_class."""
     run(anywhere.a, "CREATE TABLE t (n int)")
-    run(anywhere.a, f"BEGIN; {ADD}")
-    later = waiting(anywhere.b, ADD), waiting(anywhere.c, MERGE)
-    run(anywhere.a, f"{ADD}; ALTER TABLE t ADD m int; COMMIT")
+    for waiter, change, column in ((anywhere.b, ADD, "m"), (anywhere.c, MERGE, "o")):
+        run(anywhere.a, f"BEGIN; {ADD}")
+        later = waiting(waiter, change)
+        run(anywhere.a, f"{ADD}; ALTER TABLE t ADD {column} int; COMMIT")
+        assert ended(later) == [1]
+    assert anywhere.everywhere(READ) == [(6,)]
+
+
+def test_waiters_for_a_tables_row_on_two_servers_both_count(servers):
+    run(servers.a, "CREATE TABLE t (n int)")
+    run(servers.a, f"BEGIN; {ADD}")
+    later = waiting(servers.b, ADD), waiting(servers.c, MERGE)
+    run(servers.a, f"{ADD}; ALTER TABLE t ADD m int; COMMIT")
     assert ended(*later) == [1, 1]
-    assert anywhere.everywhere(READ) == [(4,)]
+    assert servers.everywhere(READ) == [(4,)]
 
 
 def test_a_waiter_checks_the_newest_version_of_its_row(anywhere):
