@@ -103,7 +103,14 @@ def create(sessions: list[Any], shapes: list[Shape], counts: Sequence[int]) -> l
     pairs = zip(shapes, schemas, strict=True)
     script = "; ".join(creation(shape, own[count], count) for shape, own in pairs for count in counts)
     for session in (sessions[0], sessions[-1]):
-        run(session, script)
+        try:
+            run(session, script)
+        except psycopg2.errors.SerializationFailure as error:
+            # A node that the other tests starve for a second loses its ranges by an election, and with them the locks
+            # of this long transaction. Applications retry that. A lock that is lost in any other way fails the test.
+            if "did not pass its locks on" not in str(error):
+                raise
+            run(session, script)
     return schemas
 
 

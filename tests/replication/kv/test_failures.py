@@ -78,6 +78,21 @@ def test_an_election_is_blamed_on_the_new_leader(ring: Seated, is_split: bool) -
     assert f"Node {ring.id(2)} was elected to lead range {ring.range_of(B).id}," in detail
 
 
+@pytest.mark.parametrize("is_split", [False, True])
+def test_the_return_to_the_first_leader_does_not_hide_an_election(ring: Seated, is_split: bool) -> None:
+    client = holder(ring, B)
+    if is_split:
+        ring.split(B)
+        ring.until(lambda: ring.replica(1, B) and ring.replica(1, B).is_current)
+    depose(ring, B, 1, 2)
+    ring.fate = everything_passes
+    # A leader without any locks would have no table to pass on.
+    holder(ring, B + b"+")
+    ring.lead(B, 1)
+    _, detail = failure_of(ring, client, ask_commit(client, {B: NEW}), "leader_changed")
+    assert detail.startswith(f"Range {ring.range_of(B).id} elected a leader in term ")
+
+
 def test_a_planned_change_of_leader_is_not_blamed_for_an_earlier_loss(ring: Seated) -> None:
     client = holder(ring, A)
     silence(ring, A, 1)

@@ -13,7 +13,7 @@ from ourodb.replication.kv.messages.steps import Reply, failure
 from ourodb.replication.kv.replica.lock_room import node_of
 from ourodb.replication.ranges.replica import transaction_events as causes
 from ourodb.replication.ranges.replica.replica import RangeReplica
-from ourodb.replication.ranges.replica.row_locks import RowLocks, origin_of
+from ourodb.replication.ranges.replica.row_locks import FIRST_TERM, RowLocks, origin_of
 from ourodb.replication.ranges.store import RangeStore
 
 
@@ -52,6 +52,15 @@ class LockLosses:
                 f"Range {given_in} has merged into range {number}, whose leader, node {node}, lacks the lock."
             )
             return failure(steps.LOST, causes.LOST_EARLIER, text)
+        # A range soon returns to its preferred leader after an election, and does pass its locks on then. So an
+        # inherited table doesn't show that it goes back to the term in which this lock was given.
+        lockless_term = replica.machine.lock_copy.lockless_term
+        if table.is_inherited and lockless_term > (term if given_in == number else FIRST_TERM):
+            text = (
+                f"Range {number} elected a leader in term {lockless_term}, "
+                "and the leader before it did not pass its locks on."
+            )
+            return failure(steps.LOST, causes.LEADER_CHANGED, text)
         if table.is_inherited or (given_in, term) == (number, table.term):
             text = f"Node {node} leads range {number}, and doesn't know why the lock was freed. See the nodes' logs."
             return failure(steps.LOST, causes.LOST_EARLIER, text)

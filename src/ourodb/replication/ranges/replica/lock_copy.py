@@ -102,6 +102,9 @@ class LockCopy:
     """The parts that one replica has applied since the last election.
 
     The successor builds its table as they come. The other replicas keep them compressed, in case one of them wins.
+
+    Attributes:
+        lockless_term: the latest term that began without a complete copy, as far as this replica has seen; or 0.
     """
 
     def __init__(self, me: NodeId, range_id: int, intents: Intents) -> None:
@@ -112,6 +115,7 @@ class LockCopy:
         self._blocks: list[bytes] = []
         self._next_number = self._term = 0
         self._is_complete = False
+        self.lockless_term = 0
 
     def discard(self) -> None:
         self._table, self._blocks, self._next_number, self._is_complete = None, [], 0, False
@@ -133,6 +137,8 @@ class LockCopy:
         A later leader must not use it, since this term's leader gives and frees locks without any entry.
         After a forced recovery the log may lack such a leader, so only the very next term gets the counters.
         """
+        if not self._is_complete:
+            self.lockless_term = term
         table = self._build(now_ms) if has_won and self._is_complete else None
         if table is not None:
             table.term, table.is_inherited = term, True
