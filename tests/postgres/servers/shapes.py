@@ -798,6 +798,52 @@ UNBATCHED_LOOKUPS = {
     ),
 }
 
+MATCH = f"SELECT s.id, o.id FROM staging s LEFT JOIN orders o ON o.id = s.id AND {OF_BOTH}"
+DRY_RUNS = {
+    "a subquery that matches in a hash join": Shape("users orders staging", f"{HASHING}; {MATCH}"),
+    "a subquery that matches in a merge join": Shape("users orders staging", f"{MERGING}; {MATCH}"),
+    "a subquery that matches in a hashed anti-join": Shape(
+        "users orders staging",
+        f"{HASHING}; SELECT id FROM staging s WHERE NOT EXISTS (SELECT FROM orders o WHERE o.id = s.id AND {OF_BOTH})",
+    ),
+    "a subquery with hashed groups below its lock": Shape(
+        "users orders staging",
+        """SET LOCAL enable_sort = off; SELECT id FROM staging s WHERE EXISTS (SELECT FROM users u,
+        (SELECT cents FROM orders WHERE user_id = s.id GROUP BY 1) o
+        WHERE u.id = s.id AND cents > 9 FOR UPDATE OF u)""",
+    ),
+    "a subquery with a distinct count below its lock": Shape(
+        "users orders staging",
+        """SELECT id FROM staging s WHERE EXISTS (SELECT FROM users u,
+        (SELECT count(DISTINCT cents) FROM orders WHERE user_id = s.id) o
+        WHERE u.id = s.id AND count > 0 FOR UPDATE OF u)""",
+    ),
+    "a subquery with another below its lock": Shape(
+        "users orders staging",
+        """SELECT id FROM staging s WHERE EXISTS (SELECT FROM users u
+        WHERE u.id = s.id AND visits < (SELECT cents FROM orders WHERE id = s.id) FOR UPDATE)""",
+    ),
+    "a subquery that follows another": Shape(
+        "users orders staging",
+        """UPDATE staging s SET is_valid = false WHERE EXISTS (SELECT FROM users WHERE id = s.id FOR SHARE)
+        AND EXISTS (SELECT FROM orders WHERE id = s.id FOR UPDATE)""",
+    ),
+    "a side of a merge join": Shape(
+        "users staging",
+        f"{MERGING}; SELECT id FROM staging JOIN (SELECT id FROM users ORDER BY id FOR UPDATE) u USING (id)",
+    ),
+    "a subquery of three tables in two modes": Shape(
+        "users orders lines staging",
+        """SELECT id FROM staging s WHERE EXISTS (SELECT FROM orders o, users u, lines l
+        WHERE o.id = s.id AND u.id = s.id AND l.order_id = s.id FOR UPDATE OF o, l FOR SHARE OF u)""",
+    ),
+    "a limit above a join with a WITH": Shape(
+        "users orders",
+        """WITH u AS MATERIALIZED (SELECT id FROM users)
+        SELECT o.id FROM u, LATERAL (SELECT id FROM orders WHERE user_id = u.id FOR UPDATE SKIP LOCKED) o LIMIT {n}""",
+    ),
+}
+
 KINDS = {
     "insert": INSERTS,
     "copy": COPIES,
@@ -806,6 +852,7 @@ KINDS = {
     "delete": DELETES,
     "merge": MERGES,
     "lock": LOCKS,
+    "dry run": DRY_RUNS,
     "lookup": LOOKUPS,
     "read-ahead": UNBATCHED_LOOKUPS,
 }

@@ -40,6 +40,7 @@ struct CorrelatedLocks {
     bool has_failed; /* A coming run is going to raise an error. */
     int runs_left;   /* Until the next look at the coming runs. */
     int pause_runs;
+    bool has_requested; /* A row has taken a request since the last look. */
     MemoryContext memory;
     ComingLocks coming; /* For the rows of those runs. */
     int position;       /* The row that the node has last got. */
@@ -345,6 +346,11 @@ void correlated_locks_begin_run(CorrelatedLocks *locks) {
         locks->runs_left--;
         return;
     }
+    /* A look settles the statement's claims, which takes a request. After a useless one, that pays only if the rows don't
+     * come locked already, as they do after a dry run.
+     */
+    if (locks->pause_runs > 0 && !locks->has_requested) return;
+    locks->has_requested = false;
     scratch_begin();
     look_at_runs(locks);
     scratch_end();
@@ -355,6 +361,8 @@ void correlated_locks_begin_run(CorrelatedLocks *locks) {
         locks->pause_runs = Min(2 * locks->pause_runs + 1, PAUSE_RUNS_MAX);
     }
 }
+
+void correlated_locks_note_request(CorrelatedLocks *locks) { locks->has_requested = true; }
 
 /* Returns the position of the next foreseen row that has the same keys as this one, or -1. */
 static int position_of(const CorrelatedLocks *locks, TupleTableSlot *row) {

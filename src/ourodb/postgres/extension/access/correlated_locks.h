@@ -16,5 +16,8 @@ void correlated_locks_begin_run(CorrelatedLocks *locks);
 /* Whether it is reading the input now. Nothing else may then lock or buffer these rows. The argument may be NULL. */
 bool correlated_locks_are_reading(const CorrelatedLocks *locks);
 
+/* Call this if a row of the node has taken a request for its lock, or is about to. */
+void correlated_locks_note_request(CorrelatedLocks *locks);
+
 /* Call this before the node gets a row. */
 void correlated_locks_reach(CorrelatedLocks *locks, TupleTableSlot *row);

@@ -13,6 +13,7 @@
 #include "../base/release.h"
 #include "../base/servers.h"
 #include "../transaction/buffer.h"
+#include "../write/taken_rows.h"
 #include "../write/unique_checks.h"
 #include "lock_buffers.h"
 
@@ -205,7 +206,9 @@ static int lock_candidates(Cursor *cursor, Row *rows, const int *positions, int 
         *locked_count += stored.length > 0;
         if (stored.length > 0 && !row_lives_in(*row, stored)) rows_add(&strangers, asked[judged]);
         /* A row that has moved has an empty value. It stays, since the executor has an error for it. */
-        if (!stored.data) row->value = NO_BYTES;
+        if (stored.data) continue;
+        row->value = NO_BYTES;
+        skipped_row_count++;
     }
     transaction_give_back(strangers.rows, strangers.count);
     return judged;

@@ -43,6 +43,7 @@ struct LockingBuffer {
     /* A LockRows node that the plan may restart has at most one of these two. */
     CorrelatedLocks *correlated;
     SemiJoinLocks *semi_join;
+    ForeseenLocks *foreseen;      /* NULL unless the node is the LockRows of a subquery. */
     bool is_in_run;               /* It has asked for a row since its last restart. */
     bool expects_batch;           /* The semi-join may want more than the row that the input is being asked for. */
     int wanted_count;             /* The semi-join is sure to ask for so many of the buffer's rows. */
@@ -231,12 +232,24 @@ static void begin_run(LockingBuffer *buffer) {
     if (buffer->correlated) correlated_locks_begin_run(buffer->correlated);
 }
 
+static void note_request(LockingBuffer *buffer) {
+    bool is_foreseen = foreseen_locks_note_request(buffer->foreseen, buffer->locker);
+    if (buffer->correlated && !is_foreseen) correlated_locks_note_request(buffer->correlated);
+}
+
 static TupleTableSlot *next_locked(PlanState *input) {
     LockingBuffer *buffer = (LockingBuffer *)row_buffer_of(input);
     if (!buffer) elog(ERROR, "a node that locks rows has lost its buffer");
     if (correlated_locks_are_reading(buffer->correlated)) return row_buffer_pull(&buffer->rows);
+    bool was_empty = row_buffer_is_empty(&buffer->rows);
+    uint32 lock_calls = transaction_lock_calls();
     if (!buffer->is_in_run && (buffer->correlated || buffer->semi_join)) begin_run(buffer);
     TupleTableSlot *row = next_row(buffer);
+    if (row && buffer->foreseen) foreseen_locks_count_row(buffer->foreseen);
+    /* Further requests for a buffer's rows are due to held rows, against which a dry run doesn't help. */
+    if (row && buffer->foreseen && was_empty &&
+        lock_modes_lacked_lock((LockRowsState *)buffer->locker, row, lock_calls))
+        note_request(buffer);
     if (row && buffer->is_followed) note_last_key(buffer, row);
     return row;
 }
@@ -259,7 +272,7 @@ static void expect_runs(LockingBuffer *buffer, LockRowsState *node) {
     }
 }
 
-LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node) {
+LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node, ForeseenLocks **foreseen) {
     if (!locks_rows(node)) return NULL;
     PlanState *input = outerPlanState(node);
     LockingBuffer *buffer = row_buffer_create(input, sizeof(LockingBuffer));
@@ -267,6 +280,9 @@ LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node) {
     buffer->locker = node;
     buffer->expects_one_row = input->plan->plan_rows <= 1;
     row_buffer_attach(&buffer->rows, next_locked);
-    if (IsA(node, LockRowsState) && node != root) expect_runs(buffer, (LockRowsState *)node);
+    if (!IsA(node, LockRowsState) || node == root) return buffer;
+    expect_runs(buffer, (LockRowsState *)node);
+    if (!*foreseen) *foreseen = foreseen_locks_create(root);
+    buffer->foreseen = *foreseen;
     return buffer;
 }

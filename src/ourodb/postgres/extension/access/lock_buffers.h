@@ -2,12 +2,15 @@
 
 #pragma once
 
+#include "foreseen_locks.h"
 #include "row_buffers.h"
 
 typedef struct LockingBuffer LockingBuffer;
 
-/* Gives a LockRows node, or a ModifyTable that changes existing rows, a buffer. Returns NULL for any other node. */
-LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node);
+/* Gives a LockRows node, or a ModifyTable that changes existing rows, a buffer. Returns NULL for any other node.
+ * `foreseen` begins as NULL, and is the same for all nodes of a plan.
+ */
+LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node, ForeseenLocks **foreseen);
 
 /* For a scan right below the buffer, which may be NULL: whether the buffer already holds rows that aren't locked yet.
  * The scan must not lock later rows before those.

@@ -7,6 +7,7 @@
 #include "lock_modes.h"
 
 #include "../base/relations.h"
+#include "../transaction/buffer.h"
 #include "../transaction/ctids.h"
 #include "../write/entries.h"
 #include "run_ahead.h"
@@ -109,6 +110,18 @@ bool lock_modes_may_need_lock(PlanState *locker, TupleTableSlot *input) {
     bool may_need = may_need_lock(locker, input);
     scratch_end();
     return may_need;
+}
+
+bool lock_modes_lacked_lock(LockRowsState *node, TupleTableSlot *input, uint32 lock_calls) {
+    scratch_begin();
+    bool has_lacked = false;
+    foreach_ptr(ExecAuxRowMark, mark, node->lr_arowMarks) {
+        RowLock lock = mark_has_row(mark, input) ? lock_of_mark(mark, input) : (RowLock){0};
+        const BufferItem *item = lock.row.value.data ? buffer_find(lock.row.key) : NULL;
+        has_lacked |= row_lock_is_missing(&lock) || (item && item->grant && item->grant->call > lock_calls);
+    }
+    scratch_end();
+    return has_lacked;
 }
 
 /* An update takes the strongest lock if it changes a column that a foreign key could refer to, or leaves its partition.

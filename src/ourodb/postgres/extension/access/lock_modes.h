@@ -21,6 +21,9 @@ ResultRelInfo *lock_modes_target(ModifyTableState *node, TupleTableSlot *input);
 /* Whether the transaction may lack a lock that the node needs for this input. It evaluates no expression. */
 bool lock_modes_may_need_lock(PlanState *locker, TupleTableSlot *input);
 
+/* Whether it lacks such a lock, or still did when transaction_lock_calls gave this number. */
+bool lock_modes_lacked_lock(LockRowsState *node, TupleTableSlot *input, uint32 lock_calls);
+
 /* Fills in as many zeroed locks as the width says, in the node's order. Their rows go to the current memory context.
  *
  * This evaluates the conditions of a MERGE, and perhaps an update's new values, before the executor does so again. What

@@ -345,11 +345,11 @@ List *tables_locked_by(PlanState *node) {
     return tables;
 }
 
-static bool runs_node(PlanState *node, PlanState *sought) {
+bool plan_runs_node(PlanState *node, PlanState *sought) {
     check_stack_depth();
     if (node == sought) return true;
-    if (IsA(node, CteScanState) && runs_node(((CteScanState *)node)->cteplanstate, sought)) return true;
-    return planstate_tree_walker(node, runs_node, sought);
+    if (IsA(node, CteScanState) && plan_runs_node(((CteScanState *)node)->cteplanstate, sought)) return true;
+    return planstate_tree_walker(node, plan_runs_node, sought);
 }
 
 static bool may_repeat_rows(PlanState *node, void *context) {
@@ -404,7 +404,7 @@ static List *tops_of(PlanState *root) { return lappend(list_copy(root->state->es
 
 static bool runs_anywhere(const Turns *turns) {
     foreach_ptr(PlanState, top, tops_of(turns->root)) {
-        if (turns->other.avoided && runs_node(turns->other.avoided, top)) continue;
+        if (turns->other.avoided && plan_runs_node(turns->other.avoided, top)) continue;
         if (finds_detour(top, &(Detour){.sought = turns->other.sought, turns->other.avoided})) return true;
     }
     return false;
@@ -481,7 +481,7 @@ static bool meets_other_change(const Search *search, PlanState *node) {
     foreach_ptr(PlanState, other, tops_of(root)) {
         if (other == node || !IsA(other, ModifyTableState) || has_ended(other)) continue;
         foreach_oid(table, tables_locked_by(other)) {
-            if (!list_member_oid(tables, table) || runs_node(search->ahead, other)) continue;
+            if (!list_member_oid(tables, table) || plan_runs_node(search->ahead, other)) continue;
             if (sees_pending_changes(search, node, (ModifyTableState *)other)) break;
             if (!may_follow(search, node, other)) return true;
             *search->followed = node;

@@ -40,6 +40,9 @@ bool plan_is_repeatable(PlanState *node);
 /* Returns the OIDs of the tables whose rows a node locks or changes. */
 List *tables_locked_by(PlanState *node);
 
+/* Whether `sought` is this node, or one that it runs: below it, in a subquery, or in a WITH query that it scans. */
+bool plan_runs_node(PlanState *node, PlanState *sought);
+
 /* Whether the plan may run `other` between two rows of `node`, apart from the ways that lead through `avoided`. */
 bool plan_may_take_turns(PlanState *root, PlanState *node, PlanState *other, PlanState *avoided);
 

@@ -11,6 +11,7 @@
 #include "../transaction/buffer.h"
 #include "../transaction/statement.h"
 #include "appends.h"
+#include "dry_runs.h"
 #include "lock_ahead.h"
 #include "lock_buffers.h"
 #include "look_ahead.h"
@@ -36,7 +37,9 @@ typedef struct {
     bool skips_locked; /* The parent locks each row that the node returns, with SKIP LOCKED. */
     bool reads_all;
     bool fills_table;
+    bool is_dry_run;
     bool *needs_moment;
+    ForeseenLocks **foreseen_locks;
     const CatalogVersion *catalog;
     Agg *aggregate; /* The parent node, if it is an aggregate. */
     PlanState *parent;
@@ -191,7 +194,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     }
     if (descent.locks && (IsA(node, SeqScanState) || IsA(node, IndexScanState))) plan.locker = node;
     if (descent.locks && descent.reads_all && IsA(node, BitmapHeapScanState)) plan.locker = node;
-    if (descent.skips_locked && may_test_before_lock(node)) {
+    if (descent.skips_locked && !descent.is_dry_run && may_test_before_lock(node)) {
         plan.skipper = node;
         plan.skip_locked = lock_first_free;
     }
@@ -206,7 +209,7 @@ static void visit_scan(ScanState *node, Descent descent) {
     plan.prefers_buffers = descent.plan.keeping == KEEP_NONE && plan.only_reads && !calls_users_functions(statement);
     plan.fills_table = descent.fills_table;
     plan.is_merged = descent.parent && IsA(descent.parent, MergeAppendState);
-    plan.lock_ahead = lock_rows_ahead;
+    plan.lock_ahead = descent.is_dry_run ? dry_run_note_page : lock_rows_ahead;
     plan.root = descent.root;
     plan.node = node;
     plan.catalog = *descent.catalog;
@@ -314,8 +317,10 @@ static void visit(PlanState *node, Descent descent) {
         return;
     }
     Walk walk = {node->state->es_subplanstates, descend(node, descent)};
-    if (!IsA(node, AppendState)) walk.descent.plan.lock_buffer = lock_buffer_create(descent.root, node);
-    upsert_buffer_create(descent.root, node);
+    if (!IsA(node, AppendState) && !descent.is_dry_run) {
+        walk.descent.plan.lock_buffer = lock_buffer_create(descent.root, node, descent.foreseen_locks);
+        upsert_buffer_create(descent.root, node);
+    }
     if (IsA(node, NestLoopState)) {
         /* A join by a foreign key gives one row for each outer one. */
         Descent outer = walk.descent;
@@ -342,6 +347,8 @@ bool scan_plan_apply(QueryDesc *query, const CatalogVersion *catalog, bool owns_
     bool needs_moment = calls_users_functions(query->plannedstmt);
     Descent descent = {query->planstate, .plan.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
     descent.needs_moment = &needs_moment;
+    descent.foreseen_locks = &(ForeseenLocks *){NULL};
+    descent.is_dry_run = dry_run_has_query(query);
     descent.catalog = catalog;
     descent.fills_table = fills_table(query);
     MemoryContext caller = MemoryContextSwitchTo(query->estate->es_query_cxt);

@@ -15,6 +15,12 @@ typedef enum {
     KEEP_FOR_TRIGGERS, /* As KEEP_IDENTITY, but unlimited, like PostgreSQL's queue of trigger events. */
 } Keeping;
 
+/* How a dry run (dry_runs.h) answers a request for a row's lock: as the real run does, since the transaction holds the row;
+ * with the version that was read; or with no row.
+ */
+typedef enum { FORESEEN_AS_HELD, FORESEEN_AS_FREE, FORESEEN_AS_DELETED } ForeseenAnswer;
+typedef ForeseenAnswer (*LockForeseer)(Row row, LockTupleMode mode);
+
 typedef struct Statement {
     struct Statement *outer;
     Node *utility;          /* NULL for a plan. */
@@ -49,6 +55,7 @@ typedef struct Statement {
 
     /* While a lock buffer fills: what its changes make of a request for this version (pending_changes.h). Else NULL. */
     TM_Result (*meet_pending_changes)(Relation table, Row row, LockTupleMode mode);
+    LockForeseer foresee_lock; /* NULL unless the plan is that of a dry run. */
 
     struct BatchKey *batch_keys; /* The keys of an upsert's batch (upserts.c), ascending. */
     int batch_key_count;

@@ -12,6 +12,7 @@
 #include "../scan/prefetch.h"
 #include "../transaction/buffer.h"
 #include "../transaction/flushes.h"
+#include "taken_rows.h"
 
 #include "access/xact.h"
 #include "utils/snapmgr.h"
@@ -193,6 +194,7 @@ static bool lock_free_rows(ComingLocks coming, int place, bool keeps_last_reques
     foreach_ptr(RowLock, lock, locks) {
         if (lock->verdict != ROW_IS_DELETED) continue;
         lock->verdict = ROW_IS_SKIPPED;
+        skipped_row_count++;
         skipped = lappend(skipped, lock);
     }
     if (skipped && IsolationUsesXactSnapshot()) keep_outdated(skipped);
@@ -263,7 +265,7 @@ int lock_round_until_changed(ComingLocks coming, Contention *contention, bool sk
     int count = has_skipped ? coming.count : lock_round_until_held(coming, contention);
     int kept = 1;
     while (kept < count && !changes_course(coming, &coming.locks[(kept - 1) * coming.width])) kept++;
-    bool starts_again = kept < count && coming.width > 1 && transaction_lock_calls() - calls > 1;
+    bool starts_again = kept < count && transaction_lock_calls() - calls > 1;
     if (starts_again) give_back_both(missing);
     else if (kept < count) give_back_from(missing, &coming.locks[kept * coming.width]);
     scratch_end();

@@ -360,6 +360,18 @@ static TM_Result follow_own_changes(Row row, TM_FailureData *failure) {
 TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, TupleTableSlot *slot, CommandId command,
                       LockTupleMode mode, LockWaitPolicy policy, uint8 flags, TM_FailureData *failure) {
     scratch_begin();
+    if (current_statement->foresee_lock) {
+        Row read = ctid_row(table, ctid);
+        ForeseenAnswer answer = current_statement->foresee_lock(read, mode);
+        if (answer != FORESEEN_AS_HELD) {
+            *failure = (TM_FailureData){.ctid = *ctid, .cmax = InvalidCommandId};
+            row_show(RelationGetRelid(table), read.value, ctid, slot);
+            scratch_end();
+            return answer == FORESEEN_AS_FREE ? TM_Ok : TM_Deleted;
+        }
+        /* SKIP LOCKED would note the row as taken by a subtransaction that is going to be rolled back. */
+        policy = LockWaitBlock;
+    }
     if (current_statement->spared_version) undo_lock_of_delete(ctid_row(table, ctid), mode);
     Attempt attempt = {table, ctid_row(table, ctid), command, mode, policy == LockWaitBlock, NULL};
     if (needs_settled_claims(attempt.row, mode, flags)) claims_settle();
@@ -367,6 +379,7 @@ TM_Result modify_lock(Relation table, ItemPointer ctid, Snapshot snapshot, Tuple
     TM_Result result = policy == LockWaitSkip ? taken_rows_add(table, asked, mode) : TM_Ok;
     if (result == TM_Ok) result = take(&attempt, ctid, failure);
     if (result != TM_Ok && policy == LockWaitSkip) taken_rows_remove(asked);
+    if (result == TM_WouldBlock) skipped_row_count++;
     if (result == TM_WouldBlock && IsolationUsesXactSnapshot() && is_outdated(asked, mode))
         ereport(ERROR, errcode(ERRCODE_T_R_SERIALIZATION_FAILURE),
                 errmsg("could not serialize access due to concurrent update"));

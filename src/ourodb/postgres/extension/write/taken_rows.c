@@ -33,6 +33,7 @@ static struct Place {
     Note note;
 } *places;
 
+uint32 skipped_row_count;
 static uint64 last_taker;
 
 void taken_rows_init(void) {

@@ -1,0 +1,31 @@
+/* A *dry run* executes a running plan a second time, from its start, without locking or changing a row. */
+
+#pragma once
+
+#include "../transaction/statement.h"
+
+#include "executor/execdesc.h"
+
+/* The part of a plan that a dry run executes. */
+typedef struct {
+    PlanState *root;
+    PlanState *reader; /* The change that reads that part, or NULL if the part is the whole query. */
+    int64 row_count;   /* So many of the part's rows are sure to be read. 0: no dry run is possible. */
+} DryRunExtent;
+
+/* Finds a part that runs this LockRows node, and that would come to the same rows in a second execution. */
+DryRunExtent dry_run_extent(PlanState *root, PlanState *node);
+
+/* `foresee_lock` answers the plan's requests for row locks (statement.h), and `on_page` is called for each page that a scan
+ * reads. An error of the plan only ends the dry run, since the real run is going to raise it in its turn.
+ */
+void dry_run(DryRunExtent extent, LockForeseer foresee_lock, void (*on_page)(void));
+
+/* Ends the dry run from one of those two functions. */
+pg_noreturn void dry_run_stop(void);
+
+/* Whether a query that is starting is that of a dry run. Its scans then get dry_run_note_page, and lock nothing. */
+bool dry_run_has_query(const QueryDesc *query);
+
+struct Cursor;
+void dry_run_note_page(struct Cursor *cursor, Row *rows, int count);

@@ -1,0 +1,255 @@
+/* Lists a plan's row locks by a dry run, and takes them in rounds.
+ *
+ * The dry run assumes that each row can be locked in the version that it has read. So once the transaction holds the
+ * first rows of the list in these versions, the real run is sure to ask for the next, wherever it is at present. A row
+ * that turns out changed or deleted may give the plan another course. The rest of the list is then void, and a new dry
+ * run starts from the beginning, with what is now known of that row.
+ *
+ * A dry run repeats the plan's work, which could cost far more than the requests that it saves. So each plan has an
+ * account: its requests for locks pay in, and its dry runs pay out.
+ */
+
+#include "foreseen_locks.h"
+
+#include <time.h>
+
+#include "../transaction/buffer.h"
+#include "../write/lock_rounds.h"
+#include "../write/taken_rows.h"
+#include "../write/unique_checks.h"
+#include "dry_runs.h"
+
+#include "catalog/pg_type.h"
+#include "executor/executor.h"
+#include "lib/bloomfilter.h"
+#include "miscadmin.h"
+#include "utils/memutils.h"
+
+enum {
+    /* A plan gets a dry run after so many requests, if they have served fewer than so many rows each. */
+    REQUESTS_MIN = BOUND(8, 2),
+    REQUEST_ROWS_MIN = 250,
+    /* What a saved request is worth in processor time, and what a plan may spend before it has saved any. */
+    REQUEST_US = 500,
+    FIRST_CREDIT_US = 50 * 1000,
+    /* The smallest filter that PostgreSQL makes. Once it is full, further rows earn nothing. */
+    FILTER_KB = 1024,
+    FILTER_KEYS = 512 * 1024,
+};
+
+/* A lock in the list. Its key follows. */
+typedef struct {
+    RowHead head;
+    LockTupleMode mode;
+} Listed;
+
+struct ForeseenLocks {
+    PlanState *root;
+    uint32 skipped_row_count; /* As at the plan's start. */
+    int64 requests_min;       /* Before the next dry run. It doubles after each one that has listed nothing. */
+    int64 request_count;      /* These two count from the last round, or from the last decision on a dry run. */
+    int64 row_count;
+    int64 credit_us;
+    int64 last_cost_us; /* Of the last dry run. */
+    bool has_list;
+    uint64 listed_after;   /* The rows that earlier fetches had taken when the list was made. */
+    Tuplestorestate *list; /* Each tuple has a Listed. Like the next three, it is NULL until the first dry run. */
+    TupleTableSlot *slot;
+    MemoryContext memory; /* Holds the batch. */
+    HTAB *deleted;        /* The versions that a round has found deleted. */
+    ComingLocks batch;    /* The next locks of the list. */
+    int position;         /* The transaction holds those before this one, in the foreseen versions. */
+    Contention contention;
+};
+
+/* The dry run that is under way. */
+static struct {
+    ForeseenLocks *locks;
+    bloom_filter *keys;
+    int64 key_count; /* The distinct keys in the list, each of which would take a request. */
+    int64 start_us;
+    uint32 earlier_requests;
+    uint32 repeated_requests;
+} listing;
+
+ForeseenLocks *foreseen_locks_create(PlanState *root) {
+    ForeseenLocks *locks = palloc_object(ForeseenLocks);
+    *locks = (ForeseenLocks){.root = root, skipped_row_count, REQUESTS_MIN, .credit_us = FIRST_CREDIT_US};
+    return locks;
+}
+
+static int64 processor_us(void) {
+    struct timespec now;
+    clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &now);
+    return now.tv_sec * INT64CONST(1000000) + now.tv_nsec / 1000;
+}
+
+/* Up to its first missing lock, a dry run repeats reads that the real run has made. Later reads fill the cache for the
+ * real run, and so cost nothing.
+ */
+static int64 cost_of_listing_us(void) {
+    if (listing.key_count == 0) listing.repeated_requests = gateway_request_count() - listing.earlier_requests;
+    return processor_us() - listing.start_us + (int64)listing.repeated_requests * REQUEST_US;
+}
+
+/* The locks that are listed by then are still the plan's next ones. */
+static void stop_if_too_dear(void) {
+    if (cost_of_listing_us() > listing.locks->credit_us + listing.key_count * REQUEST_US) dry_run_stop();
+}
+
+static bool is_changed_by_plan(const ForeseenLocks *locks, Row row) {
+    const BufferItem *item = buffer_find(row.key);
+    return item && item->write && item->write->seen_from > locks->root->state->es_output_cid;
+}
+
+static void add_to_list(ForeseenLocks *locks, Row row, LockTupleMode mode) {
+    Listed listed = {row_head(row.value), mode};
+    Size size = VARHDRSZ + sizeof listed + row.key.length;
+    bytea *entry = palloc(size);
+    SET_VARSIZE(entry, size);
+    memcpy(VARDATA(entry), &listed, sizeof listed);
+    memcpy(VARDATA(entry) + sizeof listed, row.key.data, row.key.length);
+    tuplestore_putvalues(locks->list, locks->slot->tts_tupleDescriptor, &(Datum){PointerGetDatum(entry)},
+                         &(bool){false});
+    unsigned char *key = (unsigned char *)row.key.data;
+    listing.key_count += bloom_lacks_element(listing.keys, key, row.key.length);
+    bloom_add_element(listing.keys, key, row.key.length);
+}
+
+static ForeseenAnswer foresee_lock(Row row, LockTupleMode mode) {
+    ForeseenLocks *locks = listing.locks;
+    /* The real run may have come to this row before its change, and then took another course than we would now. */
+    if (is_changed_by_plan(locks, row)) dry_run_stop();
+    stop_if_too_dear();
+    if (!row_lock_is_missing(&(RowLock){.row = row, mode})) return FORESEEN_AS_HELD;
+    if (hash_search(locks->deleted, &(uint64){row_head(row.value).version}, HASH_FIND, NULL))
+        return FORESEEN_AS_DELETED;
+    add_to_list(locks, row, mode);
+    return FORESEEN_AS_FREE;
+}
+
+/* A long list has a temporary file, which PostgreSQL would report as leaked. */
+static void end_list(Datum list) { tuplestore_end((Tuplestorestate *)DatumGetPointer(list)); }
+
+static void make_room(ForeseenLocks *locks) {
+    EState *state = locks->root->state;
+    MemoryContext caller = MemoryContextSwitchTo(state->es_query_cxt);
+    TupleDesc columns = CreateTemplateTupleDesc(1);
+    TupleDescInitEntry(columns, 1, "lock", BYTEAOID, -1, 0);
+    locks->slot = ExecInitExtraTupleSlot(state, columns, &TTSOpsMinimalTuple);
+    locks->list = tuplestore_begin_heap(false, false, work_mem);
+    RegisterExprContextCallback(CreateExprContext(state), end_list, PointerGetDatum(locks->list));
+    locks->memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB foreseen locks", ALLOCSET_DEFAULT_SIZES);
+    HASHCTL sizes = {.keysize = sizeof(uint64), .entrysize = sizeof(uint64), .hcxt = CurrentMemoryContext};
+    locks->deleted = hash_create("OuroDB deleted rows", 64, &sizes, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
+    MemoryContextSwitchTo(caller);
+}
+
+static void make_list(ForeseenLocks *locks, DryRunExtent extent) {
+    if (!locks->list) make_room(locks);
+    ExecClearTuple(locks->slot);
+    tuplestore_clear(locks->list);
+    listing = (typeof(listing)){.locks = locks, .start_us = processor_us(), gateway_request_count()};
+    listing.keys = bloom_create(FILTER_KEYS, FILTER_KB, 0);
+    dry_run(extent, foresee_lock, stop_if_too_dear);
+    locks->last_cost_us = cost_of_listing_us();
+    locks->credit_us -= locks->last_cost_us;
+    locks->requests_min = listing.key_count > 0 ? REQUESTS_MIN : 2 * locks->requests_min;
+    locks->has_list = true;
+    locks->listed_after = locks->root->state->es_total_processed;
+    locks->batch.count = locks->position = 0;
+    locks->contention = (Contention){.count_max = 0};
+}
+
+/* False: the list is used up. */
+static bool read_batch(ForeseenLocks *locks) {
+    MemoryContextReset(locks->memory);
+    ComingLocks *batch = &locks->batch;
+    *batch = (ComingLocks){.locks = MemoryContextAlloc(locks->memory, BATCH_KEYS_MAX * sizeof(RowLock)), .width = 1};
+    locks->position = 0;
+    MemoryContext caller = MemoryContextSwitchTo(locks->memory);
+    while (batch->count < BATCH_KEYS_MAX && tuplestore_gettupleslot(locks->list, true, false, locks->slot)) {
+        bytea *stored = DatumGetByteaPP(slot_getattr(locks->slot, 1, &(bool){false}));
+        Bytes entry = bytes_copy(locks->memory, (Bytes){VARDATA_ANY(stored), VARSIZE_ANY_EXHDR(stored)});
+        Row row = {bytes_from(entry, sizeof(Listed)), {entry.data, sizeof(RowHead)}};
+        batch->locks[batch->count++] = (RowLock){.row = row, ((const Listed *)entry.data)->mode, .steers = true};
+    }
+    ExecClearTuple(locks->slot);
+    MemoryContextSwitchTo(caller);
+    return batch->count > 0;
+}
+
+static void note_deleted_rows(ForeseenLocks *locks) {
+    for (const RowLock *lock = locks->batch.locks; lock < locks->batch.locks + locks->batch.count; lock++) {
+        if (lock->verdict != ROW_IS_UNJUDGED)
+            hash_search(locks->deleted, &(uint64){row_head(lock->row.value).version}, HASH_ENTER, NULL);
+    }
+}
+
+/* Passes the locks that the transaction has got as foreseen, by a round or by the executor. False: the list is used up,
+ * or its rest is void.
+ */
+static bool pass_held_locks(ForeseenLocks *locks) {
+    for (; locks->position < locks->batch.count || read_batch(locks); locks->position++) {
+        const RowLock *lock = &locks->batch.locks[locks->position];
+        if (lock->verdict != ROW_IS_UNJUDGED || is_changed_by_plan(locks, lock->row)) break;
+        if (row_lock_is_missing(lock)) return true;
+        if (row_locks_have_changed(lock, 1)) break;
+        locks->credit_us += REQUEST_US;
+        locks->request_count = locks->row_count = 0;
+    }
+    note_deleted_rows(locks);
+    return false;
+}
+
+/* A round with two modes takes two requests, which can be given back only if they have no row in common. */
+static int count_before_second_mode_of_row(ComingLocks coming) {
+    bool has_two_modes = false;
+    for (int later = 1; later < coming.count; later++) {
+        const RowLock *lock = &coming.locks[later];
+        has_two_modes |= lock->mode != coming.locks[0].mode;
+        for (const RowLock *earlier = coming.locks; has_two_modes && earlier < lock; earlier++) {
+            if (earlier->mode != lock->mode && bytes_equal(earlier->row.key, lock->row.key)) return later;
+        }
+    }
+    return coming.count;
+}
+
+/* A row that another transaction holds ends the round, and is left to the executor, which waits, fails or skips it. */
+static void lock_next_rows(ForeseenLocks *locks) {
+    /* Between two fetches of a cursor, a rollback to a savepoint may have released rows that were passed. */
+    locks->has_list = locks->listed_after == locks->root->state->es_total_processed && pass_held_locks(locks);
+    if (!locks->has_list) return;
+    /* A unique key of an earlier row may have to wait, which PostgreSQL does before it locks later rows. */
+    claims_settle();
+    ComingLocks rest = {.locks = locks->batch.locks + locks->position, 1, locks->batch.count - locks->position};
+    rest.count = count_before_second_mode_of_row(rest);
+    lock_round_until_changed(rest, &locks->contention, false);
+    locks->has_list = pass_held_locks(locks);
+}
+
+static void consider_dry_run(ForeseenLocks *locks, PlanState *node) {
+    bool has_small_requests = locks->row_count < locks->request_count * REQUEST_ROWS_MIN;
+    /* A list whose next lock hasn't come in so many requests is of no use. */
+    locks->has_list = false;
+    locks->request_count = locks->row_count = 0;
+    /* The next dry run has to repeat all that the last one did, before it gains anything. */
+    if (!has_small_requests || locks->credit_us < 2 * locks->last_cost_us) return;
+    scratch_begin();
+    DryRunExtent extent = dry_run_extent(locks->root, node);
+    if (extent.row_count > 0) make_list(locks, extent);
+    scratch_end();
+    if (locks->has_list) lock_next_rows(locks);
+}
+
+void foreseen_locks_count_row(ForeseenLocks *locks) { locks->row_count++; }
+
+bool foreseen_locks_note_request(ForeseenLocks *locks, PlanState *node) {
+    /* A row that SKIP LOCKED has passed may be free by now. A dry run would take it, and go on from there. */
+    if (skipped_row_count != locks->skipped_row_count) return false;
+    locks->credit_us += REQUEST_US;
+    locks->request_count++;
+    if (locks->has_list) lock_next_rows(locks);
+    if (locks->request_count >= locks->requests_min) consider_dry_run(locks, node);
+    return locks->has_list;
+}
