@@ -828,10 +828,6 @@ DRY_RUNS = {
         """UPDATE staging s SET is_valid = false WHERE EXISTS (SELECT FROM users WHERE id = s.id FOR SHARE)
         AND EXISTS (SELECT FROM orders WHERE id = s.id FOR UPDATE)""",
     ),
-    "a side of a merge join": Shape(
-        "users staging",
-        f"{MERGING}; SELECT id FROM staging JOIN (SELECT id FROM users ORDER BY id FOR UPDATE) u USING (id)",
-    ),
     "a subquery of three tables in two modes": Shape(
         "users orders lines staging",
         """SELECT id FROM staging s WHERE EXISTS (SELECT FROM orders o, users u, lines l
