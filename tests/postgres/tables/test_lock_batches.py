@@ -587,6 +587,20 @@ OUTDATED = """BEGIN ISOLATION LEVEL REPEATABLE READ; TABLE u
     B> COMMIT; UPDATE t SET n = 1 WHERE id = 4
     B> BEGIN; SELECT FROM t WHERE id = 4 FOR UPDATE
     SELECT id FROM t ORDER BY id LIMIT 6 FOR UPDATE SKIP LOCKED"""
+ROUTED_ROWS = """CREATE TABLE r (id int PRIMARY KEY, n int) PARTITION BY RANGE (id);
+        CREATE TABLE r0 PARTITION OF r FOR VALUES FROM (0) TO (10); CREATE TABLE r1 PARTITION OF r DEFAULT;
+        INSERT INTO r SELECT id, 0 FROM t
+    """ + each_alone(
+    f"""INSERT INTO r SELECT k + 1, (SELECT n FROM r WHERE id = k FOR SHARE) FROM {ROWS}
+        ON CONFLICT (id) DO UPDATE SET n = excluded.n RETURNING *""",
+    f"""INSERT INTO r SELECT k + 1, (SELECT n FROM t WHERE id = k + (SELECT n FROM r WHERE id = k FOR SHARE) FOR SHARE)
+        FROM {ROWS} ON CONFLICT (id) DO UPDATE SET n = 1""",
+    """WITH c AS (DELETE FROM r0 RETURNING id) INSERT INTO r SELECT id + 1, 7 FROM c
+        ON CONFLICT (id) DO NOTHING RETURNING id""",
+    """WITH c AS (DELETE FROM r0 RETURNING id) INSERT INTO r SELECT id + 1, 7 FROM c WHERE id < 8""",
+    shown=("r", "t"),
+)
+"""The plan of an INSERT doesn't name the partitions that its rows go to, and that the rest of the statement locks."""
 SCRIPTS = {
     "modes": MODES,
     "several tables": SEVERAL_TABLES,
@@ -623,6 +637,7 @@ WHOLE_BATCHES = {
     "subqueries that end by a parameter": MATCHES_BY_PARAMETERS,
     "subqueries with a function that fails": FAILING_FUNCTIONS,
     "subqueries that keep rows": KEPT_ROWS,
+    "rows that are routed to a locked partition": ROUTED_ROWS,
     "aggregates that run for each row": RUNS_OF_AGGREGATES,
 }
 """These are about rows that meet in one batch, which tiny bounds would part."""

@@ -14,6 +14,7 @@
 #include "change_order.h"
 #include "row_buffers.h"
 
+#include "catalog/pg_inherits.h"
 #include "catalog/pg_language.h"
 #include "catalog/pg_proc.h"
 #include "catalog/pg_trigger.h"
@@ -330,6 +331,12 @@ int run_ahead_ended_changes(PlanState *root) {
     return count;
 }
 
+/* The plan lists no partition for a new or moved row, since it finds that only when it has the row. */
+static bool routes_rows(ModifyTableState *change) {
+    return change->rootResultRelInfo->ri_RelationDesc->rd_rel->relkind == RELKIND_PARTITIONED_TABLE &&
+           events_of((ModifyTable *)change->ps.plan) & TRIGGER_TYPE_INSERT;
+}
+
 List *tables_locked_by(PlanState *node) {
     List *tables = NIL;
     if (IsA(node, LockRowsState)) {
@@ -338,7 +345,8 @@ List *tables_locked_by(PlanState *node) {
     }
     if (IsA(node, ModifyTableState)) {
         ModifyTableState *change = (ModifyTableState *)node;
-        tables = list_make1_oid(RelationGetRelid(change->rootResultRelInfo->ri_RelationDesc));
+        Oid target = RelationGetRelid(change->rootResultRelInfo->ri_RelationDesc);
+        tables = routes_rows(change) ? find_all_inheritors(target, NoLock, NULL) : list_make1_oid(target);
         for (int i = 0; i < change->mt_nrels; i++)
             tables = lappend_oid(tables, RelationGetRelid(change->resultRelInfo[i].ri_RelationDesc));
     }
