@@ -127,6 +127,17 @@ ENDS = each_alone(
     f"""SELECT k, (SELECT n FROM t WHERE id = k + (SELECT n FROM t WHERE id = k FOR SHARE) FOR UPDATE)
         FROM {SERIES} LIMIT 25""",
     f"WITH d AS (DELETE FROM s RETURNING k) SELECT count({N_OF_CHAINED}) FROM d",
+    f"""SET LOCAL my.part = 0; DECLARE c CURSOR FOR SELECT {N_OF_CHAINED}
+        FROM (SELECT id AS k FROM p WHERE part = current_setting('my.part')::int OFFSET 0) x;
+        SET LOCAL my.part = 1; FETCH ALL c""",
+    f"""CREATE FUNCTION is_there(k int) RETURNS bool LANGUAGE plpgsql AS $$BEGIN PERFORM FROM s
+        WHERE s.k = $1 AND $1 < 12 FOR SHARE; RETURN FOUND; EXCEPTION WHEN others THEN RETURN true; END$$;
+        CREATE FUNCTION wrapped(k int) RETURNS bool STABLE LANGUAGE plpgsql AS 'BEGIN RETURN is_there(k); END';
+        SELECT CASE WHEN wrapped(k) THEN {N_OF_CHAINED} END FROM {SERIES}""",
+    f"""CREATE FUNCTION fail(k int) RETURNS int STABLE LANGUAGE plpgsql
+        AS $$BEGIN IF k = 25 THEN RAISE serialization_failure; END IF; RETURN k; END$$;
+        INSERT INTO log (k) SELECT least(fail(k), 15) + {N_OF_CHAINED} FROM {SERIES}""",
+    f"SELECT (SELECT n FROM t WHERE id = k + 5 + {N_OF_CHAINED} FOR KEY SHARE) FROM {SERIES}",
     shown=("t", "u"),
 )
 """A reader that stops early, errors, functions that give another value the second time, and changes of locked rows."""
@@ -192,7 +203,7 @@ def test_the_batches_go_on_behind_rows_that_others_have_changed(url, connect, fi
 
 
 def test_the_client_hears_nothing_of_a_dry_run(filled):
-    """With the least work_mem, the list of locks has a temporary file, of whose leak the commit would warn."""
+    """With the least work_mem, both runs' sorts have temporary files, of whose leak the commit would warn."""
     run(
         filled,
         """CREATE FUNCTION loud(k int) RETURNS int STABLE LANGUAGE plpgsql
@@ -205,17 +216,30 @@ def test_the_client_hears_nothing_of_a_dry_run(filled):
     assert run(filled, "SHOW client_min_messages") == [("notice",)]
 
 
-def test_a_dry_run_that_costs_more_than_it_saves_is_given_up(filled):
-    """The function's own count of its calls includes those in dry runs."""
+def test_the_list_of_locks_needs_no_temporary_file(filled):
+    query = f"SELECT count({N_OF_CHAINED}) FROM (SELECT generate_series(1, {MANY}) k) x"
+    assert run(filled, f"SET work_mem = 64; SET temp_file_limit = 0; {query}") == [(MANY,)]
+
+
+@pytest.mark.parametrize(
+    "query",
+    [
+        f"SELECT CASE WHEN k > 40 THEN dear(k) END, {N_OF_CHAINED} FROM generate_series(1, 140) k",
+        f"SELECT {N_OF_CHAINED} FROM (SELECT dear(i) k FROM generate_series(1, 100) i ORDER BY 1) x",
+    ],
+    ids=["between the locks", "before the first lock"],
+)
+def test_a_dry_run_that_would_cost_more_than_it_saves_is_given_up(filled, query):
+    """The query calls the function 100 times. PostgreSQL's count of its calls includes those in dry runs."""
     run(
         filled,
         """CREATE FUNCTION dear(k int) RETURNS int STABLE LANGUAGE plpgsql
-        AS $$BEGIN RETURN (SELECT k + 0 * count(*) FROM generate_series(1, 100000)); END$$""",
+        AS $$BEGIN RETURN (SELECT k + 0 * count(*) FROM generate_series(1, 200000)); END$$""",
     )
     run(filled, "BEGIN; SET LOCAL track_functions = pl")
-    run(filled, f"SELECT dear(k), {CHAINED} FROM {K}".format(count=100, mode="UPDATE"))
+    run(filled, query)
     [(calls,)] = run(filled, "SELECT pg_stat_get_xact_function_calls('dear'::regproc)")
-    assert 100 < calls < 150
+    assert 100 <= calls < 150
 
 
 def test_a_timeout_during_a_dry_run_ends_the_statement(filled):

@@ -33,6 +33,7 @@ static struct {
     QueryDesc *query; /* NULL unless a dry run is under way. */
     PlanState *top;   /* The node of that query whose rows are read. */
     ExecProcNodeMtd next_of_root;
+    bool has_caught_error; /* A function has done so in the dry run. */
 } running;
 
 static PlanState *top_of(DryRunExtent extent) { return extent.reader ? outerPlanState(extent.reader) : extent.root; }
@@ -181,10 +182,22 @@ void dry_run_stop(void) {
 
 static TupleTableSlot *stop_at_change(PlanState *change) { dry_run_stop(); }
 
+static void on_subtransaction(SubXactEvent event, SubTransactionId own, SubTransactionId parent, void *argument) {
+    running.has_caught_error |= event == SUBXACT_EVENT_ABORT_SUB;
+}
+
+void dry_runs_init(void) { RegisterSubXactCallback(on_subtransaction, NULL); }
+
+/* A function may have caught an error that only the read-only dry run raises, and have given another result for it. */
+static ForeseenAnswer foresee_unless_diverted(Row row, LockTupleMode mode) {
+    if (running.has_caught_error) dry_run_stop();
+    return running.foresee_lock(row, mode);
+}
+
 /* Stands in for the root's function, since only ExecutorRun makes the plan the current statement. */
 static TupleTableSlot *read_top(PlanState *root) {
     root->ExecProcNode = running.next_of_root;
-    current_statement->foresee_lock = running.foresee_lock;
+    current_statement->foresee_lock = foresee_unless_diverted;
     for (int64 count = 0; count < running.extent.row_count; count++) {
         ResetPerTupleExprContext(root->state);
         TupleTableSlot *row = ExecProcNode(running.top);
@@ -214,6 +227,8 @@ static void execute(void) {
         CreateQueryDesc(statement_for(running.extent), real->es_sourceText, real->es_snapshot,
                         real->es_crosscheck_snapshot, None_Receiver, real->es_param_list_info, real->es_queryEnv, 0);
     ExecutorStart(query, real->es_top_eflags);
+    /* A cursor has chosen its partitions when it was opened, perhaps under other settings. */
+    if (!equal(query->estate->es_part_prune_results, real->es_part_prune_results)) return;
     /* ExecutorStart would have refused the plan. A function that only claims to be stable now fails to write. */
     XactReadOnly = true;
     query->estate->es_output_cid = real->es_output_cid;
@@ -222,16 +237,6 @@ static void execute(void) {
     running.next_of_root = query->planstate->ExecProcNode;
     query->planstate->ExecProcNode = read_top;
     ExecutorRun(query, ForwardScanDirection, fetched_count);
-}
-
-/* A cancellation, a timeout or the loss of the transaction's locks wouldn't come again in the real run. */
-static bool ends_statement(int code) {
-    switch (ERRCODE_TO_CATEGORY(code)) {
-    case ERRCODE_CONNECTION_EXCEPTION:
-    case ERRCODE_OPERATOR_INTERVENTION:
-    case ERRCODE_TRANSACTION_ROLLBACK: return true;
-    default: return code == ERRCODE_LOCK_NOT_AVAILABLE;
-    }
 }
 
 void dry_run(DryRunExtent extent, LockForeseer foresee_lock, void (*on_page)(void)) {
@@ -244,6 +249,7 @@ void dry_run(DryRunExtent extent, LockForeseer foresee_lock, void (*on_page)(voi
     running.extent = extent;
     running.foresee_lock = foresee_lock;
     running.on_page = on_page;
+    running.has_caught_error = false;
     BeginInternalSubTransaction(NULL);
     PG_TRY();
     {
@@ -263,7 +269,8 @@ void dry_run(DryRunExtent extent, LockForeseer foresee_lock, void (*on_page)(voi
     CurrentResourceOwner = owner;
     /* The real run's scans must not take the dry run's last rows for their own, and discard them. */
     ctids_confirm();
-    if (error && ends_statement(error->sqlerrcode)) ReThrowError(error);
+    /* A cancellation or a timeout of the statement wouldn't come again in the real run. */
+    if (error && ERRCODE_TO_CATEGORY(error->sqlerrcode) == ERRCODE_OPERATOR_INTERVENTION) ReThrowError(error);
 }
 
 bool dry_run_has_query(const QueryDesc *query) { return query == running.query; }

@@ -13,6 +13,8 @@ typedef struct {
     int64 row_count;   /* So many of the part's rows are sure to be read. 0: no dry run is possible. */
 } DryRunExtent;
 
+void dry_runs_init(void);
+
 /* Finds a part that runs this LockRows node, and that would come to the same rows in a second execution. */
 DryRunExtent dry_run_extent(PlanState *root, PlanState *node);
 

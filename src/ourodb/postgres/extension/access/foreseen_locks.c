@@ -19,11 +19,9 @@
 #include "../write/unique_checks.h"
 #include "dry_runs.h"
 
-#include "catalog/pg_type.h"
-#include "executor/executor.h"
 #include "lib/bloomfilter.h"
-#include "miscadmin.h"
-#include "utils/memutils.h"
+#include "port/pg_bitutils.h"
+#include "utils/hsearch.h"
 
 enum {
     /* A plan gets a dry run after so many requests, if they have served fewer than so many rows each. */
@@ -31,8 +29,10 @@ enum {
     REQUEST_ROWS_MIN = 250,
     /* What a saved request is worth in processor time, and what a plan may spend before it has saved any. */
     REQUEST_US = 500,
-    FIRST_CREDIT_US = 50 * 1000,
-    /* The smallest filter that PostgreSQL makes. Once it is full, further rows earn nothing. */
+    FIRST_CREDIT_US = 100 * 1000,
+    /* A longer list is cut off, and the next dry run lists the rest. A file could fail the statement by temp_file_limit. */
+    LIST_BYTES_MAX = BOUND(16 << 20, 400),
+    /* The smallest filter that PostgreSQL makes. It has room for the keys of a full list. */
     FILTER_KB = 1024,
     FILTER_KEYS = 512 * 1024,
 };
@@ -41,6 +41,7 @@ enum {
 typedef struct {
     RowHead head;
     LockTupleMode mode;
+    int key_length;
 } Listed;
 
 struct ForeseenLocks {
@@ -49,16 +50,16 @@ struct ForeseenLocks {
     int64 requests_min;       /* Before the next dry run. It doubles after each one that has listed nothing. */
     int64 request_count;      /* These two count from the last round, or from the last decision on a dry run. */
     int64 row_count;
+    int64 start_us; /* The processor time at the plan's start, plus that of its dry runs. */
     int64 credit_us;
     int64 last_cost_us; /* Of the last dry run. */
     bool has_list;
-    uint64 listed_after;   /* The rows that earlier fetches had taken when the list was made. */
-    Tuplestorestate *list; /* Each tuple has a Listed. Like the next three, it is NULL until the first dry run. */
-    TupleTableSlot *slot;
-    MemoryContext memory; /* Holds the batch. */
-    HTAB *deleted;        /* The versions that a round has found deleted. */
-    ComingLocks batch;    /* The next locks of the list. */
-    int position;         /* The transaction holds those before this one, in the foreseen versions. */
+    uint64 listed_after; /* The rows that earlier fetches had taken when the list was made. */
+    StringInfoData
+        list;          /* Its cursor is at the end of the batch. Like the next two, it begins with the first dry run. */
+    HTAB *deleted;     /* The versions that a round has found deleted. */
+    ComingLocks batch; /* The next locks of the list. */
+    int position;      /* The transaction holds those before this one, in the foreseen versions. */
     Contention contention;
 };
 
@@ -72,16 +73,17 @@ static struct {
     uint32 repeated_requests;
 } listing;
 
-ForeseenLocks *foreseen_locks_create(PlanState *root) {
-    ForeseenLocks *locks = palloc_object(ForeseenLocks);
-    *locks = (ForeseenLocks){.root = root, skipped_row_count, REQUESTS_MIN, .credit_us = FIRST_CREDIT_US};
-    return locks;
-}
-
 static int64 processor_us(void) {
     struct timespec now;
     clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &now);
     return now.tv_sec * INT64CONST(1000000) + now.tv_nsec / 1000;
+}
+
+ForeseenLocks *foreseen_locks_create(PlanState *root) {
+    ForeseenLocks *locks = palloc_object(ForeseenLocks);
+    *locks =
+        (ForeseenLocks){.root = root, skipped_row_count, REQUESTS_MIN, .start_us = processor_us(), FIRST_CREDIT_US};
+    return locks;
 }
 
 /* Up to its first missing lock, a dry run repeats reads that the real run has made. Later reads fill the cache for the
@@ -103,14 +105,12 @@ static bool is_changed_by_plan(const ForeseenLocks *locks, Row row) {
 }
 
 static void add_to_list(ForeseenLocks *locks, Row row, LockTupleMode mode) {
-    Listed listed = {row_head(row.value), mode};
-    Size size = VARHDRSZ + sizeof listed + row.key.length;
-    bytea *entry = palloc(size);
-    SET_VARSIZE(entry, size);
-    memcpy(VARDATA(entry), &listed, sizeof listed);
-    memcpy(VARDATA(entry) + sizeof listed, row.key.data, row.key.length);
-    tuplestore_putvalues(locks->list, locks->slot->tts_tupleDescriptor, &(Datum){PointerGetDatum(entry)},
-                         &(bool){false});
+    Listed listed = {row_head(row.value), mode, row.key.length};
+    if (locks->list.len > 0 && locks->list.len + sizeof listed + row.key.length >= LIST_BYTES_MAX) dry_run_stop();
+    /* Room for both parts comes first, so that a lack of memory leaves no half of an entry. */
+    enlargeStringInfo(&locks->list, sizeof listed + row.key.length);
+    appendBinaryStringInfo(&locks->list, &listed, sizeof listed);
+    appendBinaryStringInfo(&locks->list, row.key.data, row.key.length);
     unsigned char *key = (unsigned char *)row.key.data;
     listing.key_count += bloom_lacks_element(listing.keys, key, row.key.length);
     bloom_add_element(listing.keys, key, row.key.length);
@@ -128,30 +128,22 @@ static ForeseenAnswer foresee_lock(Row row, LockTupleMode mode) {
     return FORESEEN_AS_FREE;
 }
 
-/* A long list has a temporary file, which PostgreSQL would report as leaked. */
-static void end_list(Datum list) { tuplestore_end((Tuplestorestate *)DatumGetPointer(list)); }
-
 static void make_room(ForeseenLocks *locks) {
-    EState *state = locks->root->state;
-    MemoryContext caller = MemoryContextSwitchTo(state->es_query_cxt);
-    TupleDesc columns = CreateTemplateTupleDesc(1);
-    TupleDescInitEntry(columns, 1, "lock", BYTEAOID, -1, 0);
-    locks->slot = ExecInitExtraTupleSlot(state, columns, &TTSOpsMinimalTuple);
-    locks->list = tuplestore_begin_heap(false, false, work_mem);
-    RegisterExprContextCallback(CreateExprContext(state), end_list, PointerGetDatum(locks->list));
-    locks->memory = AllocSetContextCreate(CurrentMemoryContext, "OuroDB foreseen locks", ALLOCSET_DEFAULT_SIZES);
+    MemoryContext caller = MemoryContextSwitchTo(locks->root->state->es_query_cxt);
+    initStringInfo(&locks->list);
+    locks->batch = (ComingLocks){.locks = palloc_array(RowLock, BATCH_KEYS_MAX), .width = 1};
     HASHCTL sizes = {.keysize = sizeof(uint64), .entrysize = sizeof(uint64), .hcxt = CurrentMemoryContext};
     locks->deleted = hash_create("OuroDB deleted rows", 64, &sizes, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
     MemoryContextSwitchTo(caller);
 }
 
 static void make_list(ForeseenLocks *locks, DryRunExtent extent) {
-    if (!locks->list) make_room(locks);
-    ExecClearTuple(locks->slot);
-    tuplestore_clear(locks->list);
+    if (!locks->list.data) make_room(locks);
+    resetStringInfo(&locks->list);
     listing = (typeof(listing)){.locks = locks, .start_us = processor_us(), gateway_request_count()};
     listing.keys = bloom_create(FILTER_KEYS, FILTER_KB, 0);
     dry_run(extent, foresee_lock, stop_if_too_dear);
+    locks->start_us += processor_us() - listing.start_us;
     locks->last_cost_us = cost_of_listing_us();
     locks->credit_us -= locks->last_cost_us;
     locks->requests_min = listing.key_count > 0 ? REQUESTS_MIN : 2 * locks->requests_min;
@@ -163,19 +155,16 @@ static void make_list(ForeseenLocks *locks, DryRunExtent extent) {
 
 /* False: the list is used up. */
 static bool read_batch(ForeseenLocks *locks) {
-    MemoryContextReset(locks->memory);
     ComingLocks *batch = &locks->batch;
-    *batch = (ComingLocks){.locks = MemoryContextAlloc(locks->memory, BATCH_KEYS_MAX * sizeof(RowLock)), .width = 1};
-    locks->position = 0;
-    MemoryContext caller = MemoryContextSwitchTo(locks->memory);
-    while (batch->count < BATCH_KEYS_MAX && tuplestore_gettupleslot(locks->list, true, false, locks->slot)) {
-        bytea *stored = DatumGetByteaPP(slot_getattr(locks->slot, 1, &(bool){false}));
-        Bytes entry = bytes_copy(locks->memory, (Bytes){VARDATA_ANY(stored), VARSIZE_ANY_EXHDR(stored)});
-        Row row = {bytes_from(entry, sizeof(Listed)), {entry.data, sizeof(RowHead)}};
-        batch->locks[batch->count++] = (RowLock){.row = row, ((const Listed *)entry.data)->mode, .steers = true};
+    StringInfo list = &locks->list;
+    for (batch->count = locks->position = 0; batch->count < BATCH_KEYS_MAX && list->cursor < list->len;) {
+        const char *entry = list->data + list->cursor;
+        Listed listed;
+        memcpy(&listed, entry, sizeof listed);
+        Row row = {{entry + sizeof listed, listed.key_length}, {entry, sizeof listed.head}};
+        batch->locks[batch->count++] = (RowLock){.row = row, listed.mode, .steers = true};
+        list->cursor += sizeof listed + listed.key_length;
     }
-    ExecClearTuple(locks->slot);
-    MemoryContextSwitchTo(caller);
     return batch->count > 0;
 }
 
@@ -202,13 +191,14 @@ static bool pass_held_locks(ForeseenLocks *locks) {
     return false;
 }
 
-/* A round with two modes takes two requests, which can be given back only if they have no row in common. */
-static int count_before_second_mode_of_row(ComingLocks coming) {
-    bool has_two_modes = false;
-    for (int later = 1; later < coming.count; later++) {
+/* A round takes a request for each mode. Only two can be given back, and only if they have no row in common. */
+static int count_for_round(ComingLocks coming) {
+    uint32 modes = 0;
+    for (int later = 0; later < coming.count; later++) {
         const RowLock *lock = &coming.locks[later];
-        has_two_modes |= lock->mode != coming.locks[0].mode;
-        for (const RowLock *earlier = coming.locks; has_two_modes && earlier < lock; earlier++) {
+        modes |= 1 << lock->mode;
+        if (pg_popcount32(modes) > 2) return later;
+        for (const RowLock *earlier = coming.locks; pg_popcount32(modes) == 2 && earlier < lock; earlier++) {
             if (earlier->mode != lock->mode && bytes_equal(earlier->row.key, lock->row.key)) return later;
         }
     }
@@ -223,7 +213,7 @@ static void lock_next_rows(ForeseenLocks *locks) {
     /* A unique key of an earlier row may have to wait, which PostgreSQL does before it locks later rows. */
     claims_settle();
     ComingLocks rest = {.locks = locks->batch.locks + locks->position, 1, locks->batch.count - locks->position};
-    rest.count = count_before_second_mode_of_row(rest);
+    rest.count = count_for_round(rest);
     lock_round_until_changed(rest, &locks->contention, false);
     locks->has_list = pass_held_locks(locks);
 }
@@ -233,8 +223,11 @@ static void consider_dry_run(ForeseenLocks *locks, PlanState *node) {
     /* A list whose next lock hasn't come in so many requests is of no use. */
     locks->has_list = false;
     locks->request_count = locks->row_count = 0;
-    /* The next dry run has to repeat all that the last one did, before it gains anything. */
-    if (!has_small_requests || locks->credit_us < 2 * locks->last_cost_us) return;
+    /* Before it gains anything, a dry run has to repeat what the real run has done, and can't be stopped everywhere. One
+     * that follows another should also get further than that one.
+     */
+    int64 needed_us = Max(processor_us() - locks->start_us, 2 * locks->last_cost_us);
+    if (!has_small_requests || locks->credit_us < needed_us) return;
     scratch_begin();
     DryRunExtent extent = dry_run_extent(locks->root, node);
     if (extent.row_count > 0) make_list(locks, extent);
