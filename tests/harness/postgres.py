@@ -10,7 +10,7 @@ import os
 import signal
 import subprocess
 from collections.abc import Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -120,6 +120,16 @@ class Postgres(Database):
         if statements:
             self.run(name, statements)
         return name
+
+    def drop_database(self, name: str) -> None:
+        """Drop it, unless a slot, a subscription or a prepared transaction needs it.
+
+        A shared server's folder may be in memory, and the databases of a whole run would take several GiB there.
+        """
+        import psycopg2.errors
+
+        with suppress(psycopg2.errors.ObjectInUse):
+            self.run("postgres", f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)')
 
     def load(self, database: str, dump: Path) -> None:
         """Have psql run a file; its first error fails the test."""

@@ -78,8 +78,10 @@ def cluster_url(postgres_cluster: Ring) -> Iterator[str]:
 
 
 @pytest.fixture
-def plain_url(plain_postgres: Postgres) -> str:
-    return plain_postgres.url(plain_postgres.new_database())
+def plain_url(plain_postgres: Postgres) -> Iterator[str]:
+    name = plain_postgres.new_database()
+    yield plain_postgres.url(name)
+    plain_postgres.drop_database(name)
 
 
 @pytest.fixture(params=["url", "plain_url"])

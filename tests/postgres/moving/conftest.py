@@ -50,14 +50,15 @@ def moving(destination, plain_postgres, tmp_path):
     def make(statements, server=plain_postgres, user="postgres", encoding="UTF8", cluster=destination):
         name = server.new_database(statements, name=f"Moved{next(NUMBERS)}", encoding=encoding)
         target = cluster.postgres_url(name) + "&load_balance_hosts=random" * (len(cluster.nodes) > 1)
-        made[name] = Moving(server.url(name, user), target, tmp_path), cluster
+        made[name] = Moving(server.url(name, user), target, tmp_path), server, cluster
         return made[name][0]
 
     yield make
-    for name, (move, cluster) in made.items():
+    for name, (move, server, cluster) in made.items():
         move.kill()
         move.run("--abandon")
         cluster.psql(f'DROP DATABASE IF EXISTS "{name}" WITH (FORCE)')
+        server.drop_database(name)
 
 
 @pytest.fixture
