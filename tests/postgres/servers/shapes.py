@@ -799,6 +799,7 @@ UNBATCHED_LOOKUPS = {
 }
 
 MATCH = f"SELECT s.id, o.id FROM staging s LEFT JOIN orders o ON o.id = s.id AND {OF_BOTH}"
+CENTS = "(SELECT cents FROM orders WHERE id = s.id FOR SHARE)"
 DRY_RUNS = {
     "a subquery that matches in a hash join": Shape("users orders staging", f"{HASHING}; {MATCH}"),
     "a subquery that matches in a merge join": Shape("users orders staging", f"{MERGING}; {MATCH}"),
@@ -837,6 +838,31 @@ DRY_RUNS = {
         "users orders",
         """WITH u AS MATERIALIZED (SELECT id FROM users)
         SELECT o.id FROM u, LATERAL (SELECT id FROM orders WHERE user_id = u.id FOR UPDATE SKIP LOCKED) o LIMIT {n}""",
+    ),
+    "a subquery in each action of a merge": Shape(
+        "users orders staging",
+        f"""MERGE INTO users u USING staging s ON u.id = s.id WHEN MATCHED THEN UPDATE SET visits = {CENTS}
+        WHEN NOT MATCHED THEN INSERT VALUES (s.id, s.email, s.name, {CENTS.replace("s.id", "s.id - {n}")})""",
+    ),
+    "a subquery in the condition of a merge": Shape(
+        "users orders staging",
+        f"""MERGE INTO users u USING staging s ON u.id = s.id WHEN MATCHED AND {CENTS} % 2 = 0
+        THEN UPDATE SET visits = 0 WHEN NOT MATCHED THEN INSERT VALUES (s.id, s.email)""",
+    ),
+    "a subquery in the values of an upsert": Shape(
+        "users orders staging",
+        f"""INSERT INTO users (id, email) SELECT id, email FROM staging
+        ON CONFLICT (id) DO UPDATE SET visits = {CENTS.replace("s.id", "excluded.id")}""",
+    ),
+    "a subquery by the row that an upsert meets": Shape(
+        "users orders staging",
+        f"""INSERT INTO users AS s (email) SELECT email FROM staging
+        ON CONFLICT (email) DO UPDATE SET visits = 0 WHERE {CENTS} > 0""",
+    ),
+    "two subqueries in what an update returns": Shape(
+        "users orders staging",
+        f"""UPDATE staging s SET id = id - {{n}}
+        RETURNING CASE WHEN EXISTS (SELECT FROM users WHERE id = s.id FOR UPDATE) THEN {CENTS} END""",
     ),
 }
 

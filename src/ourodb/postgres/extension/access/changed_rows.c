@@ -1,4 +1,4 @@
-/* Lets the subqueries of RETURNING, WITH CHECK and MERGE fetch for many rows at once.
+/* Lets the subqueries of RETURNING, WITH CHECK, MERGE and ON CONFLICT fetch for many rows at once.
  *
  * They look up columns of a row that doesn't exist until its turn comes. But the input has each assigned value, and the
  * ctid of the old row, which has the others.
@@ -7,9 +7,11 @@
 #include "changed_rows.h"
 
 #include "../base/relations.h"
+#include "../transaction/buffer.h"
 #include "../transaction/ctids.h"
 #include "callers.h"
 
+#include "access/table.h"
 #include "executor/executor.h"
 #include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
@@ -73,10 +75,21 @@ static Node *merged_value(ModifyTableState *node, ResultRelInfo *target, const V
     return (Node *)choice;
 }
 
+/* A column that DO UPDATE assigns is taken to get the input's value. */
+static bool is_of_conflict(const Rewrite *rewrite, const Var *column) {
+    ModifyTable *plan = (ModifyTable *)rewrite->node->ps.plan;
+    const RowBuffer *buffer = row_buffer_of(outerPlanState(rewrite->node));
+    if (plan->onConflictAction != ONCONFLICT_UPDATE || !buffer || buffer->position == 0 || !buffer->outcomes)
+        return false;
+    return !rewrite->sees_new_row || column->varreturningtype == VAR_RETURNING_OLD ||
+           !list_member_int(plan->onConflictCols, column->varattno);
+}
+
 static Node *rewrite_column(const Rewrite *rewrite, int table, Var *column) {
     ModifyTableState *node = rewrite->node;
     ResultRelInfo *target = &node->resultRelInfo[table];
-    if (node->operation == CMD_INSERT) return column_like(column, OUTER_VAR, column->varattno);
+    if (node->operation == CMD_INSERT)
+        return column_like(column, is_of_conflict(rewrite, column) ? OLD_ROW_VAR : OUTER_VAR, column->varattno);
     AttrNumber number =
         same_column(target->ri_RelationDesc, column->varattno, node->rootResultRelInfo->ri_RelationDesc);
     if (number <= InvalidAttrNumber || !table_is_stored(target->ri_RelationDesc)) return (Node *)column;
@@ -105,7 +118,44 @@ Expr *changed_row_argument(ModifyTableState *node, const SubPlan *subquery, Expr
     return (Expr *)rewrite_part((Node *)argument, &(Rewrite){node, sees_new_row});
 }
 
-NullableDatum changed_row_old_value(ModifyTableState *node, TupleTableSlot *input, AttrNumber number) {
+Row changed_row_conflict(ModifyTableState *node, UpsertOutcome outcome) {
+    const BufferItem *item = outcome.key.data ? buffer_find(outcome.key) : NULL;
+    const Write *own = item_write_seen(item, node->ps.state->es_output_cid);
+    return (Row){outcome.key, own ? own->value : item && item->grant ? item->grant->stored : NO_BYTES};
+}
+
+static NullableDatum copy_of_column(MemoryContext memory, TupleTableSlot *row, AttrNumber number) {
+    NullableDatum value;
+    value.value = slot_getattr(row, number, &value.isnull);
+    CompactAttribute *type = TupleDescCompactAttr(row->tts_tupleDescriptor, number - 1);
+    MemoryContext caller = MemoryContextSwitchTo(memory);
+    if (!value.isnull) value.value = datumCopy(value.value, type->attbyval, type->attlen);
+    MemoryContextSwitchTo(caller);
+    return value;
+}
+
+static NullableDatum stored_value(ModifyTableState *node, Relation table, Bytes row, AttrNumber number,
+                                  MemoryContext memory) {
+    if (row.length == 0) return (NullableDatum){.isnull = true};
+    number = same_column(node->rootResultRelInfo->ri_RelationDesc, number, table);
+    return copy_of_column(memory, row_slot(table, row), number);
+}
+
+static NullableDatum value_of_conflict(ModifyTableState *node, TupleTableSlot *input, int distance, AttrNumber number,
+                                       MemoryContext memory) {
+    const RowBuffer *buffer = row_buffer_of(outerPlanState(node));
+    UpsertOutcome outcome = buffer->outcomes ? buffer->outcomes[buffer->position - 1 + distance] : (UpsertOutcome){0};
+    Row row = changed_row_conflict(node, outcome);
+    if (row.value.length == 0) return copy_of_column(memory, input, number);
+    /* The batch has locked the partition. */
+    Relation table = table_open(outcome.table, NoLock);
+    NullableDatum value = stored_value(node, table, row.value, number, memory);
+    table_close(table, NoLock);
+    return value;
+}
+
+static NullableDatum value_of_target(ModifyTableState *node, TupleTableSlot *input, AttrNumber number,
+                                     MemoryContext memory) {
     const NullableDatum null = {.isnull = true};
     ResultRelInfo *target = node->resultRelInfo;
     bool is_null = false;
@@ -116,17 +166,14 @@ NullableDatum changed_row_old_value(ModifyTableState *node, TupleTableSlot *inpu
     if (!target || !table_is_stored(target->ri_RelationDesc)) return null;
     Relation table = target->ri_RelationDesc;
     Datum ctid = ExecGetJunkAttribute(input, target->ri_RowIdAttNo, &is_null);
-    if (is_null) return null;
+    return is_null ? null : stored_value(node, table, ctid_row(table, DatumGetItemPointer(ctid)).value, number, memory);
+}
+
+NullableDatum changed_row_old_value(ModifyTableState *node, TupleTableSlot *input, int distance, AttrNumber number) {
     MemoryContext caller = CurrentMemoryContext;
     scratch_begin();
-    Row row = ctid_row(table, DatumGetItemPointer(ctid));
-    NullableDatum value = null;
-    number = same_column(node->rootResultRelInfo->ri_RelationDesc, number, table);
-    if (row.value.length > 0) value.value = slot_getattr(row_slot(table, row.value), number, &value.isnull);
-    CompactAttribute *type = TupleDescCompactAttr(RelationGetDescr(table), number - 1);
-    MemoryContext scratch = MemoryContextSwitchTo(caller);
-    if (!value.isnull) value.value = datumCopy(value.value, type->attbyval, type->attlen);
-    MemoryContextSwitchTo(scratch);
+    NullableDatum value = node->operation == CMD_INSERT ? value_of_conflict(node, input, distance, number, caller)
+                                                        : value_of_target(node, input, number, caller);
     scratch_end();
     return value;
 }

@@ -2,9 +2,8 @@
 
 #pragma once
 
-#include "postgres.h"
-
-#include "nodes/execnodes.h"
+#include "../format/rows.h"
+#include "row_buffers.h"
 
 /* A ModifyTable's own expressions have no such variables, so this marks a column of the row before its change. The
  * column's number is that in the statement's target.
@@ -16,5 +15,10 @@
  */
 Expr *changed_row_argument(ModifyTableState *node, const SubPlan *subquery, Expr *argument);
 
-/* Returns a copy of a column of the row that a buffered result of the input names. It is null if there is no such row. */
-NullableDatum changed_row_old_value(ModifyTableState *node, TupleTableSlot *input, AttrNumber number);
+/* Returns the row that an upsert's batch holds for an outcome, as it was before the statement. It may have no value. */
+Row changed_row_conflict(ModifyTableState *node, UpsertOutcome outcome);
+
+/* Returns a copy of a column of the row that a buffered result of the input names, `distance` rows after the present one.
+ * If there is no such row, it is null; in an upsert it is the input's column.
+ */
+NullableDatum changed_row_old_value(ModifyTableState *node, TupleTableSlot *input, int distance, AttrNumber number);

@@ -19,19 +19,16 @@
 #include "access/xact.h"
 #include "executor/executor.h"
 #include "miscadmin.h"
-#include "nodes/makefuncs.h"
 #include "nodes/nodeFuncs.h"
-#include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
 #include "utils/guc.h"
 #include "utils/resowner.h"
 
 static struct {
     DryRunExtent extent;
-    LockForeseer foresee_lock;
-    void (*on_page)(void);
+    Foreseers foreseers;
     QueryDesc *query; /* NULL unless a dry run is under way. */
-    PlanState *top;   /* The node of that query whose rows are read. */
+    PlanState *top;   /* The node of that query whose rows are read, or whose expressions are computed. */
     ExecProcNodeMtd next_of_root;
     bool has_caught_error; /* A function has done so in the dry run. */
 } running;
@@ -42,22 +39,14 @@ static PlanState *top_of(DryRunExtent extent) { return extent.reader ? outerPlan
  * doesn't prevent one. An aggregate and a window function need all their calls to be there.
  */
 static List *without_volatile_results(const Plan *top) {
-    if (IsA(top, Agg) || IsA(top, WindowAgg)) return top->targetlist;
-    List *results = NIL;
-    foreach_node(TargetEntry, result, top->targetlist) {
-        Node *value = (Node *)result->expr;
-        TargetEntry *kept = flatCopyTargetEntry(result);
-        if (contain_volatile_functions(value) && !contain_subplans(value) && !expression_returns_set(value))
-            kept->expr = (Expr *)makeNullConst(exprType(value), exprTypmod(value), exprCollation(value));
-        results = lappend(results, kept);
-    }
-    return results;
+    return IsA(top, Agg) || IsA(top, WindowAgg) ? top->targetlist : without_volatile_values(top->targetlist);
 }
 
 /* A search for what could make two executions of `top` differ. */
 typedef struct {
     PlanState *root;
-    PlanState *top;
+    PlanState *top; /* Or else the expressions of this change: */
+    ModifyTableState *change;
     bool locks_changed_table; /* The statement has yet to change a table whose rows a subquery locks. */
 } Differences;
 
@@ -101,7 +90,8 @@ static bool may_differ(PlanState *node, Differences *search) {
         break;
     case T_LockRowsState:
         if (!locks_only_stored_rows((LockRowsState *)node)) return true;
-        search->locks_changed_table |= locking_meets_changes(search->root, (LockRowsState *)node);
+        if (!search->change || change_may_run(search->change, node))
+            search->locks_changed_table |= locking_meets_changes(search->root, (LockRowsState *)node);
         break;
     default: break;
     }
@@ -114,7 +104,7 @@ static bool plan_may_differ(Differences *search) {
     foreach_ptr(PlanState, subplan, search->root->state->es_subplanstates) {
         if (subplan && may_differ(subplan, search)) return true;
     }
-    return may_differ(search->top, search);
+    return search->change ? !dry_change_is_repeatable(search->change) : may_differ(search->top, search);
 }
 
 /* A change in WITH that nobody reads begins only after the main query, and must not lock its rows before that one's. */
@@ -145,11 +135,14 @@ static int64 sure_row_count(DryRunExtent extent) {
     return current_statement->fetched_count == 0 ? ALL_ROWS : (int64)current_statement->fetched_count;
 }
 
+static bool may_run_twice(PlanState *root) {
+    return current_statement->plan == root && !(root->state->es_top_eflags & EXEC_FLAG_BACKWARD) &&
+           !statement_is_of_foreign_key();
+}
+
 DryRunExtent dry_run_extent(PlanState *root, PlanState *node) {
     DryRunExtent extent = {.root = root, change_above(root, node)};
-    if (current_statement->plan != root || root->state->es_top_eflags & EXEC_FLAG_BACKWARD ||
-        statement_is_of_foreign_key())
-        return extent;
+    if (!may_run_twice(root)) return extent;
     Differences search = {.root = root, top_of(extent)};
     if (plan_may_differ(&search) ||
         !(run_ahead_is_harmless(root, search.top) || run_ahead_only_draws_numbers(root, search.top)))
@@ -163,6 +156,27 @@ DryRunExtent dry_run_extent(PlanState *root, PlanState *node) {
     return extent;
 }
 
+/* Whether another change may come to the same rows between two of this one's, which would then skip them. */
+static bool shares_table(PlanState *root, ModifyTableState *change) {
+    foreach_ptr(PlanState, other, lcons(root, list_copy(root->state->es_auxmodifytables))) {
+        if (other == &change->ps || !IsA(other, ModifyTableState) || ((ModifyTableState *)other)->mt_done) continue;
+        List *tables = tables_locked_by(other);
+        if (list_length(list_difference_oid(tables, tables_locked_by(&change->ps))) < list_length(tables) &&
+            plan_may_take_turns(root, &change->ps, other, NULL))
+            return true;
+    }
+    return false;
+}
+
+DryRunExtent dry_run_extent_of_change(PlanState *root, ModifyTableState *change) {
+    DryRunExtent extent = {.root = root, &change->ps, .is_of_change = true};
+    Differences search = {.root = root, .change = change};
+    /* A change in WITH may be running for the buffer of another, whose rows then count as changed already. */
+    if (!may_run_twice(root) || current_statement->meet_pending_changes || plan_may_differ(&search)) return extent;
+    if (!search.locks_changed_table && !shares_table(root, change)) extent.row_count = ALL_ROWS;
+    return extent;
+}
+
 /* A cached plan is shared with the real run, so this leaves the volatile results out of a copy. */
 static PlannedStmt *statement_for(DryRunExtent extent) {
     EState *state = extent.root->state;
@@ -170,6 +184,10 @@ static PlannedStmt *statement_for(DryRunExtent extent) {
     Plan *top = copy->planTree;
     foreach_ptr(PlanState, subplan, state->es_subplanstates) {
         if (subplan && subplan == extent.reader) top = list_nth(copy->subplans, foreach_current_index(subplan));
+    }
+    if (extent.is_of_change) {
+        dry_change_prune((ModifyTable *)top);
+        return copy;
     }
     if (extent.reader) top = outerPlan(top);
     top->targetlist = without_volatile_results(top);
@@ -191,13 +209,23 @@ void dry_runs_init(void) { RegisterSubXactCallback(on_subtransaction, NULL); }
 /* A function may have caught an error that only the read-only dry run raises, and have given another result for it. */
 static ForeseenAnswer foresee_unless_diverted(Row row, LockTupleMode mode) {
     if (running.has_caught_error) dry_run_stop();
-    return running.foresee_lock(row, mode);
+    return running.foreseers.foresee_lock(row, mode);
+}
+
+static bool find_target_unless_diverted(Row row, LockTupleMode mode, bool is_present) {
+    if (running.has_caught_error) dry_run_stop();
+    return running.foreseers.finds_target(row, mode, is_present);
 }
 
 /* Stands in for the root's function, since only ExecutorRun makes the plan the current statement. */
 static TupleTableSlot *read_top(PlanState *root) {
     root->ExecProcNode = running.next_of_root;
     current_statement->foresee_lock = foresee_unless_diverted;
+    if (running.extent.is_of_change) {
+        dry_change_run((ModifyTableState *)running.extent.reader, (ModifyTableState *)running.top,
+                       find_target_unless_diverted);
+        return NULL;
+    }
     for (int64 count = 0; count < running.extent.row_count; count++) {
         ResetPerTupleExprContext(root->state);
         TupleTableSlot *row = ExecProcNode(running.top);
@@ -215,7 +243,7 @@ static PlanState *twin_of_top(DryRunExtent extent, QueryDesc *query) {
         if (subplan && subplan == extent.reader)
             twin = list_nth(query->estate->es_subplanstates, foreach_current_index(subplan));
     }
-    return extent.reader ? outerPlanState(twin) : twin;
+    return extent.reader && !extent.is_of_change ? outerPlanState(twin) : twin;
 }
 
 static void execute(void) {
@@ -239,7 +267,7 @@ static void execute(void) {
     ExecutorRun(query, ForwardScanDirection, fetched_count);
 }
 
-void dry_run(DryRunExtent extent, LockForeseer foresee_lock, void (*on_page)(void)) {
+void dry_run(DryRunExtent extent, Foreseers foreseers) {
     Assert(extent.row_count > 0 && !running.query);
     /* The duplicate of an earlier row must not be found in the subtransaction, which drops its errors. */
     claims_settle_all();
@@ -247,8 +275,7 @@ void dry_run(DryRunExtent extent, LockForeseer foresee_lock, void (*on_page)(voi
     ResourceOwner owner = CurrentResourceOwner;
     ErrorData *volatile error = NULL;
     running.extent = extent;
-    running.foresee_lock = foresee_lock;
-    running.on_page = on_page;
+    running.foreseers = foreseers;
     running.has_caught_error = false;
     BeginInternalSubTransaction(NULL);
     PG_TRY();
@@ -275,4 +302,4 @@ void dry_run(DryRunExtent extent, LockForeseer foresee_lock, void (*on_page)(voi
 
 bool dry_run_has_query(const QueryDesc *query) { return query == running.query; }
 
-void dry_run_note_page(struct Cursor *cursor, Row *rows, int count) { running.on_page(); }
+void dry_run_note_page(struct Cursor *cursor, Row *rows, int count) { running.foreseers.on_page(); }

@@ -41,11 +41,13 @@ enum {
 typedef struct {
     RowHead head;
     LockTupleMode mode;
+    bool is_target; /* The plan is going to change the row. */
     int key_length;
 } Listed;
 
 struct ForeseenLocks {
     PlanState *root;
+    ModifyTableState *change; /* The nodes are in its own expressions. Or NULL. */
     uint32 skipped_row_count; /* As at the plan's start. */
     int64 requests_min;       /* Before the next dry run. It doubles after each one that has listed nothing. */
     int64 request_count;      /* These two count from the last round, or from the last decision on a dry run. */
@@ -67,7 +69,8 @@ struct ForeseenLocks {
 static struct {
     ForeseenLocks *locks;
     bloom_filter *keys;
-    int64 key_count; /* The distinct keys in the list, each of which would take a request. */
+    bloom_filter *targets; /* The keys of the rows that the change has come to. */
+    int64 key_count;       /* The distinct keys in the list, each of which would take a request. */
     int64 start_us;
     uint32 earlier_requests;
     uint32 repeated_requests;
@@ -79,10 +82,15 @@ static int64 processor_us(void) {
     return now.tv_sec * INT64CONST(1000000) + now.tv_nsec / 1000;
 }
 
-ForeseenLocks *foreseen_locks_create(PlanState *root) {
+ForeseenLocks *foreseen_locks_of(PlanState *root, PlanState *node, List **all) {
+    ModifyTableState *change = change_of_subquery(root, node);
+    foreach_ptr(ForeseenLocks, locks, *all) {
+        if (locks->change == change) return locks;
+    }
     ForeseenLocks *locks = palloc_object(ForeseenLocks);
-    *locks =
-        (ForeseenLocks){.root = root, skipped_row_count, REQUESTS_MIN, .start_us = processor_us(), FIRST_CREDIT_US};
+    *locks = (ForeseenLocks){
+        .root = root, change, skipped_row_count, REQUESTS_MIN, .start_us = processor_us(), FIRST_CREDIT_US};
+    *all = lappend(*all, locks);
     return locks;
 }
 
@@ -104,8 +112,8 @@ static bool is_changed_by_plan(const ForeseenLocks *locks, Row row) {
     return item && item->write && item->write->seen_from > locks->root->state->es_output_cid;
 }
 
-static void add_to_list(ForeseenLocks *locks, Row row, LockTupleMode mode) {
-    Listed listed = {row_head(row.value), mode, row.key.length};
+static void add_to_list(ForeseenLocks *locks, Row row, LockTupleMode mode, bool is_target) {
+    Listed listed = {row_head(row.value), mode, is_target, row.key.length};
     if (locks->list.len > 0 && locks->list.len + sizeof listed + row.key.length >= LIST_BYTES_MAX) dry_run_stop();
     /* Room for both parts comes first, so that a lack of memory leaves no half of an entry. */
     enlargeStringInfo(&locks->list, sizeof listed + row.key.length);
@@ -116,16 +124,40 @@ static void add_to_list(ForeseenLocks *locks, Row row, LockTupleMode mode) {
     bloom_add_element(listing.keys, key, row.key.length);
 }
 
+static bool is_known_as_deleted(const ForeseenLocks *locks, Row row) {
+    return hash_search(locks->deleted, &(uint64){row_head(row.value).version}, HASH_FIND, NULL);
+}
+
 static ForeseenAnswer foresee_lock(Row row, LockTupleMode mode) {
     ForeseenLocks *locks = listing.locks;
     /* The real run may have come to this row before its change, and then took another course than we would now. */
     if (is_changed_by_plan(locks, row)) dry_run_stop();
     stop_if_too_dear();
     if (!row_lock_is_missing(&(RowLock){.row = row, mode})) return FORESEEN_AS_HELD;
-    if (hash_search(locks->deleted, &(uint64){row_head(row.value).version}, HASH_FIND, NULL))
-        return FORESEEN_AS_DELETED;
-    add_to_list(locks, row, mode);
+    if (is_known_as_deleted(locks, row)) return FORESEEN_AS_DELETED;
+    add_to_list(locks, row, mode, false);
     return FORESEEN_AS_FREE;
+}
+
+/* Whether the plan has found the row in this version, or would find it so, as far as the transaction knows. */
+static bool is_as_read(const ForeseenLocks *locks, Row row) {
+    BufferItem *item = buffer_find(row.key);
+    const Write *own = item_write_seen(item, locks->root->state->es_output_cid);
+    if (own) return row_is_version(row, own->value);
+    return !item || !item->grant || row_is_version(row, item->grant->stored);
+}
+
+/* A change passes a row that it has come to before, as when a join finds it twice. */
+static bool finds_target(Row row, LockTupleMode mode, bool is_present) {
+    ForeseenLocks *locks = listing.locks;
+    stop_if_too_dear();
+    unsigned char *key = (unsigned char *)row.key.data;
+    if (!bloom_lacks_element(listing.targets, key, row.key.length)) return false;
+    bloom_add_element(listing.targets, key, row.key.length);
+    if (is_changed_by_plan(locks, row) && !is_present) return false;
+    if (!is_as_read(locks, row) || is_known_as_deleted(locks, row)) dry_run_stop();
+    if (row_lock_is_missing(&(RowLock){.row = row, mode})) add_to_list(locks, row, mode, true);
+    return true;
 }
 
 static void make_room(ForeseenLocks *locks) {
@@ -142,11 +174,14 @@ static void make_list(ForeseenLocks *locks, DryRunExtent extent) {
     resetStringInfo(&locks->list);
     listing = (typeof(listing)){.locks = locks, .start_us = processor_us(), gateway_request_count()};
     listing.keys = bloom_create(FILTER_KEYS, FILTER_KB, 0);
-    dry_run(extent, foresee_lock, stop_if_too_dear);
+    if (locks->change) listing.targets = bloom_create(BATCH_KEYS_MAX, FILTER_KB, 0);
+    dry_run(extent, (Foreseers){foresee_lock, finds_target, stop_if_too_dear});
     locks->start_us += processor_us() - listing.start_us;
     locks->last_cost_us = cost_of_listing_us();
     locks->credit_us -= locks->last_cost_us;
     locks->requests_min = listing.key_count > 0 ? REQUESTS_MIN : 2 * locks->requests_min;
+    /* A change's list ends with its buffer, so the next buffer is going to need one too. */
+    if (locks->change && listing.key_count >= REQUESTS_MIN) locks->requests_min = 1;
     locks->has_list = true;
     locks->listed_after = locks->root->state->es_total_processed;
     locks->batch.count = locks->position = 0;
@@ -162,7 +197,8 @@ static bool read_batch(ForeseenLocks *locks) {
         Listed listed;
         memcpy(&listed, entry, sizeof listed);
         Row row = {{entry + sizeof listed, listed.key_length}, {entry, sizeof listed.head}};
-        batch->locks[batch->count++] = (RowLock){.row = row, listed.mode, .steers = true};
+        batch->locks[batch->count++] =
+            (RowLock){.row = row, listed.mode, .is_for_this_version = listed.is_target, .steers = true};
         list->cursor += sizeof listed + listed.key_length;
     }
     return batch->count > 0;
@@ -181,9 +217,11 @@ static void note_deleted_rows(ForeseenLocks *locks) {
 static bool pass_held_locks(ForeseenLocks *locks) {
     for (; locks->position < locks->batch.count || read_batch(locks); locks->position++) {
         const RowLock *lock = &locks->batch.locks[locks->position];
-        if (lock->verdict != ROW_IS_UNJUDGED || is_changed_by_plan(locks, lock->row)) break;
+        /* Only a change's own rows are listed for one version, and it may have got there before the list. */
+        bool is_target = lock->is_for_this_version;
+        if (lock->verdict != ROW_IS_UNJUDGED || (!is_target && is_changed_by_plan(locks, lock->row))) break;
         if (row_lock_is_missing(lock)) return true;
-        if (row_locks_have_changed(lock, 1)) break;
+        if (is_target ? !is_as_read(locks, lock->row) : row_locks_have_changed(lock, 1)) break;
         locks->credit_us += REQUEST_US;
         locks->request_count = locks->row_count = 0;
     }
@@ -219,17 +257,19 @@ static void lock_next_rows(ForeseenLocks *locks) {
 }
 
 static void consider_dry_run(ForeseenLocks *locks, PlanState *node) {
-    bool has_small_requests = locks->row_count < locks->request_count * REQUEST_ROWS_MIN;
+    bool has_small_requests = locks->requests_min == 1 || locks->row_count < locks->request_count * REQUEST_ROWS_MIN;
+    if (has_small_requests && locks->change && change_wants_rows(locks->root, locks->change)) return;
     /* A list whose next lock hasn't come in so many requests is of no use. */
     locks->has_list = false;
     locks->request_count = locks->row_count = 0;
     /* Before it gains anything, a dry run has to repeat what the real run has done, and can't be stopped everywhere. One
-     * that follows another should also get further than that one.
+     * that follows another should also get further than that one. That of a change repeats only the present row.
      */
-    int64 needed_us = Max(processor_us() - locks->start_us, 2 * locks->last_cost_us);
+    int64 needed_us = Max(locks->change ? 0 : processor_us() - locks->start_us, 2 * locks->last_cost_us);
     if (!has_small_requests || locks->credit_us < needed_us) return;
     scratch_begin();
-    DryRunExtent extent = dry_run_extent(locks->root, node);
+    DryRunExtent extent =
+        locks->change ? dry_run_extent_of_change(locks->root, locks->change) : dry_run_extent(locks->root, node);
     if (extent.row_count > 0) make_list(locks, extent);
     scratch_end();
     if (locks->has_list) lock_next_rows(locks);

@@ -6,10 +6,11 @@
 
 #include "nodes/execnodes.h"
 
-/* All LockRows nodes of a plan share one. */
+/* The LockRows nodes in a change's own expressions share one, and so do all others of a plan. */
 typedef struct ForeseenLocks ForeseenLocks;
 
-ForeseenLocks *foreseen_locks_create(PlanState *root);
+/* Returns that of a node. `all` begins as NIL, and gathers those of the plan. */
+ForeseenLocks *foreseen_locks_of(PlanState *root, PlanState *node, List **all);
 
 /* Call this for each row that such a node gets. */
 void foreseen_locks_count_row(ForeseenLocks *locks);

@@ -155,12 +155,20 @@ static int lock_for_semi_join(LockingBuffer *buffer, ComingLocks coming) {
     return lock_round_until_changed(coming, &buffer->contention, lock_modes_skips_held(buffer->locker));
 }
 
+/* Whether a change's round may lock anything. Each uncertain lock has a round that doesn't, even if a dry run has got it. */
+static bool has_certain_lock(ComingLocks coming) {
+    for (const RowLock *lock = coming.locks; lock < coming.locks + coming.count && !lock->is_uncertain; lock++) {
+        if (lock->row.value.data) return true;
+    }
+    return false;
+}
+
 static void lock_next_rows(LockingBuffer *buffer) {
     int position = buffer->rows.position;
     ComingLocks coming = {buffer->locks + position * buffer->width, buffer->width, buffer->rows.count - position,
                           .is_changed = IsA(buffer->locker, ModifyTableState)};
     /* A unique key of an earlier row may have to wait, which PostgreSQL does before it locks later rows. */
-    claims_settle();
+    if (!coming.is_changed || has_certain_lock(coming)) claims_settle();
     /* After a refusal for lack of room, the smaller rounds must finish before this is tried again. */
     bool may_skip = buffer->contention.suspect_count == 0 && lock_modes_skips_held(buffer->locker);
     if (buffer->semi_join) buffer->released = position + lock_for_semi_join(buffer, coming);
@@ -272,7 +280,7 @@ static void expect_runs(LockingBuffer *buffer, LockRowsState *node) {
     }
 }
 
-LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node, ForeseenLocks **foreseen) {
+LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node, List **foreseen) {
     if (!locks_rows(node)) return NULL;
     PlanState *input = outerPlanState(node);
     LockingBuffer *buffer = row_buffer_create(input, sizeof(LockingBuffer));
@@ -282,7 +290,6 @@ LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node, ForeseenLock
     row_buffer_attach(&buffer->rows, next_locked);
     if (!IsA(node, LockRowsState) || node == root) return buffer;
     expect_runs(buffer, (LockRowsState *)node);
-    if (!*foreseen) *foreseen = foreseen_locks_create(root);
-    buffer->foreseen = *foreseen;
+    buffer->foreseen = foreseen_locks_of(root, node, foreseen);
     return buffer;
 }

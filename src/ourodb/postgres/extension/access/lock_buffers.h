@@ -8,9 +8,9 @@
 typedef struct LockingBuffer LockingBuffer;
 
 /* Gives a LockRows node, or a ModifyTable that changes existing rows, a buffer. Returns NULL for any other node.
- * `foreseen` begins as NULL, and is the same for all nodes of a plan.
+ * `foreseen` begins as NIL, and is the same for all nodes of a plan.
  */
-LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node, ForeseenLocks **foreseen);
+LockingBuffer *lock_buffer_create(PlanState *root, PlanState *node, List **foreseen);
 
 /* For a scan right below the buffer, which may be NULL: whether the buffer already holds rows that aren't locked yet.
  * The scan must not lock later rows before those.

@@ -154,8 +154,8 @@ static ProjectionInfo *projection_of(ModifyTableState *node, ResultRelInfo *targ
     return *projection;
 }
 
-static TupleTableSlot *updated_row(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
-                                   TupleTableSlot *old, ProjectionInfo ***projections) {
+TupleTableSlot *lock_modes_updated_row(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
+                                       TupleTableSlot *old, ProjectionInfo ***projections) {
     ProjectionInfo *projection = projection_of(node, target, projections);
     projection->pi_exprContext->ecxt_outertuple = input;
     projection->pi_exprContext->ecxt_scantuple = old;
@@ -165,7 +165,7 @@ static TupleTableSlot *updated_row(ModifyTableState *node, ResultRelInfo *target
 static void predict_update(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
                            ProjectionInfo ***projections, RowLock *lock) {
     TupleTableSlot *old = row_slot(target->ri_RelationDesc, lock->row.value);
-    choose_mode_of_update(node, target, old, updated_row(node, target, input, old, projections), lock);
+    choose_mode_of_update(node, target, old, lock_modes_updated_row(node, target, input, old, projections), lock);
 }
 
 /* Whether computing an action's new row early goes unnoticed, and gives the keys that the executor will get. */
@@ -261,7 +261,7 @@ RowEffect lock_modes_effect_on_newer(ModifyTableState *node, TupleTableSlot *inp
     if (node->operation == CMD_DELETE) return EFFECT_DELETES;
     if (!may_move_rows(node, target)) return EFFECT_CHANGES;
     TupleTableSlot *new =
-        updated_row(node, target, result, row_slot(target->ri_RelationDesc, newer.value), projections);
+        lock_modes_updated_row(node, target, result, row_slot(target->ri_RelationDesc, newer.value), projections);
     return ExecPartitionCheck(target, new, node->ps.state, false) ? EFFECT_CHANGES : EFFECT_MOVES;
 }
 

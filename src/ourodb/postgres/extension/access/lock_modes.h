@@ -31,6 +31,10 @@ bool lock_modes_lacked_lock(LockRowsState *node, TupleTableSlot *input, uint32 l
  */
 void lock_modes_predict(PlanState *locker, TupleTableSlot *input, ProjectionInfo ***projections, RowLock *locks);
 
+/* Computes an UPDATE's new row. */
+TupleTableSlot *lock_modes_updated_row(ModifyTableState *node, ResultRelInfo *target, TupleTableSlot *input,
+                                       TupleTableSlot *old, ProjectionInfo ***projections);
+
 /* Whether the node is sure to try to change the input's row. A MERGE may have no action for it. */
 bool lock_modes_has_action(ModifyTableState *node, TupleTableSlot *input);
 

@@ -77,7 +77,9 @@ static void take_slot(Look *look, TupleTableSlot *slot) {
         NullableDatum *value = &look->coming.columns[i][look->coming.count];
         if (look->pairs && number >= FIRST_OUTER_COLUMN)
             *value = look->pairs->outer.columns[number - FIRST_OUTER_COLUMN][look->outer_position];
-        else *value = number > 0 ? copy_column(slot, number) : changed_row_old_value(look->change, slot, -number);
+        else
+            *value = number > 0 ? copy_column(slot, number)
+                                : changed_row_old_value(look->change, slot, look->coming.count, -number);
     }
     look->coming.count++;
 }

@@ -128,6 +128,7 @@ void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, Ro
     buffer->count_max = count_max;
     ExecClearTuple(buffer->slot);
     MemoryContextReset(buffer->memory);
+    buffer->outcomes = NULL;
     MemoryContext caller = CurrentMemoryContext;
     PG_TRY();
     {
@@ -141,6 +142,18 @@ void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, Ro
         MemoryContextSwitchTo(caller);
     }
     PG_END_TRY();
+}
+
+RowBuffer *row_buffer_copy(PlanState *node, TupleTableSlot *present, const PlanState *twin) {
+    const RowBuffer *from = row_buffer_of(twin);
+    Assert(!from || from->count - from->position < BATCH_KEYS_MAX);
+    RowBuffer *buffer = row_buffer_create(node, sizeof(RowBuffer));
+    make_room(buffer);
+    buffer->rows[buffer->count++] = ExecCopySlotMinimalTuple(present);
+    if (from && from->outcomes && from->position > 0) buffer->outcomes = from->outcomes + from->position - 1;
+    for (int position = from ? from->position : 0; from && position < from->count; position++)
+        buffer->rows[buffer->count++] = from->rows[position];
+    return buffer;
 }
 
 void row_buffer_discard(RowBuffer *buffer) {

@@ -4,9 +4,17 @@
 
 #pragma once
 
-#include "postgres.h"
+#include "../base/bytes.h"
 
 #include "nodes/execnodes.h"
+
+/* What an upsert's locked batch (upserts.c) has found for a row. */
+typedef struct {
+    bool is_known;
+    bool has_conflict;
+    Oid table; /* These two name the row in its way. It has no key if it is an earlier row of the batch. */
+    Bytes key;
+} UpsertOutcome;
 
 typedef struct RowBuffer {
     dlist_node link;
@@ -17,6 +25,7 @@ typedef struct RowBuffer {
     TupleTableSlot *slot;
     MemoryContext memory; /* Holds the rows, and lasts until the buffer is filled again. */
     MinimalTuple *rows;
+    UpsertOutcome *outcomes; /* For each row of an upsert's input; or NULL. */
     int count;
     int count_max;    /* Where the filling ends. An observer may lower it. */
     int position;     /* The position of the next row. */
@@ -48,6 +57,9 @@ TupleTableSlot *row_buffer_pull(RowBuffer *buffer);
 
 /* Fills an empty buffer with the row that was just pulled, and with the next ones. `observe` may be NULL. */
 void row_buffer_fill(RowBuffer *buffer, TupleTableSlot *first, int count_max, RowObserver observe);
+
+/* Gives a node that never runs a buffer with the rows of its twin: `present`, and those in the twin's buffer. */
+RowBuffer *row_buffer_copy(PlanState *node, TupleTableSlot *present, const PlanState *twin);
 
 /* Forgets the rows and the error of a node that is going to restart. */
 void row_buffer_discard(RowBuffer *buffer);

@@ -294,6 +294,12 @@ bool plan_is_repeatable(PlanState *node) {
     return !holds_in_plan(node, &(DeepTest){node->state, contain_volatile_functions});
 }
 
+static bool never_holds(Node *expression) { return false; }
+
+bool expression_may_lock(EState *state, Node *expression) {
+    return holds_deeply(expression, &(DeepTest){state, never_holds});
+}
+
 static bool trigger_is_enabled(const Trigger *trigger) {
     bool is_replica = SessionReplicationRole == SESSION_REPLICATION_ROLE_REPLICA;
     return trigger->tgenabled == TRIGGER_FIRES_ALWAYS ||
@@ -313,7 +319,7 @@ static int events_of(const ModifyTable *change) {
 }
 
 /* AFTER triggers fire once the plan has ended, so they don't count. */
-static bool runs_users_code_for_rows(const ResultRelInfo *target, int events) {
+bool runs_users_code_for_rows(const ResultRelInfo *target, int events) {
     for (int i = 0; target->ri_TrigDesc && i < target->ri_TrigDesc->numtriggers; i++) {
         const Trigger *trigger = &target->ri_TrigDesc->triggers[i];
         int type = trigger->tgtype;

@@ -37,6 +37,12 @@ bool expression_is_repeatable(EState *state, Node *expression);
 /* The same for a part of a plan. */
 bool plan_is_repeatable(PlanState *node);
 
+/* Whether an expression may yet run a subquery that locks rows. */
+bool expression_may_lock(EState *state, Node *expression);
+
+/* Whether a table has triggers that fire before or instead of a row's change, or is foreign. `events` are TRIGGER_TYPEs. */
+bool runs_users_code_for_rows(const ResultRelInfo *target, int events);
+
 /* Returns the OIDs of the tables whose rows a node locks or changes. */
 List *tables_locked_by(PlanState *node);
 

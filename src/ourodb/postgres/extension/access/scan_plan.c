@@ -39,7 +39,7 @@ typedef struct {
     bool fills_table;
     bool is_dry_run;
     bool *needs_moment;
-    ForeseenLocks **foreseen_locks;
+    List **foreseen_locks;
     const CatalogVersion *catalog;
     Agg *aggregate; /* The parent node, if it is an aggregate. */
     PlanState *parent;
@@ -347,7 +347,7 @@ bool scan_plan_apply(QueryDesc *query, const CatalogVersion *catalog, bool owns_
     bool needs_moment = calls_users_functions(query->plannedstmt);
     Descent descent = {query->planstate, .plan.keeping = names_ctid(query->plannedstmt) ? KEEP_IDENTITY : KEEP_NONE};
     descent.needs_moment = &needs_moment;
-    descent.foreseen_locks = &(ForeseenLocks *){NULL};
+    descent.foreseen_locks = &(List *){NIL};
     descent.is_dry_run = dry_run_has_query(query);
     descent.catalog = catalog;
     descent.fills_table = fills_table(query);

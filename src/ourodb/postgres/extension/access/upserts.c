@@ -60,6 +60,7 @@ typedef struct {
     const UniqueIndex *unique;
     Probe *probe; /* These two are for a guarded index. */
     Guard guard;
+    Bytes found; /* And so is the key of the row that it finds, above the transaction's writes. */
     Value *value;
 } ComingKey;
 
@@ -77,6 +78,7 @@ typedef struct {
     List *uniques;
     List *keys; /* The ComingKeys. Those of one index follow each other. */
     List *values;
+    UpsertOutcome *outcomes; /* By row. NULL unless the buffer keeps them. */
 } Upsert;
 
 typedef struct {
@@ -87,6 +89,8 @@ typedef struct {
     bool is_tested;
     bool may_fill;
     bool has_peeked_in_vain;
+    bool keeps_outcomes; /* They tell the subqueries of DO UPDATE and RETURNING their coming keys. */
+    bool is_asked_for_outcomes;
 } UpsertBuffer;
 
 /* A batch that meets a held key is tried again with so many times fewer rows. */
@@ -151,6 +155,7 @@ static TupleTableSlot *next_buffered(PlanState *input) {
         if (count == 1) return first;
         row_buffer_fill(&buffer->rows, first, count, NULL);
         current_statement->unbatched_left = 0;
+        if (buffer->keeps_outcomes) current_statement->batch_keys = NULL;
     }
     return row_buffer_take(&buffer->rows);
 }
@@ -162,6 +167,7 @@ void upsert_buffer_create(PlanState *root, PlanState *node) {
     UpsertBuffer *buffer = row_buffer_create(outerPlanState(node), sizeof(UpsertBuffer));
     buffer->root = root;
     buffer->node = upsert;
+    buffer->keeps_outcomes = node->subPlan != NIL;
     buffer->expects_one_row = outerPlanState(node)->plan->plan_rows <= 1;
     row_buffer_attach(&buffer->rows, next_buffered);
 }
@@ -433,7 +439,9 @@ static void search_guarded(const Upsert *upsert, int first) {
     for (int i = 0; i < count; i++) {
         Probe probe = coming->probe[i];
         conflict_find_own(table, index, &probe);
-        ((ComingKey *)list_nth(upsert->keys, first + i))->value->is_taken |= probe.conflict.value.data != NULL;
+        ComingKey *searched = list_nth(upsert->keys, first + i);
+        searched->value->is_taken |= probe.conflict.value.data != NULL;
+        if (probe.conflict.value.data) searched->found = probe.conflict.key;
     }
     index_close(index, AccessShareLock);
     table_close(table, NoLock);
@@ -485,6 +493,15 @@ static Row stored_conflict(const ComingKey *coming) {
     return coming->unique->share.row_space.data ? row_of_entry(coming->unique->share.row_space, claimed) : claimed;
 }
 
+/* Unlike stored_conflict, this counts the transaction's own rows. */
+static Bytes key_of_conflict(const ComingKey *coming) {
+    if (coming->probe) return coming->found;
+    Write *own = item_write_seen(buffer_find(coming->key), InvalidCommandId);
+    Bytes row_space = coming->unique->share.row_space;
+    if (!own || own->value.length == 0) return stored_conflict(coming).key;
+    return row_space.data ? bytes_join(row_space, own->value) : coming->key;
+}
+
 /* The stored rows that DO UPDATE will lock. Partitions may differ in the mode. */
 typedef struct {
     Rows without_keys;
@@ -507,6 +524,9 @@ static Conflicts find_conflicts(const Upsert *upsert) {
             is_refused = coming->unique->is_arbiter && coming->value->is_taken;
             Rows *rows = coming->unique->mode == LockTupleExclusive ? &conflicts.with_keys : &conflicts.without_keys;
             if (is_refused && stored_conflict(coming).value.data) rows_add(rows, stored_conflict(coming));
+            if (is_refused && upsert->outcomes)
+                upsert->outcomes[row] =
+                    (UpsertOutcome){.has_conflict = true, coming->unique->share.table, key_of_conflict(coming)};
         }
         for (int i = first; i < end && !is_refused; i++) ((ComingKey *)list_nth(keys, i))->value->is_taken = true;
     }
@@ -606,6 +626,37 @@ static bool note_vain_peek(ModifyTableState *node) {
     return true;
 }
 
+bool upserts_want_outcomes(ModifyTableState *node) {
+    UpsertBuffer *buffer = is_upsert(&node->ps) ? (UpsertBuffer *)row_buffer_of(outerPlanState(node)) : NULL;
+    if (!buffer || buffer->is_asked_for_outcomes) return false;
+    buffer->keeps_outcomes = buffer->is_asked_for_outcomes = true;
+    if (is_buffered(node) && buffer->rows.outcomes) return false;
+    note_vain_peek(node);
+    current_statement->batch_keys = NULL;
+    current_statement->unbatched_left = 0;
+    return true;
+}
+
+/* Returns the buffer if the batch can tell it the outcomes. It can't tell which of its own rows overlap. */
+static RowBuffer *keeper_of_outcomes(const Upsert *upsert) {
+    UpsertBuffer *buffer = (UpsertBuffer *)row_buffer_of(outerPlanState(upsert->node));
+    foreach_ptr(UniqueIndex, unique, upsert->uniques) {
+        if (unique->share.layout->boxes) return NULL;
+    }
+    return is_buffered(upsert->node) && buffer->keeps_outcomes ? &buffer->rows : NULL;
+}
+
+static void keep_outcomes(RowBuffer *buffer, const Upsert *upsert) {
+    if (!buffer->outcomes)
+        buffer->outcomes = MemoryContextAllocZero(buffer->memory, buffer->count * sizeof(UpsertOutcome));
+    for (int row = 0; row < upsert->rows.count && buffer->position - 1 + row < buffer->count; row++) {
+        UpsertOutcome *kept = &buffer->outcomes[buffer->position - 1 + row];
+        *kept = upsert->outcomes[row];
+        kept->is_known = true;
+        kept->key = bytes_copy(buffer->memory, kept->key);
+    }
+}
+
 static void begin_batch(Statement *statement, ModifyTableState *node, Relation table, const IndexLayout *searched) {
     bool updates = ((ModifyTable *)node->ps.plan)->onConflictAction == ONCONFLICT_UPDATE;
     /* Only the buffer has the keys that come from a sequence. */
@@ -617,7 +668,10 @@ static void begin_batch(Statement *statement, ModifyTableState *node, Relation t
         if (upsert.rows.is_unseen && !is_buffered(node)) note_vain_peek(node);
         /* A unique key of an earlier row may have to wait, which PostgreSQL does before it comes to later rows. */
         if (is_known) claims_settle();
+        RowBuffer *keeper = is_known ? keeper_of_outcomes(&upsert) : NULL;
+        if (keeper) upsert.outcomes = palloc0_array(UpsertOutcome, upsert.rows.count);
         bool is_locked = is_known && lock_batch(&upsert);
+        if (is_locked && keeper) keep_outcomes(keeper, &upsert);
         bool may_shrink = is_known && !is_locked && upsert.rows.count >= BATCH_SHRINKAGE * LOCK_AHEAD_ROWS_MIN;
         count_max = may_shrink ? upsert.rows.count / BATCH_SHRINKAGE : 0;
         if (is_known && count_max < LOCK_AHEAD_ROWS_MIN) {

@@ -73,6 +73,7 @@
  *   lock_modes.c           ModifyTable and LockRows choose rows, actions and modes as this file predicts them
  *   row_buffers.c          a plan can go on after an error of its own expressions
  *   run_ahead.c            each kind of node reads at least as many of its child's rows as this file expects
+ *   dry_changes.c          ModifyTable computes its expressions in this order, and keeps its input row for EvalPlanQual
  *   dry_runs.c             a plan takes the same course twice, and the rollback of a subtransaction frees all that it has
  *   look_ahead.c           nodes of VALUES and aggregates show their next rows; operators fail without a leak
  *   launcher.c             a process that is taken from a lock's queue reports a deadlock

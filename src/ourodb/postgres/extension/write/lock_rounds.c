@@ -105,6 +105,8 @@ static void judge_answer(ComingLocks coming, List *locks, Rows answer) {
     foreach_ptr(RowLock, lock, locks) {
         Row *now = row_of(answer, lock);
         bool is_outdated = lock->is_for_this_version && !row_is_version(lock->row, now->value);
+        /* Once it is given back, only a verdict shows that the row has changed. */
+        if (is_outdated && lock->steers) lock->verdict = ROW_IS_REPLACED;
         is_needed[now - answer.rows] |=
             lock->verdict == ROW_IS_UNJUDGED && !is_outdated && !follows_lost_row(coming, lock);
     }
