@@ -32,6 +32,8 @@ enum {
     FIRST_CREDIT_US = 100 * 1000,
     /* A longer list is cut off, and the next dry run lists the rest. A file could fail the statement by temp_file_limit. */
     LIST_BYTES_MAX = BOUND(16 << 20, 400),
+    /* A round has a request for each of two modes. */
+    ROUND_LOCKS_MAX = 2 * BATCH_KEYS_MAX,
     /* The smallest filter that PostgreSQL makes. It has room for the keys of a full list. */
     FILTER_KB = 1024,
     FILTER_KEYS = 512 * 1024,
@@ -163,7 +165,7 @@ static bool finds_target(Row row, LockTupleMode mode, bool is_present) {
 static void make_room(ForeseenLocks *locks) {
     MemoryContext caller = MemoryContextSwitchTo(locks->root->state->es_query_cxt);
     initStringInfo(&locks->list);
-    locks->batch = (ComingLocks){.locks = palloc_array(RowLock, BATCH_KEYS_MAX), .width = 1};
+    locks->batch = (ComingLocks){.locks = palloc_array(RowLock, ROUND_LOCKS_MAX), .width = 1};
     HASHCTL sizes = {.keysize = sizeof(uint64), .entrysize = sizeof(uint64), .hcxt = CurrentMemoryContext};
     locks->deleted = hash_create("OuroDB deleted rows", 64, &sizes, HASH_ELEM | HASH_BLOBS | HASH_CONTEXT);
     MemoryContextSwitchTo(caller);
@@ -192,7 +194,7 @@ static void make_list(ForeseenLocks *locks, DryRunExtent extent) {
 static bool read_batch(ForeseenLocks *locks) {
     ComingLocks *batch = &locks->batch;
     StringInfo list = &locks->list;
-    for (batch->count = locks->position = 0; batch->count < BATCH_KEYS_MAX && list->cursor < list->len;) {
+    for (batch->count = locks->position = 0; batch->count < ROUND_LOCKS_MAX && list->cursor < list->len;) {
         const char *entry = list->data + list->cursor;
         Listed listed;
         memcpy(&listed, entry, sizeof listed);
@@ -232,10 +234,11 @@ static bool pass_held_locks(ForeseenLocks *locks) {
 /* A round takes a request for each mode. Only two can be given back, and only if they have no row in common. */
 static int count_for_round(ComingLocks coming) {
     uint32 modes = 0;
+    int counts[LockTupleExclusive + 1] = {0};
     for (int later = 0; later < coming.count; later++) {
         const RowLock *lock = &coming.locks[later];
         modes |= 1 << lock->mode;
-        if (pg_popcount32(modes) > 2) return later;
+        if (pg_popcount32(modes) > 2 || ++counts[lock->mode] > BATCH_KEYS_MAX) return later;
         for (const RowLock *earlier = coming.locks; pg_popcount32(modes) == 2 && earlier < lock; earlier++) {
             if (earlier->mode != lock->mode && bytes_equal(earlier->row.key, lock->row.key)) return later;
         }
@@ -251,6 +254,7 @@ static void lock_next_rows(ForeseenLocks *locks) {
     /* A unique key of an earlier row may have to wait, which PostgreSQL does before it locks later rows. */
     claims_settle();
     ComingLocks rest = {.locks = locks->batch.locks + locks->position, 1, locks->batch.count - locks->position};
+    if (locks->contention.count_max > 0) rest.count = Min(rest.count, locks->contention.count_max);
     rest.count = count_for_round(rest);
     lock_round_until_changed(rest, &locks->contention, false);
     locks->has_list = pass_held_locks(locks);

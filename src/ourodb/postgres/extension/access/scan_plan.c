@@ -220,6 +220,8 @@ static void visit_scan(ScanState *node, Descent descent) {
     }
     Cursor *cursor = open_scan(node);
     cursor->plan = plan;
+    /* The real run has shown that many searches are coming, so the first one fetches a full batch. */
+    if (descent.is_dry_run) cursor->pace.searches = cursor->pace.searches_left = 1;
     if (descent.append) append_scans_add(descent.append, descent.child, cursor);
     cursor->borrowed->table = RelationGetRelid(node->ss_currentRelation);
 }

@@ -18,7 +18,7 @@
 #include "utils/snapmgr.h"
 
 /* A request has one mode, and only the last successful request can be given back. So a round has at most two. */
-enum { ROUND_MODES_MAX = 2 };
+enum { ROUND_MODES_MAX = 2, ROUND_RESULTS_MAX = ROUND_MODES_MAX * BATCH_KEYS_MAX };
 
 /* Held rows often come together, and a refused request costs as much as it has rows. So after a held row, the rounds
  * begin small, and each is this many times as large as the last.
@@ -158,13 +158,13 @@ static int lock_first_results(ComingLocks coming, Contention *contention) {
 }
 
 int lock_round_until_held(ComingLocks coming, Contention *contention) {
-    if (contention->count_max == 0) contention->count_max = BATCH_KEYS_MAX;
+    if (contention->count_max == 0) contention->count_max = ROUND_RESULTS_MAX;
     scratch_begin();
     int count = lock_first_results(coming, contention);
     scratch_end();
     bool was_halving = contention->suspect_count > 0;
     contention->suspect_count = Max(0, contention->suspect_count - count);
-    contention->count_max = Min(ROUND_GROWTH * (was_halving ? 1 : contention->count_max), BATCH_KEYS_MAX);
+    contention->count_max = Min(ROUND_GROWTH * (was_halving ? 1 : contention->count_max), ROUND_RESULTS_MAX);
     return count;
 }
 

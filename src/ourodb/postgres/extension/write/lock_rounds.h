@@ -25,7 +25,7 @@ typedef struct {
 typedef struct {
     RowLock *locks;
     int width;
-    int count;       /* The number of results. */
+    int count;       /* The number of results. At most BATCH_KEYS_MAX of them have a lock in the same mode. */
     bool is_changed; /* The plan changes each row, so a row's later results take no lock. */
     bool drops_lost; /* The plan passes a result whose row is deleted or skipped, and still comes to all later ones. */
     bool may_be_undone; /* Both requests of a round may have to be given back. */
