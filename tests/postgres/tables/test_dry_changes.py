@@ -141,6 +141,9 @@ ENDS = [
         INSERT INTO spans SELECT k FROM {SERIES} ON CONFLICT DO NOTHING RETURNING {chained("k")}""",
     f"""CREATE TEMP TABLE own AS TABLE w;
         UPDATE own SET r = k FROM {SERIES} WHERE own.id = k - k % 4 RETURNING {chained("own.id")}""",
+    f"""SET LOCAL my.key = 20; UPDATE w SET v = 1 WHERE id = 2
+        RETURNING (SELECT sum({chained("k")}) FROM generate_series(1, 15) k), set_config('my.key', '45', true),
+        {chained("current_setting('my.key')::int")}""",
 ]
 """Errors, values that only the write or a trigger gives, and rows that the statement itself has changed by then."""
 
@@ -149,6 +152,19 @@ ENDS = [
 def test_a_dry_run_ends_where_it_cannot_follow_the_change(request, plain_url, bounds):
     texts = [text.format(count=FEW, mode="UPDATE") for text in ENDS]
     compare(request.getfixturevalue(bounds), plain_url, each_alone(*texts, shown=SHOWN))
+
+
+def test_only_the_real_run_waits_for_a_partition(url, plain_url):
+    insert = f"INSERT INTO q SELECT -k, k / 30, k FROM {SERIES} RETURNING {chained('q.r')}"
+    compare(
+        url,
+        plain_url,
+        f"""B> BEGIN; LOCK q1 IN SHARE MODE
+    BEGIN; {insert.format(count=FEW, mode="UPDATE")}
+    {free("t", "u")}
+    B> COMMIT
+    SHOW lock_timeout""",
+    )
 
 
 @pytest.fixture

@@ -29,6 +29,7 @@
 #include "nodes/nodeFuncs.h"
 #include "optimizer/clauses.h"
 #include "optimizer/optimizer.h"
+#include "storage/proc.h"
 
 /* A search through the subqueries of an expression. */
 typedef struct {
@@ -174,6 +175,28 @@ static void return_row(const DryChange *change, ResultRelInfo *target, TupleTabl
     ExecProject(returning);
 }
 
+/* DDL may hold the partition. The real run has to do that waiting, with its own timeout and with the earlier rows locked.
+ * So the shortest timeout ends the dry run instead.
+ */
+static ResultRelInfo *find_partition(ModifyTableState *node, TupleTableSlot *row) {
+    ResultRelInfo *volatile partition = NULL;
+    int timeout_ms = LockTimeout;
+    LockTimeout = 1;
+    PG_TRY();
+    {
+        partition =
+            ExecFindPartition(node, node->rootResultRelInfo, node->mt_partition_tuple_routing, row, node->ps.state);
+        /* A timeout that has come together with the lock must not reach the real run. */
+        CHECK_FOR_INTERRUPTS();
+    }
+    PG_FINALLY();
+    {
+        LockTimeout = timeout_ms;
+    }
+    PG_END_TRY();
+    return partition;
+}
+
 /* Returns the table that gets a row of the statement's target, and puts the row into that table's form. */
 static ResultRelInfo *route_row(ModifyTableState *node, TupleTableSlot **row) {
     EState *state = node->ps.state;
@@ -185,7 +208,7 @@ static ResultRelInfo *route_row(ModifyTableState *node, TupleTableSlot **row) {
         node->mt_partition_tuple_routing = ExecSetupPartitionTupleRouting(state, root->ri_RelationDesc);
         MemoryContextSwitchTo(caller);
     }
-    ResultRelInfo *partition = ExecFindPartition(node, root, node->mt_partition_tuple_routing, *row, state);
+    ResultRelInfo *partition = find_partition(node, *row);
     TupleConversionMap *map = ExecGetRootToChildMap(partition, state);
     if (map) *row = execute_attr_map_slot(map->attrMap, *row, partition->ri_PartitionTupleSlot);
     return partition;

@@ -173,7 +173,8 @@ DryRunExtent dry_run_extent_of_change(PlanState *root, ModifyTableState *change)
     Differences search = {.root = root, .change = change};
     /* A change in WITH may be running for the buffer of another, whose rows then count as changed already. */
     if (!may_run_twice(root) || current_statement->meet_pending_changes || plan_may_differ(&search)) return extent;
-    if (!search.locks_changed_table && !shares_table(root, change)) extent.row_count = ALL_ROWS;
+    if (!search.locks_changed_table && !shares_table(root, change) && plan_is_without_effects(root))
+        extent.row_count = ALL_ROWS;
     return extent;
 }
 

@@ -578,6 +578,8 @@ bool run_ahead_is_harmless(PlanState *root, PlanState *node) {
     return is_harmless;
 }
 
+bool plan_is_without_effects(PlanState *root) { return run_ahead_is_harmless(root, NULL); }
+
 bool run_ahead_may_put_off_changes(PlanState *root, PlanState *node) {
     scratch_begin();
     bool is_harmless = !plan_has_effects(root, &(Search){root, node, .shows_pending = true});

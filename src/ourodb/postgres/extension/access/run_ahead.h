@@ -58,6 +58,9 @@ bool run_ahead_is_harmless(PlanState *root, PlanState *node);
 /* The same for the input of a node with a lock buffer, whose pending changes the rest of the plan sees (pending_changes.h). */
 bool run_ahead_may_put_off_changes(PlanState *root, PlanState *node);
 
+/* Whether no trigger or function of the plan may change what a later expression reads. */
+bool plan_is_without_effects(PlanState *root);
+
 /* Counts the changes in WITH that have run to their ends. Each may turn that answer to true. */
 int run_ahead_ended_changes(PlanState *root);
 
