@@ -2,6 +2,8 @@
 
 Each shape runs on few rows and on many, here and on a plain PostgreSQL. One server makes the tables, so that the
 second, which runs the statement, has none of their rows in its cache. The third reads the outcome.
+
+``make test-all`` has time for every second shape. After a change to batches, run all: ``pytest -m 'soak or not soak'``.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from typing import Any, NamedTuple
 
 import psycopg2
 import pytest
+from tests.harness.variants import sampled
 from tests.postgres.servers.shapes import READ_AHEAD, SHAPES, TABLES, Shape
 from tests.postgres.tables.sessions import run
 
@@ -169,7 +172,7 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
     return trips
 
 
-@pytest.mark.parametrize("name", SHAPES)
+@pytest.mark.parametrize("name", sampled(SHAPES, gate=list(SHAPES)[::2]))
 def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas, name):
     trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
     print(f"round trips by rows: {trips}")
