@@ -198,7 +198,9 @@ static void visit_scan(ScanState *node, Descent descent) {
         plan.skipper = node;
         plan.skip_locked = lock_first_free;
     }
-    if (descent.reads_all) plan.expected_rows = node->ps.plan->plan_rows;
+    /* Each page of a driving scan has its own batches of lookups, so a dry run doesn't begin with small pages again. */
+    bool drives_dry_run = descent.is_dry_run && IsA(node, SeqScanState) && !node->ps.plan->extParam;
+    if (descent.reads_all || drives_dry_run) plan.expected_rows = node->ps.plan->plan_rows;
     if (node->ps.qual || IsA(node, SampleScanState)) plan.limit = NULL;
     if (plan.keeping == KEEP_NONE) plan.unread_columns = unread_columns(node, descent.aggregate);
     if (IsA(node, SeqScanState) && node->ps.qual) plan.prefilter = prefilter_create(node);
