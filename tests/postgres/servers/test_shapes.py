@@ -2,8 +2,6 @@
 
 Each shape runs on few rows and on many, here and on a plain PostgreSQL. One server makes the tables, so that the
 second, which runs the statement, has none of their rows in its cache. The third reads the outcome.
-
-``make test-all`` has time for every second shape. After a change to batches, run all: ``pytest -m 'soak or not soak'``.
 """
 
 from __future__ import annotations
@@ -27,6 +25,8 @@ FURTHER_TRIPS_MAX = 10
 READ_AHEAD_TRIPS_MAX = 80
 """Read-ahead begins after 32 misses in each table. Another table's credit for neighbours may spare a run these
 misses, so the smaller run is no measure for the larger."""
+AT_THE_BOUND = "dry run: two subqueries in what an update returns"
+"""It takes nine or ten further round trips, so one more wait on a busy machine would fail it. ``make soak`` runs it."""
 SHAPES_AT_ONCE = 8
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
 
@@ -172,7 +172,7 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
     return trips
 
 
-@pytest.mark.parametrize("name", sampled(SHAPES, gate=list(SHAPES)[::2]))
+@pytest.mark.parametrize("name", sampled(SHAPES, gate=SHAPES.keys() - {AT_THE_BOUND}))
 def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas, name):
     trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
     print(f"round trips by rows: {trips}")

@@ -9,7 +9,6 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.harness.variants import sampled
 from tests.postgres.differential.comparison import assert_same
 from tests.postgres.tables.lock_scripts import LOOPS, each_alone, free, tables
 from tests.postgres.tables.sessions import requests_of, run
@@ -113,7 +112,7 @@ def disturbed(statement: str, draw: random.Random) -> str:
         INSERT INTO w SELECT i, i, i, 0 FROM generate_series(2, {FEW}, 2) i"""
 
 
-@pytest.mark.parametrize(("bounds", "seed"), sampled([("url", 1), ("tiny_url", 2)], gate=[("url", 1)]))
+@pytest.mark.parametrize(("bounds", "seed"), [("url", 1), ("tiny_url", 2)])
 def test_rows_that_others_change_give_each_change_postgresqls_course(request, plain_url, bounds, seed):
     draw = random.Random(seed)
     texts = [

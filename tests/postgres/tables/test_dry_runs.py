@@ -10,7 +10,6 @@ from __future__ import annotations
 import random
 
 import pytest
-from tests.harness.variants import sampled
 from tests.postgres.differential.comparison import assert_same
 from tests.postgres.tables.lock_scripts import LOOPS, each_alone, free, tables
 from tests.postgres.tables.sessions import TIMEOUT_S, blocked, outcome, requests_of, run
@@ -98,7 +97,7 @@ def test_each_plan_holds_the_rows_that_postgresql_does(request, plain_url, bound
     compare(request.getfixturevalue(bounds), plain_url, each_alone(*statements, shown=("t", "u")))
 
 
-@pytest.mark.parametrize(("bounds", "seed"), sampled([("url", 1), ("tiny_url", 2)], gate=[("url", 1)]))
+@pytest.mark.parametrize(("bounds", "seed"), [("url", 1), ("tiny_url", 2)])
 def test_rows_that_others_change_give_each_plan_postgresqls_course(request, plain_url, bounds, seed):
     draw = random.Random(seed)
     names = [name for name in STATEMENTS if name not in WAIT_ELSEWHERE]

@@ -5,7 +5,8 @@
  * and parameters, and without volatile functions, it takes the same course twice.
  *
  * The second execution must leave no trace, and may have to be given up at any point. So it runs in a read-only
- * subtransaction that is always rolled back, and it ends before the plan would change a row.
+ * subtransaction that is always rolled back, and it ends before the plan would change a row. For the subqueries of a
+ * change itself, dry_changes.c takes the place of the plan's nodes.
  */
 
 #include "dry_runs.h"

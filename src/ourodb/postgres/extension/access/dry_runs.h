@@ -1,4 +1,4 @@
-/* A *dry run* executes a running plan a second time, from its start, without locking or changing a row. */
+/* A *dry run* executes a running plan a second time, or a change's expressions early, without locking or changing a row. */
 
 #pragma once
 

@@ -3,7 +3,7 @@
  * The dry run assumes that each row can be locked in the version that it has read. So once the transaction holds the
  * first rows of the list in these versions, the real run is sure to ask for the next, wherever it is at present. A row
  * that turns out changed or deleted may give the plan another course. The rest of the list is then void, and a new dry
- * run starts from the beginning, with what is now known of that row.
+ * run starts from the beginning, or from a change's present row, with what is now known of that row.
  *
  * A dry run repeats the plan's work, which could cost far more than the requests that it saves. So each plan has an
  * account: its requests for locks pay in, and its dry runs pay out.
