@@ -13,7 +13,7 @@ Markers decide:
 - ``timed``: the test puts real nodes under faults. Target: ``make test-all`` checks its answers; ``make soak`` also
   that clients are served in every second.
 - ``soak``: the test asserts on the wall clock, or is a long sweep, a further seed or a further size. Target: ``make
-  soak``, or ``pytest -m soak``.
+  soak``, or ``pytest -m soak``. The tests in ``tests/costly.txt`` get this marker too.
 
 Mark a whole module with ``pytestmark = pytest.mark.slow``, and the short targets don't even import it. ``make
 soak`` sets ``OURO_FULL=1``, which makes runs longer, and a fresh ``OURO_SEED``, which replays them.
@@ -27,9 +27,16 @@ from pathlib import Path
 import pytest
 
 TESTS = Path(__file__).parents[1]
-ESSENTIAL = tuple(
-    f"tests/{line}" for line in (TESTS / "essential.txt").read_text().splitlines() if line and line[0] != "#"
-)
+
+
+def _listed_in(name):
+    return tuple(
+        f"tests/{line}" for line in (TESTS / name).read_text().splitlines() if line and line[0] != "#"
+    )
+
+
+ESSENTIAL = _listed_in("essential.txt")
+COSTLY = {line: re.compile(re.escape(line).replace(r"\*", ".*")) for line in _listed_in("costly.txt")}
 NODES = {"node", "ouro_node", "own_node", "ouro", "frail_ring", "make_ring", "mariadb", "postgres"}
 """A test that takes one of these fixtures starts a process, so it is slow."""
 FIRST = ("tests/postgres/test_first_run.py", "tests/manual/test_commands.py::test_pages_one_after_the_other")
@@ -80,12 +87,20 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker("thorough")
         if not NODES.isdisjoint(item.fixturenames):
             item.add_marker("slow")
+        if any(pattern.match(item.nodeid) for pattern in COSTLY.values()):
+            item.add_marker("soak")
         (wanted if _is_wanted(item, config.option) else others).append(item)
     items[:] = sorted(wanted, key=lambda item: not item.nodeid.startswith(FIRST))
     if config.option.tier == "test" and not config.option.file_or_dir:
         unmet = [one for one in ESSENTIAL if not any(item.nodeid.startswith(one) for item in wanted)]
         if unmet:
             raise pytest.UsageError(f"tests/essential.txt names tests that are thorough or missing: {unmet}")
+    if config.option.tier == "soak" and not config.option.file_or_dir:
+        unmet = [
+            line for line, pattern in COSTLY.items() if not any(pattern.match(one.nodeid) for one in wanted)
+        ]
+        if unmet:
+            raise pytest.UsageError(f"tests/costly.txt names tests that are missing: {unmet}")
     config.hook.pytest_deselected(items=others)
 
 
