@@ -10,7 +10,8 @@ LOCK := .venv-lock
 ZIG := .venv-wheels
 BIN := $(VENV)/bin
 PYTEST_ARGS ?=
-WORKERS ?= 4
+# With more on two cores, nodes wait so long for a processor that they lose elections.
+WORKERS ?= 3
 # Most tests of `make test-all` keep their files here. A folder in memory saves time.
 SCRATCH ?= $(or $(TMPDIR),/tmp)
 SEEDS ?= 1..80

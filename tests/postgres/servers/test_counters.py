@@ -64,7 +64,10 @@ def test_live_rows_count_once_whichever_server_changes_or_counts_them(anywhere):
 
 def test_sizes_follow_the_writes_of_other_servers(servers):
     run(servers.a, TABLE)
-    sizes = "SELECT pg_relation_size('t'), pg_database_size(current_database())"
+    # As on PostgreSQL, a database's size includes the relation cache's file, which autovacuum may delete.
+    sizes = """SELECT pg_relation_size('t'),
+        pg_database_size(oid) - coalesce((pg_stat_file(format('base/%s/pg_internal.init', oid), true)).size, 0)
+        FROM pg_database WHERE datname = current_database()"""
     [(table, database)] = run(servers.b, sizes)
     for first, last in (1, 500), (501, 5000):
         run(servers.a, f"INSERT INTO t SELECT generate_series({first}, {last})")

@@ -2,6 +2,8 @@
 
 Each shape runs on few rows and on many, here and on a plain PostgreSQL. One server makes the tables, so that the
 second, which runs the statement, has none of their rows in its cache. The third reads the outcome.
+
+CI has time for every third shape. After a change to batches, run the others too, with ``pytest -m soak``.
 """
 
 from __future__ import annotations
@@ -25,9 +27,8 @@ FURTHER_TRIPS_MAX = 10
 READ_AHEAD_TRIPS_MAX = 80
 """Read-ahead begins after 32 misses in each table. Another table's credit for neighbours may spare a run these
 misses, so the smaller run is no measure for the larger."""
-AT_THE_BOUND = "dry run: two subqueries in what an update returns"
-"""It takes nine or ten further round trips, so one more wait on a busy machine would fail it. ``make soak`` runs it."""
 SHAPES_AT_ONCE = 8
+CREATION_TRIES = 5
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
 
 
@@ -100,20 +101,27 @@ class Outcome(NamedTuple):
     tables: dict[str, list[Any]]
 
 
+def run_despite_elections(session: Any, script: str) -> None:
+    """On a busy machine a node gets a tenth of a core. A step of a bulk load then takes it over a second, and an
+    election frees the transaction's locks. Applications retry that. A lock that is lost in any other way is a failure.
+    """
+    for tries_left in reversed(range(CREATION_TRIES)):
+        try:
+            run(session, script)
+        except psycopg2.errors.SerializationFailure as error:
+            if not tries_left or "did not pass its locks on" not in str(error):
+                raise
+        else:
+            return
+
+
 def create(sessions: list[Any], shapes: list[Shape], counts: Sequence[int]) -> list[dict[int, str]]:
     """Make the tables here and on PostgreSQL. Returns each shape's schemas, by their numbers of rows."""
     schemas = [{count: f"shape_{uuid.uuid4().hex}" for count in counts} for _ in shapes]
     pairs = zip(shapes, schemas, strict=True)
     script = "; ".join(creation(shape, own[count], count) for shape, own in pairs for count in counts)
-    for session in (sessions[0], sessions[-1]):
-        try:
-            run(session, script)
-        except psycopg2.errors.SerializationFailure as error:
-            # A node that the other tests starve for a second loses its ranges by an election, and with them the locks
-            # of this long transaction. Applications retry that. A lock that is lost in any other way fails the test.
-            if "did not pass its locks on" not in str(error):
-                raise
-            run(session, script)
+    run_despite_elections(sessions[0], script)
+    run(sessions[-1], script)
     return schemas
 
 
@@ -172,7 +180,7 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
     return trips
 
 
-@pytest.mark.parametrize("name", sampled(SHAPES, gate=SHAPES.keys() - {AT_THE_BOUND}))
+@pytest.mark.parametrize("name", sampled(SHAPES, gate=list(SHAPES)[::3]))
 def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas, name):
     trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
     print(f"round trips by rows: {trips}")
