@@ -7,7 +7,6 @@ text crashes a node, or makes it grow.
 from __future__ import annotations
 
 import sys
-import tracemalloc
 import uuid
 from collections.abc import Callable
 from functools import partial
@@ -15,6 +14,7 @@ from random import Random
 from typing import Any
 
 import pytest
+from tests.harness.leaks import lasting_growth
 from tests.harness.native import twins
 
 from ourodb.cql.types.native import NATIVE_TYPES
@@ -119,14 +119,8 @@ def test_the_twin_in_c_keeps_no_reference_and_no_memory() -> None:
             module.lift(b" " + b", ".join(literals))
             module.values_of(literals, conversions)
 
-    tracemalloc.start()
-    try:
-        work()
-        references, (before, _) = [*map(sys.getrefcount, watched)], tracemalloc.get_traced_memory()
-        for _ in range(5):
-            work()
-        grown = tracemalloc.get_traced_memory()[0] - before
-    finally:
-        tracemalloc.stop()
+    work()
+    references = [*map(sys.getrefcount, watched)]
+    grown = lasting_growth(work, 5)
     assert [*map(sys.getrefcount, watched)] == references
     assert grown < 1_000

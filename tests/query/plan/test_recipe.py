@@ -9,7 +9,6 @@ from __future__ import annotations
 import gc
 import struct
 import sys
-import tracemalloc
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
@@ -20,6 +19,7 @@ from typing import Any, NamedTuple
 import pytest
 from tests.cql.schema.script import SIMPLE, Script
 from tests.harness.draws import CountingRandom
+from tests.harness.leaks import lasting_growth
 from tests.harness.messages import decode_batch, encode_batch
 from tests.harness.native import twins
 from tests.query.plan.selecting import NOW_S, FixedClock
@@ -529,17 +529,9 @@ def test_the_twin_in_c_keeps_no_reference_and_no_memory(statements: list[Stateme
         if len(part) > 1
     ]
     watched += [value for _, some in values for value in some if isinstance(value, bytes) and len(value) > 1]
-    tracemalloc.start()
-    try:
-        work()
-        gc.collect(0)
-        references = [*map(sys.getrefcount, watched)]
-        before, _ = tracemalloc.get_traced_memory()
-        for _ in range(ROUNDS):
-            work()
-        gc.collect(0)
-        grown = tracemalloc.get_traced_memory()[0] - before
-    finally:
-        tracemalloc.stop()
+    work()
+    gc.collect(0)
+    references = [*map(sys.getrefcount, watched)]
+    grown = lasting_growth(work, ROUNDS)
     assert [*map(sys.getrefcount, watched)] == references
     assert grown < 1_000
