@@ -250,6 +250,13 @@ figures: $(VENV)/.stamp-dev build/compiled/.stamp
 SOURCES := setup.py deploy/lookups.py deploy/compiled.txt mypyc.ini pyproject.toml $(shell find src -name '*.py' -o -name '*.[ch]' -o -path '*/defaults/*')
 # Of the wheels in dist, pip takes the one that fits its Python.
 THE_WHEEL := --no-index --find-links dist ourodb
+WHEEL_OF_HERE := dist/ourodb-*-cp$(subst .,,$(PYTHON_VERSION))-*_$(shell uname -m).whl
+# A build takes ten to twenty minutes of a core. So `make compiled` keeps its last wheel under a hash of all that goes into it,
+# where another checkout of the same sources finds it. `make wheels` always builds.
+KEPT_WHEEL := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ourodb/wheel
+HASH_OF_WHEEL = { $(ZIG)/bin/python -VV; echo "$$OURO_COMPILE"; \
+  find src/ourodb deploy requirements setup.py mypyc.ini pyproject.toml MANIFEST.in README.md LICENSE \
+  -name __pycache__ -prune -o -type f -print | LC_ALL=C sort | xargs sha256sum; } | sha256sum | cut -c 1-20
 
 wheels: $(ZIG)/.stamp
 	nice $(ZIG)/bin/python deploy/wheels.py $(WHEELS)
@@ -260,7 +267,10 @@ compiled: $(VENV)/.stamp-uv
 
 # PYTHONPATH=build/compiled runs it.
 build/compiled/.stamp: $(ZIG)/.stamp deploy/wheels.py $(SOURCES)
-	@$(MAKE) --no-print-directory wheels WHEELS=here
+	@mkdir -p dist && rm -f $(WHEEL_OF_HERE) && kept="$(KEPT_WHEEL)/$$($(HASH_OF_WHEEL))" && \
+	if cp "$$kept"/*.whl dist 2>/dev/null; then echo "these sources are compiled already, in $$kept"; else \
+	  $(MAKE) --no-print-directory wheels WHEELS=here && rm -rf "$(KEPT_WHEEL)" && mkdir -p "$$kept.new" && \
+	  cp $(WHEEL_OF_HERE) "$$kept.new" && mv "$$kept.new" "$$kept"; fi
 	rm -rf $(@D)
 	$(ZIG)/bin/python $(PIP_INSTALL) --no-deps --target $(@D) $(THE_WHEEL)
 	@touch $@
