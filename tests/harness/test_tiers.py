@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 import sys
 from itertools import combinations
 
 import pytest
-from tests.harness.tiers import ESSENTIAL, TESTS, tiers_of
+from tests.harness.tiers import ESSENTIAL, TESTS, listed_in, tiers_of
 
 MARKERS = ("slow", "thorough", "timed", "soak")
 
@@ -17,6 +18,13 @@ def test_ci_runs_each_test_once_unless_it_is_for_soak(test):
     for count in range(len(MARKERS) + 1):
         for markers in combinations(MARKERS, count):
             assert len(tiers_of(test, markers) & {"test", "test-all"}) == ("soak" not in markers)
+
+
+@pytest.mark.parametrize("line", listed_in("costly.txt"))
+def test_the_list_of_costly_tests_names_none_that_is_gone(line):
+    files, _, test = line.partition("::")
+    start = re.match(r"\w*", test)[0]
+    assert any(f"def {start}" in path.read_text() for path in TESTS.parent.glob(files))
 
 
 @pytest.mark.slow

@@ -13,7 +13,9 @@ Markers decide:
 - ``timed``: the test puts real nodes under faults. Target: ``make test-all`` checks its answers; ``make soak`` also
   that clients are served in every second.
 - ``soak``: the test asserts on the wall clock, or is a long sweep, a further seed or a further size. Target: ``make
-  soak``, or ``pytest -m soak``. The tests in ``tests/costly.txt`` get this marker too.
+  soak``, or ``pytest -m soak``.
+- ``costly``: CI has no time for the test, and leaves it out by ``--no-costly``. Its target stays as it is. The tests in
+  ``tests/costly.txt`` get this marker.
 
 Mark a whole module with ``pytestmark = pytest.mark.slow``, and the short targets don't even import it. ``make
 soak`` sets ``OURO_FULL=1``, which makes runs longer, and a fresh ``OURO_SEED``, which replays them.
@@ -29,14 +31,14 @@ import pytest
 TESTS = Path(__file__).parents[1]
 
 
-def _listed_in(name):
+def listed_in(name):
     return tuple(
         f"tests/{line}" for line in (TESTS / name).read_text().splitlines() if line and line[0] != "#"
     )
 
 
-ESSENTIAL = _listed_in("essential.txt")
-COSTLY = {line: re.compile(re.escape(line).replace(r"\*", ".*")) for line in _listed_in("costly.txt")}
+ESSENTIAL = listed_in("essential.txt")
+COSTLY = [re.compile(re.escape(line).replace(r"\*", ".*")) for line in listed_in("costly.txt")]
 NODES = {"node", "ouro_node", "own_node", "ouro", "frail_ring", "make_ring", "mariadb", "postgres"}
 """A test that takes one of these fixtures starts a process, so it is slow."""
 FIRST = ("tests/postgres/test_first_run.py", "tests/manual/test_commands.py::test_pages_one_after_the_other")
@@ -47,6 +49,7 @@ SLOW_MODULE = re.compile(r"^pytestmark = \[?\s*pytest\.mark\.slow", re.MULTILINE
 def pytest_addoption(parser):
     parser.addoption("--tier", choices=("quick", "test", "test-all", "soak"), help="the tests of this target")
     parser.addoption("--no-skips", action="store_true", help="a test that would be skipped fails")
+    parser.addoption("--no-costly", action="store_true", help="leave out the tests that CI has no time for")
 
 
 def tiers_of(test, markers):
@@ -75,6 +78,8 @@ def _has_meaning(item):
 
 
 def _is_wanted(item, option):
+    if option.no_costly and item.get_closest_marker("costly"):
+        return False
     tiers = tiers_of(item.nodeid, {marker.name for marker in item.iter_markers()})
     return option.tier in tiers if option.tier else tiers != {"soak"} or "soak" in option.markexpr
 
@@ -87,20 +92,14 @@ def pytest_collection_modifyitems(config, items):
             item.add_marker("thorough")
         if not NODES.isdisjoint(item.fixturenames):
             item.add_marker("slow")
-        if any(pattern.match(item.nodeid) for pattern in COSTLY.values()):
-            item.add_marker("soak")
+        if any(pattern.match(item.nodeid) for pattern in COSTLY):
+            item.add_marker("costly")
         (wanted if _is_wanted(item, config.option) else others).append(item)
     items[:] = sorted(wanted, key=lambda item: not item.nodeid.startswith(FIRST))
     if config.option.tier == "test" and not config.option.file_or_dir:
         unmet = [one for one in ESSENTIAL if not any(item.nodeid.startswith(one) for item in wanted)]
         if unmet:
             raise pytest.UsageError(f"tests/essential.txt names tests that are thorough or missing: {unmet}")
-    if config.option.tier == "soak" and not config.option.file_or_dir:
-        unmet = [
-            line for line, pattern in COSTLY.items() if not any(pattern.match(one.nodeid) for one in wanted)
-        ]
-        if unmet:
-            raise pytest.UsageError(f"tests/costly.txt names tests that are missing: {unmet}")
     config.hook.pytest_deselected(items=others)
 
 

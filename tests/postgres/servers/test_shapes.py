@@ -2,8 +2,6 @@
 
 Each shape runs on few rows and on many, here and on a plain PostgreSQL. One server makes the tables, so that the
 second, which runs the statement, has none of their rows in its cache. The third reads the outcome.
-
-CI has time for every third shape. After a change to batches, run the others too, with ``pytest -m soak``.
 """
 
 from __future__ import annotations
@@ -16,7 +14,6 @@ from typing import Any, NamedTuple
 
 import psycopg2
 import pytest
-from tests.harness.variants import sampled
 from tests.postgres.servers.shapes import READ_AHEAD, SHAPES, TABLES, Shape
 from tests.postgres.tables.sessions import run
 
@@ -27,6 +24,8 @@ FURTHER_TRIPS_MAX = 10
 READ_AHEAD_TRIPS_MAX = 80
 """Read-ahead begins after 32 misses in each table. Another table's credit for neighbours may spare a run these
 misses, so the smaller run is no measure for the larger."""
+NAMES = [pytest.param(name, marks=[pytest.mark.costly] if at % 3 else []) for at, name in enumerate(SHAPES)]
+"""CI has time for every third shape."""
 SHAPES_AT_ONCE = 8
 CREATION_TRIES = 5
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
@@ -180,7 +179,7 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
     return trips
 
 
-@pytest.mark.parametrize("name", sampled(SHAPES, gate=list(SHAPES)[::3]))
+@pytest.mark.parametrize("name", NAMES)
 def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas, name):
     trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
     print(f"round trips by rows: {trips}")
