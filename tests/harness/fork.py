@@ -12,12 +12,14 @@ A fork has its own process id, command line, environment, files, network and exi
 that it descends from the server, it isn't in the tests' session or process group, and it skips the interpreter's last
 cleaning.
 
-A real interpreter runs everything else: the script ``ouro``, ``python -c``, uvloop's children, and whatever has a
-terminal, a ``preexec_fn``, another user, or other values in the variables that Python reads as it starts.
+A real interpreter runs everything else: the script ``ouro``, ``python -c``, uvloop's children except for PostgreSQL's
+watchdog, and whatever has a terminal, a ``preexec_fn``, another user, or other values in the variables that Python
+reads as it starts.
 """
 
 from __future__ import annotations
 
+import asyncio
 import atexit
 import inspect
 import os
@@ -31,6 +33,7 @@ import tempfile
 import threading
 from functools import cache
 from pathlib import Path
+from types import SimpleNamespace
 from weakref import WeakValueDictionary
 
 from tests.harness import fork_client
@@ -42,6 +45,7 @@ ENTRIES = (
     "ourodb.cli.bench.run:work",
     "ourodb.connectors.importing.workers:serve",
     "ourodb.server.net.worker_process:main",
+    fork_client.WATCHDOG,
 )
 READ_AT_START = ("PYTHON", "LD_", "LC_", "LANG", "TZ", "MALLOC_", "SSL_CERT_")
 ONLY_REAL = ("executable", "preexec_fn", "uid", "gid", "gids")
@@ -49,6 +53,7 @@ SERVER = (sys.executable, "-P", str(Path(__file__).with_name("fork_server.py")))
 
 REAL = subprocess.Popen
 _WAITID, _WAITPID = os.waitid, os.waitpid
+_CREATE_SUBPROCESS_EXEC = asyncio.create_subprocess_exec
 _FORKS = WeakValueDictionary()
 _EXECUTE = inspect.signature(REAL._execute_child)
 
@@ -187,6 +192,26 @@ def _waitpid(pid, options):
     return pid, code << 8 if code >= 0 else -code
 
 
+async def _create_subprocess_exec(*words, **options):
+    """uvloop doesn't use ``Popen``, and a watchdog's imports are a quarter of what a server's start costs."""
+    if fork_client.WATCHDOG not in words:
+        return await _CREATE_SUBPROCESS_EXEC(*words, **options)
+    loop, process = asyncio.get_running_loop(), Popen(words, bufsize=0, **options)
+
+    async def reader_of(pipe):
+        reader = asyncio.StreamReader()
+        await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(reader), pipe)
+        return reader
+
+    transport, protocol = await loop.connect_write_pipe(asyncio.streams.FlowControlMixin, process.stdin)
+    return SimpleNamespace(
+        stdin=asyncio.StreamWriter(transport, protocol, None, loop),
+        stdout=await reader_of(process.stdout),
+        stderr=await reader_of(process.stderr),
+        send_signal=process.send_signal,
+    )
+
+
 @cache
 def search_path():
     """Return a PATH whose ``ouro`` is forked, in the namespaces of its caller. Only root can enter those."""
@@ -205,3 +230,4 @@ def search_path():
 def install(folder=None):
     Popen.server = Server(folder)
     subprocess.Popen, os.waitid, os.waitpid = Popen, _waitid, _waitpid
+    asyncio.create_subprocess_exec = _create_subprocess_exec

@@ -16,6 +16,7 @@ OWN = "/proc/thread-self/ns"
 LIMITS = (resource.RLIMIT_NOFILE, resource.RLIMIT_FSIZE)
 SYS_PIDFD_SEND_SIGNAL = 424
 SYS_PIDFD_OPEN = 434
+WATCHDOG = "ourodb.postgres.watchdog:main"
 
 
 def pidfd_open(pid):
@@ -55,7 +56,7 @@ def order(folder, words, environment, cwd, files, *, group=0, network=None, is_b
         "nice": os.nice(0),
     }
     keeper = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    keeper.connect(f"{folder}/{'nodes' if 'serve' in words else 'commands'}")
+    keeper.connect(f"{folder}/{'nodes' if 'serve' in words or WATCHDOG in words else 'commands'}")
     places = (cwd, f"{OWN}/pid", f"{OWN}/mnt", network or f"{OWN}/net")
     opened = [pidfd_open(os.getpid()), *(os.open(place, os.O_RDONLY) for place in places)]
     try:

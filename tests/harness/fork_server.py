@@ -28,7 +28,9 @@ from importlib import import_module
 from pathlib import Path
 
 MODULES = {
-    "nodes": "ourodb.cli.serve ourodb.server.main aiohttp.web prometheus_client ourodb.storage.engine.rocks_setup",
+    "nodes": "ourodb.cli.serve ourodb.server.main aiohttp.web prometheus_client ourodb.storage.engine.rocks_setup"
+    " ourodb.postgres.installation ourodb.postgres.supervisor ourodb.postgres.watchdog"
+    " cryptography.x509 encodings.idna",
     "commands": "ourodb.cli.application ourodb.cli.up ourodb.cli.shell.run ourodb.cli.shell.shell ourodb.cli.follow_run"
     " ourodb.backup.load.loader ourodb.backup.runner.runner ourodb.backup.runner.upload_job"
     " ourodb.connectors.exporting.run ourodb.connectors.importing.run ourodb.connectors.importing.planner"
