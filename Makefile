@@ -123,19 +123,19 @@ THE_REST = $(PYTEST) --tier test-all --no-skips
 UNSHARE := unshare --map-root-user --net sh -c 'ip link set lo up && exec "$$@"' -
 OWN_NETWORK := $(if $(shell $(UNSHARE) echo works 2>/dev/null),$(UNSHARE))
 
-# What the tests leave of the processors goes to the compiler, and then to the simulator and the analyser.
+# What the tests leave of the processors goes to the compiler, the simulator and the analyser.
 test-all:
 	@$(ALL_OF) --jobs 4 setup
 	@failed=; \
-	$(ALL_OF) --jobs 2 tests-of-sources compiled || failed=yes; \
+	$(ALL_OF) --jobs 2 tests-of-sources compiled $(VENV)/.stamp-bytecode-all tests-planted || failed=yes; \
 	$(ALL_OF) --jobs 2 wheel-tried oldest-tried || failed=yes; \
-	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled tests-planted analyse || failed=yes; \
+	$(ALL_OF) --jobs 2 tests-together tests-compiled seeds-compiled analyse || failed=yes; \
 	[ -z "$$failed" ] && echo "make test-all: all tests passed" || { echo "make test-all: something failed; see above"; exit 1; }
 
 thorough: test-all
 
 # Nodes and commands run the wheel, as a user's do. pytest's own process keeps the sources, which tests patch.
-tests-together: setup build/compiled/.stamp
+tests-together: setup $(VENV)/.stamp-bytecode-all build/compiled/.stamp
 	TMPDIR="$(SCRATCH)" PYTHONPATH="$(CURDIR)/build/compiled" $(THE_REST) --numprocesses $(WORKERS) --dist worksteal \
 	  $(addprefix --ignore=,$(APART) $(DEMO) $(UNCOMPILED))
 
@@ -326,6 +326,10 @@ $(VENV)/.stamp-dev: $(VENV)/.stamp-demo requirements/dev.txt
 # Else each worker compiles all tests, and what they import, at the same time. The run itself reports what fails here.
 $(VENV)/.stamp-bytecode: $(VENV)/.stamp-dev
 	$(BIN)/python -m pytest --tier test --collect-only >/dev/null || true
+	@touch $@
+
+$(VENV)/.stamp-bytecode-all: $(VENV)/.stamp-dev
+	nice $(BIN)/python -m pytest --tier test-all --collect-only >/dev/null || true
 	@touch $@
 
 $(SCYLLA)/.stamp: $(SCYLLA)/.stamp-venv $(VENV)/.stamp-uv requirements/scylla.txt
