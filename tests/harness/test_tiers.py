@@ -20,8 +20,8 @@ def test_ci_runs_each_test_once_unless_it_is_for_soak(test):
             assert len(tiers_of(test, markers) & {"test", "test-all"}) == ("soak" not in markers)
 
 
-@pytest.mark.parametrize("line", listed_in("costly.txt"))
-def test_the_list_of_costly_tests_names_none_that_is_gone(line):
+@pytest.mark.parametrize("line", listed_in("costly.txt") + listed_in("costly_variants.txt"))
+def test_the_lists_of_costly_tests_name_none_that_is_gone(line):
     files, _, test = line.partition("::")
     start = re.match(r"\w*", test)[0]
     assert any(f"def {start}" in path.read_text() for path in TESTS.parent.glob(files))

@@ -15,7 +15,7 @@ Markers decide:
 - ``soak``: the test asserts on the wall clock, or is a long sweep, a further seed or a further size. Target: ``make
   soak``, or ``pytest -m soak``.
 - ``costly``: CI has no time for the test, and leaves it out by ``--no-costly``. Its target stays as it is. The tests in
-  ``tests/costly.txt`` get this marker.
+  ``tests/costly.txt`` get this marker, and two of every three variants of those in ``tests/costly_variants.txt``.
 
 Mark a whole module with ``pytestmark = pytest.mark.slow``, and the short targets don't even import it. ``make
 soak`` sets ``OURO_FULL=1``, which makes runs longer, and a fresh ``OURO_SEED``, which replays them.
@@ -24,6 +24,7 @@ soak`` sets ``OURO_FULL=1``, which makes runs longer, and a fresh ``OURO_SEED``,
 from __future__ import annotations
 
 import re
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -39,6 +40,7 @@ def listed_in(name):
 
 ESSENTIAL = listed_in("essential.txt")
 COSTLY = [re.compile(re.escape(line).replace(r"\*", ".*")) for line in listed_in("costly.txt")]
+COSTLY_VARIANTS = frozenset(listed_in("costly_variants.txt"))
 NODES = {"node", "ouro_node", "own_node", "ouro", "frail_ring", "make_ring", "mariadb", "postgres"}
 """A test that takes one of these fixtures starts a process, so it is slow."""
 FIRST = ("tests/postgres/test_first_run.py", "tests/manual/test_commands.py::test_pages_one_after_the_other")
@@ -77,22 +79,36 @@ def _has_meaning(item):
     return only is None or all(item.callspec.params[name] == value for name, value in only.kwargs.items())
 
 
+def _tiers_of_item(item):
+    return tiers_of(item.nodeid, {marker.name for marker in item.iter_markers()})
+
+
+def _is_costly(item, variants_seen):
+    if any(pattern.match(item.nodeid) for pattern in COSTLY):
+        return True
+    test = item.nodeid.partition("[")[0]
+    if test not in COSTLY_VARIANTS or "test-all" not in _tiers_of_item(item):
+        return False
+    variants_seen[test] += 1
+    return variants_seen[test] % 3 != 1
+
+
 def _is_wanted(item, option):
     if option.no_costly and item.get_closest_marker("costly"):
         return False
-    tiers = tiers_of(item.nodeid, {marker.name for marker in item.iter_markers()})
+    tiers = _tiers_of_item(item)
     return option.tier in tiers if option.tier else tiers != {"soak"} or "soak" in option.markexpr
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config, items):
-    wanted, others = [], []
+    wanted, others, variants_seen = [], [], Counter()
     for item in filter(_has_meaning, items):
         if "planted" in item.path.parts or "postgres_programs" in item.fixturenames:
             item.add_marker("thorough")
         if not NODES.isdisjoint(item.fixturenames):
             item.add_marker("slow")
-        if any(pattern.match(item.nodeid) for pattern in COSTLY):
+        if _is_costly(item, variants_seen):
             item.add_marker("costly")
         (wanted if _is_wanted(item, config.option) else others).append(item)
     items[:] = sorted(wanted, key=lambda item: not item.nodeid.startswith(FIRST))

@@ -24,8 +24,6 @@ FURTHER_TRIPS_MAX = 10
 READ_AHEAD_TRIPS_MAX = 80
 """Read-ahead begins after 32 misses in each table. Another table's credit for neighbours may spare a run these
 misses, so the smaller run is no measure for the larger."""
-NAMES = [pytest.param(name, marks=[pytest.mark.costly] if at % 3 else []) for at, name in enumerate(SHAPES)]
-"""CI has time for every third shape."""
 SHAPES_AT_ONCE = 8
 CREATION_TRIES = 5
 EXTENSIONS = 'CREATE EXTENSION citext; CREATE EXTENSION btree_gist; CREATE EXTENSION "uuid-ossp"'
@@ -179,7 +177,7 @@ def count_trips(sessions: list[Any], shape: Shape, schema: str, count: int) -> i
     return trips
 
 
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", SHAPES)
 def test_ten_times_the_rows_take_at_most_ten_more_round_trips(sessions, schemas, name):
     trips = {count: count_trips(sessions, SHAPES[name], schema, count) for count, schema in schemas.items()}
     print(f"round trips by rows: {trips}")
