@@ -189,7 +189,9 @@ def repeating(*actions: Callable[[], object], pause_s: float) -> Iterator[None]:
 @contextmanager
 def frozen(node: RingNode) -> Iterator[None]:
     """Stop all processes of a machine, whose kernel goes on."""
-    pids = [node.pid]
+    # A forked watchdog doesn't descend from its node.
+    watchdog = Path(f"/proc/{node.postgres_pid}/stat").read_text().rpartition(")")[2].split()[1]
+    pids = [node.pid, int(watchdog)]
     for pid in pids:
         with suppress(OSError):
             os.kill(pid, signal.SIGSTOP)
