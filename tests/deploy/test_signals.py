@@ -29,7 +29,7 @@ from tests.durability.small_disk import SmallDisk
 from tests.harness.guard import GUARD
 from tests.harness.nodes import free_port
 from tests.harness.ring import eventually
-from tests.postgres.rings import shared_programs
+from tests.postgres.rings import parent_of, shared_programs
 from tests.postgres.tables.sessions import outcome, run
 from tests.server.admin.prometheus import ALERTS, Prometheus, need_prometheus, queries_of_dashboard
 
@@ -190,8 +190,7 @@ def repeating(*actions: Callable[[], object], pause_s: float) -> Iterator[None]:
 def frozen(node: RingNode) -> Iterator[None]:
     """Stop all processes of a machine, whose kernel goes on."""
     # A forked watchdog doesn't descend from its node.
-    watchdog = Path(f"/proc/{node.postgres_pid}/stat").read_text().rpartition(")")[2].split()[1]
-    pids = [node.pid, int(watchdog)]
+    pids = [node.pid, parent_of(node.postgres_pid)]
     for pid in pids:
         with suppress(OSError):
             os.kill(pid, signal.SIGSTOP)

@@ -1,8 +1,8 @@
 """Imports OuroDB once, and forks a process for each order: ``python fork_server.py FOLDER OWNER``.
 
-It prints a line once its two sockets are in the folder. Nodes have their own, so that they don't carry the commands'
-modules. Each order gets a keeper, which forks the process, reports its id and exit code, and kills it if the process
-OWNER ends first.
+It prints a line once its two sockets are in the folder. Nodes and their watchdogs have their own, so that they don't
+carry the commands' modules. Each order gets a keeper, which forks the process, reports its id and exit code, and kills
+it if the process OWNER ends first.
 """
 
 from __future__ import annotations

@@ -60,6 +60,10 @@ def unstarted_ring(*options: str, nodes: int) -> Ring:
     return Ring(nodes, postgres=True, options=[f"--postgres-bin={shared_programs()}", *options])
 
 
+def parent_of(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
+
+
 def counted_by(node: RingNode, *counters: str) -> int:
     """The sum of some of a node's metrics, named without ``ouro_`` and ``_total``."""
     with build_opener(ProxyHandler({})).open(f"http://{node.admin}/metrics") as page:

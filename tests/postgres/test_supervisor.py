@@ -14,16 +14,13 @@ from pathlib import Path
 
 import psycopg2
 import pytest
+from tests.postgres.rings import parent_of
 
 from ourodb.client.local.process import started_at
 from ourodb.testing.process import RingError, until
 from ourodb.testing.ring import Ring, RingNode
 
 TABLE = "CREATE TABLE t (k int PRIMARY KEY); INSERT INTO t VALUES (1)"
-
-
-def parent_of(pid: int) -> int:
-    return int(Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[1])
 
 
 class Traces:
